@@ -5,8 +5,9 @@
   become: true
   gather_facts: false
   tasks:
+    # `raw` here and in tasks/start.yml: starting Python on the machine takes longer than these commands.
     - name: Read which interface has the machine's address, and what the machine was baked from
-      ansible.builtin.shell: ip -o -4 address show to {{ ansible_host }}; cat /etc/thems-baked
+      ansible.builtin.raw: ip -o -4 address show to {{ ansible_host }}; cat /etc/thems-baked
       register: thems_machine
       changed_when: false
       failed_when: "' inet ' not in thems_machine.stdout"

@@ -85,15 +85,19 @@ class Machines:
             return self._balancer(address, command, stdin)
         if "thems-packages show" in command:
             return 0, json.dumps(PACKAGES) + "\n"
+        if "cat /etc/thems-baked" in command:
+            return 0, f"2: eth0 inet {address}/16\n{self._stamp(address)}\n"
         if folder := FOLDER.search(command):
             return 0, f"{folder.group(1)}=/home/thems/.ansible/tmp/{folder.group(1)}\n"
         return 0, json.dumps(self._module(address, stdin)) + "\n"
 
+    def _stamp(self, address: str) -> str:
+        """What the machine was baked from."""
+        return self._baked["balancer" if address.startswith("10.77.2.") else "web"]
+
     def _module(self, address: str, stdin: str) -> dict[str, Any]:  # noqa: ARG002
-        """What any Ansible module answers: nothing to do; and what converge.yml wants to hear of the machine."""
-        tier = "balancer" if address.startswith("10.77.2.") else "web"
-        text = f"2: eth0 inet {address}/16\n{self._baked[tier]}"
-        return {"changed": False, "rc": 0, "stdout": text, "stdout_lines": text.splitlines(), "stat": {"exists": False},
+        """What any Ansible module answers: nothing to do."""
+        return {"changed": False, "rc": 0, "stdout": "", "stdout_lines": [], "stat": {"exists": False},
                 "status": {"ActiveState": "active"}}  # fmt: skip
 
     def _balancer(self, address: str, command: str, stdin: str) -> tuple[int, str]:

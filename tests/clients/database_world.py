@@ -175,18 +175,17 @@ class World(Machines):
             return 0, ""
         return super().answer(argv, stdin)
 
+    def _stamp(self, address: str) -> str:
+        return next(stamp for network, stamp in self._stamps.items() if address.startswith(network))
+
     def _module(self, address: str, stdin: str) -> dict[str, Any]:
-        """What any of Ansible's modules answers: nothing to do; and what the roles read before they go on."""
+        """What any of Ansible's modules answers: nothing to do. ProxySQL takes its settings."""
         self.configured.add(address)
-        text = ""
-        if "thems-baked" in stdin:
-            stamp = next(stamp for network, stamp in self._stamps.items() if address.startswith(network))
-            text = f"2: eth0 inet {address}/16\n{stamp}"
-        elif "thems-proxysql configure" in stdin:
+        if "thems-proxysql configure" in stdin:
             for what in TABLES.keys() - {"MYSQL SERVERS"}:
                 for command in (f"LOAD {what} FROM CONFIG", f"LOAD {what} TO RUNTIME", f"SAVE {what} TO DISK"):
                     self.admins[address].answer(command)
-        return super()._module(address, stdin) | {"stdout": text, "stdout_lines": text.splitlines()}
+        return super()._module(address, stdin)
 
     def told(self) -> dict[str, Any]:
         """Return what there is, for the test to look at."""

@@ -395,3 +395,11 @@ def test_each_machine_tells_its_own_trouble(roles: Roles) -> None:
     assert list(errors) == [broken.name]
     assert errors[broken.name].startswith("task 'Configure keepalived' failed: "), errors
     assert roles.ansible.converge(roles.hosts([broken, well]), roles.variables("balancer")) == {}
+
+
+@pytest.mark.parametrize("long", [False, True])
+def test_a_raw_task_that_fails_says_why(roles: Roles, tmp_path: Path, long: bool) -> None:
+    playbook = tmp_path / "fails.yml"
+    playbook.write_text("[{hosts: all, become: true, tasks: [{raw: systemctl start nonesuch}]}]")
+    (error,) = roles.ansible.play(str(playbook), roles.hosts(roles.balancers[:1]), {}, long).values()
+    assert "Unit nonesuch.service not found" in error

@@ -1,6 +1,6 @@
 # All services that the roles keep running; see roles/base/tasks/services.yml.
 - name: Start the services that are not running
-  ansible.builtin.shell: |
+  ansible.builtin.raw: |
     set -e
     systemctl daemon-reload
     systemctl enable --quiet thems.target

@@ -7,6 +7,7 @@ import itertools
 import json
 import os
 import queue
+import re
 import shlex
 import signal
 import sys
@@ -29,6 +30,8 @@ KILL_AFTER_S = 3.0  # from SIGTERM to SIGKILL; jobs must end within 5 s of being
 CONNECT_TIMEOUT_S = 10
 PYTHON_TIMEOUT_S = 60  # to connect and start Python there, which takes a busy machine a while
 SAID_LIMIT = 500  # how many characters of a failed task's output to pass on, from the end
+# What a failed `raw` task says when its reason is in stdout, as with mitogen (findings/mitogen-hides-errors.sh).
+SAYS_NOTHING = re.compile(r"Shared connection to \S+ closed\.|^non-zero return code$")
 HIDDEN = "********"
 SECRET_LENGTH = 6  # characters; shorter lines would match everywhere
 # Playbooks with dozens of tasks, which take a quarter of the processor time with mitogen. Others have a few, and gain
@@ -286,6 +289,6 @@ def _write_wrapper(folder: Path) -> None:
 def _message(result: Mapping[str, Any]) -> str:
     """Given a task's result, return the shortest text that explains the failure."""
     for key in ("stderr", "msg", "module_stderr", "stdout"):
-        if text := str(result.get(key, "")).strip():
+        if text := SAYS_NOTHING.sub("", str(result.get(key, ""))).strip():
             return text
-    return "no message"
+    return f"exit code {result['rc']}" if "rc" in result else "no message"

@@ -1,6 +1,6 @@
 # cloud-init writes /etc/hosts anew at each start, from its template.
 - name: Have the shop's own name lead to the shop
-  ansible.builtin.shell: |
+  ansible.builtin.raw: |
     line='{{ web_own_address.address | default }} {{ web_own_address.host | default }} # the shop'
     for file in /etc/hosts /etc/cloud/templates/hosts.debian.tmpl; do
         if [ -e "$file" ] && [ "$(grep ' # the shop$' "$file")" != "$line" ]; then
