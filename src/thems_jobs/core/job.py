@@ -17,13 +17,15 @@ class Look:
     """What to look at again: only machines that were just touched, and those that are being waited for.
 
     `record` is the platform's record if a step has just written it. `anew` means look at everything. Any facts passed
-    with it are only a moment old: nobody else has had the lease since, and their record is current.
+    with it are only a moment old: nobody else has had the lease since, and their record is current. `last` means
+    that it is for the report: no gate needs what takes time to measure.
     """
 
     touched: frozenset[str] = frozenset()
     waits: tuple[Step, ...] = ()
     record: Record | None = None
     anew: bool = False
+    last: bool = False
 
 
 @dataclass(frozen=True)

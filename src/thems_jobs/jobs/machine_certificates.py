@@ -1,5 +1,6 @@
 """When the certificates end that machines show one another, and who gets a new one."""
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 from thems_jobs.clients.certificates import first_end
@@ -18,22 +19,29 @@ def certified(platform: Platform) -> list[str]:
     ]
 
 
-def with_certificates(platform: Platform, clients: Clients, facts: Facts) -> Facts:
-    """Add when the first certificate of each serving machine ends, unless that is known already.
+def certificate_ends(platform: Platform, clients: Clients, facts: Facts) -> dict[str, float]:
+    """Return when the first certificate of each serving machine ends, by name, unless that is known already."""
 
-    If that is in some months, the machine counts as one that was never configured: then it gets a new one.
-    """
-
-    def ask(machine: Machine) -> Machine:
+    def ask(machine: Machine) -> float | None:
         try:
-            ends_at = first_end(clients.ssh, machine.address)
+            return first_end(clients.ssh, machine.address)
         except ThemsError:  # whoever needs the machine says so
-            return machine
-        converged = "" if is_due(ends_at, facts.at) else machine.converged
-        return replace(machine, certified_until=ends_at, converged=converged)
+            return None
 
     tiers = certified(platform)
     serving = [m for m in facts.machines.values() if m.tier in tiers and m.reachable and m.phase is Phase.SERVING]
     asked = [machine for machine in serving if not (machine.certified_until or machine.run.renewed)]
-    seen = {machine.name: machine for machine in clients.clock.at_once(ask, asked)}
-    return replace(facts, machines={**facts.machines, **seen})
+    told = zip(asked, clients.clock.at_once(ask, asked), strict=True)
+    return {machine.name: ends_at for machine, ends_at in told if ends_at is not None}
+
+
+def with_certificates(facts: Facts, ends: Mapping[str, float]) -> Facts:
+    """Given when the certificates of machines end, add that to the facts.
+
+    If that is in some months, the machine counts as one that was never configured: then it gets a new one.
+    """
+    machines = dict(facts.machines)
+    for name, ends_at in ends.items():
+        converged = "" if is_due(ends_at, facts.at) else machines[name].converged
+        machines[name] = replace(machines[name], certified_until=ends_at, converged=converged)
+    return replace(facts, machines=machines)

@@ -33,7 +33,7 @@ from thems_jobs.jobs.belonging import (
 )
 from thems_jobs.jobs.clients import Clients
 from thems_jobs.jobs.images import templates_of_tiers
-from thems_jobs.jobs.machine_certificates import with_certificates
+from thems_jobs.jobs.machine_certificates import certificate_ends, with_certificates
 from thems_jobs.jobs.roles.all_roles import EFFECTS
 
 # Between two reads of the cluster's tasks, if one should have finished: the sooner, the shorter it usually takes, or,
@@ -176,8 +176,14 @@ def _machines_themselves(platform: Platform, clients: Clients, facts: Facts, ask
     serving = [machine.address for machine in machines.values() if machine.reachable and machine.phase is Phase.SERVING]
     clients.ssh.log_in(serving)
     facts = replace(facts, machines=machines)
-    facts = with_certificates(platform, clients, facts) if asked is None else facts
-    return _ask_roles(platform, clients, facts, None, asked)
+    seen, ends = clients.clock.at_once(
+        lambda question: question(),
+        (
+            lambda: _ask_roles(platform, clients, facts, None, asked),
+            lambda: certificate_ends(platform, clients, facts) if asked is None else {},
+        ),
+    )
+    return with_certificates(seen, ends)
 
 
 def _taken(platform: Platform, clients: Clients, machines: Iterable[Machine]) -> dict[str, str]:

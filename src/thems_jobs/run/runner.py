@@ -22,6 +22,7 @@ log = logging.getLogger(__name__)
 
 BATCHES = 2  # batches of one kind that run at once; meanwhile, later steps gather for the next one
 GATHER_S = 5.0  # how long a machine that has booted waits for others that boot, as one playbook configures them all
+ALIKE_S = 0.1  # how long to wait for the next step like one that has just ended; a look takes longer
 CLOSED_POLL_S = 2.0  # how often to check a gate again that closed during the run
 CHANGED = "Refused, nothing was changed: the plan is no longer the one that was approved."
 SAME_LOOK_S = 10.0  # how long after a look we need not repeat the parts that cannot have changed
@@ -60,7 +61,7 @@ def _after(state: Run) -> Facts | None:
     if facts is None:
         return state.before
     try:
-        return state.ask(lambda: state.job.observe(facts, Look(frozenset(facts.machines))))
+        return state.ask(lambda: state.job.observe(facts, Look(frozenset(facts.machines), last=True)))
     except ThemsError as error:
         log.warning("The platform could not be checked after the run: %s", error)
     except Stopped:
@@ -294,6 +295,7 @@ def _look_again(state: Run, facts: Facts, waits: list[Step], later: list[float])
         polls = [max(CLOSED_POLL_S, poll) for poll in (CLOSED_POLL_S, *polls)]
     renewal = state.lease.renew_at - now
     state.clock.wait(list(state.calls), max(0.05, min([*polls, renewal, 5.0])))
+    _await_alike(state)
     touched, record = set[str](), None
     machines = dict(facts.machines)
     for step, done in state.take_ended():
@@ -311,6 +313,15 @@ def _look_again(state: Run, facts: Facts, waits: list[Step], later: list[float])
         if not state.closed_since:
             log.warning("Looking again: %s", error)
         return replace(facts, at=state.clock.now())
+
+
+def _await_alike(state: Run) -> None:
+    """Let steps of one kind that end within moments share one look, so that their machines go on together."""
+    kinds = {steps[0].action for call, steps in state.calls.items() if call.done()}
+    while rest := [call for call, steps in state.calls.items() if steps[0].action in kinds and not call.done()]:
+        state.clock.wait(rest, ALIKE_S)
+        if not any(call.done() for call in rest):
+            return
 
 
 def _given_up(state: Run) -> bool:
