@@ -3,12 +3,12 @@
 #
 # One expects that adding members costs those that serve next to nothing, above all if the new ones have almost all data. But
 # nobody writes while all agree on who is there; and while they agree on the first, they turn the second away, and wait for it
-# when it knocks again. So whoever brings back several nodes, after an upgrade or before a rush, does better to start each once
-# the one before it is synced, and not while most people buy.
-# Needs root and mmdebstrap, 700 MB in a temporary folder, and about four minutes.
+# when it knocks again. Most of that time, they wait for their own timers: with evs.keepalive_period and
+# evs.join_retrans_period at 0.1 s instead of 1 s, even two at once stop writes for less than a second.
+# Needs root and mmdebstrap, 700 MB in a temporary folder, and about five minutes.
 set -eu
 version=1:11.8.9+ds-0+deb13u1
-root=$(mktemp -d)
+root=$(mktemp -d) timers=
 cleanup() {
     for node in 1 2 3 4 5; do
         [ ! -s "$root/$node/pid" ] || kill "$(cat "$root/$node/pid")" || true
@@ -29,7 +29,7 @@ start() { # number of the node
         --wsrep-cluster-address="gcomm://$([ "$1" = 1 ] || echo 127.0.0.1:45201,127.0.0.1:45202,127.0.0.1:45203)" \
         --wsrep-node-name="$1" --wsrep-node-address=127.0.0.1 --wsrep-sst-method=rsync \
         --wsrep-sst-receive-address="127.0.0.1:4540$1" \
-        --wsrep-provider-options="gmcast.listen_addr=tcp://127.0.0.1:4520$1; ist.recv_addr=127.0.0.1:4530$1" \
+        --wsrep-provider-options="gmcast.listen_addr=tcp://127.0.0.1:4520$1; ist.recv_addr=127.0.0.1:4530$1; $timers" \
         >>"$root/$1.log" 2>&1 &
 }
 synced() {
@@ -69,7 +69,16 @@ ask 1 "CREATE DATABASE IF NOT EXISTS test; CREATE TABLE test.written (at DATETIM
 yes "INSERT IGNORE INTO test.written VALUES (SYSDATE(6)); DO SLEEP(0.02);" |
     chroot "$root" mariadb --no-defaults --socket=/1/socket >/dev/null 2>&1 &
 
-alone='' together=''
+both() { # seconds between their starts
+    leave
+    start 4
+    sleep "$1"
+    start 5
+    synced 4
+    synced 5
+    sleep 1
+}
+alone='' together='' quick=''
 for apart in 0.3 0.6 0.9 1.2 1.5; do
     leave
     start 4
@@ -78,18 +87,19 @@ for apart in 0.3 0.6 0.9 1.2 1.5; do
     synced 5
     sleep 1
     alone="$alone $(longest)"
-    leave
-    start 4
-    sleep $apart
-    start 5
-    synced 4
-    synced 5
-    sleep 1
+    both $apart
     together="$together $(longest)"
 done
-echo "longest time without a write, in seconds: one after the other$alone; two at once$together"
+timers='evs.keepalive_period=PT0.1S; evs.join_retrans_period=PT0.1S'
+for node in 1 2 3; do ask $node "SET GLOBAL wsrep_provider_options = '$timers'"; done
+for apart in 0.3 0.6 0.9 1.2 1.5; do
+    both $apart
+    quick="$quick $(longest)"
+done
+echo "longest time without a write, in seconds: one after the other$alone; two at once$together; with quick timers$quick"
 whole() { echo "$1" | tr ' ' '\n' | sed '/^$/d' | sort -n | cut -d. -f1; }
-if [ "$(whole "$alone" | head -1)" -lt 1 ] || [ "$(whole "$together" | tail -1)" -lt 3 ]; then
+if [ "$(whole "$alone" | head -1)" -lt 1 ] || [ "$(whole "$together" | tail -1)" -lt 3 ] ||
+    [ "$(whole "$quick" | sed -n 3p)" -ge 1 ]; then
     echo "This has changed."
     exit 1
 fi

@@ -18,6 +18,7 @@ NO_PLUGIN = Refusal(1109, "Unknown table 'METADATA_LOCK_INFO' in information_sch
 NO_RIGHT = Refusal(1142, "SELECT command denied to user 'thems'@'192.0.2.9' for table 'metadata_locks'")
 PROVIDER_OPTIONS = (
     "base_dir = /var/lib/mysql/; evs.inactive_timeout = PT15S; gcache.dir = /var/lib/mysql/; "
+    "evs.causal_keepalive_period = PT0.1S; evs.join_retrans_period = PT1S; evs.keepalive_period = PT0.1S; "
     "gcache.keep_pages_size = 0; gcache.name = galera.cache; gcache.page_size = 64M; gcache.size = 128M; "
     "gcs.fc_factor = 1.0; gcs.fc_limit = 100; pc.recovery = false; socket.ssl = YES; "
 )

@@ -63,6 +63,7 @@ def test_a_member_tells_all_of_itself(wires: Wires) -> None:
     assert (seen.seqno, seen.gcache_downto, seen.gcache_bytes) == (90_000, 40_000, 128 << 20)
     assert (seen.receive_queue, seen.flow_control_ratio, seen.data_bytes) == (0.0, 0.0, 48_873_472)
     assert seen.version.startswith("10.11")
+    assert seen.resend_s == 1.0  # the slower of its two timers
 
 
 def test_sessions_that_nobody_uses_any_more_do_not_count(wires: Wires) -> None:
@@ -166,6 +167,7 @@ def test_an_earlier_look_before_a_restart_is_forgotten(wires: Wires) -> None:
         ("wsrep_last_committed", "seqno"),
         ("wsrep_local_cached_downto", "gcache_downto"),
         ("wsrep_provider_options", "gcache_bytes"),
+        ("wsrep_provider_options", "resend_s"),
     ],
 )
 def test_what_a_member_does_not_tell_is_none(wires: Wires, missing: str, fact: str) -> None:

@@ -281,6 +281,15 @@ class Shop:
         path.write_text(yaml.safe_dump(document))
         return path
 
+    def with_ready(self, **counts: int) -> Path:
+        """Return a platform file like the lab's that asks for so many machines that wait, by tier."""
+        platform = yaml.safe_load(self.layout.platform.read_text())
+        for tier, count in counts.items():
+            platform["tiers"][tier]["ready"] = count
+        path = self.layout.platform.with_name("platform-ready.yaml")  # beside it, as the files that it names are
+        path.write_text(yaml.safe_dump(platform))
+        return path
+
     def scale_to(self, web: int, platform: Path | None = None) -> Run:
         """Scale the web tier as an event would, or back to the baseline of two by its end."""
         wish = ("--end", "test") if web == 2 else ("--tier", f"web={web}", "--event", "test", "--until", later(2))

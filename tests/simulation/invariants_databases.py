@@ -57,10 +57,17 @@ class DatabaseMonitor:
         """Given what we are about to do to a machine (join, leave, shutdown), return why it must not be done."""
         if self.settings is None or tier_of(self.world.platform, vm.name) != self.settings.tier:
             return ""
-        others = [other.name for other in self.world.vms.values() if other is not vm and other.database.asked]
-        if what in ("join", "leave") and others:
-            return f"{what} of {vm.name} while {', '.join(others)} joins"
+        others = [other for other in self.world.vms.values() if other is not vm and other.database.asked]
+        pair = what == "join" and len(others) == 1 and all(map(self._was_ready, (vm, *others)))
+        if what in ("join", "leave") and others and not pair:
+            return f"{what} of {vm.name} while {', '.join(other.name for other in others)} joins"
         return self._used(vm) or self._not_copied(vm) if what in ("leave", "shutdown") else ""
+
+    @staticmethod
+    def _was_ready(vm: Vm) -> bool:
+        """Two such may join together: they waited switched off, and lack only what the members keep."""
+        stamp = read_stamp(vm.description)
+        return vm.database.slept and stamp is not None and stamp.data != ""
 
     def _not_copied(self, vm: Vm) -> str:
         """Who served and is stopped for good began to leave when a backup of all data was fresh."""

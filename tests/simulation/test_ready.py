@@ -350,3 +350,10 @@ def test_the_timer_replaces_a_dead_database_by_one_that_is_ready() -> None:
     outcome = done(schedule, scale_wish(schedule.platform, scale.Parameters()))
     assert [step.action for step in outcome.steps if step.action in ("clone", "recall", "join")] == ["recall", "join"]
     assert len(schedule.world.galera.whole()) == 3
+
+
+def test_databases_that_slept_too_long_get_their_full_copies_one_at_a_time() -> None:
+    schedule = members_ready()
+    schedule.clock.pass_by(4 * HOUR_S)
+    steps = [step.action for step in done(schedule, sale(schedule)).steps]
+    assert [action for action in steps if action in ("clone", "join", "serve")] == ["join", "serve"] * 2

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from thems_jobs.core.machines.identity import tier_of
 from thems_jobs.core.platform import addresses_of
 from thems_jobs.core.roles.database.facts import Backend, Backup, Logins, Member, Proxy, Standing
-from thems_jobs.core.roles.database.galera import DONOR, IN_SERVICE, SYNCED
+from thems_jobs.core.roles.database.galera import DONOR, IN_SERVICE, JOINED, SYNCED
 from thems_jobs.core.roles.database.members import NEW
 from thems_jobs.errors import EffectFailed, Transient, Unreachable
 
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 JOINING = 1
 GIVES_UP_S = 30.0  # a start that finds no cluster ends after that
+CATCHES_UP_S = 1.0
 QUEUE = 80.0  # write sets that wait on a member that cannot keep up
 BYTES_S, GCACHE = 1e4, 1 << 27  # what the shop writes, and how much of it members keep
 EVERY_S = 2.0  # besides what happens at every change, the shop writes so often
@@ -45,6 +46,8 @@ class Database:
     giver: int = 0  # vmid of the donor that it copies from
     attempt: int = 0
     asked: bool = False  # we made it join, and it has not all data yet
+    slept: bool = False  # it had the cluster's data then, and the members kept all that it missed
+    catches_up_until: float = 0.0  # it has been a donor, and is Joined until then
     lags_until: float = 0.0
     astray_until: float = 0.0  # until then it tells of another view
 
@@ -87,7 +90,7 @@ class Galera:
         giving = {vm.database.giver for vm in self.members}
         for vm in self.members:
             if vm.database.state == DONOR and vm.vmid not in giving:
-                vm.database.state = SYNCED
+                vm.database.state, vm.database.catches_up_until = SYNCED, self.world.now() + CATCHES_UP_S
         for vm in self.world.vms.values():  # cut off, and back
             if vm.database.state and vm not in self.members and self.there(vm):
                 self._connect(vm)
@@ -236,15 +239,16 @@ class Programs:
         database, galera, now = vm.database, self.galera, self.world.now()
         inside = vm in galera.members and galera.primary
         switches = {**IN_SERVICE, **({"wsrep_reject_queries": "ALL"} if database.rejects else {})}
+        state = JOINED if database.state == SYNCED and now < database.catches_up_until else database.state
         return Member(
             status="Primary" if inside else "non-Primary", uuid=database.uuid,
             view=galera.view + (7 if now < database.astray_until else 0), size=len(galera.members) if inside else 1,
-            index=galera.members.index(vm) if inside else None, state=database.state, connected=inside,
+            index=galera.members.index(vm) if inside else None, state=state, connected=inside,
             ready=inside, switches=switches, receive_queue=QUEUE if now < database.lags_until else 0.0,
             flow_control_ratio=0.0, window_s=2.0,
             busy=("a copy of the whole machine",) if database.state == DONOR else (),
             seqno=database.seqno, gcache_downto=galera.oldest, gcache_bytes=GCACHE, write_bytes_s=BYTES_S,
-            data_bytes=1 << 20,
+            data_bytes=1 << 20, resend_s=0.1,
             connections=sum(self.world.proxies.connections(proxy, name) for proxy in self.world.vms.values()),
         )  # fmt: skip
 
@@ -293,10 +297,11 @@ class Programs:
     def join(self, name: str, address: str, donors: Sequence[str], members: Sequence[str]) -> None:
         vm = self._machine(name, address)
         if vm.database.running:
-            return
+            raise Transient(name, "the database is running.")
         peers = [member for member in members if member != address]
         if not peers:
             raise Transient(name, "there is no other member to join.")
+        vm.database.slept = vm.database.uuid == self.galera.uuid and vm.database.seqno + 1 >= self.galera.oldest
         self.world.before("join", vm)
         tier = self.world.platform.tiers[tier_of(self.world.platform, name) or ""]
         vm.database.enabled, vm.database.peers = True, (*peers, *addresses_of(tier.network))

@@ -44,12 +44,11 @@ class GaleraMachines:
         return self._do(name, address, ["show"], RECOVER_S)
 
     def join(self, name: str, address: str, donors: Sequence[str], members: Sequence[str]) -> None:
-        """Start a member so that it joins these addresses, with data from these donors, unless it is running already.
+        """Start a member so that it joins these addresses, with data from these donors.
 
-        Raise Transient if things are not as expected.
+        Raise Transient if things are not as expected, for example if it is running already.
         """
-        if not self.show(name, address).running:
-            self._do(name, address, ["join", "--donor", ",".join(donors), "--members", ",".join(members)])
+        self._do(name, address, ["join", "--donor", ",".join(donors), "--members", ",".join(members)])
 
     def bootstrap(self, name: str, address: str, standing: Standing, absent: Sequence[str]) -> None:
         """Start a cluster from one member, if its state is still `standing` and no address in `absent` answers."""

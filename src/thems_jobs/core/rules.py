@@ -25,6 +25,7 @@ class Use:
     preferred: bool = False  # the lists prefer different machines, and this is the one they should prefer
     # Of its tier's cluster, with all data; None: only its machine says so, as it does not answer.
     member: bool | None = False
+    returns: bool = False  # it was one before, and lacks so little that it may join beside another like it
     takes_part: bool = False  # it must leave its tier's cluster before it is stopped
     goes_last: bool = False  # when machines are removed
     equipped: tuple[Action, ...] = ()  # those of its tier's own steps that it has behind it

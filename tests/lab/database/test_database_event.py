@@ -34,6 +34,21 @@ def test_an_event_takes_database_and_web_in_one_plan_and_no_order_is_lost(shop: 
     shop.health()
 
 
+def test_two_databases_that_slept_come_back_together_with_only_what_they_missed(shop: DatabaseShop) -> None:
+    platform = shop.with_ready(db=2)
+    shop.run("make-ready", "--yes", platform=platform)
+    with writing(shop.layout) as orders:
+        up = shop.run("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes", platform=platform)
+    assert [action for action, _ in up.steps if action in ("clone", "join", "serve")] == ["join"] * 2 + ["serve"] * 2
+    assert not orders.refused, orders.refused[:3]
+    for vm in [vm for vm in shop.tier("db") if ("join", vm.name) in up.steps]:
+        orders.expect_all_at(vm)
+        assert "Receiving IST:" in shop.ssh(vm, "sudo journalctl --boot --unit mariadb")
+        upgraded_at = shop.ssh(vm, "sudo find /var/lib/mysql/mariadb_upgrade_info -size +0 -printf %T@")
+        assert float(upgraded_at) < orders.run, "its system tables were upgraded while people waited"
+    shop.do("scale", "--end", "test", "--yes")
+
+
 def expect_backup(shop: DatabaseShop, member: str) -> None:
     """Find a whole copy of this member in the platform's backup folder, and nothing that is half a copy."""
     folder = shop.layout.backups

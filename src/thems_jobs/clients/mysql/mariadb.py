@@ -317,6 +317,7 @@ def read_member(
         data_bytes=data_bytes,
         connections=connections,
         version=variables.get("version", ""),
+        resend_s=_resend_s(variables.get("wsrep_provider_options", "")),
     )
 
 
@@ -355,6 +356,12 @@ def _gcache(options: str) -> int | None:
     """Given wsrep_provider_options, return gcache.size in bytes."""
     found = re.search(r"(?:^|;)\s*gcache\.size\s*=\s*(\d+)\s*([KMGT]?)\s*(?:;|$)", options, re.IGNORECASE)
     return int(found[1]) * UNITS[found[2].upper()] if found else None
+
+
+def _resend_s(options: str) -> float | None:
+    """Given wsrep_provider_options, return after how many seconds at most a member repeats itself to the others."""
+    found = re.findall(r"evs\.(?:keepalive|join_retrans)_period\s*=\s*PT(\d+(?:\.\d+)?)S", options)
+    return max(map(float, found)) if len(found) == 2 else None
 
 
 def _forgotten(session: Row) -> bool:

@@ -223,7 +223,9 @@ def _plan_tier(
     serving = [machine.name for machine in leaving if machine.phase is Phase.SERVING]
     orders.append(order.address_last(gone, [name for name in serving if use.of(name).has_address]))
     steps += gone
-    orders += order.one_at_a_time(steps, [machine.name for machine in leaving]) if use.joins else []
+    if use.joins:
+        returning = {machine for machine, seen in use.machines.items() if seen.returns}
+        orders += order.one_at_a_time(steps, [machine.name for machine in leaving], returning)
     return Part(tuple(steps), tuple(orders), tuple(changes), tuple(refusals))
 
 

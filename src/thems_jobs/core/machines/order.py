@@ -87,20 +87,23 @@ def serving_keys(steps: Sequence[Step]) -> frozenset[str]:
     return _keys(steps, Action.SERVE, Action.RESTORE)
 
 
-def one_at_a_time(steps: Sequence[Step], leaving: Sequence[str]) -> list[Order]:
+def one_at_a_time(steps: Sequence[Step], leaving: Sequence[str], returning: Collection[str]) -> list[Order]:
     """Given the steps of machines that form a cluster, and those that leave, in order, change one machine at a time.
 
-    Each new machine joins once the one before it serves: Galera stops all writes for a second or two when one comes,
-    for up to five if two come together (findings/galera-joiners-stop-writes.sh). Each leaving machine goes once the one
-    before it is switched off; removing that one from Proxmox no longer affects the cluster.
+    Each new machine joins once the one before it serves, as it keeps a member busy that gives it all data. Of those
+    that are `returning`, two may be on their way: one begins when the other has begun. Each leaving machine goes once
+    the one before it is switched off; removing that one from Proxmox no longer affects the cluster.
     """
     joins = {step.target: step.key for step in steps if step.action in (Action.JOIN, Action.BOOTSTRAP)}
     names = sorted(joins, key=number_of)
     serves = {step.target: step.key for step in steps if step.action is Action.SERVE}
     orders = list[Order]()
     for number, name in enumerate(names):
-        before = frozenset(key for target, key in serves.items() if target not in names[number:])
-        orders.append(Order(frozenset({joins[name]}), before, "one joins at a time"))
+        mine, ahead = frozenset({joins[name]}), [*sorted(serves.keys() - joins.keys(), key=number_of), *names[:number]]
+        if ahead and name in returning and ahead[-1] in returning:
+            beside = ahead.pop()
+            orders += [Order(mine, frozenset({joins[beside]}))] if beside in joins else []
+        orders.append(Order(mine, frozenset(serves[other] for other in ahead if other in serves), "others join first"))
     off = {step.target: step.key for step in steps if step.action not in (Action.DESTROY, Action.AWAIT_DESTROY)}
     first = {step.target: step.key for step in reversed(steps)}
     for earlier, later in pairwise(name for name in leaving if name in off):

@@ -17,6 +17,9 @@ from thems_jobs.core.roles.database.members import (
     NEW,
     behind_proxysql,
     has_kept,
+    is_database,
+    is_proxy,
+    is_whole,
     joined,
     machines_of,
     needed,
@@ -36,16 +39,36 @@ from thems_jobs.jobs.roles.proxy import ask_proxies
 
 NEW_VIEW_S = 10.0  # by then the others agree that a member has left, even if its goodbye was lost (5 s)
 POLL_S = 0.2
+FRESH_S = 4.0  # between two looks at all members and proxies, while a machine is on its way to them
 
 
 def look(platform: Platform, clients: Clients, facts: Facts, again: Look | None) -> Facts:
     """Ask members and proxies again if any of them was touched, or if we are waiting for one."""
-    settings = settings_of(platform)
-    if settings and again is not None:
-        names = [*again.touched, *(step.target for step in again.waits if step.action.about.asks_others)]
-        if not any(tier_of(platform, name) in (settings.tier, settings.proxy_tier) for name in names):
-            return facts
-    return _look_at_logins(platform, clients, look_at_databases(platform, clients, facts), again)
+    if again is not None and not _concerned(platform, again) and not _due(platform, clients, facts, again):
+        return facts
+    window_s = 0.0 if again and again.last else None
+    return _look_at_logins(platform, clients, look_at_databases(platform, clients, facts, window_s), again)
+
+
+def _concerned(platform: Platform, again: Look) -> bool:
+    """True if a step has touched a member or a proxy, or waits for what the others say of one."""
+    asking = [s.target for s in again.waits if s.action.about.asks_others and s.action is not Action.AWAIT_SYNC]
+    tiers = {tier_of(platform, name) or "" for name in (*again.touched, *asking)}
+    return any(is_database(platform, tier) or is_proxy(platform, tier) for tier in tiers)
+
+
+def _due(platform: Platform, clients: Clients, facts: Facts, again: Look) -> bool:
+    """True if a joining machine has all data now, or if one is on its way and the last look was some seconds ago.
+
+    One that slept joins as soon as it has booted, so the gates must have fresh facts by then.
+    """
+    waits, machines = {step.target: step.action for step in again.waits}, machines_of(platform, facts)
+    joining = {m.name: m.address for m in machines if waits.get(m.name) is Action.AWAIT_SYNC}
+    waking = any(waits.get(m.name) is Action.AWAIT_BOOT and m.stamp and m.stamp.data for m in machines)
+    if (joining or waking) and facts.at - facts.of(Databases).seen_at >= FRESH_S:
+        return True
+    answers = database_clients(clients).members.members(joining, 0.0) if joining else {}
+    return any(is_whole(answer) for answer in answers.values())
 
 
 def _look_at_logins(platform: Platform, clients: Clients, facts: Facts, again: Look | None) -> Facts:
@@ -57,8 +80,11 @@ def _look_at_logins(platform: Platform, clients: Clients, facts: Facts, again: L
     return facts.knowing(replace(known, logins=logins))
 
 
-def look_at_databases(platform: Platform, clients: Clients, facts: Facts) -> Facts:
-    """Given the facts about the machines, add the current answers of databases and proxies."""
+def look_at_databases(platform: Platform, clients: Clients, facts: Facts, window_s: float | None) -> Facts:
+    """Given the facts about the machines, add the current answers of databases and proxies.
+
+    How well members keep up is measured over `window_s`; None: as the platform file says.
+    """
     settings, databases = settings_of(platform), clients.databases
     if settings is None or databases is None:
         return facts
@@ -79,7 +105,7 @@ def look_at_databases(platform: Platform, clients: Clients, facts: Facts) -> Fac
     told_by_serving, told_by_others, seen = clients.clock.at_once(
         lambda question: question(),
         (
-            lambda: databases.members.members(relied_on),
+            lambda: databases.members.members(relied_on, window_s),
             lambda: databases.members.members(moving, 0.0),  # for these, it does not matter yet how well they keep up
             lambda: ask_proxies(clients, databases, proxies, addresses),
         ),
@@ -98,7 +124,7 @@ def look_at_databases(platform: Platform, clients: Clients, facts: Facts) -> Fac
     aside = {name: view for name, view in seen.items() if name not in serving}
     cluster = replace(cluster, holders=holders, copied=copied, aside=aside) if cluster else None
     newest = databases.backups.newest() if databases.backups else None
-    return facts.knowing(replace(before, cluster=cluster, standings=kept, backup=newest))
+    return facts.knowing(replace(before, cluster=cluster, seen_at=facts.at, standings=kept, backup=newest))
 
 
 def _copied(databases: DatabaseClients) -> frozenset[str]:
@@ -141,8 +167,8 @@ def _progress(
     answer, standing = answers.get(machine.name), standings.get(machine.name)
     if isinstance(answer, Member):
         # While it receives what it missed, it may not count as one of them for half a minute.
-        waits = machine.joining and answer.status != "Primary"
-        return replace(machine, joining=waits or (answer.status == "Primary" and answer.state in (1, 3)))
+        receives = answer.status == "Primary" and answer.state in (1, 3)
+        return replace(machine, joining=(machine.joining or receives) and not is_whole(answer))
     if isinstance(standing, Standing):
         return replace(machine, joining=standing.running)
     return machine if isinstance(standing, Unknown) else replace(machine, joining=False)
@@ -200,9 +226,11 @@ def join(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapp
     readers = [other for other in present if other.name not in writers(facts)]
     donors = sorted(readers, key=lambda other: (other.node != machine.node, other.name))
     standing = database_clients(clients).machines.show(machine.name, machine.address)
+    if standing.running:
+        return {"joining": True}
     own = release(standing.version)
     alike = [other for other in present if release(version_of(facts, other.name)) in (own, ())]
-    if not standing.running and own and alike != present:
+    if own and alike != present:
         if not alike:
             bring_data(database_clients(clients), facts, machine, standing, [*donors, *present])
         donors = [other for other in donors if other in alike] or alike or donors

@@ -15,6 +15,15 @@ database_flush_log_at_commit: 1
 database_redo_log_mib: 128
 # 0: reads from the one writer see everything written. Sessions that read from another member set this to 1 themselves.
 database_sync_wait: 0
+# Nobody writes while the members agree on who is there. Galera repeats its messages after a second, so that takes one
+# to five seconds; with both evs periods, about half a second (findings/galera-joiners-stop-writes.sh). When a silent member
+# counts as dead stays as it is.
+# pc.recovery: members that all lost power do not make a cluster by themselves: galera-recover asks a person.
+database_provider_options:
+  - gcache.size={{ database_settings.gcache_mib }}M
+  - pc.recovery=false
+  - evs.keepalive_period=PT0.1S
+  - evs.join_retrans_period=PT0.1S
 database_check_port: 9200
 # Backups use this account, through the machine's own socket. Only the members need its password.
 database_backup_user: thems_backup

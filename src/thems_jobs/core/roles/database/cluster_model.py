@@ -9,7 +9,16 @@ from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.platform import Platform
 from thems_jobs.core.roles.database.facts import Backend, Backup, Databases, Logins, Member, Proxy, Standing
 from thems_jobs.core.roles.database.galera import DONOR, PERCONA_IN_SERVICE, SYNCED
-from thems_jobs.core.roles.database.members import NEW, is_database, is_proxy, regrouped, settings_of, to_write, told
+from thems_jobs.core.roles.database.members import (
+    NEW,
+    RESEND_S,
+    is_database,
+    is_proxy,
+    regrouped,
+    settings_of,
+    to_write,
+    told,
+)
 from thems_jobs.core.roles.database.rejoin import position
 
 NEW_UUID = "11111111-2222-3333-4444-555555555555"  # of a cluster that is made in the model
@@ -126,6 +135,7 @@ def _synced(index: int) -> Member:
         connected=True, ready=True, switches=PERCONA_IN_SERVICE, receive_queue=0.0, flow_control_ratio=0.0,
         window_s=0.0, busy=(), seqno=1,
         gcache_downto=1, gcache_bytes=1 << 27, write_bytes_s=0.0, data_bytes=1 << 20, connections=0,
+        resend_s=RESEND_S,
     )  # fmt: skip
 
 

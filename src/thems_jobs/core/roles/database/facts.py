@@ -34,6 +34,7 @@ class Member:
     data_bytes: int | None  # the size of a full copy
     connections: int | None  # the shop's sessions, except those idle for long
     version: str = ""
+    resend_s: float | None = None  # the longer of evs.keepalive_period and evs.join_retrans_period
 
 
 @dataclass(frozen=True)
@@ -120,6 +121,7 @@ class Databases:
     """
 
     cluster: Cluster | None = None  # None: not asked, or none that is ours
+    seen_at: float = 0.0  # when the cluster was asked
     standings: Mapping[str, Standing | Unknown] = field(default_factory=dict)  # of those that do not answer SQL
     logins: Logins = Logins()
     backup: Backup | Unknown | None = None  # the newest complete copy; Unknown: its place cannot be used

@@ -35,7 +35,7 @@ CONDITIONS: Mapping[str, str] = {
     "vrrp-holder": "one holds the address",
 }
 
-SYNCED, DONOR = 4, 2
+SYNCED, JOINED, DONOR = 4, 3, 2
 STATES = {0: "Undefined", 1: "Joining", 2: "Donor/Desynced", 3: "Joined", 4: "Synced", 5: "Error"}
 UPGRADE_S = 600.0  # how long a member is away for new packages and a restart, at most
 LEAST = 3  # members; with two, neither is a majority without the other

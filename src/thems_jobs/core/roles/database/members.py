@@ -1,5 +1,6 @@
 """Which machines are members of the database cluster, which one takes the writes, and which can be spared."""
 
+import math
 import re
 from collections.abc import Collection, Mapping, Sequence
 
@@ -9,9 +10,11 @@ from thems_jobs.core.roles.database import galera, rejoin
 from thems_jobs.core.roles.database.facts import Cluster, Databases, Member, Proxy, Standing
 
 NEW = "00000000-0000-0000-0000-000000000000"  # the uuid of a cluster that has never existed
-HAS_ALL = (galera.SYNCED, galera.DONOR)  # the states of members with all data
+HAS_ALL = (galera.SYNCED, galera.DONOR)  # the states that only members with all data have
 # The switches that take a member out of service, one per flavour.
 TAKES_QUERIES = ("wsrep_reject_queries", "pxc_maint_mode")
+RESEND_S = 0.1  # as the role sets it; members that have run since before that have Galera's 1 s
+RETURN_S = 60.0  # enough for a database to start and ask for what it missed
 
 
 def settings_of(platform: Platform) -> DatabaseCluster | None:
@@ -72,10 +75,19 @@ def has_kept(member: Member, seqno: int) -> bool:
     return member.seqno == seqno or (member.gcache_downto is not None and member.gcache_downto <= seqno + 1)
 
 
+def is_whole(answer: Member | Unknown | None) -> bool:
+    """True if this is the answer of a member with all data.
+
+    A donor is Joined while it catches up afterwards, and so is a new member; but only the donor is ready meanwhile.
+    """
+    if not isinstance(answer, Member):
+        return False
+    return answer.status == "Primary" and answer.state in (*HAS_ALL, galera.JOINED) and answer.ready is True
+
+
 def joined(facts: Facts, name: str) -> bool:
     """True if the machine is a member with all data, even if it is a donor at the moment."""
-    member = told(facts, name)
-    return member is not None and member.status == "Primary" and member.state in HAS_ALL and member.ready is True
+    return is_whole(told(facts, name))
 
 
 def in_a_cluster(facts: Facts, name: str) -> bool:
@@ -93,8 +105,28 @@ def silent(facts: Facts, name: str) -> bool:
 def lasts_s(_platform: Platform, facts: Facts, machine: Machine) -> float:
     """Given a machine whose database left the cluster, return for how many seconds more it can come back without a
     full copy of all data; see `rejoin.lasts_s`."""
-    there = [told(facts, other.name) for other in facts.of_tier(machine.tier) if joined(facts, other.name)]
-    return rejoin.lasts_s([member for member in there if member], machine.stamp.data if machine.stamp else "")
+    return rejoin.lasts_s(_with_all_data(facts, machine.tier), machine.stamp.data if machine.stamp else "")
+
+
+def returns(facts: Facts, machine: Machine) -> bool:
+    """True if a machine that slept may join beside another one.
+
+    Each needs a free donor that keeps what it missed, or Galera takes the writer. And all must agree quickly on who is
+    there: nobody writes meanwhile. See findings/galera-ignores-named-donors.sh and galera-joiners-stop-writes.sh.
+    """
+    if machine.stamp is None or not machine.stamp.data:
+        return False
+    there = _with_all_data(facts, machine.tier)
+    return len(there) >= galera.LEAST and all(
+        member.state == galera.SYNCED
+        and (member.resend_s or math.inf) <= RESEND_S
+        and rejoin.lasts_s([member], machine.stamp.data) > RETURN_S
+        for member in there
+    )
+
+
+def _with_all_data(facts: Facts, tier: str) -> list[Member]:
+    return [member for m in facts.of_tier(tier) if joined(facts, m.name) and (member := told(facts, m.name))]
 
 
 def in_service(answer: Member | Unknown) -> bool:

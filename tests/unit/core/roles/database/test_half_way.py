@@ -14,7 +14,7 @@ from thems_jobs.core.machines.life import ATTEMPTS
 from thems_jobs.core.plan import heads
 from thems_jobs.core.roles.database.cluster_model import _in_one_view, _synced
 from thems_jobs.core.roles.database.facts import Backend, Member, Proxy, Standing
-from thems_jobs.core.roles.database.galera import DONOR
+from thems_jobs.core.roles.database.galera import DONOR, JOINED
 from thems_jobs.core.roles.database.members import NEW, regrouped
 
 
@@ -405,3 +405,16 @@ def test_a_proxy_that_is_not_as_it_was_set_up_is_repaired_and_holds_nothing_else
     plan = plan_tiers(platform, facts, {"proxy": 2})
     assert [step.key for step in plan.steps] == [f"{do} shop-proxy-2" for do in ("converge", "check", "serve")]
     assert plan.refusals == ()
+
+
+@pytest.mark.parametrize(("ready", "brought_back"), [(True, False), (False, True)])
+def test_a_donor_that_catches_up_is_waited_for_and_not_repaired(ready: bool, brought_back: bool) -> None:
+    """Seen on MariaDB 11.8.9: both a donor and a new member pass through Joined, but only the donor is ready then."""
+    facts = while_one_joins(ALIKE, shop_db_3="down")
+    cluster = cluster_in(facts)
+    third = cluster.members["shop-db-3"]
+    assert isinstance(third, Member)
+    answers = {**cluster.members, "shop-db-3": replace(third, state=JOINED, ready=ready)}
+    plan = plan_tiers(platform_with_databases(), seeing(facts, cluster=replace(cluster, members=answers)), {"db": 5})
+    assert ("shop-db-3" in {step.target for step in plan.steps}) is brought_back
+    assert brought_back or {refusal.reference for refusal in plan.refusals} == {"galera-not-synced"}

@@ -13,7 +13,7 @@ from seeing import cluster_in, seeing
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.machines import model
 from thems_jobs.core.machines.ready import plan_ready, plan_with_ready, usable
-from thems_jobs.core.plan import Action
+from thems_jobs.core.plan import Action, heads
 from thems_jobs.core.platform import Platform
 from thems_jobs.core.roles.database import recovery, restoring
 from thems_jobs.core.roles.database.facts import Backup, Member, Standing
@@ -67,6 +67,41 @@ def test_an_event_starts_them_and_says_how_long_what_they_miss_is_kept(seed: int
     facts, _ = follow(platform, facts, lambda facts: plan_with_ready(platform, facts, {"db": 5}), random.Random(seed))
     assert len(members(facts)) == 5
     assert not any(machine.stamp.data for machine in facts.of_tier("db") if machine.stamp)
+
+
+def most_on_their_way(ready: int, target: int, **changes: object) -> int:
+    """Return how many machines may join at once for an event, if one member reports these changes."""
+    platform = with_ready(ready)
+    facts = facts_with_databases(platform)
+    facts = model.at_end(platform, facts, plan_ready(platform, facts))
+    cluster = cluster_in(facts)
+    third = replace(cluster.members["shop-db-3"], **changes)  # type: ignore[arg-type]
+    facts, most = seeing(facts, cluster=replace(cluster, members={**cluster.members, "shop-db-3": third})), 0
+    while (plan := plan_with_ready(platform, facts, {"db": target})).steps:
+        step = min(heads(plan, frozenset()), key=lambda step: step.action is Action.AWAIT_SYNC)  # data comes slowly
+        facts = model.after(platform, facts, plan, step)
+        most = max(most, sum(machine.joining for machine in facts.of_tier("db")))
+    assert len(members(facts)) == target
+    return most
+
+
+@pytest.mark.parametrize(
+    ("ready", "target", "changes", "most"),
+    [
+        (2, 5, {}, 2),
+        (4, 7, {}, 2),  # a third would get its data from the writer
+        (1, 5, {}, 1),  # the other needs a full copy
+        (2, 5, {"resend_s": 1.0}, 1),  # it has run since an earlier version
+        (2, 5, {"resend_s": None}, 1),
+        (2, 5, {"seqno": 9, "gcache_downto": 9}, 1),  # it no longer has what they missed
+        (2, 5, {"write_bytes_s": 1e7}, 1),  # ... or not for long
+        (2, 5, {"state": 2}, 1),  # it is giving its data to somebody
+    ],
+)
+def test_two_come_back_together_only_if_no_order_has_to_wait_for_it(
+    ready: int, target: int, changes: dict[str, object], most: int
+) -> None:
+    assert most_on_their_way(ready, target, **changes) == most
 
 
 @pytest.mark.parametrize(
