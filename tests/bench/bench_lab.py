@@ -11,8 +11,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
 from shop import Shop
 
@@ -35,25 +33,16 @@ class Bench:
     shop: Shop
 
     @contextmanager
-    def in_earlier_hands(self, tier: str) -> Iterator[Shop]:
+    def in_earlier_hands(self, *tiers: str) -> Iterator[Shop]:
         """Give the same platform to an earlier version, if EARLIER names its checkout, with its `.venv`.
 
-        It gets a template of its own: on one of ours it would have to install and set up what it misses.
+        It gets templates of its own: on ours it would have to install and set up what it misses.
         """
         checkout = os.environ.get("EARLIER")
         earlier = replace(self.shop, program=Path(checkout, ".venv/bin/thems-jobs")) if checkout else self.shop
-        earlier.run("template", "build", tier, "--yes")
+        earlier.run("template", "build", *tiers, "--yes")
         yield earlier
-        self.shop.run("template", "build", tier, "--yes")
-
-    def with_ready(self, **counts: int) -> Path:
-        """Return a platform file like the lab's that asks for so many machines that wait, by tier."""
-        platform = yaml.safe_load(self.shop.layout.platform.read_text())
-        for tier, count in counts.items():
-            platform["tiers"][tier]["ready"] = count
-        path = self.shop.layout.platform.with_name("platform-ready.yaml")  # beside it, as the files that it names are
-        path.write_text(yaml.safe_dump(platform))
-        return path
+        self.shop.run("template", "build", *tiers, "--yes")
 
     def control(self, do: str, **keys: Any) -> dict[str, Any]:
         return faults.ask(self.shop.layout.control, {"do": do, **keys})

@@ -69,7 +69,7 @@ def before(bench: Bench) -> Before:
 
 def test_an_event(bench: Bench, before: Before, scaled: Scaled, tell: Tell) -> None:
     bench.shop.scale_to(BEFORE)
-    platform = bench.with_ready(web=NEW)
+    platform = bench.shop.with_ready(web=NEW)
     bench.shop.run("make-ready", "--yes", platform=platform)
     seconds, run = scaled_by(bench.shop, platform)
     assert not clones(run)
@@ -85,7 +85,7 @@ def test_an_event(bench: Bench, before: Before, scaled: Scaled, tell: Tell) -> N
 
 
 def test_a_dead_web_machine(bench: Bench, before: Before, tell: Tell) -> None:
-    platform = bench.with_ready(web=1)
+    platform = bench.shop.with_ready(web=1)
     bench.shop.run("make-ready", "--yes", platform=platform)
     seconds = replaced_s(bench.shop, "web", platform)
     bench.expect_serving(BEFORE)
@@ -97,6 +97,40 @@ def test_a_dead_web_machine(bench: Bench, before: Before, tell: Tell) -> None:
     assert SHORT or ratio <= AIM_OF_DEAD
 
 
+@dataclass(frozen=True)
+class Grown:
+    """A cluster from three to five: seconds until all serve, and the longest time without an acknowledged order."""
+
+    seconds: float
+    gap_s: float
+    clones: list[str]
+
+
+def grown(shop: Shop, platform: Path | None = None) -> Grown:
+    """Scale the database for an event while orders are written; none may be refused or lost."""
+    time.sleep(LISTED_S)
+    with writing(shop.layout) as orders:
+        began = time.monotonic()
+        run = shop.run("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes", platform=platform)
+        seconds = time.monotonic() - began
+    assert not orders.refused
+    for vm in shop.tier("db"):
+        orders.expect_all_at(vm)
+    shop.run("scale", "--end", "test", "--yes")
+    return Grown(seconds, orders.longest_gap_s, clones(run))
+
+
+@pytest.fixture(scope="module")
+def grown_before(bench: Bench) -> Grown:
+    """The version before, with a cluster of its own: how fast one joins also depends on the members that are there."""
+    with bench.in_earlier_hands("proxy", "db") as earlier:
+        try:
+            earlier.run("provision", "proxy", "db", "--yes")
+            return grown(earlier)
+        finally:
+            DatabaseShop(earlier.layout, earlier.client, earlier.folder).remove_database()
+
+
 @pytest.fixture(scope="module")
 def database(bench: Bench) -> Iterator[DatabaseShop]:
     """The platform with a cluster of three behind two proxies."""
@@ -104,38 +138,24 @@ def database(bench: Bench) -> Iterator[DatabaseShop]:
         yield shop
 
 
-def test_a_database_from_three_to_five_under_writers(bench: Bench, database: DatabaseShop, tell: Tell) -> None:
-    wish = ("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes")
-
-    def timed(shop: Shop, platform: Path | None = None) -> tuple[float, Run]:
-        time.sleep(LISTED_S)
-        with writing(database.layout) as orders:
-            began = time.monotonic()
-            run = shop.run(*wish, platform=platform)
-            seconds = time.monotonic() - began
-        assert not orders.refused
-        for vm in database.tier("db"):
-            orders.expect_all_at(vm)
-        database.run("scale", "--end", "test", "--yes")
-        return seconds, run
-
-    with bench.in_earlier_hands("db") as earlier:
-        before, run = timed(earlier)
-    assert clones(run)
-    platform = bench.with_ready(db=2)
+def test_a_database_from_three_to_five_under_writers(grown_before: Grown, database: DatabaseShop, tell: Tell) -> None:
+    platform = database.with_ready(db=2)
     database.run("make-ready", "--yes", platform=platform)
-    after, run = timed(database, platform)
-    assert not clones(run)
+    before, after = grown_before, grown(database, platform)
+    assert before.clones
+    assert not after.clones
+    ratio = after.seconds / before.seconds
     tell(
-        f"database 3 → 5 under writers: {after:.0f} s with two ready, before {before:.0f} s: {after / before:.2f} ×; "
-        f"no order was refused; aim ≤ {AIM_OF_DATABASE:g}"
+        f"database 3 → 5 under writers: {after.seconds:.0f} s with two ready, before {before.seconds:.0f} s: "
+        f"{ratio:.2f} ×, aim ≤ {AIM_OF_DATABASE:g}; no order was refused, and they waited for {after.gap_s:.1f} s "
+        f"at most, before {before.gap_s:.1f} s"
     )
-    assert SHORT or after <= AIM_OF_DATABASE * before
+    assert SHORT or ratio <= AIM_OF_DATABASE
 
 
-def test_a_dead_database(bench: Bench, database: DatabaseShop, tell: Tell) -> None:
+def test_a_dead_database(database: DatabaseShop, tell: Tell) -> None:
     """The version before left it to a person."""
-    platform = bench.with_ready(db=1)
+    platform = database.with_ready(db=1)
     database.run("make-ready", "--yes", platform=platform)
     with writing(database.layout) as orders:
         seconds = replaced_s(database, "db", platform)
