@@ -2,8 +2,8 @@
 - name: Start the services that are not running
   ansible.builtin.raw: |
     set -e
+    systemctl enable --quiet --no-reload thems.target
     systemctl daemon-reload
-    systemctl enable --quiet thems.target
     services=$(systemctl show --property Upholds --value thems.target)
     systemctl list-units --all --plain --no-legend --state inactive,failed $services
     systemctl start thems.target $services

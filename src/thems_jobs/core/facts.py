@@ -344,7 +344,7 @@ class Facts:
     locks_at: float = 0.0  # when we last checked whether Proxmox has unlocked the machines that wait for it
     configurations: Mapping[str, str] = field(default_factory=dict)  # by tier: digest of the one it should have
     history: Mapping[str, float] = field(default_factory=dict)  # seconds by action, from the cluster's latest tasks
-    quickest: Mapping[str, float] = field(default_factory=dict)  # the same of the quickest of them
+    took: Mapping[str, frozenset[float]] = field(default_factory=dict)  # the same of each of them
     seen: Mapping[type, object] = field(default_factory=dict)  # what one role or job needs, by its class; see `of`
 
     def of(self, form: type[Seen]) -> Seen:

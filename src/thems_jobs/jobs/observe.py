@@ -36,9 +36,10 @@ from thems_jobs.jobs.images import templates_of_tiers
 from thems_jobs.jobs.machine_certificates import certificate_ends, with_certificates
 from thems_jobs.jobs.roles.all_roles import EFFECTS
 
-# Between two reads of the cluster's tasks, if one should have finished: the sooner, the shorter it usually takes, or,
-# if that is unknown or long over, the shorter it has been running.
-TASKS_POLL_S, TASKS_SOONEST_S, TASKS_LATE, TASKS_DUE = 2.0, 0.4, 0.25, 0.04
+# Between two reads of the cluster's tasks, if one may have finished: shortest at an age at which earlier ones ended,
+# otherwise a share of its age. An average would fit neither linked clones nor full ones.
+TASKS_POLL_S, TASKS_SOONEST_S, TASKS_LATE = 2.0, 0.4, 0.25
+TASKS_NEAR_S = 1.0  # Proxmox tells whole seconds
 TASKS_IDLE_POLL_S = 10.0  # and if none can have finished yet
 CLONE_SHOWS_S = 10.0  # by then, a requested clone is among the cluster's tasks, or never will be
 TASKS = {  # the wait for each kind of Proxmox task
@@ -134,7 +135,7 @@ def _everything(
         record_node=next((row.node for row in resources.vms if row.vmid == platform.proxmox.record_vmid), ""),
         configurations=clients.configurations,
         authorities=clients.authorities,
-        **({"history": before.history, "quickest": before.quickest} if before else _history(proxmox.tasks())),
+        **({"history": before.history, "took": before.took} if before else _history(proxmox.tasks())),
     )
     if before or (asked is not None and not cut_off):
         return _machines_themselves(platform, clients, facts, asked)
@@ -209,15 +210,15 @@ def _stays_locked(clients: Clients, left: Stranger) -> bool:
 
 
 def _history(tasks: Iterable[Task]) -> dict[str, Any]:
-    """Given the cluster's latest tasks, return how many seconds the kinds that we wait for took: on average, and at
-    least."""
+    """Given the cluster's latest tasks, return how many seconds the kinds that we wait for took: on average, and
+    each."""
     seconds: dict[str, list[float]] = {}
     for task in tasks:
         if task.kind in TASKS and task.ended_at is not None and not task.error:
             seconds.setdefault(TASKS[task.kind], []).append(task.ended_at - task.started_at)
     return {
         "history": {action: fmean(values) for action, values in seconds.items()},
-        "quickest": {action: min(values) for action, values in seconds.items()},
+        "took": {action: frozenset(values) for action, values in seconds.items()},
     }
 
 
@@ -355,18 +356,24 @@ def _why_lost(platform: Platform, facts: Facts, machine: Machine, tasks: Iterabl
 
 
 def _tasks_due(facts: Facts, waited: Mapping[str, Action]) -> bool:
-    """True if a task that we wait for may have finished, judging by how long it usually takes."""
+    """True if a task that we wait for may have finished, judging by how long earlier ones took."""
     since = facts.at - facts.polled_at
     for name, action in waited.items():
         machine = facts.machines.get(name)
         if machine is None:
             continue
-        runs_s, usual_s = facts.at - machine.run.task_at, facts.history.get(action, 0.0)
-        over, due = runs_s > 0.9 * facts.quickest.get(action, 0.0), runs_s < 1.2 * usual_s
-        soon_s = min(TASKS_POLL_S, max(TASKS_SOONEST_S, TASKS_DUE * usual_s if due else TASKS_LATE * runs_s))
-        if since >= (soon_s if over else TASKS_IDLE_POLL_S):
+        if since >= _poll_s(facts.at - machine.run.task_at, facts.took.get(action, ())):
             return True
     return False
+
+
+def _poll_s(runs_s: float, took_s: Collection[float]) -> float:
+    """Given a task's age, and how long earlier ones of its kind took, return how often to ask for it now."""
+    if any(abs(runs_s - seconds) <= TASKS_NEAR_S for seconds in took_s):
+        return TASKS_SOONEST_S
+    if runs_s < 0.9 * min(took_s, default=0.0):
+        return TASKS_IDLE_POLL_S
+    return min(TASKS_POLL_S, max(TASKS_SOONEST_S, TASKS_LATE * runs_s))
 
 
 def _task_of(clients: Clients, tasks: Mapping[str, Task], machine: Machine) -> Task | None:

@@ -76,7 +76,7 @@ def is_set_aside(facts: Facts, machine: Machine) -> bool:
 def _wait(platform: Platform, action: Action, name: str, slot: str = "") -> Step:
     limits = platform.timeouts
     reason, poll_s, deadline_s = {
-        Action.AWAIT_CLONE: ("Proxmox is cloning its disk", 1.0, limits.clone_s),
+        Action.AWAIT_CLONE: ("Proxmox is cloning its disk", 0.5, limits.clone_s),
         Action.AWAIT_SYNC: ("it is receiving the cluster's data", 0.5, limits.sync_s),
         Action.AWAIT_DRAIN: ("its users are finishing their requests", 1.0, limits.drain_s),
         Action.AWAIT_LINES: ("its last log lines are on their way", 1.0, 2 * LINES_S),

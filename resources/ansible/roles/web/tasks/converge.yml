@@ -12,16 +12,6 @@
   register: web_hosts
   changed_when: web_hosts.stdout | length > 0
 
-- name: Set the number of PHP workers
-  ansible.builtin.import_role:
-    name: base
-    tasks_from: files
-  vars:
-    base_files:
-      - path: /etc/thems-php/shop.conf
-        text: "{{ lookup('template', 'pool.conf.j2') }}"
-    base_files_notify: Renew the shop's PHP
-
 - name: Tell WordPress where it is, and give it its secrets
   ansible.builtin.include_role:
     name: base
