@@ -326,3 +326,11 @@ def test_who_is_asked_by_a_session_past_the_proxies_is_not_quiet(world: World) -
     assert isinstance(member, Member)
     used = replace(cluster, members={**cluster.members, "shop-db-3": replace(member, connections=1)})
     assert not quiet(seeing(world.facts, cluster=used), "shop-db-3")
+
+
+@pytest.mark.parametrize(("falls_by", "well"), [(0, True), (1, True), (2, False)])
+def test_one_on_its_way_may_arrive_while_another_leaves(world: World, falls_by: int, well: bool) -> None:
+    facts = without(facts_with_databases(PLATFORM, count=4), "shop-db-4")
+    fourth = replace(facts.machines["shop-db-4"], joining=True)
+    world.facts, world.falls_by = replace(facts, machines={**world.facts.machines, fourth.name: fourth}), falls_by
+    assert (world.leaves("shop-db-3") is None) is well

@@ -58,14 +58,14 @@ class DatabaseMonitor:
         if self.settings is None or tier_of(self.world.platform, vm.name) != self.settings.tier:
             return ""
         others = [other for other in self.world.vms.values() if other is not vm and other.database.asked]
-        pair = what == "join" and len(others) == 1 and all(map(self._was_ready, (vm, *others)))
+        pair = len(others) == 1 and all(map(self._was_ready, (vm, *others)))
         if what in ("join", "leave") and others and not pair:
             return f"{what} of {vm.name} while {', '.join(other.name for other in others)} joins"
         return self._used(vm) or self._not_copied(vm) if what in ("leave", "shutdown") else ""
 
     @staticmethod
     def _was_ready(vm: Vm) -> bool:
-        """Two such may join together: they waited switched off, and lack only what the members keep."""
+        """Two such may join, or give that up, together: they slept, and lack only what the members keep."""
         stamp = read_stamp(vm.description)
         return vm.database.slept and stamp is not None and stamp.data != ""
 

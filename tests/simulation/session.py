@@ -447,6 +447,9 @@ class DatabasesOfRun:
     def bootstrap(self, name: str, address: str, standing: Standing, absent: Sequence[str]) -> None:
         self._session.write(lambda: self._programs.bootstrap(name, address, standing, absent))
 
+    def await_upgrade(self, address: str) -> None:
+        self.show(address, address)
+
     def leave(self, name: str, address: str) -> Standing:
         return self._session.write(lambda: self._programs.leave(name, address))
 

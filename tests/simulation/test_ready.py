@@ -357,3 +357,9 @@ def test_databases_that_slept_too_long_get_their_full_copies_one_at_a_time() -> 
     schedule.clock.pass_by(4 * HOUR_S)
     steps = [step.action for step in done(schedule, sale(schedule)).steps]
     assert [action for action in steps if action in ("clone", "join", "serve")] == ["join", "serve"] * 2
+
+
+def test_killed_at_any_effect_an_event_of_databases_can_be_given_up() -> None:
+    for schedule in killed(members_ready, sale, 6):
+        done(schedule, scale_wish(schedule.platform, scale.Parameters(end="sale")))
+        assert len(schedule.world.galera.members) == 3

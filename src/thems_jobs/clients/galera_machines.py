@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 PROGRAM = "/usr/local/sbin/thems-galera"
 TIMEOUT_S = 90.0  # it waits up to 60 s for the first member of a cluster
 STOP_S = 900.0  # the program's own limit for a clean stop
+UPGRADE_S = 60  # of the system tables; it usually takes three seconds
 RESTORE_S = 6 * 3600.0  # a large database over a slow network
 RECOVER_S = 660.0  # for reading the log of a database that was killed
 UNEXPECTED = 9  # its exit code when things are not as we expect
@@ -58,6 +59,14 @@ class GaleraMachines:
     def forbid_bootstrap(self, name: str, address: str) -> None:
         """Make sure that the member's next start joins others."""
         self._do(name, address, ["forbid-bootstrap"])
+
+    def await_upgrade(self, address: str) -> None:
+        """Wait, for a minute at most, while Debian's script upgrades the system tables. Raise Unreachable.
+
+        It does so after every full copy (findings/mariadb-upgrades-after-a-copy.sh). If the server stops meanwhile, all
+        of that is done again at its next start, which may be for an event.
+        """
+        self._ssh.run(address, ["timeout", str(UPGRADE_S), "pidwait", "--exact", "debian-start"], timeout_s=TIMEOUT_S)
 
     def leave(self, name: str, address: str) -> Standing:
         """Stop a member cleanly, so that it stays stopped after a boot; return its state."""

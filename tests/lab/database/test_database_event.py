@@ -2,11 +2,14 @@
 
 import hashlib
 import json
+import signal
 
 import pytest
 from database_shop import DatabaseShop
 from orders import writing
-from shop import later
+from shop import kill_when, later
+
+from waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(900)]
 
@@ -34,12 +37,12 @@ def test_an_event_takes_database_and_web_in_one_plan_and_no_order_is_lost(shop: 
     shop.health()
 
 
-def test_two_databases_that_slept_come_back_together_with_only_what_they_missed(shop: DatabaseShop) -> None:
+def test_two_databases_that_slept_come_back_with_only_what_they_missed(shop: DatabaseShop) -> None:
     platform = shop.with_ready(db=2)
     shop.run("make-ready", "--yes", platform=platform)
     with writing(shop.layout) as orders:
         up = shop.run("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes", platform=platform)
-    assert [action for action, _ in up.steps if action in ("clone", "join", "serve")] == ["join"] * 2 + ["serve"] * 2
+    assert [action for action, _ in up.steps if action in ("clone", "join")] == ["join"] * 2
     assert not orders.refused, orders.refused[:3]
     for vm in [vm for vm in shop.tier("db") if ("join", vm.name) in up.steps]:
         orders.expect_all_at(vm)
@@ -47,6 +50,20 @@ def test_two_databases_that_slept_come_back_together_with_only_what_they_missed(
         upgraded_at = shop.ssh(vm, "sudo find /var/lib/mysql/mariadb_upgrade_info -size +0 -printf %T@")
         assert float(upgraded_at) < orders.run, "its system tables were upgraded while people waited"
     shop.do("scale", "--end", "test", "--yes")
+
+
+def test_an_event_that_is_killed_while_two_databases_join_can_be_given_up(shop: DatabaseShop) -> None:
+    platform = shop.with_ready(db=2)
+    shop.run("make-ready", "--yes", platform=platform)
+    both = kill_when(lambda run: [action for action, _ in run.steps].count("join") == 2)
+    with writing(shop.layout) as orders:
+        wish = ("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes")
+        assert shop.start(*wish, platform=platform, on_step=both).wait().code == -signal.SIGKILL
+        eventually(lambda: shop.start("scale", "--end", "test", "--plan").wait().code == 0, "gates stay closed", 60)
+        shop.do("scale", "--end", "test", "--yes")
+    assert not orders.refused, orders.refused[:3]
+    assert len(shop.tier("db")) == 3
+    shop.health()
 
 
 def expect_backup(shop: DatabaseShop, member: str) -> None:

@@ -191,15 +191,17 @@ def _of_tier(platform: Platform, facts: Facts, uses: Uses, name: str, count: int
 
 
 def _one_joins(steps: Sequence[Step]) -> list[Order]:
-    """Given the steps of machines that join a cluster only for its data, let one join when the one before has left."""
+    """Given the steps of machines that join a cluster only for its data, let one join when the one before has left.
+
+    A killed event may have left two on their way: they leave one after the other, once both have arrived.
+    """
     joins = {step.target: step.key for step in steps if step.action is Action.JOIN}
     leaves = {step.target: step.key for step in steps if step.action is Action.LEAVE}
     names = sorted(leaves, key=lambda name: (name in joins, number_of(name)))
-    return [
-        Order(frozenset({joins[name]}), frozenset({leaves[before]}))
-        for before, name in pairwise(names)
-        if name in joins
-    ]
+    arrivals = frozenset(step.key for step in steps if step.action is Action.AWAIT_SYNC and step.target not in joins)
+    first = leaves | joins
+    in_turn = [Order(frozenset({first[name]}), frozenset({leaves[before]})) for before, name in pairwise(names)]
+    return [Order(frozenset(leaves.values()), arrivals), *in_turn]
 
 
 def _with_gates(platform: Platform, facts: Facts, uses: Uses, part: Part) -> Part:

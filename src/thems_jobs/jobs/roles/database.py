@@ -286,6 +286,7 @@ def leave(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
     databases, machine = database_clients(clients), facts.machines[step.target]
     if machine.name in writers(facts):
         raise Transient(machine.name, "it is still the writer: that must be handed over first.")
+    databases.machines.await_upgrade(machine.address)
     addresses = {other.name: other.address for other in _present(platform, facts, machine.name)}
     staying = databases.members.members({**addresses, machine.name: machine.address}, 0.0)
     own = staying.pop(machine.name)
@@ -294,24 +295,27 @@ def leave(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
     if isinstance(own, Member):
         databases.members.reject_queries(machine.name, machine.address, on=True)
     left = databases.machines.leave(machine.name, machine.address)
-    _await_size(clients, machine.name, addresses, size_without(own, staying))
+    # A killed run may have left another one on its way, which the members may count or not.
+    coming = sum(other.joining for other in machines_of(platform, facts) if other.name != machine.name)
+    least = len(staying) if coming else size_without(own, staying)
+    _await_size(clients, machine.name, addresses, range(least, least + coming + 1))
     return {"joining": False, "data": position(left.uuid, left.seqno)}
 
 
-def _await_size(clients: Clients, left: str, addresses: Mapping[str, str], expected: int) -> None:
+def _await_size(clients: Clients, left: str, addresses: Mapping[str, str], expected: range) -> None:
     """Raise EffectFailed unless all these members soon count the expected number after one has left."""
     deadline = clients.clock.now() + NEW_VIEW_S
     while True:
         answers = database_clients(clients).members.members(addresses, 0.0)
         sizes = {name: answer.size if isinstance(answer, Member) else None for name, answer in answers.items()}
-        if set(sizes.values()) <= {expected}:
+        if set(sizes.values()) <= set(expected):
             return
         if clients.clock.now() > deadline:
             break
         clients.clock.wait([], POLL_S)
     seen = ", ".join(f"{name} counts {size or 'nobody'}" for name, size in sorted(sizes.items()))
     raise EffectFailed(
-        left, f"it has left, so there should be {expected} members, but {seen}.",
+        left, f"it has left, so there should be {' or '.join(map(str, expected))} members, but {seen}.",
         "Run thems-jobs galera-health before you do anything else.", "galera-size",
     )  # fmt: skip
 

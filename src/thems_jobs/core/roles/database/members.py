@@ -116,6 +116,9 @@ def returns(facts: Facts, machine: Machine) -> bool:
     """
     if machine.stamp is None or not machine.stamp.data:
         return False
+    standing = facts.of(Databases).standings.get(machine.name)
+    if isinstance(standing, Standing) and standing.uuid != rejoin.read_position(machine.stamp.data)[0]:
+        return False  # an earlier attempt has cost it its data
     there = _with_all_data(facts, machine.tier)
     return len(there) >= galera.LEAST and all(
         member.state == galera.SYNCED

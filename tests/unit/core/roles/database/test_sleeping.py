@@ -17,6 +17,7 @@ from thems_jobs.core.plan import Action, heads
 from thems_jobs.core.platform import Platform
 from thems_jobs.core.roles.database import recovery, restoring
 from thems_jobs.core.roles.database.facts import Backup, Member, Standing
+from thems_jobs.core.roles.database.members import NEW
 from thems_jobs.core.roles.database.rejoin import lasts_s
 
 HOUR_S = 3600.0
@@ -178,3 +179,28 @@ def test_a_recovery_from_older_data_than_one_that_sleeps_has_is_refused() -> Non
     down = seeing(facts, cluster=replace(cluster_in(facts), members={}, arriving={}), standings=silent)
     refused = recovery.plan(with_ready(1), down, "shop-db-1").refusals
     assert [(refusal.reference, refusal.subject) for refusal in refused] == [("recovery-newer-data", "shop-db-4")]
+
+
+def begun(*keys: str) -> Facts:
+    """Facts of an event for two machines that were ready: both have booted, and then these steps were done."""
+    platform = with_ready(2)
+    facts = facts_with_databases(platform)
+    facts = model.at_end(platform, facts, plan_ready(platform, facts))
+    for key in (*(f"{action} shop-db-{n}" for action in ("recall", "start", "await-boot") for n in (4, 5)), *keys):
+        plan = plan_with_ready(platform, facts, {"db": 5})
+        facts = model.after(platform, facts, plan, next(step for step in heads(plan, frozenset()) if step.key == key))
+    return facts
+
+
+@pytest.mark.parametrize("lost", ["", "shop-db-4", "shop-db-5"])
+def test_one_that_has_lost_its_data_since_its_sleep_joins_alone(lost: str) -> None:
+    facts = seeing(begun("join shop-db-4"), standings={lost: Standing(lost == "shop-db-4", NEW, -1, "none")})
+    now = {step.key for step in heads(plan_with_ready(with_ready(2), facts, {"db": 5}), frozenset())}
+    assert ("join shop-db-5" in now) is (not lost)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_two_that_a_killed_event_has_left_on_their_way_go_back_to_sleep_one_at_a_time(seed: int) -> None:
+    platform, facts = with_ready(2), begun("join shop-db-4", "join shop-db-5")
+    _, done = follow(platform, facts, lambda facts: plan_ready(platform, facts), random.Random(seed))
+    assert order(done, "await-sync shop-db-5", "leave shop-db-4", "leave shop-db-5")
