@@ -393,7 +393,8 @@ def test_each_machine_tells_its_own_trouble(roles: Roles) -> None:
     errors = roles.ansible.converge(roles.hosts([broken, well]), roles.variables("balancer"))
     roles.does(broken, "rm /etc/keepalived && mv /etc/keepalived.away /etc/keepalived")
     assert list(errors) == [broken.name]
-    assert errors[broken.name].startswith("task 'Configure keepalived' failed: "), errors
+    assert errors[broken.name].startswith("""task "Write the machine's own files" failed: """), errors
+    assert "/etc/keepalived/keepalived.conf" in errors[broken.name]
     assert roles.ansible.converge(roles.hosts([broken, well]), roles.variables("balancer")) == {}
 
 
