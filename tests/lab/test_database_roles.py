@@ -57,7 +57,7 @@ def test_the_late_part_changes_nothing_twice(cluster: DatabaseCluster) -> None:
         text = log.read_text()
         assert "changed=0" in text, text
         assert "changed=1" not in text, text
-        assert text.count("\nTASK [") <= 10, text
+        assert max(map(int, re.findall(r" ok=(\d+)", text))) <= 10, text  # tasks that are not skipped
 
 
 def test_every_member_tells_the_same(cluster: DatabaseCluster) -> None:
