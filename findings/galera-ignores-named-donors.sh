@@ -22,12 +22,12 @@ mkdir -p "$root/proc" && mount -t proc proc "$root/proc"
 ask() { chroot "$root" mariadb --no-defaults --socket="/$1/socket" -BN -e "$2" 2>/dev/null || true; }
 start() { # number of the node, and perhaps its donor
     chroot "$root" mariadbd --no-defaults --user=mysql --datadir="/$1" --socket="/$1/socket" --pid-file="/$1/pid" \
-        --port="4510$1" --bind-address=127.0.0.1 --binlog-format=ROW --innodb-autoinc-lock-mode=2 --wsrep-on=ON \
+        --port="2510$1" --bind-address=127.0.0.1 --binlog-format=ROW --innodb-autoinc-lock-mode=2 --wsrep-on=ON \
         --innodb-buffer-pool-size=64M --wsrep-provider=/usr/lib/galera/libgalera_smm.so \
-        --wsrep-cluster-address="gcomm://$([ "$1" = 1 ] || echo 127.0.0.1:45201,127.0.0.1:45202,127.0.0.1:45203)" \
+        --wsrep-cluster-address="gcomm://$([ "$1" = 1 ] || echo 127.0.0.1:25201,127.0.0.1:25202,127.0.0.1:25203)" \
         --wsrep-node-name="$1" --wsrep-node-address=127.0.0.1 --wsrep-sst-method=rsync --wsrep-sst-donor="${2:-}" \
-        --wsrep-sst-receive-address="127.0.0.1:4540$1" \
-        --wsrep-provider-options="gmcast.listen_addr=tcp://127.0.0.1:4520$1; ist.recv_addr=127.0.0.1:4530$1" \
+        --wsrep-sst-receive-address="127.0.0.1:2540$1" \
+        --wsrep-provider-options="gmcast.listen_addr=tcp://127.0.0.1:2520$1; ist.recv_addr=127.0.0.1:2530$1" \
         >>"$root/$1.log" 2>&1 &
 }
 synced() {

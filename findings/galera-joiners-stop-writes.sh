@@ -4,7 +4,7 @@
 # One expects that adding members costs those that serve next to nothing, above all if the new ones have almost all data. But
 # nobody writes while all agree on who is there; and while they agree on the first, they turn the second away, and wait for it
 # when it knocks again. Most of that time, they wait for their own timers: with evs.keepalive_period and
-# evs.join_retrans_period at 0.1 s instead of 1 s, even two at once stop writes for less than a second.
+# evs.join_retrans_period at 0.1 s from the start, even two at once stop writes for less than a second.
 # Needs root and mmdebstrap, 700 MB in a temporary folder, and about five minutes.
 set -eu
 version=1:11.8.9+ds-0+deb13u1
@@ -24,12 +24,12 @@ mkdir -p "$root/proc" && mount -t proc proc "$root/proc"
 ask() { chroot "$root" mariadb --no-defaults --socket="/$1/socket" -BN -e "$2" 2>/dev/null || true; }
 start() { # number of the node
     chroot "$root" mariadbd --no-defaults --user=mysql --datadir="/$1" --socket="/$1/socket" --pid-file="/$1/pid" \
-        --port="4510$1" --bind-address=127.0.0.1 --binlog-format=ROW --innodb-autoinc-lock-mode=2 --wsrep-on=ON \
+        --port="2510$1" --bind-address=127.0.0.1 --binlog-format=ROW --innodb-autoinc-lock-mode=2 --wsrep-on=ON \
         --innodb-buffer-pool-size=64M --wsrep-provider=/usr/lib/galera/libgalera_smm.so \
-        --wsrep-cluster-address="gcomm://$([ "$1" = 1 ] || echo 127.0.0.1:45201,127.0.0.1:45202,127.0.0.1:45203)" \
+        --wsrep-cluster-address="gcomm://$([ "$1" = 1 ] || echo 127.0.0.1:25201,127.0.0.1:25202,127.0.0.1:25203)" \
         --wsrep-node-name="$1" --wsrep-node-address=127.0.0.1 --wsrep-sst-method=rsync \
-        --wsrep-sst-receive-address="127.0.0.1:4540$1" \
-        --wsrep-provider-options="gmcast.listen_addr=tcp://127.0.0.1:4520$1; ist.recv_addr=127.0.0.1:4530$1; $timers" \
+        --wsrep-sst-receive-address="127.0.0.1:2540$1" \
+        --wsrep-provider-options="gmcast.listen_addr=tcp://127.0.0.1:2520$1; ist.recv_addr=127.0.0.1:2530$1; $timers" \
         >>"$root/$1.log" 2>&1 &
 }
 synced() {
@@ -41,12 +41,15 @@ synced() {
         sleep 0.2
     done
 }
-leave() { # clean, so that each comes back with what it missed
-    for node in 4 5; do
+stop() { # cleanly, so that each comes back with what it missed
+    for node in "$@"; do
         process=$(cat "$root/$node/pid")
         kill "$process"
         while kill -0 "$process" 2>/dev/null; do sleep 0.2; done
     done
+}
+leave() {
+    stop 4 5
     sleep 2
     ask 1 "TRUNCATE test.written"
     sleep 1
@@ -66,8 +69,11 @@ for node in 1 2 3 4 5; do
 done
 echo "version: $(ask 1 "SELECT VERSION()"), Galera $(ask 1 "SHOW STATUS LIKE 'wsrep_provider_version'" | cut -f 2)"
 ask 1 "CREATE DATABASE IF NOT EXISTS test; CREATE TABLE test.written (at DATETIME(6) PRIMARY KEY)"
-yes "INSERT IGNORE INTO test.written VALUES (SYSDATE(6)); DO SLEEP(0.02);" |
-    chroot "$root" mariadb --no-defaults --socket=/1/socket >/dev/null 2>&1 &
+write() {
+    yes "INSERT IGNORE INTO test.written VALUES (SYSDATE(6)); DO SLEEP(0.02);" |
+        chroot "$root" mariadb --no-defaults --socket=/1/socket >/dev/null 2>&1 &
+}
+write
 
 both() { # seconds between their starts
     leave
@@ -91,7 +97,12 @@ for apart in 0.3 0.6 0.9 1.2 1.5; do
     together="$together $(longest)"
 done
 timers='evs.keepalive_period=PT0.1S; evs.join_retrans_period=PT0.1S'
-for node in 1 2 3; do ask $node "SET GLOBAL wsrep_provider_options = '$timers'"; done
+stop 5 4 3 2 1
+for node in 1 2 3 4 5; do
+    start $node
+    synced $node
+done
+write
 for apart in 0.3 0.6 0.9 1.2 1.5; do
     both $apart
     quick="$quick $(longest)"

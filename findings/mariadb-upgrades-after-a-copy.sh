@@ -28,11 +28,11 @@ start() { # name, number, how data is copied, whom it joins
     chroot "$root" mariadb-install-db --no-defaults --user=mysql --datadir="/$1" \
         --auth-root-authentication-method=normal --force >/dev/null 2>&1
     chroot "$root" mariadbd --no-defaults --user=mysql --datadir="/$1" --socket="/$1/socket" --pid-file="/$1/pid" \
-        --port="4510$2" --bind-address=127.0.0.1 --binlog-format=ROW --innodb-autoinc-lock-mode=2 --wsrep-on=ON \
+        --port="2510$2" --bind-address=127.0.0.1 --binlog-format=ROW --innodb-autoinc-lock-mode=2 --wsrep-on=ON \
         --wsrep-provider=/usr/lib/galera/libgalera_smm.so --wsrep-cluster-address="gcomm://$4" \
         --wsrep-node-name="$1" --wsrep-node-address=127.0.0.1 --wsrep-sst-method="$3" --wsrep-sst-auth=root: \
-        --wsrep-sst-receive-address="127.0.0.1:4540$2" \
-        --wsrep-provider-options="gmcast.listen_addr=tcp://127.0.0.1:4520$2; ist.recv_addr=127.0.0.1:4530$2" \
+        --wsrep-sst-receive-address="127.0.0.1:2540$2" \
+        --wsrep-provider-options="gmcast.listen_addr=tcp://127.0.0.1:2520$2; ist.recv_addr=127.0.0.1:2530$2" \
         >"$root/$1.log" 2>&1 &
     servers="$! $servers"
     began=$(date +%s)
@@ -44,7 +44,7 @@ start() { # name, number, how data is copied, whom it joins
 }
 start first 1 mariabackup ""
 echo "version: $(ask first "SELECT VERSION()")"
-start copied 2 mariabackup 127.0.0.1:45201
+start copied 2 mariabackup 127.0.0.1:25201
 wanted() {
     if chroot "$root" mariadb-upgrade --no-defaults --socket="/$1/socket" --check-if-upgrade-is-needed >&2; then
         echo yes
