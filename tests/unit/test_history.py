@@ -6,7 +6,7 @@ from core.platforms import make_platform, sound_facts
 
 from thems_jobs.clients.proxmox import Task
 from thems_jobs.core.record import Record
-from thems_jobs.jobs.observe import _history, _poll_s
+from thems_jobs.jobs.task_times import history, poll_s
 
 
 def task(kind: str, seconds: float | None, error: str = "") -> Task:
@@ -16,7 +16,7 @@ def task(kind: str, seconds: float | None, error: str = "") -> Task:
 def test_expected_seconds_come_from_tasks_that_ended_well_and_our_own_measurements_win() -> None:
     tasks = [task("qmclone", 10), task("qmclone", 20), task("qmclone", 500, "got signal 9"), task("qmclone", None),
              task("qmdestroy", 4), task("vzdump", 900)]  # fmt: skip
-    found = _history(tasks)
+    found = history(tasks)
     assert {action: min(seconds) for action, seconds in found["took"].items()} == {
         "await-clone": 10.0,
         "await-destroy": 4.0,
@@ -28,4 +28,4 @@ def test_expected_seconds_come_from_tasks_that_ended_well_and_our_own_measuremen
 
 def test_a_task_is_asked_for_most_often_when_earlier_ones_ended_however_different_they_were() -> None:
     ages_s = (1, 5, 12, 19.5, 20.5, 60, 90)
-    assert [_poll_s(age_s, {5, 20, 90}) for age_s in ages_s] == [10, 0.4, 2, 0.4, 0.4, 2, 0.4]
+    assert [poll_s(age_s, {5, 20, 90}) for age_s in ages_s] == [10, 0.4, 2, 0.4, 0.4, 2, 0.4]

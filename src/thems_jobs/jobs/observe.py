@@ -5,7 +5,6 @@ Requests are not free for the cluster, so tasks are read for all machines at onc
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
-from statistics import fmean
 from typing import Any
 
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig, VmRow
@@ -35,16 +34,9 @@ from thems_jobs.jobs.clients import Clients
 from thems_jobs.jobs.images import templates_of_tiers
 from thems_jobs.jobs.machine_certificates import certificate_ends, with_certificates
 from thems_jobs.jobs.roles.all_roles import EFFECTS
+from thems_jobs.jobs.task_times import TASKS_IDLE_POLL_S, history, tasks_due
 
-# Between two reads of the cluster's tasks, if one may have finished: shortest at an age at which earlier ones ended,
-# otherwise a share of its age. An average would fit neither linked clones nor full ones.
-TASKS_POLL_S, TASKS_SOONEST_S, TASKS_LATE = 2.0, 0.4, 0.25
-TASKS_NEAR_S = 1.0  # Proxmox tells whole seconds
-TASKS_IDLE_POLL_S = 10.0  # and if none can have finished yet
 CLONE_SHOWS_S = 10.0  # by then, a requested clone is among the cluster's tasks, or never will be
-TASKS = {  # the wait for each kind of Proxmox task
-    "qmclone": Action.AWAIT_CLONE, "qmshutdown": Action.AWAIT_STOP, "qmdestroy": Action.AWAIT_DESTROY,
-}  # fmt: skip
 
 
 def observe(
@@ -135,7 +127,7 @@ def _everything(
         record_node=next((row.node for row in resources.vms if row.vmid == platform.proxmox.record_vmid), ""),
         configurations=clients.configurations,
         authorities=clients.authorities,
-        **({"history": before.history, "took": before.took} if before else _history(proxmox.tasks())),
+        **({"history": before.history, "took": before.took} if before else history(proxmox.tasks())),
     )
     if before or (asked is not None and not cut_off):
         return _machines_themselves(platform, clients, facts, asked)
@@ -207,19 +199,6 @@ def _stays_locked(clients: Clients, left: Stranger) -> bool:
     """Given a VM that a failed clone seems to have left, return whether it is still unchanged."""
     config = clients.proxmox.config(left.node, left.vmid)
     return config is not None and (config.lock == "clone" or left.why == OLD_NAMESAKE)
-
-
-def _history(tasks: Iterable[Task]) -> dict[str, Any]:
-    """Given the cluster's latest tasks, return how many seconds the kinds that we wait for took: on average, and
-    each."""
-    seconds: dict[str, list[float]] = {}
-    for task in tasks:
-        if task.kind in TASKS and task.ended_at is not None and not task.error:
-            seconds.setdefault(TASKS[task.kind], []).append(task.ended_at - task.started_at)
-    return {
-        "history": {action: fmean(values) for action, values in seconds.items()},
-        "took": {action: frozenset(values) for action, values in seconds.items()},
-    }
 
 
 def _unchanged(platform: Platform, before: Facts, rows: Iterable[VmRow]) -> dict[int, Machine]:
@@ -311,7 +290,7 @@ def _follow_tasks(platform: Platform, clients: Clients, facts: Facts, look: Look
         for name in look.touched
         if (machine := facts.machines.get(name)) and not machine.exists and not machine.run.task
     ]
-    if not unclear and not _tasks_due(facts, waited):
+    if not unclear and not tasks_due(facts, waited):
         return facts
     facts = replace(facts, polled_at=facts.at)
     tasks = {task.upid: task for task in clients.proxmox.tasks()} if names else {}
@@ -353,27 +332,6 @@ def _why_lost(platform: Platform, facts: Facts, machine: Machine, tasks: Iterabl
         return ""
     ours = [task for task in tasks if task.kind == "qmclone" and task.user == platform.proxmox.token_id]
     return "" if any(task.ended_at is None for task in ours) else CLONE_LOST
-
-
-def _tasks_due(facts: Facts, waited: Mapping[str, Action]) -> bool:
-    """True if a task that we wait for may have finished, judging by how long earlier ones took."""
-    since = facts.at - facts.polled_at
-    for name, action in waited.items():
-        machine = facts.machines.get(name)
-        if machine is None:
-            continue
-        if since >= _poll_s(facts.at - machine.run.task_at, facts.took.get(action, ())):
-            return True
-    return False
-
-
-def _poll_s(runs_s: float, took_s: Collection[float]) -> float:
-    """Given a task's age, and how long earlier ones of its kind took, return how often to ask for it now."""
-    if any(abs(runs_s - seconds) <= TASKS_NEAR_S for seconds in took_s):
-        return TASKS_SOONEST_S
-    if runs_s < 0.9 * min(took_s, default=0.0):
-        return TASKS_IDLE_POLL_S
-    return min(TASKS_POLL_S, max(TASKS_SOONEST_S, TASKS_LATE * runs_s))
 
 
 def _task_of(clients: Clients, tasks: Mapping[str, Task], machine: Machine) -> Task | None:
