@@ -4,8 +4,8 @@
 # One expects that adding members costs those that serve next to nothing, above all if the new ones have almost all data. But
 # nobody writes while all agree on who is there; and while they agree on the first, they turn the second away, and wait for it
 # when it knocks again. Most of that time, they wait for their own timers: with evs.keepalive_period and
-# evs.join_retrans_period at 0.1 s from the start, even two at once stop writes for less than a second.
-# Needs root and mmdebstrap, 700 MB in a temporary folder, and about five minutes.
+# evs.join_retrans_period at 0.1 s from the start, even two at once mostly stop writes for half a second.
+# Needs root and mmdebstrap, 700 MB in a temporary folder, and about six minutes.
 set -eu
 version=1:11.8.9+ds-0+deb13u1
 root=$(mktemp -d) timers=
@@ -59,22 +59,20 @@ longest() { # seconds without a write
            FROM test.written) AS gaps"
 }
 
-for node in 1 2 3 4 5; do
-    mkdir "$root/$node"
-    chroot "$root" chown mysql "/$node"
-    chroot "$root" mariadb-install-db --no-defaults --user=mysql --datadir="/$node" \
-        --auth-root-authentication-method=normal --force >/dev/null 2>&1
-    start $node
-    synced $node
-done
-echo "version: $(ask 1 "SELECT VERSION()"), Galera $(ask 1 "SHOW STATUS LIKE 'wsrep_provider_version'" | cut -f 2)"
-ask 1 "CREATE DATABASE IF NOT EXISTS test; CREATE TABLE test.written (at DATETIME(6) PRIMARY KEY)"
-write() {
+cluster() { # a new one, and somebody who writes to it
+    for node in 1 2 3 4 5; do
+        rm -rf "${root:?}/$node"
+        mkdir "$root/$node"
+        chroot "$root" chown mysql "/$node"
+        chroot "$root" mariadb-install-db --no-defaults --user=mysql --datadir="/$node" \
+            --auth-root-authentication-method=normal --force >/dev/null 2>&1
+        start $node
+        synced $node
+    done
+    ask 1 "CREATE DATABASE IF NOT EXISTS test; CREATE TABLE test.written (at DATETIME(6) PRIMARY KEY)"
     yes "INSERT IGNORE INTO test.written VALUES (SYSDATE(6)); DO SLEEP(0.02);" |
         chroot "$root" mariadb --no-defaults --socket=/1/socket >/dev/null 2>&1 &
 }
-write
-
 both() { # seconds between their starts
     leave
     start 4
@@ -84,6 +82,9 @@ both() { # seconds between their starts
     synced 5
     sleep 1
 }
+
+cluster
+echo "version: $(ask 1 "SELECT VERSION()"), Galera $(ask 1 "SHOW STATUS LIKE 'wsrep_provider_version'" | cut -f 2)"
 alone='' together='' quick=''
 for apart in 0.3 0.6 0.9 1.2 1.5; do
     leave
@@ -98,11 +99,7 @@ for apart in 0.3 0.6 0.9 1.2 1.5; do
 done
 timers='evs.keepalive_period=PT0.1S; evs.join_retrans_period=PT0.1S'
 stop 5 4 3 2 1
-for node in 1 2 3 4 5; do
-    start $node
-    synced $node
-done
-write
+cluster
 for apart in 0.3 0.6 0.9 1.2 1.5; do
     both $apart
     quick="$quick $(longest)"
