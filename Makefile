@@ -2,9 +2,13 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 PYTEST := .venv/bin/pytest
+# pytest enters the sandbox by itself. Other tools are started in it.
+SANDBOX := python3 $(CURDIR)/tests/sandbox.py
 SEEDS ?= 20000
 LAB_CACHE ?= $(CURDIR)/.cache/lab
 export THEMS_LAB_CACHE := $(LAB_CACHE)
+# The downloads of pip and uv stay in the checkout, too.
+export XDG_CACHE_HOME := $(CURDIR)/.cache
 # If this is set, every single command compiles all modules anew, which takes most of its time.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -16,7 +20,7 @@ demo: ## watch a shop platform being scaled for an event, on real machines (root
 
 # Machines wait most of the time, so the lab's tests run beside all others. What a part says comes when it has ended, and all
 # end, whichever fails.
-PARTS := test-lab check test-fast test-clients test-payu test-groovy test-simulation test-jenkins
+PARTS := test-lab check test-fast test-clients test-python313 test-payu test-groovy test-simulation test-jenkins
 test: needs-test venv-dev ## everything, as in CI (root for the lab part)
 	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync=target $(PARTS) \
 		|| { echo "make test: some parts failed; each says so where it ends, with Error."; exit 1; }
@@ -35,29 +39,31 @@ check: venv-dev ## lint and types: ruff, mypy strict, ansible-lint, shellcheck
 	.venv/bin/mypy
 	@if command -v shellcheck >/dev/null; then shellcheck resources/*.sh resources/bootstrap/*.sh resources/ansible/roles/*/files/*.sh .ci/run; \
 	else echo "NOT RUN: shellcheck is not installed, and you are not root"; fi
-	cd resources/ansible && LC_ALL=C.UTF-8 PATH="$(CURDIR)/.venv/bin:$$PATH" ANSIBLE_HOME="$(CURDIR)/.cache/ansible" ansible-lint --offline -q
-
-# Tests of programs that really run can wait too long on a busy computer. What failed is tried once more, alone: $(call again,FOLDER).
-again = || { echo "Once more, alone, what failed in $(1):"; $(PYTEST) -q --last-failed --last-failed-no-failures none $(1); }
+	cd resources/ansible && LC_ALL=C.UTF-8 PATH="$(CURDIR)/.venv/bin:$$PATH" $(SANDBOX) ansible-lint --offline -q
 
 test-fast: venv-dev ## unit tests, within a minute: no network, no root
 	$(PYTEST) -q -n 2 --dist worksteal tests/unit
 
-test-clients test-payu test-lab: export PYTEST_ADDOPTS = -o cache_dir=.pytest_cache/$@ # so that each knows what failed in it
 test-clients: venv-dev ## clients against in-process servers with the real protocols, reports in a real browser
-	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --durations=15 tests/clients $(call again,tests/clients)
+	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --durations=15 tests/clients
+
+test-python313: venv-dev ## the tests of the Python clients again, on Python 3.13 as on Debian 13
+	@sh resources/bootstrap/python313.sh; case $$? in \
+	0) .cache/python313/venv/bin/pytest -q -n 2 --dist loadfile -m python313 tests/clients;; \
+	3) echo "NOT RUN: the client tests on Python 3.13; install python3.13 or micromamba";; \
+	*) exit 1;; esac
 
 # On the lab's small shop. On a released one: make test-payu WOOCOMMERCE=PATH WORDPRESS=PATH, both unpacked.
 test-payu: export WOOCOMMERCE := $(WOOCOMMERCE)
 test-payu: export WORDPRESS := $(WORDPRESS)
 test-payu: venv-dev ## payments through PayU in a real shop, against a stand-in of PayU that is unkind
-	@if command -v phpunit >/dev/null; then phpunit --do-not-cache-result --bootstrap tests/payu/unit/bootstrap.php tests/payu/unit; \
+	@if command -v phpunit >/dev/null; then $(SANDBOX) phpunit --do-not-cache-result --bootstrap tests/payu/unit/bootstrap.php tests/payu/unit; \
 	else echo "NOT RUN: phpunit is not installed, and you are not root"; fi
-	$(PYTEST) -q tests/payu $(call again,tests/payu)
+	$(PYTEST) -q tests/payu
 	@[ -n "$(WOOCOMMERCE)" ] || echo "NOT RUN: what only WooCommerce can do; run: make test-payu WOOCOMMERCE=PATH WORDPRESS=PATH"
 
 test-groovy: packages-dev ## the Jenkins steps under Jenkins' own engine, and their lint
-	@if command -v mvn >/dev/null; then mvn -q -B -ntp -Dstyle.color=never -Dmaven.repo.local=$(CURDIR)/.cache/maven \
+	@if command -v mvn >/dev/null; then $(SANDBOX) mvn -q -B -ntp -Dstyle.color=never -Dmaven.repo.local=$(CURDIR)/.cache/maven \
 		-f tests/groovy/pom.xml test && echo "make test-groovy: passed."; \
 	else echo "NOT RUN: maven is not installed, and you are not root"; fi
 
@@ -68,8 +74,7 @@ test-simulation: venv-dev ## planner and runner in a simulated world with faults
 	$(PYTEST) -q -n 2 tests/simulation
 
 test-lab: venv-dev ## real machines (root)
-	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=15 -m 'not rehearsal and not every_step' tests/lab \
-		$(call again,-m 'not rehearsal and not every_step' tests/lab); \
+	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=15 -m 'not rehearsal and not every_step' tests/lab; \
 	else echo "NOT RUN: tests/lab, which makes real machines. $$why"; fi
 	@echo "NOT RUN: the rehearsals: faults, recovery, upgrades, and whole sweeps; run: sudo make test-rehearsals"
 
@@ -139,4 +144,4 @@ clean: ## take the lab down and remove what was made here
 	-.venv/bin/thems-jobs lab down --purge
 	rm -rf .venv .cache .reports dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-.PHONY: help demo test check golden test-fast test-clients test-payu test-groovy test-simulation test-lab test-rehearsals test-year year-of-events year-of-secrets test-kill test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package clean
+.PHONY: help demo test check golden test-fast test-clients test-python313 test-payu test-groovy test-simulation test-lab test-rehearsals test-year year-of-events year-of-secrets test-kill test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package clean

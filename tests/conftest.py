@@ -1,13 +1,16 @@
-"""What all tests share: nothing of the caller's own settings reaches them, and no command that they run ends them."""
+"""What all tests share: a sandbox, a clean environment, and the rules for skipping and retrying."""
 
 import os
 import re
 import subprocess
 import sys
 from collections.abc import Generator, Iterator
+from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
+import sandbox
 from thems_jobs import cli, resources
 
 for name in [name for name in os.environ if name.startswith("THEMS_")]:
@@ -15,6 +18,7 @@ for name in [name for name in os.environ if name.startswith("THEMS_")]:
         "THEMS_LAB_CACHE",
         "THEMS_SEEDS",
         "THEMS_SEED",
+        "THEMS_EXAMPLES",
         "THEMS_SWEEP",
         "THEMS_TEST_LAB",
         "THEMS_JENKINS_USER",
@@ -48,21 +52,75 @@ LACKING = re.compile(
     r"|\[Errno 1\] Operation not permitted.*|\[Errno 13\] Permission denied.*"
     r"|No such file or directory: '(?:/usr/s?bin/)?[a-z][\w.+-]*'|\S+: (?:command )?not found"
 )
+POWERLESS = pytest.StashKey[bool]()
+UNPROTECTED = pytest.StashKey[bool]()
+
+TESTS = Path(__file__).parent
+# These take hours or change an external system, so a run of the whole suite skips them.
+ON_REQUEST = {"bench": "make bench", "jenkins": "make test-jenkins", "s3": "make test-s3"}
+RETRIES = 2
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Find out once whether this computer gives all that tests need, as CI does."""
+    """Enter the sandbox, and find out once whether this computer gives all that tests need, as CI does."""
+    if not hasattr(config, "workerinput"):  # workers of xdist inherit the sandbox
+        config.stash[UNPROTECTED] = not sandbox.restrict_writes(_list_output_folders(config))
+        stack = ExitStack()
+        stack.enter_context(sandbox.use_temporary_home())
+        config.add_cleanup(stack.close)
     asked = subprocess.run(["sh", resources.path("bootstrap", "machines.sh")], capture_output=True, check=False)
     config.stash[POWERLESS] = asked.returncode != 0
 
 
-POWERLESS = pytest.StashKey[bool]()
+def _list_output_folders(config: pytest.Config) -> list[Path]:
+    """Return the folders that the caller has named for this run to write to."""
+    labs = [Path(folder) for name in ("THEMS_LAB_CACHE", "THEMS_TEST_LAB") if (folder := os.environ.get(name))]
+    return labs + [Path(path).parent for option in ("basetemp", "xmlpath") if (path := config.getoption(option, None))]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Give retries to tests that depend on load. In a run of the whole suite, skip what runs only on request."""
+    named = [(config.invocation_params.dir / argument).resolve() for argument in config.args]
+    is_whole_suite = any(TESTS.resolve().is_relative_to(path) for path in named)
+    for item in items:
+        _allow_retries(item)
+        if is_whole_suite and (command := _find_own_command(item)):
+            item.add_marker(pytest.mark.skip(reason=f"NOT RUN with the whole suite; name its file, or run: {command}"))
+
+
+def _find_own_command(item: pytest.Item) -> str | None:
+    if item.get_closest_marker("every_step"):
+        return "make test-kill"
+    if item.get_closest_marker("rehearsal"):
+        return "make test-rehearsals"
+    return next((command for folder, command in ON_REQUEST.items() if TESTS / folder in item.path.parents), None)
+
+
+def _allow_retries(item: pytest.Item) -> None:
+    marker = item.get_closest_marker("load_sensitive")
+    if item.get_closest_marker("flaky") or (marker and not marker.kwargs.get("reason", "").strip()):
+        raise pytest.UsageError(
+            f"{item.nodeid}: a retry needs a reason. "
+            'Write @pytest.mark.load_sensitive(reason="how load makes it fail"), or fix the test.'
+        )
+    if marker:
+        item.add_marker(pytest.mark.flaky(reruns=RETRIES))
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    """Say so if the tests ran without the sandbox."""
+    if config.stash.get(UNPROTECTED, False):
+        terminalreporter.write_line(sandbox.UNENFORCED, yellow=True)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Where machines can be made, every failure is one. Elsewhere, a test that lacks something is not run."""
     report = yield
+    if report.failed and "Read-only file system" in report.longreprtext:
+        advice = "Tests may write only to the checkout and to temporary directories. Use tmp_path."
+        report.sections.append(("sandbox", advice))
     if report.failed and item.config.stash[POWERLESS] and (lack := LACKING.search(report.longreprtext)):
         why = f"Skipped: NOT RUN, this computer lacks: {lack[0]}"
         report.outcome, report.longrepr = "skipped", (str(item.path), (item.location[1] or 0) + 1, why)

@@ -16,7 +16,8 @@ def built(source: str) -> Path:
     if not program.exists():
         if not go:
             pytest.skip(f"there is no Go compiler to build {program.name} with")
-        done = subprocess.run([go, "install", source], env={**os.environ, "GOBIN": str(FOLDER)}, capture_output=True)
+        places = {"GOBIN": str(FOLDER), "GOPATH": str(FOLDER / "path"), "GOMODCACHE": str(FOLDER / "modules")}
+        done = subprocess.run([go, "install", "-modcacherw", source], env=os.environ | places, capture_output=True)
         if done.returncode:
             pytest.skip(f"{program.name} cannot be built here: {done.stderr.decode()[-300:]}")
     return program

@@ -10,7 +10,6 @@ import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
 HERE, THERE = "198.18.77.1", "198.18.77.2"  # of a network for benchmarks alone: RFC 2544
 TUNSETIFF, TUN_WITHOUT_HEADER = 0x400454CA, 0x1001
@@ -26,16 +25,20 @@ def far_line(one_way_s: float) -> Iterator[str]:
         subprocess.run(["ip", *arguments], check=True)
 
     with ExitStack() as after:
-        ip("netns", "add", name)
-        after.callback(ip, "netns", "delete", name)
+        # Not `ip netns add`, which writes to /run. The namespace lasts until this process reads end of file.
+        command = ["unshare", "--net", "sh", "-c", "echo; exec cat"]
+        holder = after.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        assert holder.stdout
+        assert holder.stdout.readline(), "unshare could not create a network namespace"
+        far = f"/proc/{holder.pid}/ns/net"
         ours, theirs = _open(f"{name}-a"), _open(f"{name}-b")
         after.callback(os.close, ours)
         after.callback(os.close, theirs)
-        ip("link", "set", f"{name}-b", "netns", name)
+        ip("link", "set", f"{name}-b", "netns", str(holder.pid))
         ip("address", "add", HERE, "peer", THERE, "dev", f"{name}-a")
         ip("link", "set", f"{name}-a", "up")
-        ip("-n", name, "address", "add", THERE, "peer", HERE, "dev", f"{name}-b")
-        ip("-n", name, "link", "set", f"{name}-b", "up")
+        for change in (f"address add {THERE} peer {HERE} dev {name}-b", f"link set {name}-b up"):
+            subprocess.run(["nsenter", f"--net={far}", "ip", *change.split()], check=True)
         over = threading.Event()
         carriers = [
             threading.Thread(target=_carry, args=(source, target, one_way_s, over))
@@ -45,7 +48,7 @@ def far_line(one_way_s: float) -> Iterator[str]:
             carrier.start()
             after.callback(carrier.join)
         after.callback(over.set)
-        yield str(Path("/run/netns") / name)
+        yield far
 
 
 def _open(name: str) -> int:

@@ -7,8 +7,8 @@ from itertools import pairwise
 import pytest
 from bench_lab import BOOT_S, CLONE_S, SHORT, Bench, Tell
 from database_shop import DatabaseShop, with_database
-from orders import Orders, writing
 from shop import Run, later
+from tests.lab.orders import Orders, writing
 
 from waiting import eventually
 

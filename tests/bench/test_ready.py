@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 from bench_lab import AFTER, BEFORE, SHORT, Bench, Scaled, Tell
 from database_shop import DatabaseShop, with_database
-from orders import writing
 from shop import Run, Shop, later
+from tests.lab.orders import writing
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3000)]
 

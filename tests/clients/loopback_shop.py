@@ -19,6 +19,7 @@ import requests
 from balancer_lab import ROLES, BalancerLab, render, role_defaults
 from web_lab import WebLab
 
+from mariadb_install import INSTALL_OPTIONS
 from ports import free_port
 from thems_jobs import resources
 from waiting import eventually
@@ -163,9 +164,10 @@ def _front(running: ExitStack, shop: LoopbackShop, web: WebLab, more: dict[str, 
 def _database(folder: Path, port: int) -> Iterator[None]:
     root = ["--user=root"] if os.geteuid() == 0 else []
     subprocess.run(
-        ["mariadb-install-db", "--no-defaults", f"--datadir={folder}", "--auth-root-authentication-method=normal",
-         *root], check=True, stdout=subprocess.DEVNULL,
-    )  # fmt: skip
+        ["mariadb-install-db", "--no-defaults", *INSTALL_OPTIONS, f"--datadir={folder}", *root],
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
     process = subprocess.Popen(
         ["mariadbd", "--no-defaults", *root, f"--datadir={folder}", f"--socket={folder}/socket", f"--port={port}",
          f"--pid-file={folder}/pid", "--bind-address=127.0.0.1", "--innodb-flush-log-at-trx-commit=0"],

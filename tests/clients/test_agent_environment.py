@@ -15,7 +15,7 @@ from waiting import eventually
 CHECKOUT = Path(__file__).parent.parent.parent
 SCRIPT = CHECKOUT / "resources" / "bootstrap" / "agent.sh"
 MAKING = "installing what version"
-DOWNLOADS = os.environ.get("UV_CACHE_DIR") or Path.home() / ".cache" / "uv"  # an agent keeps none
+DOWNLOADS = CHECKOUT / ".cache" / "uv"  # an agent keeps none
 WEEK_S = 7 * 86400
 
 pytestmark = [pytest.mark.timeout(600)]

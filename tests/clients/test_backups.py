@@ -101,6 +101,7 @@ def test_nothing_remains_of_a_copy_that_was_not_given_whole(
     assert backups(folder).newest() is None
 
 
+@pytest.mark.load_sensitive(reason="a process that gets no CPU for 2 s looks like a stalled backup")
 def test_a_copy_that_does_not_get_on_is_given_up_and_one_that_says_so_is_not(folder: Path) -> None:
     slowly = "for n in 1 2 3 4 5 6; do sleep 0.4; echo working >&2; done; "
     backups(folder, stalled_s=2).save("shop-db-3", giving(slowly + whole()))

@@ -11,6 +11,7 @@ import pymysql
 import pytest
 import trustme
 
+from mariadb_install import INSTALL_OPTIONS
 from thems_jobs.clients.galera_machines import GaleraMachines
 from thems_jobs.clients.mysql import Databases
 from thems_jobs.clients.ssh import Ssh
@@ -49,7 +50,7 @@ class Server:
 
     def start(self) -> "subprocess.Popen[bytes]":
         where = ["--no-defaults", f"--datadir={self.folder / 'data'}", "--user=root"]
-        make = ["mariadb-install-db", *where, "--auth-root-authentication-method=normal", "--skip-test-db"]
+        make = ["mariadb-install-db", *where, *INSTALL_OPTIONS, "--skip-test-db"]
         subprocess.run(make, check=True, capture_output=True)
         tls = [f"--ssl-{name}={self.folder / 'server.pem'}" for name in ("cert", "key")]
         log = (self.folder / "log").open("wb")

@@ -16,6 +16,8 @@ from thems_jobs.core.platform import Application, DatabaseCluster
 from thems_jobs.core.roles.database.facts import Member
 from thems_jobs.errors import Unreachable, UsageError
 
+pytestmark = pytest.mark.python313
+
 PASSWORDS = {"thems": "correct horse"}
 WINDOW_S = 0.2
 
@@ -72,6 +74,7 @@ def test_sessions_that_nobody_uses_any_more_do_not_count(wires: Wires) -> None:
     assert look(wires, Galera(idle_s=70)).connections == 1, "one is in the middle of a statement"
 
 
+@pytest.mark.load_sensitive(reason="compares rates over a 2 s window, which a late sample distorts")
 def test_rates_are_of_the_window(wires: Wires) -> None:
     member = Galera(stopped_ratio=0.25, queue=40, bytes_s=5e6)
     seen = look(wires, member, sample_s=2.0)  # so long that what a busy machine adds to it is little

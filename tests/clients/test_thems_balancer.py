@@ -179,6 +179,7 @@ def test_a_server_taken_out_in_use_finishes_its_requests_first(
     assert list(balancer.apply(table(web, web_2=100))["servers"]) == ["web-2"]
 
 
+@pytest.mark.load_sensitive(reason="HAProxy must reload while a 12 s request is still running")
 def test_a_reload_while_draining_loses_neither_requests_nor_state(
     balancer: BalancerLab, web: dict[str, WebMachine]
 ) -> None:

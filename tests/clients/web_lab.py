@@ -66,7 +66,8 @@ class WebLab:
         if os.geteuid() == 0:
             text += "User www-data\n"
             for folder in (self.home, *self.home.parents):
-                folder.chmod(folder.stat().st_mode | 0o011)  # pytest keeps its folders to itself
+                if not folder.stat().st_mode & 0o001:  # pytest keeps its folders to itself
+                    folder.chmod(folder.stat().st_mode | 0o011)
         text += MAIN.format(home=self.home) + render("web", "ports.conf.j2", self.variables)
         text += self._moved(render("web", "shop.conf.j2", self.variables))
         for other in ("8099", "8098"):

@@ -14,6 +14,7 @@ import pymysql
 import pytest
 import requests
 
+from mariadb_install import INSTALL_OPTIONS
 from ports import free_port
 from thems_jobs.lab.template import debian_sources
 from waiting import eventually
@@ -247,8 +248,16 @@ def _fill(home: Path) -> None:
     data = home / "data"
     data.mkdir()
     options = [f"--{name}={value}" for name, value in FAST.items() if name.startswith("innodb")]
-    make = ["mariadb-install-db", "--no-defaults", f"--datadir={data}", *USER, *options, "--skip-test-db"]
-    subprocess.run([*make, "--auth-root-authentication-method=normal"], check=True, capture_output=True)
+    make = [
+        "mariadb-install-db",
+        "--no-defaults",
+        *INSTALL_OPTIONS,
+        f"--datadir={data}",
+        *USER,
+        *options,
+        "--skip-test-db",
+    ]
+    subprocess.run(make, check=True, capture_output=True)
     client = ["mariadb", "--no-defaults", f"--socket={home}/socket", "-u", "root"]
     with subprocess.Popen(_database(home), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
         try:

@@ -11,9 +11,9 @@ from typing import Any
 from urllib.parse import quote
 
 import pymysql
-from orders import ADDRESS, Orders, connect, writing
 from real_lab import Lab, Machine
 from shop import Shop
+from tests.lab.orders import ADDRESS, Orders, connect, writing
 
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.ssh import Ssh

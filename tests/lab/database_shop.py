@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from orders import connect
 from shop import RECORD, Run, Shop
+from tests.lab.orders import connect
 
 
 class DatabaseShop(Shop):

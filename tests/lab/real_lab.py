@@ -10,15 +10,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import quote
 
+from sandbox import CHECKOUT
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
-from thems_jobs.lab.layout import DEFAULT_DIRECTORY, LabLayout
+from thems_jobs.lab.layout import LabLayout
 from waiting import eventually
 
 BASE_VMID = 9100  # the template of these tests
-# Shared with `make demo` and with earlier runs: building it takes a minute.
-CACHE = Path(os.environ.get("THEMS_LAB_CACHE", DEFAULT_DIRECTORY / "cache"))
+# Shared with earlier runs: building it takes a minute.
+CACHE = Path(os.environ.get("THEMS_LAB_CACHE", CHECKOUT / ".cache" / "lab"))
 
 
 def lab_command(*arguments: str | Path) -> list[str]:

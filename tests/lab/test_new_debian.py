@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 from database_shop import DatabaseShop
-from orders import writing
 from real_lab import Lab
 from shop import Visitors
+from tests.lab.orders import writing
 
 pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(5400)]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from archived import archive_of
 from shop import Shop, Visitors
-from test_os_upgrade import builds
+from tests.lab.test_os_upgrade import builds
 
 pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(3000)]
 BAKED_S = 1200

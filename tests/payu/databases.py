@@ -12,6 +12,7 @@ from tempfile import TemporaryDirectory
 
 from programs import running
 
+from mariadb_install import INSTALL_OPTIONS
 from ports import free_port
 from waiting import eventually
 
@@ -57,7 +58,7 @@ def member(joins: Member | None = None) -> Iterator[Member]:
             for each in (home, data):
                 shutil.chown(each, USER)
         if joins is None:
-            make = ["mariadb-install-db", *where, "--auth-root-authentication-method=normal", "--skip-test-db"]
+            make = ["mariadb-install-db", *where, *INSTALL_OPTIONS, "--skip-test-db"]
             subprocess.run(make, check=True, capture_output=True)
         command = ["mariadbd", *where, *(f"--{name}={value}" for name, value in options(made, joins).items())]
         with running(command, stderr=(home / "log").open("wb")):

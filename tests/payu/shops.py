@@ -184,7 +184,7 @@ def take_payments(shop: Shop, payu: PayU) -> None:
 def shop(home: Path, payu: PayU) -> Iterator[Shop]:
     """Run a shop that is paid through this PayU."""
     site = home / "site"
-    shutil.copytree(wordpress(), site, copy_function=os.link if _is_same_disk(home) else shutil.copy2)
+    shutil.copytree(wordpress(), site, copy_function=_link_or_copy)
     plugins = site / "wp-content" / "plugins"
     plugins.mkdir(parents=True, exist_ok=True)
     for name in ("thems-shop", "thems-payu"):
@@ -207,8 +207,11 @@ def shop(home: Path, payu: PayU) -> Iterator[Shop]:
             yield made
 
 
-def _is_same_disk(home: Path) -> bool:
-    return os.stat(home).st_dev == os.stat(wordpress()).st_dev  # noqa: PTH116
+def _link_or_copy(source: str, target: str) -> None:
+    try:
+        os.link(source, target)
+    except OSError:  # hard links cannot cross mounts, even on the same disk
+        shutil.copy2(source, target)
 
 
 def found(pattern: str, text: str) -> str:

@@ -9,9 +9,9 @@ import pytest
 import requests
 from buyers import Buyer, payu_order
 from databases import member
-from orders import make_order, number, state
 from payu_server import PayU
 from shops import Shop
+from tests.payu.orders import make_order, number, state
 
 from waiting import eventually
 

@@ -5,9 +5,9 @@ import re
 
 import pytest
 import requests
-from orders import make_order
 from payu_server import PayU
 from shops import Shop, found
+from tests.payu.orders import make_order
 
 pytestmark = pytest.mark.woocommerce
 PAGE = "/wp-admin/admin.php?page=wc-settings&tab=checkout&section=thems_payu"

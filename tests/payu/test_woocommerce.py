@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from orders import make_order, number, state
 from payu_server import PayU
 from shops import Shop, found
+from tests.payu.orders import make_order, number, state
 
 from thems_jobs import resources
 from thems_jobs.jobs.in_shop import program_of

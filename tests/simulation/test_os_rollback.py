@@ -2,7 +2,7 @@
 
 from schedules import TIMEOUTS, Schedule, Wish, scale_wish
 from session import Faults
-from test_os_upgrade import NEWER, all_new, begin, done, images, promotion_of
+from tests.simulation.test_os_upgrade import NEWER, all_new, begin, done, images, promotion_of
 from world import Vm
 
 from sampling import sample

@@ -11,7 +11,7 @@ import pytest
 from schedules import TIMEOUTS, Schedule, Wish, make_platform, provision_wish, scale_wish
 from schedules_databases import with_databases
 from session import Faults
-from test_os_upgrade import NIGHTLY
+from tests.simulation.test_os_upgrade import NIGHTLY
 
 from sampling import WHOLE, seed
 from thems_jobs.core.outcome import Exit, Outcome

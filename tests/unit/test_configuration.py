@@ -1,5 +1,6 @@
 """What makes a machine out of date: what its own tier is made from, and nothing else."""
 
+import re
 import shutil
 from collections.abc import Callable
 from dataclasses import is_dataclass, replace
@@ -125,7 +126,7 @@ def test_a_tier_can_tell_all_machines_where_it_is(platform: Platform, monkeypatc
 def test_a_changed_secret_makes_the_machines_out_of_date_that_have_it(tmp_path: Path) -> None:
     """And no template, which has none. The stamp, which others may read, does not tell what it is."""
     path = tmp_path / "platform.yaml"
-    path.write_text(whole_example())
+    path.write_text(re.sub(r"(?<= )/(etc|opt|srv|var)/", rf"{tmp_path}/\1/", whole_example()))
     platform = read_platform(path, {})
 
     def write(section: object) -> None:

@@ -2,6 +2,8 @@
 
 import fcntl
 import json
+import os
+import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
@@ -13,7 +15,8 @@ from thems_jobs.lab.layout import LabLayout
 # is 128 for all of root's processes together, and without any, systemd does not boot.
 INOTIFY_INSTANCES = 1024
 INOTIFY = Path("/proc/sys/fs/inotify/max_user_instances")
-RECORD = Path("/run/thems-lab-limits.json")  # gone after a reboot, like the raised limit
+# A temporary directory that all labs share. It is empty after a reboot, when the limit is reset as well.
+RECORD = Path("/dev/shm/thems-lab-limits.json")  # noqa: S108 - see _read and _write
 
 
 @dataclass(frozen=True)
@@ -65,10 +68,13 @@ def _alone(limit: Path) -> Iterator[None]:
 
 
 def _read(record: Path) -> _Raised | None:
-    return _Raised(**json.loads(record.read_text())) if record.exists() else None
+    """Return the record, unless it is missing or another user has put it there."""
+    if not record.exists() or record.lstat().st_uid != os.geteuid():
+        return None
+    return _Raised(**json.loads(record.read_text()))
 
 
 def _write(record: Path, raised: _Raised) -> None:
-    written = record.with_suffix(".new")
-    written.write_text(json.dumps(asdict(raised)))
-    written.rename(record)
+    with tempfile.NamedTemporaryFile("w", dir=record.parent, delete=False) as written:
+        json.dump(asdict(raised), written)
+    Path(written.name).rename(record)

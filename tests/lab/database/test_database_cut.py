@@ -4,7 +4,7 @@ import json
 
 import pytest
 from database_shop import DatabaseShop
-from orders import writing
+from tests.lab.orders import writing
 from turns import in_turn
 
 from sampling import sample

@@ -6,8 +6,8 @@ import signal
 
 import pytest
 from database_shop import DatabaseShop
-from orders import writing
 from shop import kill_when, later
+from tests.lab.orders import writing
 
 from waiting import eventually
 

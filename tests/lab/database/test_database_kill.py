@@ -5,8 +5,8 @@ In `make test-rehearsals` one kill after every kind of step, in `make test-kill`
 
 import pytest
 from database_shop import DatabaseShop
-from orders import Orders, writing
 from shop import kill_in_turn, later
+from tests.lab.orders import Orders, writing
 
 pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(2400)]
 

@@ -12,9 +12,9 @@ import pytest
 from database_cluster import DatabaseCluster
 from database_shop import DatabaseShop
 from inside import network_of
-from orders import Orders
 from real_lab import Lab, Machine
 from shop import Run, Shop
+from tests.lab.orders import Orders
 
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.ssh import Ssh

@@ -4,8 +4,8 @@ from datetime import datetime
 
 import pytest
 from database_shop import DatabaseShop
-from orders import connect, writing
 from shop import later
+from tests.lab.orders import connect, writing
 from turns import in_turn
 
 from waiting import eventually

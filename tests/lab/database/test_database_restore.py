@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 from database_shop import DatabaseShop
-from orders import connect, writing
 from shop import kill_in_turn
+from tests.lab.orders import connect, writing
 
 pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(900)]
 

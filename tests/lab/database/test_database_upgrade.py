@@ -6,8 +6,8 @@ from collections.abc import Iterator
 import pytest
 from archived import NAME, archive_of
 from database_shop import DatabaseShop
-from orders import writing
 from shop import Run, Visitors
+from tests.lab.orders import writing
 
 from thems_jobs.lab.archive import Archive, Package
 

@@ -13,10 +13,10 @@ import yaml
 from database_shop import DatabaseShop
 from inside import network_of
 from minio import Minio
-from orders import connect
 from real_lab import run_lab
 from shop import RECORD
 from store_shop import KEY, platform_with_uploads
+from tests.lab.orders import connect
 from wordpress_shop import Browser, picture, shopping, upload
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "clients"))

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 from database_shop import DatabaseShop
-from orders import connect
 from shop import later
+from tests.lab.orders import connect
 from wordpress_shop import Browser, edit, releases, shop_of_site, shopping
 
 FOLDERS = [folder for folder in os.environ.get("WOOCOMMERCE", "").split(":") if folder]

@@ -1,12 +1,13 @@
 """The kernel's limit that a lab raises is what it was before, once the last lab is gone."""
 
 import fcntl
+import os
 from pathlib import Path
 
 import pytest
 
 from thems_jobs.lab.layout import LabLayout
-from thems_jobs.lab.limits import INOTIFY, INOTIFY_INSTANCES, raise_limits, restore_limits
+from thems_jobs.lab.limits import INOTIFY, INOTIFY_INSTANCES, RECORD, raise_limits, restore_limits
 
 
 class Host:
@@ -95,3 +96,16 @@ def test_the_limit_itself_can_be_locked() -> None:
         fcntl.flock(one, fcntl.LOCK_EX)
         with pytest.raises(BlockingIOError):
             fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to another user")
+def test_a_record_of_another_user_is_ignored(host: Host) -> None:
+    lab = host.lab("lab")
+    host.up(lab)
+    os.chown(host.record, 65534, 65534)
+    host.down(lab)
+    assert host.allowed == INOTIFY_INSTANCES
+
+
+def test_the_record_can_be_written_from_the_sandbox() -> None:
+    assert os.access(RECORD.parent, os.W_OK)
