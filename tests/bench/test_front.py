@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import requests
 import trustme
-from balancer_lab import BalancerLab, WebMachine, render, role_defaults
+from balancer_lab import BalancerLab, WebMachine, render, role_defaults, write_nginx_config
 from bench_lab import Tell
 from far_line import HERE, far_line
 from per_core import cpu_s, per_cpu_second, running
@@ -135,7 +135,7 @@ def test_nginx_and_varnish_from_memory(tmp_path: Path, tell: Tell) -> None:
         "balancer_pages_folder": str(tmp_path / "pages"), "balancer_pages_run": str(tmp_path),
     }  # fmt: skip
     config = tmp_path / "nginx.conf"
-    config.write_text(render("balancer", "nginx.conf.j2", given).replace("user www-data;", "user root;"))
+    write_nginx_config(config, render("balancer", "nginx.conf.j2", given))
     varnish = ("varnishd", "-F", "-a", f"127.0.0.1:{varnish_port}", "-b", web.address, "-n", tmp_path / "varnish")
     urls = [f"http://127.0.0.1:{port}/long" for port in (ports["balancer_pages_port"], varnish_port)]
     with running("nginx", "-c", config, "-e", "stderr", "-g", "daemon off;"), running(*varnish):

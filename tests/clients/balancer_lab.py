@@ -2,6 +2,7 @@
 
 import http.server
 import json
+import os
 import re
 import signal
 import subprocess
@@ -226,3 +227,10 @@ def unprivileged(config: str, address: str) -> str:
     config = re.sub(r"^    (log /dev/log|chroot|user|group|stats socket) .*\n", "", config, flags=re.MULTILINE)
     config = re.sub(r"^    log global\n", "", config, flags=re.MULTILINE)
     return config.replace("bind :", f"bind {address}:")
+
+
+def write_nginx_config(path: Path, text: str) -> None:
+    """Write a role's nginx.conf for a test: nginx keeps the test's user and creates nothing in /var/lib/nginx."""
+    folders = "".join(f"    {module}_temp_path {path.parent / module};\n" for module in ("fastcgi", "scgi", "uwsgi"))
+    text = text.replace("user www-data;", "user root;" if os.geteuid() == 0 else "")
+    path.write_text(text.replace("\nhttp {\n", "\nhttp {\n" + folders))

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import trustme
-from balancer_lab import ROLES, render, role_defaults
+from balancer_lab import ROLES, render, role_defaults, write_nginx_config
 from front import NEW_S, SHOP
 
 from ports import free_port
@@ -69,7 +69,7 @@ class Edge:
         (folder / "cache").mkdir()
         text = render("edge", "nginx.conf.j2", variables)
         config = folder / "nginx.conf"
-        config.write_text(text.replace("user www-data;", "user root;" if os.geteuid() == 0 else ""))
+        write_nginx_config(config, text)
         (folder / "memory.json").write_text(render("edge", "memory.json.j2", variables))
         programs = (
             ("nginx", "-c", config, "-e", "stderr", "-g", "daemon off;"),

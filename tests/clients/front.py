@@ -1,6 +1,5 @@
 """A balancer with its nginx, which keeps pages in memory, and a web machine behind it."""
 
-import os
 import subprocess
 import threading
 import time
@@ -9,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import requests
-from balancer_lab import BalancerLab, render, role_defaults
+from balancer_lab import BalancerLab, render, role_defaults, write_nginx_config
 
 from ports import free_port
 
@@ -107,7 +106,7 @@ def start(folder: Path, address: str, for_peers: int, log: Path | None = None, *
         balancer.config.write_text(balancer.config.read_text().replace("frontend shop\n", noting))
     config = folder / "nginx.conf"
     text = render("balancer", "nginx.conf.j2", {**role_defaults("balancer"), **given})
-    config.write_text(text.replace("user www-data;", "user root;" if os.geteuid() == 0 else ""))
+    write_nginx_config(config, text)
     nginx = subprocess.Popen(["nginx", "-c", config, "-e", "stderr", "-g", "daemon off;"])
     balancer.start()
     return Front(balancer, nginx, int(str(more.get("balancer_https_port", 0))))

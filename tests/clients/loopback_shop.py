@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import requests
-from balancer_lab import ROLES, BalancerLab, render, role_defaults
+from balancer_lab import ROLES, BalancerLab, render, role_defaults, write_nginx_config
 from web_lab import WebLab
 
 from mariadb_install import INSTALL_OPTIONS
@@ -150,7 +150,7 @@ def _front(running: ExitStack, shop: LoopbackShop, web: WebLab, more: dict[str, 
     config = balancer.config.read_text()
     balancer.config.write_text(re.sub(rf":{balancer.port}\b", f":{shop.port}", config))
     nginx = render("balancer", "nginx.conf.j2", {**role_defaults("balancer"), **given})
-    (folder / "nginx.conf").write_text(nginx.replace("user www-data;", "user root;" if os.geteuid() == 0 else ""))
+    write_nginx_config(folder / "nginx.conf", nginx)
     process = subprocess.Popen(["nginx", "-c", folder / "nginx.conf", "-e", "stderr", "-g", "daemon off;"])
     running.callback(process.wait, 10)
     running.callback(process.terminate)
