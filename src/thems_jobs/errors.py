@@ -10,7 +10,15 @@ ThemsError                what, where, what to do next
 └── Transient             may succeed on another try: a lock, a lost answer, a changed digest
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
+from typing import TypeVar
+
+T = TypeVar("T")
+
+# What Python raises when data has another shape than the code expects. SyntaxError is for invalid XML.
+SHAPE_ERRORS = (ArithmeticError, AttributeError, LookupError, SyntaxError, TypeError, ValueError)
 
 
 @dataclass
@@ -77,3 +85,31 @@ class Transient(ThemsError):
 
     def __init__(self, subject: str, detail: str, remedy: str = "") -> None:
         super().__init__("transient", subject, detail, remedy)
+
+
+@contextmanager
+def parsing_response(system: str, call: str, kind: type[Unreachable | EffectFailed] = Unreachable) -> Iterator[None]:
+    """Turn a wrong type, a null, a missing key or invalid JSON in this block into an error that names the call.
+
+    Raise `kind` with the reference unexpected-response: Unreachable for a service that cannot be used now, EffectFailed
+    for a call that was carried out, such as a script on a VM. Keep the block small: it also catches bugs of that type.
+    """
+    try:
+        yield
+    except SHAPE_ERRORS as error:
+        found = f"{error} is missing" if isinstance(error, KeyError) else " ".join(str(error).split())[:200]
+        raise kind(
+            system, f"unexpected response to {call}: {found.rstrip('.')}.",
+            "Check its version and any proxy in front of it: docs/runbooks/unexpected-response.md.",
+            reference="unexpected-response",
+        ) from error  # fmt: skip
+
+
+def expect(value: object, kind: type[T]) -> T:
+    """Return a value from a response if it has this type. Raise TypeError if not; for use in `parsing_response`.
+
+    The message does not contain the value, which may be a secret.
+    """
+    if not isinstance(value, kind):
+        raise TypeError(f"expected {kind.__name__}, found {'null' if value is None else type(value).__name__}")
+    return value

@@ -17,6 +17,8 @@ from thems_jobs.core.shop.holes import exposed
 from thems_jobs.core.shop.lock import Locked
 from thems_jobs.errors import Unreachable
 
+pytestmark = pytest.mark.python313
+
 
 def record(title: str, slug: str, first: str, last: str, kind: str = "plugin", **more: object) -> dict[str, object]:
     """Return a record as the list has it: versions up to `last`, which has the hole, too."""
@@ -109,7 +111,8 @@ def test_while_it_cannot_be_loaded_the_old_one_stays(known: KnownHoles, feed: Fe
     feed.status, feed.half = 503 if trouble == "away" else 200, trouble == "half"
     if trouble == "no list":
         feed.records = {"x": {"title": "of something else"}}
-    with pytest.raises(Unreachable, match="the list of known holes cannot be loaded"):
+    said = "'software' is missing" if trouble == "no list" else "the list of known holes cannot be loaded"
+    with pytest.raises(Unreachable, match=said):
         known.renew()
     assert known.of(["plugins/hats"])
     assert known.age_s() < 60

@@ -122,5 +122,5 @@ def test_a_reload_loses_no_more_than_what_came_since_the_last_call(balancer: Bal
 
 
 def test_an_answer_that_makes_no_sense_is_named() -> None:
-    with pytest.raises(EffectFailed, match="makes no sense"):
+    with pytest.raises(EffectFailed, match="unexpected response to thems-answers"):
         read_notes("balancer", '[{"from": 1, "answers": {"web-1": 3}}]', 0)

@@ -78,5 +78,5 @@ def test_errors_belong_to_the_answers_of_that_time(logs: Path) -> None:
 
 
 def test_what_makes_no_sense_is_named() -> None:
-    with pytest.raises(EffectFailed, match="makes no sense"):
+    with pytest.raises(EffectFailed, match="unexpected response to thems-errors"):
         read_errors("web-1", '["no"]')

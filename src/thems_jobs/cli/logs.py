@@ -12,6 +12,7 @@ import typer
 
 from thems_jobs.cli import endings, running
 from thems_jobs.cli.options import shared_options
+from thems_jobs.errors import parsing_response
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -57,13 +58,15 @@ def logs(
         if door:
             _show_page(door, found.pass_on, "select/vmui/")
         wanted = Wanted(" ".join(text or ()), tuple(machine or ()), clock.now() - seconds, errors)
-        lines = once(found.find(query_of(wanted), most))
-        _print_lines(lines, platform.time_zone, invocation.as_json)
+        with parsing_response("VictoriaLogs", "the log query"):
+            lines = once(found.find(query_of(wanted), most))
+            _print_lines(lines, platform.time_zone, invocation.as_json)
         if not follow:
             print(f"{len(lines)} lines. For more, in a browser: thems-jobs logs --page", file=sys.stderr)
             return
         for line in found.follow(query_of(replace(wanted, since=None))):
-            _print_lines([line], platform.time_zone, invocation.as_json)
+            with parsing_response("VictoriaLogs", "the live tail"):
+                _print_lines([line], platform.time_zone, invocation.as_json)
 
 
 @app.command("zabbix-sync", epilog="Example: thems-jobs zabbix-sync")

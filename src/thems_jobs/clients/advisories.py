@@ -3,6 +3,7 @@
 It has 160 MB and is read as it comes. What we need of it is kept in a file of a few MB, with a line for each hole.
 """
 
+import io
 import json
 import os
 import time
@@ -13,12 +14,14 @@ from typing import Any
 
 import ijson
 import requests
+import urllib3
 
 from thems_jobs.core.platform import Advisories
 from thems_jobs.core.shop.holes import ANY, Hole, Span
 from thems_jobs.core.shop.site import CORE
-from thems_jobs.errors import Unreachable
+from thems_jobs.errors import Unreachable, expect, parsing_response
 from thems_jobs.files.documents import read_text
+from thems_jobs.tls import create_session
 
 TIMEOUTS_S = (5.0, 60.0)  # to connect, and without any data
 WHOLE_AGAIN_S = 12 * 3600.0  # how often to load it from a server that does not say whether it has changed
@@ -54,13 +57,16 @@ class KnownHoles:
         if self._place.key_file:
             headers["Authorization"] = f"Bearer {read_text(Path(self._place.key_file), 'key', KEY_LIMIT).strip()}"
         try:
-            with requests.get(self._place.url, headers=headers, stream=True, timeout=TIMEOUTS_S) as answer:
+            with (
+                create_session() as session,
+                session.get(self._place.url, headers=headers, stream=True, timeout=TIMEOUTS_S) as answer,
+            ):
                 answer.raise_for_status()
                 if answer.status_code == requests.codes.not_modified:
                     os.utime(self._path)
                 else:
                     self._keep(answer)
-        except (requests.RequestException, ijson.JSONError, OSError, KeyError, TypeError, AttributeError) as error:
+        except (requests.RequestException, urllib3.exceptions.HTTPError, ijson.JSONError, OSError) as error:
             why = " ".join(str(error).split())[:200]
             raise Unreachable(self._place.url, f"the list of known holes cannot be loaded: {why}.") from error
 
@@ -74,9 +80,13 @@ class KnownHoles:
         self._path.parent.mkdir(parents=True, exist_ok=True)
         new = self._path.with_suffix(".new")
         answer.raw.decode_content = True
-        with new.open("w") as file:
+        with new.open("w") as file, parsing_response(self._place.url, "GET of the vulnerability feed"):
             file.write(json.dumps(answer.headers.get("ETag", "")) + "\n")
-            for _, record in ijson.kvitems(answer.raw, ""):
+            answer.raw.auto_close = False  # as urllib3 requires for BufferedReader
+            body = io.BufferedReader(answer.raw)
+            if not body.peek().lstrip().startswith(b"{"):  # null or a list would count as "no vulnerabilities"
+                raise TypeError("expected a JSON object")
+            for _, record in ijson.kvitems(body, ""):
                 for hole in _holes(record):
                     spans = [asdict(span) for span in hole.spans]
                     file.write(json.dumps([hole.key, hole.title, spans]) + "\n")
@@ -95,4 +105,4 @@ def _holes(record: Mapping[str, Any]) -> Iterator[Hole]:
             for span in software["affected_versions"].values()
         )  # fmt: skip
         if software["type"] in FIELDS and not record.get("informational"):
-            yield Hole(FIELDS[software["type"]].format(software["slug"]), title, spans)
+            yield Hole(FIELDS[software["type"]].format(expect(software["slug"], str)), title, spans)

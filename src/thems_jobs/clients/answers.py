@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from thems_jobs import resources
 from thems_jobs.core.rollout.verdict import Answers
-from thems_jobs.errors import EffectFailed, Unreachable
+from thems_jobs.errors import EffectFailed, Unreachable, parsing_response
 
 if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
@@ -107,22 +107,18 @@ def read_notes(balancer: str, text: str, since_at: float) -> list[Window]:
 
     Raise EffectFailed if it makes no sense.
     """
-    try:
+    with parsing_response(balancer, "thems-answers", EffectFailed):
         return [
-            Window(note["from"], note["to"], _typed(note["answers"]))
+            Window(note["from"], float(note["to"]), _typed(note["answers"]))
             for note in json.loads(text)
             if note["from"] >= since_at
         ]
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise EffectFailed(balancer, f"its answer makes no sense ({error!r}): {text[:200]!r}") from error
 
 
 def read_errors(machine: str, text: str) -> Errors:
     """Given the output of `thems-errors`, return it typed. Raise EffectFailed if it makes no sense."""
-    try:
+    with parsing_response(machine, "thems-errors", EffectFailed):
         return {str(kind): [int(at) for at in seconds] for kind, seconds in json.loads(text).items()}
-    except (ValueError, TypeError, AttributeError) as error:
-        raise EffectFailed(machine, f"its answer makes no sense ({error!r}): {text[:200]!r}") from error
 
 
 def _typed(counted: Mapping[str, int]) -> dict[str, Answers]:
@@ -132,9 +128,9 @@ def _typed(counted: Mapping[str, int]) -> dict[str, Answers]:
     for key, number in counted.items():
         machine, what = key.split(" ")
         if what.isdigit():
-            pages[machine][int(what)] = number
+            pages[machine][int(what)] = int(number)
         else:
-            others[machine][what] = number
+            others[machine][what] = int(number)
     return {
         machine: Answers(
             pages[machine],

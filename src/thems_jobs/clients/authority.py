@@ -19,8 +19,9 @@ from josepy.jwa import ES256, RS256
 from josepy.jwk import JWK, JWKEC, JWKRSA
 
 from thems_jobs.core.platform import Authority
-from thems_jobs.errors import EffectFailed, Unreachable
+from thems_jobs.errors import SHAPE_ERRORS, EffectFailed, Unreachable
 from thems_jobs.files.documents import read_text, wrong_file
+from thems_jobs.tls import TlsAdapter, create_context
 
 KEY_LIMIT = 16 * 1024  # bytes
 LEADS_HERE = "Each name must lead to this platform, port 80."
@@ -53,8 +54,7 @@ def get_certificate(authority: Authority, names: Sequence[str]) -> str:
     account = account_of(authority)
     algorithm = ES256 if isinstance(account, JWKEC) else RS256
     network = ClientNetwork(account, alg=algorithm, user_agent="thems-jobs", timeout=ANSWER_S)
-    if authority.ca_file:
-        network.verify_ssl = authority.ca_file  # type: ignore[assignment]  # requests takes a path as well
+    network.session.mount("https://", TlsAdapter(create_context(authority.ca_file)))
     key = ec.generate_private_key(ec.SECP256R1()).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     try:
         client = ClientV2(ClientV2.get_directory(authority.url, network), network)
@@ -69,8 +69,8 @@ def get_certificate(authority: Authority, names: Sequence[str]) -> str:
         raise _refused(authority.url, f"it refuses: {error.detail or error.description}") from error
     except errors.TimeoutError as error:
         raise Unreachable(authority.url, f"there is no certificate after {ISSUE_S:g} s.") from error
-    except (errors.Error, requests.RequestException, ValueError) as error:
-        raise Unreachable(authority.url, f"no useful answer: {error}") from error
+    except (errors.Error, NoKey, requests.RequestException, *SHAPE_ERRORS) as error:
+        raise Unreachable(authority.url, f"no useful answer to the ACME order: {error}") from error
     return key.decode() + order.fullchain_pem
 
 

@@ -15,7 +15,7 @@ from tenacity import retry, retry_if_exception_type, stop_after_attempt, wait_fi
 
 from thems_jobs.core.facts import Counters, Front, Server, Unknown
 from thems_jobs.core.roles.database.facts import Backend, Proxy
-from thems_jobs.errors import EffectFailed, Transient, Unreachable
+from thems_jobs.errors import EffectFailed, Transient, Unreachable, expect, parsing_response
 
 if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
@@ -116,9 +116,12 @@ class Balancers:
         def ask(name: str, address: str) -> dict[str, list[int]] | Unknown:
             try:
                 code, told = self._ssh.ask(name, address, ["sudo", MEMORY, "forget"], wanted, TIMEOUT_S)
+                if code:
+                    return Unknown(told["error"])
+                with parsing_response(name, "thems-memory forget", EffectFailed):
+                    return {url: [int(status) for status in statuses] for url, statuses in told.items()}
             except (Unreachable, EffectFailed) as error:
                 return Unknown(error.detail)
-            return Unknown(told["error"]) if code else told
 
         self._each(hosts, ask)  # each gets new pages by way of the others, so all forget before anybody is asked
         return self._each(hosts, ask)
@@ -165,21 +168,19 @@ def read_view(name: str, text: str) -> tuple[Front, Table]:
 
     Raise EffectFailed if the output makes no sense, or haproxy is not running.
     """
-    try:
+    with parsing_response(name, "thems-balancer show", EffectFailed):
         view: dict[str, Any] = json.loads(text)
         front = view["frontend"]
         seen = Front(
             servers={key: _server(entry) for key, entry in view["servers"].items()},
             generation=view["generation"],
             holds=tuple(view["holds"]),
-            connections=front["connections"],
-            counters=Counters(requests=front["requests"], failed=front["5xx"] + front["cut"]),
+            connections=int(front["connections"]),
+            counters=Counters(requests=int(front["requests"]), failed=front["5xx"] + front["cut"]),
             turned_away=view.get("turned_away", {}),
         )
         table = {key: (entry["address"], entry["weight"]) for key, entry in view["list"].items()}
         runs = view["haproxy"] == "running"
-    except (ValueError, KeyError, TypeError) as error:
-        raise EffectFailed(name, f"its answer makes no sense ({error!r}): {text[:200]!r}") from error
     if not runs:
         raise EffectFailed(name, "haproxy is not running there.", "Check its journal: journalctl -u haproxy.")
     return seen, table
@@ -204,10 +205,10 @@ def read_proxy(name: str, text: str) -> Proxy:
 
 def _server(entry: Mapping[str, Any]) -> Server:
     return Server(
-        address=entry["address"],
-        weight=entry["weight"],
+        address=expect(entry["address"], str),
+        weight=int(entry["weight"]),
         up=entry["state"] in ("up", "no-check"),
-        connections=entry["connections"],
+        connections=int(entry["connections"]),
     )
 
 

@@ -10,7 +10,7 @@ import ssl
 from typing import TYPE_CHECKING
 
 from thems_jobs.core.certificate import Certificate
-from thems_jobs.errors import EffectFailed
+from thems_jobs.errors import EffectFailed, parsing_response
 from thems_jobs.files.certificate_file import public_part
 
 if TYPE_CHECKING:
@@ -45,8 +45,9 @@ def first_end(ssh: Ssh, address: str) -> float:
     Raise Unreachable if it does not answer.
     """
     lines = ssh.run(address, ["sudo", "sh", "-c", ENDS]).output.splitlines()
-    ends = [ssl.cert_time_to_seconds(line.removeprefix(NOT_AFTER)) for line in lines if line.startswith(NOT_AFTER)]
-    return float(min(ends, default=0))
+    dates = [line.removeprefix(NOT_AFTER) for line in lines if line.startswith(NOT_AFTER)]
+    with parsing_response(address, "openssl x509 -enddate"):
+        return float(min(map(ssl.cert_time_to_seconds, dates), default=0))
 
 
 def look(ssh: Ssh, name: str, address: str) -> Certificate | None:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from thems_jobs.core.edges.edges import Edge
-from thems_jobs.errors import EffectFailed
+from thems_jobs.errors import EffectFailed, parsing_response
 from thems_jobs.files.certificate_file import public_part
 
 if TYPE_CHECKING:
@@ -54,7 +54,8 @@ def look(ssh: Ssh, name: str, address: str) -> Edge:
     answer = ssh.run(address, ["sudo", "-n", "sh", "-c", LOOK])
     if answer.code:
         raise EffectFailed(name, f"does not let {ssh.user} use sudo: {answer.error.strip()}")
-    return read(answer.output)
+    with parsing_response(name, "the status query", EffectFailed):
+        return read(answer.output)
 
 
 def read(said: str) -> Edge:
@@ -82,7 +83,7 @@ def reaches(ssh: Ssh, address: str, place: str, port: int) -> bool:
 def where_names_lead(ssh: Ssh, address: str, names: Sequence[str]) -> set[str]:
     """Return the addresses that visitors near a machine are given for these names: it asks as they do."""
     answer = ssh.run(address, ["getent", "ahostsv4", *names])
-    return {line.split()[0] for line in answer.output.splitlines()}
+    return {line.split()[0] for line in answer.output.splitlines() if line.strip()}
 
 
 def upgrade(ssh: Ssh, name: str, address: str) -> None:

@@ -11,7 +11,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 from thems_jobs.core.roles.database.facts import Standing
 from thems_jobs.core.roles.database.passwords import hashed
-from thems_jobs.errors import EffectFailed, Transient
+from thems_jobs.errors import EffectFailed, Transient, expect, parsing_response
 
 if TYPE_CHECKING:
     import subprocess
@@ -92,14 +92,16 @@ class GaleraMachines:
         Raise EffectFailed if it does not start, or a table is damaged.
         """
         told = self._ask(name, address, ["prove"], RESTORE_S, copy)
-        if told["bad"] or not told["tables"]:
-            found = "; ".join(told["bad"][:5]) or "it has no tables"
+        with parsing_response(name, "thems-galera prove", EffectFailed):
+            damaged, tables = "; ".join(told["bad"][:5]), int(told["tables"])
+        if damaged or not tables:
+            found = damaged or "it has no tables"
             raise EffectFailed(
                 name, f"the backup cannot be relied on: {found}.",
                 "Make another one at once (thems-jobs backup), and find out what is wrong with the database.",
                 "backup-damaged",
             )  # fmt: skip
-        return int(told["tables"])
+        return tables
 
     def lend(self, name: str, address: str, user: str, copy: IO[bytes]) -> dict[str, str]:
         """Have a spare machine start a database from a copy, for others to try things with.
@@ -107,7 +109,8 @@ class GaleraMachines:
         Return its `address` and this user's `password` in it, which opens no other database.
         """
         told = self._ask(name, address, ["lend", "--user", user], RESTORE_S, copy)
-        return {key: str(told[key]) for key in ("address", "password")}
+        with parsing_response(name, "thems-galera lend", EffectFailed):
+            return {key: expect(told[key], str) for key in ("address", "password")}
 
     def passwords(self, address: str) -> dict[str, str]:
         """Return the passwords that a member was last configured with, by account; {} if it never was."""
@@ -164,13 +167,11 @@ class GaleraMachines:
     ) -> Standing:
         told = self._ask(name, address, arguments, timeout_s, given)
         emptied = told.get("emptied") or {"copy": "", "at": 0}
-        try:
+        with parsing_response(name, f"thems-galera {arguments[0]}", EffectFailed):
             return Standing(
                 bool(told["running"]), str(told["uuid"]), int(told["seqno"]), str(told["view"]),
                 str(told.get("version", "")), str(emptied["copy"]), float(emptied["at"]),
             )  # fmt: skip
-        except (ValueError, KeyError, TypeError) as error:
-            raise EffectFailed(name, f"thems-galera {arguments[0]} answered {str(told)[:200]}") from error
 
     def _ask(
         self, name: str, address: str, arguments: list[str], timeout_s: float, given: IO[bytes] | str

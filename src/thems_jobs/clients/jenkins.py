@@ -17,7 +17,17 @@ import requests
 from tenacity import Retrying, retry_if_exception_type, stop_after_attempt, wait_exponential
 
 import jenkins
-from thems_jobs.errors import EffectFailed, Refused, ThemsError, Transient, Unreachable, UsageError
+from thems_jobs.errors import (
+    EffectFailed,
+    Refused,
+    ThemsError,
+    Transient,
+    Unreachable,
+    UsageError,
+    expect,
+    parsing_response,
+)
+from thems_jobs.tls import TlsAdapter, create_context
 
 log = logging.getLogger(__name__)
 
@@ -71,12 +81,14 @@ class Jenkins:
         self._api = jenkins.Jenkins(self.url, user, token, timeout=(min(CONNECT_S, timeout_s), timeout_s))
         session = self._api._session
         session.trust_env = False  # no proxy, no other CA, no .netrc
-        session.verify = str(ca_file) if ca_file else True  # regardless of PYTHONHTTPSVERIFY
+        session.mount("https://", TlsAdapter(create_context(ca_file)))  # regardless of PYTHONHTTPSVERIFY
         session.hooks["response"].append(self._inspect)
 
     def user_id(self) -> str:
         """Return our user id in Jenkins; a first request that shows whether Jenkins is there and accepts us."""
-        return str(self._read("", self._api.get_whoami).get("id", ""))
+        found = self._read("", self._api.get_whoami)
+        with parsing_response(self.url, f"GET {WHO_AM_I}"):
+            return expect(found.get("id", ""), str)
 
     def token_ends(self) -> dict[str, float]:
         """Return when our user's API tokens end, by name, in unix seconds.
@@ -85,9 +97,9 @@ class Jenkins:
         """
         try:
             page = str(self._read("", self._api.jenkins_open, requests.Request("GET", self.url + TOKENS, ISO_DATES)))
-        except (ThemsError, _MissingError):
+            ends = {html.unescape(found["name"]): date.fromisoformat(found["day"]) for found in TOKEN.finditer(page)}
+        except (ThemsError, _MissingError, ValueError):  # only a warning depends on it
             return {}
-        ends = {html.unescape(found["name"]): date.fromisoformat(found["day"]) for found in TOKEN.finditer(page)}
         return {name: datetime(day.year, day.month, day.day, tzinfo=UTC).timestamp() for name, day in ends.items()}
 
     def jobs_in(self, folder: str) -> list[str] | None:
@@ -97,7 +109,8 @@ class Jenkins:
             found = self._read(folder, self._api.get_info, path, "?tree=jobs[name]")
         except _MissingError:
             return None
-        return [f"{folder}/{job['name']}" for job in found.get("jobs", ())]
+        with parsing_response(self.url, f"GET /{path}/api/json"):
+            return [f"{folder}/{expect(job['name'], str)}" for job in expect(found.get("jobs", []), list)]
 
     def config(self, name: str) -> str | None:
         """Given a job's full name, return its config.xml, or None if there is no such job."""
@@ -164,7 +177,7 @@ class Jenkins:
         except requests.exceptions.RequestException as error:
             raise _never_came(error) from error
         except (ValueError, KeyError, TypeError, AttributeError) as error:  # JSON, but not as Jenkins writes it
-            raise _not_jenkins(self.url, "with something that makes no sense") from error
+            raise _not_jenkins(self.url, f"{call.__name__} with something that makes no sense") from error
 
     def _translated(self, name: str, error: Exception) -> Exception:
         """Given an error from Jenkins, return what it means."""

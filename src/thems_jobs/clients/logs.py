@@ -6,7 +6,7 @@ import json
 from typing import TYPE_CHECKING
 from urllib.parse import urlencode
 
-from thems_jobs.errors import EffectFailed
+from thems_jobs.errors import EffectFailed, expect, parsing_response
 
 if TYPE_CHECKING:
     import socket
@@ -47,7 +47,7 @@ class Logs:
         """Given a query, return its lines; of more than `most` the newest. Raise EffectFailed or Unreachable."""
         limit = {"limit": most} if most else {}
         said = self._curl("/select/logsql/query", urlencode({"query": query, **limit}), answer_s=answer_s)
-        return [json.loads(line) for line in said.splitlines()]
+        return [self._parse_line(line, "query") for line in said.split("\n") if line]
 
     def visits(self, query: str, zone: str) -> str:
         """Given a query for requests, return GoAccess' page about them, with times of a zone; "" if there were none.
@@ -68,7 +68,7 @@ class Logs:
         assert process.stdout  # noqa: S101 (for the type checker: PIPE was asked for)
         try:
             for line in process.stdout:
-                yield json.loads(line)
+                yield self._parse_line(line, "tail")
         finally:
             process.kill()
 
@@ -80,6 +80,11 @@ class Logs:
         """Given a browser's connection, let it speak with VictoriaLogs until it ends."""
         with connection:
             self.ssh.connect(self.address, PAGE_PORT, connection)
+
+    def _parse_line(self, text: str | bytes, endpoint: str) -> Line:
+        """Return one line of a response, a JSON object of strings. Raise EffectFailed if it is anything else."""
+        with parsing_response(self.name, f"VictoriaLogs' /select/logsql/{endpoint}", EffectFailed):
+            return {field: expect(value, str) for field, value in json.loads(text).items()}
 
     def _curl(
         self, path: str, body: str, kind: str = "application/x-www-form-urlencoded", answer_s: float = ASK_S

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from thems_jobs import resources
 from thems_jobs.core.machines.packages import Packages, TemplateList, Update, Upgraded
-from thems_jobs.errors import EffectFailed, Refused, Transient
+from thems_jobs.errors import EffectFailed, Refused, Transient, expect, parsing_response
 
 if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
@@ -29,7 +31,8 @@ class MachinePackages:
 
     def show(self, name: str, address: str) -> Packages:
         """Return a machine's packages and the upgrades it knows about, without asking an archive or taking a lock."""
-        return _packages(self._do(name, address, "show", SHOW_S))
+        with self._calling(name, address, "show", SHOW_S) as told:
+            return _packages(told)
 
     def refresh(self, name: str, address: str) -> Packages:
         """Have a machine ask its archive now, then `show`. Raise EffectFailed if the archive does not answer."""
@@ -41,11 +44,13 @@ class MachinePackages:
 
         Raise Refused if that template was made without a list.
         """
-        return _list(self._do(name, address, "template", SHOW_S))
+        with self._calling(name, address, "template", SHOW_S) as told:
+            return _list(told)
 
     def record(self, name: str, address: str, build: str) -> TemplateList:
         """Write the list on a machine that is becoming the template `build`, and return it."""
-        return _list({**self._do(name, address, "record", RECORD_S), "build": build})
+        with self._calling(name, address, "record", RECORD_S) as told:
+            return _list({**told, "build": build})
 
     def offer(self, name: str, address: str, newer: TemplateList) -> None:
         """Have a machine keep the list of a newer template, for itself and its peers.
@@ -60,7 +65,8 @@ class MachinePackages:
 
     def offered(self, name: str, address: str) -> TemplateList:
         """Return the list that was offered to a machine last. Raise Refused if there is none."""
-        return _list(self._do(name, address, "offered", SHOW_S))
+        with self._calling(name, address, "offered", SHOW_S) as told:
+            return _list(told)
 
     def prepare(self, name: str, address: str, wanted: TemplateList) -> None:
         """Have a machine download what `upgrade` will need. Raise Refused if it cannot be upgraded to this list."""
@@ -72,11 +78,20 @@ class MachinePackages:
         Raise Refused if that is not possible and nothing was changed, EffectFailed if a package failed: then `revert`
         it.
         """
-        return _upgraded(self._do(name, address, "upgrade", UPGRADE_S, wanted.text))
+        with self._calling(name, address, "upgrade", UPGRADE_S, wanted.text) as told:
+            return _upgraded(told)
 
     def revert(self, name: str, address: str) -> Upgraded:
         """Undo a machine's last upgrade; repeating this does nothing more. Raise the same errors as `upgrade`."""
-        return _upgraded(self._do(name, address, "revert", UPGRADE_S))
+        with self._calling(name, address, "revert", UPGRADE_S) as told:
+            return _upgraded(told)
+
+    @contextmanager
+    def _calling(self, name: str, address: str, command: str, timeout_s: float, given: str = "") -> Iterator[Any]:
+        """Run a command and yield its JSON. If the block cannot parse that, raise EffectFailed."""
+        told = self._do(name, address, command, timeout_s, given)
+        with parsing_response(name, f"thems-packages {command}", EffectFailed):
+            yield told
 
     def _do(self, name: str, address: str, command: str, timeout_s: float, given: str = "") -> dict[str, Any]:
         needs_root = command not in ("show", "template", "offered")
@@ -97,9 +112,16 @@ def _list(told: dict[str, Any]) -> TemplateList:
 
 
 def _packages(told: dict[str, Any]) -> Packages:
-    return Packages(
-        told["release"], told["installed"], tuple(told["broken"]),
-        {name: Update(**entry) for name, entry in told["pending"].items()}, told["refreshed_at"],
+    installed = {name: expect(version, str) for name, version in told["installed"].items()}
+    pending = {name: _parse_update(entry) for name, entry in told["pending"].items()}
+    broken = tuple(expect(told["broken"], list))
+    return Packages(expect(told["release"], str), installed, broken, pending, float(told["refreshed_at"]))
+
+
+def _parse_update(entry: dict[str, Any]) -> Update:
+    return Update(
+        expect(entry["installed"], str), expect(entry["version"], str), bool(entry["security"]), float(entry["since"]),
+        float(entry.get("version_since", 0)),
     )  # fmt: skip
 
 

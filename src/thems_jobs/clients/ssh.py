@@ -194,7 +194,7 @@ class Ssh:
         answer = self.run(address, command, given, timeout_s)
         with suppress(ValueError):
             told = json.loads(answer.output)
-            if isinstance(told, dict) and ("error" in told or not answer.code):
+            if isinstance(told, dict) and (isinstance(told.get("error"), str) or not answer.code):
                 return answer.code, told
         program, action = [Path(word).name for word in command if word != "sudo"][:2]
         said = (answer.error or answer.output).strip()[:200]

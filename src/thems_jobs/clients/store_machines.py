@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from thems_jobs.core.roles.store import Holder
-from thems_jobs.errors import EffectFailed, Transient
+from thems_jobs.errors import EffectFailed, Transient, expect, parsing_response
 
 if TYPE_CHECKING:
     import subprocess
@@ -27,10 +27,12 @@ class StoreMachines:
     def show(self, name: str, address: str) -> Holder:
         """Return a machine's part of the store. Raise Unreachable or EffectFailed if that cannot be found out."""
         told = self.do(name, address, "show", timeout_s=SHOW_S)
-        return Holder(
-            joined=told["joined"], ready=told["ready"], members=frozenset(told["members"]), copies=told["copies"],
-            leaving=told["leaving"], empty=told["empty"], data=told["data"],
-        )  # fmt: skip
+        with parsing_response(name, "thems-store show", EffectFailed):
+            return Holder(
+                members=frozenset(expect(member, str) for member in expect(told["members"], list)),
+                copies={volume: int(count) for volume, count in told["copies"].items()},
+                **{flag: expect(told[flag], bool) for flag in ("joined", "ready", "leaving", "empty", "data")},
+            )
 
     def begin_names(self, address: str) -> subprocess.Popen[bytes]:
         """Start copying the names of all objects to standard output."""

@@ -30,5 +30,8 @@ def check(address: str, chat: int, token: str) -> str:
             raise Unreachable("Telegram", f"no answer within {WITHIN_S:g} s.") from None
     if done.returncode:
         said = (done.stderr.strip().splitlines() or ["it cannot be asked"])[-1]
+        if "Traceback (most recent call last)" in done.stderr:  # the script could not parse a response
+            detail = f"unexpected response to getMe, getChat or getChatMember: {said}."
+            raise Unreachable("Telegram", detail, "Check the Bot API's URL.", "unexpected-response")
         raise Unreachable("Telegram", f"it {said.removeprefix('Telegram ')}.", "Mend zabbix.telegram, or the chat.")
     return done.stdout.strip()

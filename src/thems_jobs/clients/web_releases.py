@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import IO, TYPE_CHECKING, Any
 
 from thems_jobs.core.shop.delivery import Held
 from thems_jobs.core.shop.waiting import Mails, Payments
-from thems_jobs.errors import EffectFailed, Transient
+from thems_jobs.errors import EffectFailed, Transient, expect, parsing_response
 
 if TYPE_CHECKING:
     import subprocess
@@ -30,28 +31,31 @@ class WebReleases:
 
     def show(self, name: str, address: str) -> Held:
         """Return a machine's releases. Raise Unreachable or EffectFailed if that cannot be found out."""
-        return _held(self._do(name, address, ["show"]))
+        with self._calling(name, address, ["show"]) as told:
+            return _held(told)
 
     def changes(self, name: str, address: str) -> tuple[str, ...]:
         """Return the files of the release in use that somebody has changed by hand."""
-        return tuple(self._do(name, address, ["changes"])["changes"])
+        with self._calling(name, address, ["changes"]) as told:
+            return tuple(expect(told["changes"], list))
 
     def mails(self, name: str, address: str) -> Mails:
         """Return which of the shop's mails wait for the relay."""
-        told = self._do(name, address, ["mails"])
-        return Mails(int(told["waiting"]), float(told["since"]), str(told["why"]))
+        with self._calling(name, address, ["mails"]) as told:
+            return Mails(int(told["waiting"]), float(told["since"]), str(told["why"]))
 
     def payments(self, name: str, address: str) -> Payments:
         """Return how many orders hang because of their payment."""
-        told = self._do(name, address, ["payments"])
-        return Payments(int(told["orders"]), float(told["since"]))
+        with self._calling(name, address, ["payments"]) as told:
+            return Payments(int(told["orders"]), float(told["since"]))
 
     def install(self, name: str, address: str, release: str, archive: IO[bytes], known: bool) -> Held:
         """Unpack a release on a machine. Visitors do not notice.
 
         Unless it is known to work, raise EffectFailed if PHP cannot parse it.
         """
-        return _held(self._do(name, address, ["install", release, *_if(known)], archive, INSTALL_S))
+        with self._calling(name, address, ["install", release, *_if(known)], archive, INSTALL_S) as told:
+            return _held(told)
 
     def begin_giving(self, address: str, release: str) -> subprocess.Popen[bytes]:
         """Start writing a release's archive to standard output."""
@@ -62,11 +66,13 @@ class WebReleases:
 
         Return what was done, `locked_s` among it: how long changes of tables would have held up all writes.
         """
-        return self._do(name, address, ["attempt", release], json.dumps(site), MIGRATE_S)
+        with self._calling(name, address, ["attempt", release], json.dumps(site), MIGRATE_S) as told:
+            return {**told, "locked_s": float(told["locked_s"])}
 
     def migrate(self, name: str, address: str, release: str, site: Mapping[str, Any]) -> Mapping[str, Any]:
         """Bring the database to what a release needs. `site`: title, language and first administrator."""
-        return self._do(name, address, ["migrate", release], json.dumps(site), MIGRATE_S)
+        with self._calling(name, address, ["migrate", release], json.dumps(site), MIGRATE_S) as told:
+            return {**told, "php": expect(told["php"], str)}
 
     def go_back(self, name: str, address: str, release: str, undone: str) -> None:
         """Schedule again what the release that somebody goes back from has forgotten."""
@@ -75,12 +81,22 @@ class WebReleases:
     def switch(self, name: str, address: str, release: str, known: bool) -> Held:
         """Give a machine's visitors another release; unless it is known to work there, its pages are tried first."""
         try:
-            return _held(self._do(name, address, ["switch", release, *_if(known)], "", SWITCH_S))
+            with self._calling(name, address, ["switch", release, *_if(known)], "", SWITCH_S) as told:
+                return _held(told)
         except EffectFailed as error:
             error.remedy = (
                 "Its visitors still get the release before. To give that to all: thems-jobs wordpress-rollback"
             )
             raise
+
+    @contextmanager
+    def _calling(
+        self, name: str, address: str, command: list[str], given: str | IO[bytes] = "", timeout_s: float = 30.0
+    ) -> Iterator[dict[str, Any]]:
+        """Run a command and yield its JSON. If the block cannot parse that, raise EffectFailed."""
+        told = self._do(name, address, command, given, timeout_s)
+        with parsing_response(name, f"thems-release {command[0]}", EffectFailed):
+            yield told
 
     def _do(
         self, name: str, address: str, command: list[str], given: str | IO[bytes] = "", timeout_s: float = 30.0
@@ -99,4 +115,4 @@ def _if(known: bool) -> list[str]:
 
 
 def _held(told: dict[str, Any]) -> Held:
-    return Held(str(told["current"]), frozenset(told["kept"]), str(told.get("slow", "")))
+    return Held(expect(told["current"], str), frozenset(expect(told["kept"], list)), str(told.get("slow", "")))

@@ -17,7 +17,8 @@ from tenacity import RetryCallState, Retrying, retry_if_exception_type, stop_aft
 
 from thems_jobs.core.shop.site import CORE
 from thems_jobs.core.shop.versions import is_unfinished, order
-from thems_jobs.errors import EffectFailed, Refused, Unreachable
+from thems_jobs.errors import EffectFailed, Refused, Unreachable, expect, parsing_response
+from thems_jobs.tls import create_session
 
 API, DOWNLOADS = "https://api.wordpress.org", "https://downloads.wordpress.org"
 TIMEOUTS_S = (5.0, 60.0)  # to connect, and without any data
@@ -41,7 +42,7 @@ class WordPressOrg:
     def __init__(self, api: str = API, downloads: str = DOWNLOADS, pause_s: float = PAUSE_S) -> None:
         self._api, self._downloads, self._pause_s = api, downloads, pause_s
         self._attempts = ATTEMPTS
-        self._session = requests.Session()
+        self._session = create_session()
         self._session.headers["User-Agent"] = AGENT
 
     def offered(self, key: str) -> dict[str, str]:
@@ -57,19 +58,20 @@ class WordPressOrg:
             "request[fields][sections]": "0",
         }  # fmt: skip
         told = self._ask(key, f"{self._api}/{kind}/info/1.2/", question)
-        if not isinstance(told, dict) or "error" in told or "version" not in told:
+        if not isinstance(told, dict) or "error" in told:
             why = str(told.get("description") or told.get("error", "")) if isinstance(told, dict) else ""
             known = self._nearest(kind, slug)
             raise Refused(
                 "part-unknown", key, f"wordpress.org does not have it: {why.rstrip('.') or 'no such part'}.",
                 f"Did you mean {known}?" if known else "Check its name in the site's list, or name a folder or a zip.",
             )  # fmt: skip
-        stable = str(told["version"])
-        older = {
-            str(version): str(url) for version, url in (told.get("versions") or {}).items()
-            if version != "trunk" and order(version) < order(stable) and not is_unfinished(version)
-        }  # fmt: skip
-        return {**older, stable: str(told["download_link"])}
+        with parsing_response("wordpress.org", f"{question['action']} for {slug}"):
+            stable = str(told["version"]) if isinstance(told["version"], int | float) else expect(told["version"], str)
+            older = {
+                version: expect(url, str) for version, url in (told.get("versions") or {}).items()
+                if version != "trunk" and order(version) < order(stable) and not is_unfinished(version)
+            }  # fmt: skip
+            return {**older, stable: expect(told["download_link"], str)}
 
     def _nearest(self, kind: str, slug: str) -> str:
         """Return the name most like one that does not exist, or ""."""
@@ -84,7 +86,9 @@ class WordPressOrg:
     def _core(self) -> dict[str, str]:
         """Return all secure versions, in English: translations come by themselves, and nothing waits for them."""
         told = self._ask(CORE, f"{self._api}/core/stable-check/1.0/", {})
-        return {v: f"{self._downloads}/release/wordpress-{v}.zip" for v, state in told.items() if state != "insecure"}
+        with parsing_response("wordpress.org", "GET /core/stable-check/1.0/"):
+            secure = [version for version, state in told.items() if expect(state, str) != "insecure"]
+        return {version: f"{self._downloads}/release/wordpress-{version}.zip" for version in secure}
 
     def _ask(self, key: str, url: str, question: Mapping[str, str]) -> Any:
         def ask() -> Any:

@@ -9,14 +9,15 @@ import itertools
 import json
 import os
 import time
+from contextlib import contextmanager
 from http.client import HTTPException
 from typing import TYPE_CHECKING, Any
 
 from thems_jobs.core.watching.hosts import MADE, OURS, Host
-from thems_jobs.errors import EffectFailed, Unreachable
+from thems_jobs.errors import EffectFailed, Unreachable, expect, parsing_response
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
     from http.client import HTTPConnection
 
     from thems_jobs.core.watching.hosts import Changes, Watched
@@ -52,20 +53,35 @@ class Zabbix:
             told = json.loads(text)
         except ValueError:  # of the web server before it
             raise Unreachable(self.name, f"it answers {status} to {method}.") from None
-        if "result" in told:
-            return told["result"]
-        wrong = told.get("error", {})
-        reason, *_ = wrong.get("data", "").split(" Possible reasons:")  # a list for whoever sets up a Zabbix by hand
+        with parsing_response(self.name, method):
+            if "result" in told:
+                return told["result"]
+            wrong = told["error"]
+            reason, *_ = wrong.get("data", "").split(" Possible reasons:")  # the rest is advice for a manual setup
         raise EffectFailed(self.name, f"{method}: {wrong.get('message', '')} {reason}".strip())
+
+    @contextmanager
+    def calling(self, method: str, parameters: Any) -> Iterator[Any]:
+        """Yield the result of a method. Raise like `ask`, and Unreachable if the block cannot parse the result."""
+        result = self.ask(method, parameters)
+        with parsing_response(self.name, method):
+            yield result
+
+    def _get_rows(self, method: str, parameters: Any, *fields: str) -> list[dict[str, str]]:
+        """Return these fields of each object that a `get` method finds. Zabbix sends numbers as strings, too."""
+        with self.calling(method, parameters) as rows:
+            return [{field: expect(row[field], str) for field in fields} for row in expect(rows, list)]
 
     # Hosts
 
     def hosts(self, platform: str, names: Sequence[str]) -> list[Host]:
         """Return the hosts that were made for a platform, and those of other people that have one of these names."""
         asked = {"output": ["host"], "selectTags": ["tag", "value"], "selectInterfaces": ["ip"]}
-        mine = self.ask("host.get", {**asked, "tags": [{"tag": OURS, "value": platform, "operator": 1}]})
-        named = self.ask("host.get", {**asked, "filter": {"host": list(names)}})
-        return [_host(found) for found in {found["hostid"]: found for found in mine + named}.values()]
+        hosts = dict[str, Host]()
+        for wanted in ({"tags": [{"tag": OURS, "value": platform, "operator": 1}]}, {"filter": {"host": list(names)}}):
+            with self.calling("host.get", {**asked, **wanted}) as rows:
+                hosts |= {host.id: host for host in map(_host, expect(rows, list))}
+        return list(hosts.values())
 
     def bring(self, platform: str, changes: Changes) -> None:
         """Carry out changes to hosts, those that make Zabbix watch first."""
@@ -84,8 +100,8 @@ class Zabbix:
             }
 
         for hostid, host in changes.change.items():
-            interfaces = self.ask("hostinterface.get", {"output": ["interfaceid"], "hostids": hostid})
-            known = {"interfaceid": interfaces[0]["interfaceid"]} if interfaces else {}
+            asked = {"output": ["interfaceid"], "hostids": hostid}
+            known = next(iter(self._get_rows("hostinterface.get", asked, "interfaceid")), {})
             self.ask("host.update", {"hostid": hostid, **settings(host), "interfaces": [{**_interface(host), **known}]})
         if changes.create:
             new = [{"host": host.name, **settings(host), "interfaces": [_interface(host)]} for host in changes.create]
@@ -95,14 +111,17 @@ class Zabbix:
 
     def _groups(self, names: set[str]) -> dict[str, str]:
         """Return the ids of host groups by name, of new ones, too."""
-        known = self.ask("hostgroup.get", {"output": ["groupid", "name"], "filter": {"name": sorted(names)}})
+        asked = {"output": ["groupid", "name"], "filter": {"name": sorted(names)}}
+        known = self._get_rows("hostgroup.get", asked, "name", "groupid")
         found = {group["name"]: group["groupid"] for group in known}
         if new := sorted(names - found.keys()):
-            found |= zip(new, self.ask("hostgroup.create", [{"name": name} for name in new])["groupids"], strict=True)
+            with self.calling("hostgroup.create", [{"name": name} for name in new]) as created:
+                found |= zip(new, created["groupids"], strict=True)
         return found
 
     def _templates(self, names: set[str]) -> dict[str, str]:
-        known = self.ask("template.get", {"output": ["host"], "filter": {"host": sorted(names)}})
+        asked = {"output": ["host"], "filter": {"host": sorted(names)}}
+        known = self._get_rows("template.get", asked, "host", "templateid")
         found = {template["host"]: template["templateid"] for template in known}
         if missing := sorted(names - found.keys()):
             raise EffectFailed(self.name, f"it has no template {', '.join(missing)}.")
@@ -112,7 +131,8 @@ class Zabbix:
 
     def versions_of(self, names: Collection[str]) -> dict[str, str]:
         """Return the versions of those of these templates that there are."""
-        known = self.ask("template.get", {"output": ["host", "vendor_version"], "filter": {"host": list(names)}})
+        asked = {"output": ["host", "vendor_version"], "filter": {"host": list(names)}}
+        known = self._get_rows("template.get", asked, "host", "vendor_version")
         return {template["host"]: template["vendor_version"] for template in known}
 
     def import_templates(self, document: Mapping[str, Any]) -> None:
@@ -129,15 +149,16 @@ class Zabbix:
         """Switch off, for one of our templates alone, triggers of these names that it has from linked ones."""
         asked = {"output": ["triggerid", "description"], "templateids": self._templates({template})[template]}
         for kind in ("trigger", "triggerprototype"):  # the latter are for what is found on each machine
-            found = self.ask(f"{kind}.get", {**asked, "filter": {"status": 0, "description": list(names)}})
-            if found:
+            enabled = {**asked, "filter": {"status": 0, "description": list(names)}}
+            if found := self._get_rows(f"{kind}.get", enabled, "triggerid"):
                 self.ask(f"{kind}.update", [{"triggerid": one["triggerid"], "status": 1} for one in found])
 
     def push(self, host: str, values: Mapping[str, str]) -> list[str]:
         """Give a host's items these values, by key; return for which Zabbix did not take them, and why."""
-        told = self.ask("history.push", [{"host": host, "key": key, "value": value} for key, value in values.items()])
-        answers = zip(values, told["data"], strict=True)
-        return [f"{key}: {answer['error']}" for key, answer in answers if "error" in answer]
+        items = [{"host": host, "key": key, "value": value} for key, value in values.items()]
+        with self.calling("history.push", items) as told:
+            answers = zip(values, told["data"], strict=True)
+            return [f"{key}: {answer['error']}" for key, answer in answers if "error" in answer]
 
     # Planned work
 
@@ -148,7 +169,7 @@ class Zabbix:
         one, it counts only from the next full minute on. Each also has a group without hosts: otherwise, no host could
         be removed that is the only one in it. While Zabbix has none of the hosts, there is none: "".
         """
-        found = self.ask("host.get", {"output": ["hostid"], "filter": {"host": list(names)}})
+        found = self._get_rows("host.get", {"output": ["hostid"], "filter": {"host": list(names)}}, "hostid")
         group, hosts = f"{platform}/planned work", {host["hostid"] for host in found}
         if not hosts:  # all are being made
             return known
@@ -158,25 +179,31 @@ class Zabbix:
             "hosts": [{"hostid": host} for host in sorted(hosts)],
             "timeperiods": [{"timeperiod_type": 0, "start_date": now - now % 60, "period": end - now + 60}],
         }  # fmt: skip
-        asked = {"output": ["maintenanceid"], "selectHosts": ["hostid"], "maintenanceids": known}
-        for before in self.ask("maintenance.get", asked) if known else ():
-            if hosts <= {host["hostid"] for host in before["hosts"]}:
-                self.ask("maintenance.update", {"maintenanceid": known, **settings})
-                return known
+        if known and hosts <= self._get_maintained_hosts(known):
+            self.ask("maintenance.update", {"maintenanceid": known, **settings})
+            return known
         name = f"{platform}: thems-jobs works, {time.time():.3f}.{os.getpid()}"
-        return str(self.ask("maintenance.create", {"name": name, **settings})["maintenanceids"][0])
+        with self.calling("maintenance.create", {"name": name, **settings}) as created:
+            return str(int(created["maintenanceids"][0]))
+
+    def _get_maintained_hosts(self, maintenance_id: str) -> set[str]:
+        """Return the ids of a maintenance's hosts; none if it does not exist."""
+        asked = {"output": ["maintenanceid"], "selectHosts": ["hostid"], "maintenanceids": maintenance_id}
+        with self.calling("maintenance.get", asked) as rows:
+            return {host["hostid"] for row in rows for host in row["hosts"]}
 
     def end_maintenances(self, made: Collection[str]) -> None:
         """End those of these, which `maintain` has made, that are still there."""
         asked = {"output": ["maintenanceid"], "maintenanceids": sorted({*made} - {""})}
-        if there := self.ask("maintenance.get", asked) if asked["maintenanceids"] else ():
+        if there := self._get_rows("maintenance.get", asked, "maintenanceid") if asked["maintenanceids"] else ():
             self.ask("maintenance.delete", [one["maintenanceid"] for one in there])
 
     def forget_maintenances(self, platform: str, before: float) -> None:
         """Remove those that ended before a moment: of runs that died."""
         asked = {"output": ["maintenanceid", "active_till"], "search": {"name": f"{platform}: thems-jobs works, "}}
-        found = self.ask("maintenance.get", {**asked, "startSearch": True})
-        if over := [one["maintenanceid"] for one in found if int(one["active_till"]) < before]:
+        with self.calling("maintenance.get", {**asked, "startSearch": True}) as found:
+            over = [one["maintenanceid"] for one in found if int(one["active_till"]) < before]
+        if over:
             self.ask("maintenance.delete", over)
 
 
@@ -185,7 +212,8 @@ def _host(found: Mapping[str, Any]) -> Host:
     number = tags.get(VMID, "")
     address = next((interface["ip"] for interface in found["interfaces"]), "")
     vmid = int(number) if number.isdigit() else 0
-    return Host(found["hostid"], found["host"], tags.get(OURS, ""), tags.get(MADE, ""), vmid, address)
+    hostid, name = expect(found["hostid"], str), expect(found["host"], str)
+    return Host(hostid, name, tags.get(OURS, ""), tags.get(MADE, ""), vmid, address)
 
 
 def _groups_of(platform: str, host: Watched) -> list[str]:

@@ -3,14 +3,14 @@
 import json
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from thems_jobs.clients.telegram import check
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.platform import Platform
 from thems_jobs.core.roles.monitor import watched_pages
 from thems_jobs.core.watching.concerns import TEST
-from thems_jobs.errors import EffectFailed, ThemsError, Unreachable
+from thems_jobs.errors import SHAPE_ERRORS, EffectFailed, ThemsError, Unreachable, expect
 from thems_jobs.files.documents import read_text
 from thems_jobs.jobs.clients import Clients
 from thems_jobs.jobs.doctor import Check
@@ -55,19 +55,19 @@ def _troubles(platform: Platform, clients: Clients) -> list[str]:
                 asked = ["curl", "--silent", "--max-time", "10", "--write-out", "\n%{http_code}", url]
                 text, _, status = clients.ssh.run(address, asked).output.rpartition("\n")
                 if status != "200":
-                    found += _said(text).get("troubles") or [f"{what} does not answer"]
+                    found += _parse_troubles(text) or [f"{what} does not answer"]
             return found
     except ThemsError as error:
         return [f"{error.subject}: {error.detail}"]
     return ["The monitoring machine does not run"]
 
 
-def _said(text: str) -> dict[str, Any]:
+def _parse_troubles(text: str) -> list[str]:
+    """Return the problems that a health page lists; none if it is another page, such as HAProxy's own."""
     try:
-        said = json.loads(text)
-    except ValueError:  # haproxy's own page
-        return {}
-    return said if isinstance(said, dict) else {}
+        return [expect(trouble, str) for trouble in expect(json.loads(text)["troubles"], list)]
+    except SHAPE_ERRORS:
+        return []
 
 
 def is_upgraded(facts: Facts) -> bool:
@@ -87,8 +87,8 @@ def prove(platform: Platform, clients: Clients, who: str) -> str:
         while clients.clock.now() < began + PROOF_S:
             clients.clock.wait([], POLL_S)
             asked = {"output": ["eventid"], "search": {"name": text}, "selectAcknowledges": ["message"]}
-            for problem in zabbix.ask("problem.get", asked):
-                for comment in problem["acknowledges"]:
+            with zabbix.calling("problem.get", asked) as problems:
+                for comment in [comment for problem in problems for comment in problem["acknowledges"]]:
                     if comment["message"].startswith(TOLD):
                         return f"{comment['message']}, {clients.clock.now() - began:.0f} s after the problem began"
     finally:

@@ -23,7 +23,7 @@ from thems_jobs.core.day import (
 )
 from thems_jobs.core.logs import Line
 from thems_jobs.core.platform import Platform
-from thems_jobs.errors import ThemsError
+from thems_jobs.errors import SHAPE_ERRORS, ThemsError, parsing_response
 from thems_jobs.jobs.clients import Clients
 from thems_jobs.jobs.in_shop import on_web_machine
 from thems_jobs.jobs.logs import logs_of
@@ -51,13 +51,16 @@ def look_at(platform: Platform, clients: Clients, span: Span, event: str = "") -
         then = {days: {n: logs.find(q) for n, q in headline_queries(one).items()} for days, one in before.items()}
     except ThemsError as error:
         trouble, told, then = error, {name: [] for name in queries(span)}, {}
-    shop = ask_shop(platform, clients, [span, *before.values()], _paths(told))
+    with parsing_response("VictoriaLogs", "the report's queries"):
+        paths = _paths(told)
+    shop = ask_shop(platform, clients, [span, *before.values()], paths)
     if trouble and not shop.sales:
         raise trouble
-    earlier = {
-        days: (headline_of(one, then[days]) if then else Traffic(), shop.sales.get(one)) for days, one in before.items()
-    }
-    return Seen(day_of(span, told, shop, event), earlier, f"{trouble.subject}: {trouble.detail}" if trouble else "")
+    with parsing_response("VictoriaLogs", "the report's queries"):
+        traffic = {days: headline_of(one, then[days]) if then else Traffic() for days, one in before.items()}
+        day = day_of(span, told, shop, event)
+    earlier = {days: (traffic[days], shop.sales.get(one)) for days, one in before.items()}
+    return Seen(day, earlier, f"{trouble.subject}: {trouble.detail}" if trouble else "")
 
 
 def look_at_event(platform: Platform, clients: Clients, event: str, until: float) -> Seen | None:
@@ -65,7 +68,9 @@ def look_at_event(platform: Platform, clients: Clients, event: str, until: float
 
     Raise ThemsError if the logs do not answer.
     """
-    span = span_of_event(logs_of(platform, clients).find(event_query(event)), until)
+    lines = logs_of(platform, clients).find(event_query(event))
+    with parsing_response("VictoriaLogs", f"the query for event {event}"):
+        span = span_of_event(lines, until)
     return look_at(platform, clients, span, event) if span else None
 
 
@@ -91,7 +96,7 @@ def ask_shop(platform: Platform, clients: Clients, spans: Sequence[Span], paths:
     """Ask WooCommerce, on any web machine, for its sales and for names of pages. Without one, return an empty Shop."""
     asked = {"spans": [[int(span.start), int(span.end)] for span in spans], "paths": [*paths]}
     for answer in on_web_machine(platform, clients, "sales.php", asked):
-        with suppress(ValueError, TypeError, KeyError):
+        with suppress(*SHAPE_ERRORS):
             said = json.loads(answer)
             common = {"currency": said["currency"], "hanging": said["hanging"]}
             sales = {span: Sales(**one, **common) for span, one in zip(spans, said["spans"], strict=True)}

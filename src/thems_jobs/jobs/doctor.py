@@ -67,7 +67,7 @@ def examine(platform: Platform, base: Path, proxmox: Proxmox) -> tuple[Check, ..
     except ThemsError as error:
         return (*checks, _failed("token", error, f"{platform.proxmox.token_id} can log in"))
     checks += _asked("privileges", lambda: _privileges(platform, proxmox))
-    checks += _asked("token expiry", lambda: _expiry(platform, proxmox))
+    checks += _asked("token expiry", lambda: _expiry(platform, proxmox), needed=False)
     checks += _asked("quorum", lambda: [_quorum(proxmox)])
     checks += _nodes(platform, resources)
     checks += _storages(platform, resources)
@@ -76,7 +76,7 @@ def examine(platform: Platform, base: Path, proxmox: Proxmox) -> tuple[Check, ..
     checks += _asked("pool", lambda: [_pool(platform, proxmox)])
     checks += _asked("record", lambda: [_record(platform, proxmox)])
     if len(resources.nodes) > 1:
-        checks += _asked("record under HA", lambda: [_record_under_ha(platform, proxmox)])
+        checks += _asked("record under HA", lambda: [_record_under_ha(platform, proxmox)], needed=False)
     for name, tier in platform.tiers.items():
         checks.append(_template(platform, name, tier, resources))
         checks += _asked("image", lambda name=name: [_image(platform, name, resources, proxmox)])  # type: ignore[misc]
@@ -86,12 +86,12 @@ def examine(platform: Platform, base: Path, proxmox: Proxmox) -> tuple[Check, ..
     return (*checks,)
 
 
-def _asked(name: str, checks: Callable[[], Iterable[Check]]) -> list[Check]:
+def _asked(name: str, checks: Callable[[], Iterable[Check]], *, needed: bool = True) -> list[Check]:
     """Given a function that makes checks on the cluster, return these, or one failed check if that is an error."""
     try:
         return list(checks())
     except ThemsError as error:
-        return [_failed(name, error, "an answer")]
+        return [replace(_failed(name, error, "an answer"), needed=needed)]
 
 
 def _check(name: str, ok: bool, measured: str, required: str, remedy: str) -> Check:

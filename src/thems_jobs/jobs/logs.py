@@ -24,7 +24,7 @@ from thems_jobs.core.logs import (
 from thems_jobs.core.machines.identity import address_of, tier_of
 from thems_jobs.core.outcome import Exit, Outcome
 from thems_jobs.core.platform import Platform
-from thems_jobs.errors import ThemsError, Unreachable
+from thems_jobs.errors import ThemsError, Unreachable, parsing_response
 from thems_jobs.jobs.clients import Clients
 
 log = logging.getLogger(__name__)
@@ -63,7 +63,8 @@ def noted(platform: Platform, clients: Clients, outcome: Outcome) -> Outcome:
         for line in event_lines(outcome):
             logs.write({**BY_JOBS, "_time": phrases.iso(outcome.ended_at), **line})
         if outcome.exit is Exit.HALTED:
-            return replace(outcome, lines=_why(platform, clients, logs, outcome))
+            with parsing_response("VictoriaLogs", "the query for recent errors"):
+                return replace(outcome, lines=_why(platform, clients, logs, outcome))
     except ThemsError as error:
         log.warning("This run is not in the logs of all machines: %s", error)
     return outcome
@@ -105,9 +106,10 @@ def times_of_pages(
         return {}
     try:
         lines = logs_of(platform, clients).find(page_times(machines, since), answer_s=2 * ANSWER_S)
+        with parsing_response("VictoriaLogs", "the query for response times"):
+            return {line["server"]: (float(line["half"]), float(line["most"])) for line in lines}
     except ThemsError:
         return {}
-    return {line["server"]: (float(line["half"]), float(line["most"])) for line in lines}
 
 
 def queue_of(clients: Clients, machine: Machine) -> Queue | None:

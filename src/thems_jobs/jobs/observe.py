@@ -90,10 +90,7 @@ def _everything(
     resources = proxmox.resources(cut)  # also finds the record
     if before is None:
         resources = _asked_themselves(platform, clients, resources)
-    token_ends_at = before.token_ends_at if before else 0.0
-    if before is None:
-        token = proxmox.token()
-        token_ends_at = token.ends_at if token else 0.0
+    token_ends_at = before.token_ends_at if before else _read_token_expiry(clients)
     if before is None or not before.quorate:
         quorate, known = at_once(lambda question: question(), (proxmox.quorate, clients.record))
     else:
@@ -127,7 +124,7 @@ def _everything(
         record_node=next((row.node for row in resources.vms if row.vmid == platform.proxmox.record_vmid), ""),
         configurations=clients.configurations,
         authorities=clients.authorities,
-        **({"history": before.history, "took": before.took} if before else history(proxmox.tasks())),
+        **({"history": before.history, "took": before.took} if before else _read_task_history(clients)),
     )
     if before or (asked is not None and not cut_off):
         return _machines_themselves(platform, clients, facts, asked)
@@ -143,6 +140,23 @@ def _everything(
     if not cut and (found := _cut_from_the_others(clients, now)):
         return _everything(platform, clients, None, promoted, asked, found)
     return now
+
+
+def _read_token_expiry(clients: Clients) -> float:
+    """Return when the API token expires (unix time); 0 if never, or unknown. It only feeds a warning."""
+    try:
+        token = clients.proxmox.token()
+    except ThemsError:  # doctor reports it
+        return 0.0
+    return token.ends_at if token else 0.0
+
+
+def _read_task_history(clients: Clients) -> dict[str, Any]:
+    """Return how long recent tasks took; see `history`. It only tunes estimates and polling, so it may be empty."""
+    try:
+        return history(clients.proxmox.tasks())
+    except ThemsError:
+        return history(())
 
 
 def _asked_themselves(platform: Platform, clients: Clients, resources: Resources) -> Resources:

@@ -12,7 +12,7 @@ from thems_jobs.core.watching import templates, timers
 from thems_jobs.core.watching.concerns import CONCERNS, Known, concerns
 from thems_jobs.core.watching.hosts import Changes
 from thems_jobs.core.watching.orders import WEEK_S, WEEKS, silence
-from thems_jobs.errors import ThemsError
+from thems_jobs.errors import SHAPE_ERRORS, ThemsError, parsing_response
 from thems_jobs.jobs.clients import Clients
 from thems_jobs.jobs.in_shop import on_web_machine
 from thems_jobs.jobs.logs import logs_of, not_sent
@@ -42,13 +42,12 @@ def look(
 ) -> Known:
     """Return what there is to know besides the facts."""
     shop = _pulse(platform, clients, facts.at)
-    hours = {int(hour): int(orders) for hour, orders in shop.get("hours", ())}
     return Known(
         holes=holes,
         waiting=look_for_waiting(clients, facts),
         soon=[*filling_soon(platform, clients, facts), *soon],
         logs=not_sent(platform, clients, facts),
-        orders=silence(hours, shop.get("last", 0), facts.at, platform.time_zone),
+        orders=silence(shop.get("hours", {}), shop.get("last", 0), facts.at, platform.time_zone),
         jobs=_timers(platform, clients, facts.at),
         late_actions=shop.get("late", 0),
         late_since=shop.get("late_since", 0),
@@ -58,7 +57,9 @@ def look(
 def _timers(platform: Platform, clients: Clients, now: float) -> list[str]:
     """Return what is to be said of the runs that a timer starts; nothing without logs, which others miss."""
     try:
-        return timers.missing_or_failed(logs_of(platform, clients).find(timers.QUERY), now, platform.time_zone)
+        lines = logs_of(platform, clients).find(timers.QUERY)
+        with parsing_response("VictoriaLogs", "the query for scheduled runs"):
+            return timers.missing_or_failed(lines, now, platform.time_zone)
     except ThemsError:
         return []
 
@@ -66,9 +67,10 @@ def _timers(platform: Platform, clients: Clients, now: float) -> list[str]:
 def _pulse(platform: Platform, clients: Clients, now: float) -> dict[str, Any]:
     """Ask the shop for its orders and scheduled actions; return {} if it has no WooCommerce."""
     for answer in on_web_machine(platform, clients, "pulse.php", {"since": int(now - WEEKS * WEEK_S)}):
-        with suppress(ValueError):
+        with suppress(*SHAPE_ERRORS):  # the next web server may know
             told = json.loads(answer)
-            return told if isinstance(told, dict) else {}
+            hours = {int(hour): int(orders) for hour, orders in told.get("hours", ())}
+            return {"hours": hours, **{key: int(told.get(key) or 0) for key in ("last", "late", "late_since")}}
     return {}
 
 

@@ -1,4 +1,4 @@
-"""Proxmox' answers as plain values."""
+"""Proxmox' responses as plain values. Call these parsers inside `parsing_response`."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -7,7 +7,7 @@ from typing import Any
 
 from thems_jobs.core.facts import Half, Node, Storage
 from thems_jobs.core.machines.room import Room
-from thems_jobs.errors import EffectFailed
+from thems_jobs.errors import EffectFailed, expect
 
 _STORAGE_LOCKED = re.compile(r"cfs-lock 'storage-[^']*' error|/pve-storage-[^']*' - got timeout")
 
@@ -113,13 +113,13 @@ def vm_row(row: Mapping[str, Any]) -> VmRow:
     return VmRow(
         vmid=int(row["vmid"]),
         # pvestatd lists a VM that it saw before it had a name as "VM 105", and for 10 s on
-        name=str(row.get("name", "")).removeprefix(f"VM {row['vmid']}"),
-        node=row["node"],
-        pool=row.get("pool", ""),
-        tags=tags(row.get("tags", "")),
+        name=str(row.get("name") or "").removeprefix(f"VM {row['vmid']}"),
+        node=expect(row["node"], str),
+        pool=str(row.get("pool") or ""),
+        tags=tags(str(row.get("tags") or "")),
         template=bool(row.get("template", 0)),
-        status=row.get("status", "unknown"),
-        lock=row.get("lock", ""),
+        status=expect(row.get("status", "unknown"), str),
+        lock=expect(row.get("lock") or "", str),
         memory_mib=int(row.get("maxmem", 0)) >> 20,
         cores=int(row.get("maxcpu", row.get("cpus", 0))),
         kind=row["type"],
@@ -130,7 +130,7 @@ def token(users: Iterable[Mapping[str, Any]], token_id: str) -> Token | None:
     """Given the users with their tokens, return the token with this id, or None if it is not among them."""
     userid, _, name = token_id.partition("!")
     for user in users:
-        for row in user.get("tokens", ()):
+        for row in user.get("tokens") or ():  # null for a user without tokens
             if (user["userid"], row["tokenid"]) == (userid, name):
                 ends = [float(entry.get("expire") or 0) for entry in (user, row)]
                 return Token(bool(int(row.get("privsep", 1))), min(filter(None, ends), default=0.0))
@@ -167,7 +167,7 @@ def node(row: Mapping[str, Any], vms: Iterable[VmRow], *, answers: bool) -> Node
     state = row.get("status")
     mine = [vm for vm in vms if vm.node == row["node"]]
     return Node(
-        name=row["node"],
+        name=expect(row["node"], str),
         online=state == "online" or (state == "unknown" and answers),
         cores=int(row.get("maxcpu", 0)),
         cores_used=sum(vm.cores for vm in mine),
@@ -183,8 +183,8 @@ def node(row: Mapping[str, Any], vms: Iterable[VmRow], *, answers: bool) -> Node
 def storage(row: Mapping[str, Any]) -> Storage:
     free_bytes = int(row.get("maxdisk", 0)) - int(row.get("disk", 0))
     return Storage(
-        name=row["storage"],
-        node=row["node"],
+        name=expect(row["storage"], str),
+        node=expect(row["node"], str),
         shared=bool(row.get("shared", 0)),
         active=row.get("status") == "available",
         free_mib=max(0, free_bytes) >> 20,
@@ -201,16 +201,18 @@ def room(storage: Storage, row: Mapping[str, Any]) -> Room:
 
 def vm_config(row: Mapping[str, Any]) -> VmConfig:
     created = re.search(r"\bctime=(\d+)", str(row.get("meta", "")))
-    return VmConfig(
-        name=str(row.get("name", "")),
-        description=str(row.get("description", "")),
-        digest=str(row.get("digest", "")),
-        tags=tags(str(row.get("tags", ""))),
-        lock=str(row.get("lock", "")),
+    config = VmConfig(
+        name=str(row.get("name") or ""),
+        description=str(row.get("description") or ""),
+        digest=expect(row["digest"], str),
+        tags=tags(str(row.get("tags") or "")),
+        lock=expect(row.get("lock") or "", str),
         protection=bool(int(row.get("protection", 0))),
         created_at=float(created.group(1)) if created else 0.0,
         options={name: str(value) for name, value in row.items()},
     )
+    _ = config.memory_mib, config.cores  # a size that is not a number must fail here, where the call is known
+    return config
 
 
 def parse_upid(upid: str) -> dict[str, Any]:
@@ -228,11 +230,11 @@ def task(row: Mapping[str, Any]) -> Task:
     vmid, token = str(row.get("id", "")), row.get("tokenid")
     well = ended is None or status == "OK" or re.fullmatch(r"WARNINGS: \d+", status)
     return Task(
-        upid=row["upid"],
-        node=row["node"],
-        kind=row["type"],
+        upid=expect(row["upid"], str),
+        node=expect(row["node"], str),
+        kind=expect(row["type"], str),
         vmid=int(vmid) if vmid.isdigit() else None,
-        user=f"{row['user']}!{token}" if token else row["user"],
+        user=f"{row['user']}!{token}" if token else expect(row["user"], str),
         started_at=float(row["starttime"]),
         ended_at=None if ended is None else float(ended),
         error="" if well else status or "unexpected status",

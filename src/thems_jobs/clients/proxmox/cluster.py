@@ -3,8 +3,8 @@
 import re
 import threading
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +18,9 @@ from thems_jobs.core.facts import Storage, TemplateImage
 from thems_jobs.core.machines.room import Room
 from thems_jobs.core.platform import Proxmox as Settings
 from thems_jobs.core.record import Record
-from thems_jobs.errors import EffectFailed, Refused, Transient, Unreachable
+from thems_jobs.errors import EffectFailed, Refused, Transient, Unreachable, expect, parsing_response
+
+SYSTEM = "Proxmox API"
 
 # Rounds of compare-and-swap. In each, one of several writers wins; none does while Proxmox backs up the record, which
 # takes seconds because it has no disk.
@@ -32,8 +34,21 @@ _NO_AGENT = re.compile(r"guest agent|VM \d+ is not running")
 _NO_FILE = re.compile(r"No such file or directory")
 
 
+@contextmanager
+def _ignoring(*messages: re.Pattern[str]) -> Iterator[None]:
+    """Leave the block without an error if Proxmox fails with one of these messages."""
+    try:
+        yield
+    except EffectFailed as error:
+        if not any(message.search(error.detail) for message in messages):
+            raise
+
+
 class Proxmox:
-    """One cluster, with its endpoints and one API token. All methods are thread-safe."""
+    """One cluster, with its endpoints and one API token. All methods are thread-safe.
+
+    A response of an unexpected shape raises an error with the reference unexpected-response.
+    """
 
     def __init__(self, settings: Settings, platform: str, base: Path, timeout_s: float) -> None:
         """`platform` is the name whose record we use, `base` the folder that relative paths start from.
@@ -43,7 +58,7 @@ class Proxmox:
         self._settings = settings
         self._platform = platform
         self._connection = Connection(settings, base, timeout_s)
-        self._read, self._write = self._connection.read, self._connection.write
+        self._write = self._connection.write
         self._record_lock = threading.Lock()
         self._record_node, self._record_home_online = "", True
         self._silent_at = dict[str, float]()  # by node: when it did not answer
@@ -55,39 +70,52 @@ class Proxmox:
 
     # Reading
 
+    @contextmanager
+    def _reading(self, path: str, /, **parameters: object) -> Iterator[Any]:
+        """Send a GET request and yield its data. If the block cannot parse that, raise Unreachable."""
+        data = self._connection.read(path, **parameters)
+        with parsing_response(SYSTEM, f"GET {path}"):
+            yield data
+
     def version(self) -> str:
         """Return the version of Proxmox VE, for example 9.1.3."""
-        return str(self._read("version")["version"])
+        with self._reading("version") as row:
+            return expect(row["version"], str)
 
     def permissions(self, path: str, who: str = "") -> frozenset[str]:
         """Given an access control path such as /pool/shop, return the privileges there of the token, or of its user."""
-        return frozenset(self._read("access/permissions", path=path, **({"userid": who} if who else {})).get(path, {}))
+        with self._reading("access/permissions", path=path, **({"userid": who} if who else {})) as by_path:
+            return frozenset(expect(by_path.get(path, {}), dict))
 
     def token(self) -> Token | None:
         """Return what the cluster says about our token, or None if the token may not see that."""
-        return answers.token(self._read("access/users", full=1), self._settings.token_id)
+        with self._reading("access/users", full=1) as rows:
+            return answers.token(expect(rows, list), self._settings.token_id)
 
     def pools(self) -> frozenset[str]:
         """Return the pools the token may see."""
-        return frozenset(row["poolid"] for row in self._read("pools"))
+        with self._reading("pools") as rows:
+            return frozenset(expect(row["poolid"], str) for row in expect(rows, list))
 
     def bridges(self, node: str, *, vnets: bool) -> frozenset[str]:
         """Given a node, return the names of its bridges, and with `vnets` also those of the SDN's vnets there."""
-        rows = self._read(f"nodes/{node}/network", type="any_bridge" if vnets else "any_local_bridge")
-        return frozenset(row["iface"] for row in rows)
+        with self._reading(f"nodes/{node}/network", type="any_bridge" if vnets else "any_local_bridge") as rows:
+            return frozenset(expect(row["iface"], str) for row in expect(rows, list))
 
     def refused_tags(self, wanted: Collection[str]) -> frozenset[str]:
         """Given tags, return those that only the cluster's administrators may set."""
-        return answers.refused_tags(self._read("cluster/options"), wanted)
+        with self._reading("cluster/options") as options:
+            return answers.refused_tags(options, wanted)
 
     def quorate(self) -> bool:
         """True if the cluster has quorum; a single node without a cluster always does."""
-        clusters = [row for row in self._read("cluster/status") if row["type"] == "cluster"]
-        return all(bool(row["quorate"]) for row in clusters)
+        with self._reading("cluster/status") as rows:
+            return all(int(row["quorate"]) for row in expect(rows, list) if expect(row["type"], str) == "cluster")
 
     def ha_state(self, vmid: int) -> str:
         """Return the state in which high availability keeps a VM, such as stopped, or "" if it does not manage it."""
-        states = {row["sid"]: str(row.get("state", "started")) for row in self._read("cluster/ha/resources")}
+        with self._reading("cluster/ha/resources") as rows:
+            states = {row["sid"]: expect(row.get("state", "started"), str) for row in expect(rows, list)}
         return states.get(f"vm:{vmid}", "")
 
     def resources(self, cut: Collection[str] = ()) -> Resources:
@@ -96,8 +124,11 @@ class Proxmox:
         Proxmox forgets what is on a node that has sent no statistics for five minutes, though everything there may run.
         Such a node is asked itself, and so are those that may only have been `cut` off from the others.
         """
-        rows = self._read("cluster/resources")
-        nodes = {row["node"]: row.get("status") for row in rows if row["type"] == "node"}
+        with self._reading("cluster/resources") as rows:
+            return self._parse_resources(expect(rows, list), cut)
+
+    def _parse_resources(self, rows: list[Any], cut: Collection[str]) -> Resources:
+        nodes = {row["node"]: row.get("status") for row in rows if expect(row["type"], str) == "node"}
         doubtful = [node for node, state in nodes.items() if state == "unknown" or (state == "offline" and node in cut)]
         told = {node: own for node in doubtful if (own := self._vms_on(node)) is not None}
         rows = [{**row, **told.get(row.get("node"), {}).get(row.get("vmid"), {})} for row in rows]
@@ -111,8 +142,9 @@ class Proxmox:
 
     def history(self, storage: Storage) -> tuple[Room, ...]:
         """Return how full a storage was in the last weeks, as its node noted it. The storage itself is not asked."""
-        rows = self._read(f"nodes/{storage.node}/storage/{storage.name}/rrddata", timeframe="month")
-        return tuple(answers.room(storage, row) for row in rows if row.get("total") and row.get("used") is not None)
+        with self._reading(f"nodes/{storage.node}/storage/{storage.name}/rrddata", timeframe="month") as rows:
+            measured = [row for row in expect(rows, list) if row.get("total") and row.get("used") is not None]
+            return tuple(answers.room(storage, row) for row in measured)
 
     def answers_itself(self, node: str) -> bool:
         """Given a node, return whether its own API answers. The cluster may say that it is online although it hangs."""
@@ -125,11 +157,13 @@ class Proxmox:
         """
         if self._is_silent(node):
             return None
-        rows = self._connection.soon(f"nodes/{node}/qemu", NODE_S)
+        path = f"nodes/{node}/qemu"
+        rows = self._connection.soon(path, NODE_S)
         if rows is None:
             self._silent_at[node] = time.monotonic()
             return None
-        return {int(row["vmid"]): row for row in rows}
+        with parsing_response(SYSTEM, f"GET {path}"):
+            return {int(row["vmid"]): row for row in expect(rows, list)}
 
     def _is_silent(self, node: str) -> bool:
         """True if a node did not answer when it was asked a moment ago."""
@@ -137,7 +171,8 @@ class Proxmox:
 
     def tasks(self) -> tuple[Task, ...]:
         """Return the latest tasks, about 25 per node, in one request."""
-        return tuple(answers.task(row) for row in self._read("cluster/tasks"))
+        with self._reading("cluster/tasks") as rows:
+            return tuple(answers.task(row) for row in expect(rows, list))
 
     def is_cloning(self) -> bool:
         """True if any clone is under way. The task does not say which VM it is creating."""
@@ -163,39 +198,36 @@ class Proxmox:
         return answers.task({**row, "endtime": time.time(), "status": status.get("exitstatus", "unexpected status")})
 
     def _task_status(self, node: str, upid: str) -> Mapping[str, Any]:
-        return dict(self._read(f"nodes/{node}/tasks/{upid}/status"))
+        with self._reading(f"nodes/{node}/tasks/{upid}/status") as row:
+            expect(row["status"], str)
+            return dict(row)
 
     def config(self, node: str, vmid: int) -> VmConfig | None:
         """Given a VM's node and id, return its configuration with pending changes, or None if it is not there."""
-        row = self._read_of_vm(node, vmid, "config")
-        return None if row is None else answers.vm_config(row)
+        with _ignoring(_GONE), self._reading(f"nodes/{node}/qemu/{vmid}/config") as row:
+            return answers.vm_config(row)
+        return None
 
     def running(self, node: str, vmid: int) -> bool:
         """Given a VM's node and id, return whether it is running; False if it does not exist."""
-        row = self._read_of_vm(node, vmid, "status/current")
-        return row is not None and row["status"] == "running"
-
-    def _read_of_vm(self, node: str, vmid: int, what: str) -> Mapping[str, Any] | None:
-        try:
-            return dict(self._read(f"nodes/{node}/qemu/{vmid}/{what}"))
-        except EffectFailed as error:
-            if _GONE.search(error.detail):
-                return None
-            raise
+        with _ignoring(_GONE), self._reading(f"nodes/{node}/qemu/{vmid}/status/current") as row:
+            return expect(row["status"], str) == "running"
+        return False
 
     def agent_read(self, node: str, vmid: int, path: str) -> str | None:
         """Given a path in a VM, return the file's text, or None if there is no running agent or no such file."""
-        try:
-            return str(self._read(f"nodes/{node}/qemu/{vmid}/agent/file-read", file=path)["content"])
-        except EffectFailed as error:
-            if any(known.search(error.detail) for known in (_NO_AGENT, _NO_FILE, _GONE)):
-                return None
-            raise
+        with (
+            _ignoring(_NO_AGENT, _NO_FILE, _GONE),
+            self._reading(f"nodes/{node}/qemu/{vmid}/agent/file-read", file=path) as row,
+        ):
+            return expect(row["content"], str)
+        return None
 
     def volume_exists(self, node: str, volume: str) -> bool:
         """Given a volume such as local:import/debian.qcow2, return whether the node has access to it."""
         storage = volume.partition(":")[0]
-        return any(row["volid"] == volume for row in self._read(f"nodes/{node}/storage/{storage}/content"))
+        with self._reading(f"nodes/{node}/storage/{storage}/content") as rows:
+            return any(row["volid"] == volume for row in expect(rows, list))
 
     # The record
 
@@ -263,6 +295,12 @@ class Proxmox:
 
     # Changing
 
+    def _start_task(self, method: str, path: str, parameters: Mapping[str, object]) -> str:
+        """Request a change that Proxmox makes in a task, and return the UPID. Raise EffectFailed if there is none."""
+        upid = self._write(method, path, parameters)
+        with parsing_response(SYSTEM, f"{method} {path}", EffectFailed):
+            return expect(upid, str)
+
     def clone(
         self, template: TemplateImage, *, vmid: int, name: str, pool: str, description: str, target_node: str,
         full: bool = False,
@@ -276,18 +314,18 @@ class Proxmox:
         }  # fmt: skip
         if target_node != template.node:
             options["target"] = target_node
-        return str(self._write("POST", f"nodes/{template.node}/qemu/{template.vmid}/clone", options))
+        return self._start_task("POST", f"nodes/{template.node}/qemu/{template.vmid}/clone", options)
 
     def create(
         self, node: str, vmid: int, *, name: str, pool: str, description: str, options: Mapping[str, str | int]
     ) -> str:
         """Given a node and hardware options, start creating a VM and return the UPID. Raise the same as `clone`."""
         new = {"vmid": vmid, "name": name, "pool": pool, "description": description, **options}
-        return str(self._write("POST", f"nodes/{node}/qemu", new))
+        return self._start_task("POST", f"nodes/{node}/qemu", new)
 
     def convert_to_template(self, node: str, vmid: int) -> str:
         """Given a VM that is switched off, start converting it to a template and return the UPID."""
-        return str(self._write("POST", f"nodes/{node}/qemu/{vmid}/template", {}))
+        return self._start_task("POST", f"nodes/{node}/qemu/{vmid}/template", {})
 
     def configure(
         self, node: str, vmid: int, digest: str, options: Mapping[str, str | int], delete: Sequence[str] = ()
@@ -300,22 +338,22 @@ class Proxmox:
 
     def resize(self, node: str, vmid: int, disk: str, size_gib: int) -> str:
         """Given a disk such as scsi0, start enlarging it to a size and return the UPID."""
-        return str(self._write("PUT", f"nodes/{node}/qemu/{vmid}/resize", {"disk": disk, "size": f"{size_gib}G"}))
+        return self._start_task("PUT", f"nodes/{node}/qemu/{vmid}/resize", {"disk": disk, "size": f"{size_gib}G"})
 
     def start(self, node: str, vmid: int) -> str:
         """Start a VM and return the UPID; the task fails if the VM is running already."""
-        return str(self._write("POST", f"nodes/{node}/qemu/{vmid}/status/start", {}))
+        return self._start_task("POST", f"nodes/{node}/qemu/{vmid}/status/start", {})
 
     def shutdown(self, node: str, vmid: int, timeout_s: float) -> str:
         """Ask a VM to shut down, switch it off after timeout_s, and return the UPID."""
         options = {"timeout": int(timeout_s), "forceStop": True}
-        return str(self._write("POST", f"nodes/{node}/qemu/{vmid}/status/shutdown", options))
+        return self._start_task("POST", f"nodes/{node}/qemu/{vmid}/status/shutdown", options)
 
     def destroy(self, node: str, vmid: int) -> str:
         """Start removing a VM and its own disks and return the UPID, or "" if it no longer exists."""
         options = {"purge": True, "destroy-unreferenced-disks": False}
         try:
-            return str(self._write("DELETE", f"nodes/{node}/qemu/{vmid}", options))
+            return self._start_task("DELETE", f"nodes/{node}/qemu/{vmid}", options)
         except Refused:  # a VM that is gone has left the pool, and our privileges for it went too
             if self.config(node, vmid) is None:
                 return ""

@@ -5,9 +5,10 @@ reached the cluster does it go to the next endpoint; otherwise it raises Transie
 """
 
 import re
+import ssl
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import Any
@@ -15,7 +16,6 @@ from urllib.parse import quote, unquote, urlsplit
 
 import requests
 from proxmoxer import ProxmoxAPI, ResourceException
-from requests.adapters import HTTPAdapter
 from tenacity import (
     Retrying,
     retry_if_exception_type,
@@ -28,7 +28,8 @@ from tenacity import (
 from thems_jobs.core.machines.privileges import endless
 from thems_jobs.core.platform import Proxmox as Settings
 from thems_jobs.errors import EffectFailed, Refused, ThemsError, Transient, Unreachable
-from thems_jobs.files.trusted_files import check_authority, read_token
+from thems_jobs.files.trusted_files import read_token
+from thems_jobs.tls import TlsAdapter, create_context
 
 # The whole retry policy. A read gets so many attempts, each on every endpoint, but none begins after timeout_s.
 READ_ATTEMPTS = 3
@@ -61,8 +62,8 @@ class Connection:
         self._timeout_s = timeout_s
         token, ca_file = read_token(self._token_file), settings.ca_file
         remedy = "Copy /etc/pve/pve-root-ca.pem there from a node."
-        authority = check_authority(base / ca_file, remedy) if ca_file else None
-        self._apis = [_connect(url, settings.token_id, token, authority, timeout_s) for url in settings.endpoints]
+        tls = create_context(base / ca_file if ca_file else None, remedy)
+        self._apis = [_connect(url, settings.token_id, token, tls, timeout_s) for url in settings.endpoints]
         self._preferred = 0  # the endpoint that answered last
         self._chosen = len(self._apis) == 1
         self._choice_lock = threading.Lock()
@@ -170,11 +171,11 @@ class Connection:
         except ValueError as error:  # a value in the platform file cannot be sent at all
             raise _LostError(f"the request to {endpoint} is not possible: {error}.") from error
         except (KeyError, TypeError, AttributeError) as error:  # JSON, but not as Proxmox writes it
-            raise _LostError(f"{endpoint} answers, but not as Proxmox VE would.") from error
+            raise _LostError(f"{endpoint} answers {method} {path}, but not as Proxmox VE would.") from error
         if isinstance(answer, dict) and isinstance(
             answer.get("errors"), bytes
         ):  # this is how proxmoxer reports invalid JSON
-            raise _LostError(f"{endpoint} cut its answer short.")
+            raise _LostError(f"{endpoint} cut its answer short: the response to {method} {path} is not valid JSON.")
         return answer
 
     def _translated(self, error: ResourceException, endpoint: str, path: str) -> Exception:
@@ -205,7 +206,7 @@ class Connection:
 # Connecting
 
 
-def _connect(url: str, token_id: str, token: str, authority: Path | None, timeout_s: float) -> ProxmoxAPI:
+def _connect(url: str, token_id: str, token: str, tls: ssl.SSLContext, timeout_s: float) -> ProxmoxAPI:
     """Given an endpoint and a token, return its API; nothing is sent yet."""
     user, _, token_name = token_id.partition("!")
     api = ProxmoxAPI(
@@ -214,19 +215,19 @@ def _connect(url: str, token_id: str, token: str, authority: Path | None, timeou
         user=user,
         token_name=token_name,
         token_value=token,
-        verify_ssl=str(authority) if authority else True,
+        verify_ssl=True,
         timeout=(min(CONNECT_S, timeout_s), timeout_s),
     )
     # One session serves all threads: its connection pool is thread-safe, and nothing else in it changes.
     session = api._store["session"]
     session.trust_env = False  # no proxy, and only the platform file's CA
-    session.mount("https://", HTTPAdapter(pool_connections=1, pool_maxsize=CONNECTIONS, pool_block=True))
+    session.mount("https://", TlsAdapter(tls, pool_connections=1, pool_maxsize=CONNECTIONS, pool_block=True))
     return api
 
 
-def _is_quorate(status: Sequence[Mapping[str, Any]]) -> bool:
+def _is_quorate(status: object) -> bool:
     """Given the cluster's status as a node sees it, return whether that node may change anything."""
-    return all(bool(row.get("quorate", 1)) for row in status)
+    return isinstance(status, list) and all(isinstance(row, dict) and row.get("quorate", 1) for row in status)
 
 
 # Translating

@@ -12,12 +12,14 @@ from minio import Minio
 from minio.error import MinioException
 
 from thems_jobs.core.platform import Store
-from thems_jobs.errors import Transient, Unreachable
+from thems_jobs.errors import SHAPE_ERRORS, Transient, Unreachable
+from thems_jobs.tls import create_context
 
 ANSWERS_S = 1.0  # a machine in the same network accepts a connection in milliseconds, a missing one never
 TIMEOUT_S = 30.0  # a store that has just lost its leading machine answers after 20 s
 AT_ONCE = 32  # addresses that are tried together
 REGION = "us-east-1"  # what S3 servers that have no regions call theirs
+FAILURES = (MinioException, urllib3.exceptions.HTTPError, OSError, *SHAPE_ERRORS)  # minio parses responses unchecked
 
 
 def connect(store: Store, endpoint: str, at_once: int = 1) -> Minio:
@@ -28,7 +30,7 @@ def connect(store: Store, endpoint: str, at_once: int = 1) -> Minio:
     url = urlsplit(endpoint)
     web = urllib3.PoolManager(
         timeout=TIMEOUT_S, retries=urllib3.Retry(total=2, backoff_factor=0.5),
-        cert_reqs="CERT_REQUIRED", ca_certs=store.ca_file,
+        ssl_context=create_context(store.ca_file) if url.scheme == "https" else None,
         maxsize=at_once,
     )  # fmt: skip
     secret = Path(store.key_file).read_text().strip()
@@ -57,5 +59,5 @@ def in_our_words(subject: str, doing: str) -> Iterator[None]:
     """Raise Transient for whatever the store refuses or does not answer in this block."""
     try:
         yield
-    except (MinioException, urllib3.exceptions.HTTPError, OSError, ValueError) as error:
+    except FAILURES as error:
         raise Transient(subject, f"{doing}: {' '.join(str(error).split())[:300]}.") from error

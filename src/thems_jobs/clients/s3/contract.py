@@ -3,6 +3,7 @@
 import io
 import json
 import secrets
+import ssl
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -12,15 +13,15 @@ from datetime import UTC, datetime, timedelta
 import urllib3
 from minio import Minio
 from minio.commonconfig import COMPLIANCE, ENABLED
-from minio.error import MinioException, S3Error
+from minio.error import S3Error
 from minio.retention import Retention
 from minio.versioningconfig import VersioningConfig
 
 from thems_jobs.clients.s3.buckets import forgetting, readable
-from thems_jobs.clients.s3.connection import connect
+from thems_jobs.clients.s3.connection import FAILURES, connect
 from thems_jobs.core.platform import Store
+from thems_jobs.tls import create_context
 
-FAILURES = (MinioException, urllib3.exceptions.HTTPError, OSError, ValueError)
 NAME = "Größe 1+1 & 50%.jpg"  # names come from people
 TEXT = b"a picture"
 PARTS, PART = 11 << 20, 5 << 20  # bytes; S3 takes no smaller parts
@@ -32,6 +33,7 @@ class Place:
     """Where promises are tried: a bucket, and what the names of our objects there begin with."""
 
     s3: Minio
+    tls: ssl.SSLContext
     url: str
     bucket: str
     prefix: str = ""
@@ -50,7 +52,7 @@ class Place:
 
     def status(self, method: str, path: str, **headers: str) -> int:
         """Return how the endpoint answers without our key."""
-        web = urllib3.PoolManager(timeout=10, retries=False)
+        web = urllib3.PoolManager(timeout=10, retries=False, ssl_context=self.tls)
         url = path if "://" in path else f"{self.url}/{self.bucket}/{path}"
         return web.request(method, url, headers=headers, body=TEXT if method == "PUT" else None).status
 
@@ -161,15 +163,18 @@ def examine(store: Store, endpoint: str, bucket: str = "") -> dict[Promise, str]
 
     With a bucket, try only what takes no time, and leave nothing there. Without one, try all in buckets of our own.
     """
-    s3 = connect(store, endpoint)
+    s3, tls = connect(store, endpoint), create_context(store.ca_file)
     if bucket:
-        place = Place(s3, endpoint, bucket, f"thems-doctor/{secrets.token_hex(4)}/")
+        place = Place(s3, tls, endpoint, bucket, f"thems-doctor/{secrets.token_hex(4)}/")
         try:
             return {promise: _seen(promise, place) for promise in QUICK}
         finally:
             _empty(place)
     found = dict[Promise, str]()
-    with _bucket_of_ours(s3, endpoint, locking=False) as plain, _bucket_of_ours(s3, endpoint, locking=True) as locking:
+    with (
+        _bucket_of_ours(s3, tls, endpoint, locking=False) as plain,
+        _bucket_of_ours(s3, tls, endpoint, locking=True) as locking,
+    ):
         for promise in ALL:
             found[promise] = _seen(promise, locking if promise.kept is _locks else plain)
     return found
@@ -183,8 +188,8 @@ def _seen(promise: Promise, place: Place) -> str:
 
 
 @contextmanager
-def _bucket_of_ours(s3: Minio, endpoint: str, locking: bool) -> Iterator[Place]:
-    place = Place(s3, endpoint, f"thems-contract-{secrets.token_hex(4)}")
+def _bucket_of_ours(s3: Minio, tls: ssl.SSLContext, endpoint: str, locking: bool) -> Iterator[Place]:
+    place = Place(s3, tls, endpoint, f"thems-contract-{secrets.token_hex(4)}")
     with suppress(*FAILURES):  # then each promise says what is wrong
         s3.make_bucket(place.bucket, object_lock=locking)
     try:

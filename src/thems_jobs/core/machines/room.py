@@ -43,7 +43,9 @@ def read_room(text: str) -> list[Room]:
 def told_in_time(text: str, now: float) -> list[str]:
     """Given what a machine's `thems-room` says, return a sentence for all that needs somebody within weeks."""
     rooms = read_room(text)
-    release = next((line.split()[1] for line in text.splitlines() if line.startswith("release ")), "")
+    release = next(
+        (line.removeprefix("release ").strip() for line in text.splitlines() if line.startswith("release ")), ""
+    )
     return [sentence for sentence in (clock_off(rooms, now), *filling(rooms), release_ends(release, now)) if sentence]
 
 

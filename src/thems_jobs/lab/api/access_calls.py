@@ -6,6 +6,7 @@ from thems_jobs.lab.api.cluster import Call
 from thems_jobs.lab.api.errors import bad_parameters, failed
 from thems_jobs.lab.api.formats import split_list
 from thems_jobs.lab.api.roles import BUILT_IN, PRIVILEGES
+from thems_jobs.lab.api.settings import CLUSTER_NAME
 
 SHOWN = ("enable", "expire", "comment", "email", "firstname", "lastname", "groups", "keys")
 TOP_PATHS = ("/", "/access", "/nodes", "/pool", "/sdn", "/storage", "/vms")
@@ -19,7 +20,7 @@ def log_in(call: Call) -> dict[str, Any]:
     """POST access/ticket."""
     user, realm = call.params["username"], call.params.get("realm")
     name = f"{user}@{realm}" if realm and "@" not in user else user
-    return call.cluster.access.log_in(name, call.params["password"])
+    return {**call.cluster.access.log_in(name, call.params["password"]), "clustername": CLUSTER_NAME}
 
 
 def permissions(call: Call) -> dict[str, dict[str, int]]:
@@ -47,7 +48,9 @@ def list_users(call: Call) -> list[dict[str, Any]]:
     for userid, user in sorted(call.cluster.access.entries["users"].items()):
         if (sees_all or userid == call.who.partition("!")[0]) and wanted in (None, user.get("enable", 1)):
             entry = {"userid": userid, "realm-type": userid.rpartition("@")[2], **_shown(user)}
-            users.append({**entry, "tokens": _tokens(call, userid)} if call.params.get("full") else entry)
+            if call.params.get("full"):
+                entry |= {"groups": user.get("groups") or "", "tokens": _tokens(call, userid) or None}
+            users.append(entry)
     return users
 
 
@@ -142,7 +145,8 @@ def create_token(call: Call) -> dict[str, Any]:
             raise bad_parameters({"tokenid": "Token already exists."})
         token = access.new_token(params.get("privsep", 1), params.get("expire", 0), params.get("comment"))
         entries["tokens"][name] = token
-    info = {key: value for key, value in token.items() if key != "value"}
+    info = {key: str(params[key]) for key in ("privsep", "expire", "comment") if key in params}  # echoed as sent
+    info.setdefault("privsep", "1")
     return {"full-tokenid": name, "value": token["value"], "info": info}
 
 

@@ -1,5 +1,6 @@
 """High availability: which VMs it manages, and where it moves them when their node is fenced."""
 
+import hashlib
 import threading
 import time
 from dataclasses import replace
@@ -16,7 +17,9 @@ START = ("started", "enabled")
 
 def list_resources(call: Call) -> list[Values]:
     """GET cluster/ha/resources."""
-    return [{"sid": sid, "type": sid.partition(":")[0], **entry} for sid, entry in call.cluster.ha.items()]
+    resources = call.cluster.ha
+    digest = hashlib.sha1(repr(resources).encode(), usedforsecurity=False).hexdigest()
+    return [{"sid": sid, "type": sid.partition(":")[0], "digest": digest, **entry} for sid, entry in resources.items()]
 
 
 def current(call: Call) -> list[Values]:
@@ -33,7 +36,8 @@ def current(call: Call) -> list[Values]:
         vm = cluster.configs.find(int(sid.partition(":")[2]))
         where, state = vm.node if vm else "", entry["state"]
         rows.append({"id": f"service:{sid}", "type": "service", "sid": sid, "node": where, "state": state,
-                     "crm_state": state, "request_state": state, "status": f"{sid} ({where}, {state})"})  # fmt: skip
+                     "crm_state": state, "request_state": state, "status": f"{sid} ({where}, {state})",
+                     "failback": 1, "max_relocate": 1, "max_restart": 1})  # fmt: skip
     return rows
 
 

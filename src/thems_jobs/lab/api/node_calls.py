@@ -1,14 +1,16 @@
 """Calls about the cluster and its nodes."""
 
+import hashlib
 import time
 from typing import Any
 
 from thems_jobs.lab.api.cluster import Call
 from thems_jobs.lab.api.errors import bad_parameters
 from thems_jobs.lab.api.options import allowed_tags
-from thems_jobs.lab.api.settings import GIB, NodeSpec
+from thems_jobs.lab.api.settings import CLUSTER_NAME, GIB, NodeSpec
 
 VERSION = {"version": "9.1.3", "release": "9.1", "repoid": "5d1a7a1c24c8e0ff"}
+CPU = {"model": "lab", "vendor": "lab", "family": "6", "flags": "", "hvm": "1", "mhz": "2000.000", "user_hz": 100}
 ROOT_FS = 32 * GIB
 PLAIN_BRIDGES = ("bridge", "any_bridge", "any_local_bridge", "include_sdn")  # values of `type` that include them
 VNETS = ("vnet", "any_bridge", "include_sdn")
@@ -25,8 +27,9 @@ def cluster_status(call: Call) -> list[dict[str, Any]]:
     nodes, members = call.cluster.settings.nodes, call.cluster.members(call.at)
     quorate = int(call.cluster.quorate(call.at))
     entries: list[dict[str, Any]] = [
-        {"type": "cluster", "id": "cluster", "name": "lab", "version": 2, "nodes": len(nodes), "quorate": quorate}
-    ]
+        {"type": "cluster", "id": "cluster", "name": CLUSTER_NAME, "version": 2, "nodes": len(nodes),
+         "quorate": quorate}
+    ]  # fmt: skip
     for number, node in enumerate(nodes, 1):
         online, local = int(node.name in members), int(node.name == call.at)
         entries.append(
@@ -65,12 +68,14 @@ def _vms(call: Call) -> list[dict[str, Any]]:
         pool = call.cluster.access.pool_of(vm.vmid)
         if pool:
             entry["pool"] = pool
+        if managed := call.cluster.ha.get(f"vm:{vm.vmid}"):
+            entry["hastate"] = managed["state"]
         entries.append({**entry, **call.cluster.stats.of_vm(vm, call.at), **vm.shown_at_once})
     return entries
 
 
 def _nodes(call: Call) -> list[dict[str, Any]]:
-    return [{**entry, "cgroup-mode": 2} for entry in list_nodes(call)]
+    return [{**entry, "cgroup-mode": 2} for entry in _describe_nodes(call)]
 
 
 def _storages(call: Call) -> list[dict[str, Any]]:
@@ -100,20 +105,46 @@ def _storages(call: Call) -> list[dict[str, Any]]:
 def _pools(call: Call) -> list[dict[str, Any]]:
     pools = sorted(call.cluster.access.entries["pools"])
     seen = [pool for pool in pools if call.may(f"/pool/{pool}", "Pool.Audit")]
-    return [{"id": f"/pool/{pool}", "type": "pool", "pool": pool} for pool in seen]
+    running = [vm for vm in _vms(call) if vm["status"] == "running"]
+    return [
+        {
+            "id": f"/pool/{pool}",
+            "type": "pool",
+            "pool": pool,
+            **_sum_usage([vm for vm in running if vm.get("pool") == pool]),
+        }
+        for pool in seen
+    ]
+
+
+def _sum_usage(vms: list[dict[str, Any]]) -> dict[str, Any]:
+    """Given a pool's running VMs, return the pool's usage. Without any, the fields are missing."""
+    if not vms:
+        return {}
+    sums = {key: sum(vm[key] for vm in vms) for key in ("maxcpu", "maxmem", "mem")}
+    return {**sums, "cpu": sum(vm["cpu"] for vm in vms) / len(vms), "uptime": max(vm["uptime"] for vm in vms)}
 
 
 def _zones(call: Call) -> list[dict[str, Any]]:
     if not call.may("/sdn/zones/localnetwork", "SDN.Audit", "SDN.Use", any_of=True):
         return []
     return [
-        {"id": f"sdn/{node.name}/localnetwork", "type": "sdn", "sdn": "localnetwork", "node": node.name, "status": "ok"}
+        {"id": f"network/{node.name}/zone/localnetwork", "type": "network", "network": "localnetwork",
+         "network-type": "zone", "node": node.name, "status": "ok"}
         for node in call.cluster.settings.nodes
-    ]
+    ]  # fmt: skip
 
 
 def list_nodes(call: Call) -> list[dict[str, Any]]:
-    """GET nodes: sizes and usage only for callers with Sys.Audit, and only while there are statistics."""
+    """GET nodes. The fingerprints only have the right form: all nodes of the lab share one certificate."""
+    return [
+        {**entry, "ssl_fingerprint": hashlib.sha256(entry["node"].encode()).digest().hex(":").upper()}
+        for entry in _describe_nodes(call)
+    ]
+
+
+def _describe_nodes(call: Call) -> list[dict[str, Any]]:
+    """Return the nodes: sizes and usage only for callers with Sys.Audit, and only while there are statistics."""
     entries, members = [], call.cluster.members(call.at)
     for node in call.cluster.settings.nodes:
         heard = call.cluster.stats.of_node(node.name, call.at)
@@ -154,7 +185,9 @@ def node_status(call: Call) -> dict[str, Any]:
         "wait": 0,
         "idle": 0,
         "loadavg": ["0.10", "0.10", "0.10"],
-        "cpuinfo": {"cpus": node.cores, "cores": node.cores, "sockets": 1, "model": "lab", "mhz": "2000.000"},
+        "cpuinfo": {"cpus": node.cores, "cores": node.cores, "sockets": 1, **CPU},
+        "boot-info": {"mode": "legacy-bios"},
+        "current-kernel": {"sysname": "Linux", "release": "6.17.2-1-pve", "version": "#1 SMP", "machine": "x86_64"},
         "memory": {"total": use["maxmem"], "used": use["mem"], "free": free, "available": free},
         "swap": {"total": 0, "used": 0, "free": 0},
         "rootfs": {
@@ -175,8 +208,14 @@ def node_network(call: Call) -> list[dict[str, Any]]:
     bridges = next(node for node in settings.nodes if node.name == call.node).bridges
     found = [("localnetwork", name, "bridge") for name in bridges if wanted in PLAIN_BRIDGES]
     found += [(zone, name, "vnet") for name, zone in settings.vnets.items() if wanted in VNETS]
+    address = f"10.77.0.{[node.name for node in settings.nodes].index(call.node) + 1}"
+    of_bridge = {
+        "address": address, "netmask": "16", "cidr": f"{address}/16", "gateway": "10.77.0.1", "method6": "manual",
+        "bridge_ports": "eth0", "bridge_stp": "off", "bridge_fd": "0", "priority": 4,
+    }  # fmt: skip
     return [
         {"iface": name, "type": kind, "active": 1, "autostart": 1, "method": "static", "families": ["inet"]}
+        | (of_bridge if kind == "bridge" else {})
         for zone, name, kind in found
         if call.may(f"/sdn/zones/{zone}/{name}", "SDN.Audit", "SDN.Use", any_of=True)
         or call.may(f"/nodes/{call.node}", "Sys.Audit")
@@ -186,4 +225,4 @@ def node_network(call: Call) -> list[dict[str, Any]]:
 def cluster_options(call: Call) -> dict[str, Any]:
     """GET cluster/options: only who may set tags can differ from the default."""
     access = {} if call.cluster.access.free_tags else {"user-tag-access": {"user-allow": "none"}}
-    return {**access, "allowed-tags": allowed_tags(call)}
+    return {**access, "allowed-tags": allowed_tags(call), "description": "", "mac_prefix": "BC:24:11"}

@@ -7,6 +7,8 @@ from thems_jobs.lab.api.errors import failed
 from thems_jobs.lab.api.formats import split_list
 from thems_jobs.lab.api.node_calls import resources
 
+NOT_IN_MEMBERS = ("pool", "tags", "hastate")  # only cluster/resources has these fields
+
 
 def list_pools(call: Call) -> list[dict[str, Any]]:
     """GET pools: those the caller may see; with poolid that one and its members."""
@@ -31,7 +33,11 @@ def pool_members(call: Call) -> dict[str, Any]:
     seen = resources(Call(call.cluster, call.who, {}, call.at))
     members = [entry for entry in seen if entry["type"] == "qemu" and entry["vmid"] in pool["vms"]]
     members += [entry for entry in seen if entry["type"] == "storage" and entry["storage"] in pool["storage"]]
-    members = [entry for entry in members if kind in (None, entry["type"])]
+    members = [
+        {key: value for key, value in entry.items() if key not in NOT_IN_MEMBERS}
+        for entry in members
+        if kind in (None, entry["type"])
+    ]
     return {**({"comment": pool["comment"]} if pool.get("comment") else {}), "members": members}
 
 

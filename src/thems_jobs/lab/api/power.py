@@ -33,18 +33,18 @@ POLL_S = 0.25
 
 def current_status(call: Call) -> Values:
     """GET status/current: the actual state, which lists show later."""
-    vm, cluster = call.vm, call.cluster
-    seen = cluster.stats.now(vm)
-    cpus, template = seen.pop("maxcpu"), seen.pop("template")
-    status: Values = {"vmid": vm.vmid, **seen, "cpus": cpus, "qmpstatus": seen["status"]}
-    status["ha"] = {"managed": int(_under_ha(call))}
-    if seen["status"] == "running":
-        status.update({"pid": 10000 + vm.vmid, "running-qemu": "10.1.2", "running-machine": "pc-i440fx-10.1+pve0"})
-    if template:
-        status["template"] = 1
+    vm = call.vm
+    status = call.cluster.stats.describe_on_node(vm)
+    status |= {"qmpstatus": status["status"], "ha": {"managed": int(_under_ha(call))}}
+    if status["status"] == "running":
+        memory = status["maxmem"]
+        status |= {
+            "running-qemu": "10.1.2", "running-machine": "pc-i440fx-10.1+pve0", "proxmox-support": {},
+            "balloon": memory, "ballooninfo": {"actual": memory, "max_mem": memory}, "diskread": 0, "diskwrite": 0,
+        }  # fmt: skip
     if agent_enabled(vm.values):
         status["agent"] = 1
-    return {**status, **vm.shown_at_once}
+    return status
 
 
 def agent_enabled(values: Values) -> bool:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 GIB = 1024**3
 MIB = 1024**2
+CLUSTER_NAME = "lab"
 
 
 @dataclass

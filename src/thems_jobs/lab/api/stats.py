@@ -11,6 +11,7 @@ from thems_jobs.lab.api.values import cores_of, disk_size_of, memory_mib_of
 from thems_jobs.lab.faults import Faults
 
 SYSTEM_MEMORY = 2048 * MIB  # what a node's own system uses
+PRESSURES = [f"pressure{of}{share}" for of in ("cpu", "io", "memory") for share in ("full", "some")]
 
 
 class Stats:
@@ -96,6 +97,7 @@ class Stats:
             "cpu": 0.01 if running else 0,
             "maxmem": memory_mib_of(vm.values) * MIB,
             "mem": self._guests.memory_used(vm.vmid),
+            "memhost": self._guests.memory_used(vm.vmid),
             "maxdisk": disk_size_of(vm.values),
             "disk": 0,
             "uptime": self._guests.uptime_s(vm.vmid),
@@ -104,6 +106,19 @@ class Stats:
             "diskread": 0,
             "diskwrite": 0,
         }
+
+    def describe_on_node(self, vm: Vm) -> dict[str, Any]:
+        """Return a VM's current fields as its own node lists them, which differ from those of the cluster's list."""
+        seen = {"vmid": vm.vmid, **self.now(vm), **vm.shown_at_once}
+        seen["cpus"] = seen.pop("maxcpu")
+        del seen["diskread"], seen["diskwrite"]
+        if not vm.is_template:
+            del seen["template"]
+        if any(option.startswith("serial") for option in vm.values):
+            seen["serial"] = 1
+        if seen["status"] == "running":
+            seen |= {"pid": 10000 + vm.vmid, **dict.fromkeys(PRESSURES, 0)}
+        return seen
 
     def _rounds(self) -> None:
         while not self._closed.wait(self._settings.stats_period_s):

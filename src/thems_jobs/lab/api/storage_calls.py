@@ -31,7 +31,9 @@ def storage_config(call: Call) -> dict[str, Any]:
 
 def _config(spec: StorageSpec) -> dict[str, Any]:
     config = {"storage": spec.name, "type": spec.kind, "content": spec.content, "digest": "0" * 40}
-    return {**config, "shared": 1} if spec.shared else {**config, "path": "/var/lib/vz"}
+    if spec.shared:
+        return {**config, "shared": 1, "path": f"/mnt/pve/{spec.name}"}
+    return {**config, "path": "/var/lib/vz"}
 
 
 def list_storages(call: Call) -> list[dict[str, Any]]:
@@ -46,7 +48,8 @@ def list_storages(call: Call) -> list[dict[str, Any]]:
             continue
         if content and not content & set(spec.content.split(",")):
             continue
-        entries.append({"storage": spec.name, **_status(call, spec)})
+        status = _status(call, spec)
+        entries.append({"storage": spec.name, **status, "used_fraction": status["used"] / status["total"]})
     return entries
 
 
@@ -73,7 +76,6 @@ def _status(call: Call, spec: StorageSpec) -> dict[str, Any]:
         "total": total,
         "used": used,
         "avail": total - used,
-        "used_fraction": used / total,
     }
 
 

@@ -120,8 +120,19 @@ def list_recent_tasks(call: Call) -> list[dict[str, Any]]:
         sees_all = call.may(f"/nodes/{node.name}", "Sys.Audit")
         tasks = [*call.cluster.tasks.active(), *call.cluster.tasks.archive()]
         of_node = [task for task in tasks if task.node == node.name][:RECENT_TASKS]
-        for task in of_node:
-            if sees_all or _is_of(task.user, call.who):
-                ended = {"endtime": task.ended_at, "status": task.status} if task.status else {}
-                recent.append({**describe(task), **ended, "saved": str(int(task.status is not None))})
+        recent += [
+            _describe_recent(task, is_newest=task is of_node[0])
+            for task in of_node
+            if sees_all or _is_of(task.user, call.who)
+        ]
     return recent
+
+
+def _describe_recent(task: Task, *, is_newest: bool) -> dict[str, Any]:
+    """Return a row of cluster/tasks. `saved` is a number in a task that has just ended, and a string in older ones."""
+    row = describe(task)
+    del row["pstart"]
+    if task.status is None:
+        return row
+    del row["pid"]
+    return {**row, "endtime": task.ended_at, "status": task.status, "saved": 1 if is_newest else "1"}

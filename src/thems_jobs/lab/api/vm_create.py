@@ -20,15 +20,11 @@ QEMU_VERSION = "10.1.2"
 
 def list_vms(call: Call) -> list[Values]:
     """GET qemu: the VMs of the node that the caller may see, as they are now."""
-    entries = []
-    for vm in call.cluster.configs.all():
-        if vm.node == call.node and call.may(f"/vms/{vm.vmid}", "VM.Audit"):
-            seen = call.cluster.stats.now(vm)
-            if not seen.get("template"):
-                seen.pop("template", None)
-            seen["cpus"] = seen.pop("maxcpu")
-            entries.append({"vmid": vm.vmid, **seen, **vm.shown_at_once})
-    return entries
+    return [
+        call.cluster.stats.describe_on_node(vm)
+        for vm in call.cluster.configs.all()
+        if vm.node == call.node and call.may(f"/vms/{vm.vmid}", "VM.Audit")
+    ]
 
 
 def vm_index(_call: Call) -> list[Values]:
@@ -50,6 +46,8 @@ def create_vm(call: Call) -> str:
     existing = call.cluster.configs.find(vmid)
     if existing:
         raise failed(f"unable to create VM {vmid} - VM {vmid} already exists on node '{existing.node}'")
+    if not any(DRIVE.fullmatch(key) or key.startswith("net") for key in options):
+        options = {"boot": " ", **options}  # the default boot order when there is no device to boot from
     try:
         call.cluster.configs.create(vmid, call.node, {"lock": "create"})
     except ApiError as error:
