@@ -26,7 +26,7 @@ def remember_the_one_before(shop: Shop, address: str) -> None:
 
 
 def kill(shop: Shop, command: tuple[str, ...]) -> None:
-    """Kill a run at a moment that the commit draws (THEMS_SEED repeats it)."""
+    """Kill a run at a moment drawn from the seed (THEMS_SEED repeats it)."""
     seconds = random.Random(seed()).uniform(0.5, LONGEST_S[command])
     run = shop.start(*command).let_run(seconds)
     run.send(signal.SIGKILL)

@@ -1,4 +1,4 @@
-"""What takes minutes of real machines comes in turns: each commit plays one of these, the rehearsals play all."""
+"""Tests that take minutes on lab VMs: `make test` runs a fixed sample of one, the nightly run all of them."""
 
 import pytest
 

@@ -1,19 +1,26 @@
-"""Settings of the properties: `--hypothesis-profile=unshrunk` shows the first failure as it was found, at once."""
+"""Hypothesis settings: everyone gets the same examples, and only the nightly run searches for new ones.
 
-import os
+`--hypothesis-profile=unshrunk` shows the first failure without shrinking.
+"""
 
 from hypothesis import HealthCheck, Phase, settings
+from hypothesis.internal.conjecture import providers
 
-from sampling import WHOLE
+from sampling import WHOLE, count_examples
 
-# How long a case takes on a busy machine says nothing of what is decided. The rehearsals play many more cases.
 settings.register_profile(
-    "any machine", deadline=None, max_examples=500 if WHOLE else 40, suppress_health_check=[HealthCheck.too_slow]
+    "thems",
+    derandomize=not WHOLE,
+    database=None,  # saved examples would make a run depend on earlier runs
+    print_blob=True,  # a failure prints how to reproduce it
+    max_examples=count_examples(40),
+    deadline=None,  # the time that an example takes depends on the computer's load
+    suppress_health_check=[HealthCheck.too_slow],
 )
-settings.load_profile("any machine")
-settings.register_profile("unshrunk", settings.get_profile("any machine"), phases=[Phase.explicit, Phase.generate])
+settings.load_profile("thems")
+settings.register_profile("unshrunk", settings.get_profile("thems"), phases=[Phase.explicit, Phase.generate])
 
-# CI plays the same cases every time, so that it tells what a change did; everybody else's runs look for new ones.
-settings.register_profile("ci", settings.get_profile("any machine"), derandomize=True, database=None)
-if os.environ.get("CI"):
-    settings.load_profile("ci")
+# Hypothesis also draws literals from every imported module of the project, even when derandomized. The examples would
+# then change with unrelated edits, and with the test files that are collected. There is no setting for this.
+if not WHOLE:
+    providers._get_local_constants = lambda: providers._local_constants

@@ -61,11 +61,15 @@ class TierUse:
         """True if any machine in front answers."""
         return any(isinstance(view, Front) for view in self.views.values())
 
-    def known_only_to(self, front: str) -> set[str]:
-        """Given a machine in front, return the names in its list that are missing from another's."""
-        tables = {name: {*view.servers} for name, view in self.views.items() if isinstance(view, Front)}
-        mine = tables.pop(front, set[str]())
-        return mine - set[str].intersection(*tables.values()) if tables else set()
+    def find_disputed(self, front: str) -> set[str]:
+        """Return the servers whose entry, or its absence, differs between this frontend's list and another's."""
+        lists = {
+            name: {(server, entry.address, entry.weight, entry.up) for server, entry in view.servers.items()}
+            for name, view in self.views.items()
+            if isinstance(view, Front)
+        }
+        own = lists.get(front)
+        return set() if own is None else {entry[0] for other in lists.values() for entry in own ^ other}
 
     @property
     def listed(self) -> set[str]:

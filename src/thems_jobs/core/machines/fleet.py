@@ -197,6 +197,7 @@ def _plan_tier(
     count = _missing(platform, facts, name, target, staying)
     made = make(platform, facts, uses, name, unmade, count, replaced, promised)
     steps, changes, refusals = [*steps, *made.steps], [*changes, *made.changes], [*refusals, *made.refusals]
+    changes += _announce_successors(platform, facts, name, replaced | listed_anywhere(uses), made)
     if use.joins and not use.founded:
         steps = _with_founder(steps)
     orders, gone, staying_first = [*made.orders], list[Step](), order.serving_keys(steps)
@@ -227,6 +228,21 @@ def _plan_tier(
         returning = {machine for machine, seen in use.machines.items() if seen.returns}
         orders += order.one_at_a_time(steps, [machine.name for machine in leaving], returning)
     return Part(tuple(steps), tuple(orders), tuple(changes), tuple(refusals))
+
+
+def _announce_successors(
+    platform: Platform, facts: Facts, tier: str, besides: frozenset[str], made: Part
+) -> list[Change]:
+    """Return a change for each other name that a rebuilt VM will get, so that the approval covers it.
+
+    A VM that cannot be started is rebuilt once it is gone, under the lowest free name, which may not be its own.
+    """
+    own = [machine.name for machine in facts.of_tier(tier) if cannot_start(machine)]
+    if not own:
+        return []
+    free = free_names(platform, tier, facts, len(own), besides | {step.target for step in made.steps})
+    lowest = sorted([*free, *(name for name in own if name not in besides)], key=number_of)[: len(own)]
+    return [Change("make", name, "", "in place of a VM that cannot be started") for name in lowest if name in free]
 
 
 def lacking(

@@ -111,7 +111,9 @@ def leave_in_time(platform: Platform, facts: Facts, uses: Uses, steps: Sequence[
         leave(platform, facts, uses, sent, "it has only waited until its logs could be sent"),
     ])  # fmt: skip
     freed = frozenset(step.key for step in room.steps if step.action is Action.AWAIT_DESTROY)
-    first = frozenset(step.key for step in part.steps if step.action in (Action.DISCARD, Action.SWITCH_OFF))
+    # A VM that Proxmox is already destroying has only AWAIT_DESTROY left, which frees its name too.
+    removing = (Action.SWITCH_OFF, Action.DISCARD, Action.AWAIT_DESTROY)
+    first = frozenset(step.key for step in part.steps if step.action in removing)
     orders = (Order(frozenset(step.key for step in clones), freed), Order(first, frozenset({RESERVE_KEY})))
     return replace(part, orders=orders)
 

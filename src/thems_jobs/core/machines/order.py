@@ -34,8 +34,8 @@ def _keys(steps: Sequence[Step], *actions: Action) -> frozenset[str]:
 def _with_front(front: TierUse, tier: TierUse, before: Sequence[Step], mine: Sequence[Step]) -> list[Order]:
     """Steps that change the lists of the tier in front, or rely on them, wait for its machines that are being created.
 
-    If one of them answers, capacity is restored at once. A machine that leaves the tier in front waits until the others
-    know all the machines that it knows; otherwise they would send those no traffic. Until it is off, some of its last
+    If one of them answers, capacity is restored at once. A machine that leaves the tier in front waits until its list
+    agrees with the others': it may be the only one that sends a machine traffic. Until it is off, some of its last
     visitors may be on a machine that leaves, too.
     """
     later = [Action.ADMIT, Action.SERVE, Action.WITHDRAW, Action.RETIRE, Action.STOP, Action.HOLD]
@@ -43,9 +43,9 @@ def _with_front(front: TierUse, tier: TierUse, before: Sequence[Step], mine: Seq
     orders = [Order(_keys(mine, *later), _coming(front, tier, before), f"{tier.front_called} change first")]
     orders.append(Order(_keys(mine, Action.STOP, Action.HOLD), _keys(before, *OFF)))
     for leaving in (step for step in before if step.action is Action.WITHDRAW):
-        alone = tier.known_only_to(leaving.target)
-        settled = _keys([step for step in mine if step.target in alone], Action.RESTORE, Action.SERVE, Action.RETIRE)
-        orders.append(Order(frozenset({leaving.key}), settled, f"of {tier.front_called}, only this one knows it"))
+        disputed = tier.find_disputed(leaving.target)
+        settled = _keys([s for s in mine if s.target in disputed], Action.RESTORE, Action.SERVE, Action.RETIRE)
+        orders.append(Order(frozenset({leaving.key}), settled, f"{tier.front_called} disagree about it"))
     return orders
 
 

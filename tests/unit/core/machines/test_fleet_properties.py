@@ -8,19 +8,21 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from strategies import worlds
 
-from sampling import WHOLE
+from sampling import count_examples
 from thems_jobs.core.facts import Facts, Front, Phase, Unknown
 from thems_jobs.core.machines import model
 from thems_jobs.core.machines.capacity import serves, targets
 from thems_jobs.core.machines.fleet import plan_tiers
+from thems_jobs.core.machines.life import cannot_start
 from thems_jobs.core.plan import Action, Plan, heads
 from thems_jobs.core.platform import Platform
 from thems_jobs.core.roles.balancer import Balancers
+from thems_jobs.core.runs.approval import approve, covers
 from thems_jobs.core.runs.timeline import timeline
 
 QUIET = [HealthCheck.too_slow, HealthCheck.data_too_large]
 CASES = settings(deadline=None, suppress_health_check=QUIET)
-RUNS = settings(CASES, max_examples=500 if WHOLE else 20)  # a whole run takes a third of a second
+RUNS = settings(CASES, max_examples=count_examples(20))  # a whole run takes a third of a second
 
 
 def keys(plan: Plan) -> set[str]:
@@ -87,7 +89,10 @@ def test_any_heads_lead_to_the_rest_of_the_plan_and_at_last_to_the_targets(
             assert_harmless(platform, before, facts, plan)
         rest = plan_tiers(platform, facts, wanted, replaced)
         assert not rest.refusals, [str(refusal) for refusal in rest.refusals]
-        assert not difference(rest, plan, {step.key for step in chosen}), facts
+        if any(step.action is Action.AWAIT_DESTROY and cannot_start(before.machines[step.target]) for step in chosen):
+            assert covers(approve(plan, "", 0, ""), rest), facts  # the steps that rebuild it are planned only now
+        else:
+            assert not difference(rest, plan, {step.key for step in chosen}), facts
         plan, rounds = rest, rounds + 1
         assert rounds < 500
     if open_plan(plan):

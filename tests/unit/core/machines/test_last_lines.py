@@ -8,7 +8,7 @@ from platforms import AT, make_platform, serving, sound_facts, with_logs
 from thems_jobs.core.facts import STUCK, Facts, Node, Phase
 from thems_jobs.core.machines import model
 from thems_jobs.core.machines.fleet import plan_tiers
-from thems_jobs.core.plan import Plan
+from thems_jobs.core.plan import Plan, heads
 from thems_jobs.core.roles.monitor import Keepers
 
 PLATFORM = with_logs(make_platform())
@@ -91,3 +91,17 @@ def test_it_goes_at_once_if_a_new_machine_needs_its_room() -> None:
 def test_the_machine_that_keeps_them_waits_for_nobody(keeper: str) -> None:
     plan = plan_tiers(PLATFORM, seen(keeper, web=2), {"monitor": 1}, frozenset({"shop-monitor-1"}))
     assert not {"sign-off", "await-lines", "hold"} & {*done_to(plan, "shop-monitor-1")}
+
+
+@pytest.mark.parametrize("phase", [Phase.SENDING, Phase.KEPT, Phase.READY])
+def test_a_vm_that_is_being_destroyed_does_not_change_the_names_of_new_ones(phase: Phase) -> None:
+    platform = make_platform(balancers=2)
+    dying = serving(platform, "lb", 2, phase=phase, running=False, ssh_open=False, locked="destroyed")
+    facts = sound_facts(platform, lb=1)
+    facts = replace(facts, machines={**facts.machines, dying.name: dying}, taken_vmids=facts.taken_vmids | {dying.vmid})
+    plan = plan_tiers(platform, facts, {"lb": 2})
+    assert not plan.refusals
+    assert done_to(plan, "shop-lb-2") == ["await-destroy"]
+    for step in heads(plan, frozenset()):
+        rest = plan_tiers(platform, model.after(platform, facts, plan, step), {"lb": 2})
+        assert [change.machine for change in rest.changes if change.kind == "make"] == ["shop-lb-3"], step.key

@@ -11,6 +11,7 @@ from thems_jobs.core.machines.fleet import plan_tiers
 from thems_jobs.core.plan import Action, Plan, Step, Wait, chain, heads
 from thems_jobs.core.record import Intent, Record
 from thems_jobs.core.roles.balancer import Balancers
+from thems_jobs.core.runs.approval import approve, covers
 from thems_jobs.core.runs.timeline import timeline
 
 PLATFORM = make_platform()
@@ -239,3 +240,30 @@ def test_the_timeline_plays_what_the_runner_would_do() -> None:
 def test_a_plan_that_waits_for_itself_has_no_timeline_but_ends() -> None:
     knot = (Step(Action.START, "a", frozenset({"start b"})), Step(Action.START, "b", frozenset({"start a"})))
     assert timeline(Plan(knot), {}) == {}
+
+
+@pytest.mark.parametrize("differs", ["weight", "missing"])
+def test_a_load_balancer_leaves_only_when_the_backend_lists_agree(differs: str) -> None:
+    """shop-lb-2 is to leave, and the two disagree about shop-web-1, which needs repair."""
+    platform = make_platform(balancers=1)
+    facts = with_machine(sound_facts(platform, lb=2), serving(platform, "web", 1, health="it returns 500"))
+    balancers = facts.of(Balancers)
+    name = "shop-lb-1" if differs == "weight" else "shop-lb-2"
+    servers = dict(balancers.answering[name].servers)
+    entry = servers.pop("shop-web-1")
+    if differs == "weight":
+        servers["shop-web-1"] = replace(entry, weight=0)
+    facts = facts.knowing(replace(balancers, serving={**balancers.serving, name: Front(servers, "")}))
+    plan = plan_tiers(platform, facts, {"web": 2, "lb": 1})
+    assert not plan.refusals
+    (withdraw,) = (step for step in plan.steps if step.key == "withdraw shop-lb-2")
+    assert "serve shop-web-1" in withdraw.after
+
+
+def test_the_approval_covers_a_vm_that_is_rebuilt_under_a_lower_name() -> None:
+    facts = sound_facts(PLATFORM)
+    broken = serving(PLATFORM, "web", 5, phase=Phase.BUILDING, running=False, ssh_open=False, locked="destroyed")
+    plan = plan_tiers(PLATFORM, with_machine(facts, broken), {"web": 3})
+    rest = plan_tiers(PLATFORM, facts, {"web": 3})
+    assert "clone" in actions(rest, "shop-web-3")
+    assert covers(approve(plan, "somebody", AT, plan.digest), rest)
