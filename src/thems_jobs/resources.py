@@ -1,6 +1,26 @@
 """Finds the playbooks, platform files and report templates that come with this package."""
 
+from fnmatch import fnmatchcase
 from pathlib import Path
+
+# Names of files and directories that tools leave in a checkout. No shipped file has such a name.
+STRAY = (
+    "__pycache__", "*.py[co]", ".*_cache",  # Python, mypy, ruff, pytest
+    "*~", ".*.sw?", ".#*", "#*#", "*.bak", ".idea", ".vscode",  # editors
+    "*.orig", "*.rej", "*.retry", ".ansible",  # git, patch, Ansible
+    ".DS_Store", "._*", "Thumbs.db", ".nfs*",  # macOS, Windows, NFS
+)  # fmt: skip
+
+
+def is_stray(relative: Path) -> bool:
+    """Return whether a relative path is, or is inside, something that a tool left behind."""
+    return any(fnmatchcase(part, pattern) for part in relative.parts for pattern in STRAY)
+
+
+def find_files(directory: Path, pattern: str) -> list[Path]:
+    """Return the files that match a glob pattern, sorted and without stray files: the same in every installation."""
+    found = directory.glob(pattern)
+    return sorted(file for file in found if file.is_file() and not is_stray(file.relative_to(directory)))
 
 
 def jobs() -> Path:

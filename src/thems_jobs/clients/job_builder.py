@@ -7,6 +7,7 @@ from pathlib import Path
 
 from thems_jobs.core.jenkins.definitions import Definition, Definitions, mark
 from thems_jobs.errors import UsageError
+from thems_jobs.resources import find_files
 
 logging.getLogger().addHandler(logging.NullHandler())  # otherwise its logging calls would set up logging for everybody
 with warnings.catch_warnings():
@@ -27,7 +28,7 @@ def read_definitions(folder: Path) -> Definitions:
 
     Raise UsageError if none can be, because the common part or the folder's definition is missing or broken.
     """
-    files = {path.stem: path for path in sorted(folder.glob("*.yaml"))}
+    files = {path.stem: path for path in find_files(folder, "*.yaml")}
     missing = [f"{name}.yaml is missing." for name in (COMMON, FOLDER) if name not in files]
     if missing:
         raise UsageError("wrong-file", str(folder), missing, REMEDY)

@@ -85,7 +85,7 @@ def digest(role: str, variables: Mapping[str, Any], ansible: Path | None = None)
 def _sources(root: Path, role: str, variables: Collection[str]) -> list[Path]:
     """Given the folder of playbooks and roles, return the files that machines with this role and variables are made
     from."""
-    files = [*root.glob("*.yml"), *root.glob("tasks/*.yml"), *_files(root, role)]
+    files = [*resources.find_files(root, "*.yml"), *resources.find_files(root, "tasks/*.yml"), *_files(root, role)]
     known = {OWN_ROLE, role}
     for path in files:  # which grows meanwhile
         for name in {*_included(_parsed(path.read_bytes()), variables)} - known if path.suffix == ".yml" else ():
@@ -96,7 +96,7 @@ def _sources(root: Path, role: str, variables: Collection[str]) -> list[Path]:
 
 def _files(root: Path, role: str) -> list[Path]:
     """Given a role's name, return its files. Raise ValueError if it has none: then something is missed."""
-    if found := [path for path in (root / "roles" / role).rglob("*") if path.is_file()]:
+    if found := resources.find_files(root / "roles" / role, "**/*"):
         return found
     raise ValueError(f"an Ansible file includes the role {role!r}, which is not in {root / 'roles'}")
 

@@ -243,7 +243,8 @@ class Workshop:
         part = self.site.parts[key]
         self.say(f"Getting {_name(key)} from {url}")
         if part.git:
-            content = self.contents[url] = from_folder(self._repository(key, part).fetch(url.rpartition("#")[2]))
+            checkout = self._repository(key, part).fetch(url.rpartition("#")[2])
+            content = self.contents[url] = from_folder(checkout, keep_stray=True)
             return described(key, content, url)
         path = self._download_of(key)
         secret = read_text(Path(part.key_file), "key", SECRET_LIMIT).strip() if part.key_file else ""

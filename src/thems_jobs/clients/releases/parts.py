@@ -10,6 +10,7 @@ from pathlib import Path, PurePosixPath
 from thems_jobs.core.shop.lock import Locked
 from thems_jobs.core.shop.site import CORE
 from thems_jobs.errors import EffectFailed, UsageError
+from thems_jobs.resources import is_stray
 
 Content = Mapping[str, bytes]  # by path below the part's folder
 
@@ -20,14 +21,17 @@ LEFT_OUT = {".git", ".svn", "node_modules", ".DS_Store"}
 CORE_VERSIONS = {"version": "wp_version", "php": "required_php_version"}
 
 
-def from_folder(folder: Path) -> Content:
-    """Given a folder, return its files. Raise UsageError if it is missing, or has links: they would lead nowhere."""
+def from_folder(folder: Path, keep_stray: bool = False) -> Content:
+    """Return a directory's files, without editor backups and the like; `keep_stray` is for a fresh git checkout.
+
+    Raise UsageError if it is missing, or has links: they would lead nowhere.
+    """
     if not folder.is_dir():
         raise UsageError("wrong-file", str(folder), ["there is no such folder."], "Nothing was changed.")
     content = dict[str, bytes]()
     for path in sorted(folder.rglob("*")):
         name = path.relative_to(folder)
-        if LEFT_OUT.isdisjoint(name.parts):
+        if LEFT_OUT.isdisjoint(name.parts) and (keep_stray or not is_stray(name)):
             if path.is_symlink():
                 raise UsageError("wrong-file", str(path), ["this is a link: put the file itself there."])
             if path.is_file():
