@@ -159,7 +159,8 @@ def make_certificates(directory: Path) -> Path:
     config = "subjectAltName=IP:127.0.0.1,DNS:localhost"
     ca = ["-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "400"]
     commands = [
-        ["openssl", "req", *ca, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=lab CA"],
+        ["openssl", "req", *ca, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=lab CA",
+         "-addext", "keyUsage=critical,keyCertSign,cRLSign"],
         ["openssl", "req", *ca, "-keyout", "api.key", "-out", "api.pem", "-subj", "/CN=pve1", "-addext", config,
          "-addext", "basicConstraints=critical,CA:FALSE", "-CA", "ca.pem", "-CAkey", "ca.key"],
     ]  # fmt: skip

@@ -63,7 +63,8 @@ def write_users(target: Path) -> None:
             "--extra-vars", json.dumps(variables),
         ],
         capture_output=True, text=True, check=False,
-        env={**os.environ, "ANSIBLE_HOME": str(target.parent / "ansible"), "LC_ALL": "C.UTF-8"},
+        env={**os.environ, "ANSIBLE_HOME": str(target.parent / "ansible"), "LC_ALL": "C.UTF-8",
+             "ANSIBLE_REMOTE_TMP": str(target.parent / "remote")},
     )  # fmt: skip
     assert done.returncode == 0, done.stdout + done.stderr
 

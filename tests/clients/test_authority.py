@@ -13,7 +13,7 @@ from thems_jobs.core.platform import Authority
 from thems_jobs.errors import EffectFailed, Unreachable, UsageError
 from thems_jobs.files.certificate_file import read_certificate
 
-pytestmark = pytest.mark.timeout(600)  # without Debian's package, Pebble is compiled first
+pytestmark = [pytest.mark.python313, pytest.mark.timeout(600)]  # without Debian's package, Pebble is compiled first
 
 
 @pytest.fixture(scope="module")

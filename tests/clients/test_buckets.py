@@ -18,6 +18,8 @@ from thems_jobs.clients.s3 import Buckets, Objects
 from thems_jobs.core.platform import Bucket
 from thems_jobs.errors import Transient
 
+pytestmark = pytest.mark.python313
+
 DECLARED = {
     "uploads": Bucket(public=True, old_versions_days=30), "releases": Bucket(), "backups": Bucket(locked_days=14),
 }  # fmt: skip

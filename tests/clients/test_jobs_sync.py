@@ -479,11 +479,13 @@ def test_a_slow_answer_is_waited_for(sync: Sync, jenkins: JenkinsServer) -> None
     synced(sync)
 
 
+@pytest.mark.python313
 def test_reads_are_asked_again(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.faults += [Fault("GET /me", 1, cut="before"), Fault("GET .*config.xml", 1, 503), Fault("GET .*api", 1, 504)]
     synced(sync)
 
 
+@pytest.mark.python313
 def test_a_crumb_is_sent_and_an_old_one_replaced(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.crumbs_required = True
 
@@ -554,6 +556,7 @@ def test_options_come_as_a_file_from_jenkins(sync: Sync, jenkins: JenkinsServer,
 # TLS
 
 
+@pytest.mark.python313
 def test_the_certificate_is_verified(definitions: Path, environment: dict[str, str], tmp_path: Path) -> None:
     authority, stranger = trustme.CA(), trustme.CA()
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

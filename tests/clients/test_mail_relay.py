@@ -13,6 +13,8 @@ from thems_jobs.core.platform import MailLogin, Platform
 from thems_jobs.files.platform_file import read_platform
 from thems_jobs.jobs.doctor import mail_checks
 
+pytestmark = pytest.mark.python313
+
 
 def told(platform: Platform) -> str:
     (check,) = mail_checks(platform)

@@ -22,6 +22,8 @@ from thems_jobs.core.record import Claim, Record, with_claim, write
 from thems_jobs.errors import EffectFailed, LeaseLost, Refused, Transient, Unreachable, UsageError
 from waiting import eventually
 
+pytestmark = pytest.mark.python313
+
 RECORD = 1000
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIMEZYFuvY/pq4lWoKbTKyGPnULOyxg+QqThFc5EGfXhw me"
 IMAGE = TemplateImage("debian-12", TEMPLATE, "pve1", 0.0)

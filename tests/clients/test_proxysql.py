@@ -16,6 +16,8 @@ from thems_jobs.core.roles.database.facts import Proxy
 from thems_jobs.errors import EffectFailed, Transient, Unreachable
 from thems_jobs.jobs.roles.proxy import demand_others
 
+pytestmark = pytest.mark.python313
+
 ADDRESSES = {f"shop-db-{n}": f"10.77.3.{10 + n}" for n in (1, 2, 3)}
 NAMES = {f"{address}:3306": name for name, address in ADDRESSES.items()}
 ROOM = 380  # connections that the database has for the shop

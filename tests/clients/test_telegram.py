@@ -8,6 +8,8 @@ from telegram_stand_in import CHAT, TOKEN, Telegram
 from thems_jobs.clients.telegram import check
 from thems_jobs.errors import Unreachable
 
+pytestmark = pytest.mark.python313
+
 
 @pytest.fixture
 def telegram() -> Iterator[Telegram]:

@@ -9,6 +9,8 @@ import pytest
 from thems_jobs.clients.web_check import WebCheck
 from thems_jobs.errors import Transient
 
+pytestmark = pytest.mark.python313
+
 APACHE = """<!DOCTYPE HTML PUBLIC "-//W3C//DTD HTML 4.01//EN" "http://www.w3.org/TR/html4/strict.dtd">
 <html><head>
 <title>503 Service Unavailable</title>

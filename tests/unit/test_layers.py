@@ -165,7 +165,7 @@ def test_each_library_is_imported_by_one_client() -> None:
             if root in ("proxmoxer", "pymysql", "requests", "ansible_runner", "tenacity", "jenkins", "jenkins_jobs"):
                 owners.setdefault(root, set()).add(layer(name_of(path)))
     assert owners
-    assert all(layers <= {"clients", "lab"} for layers in owners.values()), owners
+    assert all(layers <= {"clients", "lab", "tls"} for layers in owners.values()), owners
 
 
 # What all kinds of machines share; a name here is what it would be in a sentence: `web_tier` is about web machines.

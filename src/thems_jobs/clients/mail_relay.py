@@ -4,6 +4,7 @@ import smtplib
 import ssl
 
 from thems_jobs.errors import Unreachable
+from thems_jobs.tls import create_context
 
 TIMEOUT_S = 5.0
 ENCRYPTED = 465  # the port where connections are encrypted from the beginning
@@ -15,7 +16,7 @@ def try_relay(address: str, user: str = "", password: str = "") -> str:
     With a password, it must encrypt, with a certificate that proves whose it is.
     """
     host, _, port = address.rpartition(":")
-    context = ssl.create_default_context()
+    context = create_context()
     if not user:  # as mail servers do among themselves (RFC 7435)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:

@@ -1,6 +1,5 @@
 """What runs have to do with Zabbix. They go on without it: what they could not tell it, the next comparison does."""
 
-import ssl
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -22,6 +21,7 @@ from thems_jobs.files.documents import read_text
 from thems_jobs.files.platform_file import SECRET_LIMIT
 from thems_jobs.jobs.clients import Clients
 from thems_jobs.jobs.logs import reachable
+from thems_jobs.tls import create_context
 
 ANSWER_S = 60.0  # to import all templates is a lot of work
 PASSWORD_LENGTH = 20
@@ -33,7 +33,7 @@ def zabbix_of(platform: Platform, clients: Clients) -> Zabbix:
     assert settings  # noqa: S101 - who asks knows that there is one
     if settings.address:
         url, token = urlsplit(settings.address), read_text(Path(settings.token_file or ""), "token", SECRET_LIMIT)
-        trusted = ssl.create_default_context(cafile=settings.ca_file)
+        trusted = create_context(settings.ca_file)
         connect = partial(HTTPSConnection, url.hostname or "", url.port, timeout=ANSWER_S, context=trusted)
         return Zabbix(settings.address, connect, token.strip(), url.path)
     name, address = _machine_of(platform, clients)

@@ -20,7 +20,7 @@ from pymysql.cursors import DictCursor
 from tenacity import retry, retry_if_exception_type, stop_after_attempt, wait_fixed
 
 from thems_jobs.errors import Unreachable, UsageError
-from thems_jobs.files.trusted_files import check_authority
+from thems_jobs.tls import create_context
 
 CONNECT_S = 3.0  # a machine on the same site takes milliseconds
 ANSWER_S = 5.0  # for one answer
@@ -62,7 +62,7 @@ def read_account(user: str, port: int, password_file: Path, ca_file: Path) -> Ac
     """Given the files of password and authority, return the account. Raise UsageError if one cannot be used."""
     password = read_password(password_file)
     remedy = "It must be the certificate of the authority that signs the database machines' certificates."
-    authority = ssl.create_default_context(cafile=str(check_authority(ca_file, remedy)))
+    authority = create_context(ca_file, remedy)
     authority.check_hostname = False
     return Account(user, port, authority, password)
 

@@ -1,0 +1,48 @@
+"""The TLS settings of every client that verifies its server."""
+
+import ssl
+from pathlib import Path
+from typing import Any
+
+import requests
+from requests.adapters import HTTPAdapter
+
+from thems_jobs.files.trusted_files import check_authority
+
+REMEDY = "It must contain the PEM certificate of the CA that signed the server's certificate."
+
+
+def create_context(ca_file: Path | str | None = None, remedy: str = REMEDY) -> ssl.SSLContext:
+    """Return a context that verifies chain and host name against `ca_file` alone, or else the system's trust store.
+
+    Raise UsageError, with `remedy`, if `ca_file` contains no certificate.
+    """
+    context = ssl.create_default_context(cafile=check_authority(Path(ca_file), remedy) if ca_file else None)
+    # Python 3.13 sets this flag, which rejects a CA without keyUsage: that of older Proxmox clusters, and the result
+    # of a plain `openssl req -x509`. https://docs.python.org/3.13/library/ssl.html#ssl.create_default_context
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
+class TlsAdapter(HTTPAdapter):
+    """Makes `requests` verify with one context, whatever `verify` and REQUESTS_CA_BUNDLE say, and without certifi."""
+
+    def __init__(self, context: ssl.SSLContext, **pool: Any) -> None:
+        """`pool` has the arguments of HTTPAdapter."""
+        self._context = context
+        super().__init__(**pool)
+
+    def build_connection_pool_key_attributes(self, request: Any, verify: Any, cert: Any = None) -> Any:
+        """Return the host and the TLS settings for a request; it also applies to requests through a proxy."""
+        host, _ = super().build_connection_pool_key_attributes(request, verify, cert)
+        return host, {"ssl_context": self._context, "cert_reqs": "CERT_REQUIRED"}
+
+    def cert_verify(self, conn: Any, url: Any, verify: Any, cert: Any) -> None:
+        """Do nothing: the inherited method would add certifi's CAs to the context."""
+
+
+def create_session() -> requests.Session:
+    """Return a session that uses the system's trust store."""
+    session = requests.Session()
+    session.mount("https://", TlsAdapter(create_context()))
+    return session
