@@ -187,6 +187,14 @@ def test_a_damaged_response_is_parsed_or_an_error_that_names_the_call(method: st
             assert re.search(named, error.detail), what  # noqa: PT017
 
 
+@pytest.mark.parametrize("method", ["clone", "create", "convert_to_template", "resize", "start", "shutdown", "destroy"])
+def test_a_change_without_a_task_id_is_an_error(method: str, replay: Replay, base: Path) -> None:
+    call, use = USES[method]
+    replay.override(call, {"data": None})
+    with pytest.raises(EffectFailed, match=f"unexpected response to {call.split()[0]} nodes/.*found null"):
+        use(connect(base, replay.url))
+
+
 @pytest.mark.parametrize("body", [b"<html>Sign in</html>", b"[]", b"{}"])
 def test_a_body_that_is_not_from_proxmox_names_the_call(body: bytes, replay: Replay, base: Path) -> None:
     replay.override("GET version", body)
