@@ -258,7 +258,7 @@ def test_a_token_file_without_a_secret_is_a_mistake(lab: Lab, content: str) -> N
 
 
 def test_a_token_file_that_is_missing_or_open_to_everybody_is_a_mistake(lab: Lab) -> None:
-    for name, why in (("nowhere", "No such file"), ("a\0b", "embedded null byte")):
+    for name, why in (("nowhere", "No such file"), ("a\0b", "embedded null")):
         with pytest.raises(UsageError, match=why):
             Proxmox(replace(settings(lab), token_file=name), "shop", lab.directory, 5)
     (lab.directory / "token").chmod(0o644)
