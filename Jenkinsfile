@@ -11,13 +11,13 @@ node('thems-jobs-ci') { // Debian 12 or 13, root: the tests make real machines
     timeout(time: nightly ? 8 : 2, unit: 'HOURS') {
         try {
             if (nightly) {
-                stage('Rehearsals') { sh('make test-rehearsals') } // the build's page of tests says what fell
+                stage('Rehearsals') { sh('make test-nightly') } // the build's page of tests says what fell
             } else {
                 stage('Test') { sh('make test') }
                 stage('Package') { sh('make package') }
             }
         } finally {
-            junit(testResults: '.cache/groovy-tests/surefire-reports/*.xml,.cache/rehearsals/*.xml',
+            junit(testResults: '.cache/groovy-tests/surefire-reports/*.xml,.cache/nightly/*.xml',
                   allowEmptyResults: true)
             archiveArtifacts(artifacts: 'dist/*.whl', allowEmptyArchive: true)
         }

@@ -3,7 +3,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 PYTEST := .venv/bin/pytest
 # pytest enters the sandbox by itself. Other tools are started in it.
-SANDBOX := python3 $(CURDIR)/tests/sandbox.py
+SANDBOX := python3 $(CURDIR)/tests/support/sandbox.py
 SEEDS ?= 20000
 LAB_CACHE ?= $(CURDIR)/.cache/lab
 export THEMS_LAB_CACHE := $(LAB_CACHE)
@@ -20,7 +20,7 @@ demo: ## watch a shop platform being scaled for an event, on real machines (root
 
 # Machines wait most of the time, so the lab's tests run beside all others. What a part says comes when it has ended, and all
 # end, whichever fails.
-PARTS := test-lab check test-fast test-clients test-python313 test-payu test-groovy test-simulation test-jenkins
+PARTS := test-lab check test-fast test-integration test-python313 test-payu test-groovy test-simulation test-jenkins
 test: needs-test venv-dev ## everything, as in CI (root for the lab part)
 	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync=target $(PARTS) \
 		|| { echo "make test: some parts failed; each says so where it ends, with Error."; exit 1; }
@@ -44,12 +44,12 @@ check: venv-dev ## lint and types: ruff, mypy strict, ansible-lint, shellcheck
 test-fast: venv-dev ## unit tests, within a minute: no network, no root
 	$(PYTEST) -q -n 2 --dist worksteal tests/unit
 
-test-clients: venv-dev ## clients against in-process servers with the real protocols, reports in a real browser
-	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --durations=15 tests/clients
+test-integration: venv-dev ## clients against in-process servers with the real protocols, reports in a real browser
+	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --durations=15 tests/integration
 
 test-python313: venv-dev ## the tests of the Python clients again, on Python 3.13 as on Debian 13
 	@sh resources/bootstrap/python313.sh; case $$? in \
-	0) .cache/python313/venv/bin/pytest -q -n 2 --dist loadfile -m python313 tests/clients;; \
+	0) .cache/python313/venv/bin/pytest -q -n 2 --dist loadfile -m python313 tests/integration;; \
 	3) echo "NOT RUN: the client tests on Python 3.13; install python3.13 or micromamba";; \
 	*) exit 1;; esac
 
@@ -68,27 +68,27 @@ test-groovy: packages-dev ## the Jenkins steps under Jenkins' own engine, and th
 	else echo "NOT RUN: maven is not installed, and you are not root"; fi
 
 golden: venv-dev ## update the golden XML of Jenkins' jobs, once you have checked the differences
-	GOLDEN=write $(PYTEST) -q tests/unit/test_job_definitions.py
+	GOLDEN=write $(PYTEST) -q tests/unit/project/test_job_definitions.py
 
 test-simulation: venv-dev ## planner and runner in a simulated world with faults and kills (six minutes)
 	$(PYTEST) -q -n 2 tests/simulation
 
 test-lab: venv-dev ## real machines (root)
-	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=15 -m 'not rehearsal and not every_step' tests/lab; \
+	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=15 -m 'not nightly and not every_step' tests/lab; \
 	else echo "NOT RUN: tests/lab, which makes real machines. $$why"; fi
-	@echo "NOT RUN: the rehearsals: faults, recovery, upgrades, and whole sweeps; run: sudo make test-rehearsals"
+	@echo "NOT RUN: the rehearsals: faults, recovery, upgrades, and whole sweeps; run: sudo make test-nightly"
 
 PATIENT := --timeout 3600 # whole sweeps take longer than samples
 # Small ones, without their aims: only to see that they still work.
-SHORT_BENCHES := $(addprefix tests/bench/test_,api_requests.py makespan.py ready.py database.py)
-test-rehearsals: export THEMS_SWEEP := whole
-test-rehearsals: venv-dev ## what `make test` only samples, whole, and what takes real machines for minutes (root, hours; every night in Jenkins)
+SHORT_BENCHES := $(addprefix tests/bench/test_,api_requests.py makespan.py warm_pool.py database.py)
+test-nightly: export THEMS_SWEEP := whole
+test-nightly: venv-dev ## what `make test` only samples, whole, and what takes real machines for minutes (root, hours; every night in Jenkins)
 	@failed=0; \
-	$(PYTEST) -q -n 2 $(PATIENT) --junitxml=.cache/rehearsals/unit.xml tests/unit || failed=1; \
-	$(PYTEST) -q -n 2 $(PATIENT) --junitxml=.cache/rehearsals/simulation.xml tests/simulation || failed=1; \
-	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --junitxml=.cache/rehearsals/clients.xml tests/clients || failed=1; \
-	$(PYTEST) -q -s --durations=15 --junitxml=.cache/rehearsals/machines.xml tests/lab || failed=1; \
-	THEMS_BENCH=short $(PYTEST) -q -s --junitxml=.cache/rehearsals/benchmarks.xml $(SHORT_BENCHES) || failed=1; \
+	$(PYTEST) -q -n 2 $(PATIENT) --junitxml=.cache/nightly/unit.xml tests/unit || failed=1; \
+	$(PYTEST) -q -n 2 $(PATIENT) --junitxml=.cache/nightly/simulation.xml tests/simulation || failed=1; \
+	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --junitxml=.cache/nightly/integration.xml tests/integration || failed=1; \
+	$(PYTEST) -q -s --durations=15 --junitxml=.cache/nightly/machines.xml tests/lab || failed=1; \
+	THEMS_BENCH=short $(PYTEST) -q -s --junitxml=.cache/nightly/benchmarks.xml $(SHORT_BENCHES) || failed=1; \
 	exit $$failed
 
 test-year: venv-dev ## a year passes: events, nights, backups, releases; on real machines (root) all secrets change, and the power goes
@@ -100,7 +100,7 @@ year-of-events:
 	$(PYTEST) -q -n 2 $(PATIENT) tests/simulation/test_years.py tests/lab/test_year.py
 
 year-of-secrets:
-	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=9 tests/lab/database/test_secrets.py; \
+	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=9 tests/lab/database/test_secret_rotation.py; \
 	else echo "NOT RUN: the secrets of real machines. $$why"; fi
 
 test-kill: venv-dev ## kill a run at every step boundary on lab machines, and run it again (root, long)
@@ -116,7 +116,7 @@ test-s3: ## what we rely on at an S3 endpoint: make test-s3 S3_URL=https://... S
 	S3_URL="$(S3_URL)" S3_USER="$(S3_USER)" S3_KEY_FILE="$(S3_KEY_FILE)" $(PYTEST) -q tests/s3
 
 simulate: venv-dev ## as many simulated schedules as you like: make simulate SEEDS=100000
-	THEMS_SEEDS=$(SEEDS) $(PYTEST) -q -s tests/simulation/test_schedules.py tests/simulation/test_together.py --timeout 86400
+	THEMS_SEEDS=$(SEEDS) $(PYTEST) -q -s tests/simulation/test_schedules.py tests/simulation/test_concurrent_runs.py --timeout 86400
 
 bench: venv-dev ## benchmarks, printed as ratios (root for the lab part)
 	@sh resources/bootstrap/debian-packages.sh apache2-bin wrk varnish
@@ -144,4 +144,4 @@ clean: ## take the lab down and remove what was made here
 	-.venv/bin/thems-jobs lab down --purge
 	rm -rf .venv .cache .reports dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-.PHONY: help demo test check golden test-fast test-clients test-python313 test-payu test-groovy test-simulation test-lab test-rehearsals test-year year-of-events year-of-secrets test-kill test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package clean
+.PHONY: help demo test check golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-nightly test-year year-of-events year-of-secrets test-kill test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package clean

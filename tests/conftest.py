@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-import sandbox
+from tests.support import sandbox
 from thems_jobs import cli, resources
 
 for name in [name for name in os.environ if name.startswith("THEMS_")]:
@@ -26,6 +26,9 @@ for name in [name for name in os.environ if name.startswith("THEMS_")]:
         "THEMS_JENKINS_CA_FILE",
     ):
         del os.environ[name]
+
+# Programs that tests start import tests.support.
+os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, (os.environ.get("PYTHONPATH"), str(sandbox.CHECKOUT))))
 
 # Not every user's PATH has the folders where haproxy and ip are; tests of what is not found would be skipped.
 os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
@@ -68,7 +71,9 @@ def pytest_configure(config: pytest.Config) -> None:
         stack = ExitStack()
         stack.enter_context(sandbox.use_temporary_home())
         config.add_cleanup(stack.close)
-    asked = subprocess.run(["sh", resources.path("bootstrap", "machines.sh")], capture_output=True, check=False)
+    asked = subprocess.run(
+        ["sh", resources.find_resource("bootstrap", "machines.sh")], capture_output=True, check=False
+    )
     config.stash[POWERLESS] = asked.returncode != 0
 
 
@@ -92,8 +97,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def _find_own_command(item: pytest.Item) -> str | None:
     if item.get_closest_marker("every_step"):
         return "make test-kill"
-    if item.get_closest_marker("rehearsal"):
-        return "make test-rehearsals"
+    if item.get_closest_marker("nightly"):
+        return "make test-nightly"
     return next((command for folder, command in ON_REQUEST.items() if TESTS / folder in item.path.parents), None)
 
 

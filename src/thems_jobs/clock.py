@@ -28,18 +28,18 @@ class Clock(Protocol):
     def wait(self, calls: Collection["Future[Any]"], timeout_s: float) -> None:
         """Return once one of the calls has ended, the time is up, or there is a request to stop."""
 
-    def stopping(self) -> bool:
+    def is_stopping(self) -> bool:
         """True once there is a request to stop."""
 
-    def at_once(self, call: Callable[[Any], Any], arguments: Sequence[Any]) -> list[Any]:
+    def map_parallel(self, call: Callable[[Any], Any], arguments: Sequence[Any]) -> list[Any]:
         """Return the result of a call for each argument, all at the same time. Only for reading, never for changes."""
 
 
 class SystemClock:
     """The machine's own clock; `stop` is what a signal calls."""
 
-    LOOK_S = 0.2  # how soon a stop is noticed
-    PROBES = 256  # calls at the same time; one for an unused address takes two seconds
+    POLL_S = 0.2  # how soon a stop is noticed
+    MAX_PARALLEL = 256  # calls at the same time; one for an unused address takes two seconds
 
     def __init__(self, workers: int = 16) -> None:
         self._threads = ThreadPoolExecutor(max_workers=workers, thread_name_prefix="step")
@@ -52,21 +52,21 @@ class SystemClock:
         return self._threads.submit(call)
 
     def detach(self, call: Callable[[], T]) -> "Future[T]":
-        return detached(call)
+        return run_detached(call)
 
     def wait(self, calls: Collection["Future[Any]"], timeout_s: float) -> None:
-        was_stopping, end = self.stopping(), time.monotonic() + timeout_s
-        while (left := end - time.monotonic()) > 0 and self.stopping() == was_stopping:
+        was_stopping, end = self.is_stopping(), time.monotonic() + timeout_s
+        while (left := end - time.monotonic()) > 0 and self.is_stopping() == was_stopping:
             if not calls:
-                time.sleep(min(left, self.LOOK_S))
-            elif wait(calls, timeout=min(left, self.LOOK_S), return_when=FIRST_COMPLETED).done:
+                time.sleep(min(left, self.POLL_S))
+            elif wait(calls, timeout=min(left, self.POLL_S), return_when=FIRST_COMPLETED).done:
                 return
 
-    def stopping(self) -> bool:
+    def is_stopping(self) -> bool:
         return self._stop.is_set()
 
-    def at_once(self, call: Callable[[Any], Any], arguments: Sequence[Any]) -> list[Any]:
-        threads = ThreadPoolExecutor(max_workers=self.PROBES)
+    def map_parallel(self, call: Callable[[Any], Any], arguments: Sequence[Any]) -> list[Any]:
+        threads = ThreadPoolExecutor(max_workers=self.MAX_PARALLEL)
         try:
             return list(threads.map(call, arguments))
         finally:  # so that a signal can end us while an address hangs
@@ -81,7 +81,7 @@ class SystemClock:
         self._stop.set()
 
 
-def detached(call: Callable[[], T]) -> "Future[T]":
+def run_detached(call: Callable[[], T]) -> "Future[T]":
     """Start a call that may hang in a thread of its own, so that nothing has to wait for it."""
     future: Future[T] = Future()
 
@@ -95,17 +95,17 @@ def detached(call: Callable[[], T]) -> "Future[T]":
     return future
 
 
-def answer_of(clock: Clock, question: Callable[[], T], meanwhile: Callable[[], None] = lambda: None) -> T:
+def call_interruptibly(clock: Clock, question: Callable[[], T], meanwhile: Callable[[], None] = lambda: None) -> T:
     """Given a question that may hang, return its answer; `meanwhile` is called every second, and may raise.
 
     Raise Stopped on a request to stop before there is an answer.
     """
-    if clock.stopping():
+    if clock.is_stopping():
         raise Stopped
     answer = clock.detach(question)
     while not answer.done():
         meanwhile()
         clock.wait([answer], 1.0)
-        if clock.stopping() and not answer.done():
+        if clock.is_stopping() and not answer.done():
             raise Stopped
     return answer.result()

@@ -59,21 +59,21 @@ class Unreachable(ThemsError):
         super().__init__(reference, subject, detail, remedy)
 
 
-class EffectFailed(ThemsError):
+class StepFailed(ThemsError):
     """A change was tried and failed; running the same command again is safe."""
 
     def __init__(self, subject: str, detail: str, remedy: str = "", reference: str = "effect-failed") -> None:
         super().__init__(reference, subject, detail, remedy)
 
 
-class IdentityMismatch(EffectFailed):
+class IdentityMismatch(StepFailed):
     """The machine is not ours, or no longer the one in the plan; it was left alone."""
 
     def __init__(self, subject: str, detail: str, remedy: str = "") -> None:
         super().__init__(subject, detail, remedy, reference="identity-mismatch")
 
 
-class LeaseLost(EffectFailed):
+class LeaseLost(StepFailed):
     """Another run has the platform now; this one must not continue."""
 
     def __init__(self, subject: str, detail: str, remedy: str = "") -> None:
@@ -88,7 +88,7 @@ class Transient(ThemsError):
 
 
 @contextmanager
-def parsing_response(system: str, call: str, kind: type[Unreachable | EffectFailed] = Unreachable) -> Iterator[None]:
+def parsing_response(system: str, call: str, kind: type[Unreachable | StepFailed] = Unreachable) -> Iterator[None]:
     """Turn a wrong type, a null, a missing key or invalid JSON in this block into an error that names the call.
 
     Raise `kind` with the reference unexpected-response: Unreachable for a service that cannot be used now, EffectFailed

@@ -23,14 +23,14 @@ def find_files(directory: Path, pattern: str) -> list[Path]:
     return sorted(file for file in found if file.is_file() and not is_stray(file.relative_to(directory)))
 
 
-def jobs() -> Path:
+def find_jobs_dir() -> Path:
     """Return the folder of Jenkins' job definitions: in the installed package, or in the checkout."""
     package = Path(__file__).parent
     packaged = package / "resources" / "jobs"
     return packaged if packaged.is_dir() else package.parent.parent / "jobs"
 
 
-def path(*parts: str) -> Path:
+def find_resource(*parts: str) -> Path:
     """Given a path below resources/, return where it is: in the installed package, or in the checkout."""
     package = Path(__file__).parent
     for root in (package / "resources", package.parent.parent / "resources"):

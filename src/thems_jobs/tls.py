@@ -7,7 +7,7 @@ from typing import Any
 import requests
 from requests.adapters import HTTPAdapter
 
-from thems_jobs.files.trusted_files import check_authority
+from thems_jobs.config.secret_files import check_ca_file
 
 REMEDY = "It must contain the PEM certificate of the CA that signed the server's certificate."
 
@@ -17,7 +17,7 @@ def create_context(ca_file: Path | str | None = None, remedy: str = REMEDY) -> s
 
     Raise UsageError, with `remedy`, if `ca_file` contains no certificate.
     """
-    context = ssl.create_default_context(cafile=check_authority(Path(ca_file), remedy) if ca_file else None)
+    context = ssl.create_default_context(cafile=check_ca_file(Path(ca_file), remedy) if ca_file else None)
     # Python 3.13 sets this flag, which rejects a CA without keyUsage: that of older Proxmox clusters, and the result
     # of a plain `openssl req -x509`. https://docs.python.org/3.13/library/ssl.html#ssl.create_default_context
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT

@@ -11,13 +11,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
-from shop import Shop
-
+from tests.lab.shop import Shop
 from thems_jobs import resources
-from thems_jobs.files.platform_file import read_platform
-from thems_jobs.jobs.configuration import digest_of, secrets_of, variables_of
+from thems_jobs.config.platform_file import read_platform
 from thems_jobs.lab import faults
+from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, compute_tier_digest
 
 SHORT = os.environ.get("THEMS_BENCH") == "short"  # every night: only to see that all of it still works
 CLONE_S, BOOT_S, CLONE_SLOTS = (3, 2, 4) if SHORT else (20, 15, 4)  # of a real cluster, switched on in the lab
@@ -45,18 +43,18 @@ class Bench:
         self.shop.run("template", "build", *tiers, "--yes")
 
     def control(self, do: str, **keys: Any) -> dict[str, Any]:
-        return faults.ask(self.shop.layout.control, {"do": do, **keys})
+        return faults.send_control_command(self.shop.layout.control, {"do": do, **keys})
 
     def play(self, playbook: Path, inventory: Mapping[str, Any], variables: Mapping[str, Any]) -> float:
         """Run a playbook as people do, in the lab's network; return the seconds it took."""
         layout, folder = self.shop.layout, self.shop.folder
         (folder / "inventory.json").write_text(json.dumps(inventory))
         (folder / "variables.json").write_text(json.dumps(variables))
-        ansible = resources.path("ansible")
+        ansible = resources.find_resource("ansible")
         environment = {
             **os.environ, "ANSIBLE_CONFIG": str(ansible / "ansible.cfg"), "ANSIBLE_ROLES_PATH": str(ansible / "roles"),
             "ANSIBLE_HOST_KEY_CHECKING": "False", "ANSIBLE_REMOTE_USER": "thems", "ANSIBLE_FORKS": "16",
-            "ANSIBLE_PRIVATE_KEY_FILE": str(layout.ssh_key), "REQUESTS_CA_BUNDLE": str(layout.authority),
+            "ANSIBLE_PRIVATE_KEY_FILE": str(layout.ssh_key), "REQUESTS_CA_BUNDLE": str(layout.api_ca),
             "ANSIBLE_SSH_ARGS": "-F /dev/null -o ControlMaster=auto -o ControlPersist=60s -o LogLevel=ERROR "
             "-o UserKnownHostsFile=/dev/null",
         }  # fmt: skip
@@ -73,9 +71,9 @@ class Bench:
         """Return what a playbook of ours is given for a tier."""
         platform = read_platform(self.shop.layout.platform)
         return {
-            **variables_of(platform, tier),
-            **secrets_of(platform, tier),
-            "thems_roles_digest": digest_of(platform, tier),
+            **collect_variables(platform, tier),
+            **collect_secrets(platform, tier),
+            "thems_roles_digest": compute_tier_digest(platform, tier),
         }
 
     def addresses(self, tier: str) -> dict[str, dict[str, str]]:

@@ -1,19 +1,14 @@
 """One lab with real machines for the benchmarks that need it, and one scale for an event, measured once."""
 
 import os
-import sys
 import time
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
-sys.path.insert(0, str(Path(__file__).parents[1] / "clients"))
-from bench_lab import AFTER, BEFORE, BOOT_S, CLONE_S, CLONE_SLOTS, Bench, Scaled, Tell
-from real_lab import CACHE, connect, run_lab
-from shop import PROVISION, Shop
-
+from tests.bench.bench_lab import AFTER, BEFORE, BOOT_S, CLONE_S, CLONE_SLOTS, Bench, Scaled, Tell
+from tests.lab.real_lab import CACHE, connect, run_lab
+from tests.lab.shop import PROVISION, Shop
 from thems_jobs.lab.layout import LabLayout
 
 

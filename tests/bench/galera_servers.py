@@ -7,10 +7,9 @@ import json
 import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "clients"))
-from galera_stand_in import Galera
-from mysql_wire import open_wires
-from proxysql_stand_in import ProxySqlServer, write_file
+from tests.support.fake_galera import Galera
+from tests.support.fake_proxysql import ProxySqlServer, write_file
+from tests.support.mysql_wire import open_wires
 
 ACCOUNTS = {"thems": "secret"}
 

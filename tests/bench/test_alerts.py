@@ -7,12 +7,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from alerts_world import Watch
-from bench_lab import Tell
-from watch_world import Machine, Post, start_watch
-from zabbix_server import HIGH, Trouble, Zabbix
 
-from waiting import eventually
+from tests.bench.bench_lab import Tell
+from tests.support.alerts_world import Watch
+from tests.support.waiting import eventually
+from tests.support.watchdog_world import Machine, Post, start_watch
+from tests.support.zabbix_server import HIGH, Trouble, Zabbix
 
 SINGLE, FLOOD = 100, 500
 SPREAD_S = 60

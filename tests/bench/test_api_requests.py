@@ -1,7 +1,8 @@
 """How many requests a new machine costs the cluster: all of a run, counted at the API, shared by the machines."""
 
 import pytest
-from bench_lab import AFTER, BEFORE, SHORT, Scaled, Tell
+
+from tests.bench.bench_lab import AFTER, BEFORE, SHORT, Scaled, Tell
 
 AIM = 12.0  # plain proxmoxer needs 17, community.proxmox 23 to 26
 

@@ -8,13 +8,19 @@ from pathlib import Path
 from urllib.parse import urlencode
 
 import pytest
-from bench_lab import Tell
-from log_store import log_store
-from per_core import cpu_s
 
-from busy_day import BusyDay
-from thems_jobs.clients.logs import FORMAT, VISITS
-from thems_jobs.core.day import days_before, headline_queries, queries, span_of, visits_query
+from tests.bench.bench_lab import Tell
+from tests.bench.per_core import cpu_s
+from tests.support.sample_access_log import BusyDay
+from tests.support.victorialogs_server import log_store
+from thems_jobs.clients.victorialogs import FORMAT, GOACCESS_SCRIPT
+from thems_jobs.core.daily_report import (
+    build_report_queries,
+    build_traffic_queries,
+    build_visits_query,
+    compute_day_range,
+    shift_days_back,
+)
 
 REQUESTS = 1_000_000
 AIM_S, AIM_MIB = 10, 512
@@ -23,22 +29,22 @@ ZONE = "Europe/Warsaw"
 
 @pytest.mark.timeout(1800)
 def test_a_day_of_a_million_requests(tmp_path: Path, tell: Tell) -> None:
-    span = span_of(datetime.now(UTC).date() - timedelta(days=2), ZONE)
+    span = compute_day_range(datetime.now(UTC).date() - timedelta(days=2), ZONE)
     with log_store(tmp_path) as store:
         for before in (0, 1, 7):
-            store.take(BusyDay(days_before(span, before, ZONE).start, REQUESTS, seed=before).lines())
+            store.take(BusyDay(shift_days_back(span, before, ZONE).start, REQUESTS, seed=before).lines())
         taking = cpu_s("victoria-logs")
-        for query in queries(span, "shop-web-").values():
+        for query in build_report_queries(span, "shop-web-").values():
             store.find(query)
         for before in (1, 7):
-            for query in headline_queries(days_before(span, before, ZONE)).values():
+            for query in build_traffic_queries(shift_days_back(span, before, ZONE)).values():
                 store.find(query)
         page = cpu_s("victoria-logs") - taking
         url = f"{store.url}/select/logsql/query"
-        command = ["sh", "-c", VISITS, "sh", url, ZONE, json.dumps(FORMAT)]
+        command = ["sh", "-c", GOACCESS_SCRIPT, "sh", url, ZONE, json.dumps(FORMAT)]
         own = resource.getrusage(resource.RUSAGE_CHILDREN)
         subprocess.run(
-            command, input=urlencode({"query": visits_query(span)}).encode(), check=True, capture_output=True
+            command, input=urlencode({"query": build_visits_query(span)}).encode(), check=True, capture_output=True
         )
         used = resource.getrusage(resource.RUSAGE_CHILDREN)
         visits = cpu_s("victoria-logs") - taking - page + used.ru_utime + used.ru_stime - own.ru_utime - own.ru_stime

@@ -5,12 +5,12 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 import pytest
-from bench_lab import BOOT_S, CLONE_S, SHORT, Bench, Tell
-from database_shop import DatabaseShop, with_database
-from shop import Run, later
-from tests.lab.orders import Orders, writing
 
-from waiting import eventually
+from tests.bench.bench_lab import BOOT_S, CLONE_S, SHORT, Bench, Tell
+from tests.lab.database_shop import DatabaseShop, with_database
+from tests.lab.orders import Orders, writing
+from tests.lab.shop import Run, later
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400)]
 
@@ -90,7 +90,7 @@ def test_recovery_after_a_full_crash(shop: DatabaseShop, tell: Tell) -> None:
         orders.done.set()
     eventually(lambda: {vm.status for vm in shop.tier("db")} == {"stopped"}, "one still runs", 30)
     for vm in members:
-        shop.client.finish(shop.client.call("POST", f"/nodes/{vm.node}/qemu/{vm.vmid}/status/start"))
+        shop.client.await_task(shop.client.call("POST", f"/nodes/{vm.node}/qemu/{vm.vmid}/status/start"))
     newest = ""
 
     def readable() -> bool:

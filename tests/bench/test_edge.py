@@ -11,17 +11,17 @@ from pathlib import Path
 
 import pytest
 import trustme
-from bench_lab import Tell
-from edge_lab import Edge, unplugged
-from far_line import HERE, far_line
-from front import NEW_S, SHOP, Web, start
-from s3_server import login, s3_server, store_in
 
-from ports import free_port
+from tests.bench.bench_lab import Tell
+from tests.bench.wan_link import HERE, far_line
+from tests.support.edge_lab import Edge, unplugged
+from tests.support.page_cache_lab import NEW_S, SHOP, Web, start
+from tests.support.ports import free_port
+from tests.support.s3_server import login, s3_server, store_in
+from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
-from thems_jobs.core.platform import Bucket
+from thems_jobs.core.schema.platform import BucketConfig
 from thems_jobs.run.host import enter_network
-from waiting import eventually
 
 NEAR_S, FAR_S = 0.04, 0.12  # one way, as from Europe to the east of North America, and to South America
 TIMES = 9  # the quickest counts: others had to wait for this computer
@@ -57,7 +57,7 @@ def test_far_visitors(one_way_s: float, tmp_path: Path, tell: Tell) -> None:
 
     with s3_server(tmp_path / "store") as endpoint, far_line(one_way_s) as network, ThreadPoolExecutor(1) as far:
         subprocess.run(["ip", "-n", Path(network).name, "link", "set", "lo", "up"], check=True)
-        Buckets(store_in(tmp_path), f"http://{endpoint}").arrange({"uploads": Bucket(public=True, path=PATH)})
+        Buckets(store_in(tmp_path), f"http://{endpoint}").ensure({"uploads": BucketConfig(public=True, path=PATH)})
         login(endpoint, "thems").put_object("uploads", "2026/12/hat.jpg", io.BytesIO(os.urandom(200_000)), 200_000)
         home = start(
             tmp_path / "home", HERE, free_port(), balancer_https_port=(port := free_port()),

@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from bench_lab import Tell
 
+from tests.bench.bench_lab import Tell
 from thems_jobs.clients.mysql import Databases, ProxySql
 from thems_jobs.clock import SystemClock
-from thems_jobs.core.platform import Application, DatabaseCluster
 from thems_jobs.core.roles.database.facts import Cluster, Proxy
-from thems_jobs.core.roles.database.galera import Asked, verdict
+from thems_jobs.core.roles.database.galera import PlannedOperation, check_operation
+from thems_jobs.core.schema.platform import Application, DatabaseCluster
 
 MEMBERS, WINDOW_S = 9, 2.0
 SLOW_S = 0.03  # each answer of one member
@@ -51,11 +51,12 @@ def test_the_gate_of_nine_members_and_two_proxies(servers: dict[str, Any], tmp_p
 
     def gate() -> float:
         began = time.perf_counter()
-        seen, views = clock.at_once(
-            lambda question: question(), (lambda: databases.members(hosts), lambda: proxysql.show(pair, hosts))
+        seen, views = clock.map_parallel(
+            lambda question: question(),
+            (lambda: databases.fetch_members(hosts), lambda: proxysql.fetch_states(pair, hosts)),
         )
         cluster = Cluster(seen, views, ("shop-proxy-1",), dict(zip(hosts, nodes, strict=True)), nodes, MEMBERS)
-        refusals = verdict(settings, cluster, Asked("restart", "shop-db-9", 60))
+        refusals = check_operation(settings, cluster, PlannedOperation("restart", "shop-db-9", 60))
         took = time.perf_counter() - began
         assert all(isinstance(view, Proxy) for view in views.values()), views
         assert refusals == ()
@@ -63,7 +64,7 @@ def test_the_gate_of_nine_members_and_two_proxies(servers: dict[str, Any], tmp_p
 
     def alone() -> float:
         began = time.perf_counter()
-        databases.members({"shop-db-5": hosts["shop-db-5"]})
+        databases.fetch_members({"shop-db-5": hosts["shop-db-5"]})
         return time.perf_counter() - began
 
     took, slowest = (min(call() for _ in range(ROUNDS)) for call in (gate, alone))  # others use this machine, too

@@ -5,7 +5,7 @@ import sys
 import time
 from pathlib import Path
 
-from bench_lab import Tell
+from tests.bench.bench_lab import Tell
 
 RUNS = 7
 AIM = 15.0  # times the bare interpreter: 0.3 s where that takes 0.02 s

@@ -12,12 +12,12 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from bench_lab import Tell
-from log_machines import LogMachines
-from loopback_shop import loopback_shop
 
-from thems_jobs.core.logs import Wanted, once, query_of
-from waiting import eventually
+from tests.bench.bench_lab import Tell
+from tests.support.log_machines import LogMachines
+from tests.support.loopback_shop import loopback_shop
+from tests.support.waiting import eventually
+from thems_jobs.core.logs import LogQuery, build_filter, deduplicate
 
 pytestmark = pytest.mark.skipif(not shutil.which("rsyslogd"), reason="rsyslog is not installed")
 RATE, SECONDS, AWAY = 1000, 40, (10, 25)
@@ -59,7 +59,7 @@ def test_a_thousand_lines_a_second_with_the_store_away(machines: LogMachines, te
         first = second * RATE
         machines.note("apache2/error.log", *(LINE.format(n) for n in range(first, first + RATE)))
         time.sleep(max(0.0, began + second + 1 - time.monotonic()))
-    count, wanted = RATE * SECONDS, query_of(Wanted("number"))
+    count, wanted = RATE * SECONDS, build_filter(LogQuery("number"))
 
     def arrived() -> int:
         (line,) = logs.find(f"{wanted} | stats count_uniq(_msg) n")
@@ -70,9 +70,9 @@ def test_a_thousand_lines_a_second_with_the_store_away(machines: LogMachines, te
     lines = logs.find(wanted, 3 * count)
     tell(
         f"logs: {RATE:,} lines a second, the store away for {AWAY[1] - AWAY[0]} s: none of {count:,} lost, "
-        f"{len(lines) - count:,} came twice, {len(once(lines)) - count:,} counted twice"
+        f"{len(lines) - count:,} came twice, {len(deduplicate(lines)) - count:,} counted twice"
     )
-    assert len(once(lines)) == count
+    assert len(deduplicate(lines)) == count
 
 
 def test_how_soon_a_line_is_found_and_what_each_part_needs(machines: LogMachines, tell: Tell) -> None:
@@ -81,7 +81,7 @@ def test_how_soon_a_line_is_found_and_what_each_part_needs(machines: LogMachines
     for number in range(10):
         at = time.monotonic()
         machines.note("apache2/error.log", LINE.format(f"sought{number}"))
-        eventually(lambda: logs.find(query_of(Wanted(f"sought{number}"))), "it is not found", 60)  # noqa: B023
+        eventually(lambda: logs.find(build_filter(LogQuery(f"sought{number}"))), "it is not found", 60)  # noqa: B023
         seconds.append(time.monotonic() - at)
     parts = ", ".join(f"{name} {mib:.0f} MiB" for name, mib in memory_mib(machines).items())
     tell(f"logs: a line is found after {statistics.median(seconds):.1f} s, at most {max(seconds):.1f} s; {parts}")
@@ -122,10 +122,10 @@ def test_a_web_machine_serves_as_many_pages_as_without(machines: LogMachines, tm
         before = used_s()
         visit(PAGES)
         logs = machines.logs()
-        eventually(lambda: logs.find(query_of(Wanted("nobody knows"))), "no line has arrived", 60)
+        eventually(lambda: logs.find(build_filter(LogQuery("nobody knows"))), "no line has arrived", 60)
         time.sleep(10)  # until the last one has
         used = used_s() - before
-        lines = len(once(logs.find(query_of(Wanted("nobody knows")))))
+        lines = len(deduplicate(logs.find(build_filter(LogQuery("nobody knows")))))
     serving, sending = (sum(used[name] for name in names) for names in (WEB, SENDING))
     tell(
         f"logs: a web machine that sends its own serves {serving / (serving + sending):.3f} × the pages a second "

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from bench_lab import AFTER, BEFORE, BOOT_S, CLONE_S, CLONE_SLOTS, SHORT, Bench, Scaled, Tell
 
+from tests.bench.bench_lab import AFTER, BEFORE, BOOT_S, CLONE_S, CLONE_SLOTS, SHORT, Bench, Scaled, Tell
 from thems_jobs import resources
 
 USUAL_WAY = Path(__file__).parent / "usual_way"
@@ -20,7 +20,7 @@ def test_makespan_against_the_bound(bench: Bench, scaled: Scaled, tell: Tell) ->
     """No way to make them is quicker than full clone queues, one boot and one configuration."""
     one = dict(list(bench.addresses("web").items())[:1])
     configuration = bench.play(
-        resources.path("ansible", "converge.yml"), {"all": {"hosts": one}}, bench.variables_of_role("web")
+        resources.find_resource("ansible", "converge.yml"), {"all": {"hosts": one}}, bench.variables_of_role("web")
     )
     bound = math.ceil(NEW / CLONE_SLOTS) * CLONE_S + BOOT_S + configuration
     tell(
@@ -44,7 +44,7 @@ def test_makespan_against_the_usual_way(bench: Bench, scaled: Scaled, tell: Tell
     layout, variables = bench.shop.layout, bench.variables_of_role("web")
     variables |= {
         "machines": machines, "template_vmid": template.vmid, "template_node": template.node, "cores": 1,
-        "memory_mib": 512, "password_file": str(layout.root_password), "playbooks": str(resources.path("ansible")),
+        "memory_mib": 512, "password_file": str(layout.root_password), "playbooks": str(resources.find_resource("ansible")),
         "public_key_file": f"{layout.ssh_key}.pub",
         "new_servers": {m["name"]: {"address": f"{m['address']}:80", "weight": 100} for m in machines},
     }  # fmt: skip

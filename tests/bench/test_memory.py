@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from bench_lab import Tell
 
-from worlds import World, running
+from tests.bench.bench_lab import Tell
+from tests.support.simulated_platforms import World, running
 
 AIM_MIB, NEW = 150.0, 50
 
@@ -37,7 +37,7 @@ class Measured(World):
 def test_peak_memory_of_scaling_by_50(tmp_path: Path, tell: Tell) -> None:
     if os.geteuid() != 0:
         pytest.skip("a network namespace of one's own needs root")
-    with running(Measured, Path(__file__).with_name("stand_in_world.py"), tmp_path) as world:
+    with running(Measured, Path(__file__).parents[1] / "support" / "fake_world.py", tmp_path) as world:
         _, small_mib = world.run("provision")
         report, peak_mib = world.run(
             "scale", "--tier", f"web={2 + NEW}", "--event", "bench", "--until", "2040-01-01T00:00Z"

@@ -7,11 +7,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from archived import NAME, archive_of
-from bench_lab import AFTER, Bench, Tell
-from shop import Visitors
 
-from thems_jobs.lab.archive import Package
+from tests.bench.bench_lab import AFTER, Bench, Tell
+from tests.lab.archived import NAME, archive_of
+from tests.lab.shop import Visitors
+from thems_jobs.lab.apt_repository import Package
 
 PATIENCE_S = 3000
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]

@@ -1,17 +1,15 @@
 """An order paid through PayU, against one paid on delivery: the shop's time, and how often PayU is asked."""
 
-import sys
 import time
 from pathlib import Path
 from statistics import median
 
 import pytest
-from bench_lab import Tell
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "payu"))
-from buyers import Buyer, payu_order
-from payu_server import payu_server
-from shops import WOOCOMMERCE, shop
+from tests.bench.bench_lab import Tell
+from tests.payu.buyers import Buyer, payu_order
+from tests.payu.fake_payu import payu_server
+from tests.payu.shops import WOOCOMMERCE, shop
 
 ROUNDS = 5
 AIM_MORE_REQUESTS = 1

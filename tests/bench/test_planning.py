@@ -1,21 +1,17 @@
 """How long a plan of thousands of machines takes, against a loop whose speed says how fast this machine is."""
 
-import sys
 import time
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "unit" / "core"))
-from platforms import make_platform, sound_facts
-
+from tests.support.sample_platforms import make_platform, sound_facts
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.machines.fleet import plan_tiers
-from thems_jobs.core.plan import heads
-from thems_jobs.core.platform import Platform
-from thems_jobs.core.runs.timeline import timeline
+from thems_jobs.core.plan import find_ready_steps
+from thems_jobs.core.planners.fleet import plan_tiers
+from thems_jobs.core.runs.timeline import simulate_timeline
+from thems_jobs.core.schema.platform import Platform
 
 LOOPS = 5_000_000  # about 0.25 s on the machine these limits were chosen on
 
@@ -57,8 +53,8 @@ def test_planning_5000_machines(there: int, wanted: int, capsys: pytest.CaptureF
     calibration = calibrate()
     planned = min(seconds(lambda: plan_tiers(platform, facts, {"web": wanted})) for _ in range(2))
     plan = plan_tiers(platform, facts, {"web": wanted})
-    played = seconds(lambda: timeline(plan, {}))
-    looked = seconds(lambda: heads(plan, frozenset()))
+    played = seconds(lambda: simulate_timeline(plan, {}))
+    looked = seconds(lambda: find_ready_steps(plan, frozenset()))
     with capsys.disabled():
         print(
             f"\nplan {there} → {wanted}: {planned:.2f} s = {planned / calibration:.1f} loops, "
@@ -74,7 +70,9 @@ def test_planning_grows_in_proportion(capsys: pytest.CaptureFixture[str]) -> Non
     facts = roomy(sound_facts(platform))
 
     def took(wanted: int) -> float:
-        return min(seconds(lambda: timeline(plan_tiers(platform, facts, {"web": wanted}), {})) for _ in range(3))
+        return min(
+            seconds(lambda: simulate_timeline(plan_tiers(platform, facts, {"web": wanted}), {})) for _ in range(3)
+        )
 
     ratio = took(4000) / took(1000)
     with capsys.disabled():

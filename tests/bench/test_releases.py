@@ -5,9 +5,10 @@ from pathlib import Path
 from statistics import median
 
 import pytest
-from bench_lab import Tell
-from loopback_shop import WOOCOMMERCE, loopback_shop
-from release_machine import WebMachine
+
+from tests.bench.bench_lab import Tell
+from tests.support.loopback_shop import WOOCOMMERCE, loopback_shop
+from tests.support.release_machine import WebMachine
 
 AIM_MORE, AIM_BEFORE = 1.05, 0.45
 PAGES, ROUNDS, FILES = 5, 9, 1650
@@ -70,7 +71,7 @@ def test_the_tenth_release_costs_as_little_as_the_first(tmp_path: Path, tell: Te
             if WOOCOMMERCE:
                 (machine.home / "settings.json").write_bytes((tmp_path / "real" / "settings.json").read_bytes())
         for number in range(10):
-            release = tenth.archives.make((files | {"number.php": b"<?php // %d" % number}).items())
+            release = tenth.archives.build((files | {"number.php": b"<?php // %d" % number}).items())
             for machine in (tenth, *([before] if number > 5 else []), *([first] if number == 9 else [])):
                 archive = tenth.archives.open(release)
                 assert archive is not None

@@ -14,16 +14,16 @@ from statistics import median
 import pytest
 import requests
 import yaml
-from bench_lab import AFTER, Bench, Tell
-from database_shop import DatabaseShop, with_database
-from inside import network_of
-from real_lab import run_lab
-from shop import Run
-from store_shop import platform_with_uploads
-from test_help import help_s
-from test_makespan import USUAL_WAY
-from wordpress_shop import Browser, edit, picture, releases, upload
 
+from tests.bench.bench_lab import AFTER, Bench, Tell
+from tests.bench.test_help import help_s
+from tests.bench.test_makespan import USUAL_WAY
+from tests.lab.database_shop import DatabaseShop, with_database
+from tests.lab.inside import network_of
+from tests.lab.real_lab import run_lab
+from tests.lab.shop import Run
+from tests.lab.store_shop import platform_with_uploads
+from tests.lab.wordpress_shop import Browser, edit, picture, releases, upload
 from thems_jobs.lab.layout import BALANCERS, SHOP_NAME, SHOP_PORT
 
 HOST = f"{SHOP_NAME}:{SHOP_PORT}"

@@ -10,11 +10,11 @@ import os
 import subprocess
 import time
 
+import jenkins
 import pytest
 
-import jenkins
-from controller import BUTTON, PAGE, Controller
-from waiting import eventually
+from tests.support.jenkins_controller import BUTTON, PAGE, Controller
+from tests.support.waiting import eventually
 
 URL = os.environ.get("JENKINS_URL", "")
 

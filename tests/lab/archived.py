@@ -7,10 +7,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from inside import network_of
-from shop import Shop
-
-from thems_jobs.lab.archive import Archive, Package
+from tests.lab.inside import network_of
+from tests.lab.shop import Shop
+from thems_jobs.lab.apt_repository import AptRepository, Package
 from thems_jobs.lab.disks import create_disk, mount_disk
 
 NAME, SETTINGS = "shop-demo", "/etc/shop-demo.conf"
@@ -18,13 +17,13 @@ INSTALL = f"apt-get -q update; apt-get -q -y install {NAME}; echo 'size = large'
 
 
 @contextmanager
-def archive_of(shop: Shop, tiers: Sequence[str], folder: Path) -> Iterator[Archive]:
+def archive_of(shop: Shop, tiers: Sequence[str], folder: Path) -> Iterator[AptRepository]:
     """Give the lab's archive. The tiers' machines, and meanwhile the image for templates, have a package from it, whose
     settings were changed by hand."""
-    image, archive = shop.layout.images / "debian", Archive(shop.layout.archive)
+    image, archive = shop.layout.images / "debian", AptRepository(shop.layout.apt_repository)
     archive.publish(Package(NAME, "1", settings={SETTINGS: "colour = red\n"}))
     with ExitStack() as stack:
-        stack.callback(Archive, shop.layout.archive)  # which lists nothing any more
+        stack.callback(AptRepository, shop.layout.apt_repository)  # which lists nothing any more
         with network_of(shop.layout.netns):
             shutil.move(image, folder / "plain")
             stack.callback(shutil.move, folder / "plain", image)

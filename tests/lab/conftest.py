@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from real_lab import Lab, NewMachine, a_lab, connect
-from shop import Shop
 
+from tests.lab.real_lab import Lab, NewMachine, a_lab, connect
+from tests.lab.shop import Shop
 from thems_jobs.lab.layout import LabLayout
 
 

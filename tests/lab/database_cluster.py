@@ -11,16 +11,16 @@ from typing import Any
 from urllib.parse import quote
 
 import pymysql
-from real_lab import Lab, Machine
-from shop import Shop
-from tests.lab.orders import ADDRESS, Orders, connect, writing
 
+from tests.lab.orders import ADDRESS, Orders, connect, writing
+from tests.lab.real_lab import Lab, Machine
+from tests.lab.shop import Shop
+from tests.support.waiting import eventually
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.ssh import Ssh
-from thems_jobs.files.platform_file import read_platform
-from thems_jobs.jobs.configuration import digest_of, secrets_of, variables_of
+from thems_jobs.config.platform_file import read_platform
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
-from waiting import eventually
+from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, compute_tier_digest
 
 NOBODY = "00000000-0000-0000-0000-000000000000"
 JOIN_S = 60
@@ -69,8 +69,8 @@ class DatabaseCluster:
     def converge(self, tier: str, machines: Sequence[Machine]) -> None:
         """Configure machines of a tier."""
         variables = {
-            **variables_of(self.platform, tier), **secrets_of(self.platform, tier),
-            "thems_roles_digest": digest_of(self.platform, tier),
+            **collect_variables(self.platform, tier), **collect_secrets(self.platform, tier),
+            "thems_roles_digest": compute_tier_digest(self.platform, tier),
         }  # fmt: skip
         variables["database_settings"] |= {"addresses": [machine.address for machine in self.members]}
         if tier == "proxy":

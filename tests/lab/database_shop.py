@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from shop import RECORD, Run, Shop
 from tests.lab.orders import connect
+from tests.lab.shop import RECORD, Run, Shop
 
 
 class DatabaseShop(Shop):
@@ -57,8 +57,8 @@ class DatabaseShop(Shop):
         for vm in [vm for tier in tiers for vm in self.tier(tier)]:
             path = f"/nodes/{vm.node}/qemu/{vm.vmid}"
             self.client.call("PUT", f"{path}/config", protection=0)
-            self.client.finish(self.client.call("POST", f"{path}/status/stop"))
-            self.client.finish(self.client.call("DELETE", f"{path}?purge=1"))
+            self.client.await_task(self.client.call("POST", f"{path}/status/stop"))
+            self.client.await_task(self.client.call("DELETE", f"{path}?purge=1"))
 
 
 @contextmanager

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 import pymysql
-from inside import network_of
 
+from tests.lab.inside import network_of
+from tests.support.waiting import eventually
 from thems_jobs.lab.layout import LabLayout
-from waiting import eventually
 
 ADDRESS = "10.77.0.20"  # of the database's proxies, by VRRP
 
@@ -30,7 +30,7 @@ def connect(layout: LabLayout, address: str = ADDRESS, user: str = "shop") -> "p
     """Log in to the database as the shop, or as the jobs; by TLS, with a certificate of our authority."""
     password = dict(zip(("thems", "shop"), layout.database_passwords, strict=True))[user]
     tls: dict[str, Any] = {
-        "ssl_ca": str(layout.database_authority), "ssl_verify_cert": True, "ssl_verify_identity": False,
+        "ssl_ca": str(layout.database_ca), "ssl_verify_cert": True, "ssl_verify_identity": False,
     }  # fmt: skip
     with network_of(layout.netns):
         return pymysql.connect(

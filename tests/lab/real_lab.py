@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import quote
 
-from sandbox import CHECKOUT
+from tests.support.sandbox import CHECKOUT
+from tests.support.waiting import eventually
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import LabLayout
-from waiting import eventually
 
 BASE_VMID = 9100  # the template of these tests
 # Shared with earlier runs: building it takes a minute.
@@ -48,7 +48,7 @@ class Machine:
 
     def do(self, action: str, **params: str | int) -> None:
         """Start, stop, shutdown ...: wait for the task to end well."""
-        self.lab.client.finish(self.lab.client.call("POST", f"{self.path}/status/{action}", **params))
+        self.lab.client.await_task(self.lab.client.call("POST", f"{self.path}/status/{action}", **params))
 
     def boot(self) -> "Machine":
         """Start it and wait for its agent and its sshd."""
@@ -116,14 +116,14 @@ class Lab:
         upid = self.client.call(
             "POST", f"/nodes/{node}/qemu/{source}/clone", newid=machine.vmid, name=name, full=int(full), target="pve1"
         )
-        self.client.finish(upid)
+        self.client.await_task(upid)
         self.client.call("PUT", f"{machine.path}/config", ipconfig0=f"ip={machine.address}/16,gw=10.77.0.1")
         return machine
 
     def remove(self, machine: Machine) -> None:
         """Destroy a VM, running or not. Proxmox locks one just started again for half a minute."""
         eventually(lambda: self._stopped(machine), f"{machine.name} stays locked", within_s=60)
-        self.client.finish(self.client.call("DELETE", f"{machine.path}?purge=1"))
+        self.client.await_task(self.client.call("DELETE", f"{machine.path}?purge=1"))
 
     @staticmethod
     def _stopped(machine: Machine) -> bool:
@@ -155,8 +155,8 @@ def a_lab(directory: Path, *options: str) -> Iterator[Lab]:
             "scsi0": "shared:0,import-from=local:import/debian.qcow2", "ide2": "shared:cloudinit",
             "net0": "virtio,bridge=vmbr0", "sshkeys": quote(key, safe=""),
         }  # fmt: skip
-        lab.client.finish(lab.client.call("POST", "/nodes/pve1/qemu", **config))
-        lab.client.finish(lab.client.call("POST", f"/nodes/pve1/qemu/{BASE_VMID}/template"))
+        lab.client.await_task(lab.client.call("POST", "/nodes/pve1/qemu", **config))
+        lab.client.await_task(lab.client.call("POST", f"/nodes/pve1/qemu/{BASE_VMID}/template"))
         yield lab
     finally:
         for file in layout.directory.glob("known-*"):

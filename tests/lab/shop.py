@@ -18,14 +18,14 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from real_lab import lab_command
 
+from tests.lab.real_lab import lab_command
+from tests.support.waiting import eventually
 from thems_jobs.lab import faults
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import LabLayout
-from waiting import eventually
 
 PROGRAM = Path(sys.executable).with_name("thems-jobs")
 POOL, RECORD, OUR_IDS = "shop", 9000, range(1000, 1200)
@@ -314,7 +314,7 @@ class Shop:
 
     def fault(self, **command: Any) -> None:
         """Arm a fault, or make something happen that is nobody's intention, as `thems-jobs lab fault` does."""
-        faults.ask(self.layout.control, command)
+        faults.send_control_command(self.layout.control, command)
 
     # Past the product: the API as root, the machines by ssh
 
@@ -387,13 +387,13 @@ class Shop:
         """Remove a VM of somebody else again."""
         vm = next(vm for vm in self.vms() if vm.vmid == vmid)
         assert vm.digest == self.foreign.pop(vmid)
-        self.client.finish(self.client.call("DELETE", f"/nodes/{vm.node}/qemu/{vmid}?purge=1"))
+        self.client.await_task(self.client.call("DELETE", f"/nodes/{vm.node}/qemu/{vmid}?purge=1"))
 
     def unlock_and_destroy(self, vm: Vm) -> None:
         """Do what only root may: remove a VM that a lost task left locked."""
         path = f"/nodes/{vm.node}/qemu/{vm.vmid}"
         self.client.call("PUT", f"{path}/config", delete="lock", skiplock=1)
-        self.client.finish(self.client.call("DELETE", f"{path}?destroy-unreferenced-disks=1"))
+        self.client.await_task(self.client.call("DELETE", f"{path}?destroy-unreferenced-disks=1"))
 
     def expect_settled(self, web: int) -> None:
         """Hold the whole platform against what it must be with so many web machines and nothing half-made."""

@@ -19,11 +19,11 @@ import urllib3
 import yaml
 from minio import Minio
 from minio.error import MinioException, S3Error
-from shop import Shop, Vm
 
+from tests.lab.shop import Shop, Vm
+from tests.support.waiting import eventually
 from thems_jobs.lab.errors import LabError
 from thems_jobs.run.host import enter_network
-from waiting import eventually
 
 PAUSE_S = 0.2  # between two objects of one writer or reader: they share the machines' cores
 KEY = "store-key"  # the file with the jobs' S3 secret

@@ -10,21 +10,21 @@ from typing import Any
 
 import pymysql
 import pytest
-from database_cluster import NOBODY, DatabaseCluster
-from inside import network_of
-from real_lab import Lab, Machine
-from shop import Shop
 
+from tests.lab.database_cluster import NOBODY, DatabaseCluster
+from tests.lab.inside import network_of
+from tests.lab.real_lab import Lab, Machine
+from tests.lab.shop import Shop
+from tests.support.waiting import eventually
 from thems_jobs.clients.backups import Backups, Folder
 from thems_jobs.clients.galera_machines import GaleraMachines
 from thems_jobs.clients.mysql import Databases
 from thems_jobs.core.roles.database.facts import Backup, Member
-from thems_jobs.core.roles.database.keeping import Keep
-from thems_jobs.core.roles.database.members import settings_of
+from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.database.retention import RetentionPolicy
 from thems_jobs.lab import faults
-from waiting import eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 SUSPECTED_S = 5  # Galera waits so long for a member that is silent (evs.suspect_timeout)
 NOTICED_S = 20
@@ -111,12 +111,12 @@ def test_the_jobs_account_can_do_what_the_jobs_do_and_no_more(cluster: DatabaseC
 
 
 def test_backups_are_seen_by_the_lock_they_hold_whoever_began_them(cluster: DatabaseCluster) -> None:
-    third, settings = cluster.members[2], settings_of(cluster.platform)
+    third, settings = cluster.members[2], get_cluster_config(cluster.platform)
     assert settings is not None
     databases = Databases(settings, cluster.lab.layout.platform.parent)
 
     def busy() -> tuple[str, ...] | None:
-        seen = databases.members({third.name: third.address}, 0.5)[third.name]
+        seen = databases.fetch_members({third.name: third.address}, 0.5)[third.name]
         assert isinstance(seen, Member), seen
         return seen.busy
 
@@ -348,8 +348,8 @@ def test_a_backup_of_a_reader_is_restored_into_an_empty_machine(
 def copy_of(cluster: DatabaseCluster, machine: Machine, folder: Path, stopped: bool = False) -> Backup:
     """Copy a machine's data into a folder, as the jobs do."""
     programs = GaleraMachines(cluster.ssh)
-    return Backups(Folder(folder), "shop-db-", Keep()).save(
-        machine.name, lambda: programs.begin_backup(machine.address, stopped)
+    return Backups(Folder(folder), "shop-db-", RetentionPolicy()).save(
+        machine.name, lambda: programs.start_backup(machine.address, stopped)
     )
 
 
@@ -386,12 +386,12 @@ def test_the_address_and_the_orders_outlive_a_proxy(made: DatabaseCluster, lab: 
             if how == "haproxy killed":
                 made.does(proxy, "pkill --signal KILL --exact haproxy")
             elif how == "cut off":
-                faults.ask(control, {"do": "cut", "vm": proxy.vmid, "cut": True})
+                faults.send_control_command(control, {"do": "cut", "vm": proxy.vmid, "cut": True})
             else:
-                faults.ask(control, {"do": "kill", "vm": proxy.vmid})
+                faults.send_control_command(control, {"do": "kill", "vm": proxy.vmid})
             orders.wait_for_more()
             if how == "cut off":
-                faults.ask(control, {"do": "cut", "vm": proxy.vmid, "cut": False})
+                faults.send_control_command(control, {"do": "cut", "vm": proxy.vmid, "cut": False})
     print(f"proxy {how}: {orders.longest_gap_s:.2f} s without an acknowledged order, {len(orders.refused)} refused")
     if how == "without power":
         eventually(lambda: proxy.status() == "stopped", "it still runs", 20)

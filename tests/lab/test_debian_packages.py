@@ -10,7 +10,7 @@ from thems_jobs import resources
 
 pytestmark = pytest.mark.lab
 
-SCRIPT = resources.path("bootstrap", "debian-packages.sh")
+SCRIPT = resources.find_resource("bootstrap", "debian-packages.sh")
 POLICY = "/usr/sbin/policy-rc.d"
 OWN = "#!/bin/sh\\nexit 104\\n"  # what this host says, in words of its own
 

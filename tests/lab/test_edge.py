@@ -11,17 +11,17 @@ from pathlib import Path
 import pytest
 import trustme
 import yaml
-from inside import network_of
-from real_lab import CACHE, Machine, NewMachine
-from shop import BALANCERS, PROVISION, Shop
 
-from countries import write_countries
-from thems_jobs.lab.archive import publish_backports
+from tests.lab.inside import network_of
+from tests.lab.real_lab import CACHE, Machine, NewMachine
+from tests.lab.shop import BALANCERS, PROVISION, Shop
+from tests.support.geoip_database import write_countries
+from tests.support.waiting import eventually
+from thems_jobs.lab.apt_repository import publish_backports
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.zabbix_packages import fetch
-from waiting import eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 NAME, PAGE = "shop.example.com", "/hats/"
 POWERDNS = ("pdns-server", "pdns-backend-bind", "pdns-backend-geoip", "bind9-host", "python3-apt")
@@ -63,7 +63,7 @@ def with_edges(shop: Shop, edges: Sequence[Machine], authority: trustme.CA, fold
 def offer_powerdns(shop: Shop) -> None:
     """Have the lab's archive offer what an edge gets from Debian's: these machines reach no other."""
     root = Path((shop.layout.images / "debian" / "lower").read_text().splitlines()[-1])
-    publish_backports(shop.layout.archive, fetch(root, CACHE / f"powerdns-{root.name}", POWERDNS))
+    publish_backports(shop.layout.apt_repository, fetch(root, CACHE / f"powerdns-{root.name}", POWERDNS))
 
 
 def led_to(shop: Shop, server: Machine, network: str) -> str:

@@ -9,12 +9,12 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from real_lab import run_lab
-from shop import PROVISION, RECORD, Run, Shop, later
 
-from waiting import eventually
+from tests.lab.real_lab import run_lab
+from tests.lab.shop import PROVISION, RECORD, Run, Shop, later
+from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(600)]
 
 UP = ("scale", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes")
 DOWN = ("scale", "--end", "test", "--yes")

@@ -12,13 +12,13 @@ import pytest
 import requests
 import trustme
 import yaml
-from inside import network_of
-from shop import PROVISION, Shop, Visitors
 
-from pebble import MANAGEMENT, account_key, pebble, programs
+from tests.lab.inside import network_of
+from tests.lab.shop import PROVISION, Shop, Visitors
+from tests.support.pebble import MANAGEMENT, account_key, pebble, programs
 from thems_jobs.lab.layout import ROUTER_ADDRESS
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 NAME, BALANCERS = "shop.example.com", ("10.77.0.10", 443)
 BALANCERS_ONLY = ("provision", "balancer", "--yes")

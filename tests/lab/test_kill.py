@@ -7,7 +7,8 @@ In the rehearsals after every kind of step in a row; in `make test-kill` a run o
 import signal
 
 import pytest
-from shop import Shop, kill_in_turn, kill_when, later
+
+from tests.lab.shop import Shop, kill_in_turn, kill_when, later
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600), pytest.mark.usefixtures("strangers")]
 
@@ -24,7 +25,7 @@ def to(shop: Shop, way: str) -> None:
         shop.run(*UP)
 
 
-@pytest.mark.rehearsal
+@pytest.mark.nightly
 def test_runs_killed_after_every_kind_of_step_in_turn_still_end(shop: Shop) -> None:
     for way, (command, web) in WAYS.items():
         steps = kill_in_turn(lambda kill, command=command: shop.start(*command, on_step=kill))

@@ -9,15 +9,15 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from real_lab import CACHE, connect, lab_command, run_lab
 
-from sampling import sample
+from tests.lab.real_lab import CACHE, connect, lab_command, run_lab
+from tests.support.sampling import sample
+from tests.support.waiting import eventually
 from thems_jobs.lab.cgroups import find_trees
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.layout import LabLayout
 from thems_jobs.lab.process import read_process
-from waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
@@ -100,7 +100,7 @@ def boot_two_machines(layout: LabLayout) -> None:
     client = connect(layout)
     for vmid in (100, 101):
         options = {"scsi0": "shared:0,import-from=local:import/debian.qcow2", "net0": "virtio,bridge=vmbr0"}
-        client.finish(client.call("POST", "/nodes/pve1/qemu", vmid=vmid, memory=512, start=1, agent=1, **options))
+        client.await_task(client.call("POST", "/nodes/pve1/qemu", vmid=vmid, memory=512, start=1, agent=1, **options))
 
         def running(vmid: int = vmid) -> bool:
             return bool(client.call("GET", f"/nodes/pve1/qemu/{vmid}/status/current")["status"] == "running")

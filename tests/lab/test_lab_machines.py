@@ -8,11 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from real_lab import BASE_VMID, Lab, Machine, NewMachine, run_lab
 
+from tests.lab.real_lab import BASE_VMID, Lab, Machine, NewMachine, run_lab
+from tests.support.waiting import eventually
 from thems_jobs.lab import faults
 from thems_jobs.lab.errors import LabError
-from waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
@@ -133,15 +133,15 @@ def test_the_agent_answers_only_from_multi_user_to_shutdown(machine: Machine) ->
     assert not machine.agent_answers()
     machine.says("sudo systemctl start qemu-guest-agent")
     assert machine.agent_answers()
-    faults.ask(machine.lab.layout.control, {"do": "freeze", "vm": machine.name, "frozen": True})
+    faults.send_control_command(machine.lab.layout.control, {"do": "freeze", "vm": machine.name, "frozen": True})
     assert not machine.agent_answers()
-    faults.ask(machine.lab.layout.control, {"do": "freeze", "vm": machine.name, "frozen": False})
+    faults.send_control_command(machine.lab.layout.control, {"do": "freeze", "vm": machine.name, "frozen": False})
     assert machine.agent_answers()
 
 
 def test_a_frozen_machine_can_be_killed(new_machine: NewMachine) -> None:
     machine = new_machine("frozen").boot()
-    faults.ask(machine.lab.layout.control, {"do": "freeze", "vm": machine.name, "frozen": True})
+    faults.send_control_command(machine.lab.layout.control, {"do": "freeze", "vm": machine.name, "frozen": True})
     machine.do("stop")
     assert machine.status() == "stopped"
 
@@ -159,13 +159,13 @@ def test_a_template_carries_its_changes_and_a_full_copy_stands_alone(lab: Lab, n
         "echo baked | sudo tee /etc/baked; sudo rm /etc/nanorc; sudo rm -r /etc/cron.daily; sudo mkdir /etc/cron.daily"
     )
     baked.do("shutdown")
-    lab.client.finish(lab.client.call("POST", f"{baked.path}/template"))
+    lab.client.await_task(lab.client.call("POST", f"{baked.path}/template"))
     linked = lab.clone(baked.vmid, "linked").boot()
     linked.says("echo linked | sudo tee /etc/linked")
     linked.do("shutdown")
     copy = new_machine("copy", linked.vmid, full=True)
     lab.remove(linked)
-    lab.client.finish(lab.client.call("DELETE", baked.path))
+    lab.client.await_task(lab.client.call("DELETE", baked.path))
     copy.boot()
     assert copy.says("cat /etc/baked /etc/linked").split() == ["baked", "linked"]
     assert copy.says("ls /etc/nanorc /etc/cron.daily 2>&1 || true").splitlines() == [
@@ -200,7 +200,7 @@ def test_machines_set_sysctls_of_their_own_network_only(machine: Machine) -> Non
     assert machine.ssh("sudo sysctl -w vm.swappiness=1").returncode != 0
 
 
-@pytest.mark.rehearsal
+@pytest.mark.nightly
 def test_sixteen_machines_boot_at_once_and_reach_each_other(new_machine: NewMachine) -> None:
     machines = [new_machine(f"many-{number}") for number in range(16)]
     began = time.monotonic()

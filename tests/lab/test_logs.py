@@ -11,16 +11,14 @@ from pathlib import Path
 
 import pytest
 import requests
-from real_lab import CACHE, a_lab, run_lab
-from shop import Run, Shop, Vm, later
 
+from tests.lab.real_lab import CACHE, a_lab, run_lab
+from tests.lab.shop import Run, Shop, Vm, later
+from tests.support.fake_jenkins import TOKEN, USER, JenkinsServer, serving
+from tests.support.waiting import eventually
 from thems_jobs import resources
-from waiting import eventually
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "clients"))
-from jenkins_server import TOKEN, USER, JenkinsServer, serving
-
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1500)]
 BURST = 3000
 ARRIVE_S = 120  # many at once, while the lab's two cores do other work
 TIERS = ("balancer", "web", "monitor")
@@ -189,13 +187,13 @@ def test_a_new_one_gets_what_the_others_still_have_and_the_copy_of_the_rest(shop
 
 def test_another_authority_is_the_only_one_that_is_trusted(shop: Shop, web: Vm) -> None:
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 7300 -subj /CN=logs"
-    files = ["-keyout", shop.layout.logs_authority_key, "-out", shop.layout.logs_authority]
+    files = ["-keyout", shop.layout.logs_ca_key, "-out", shop.layout.logs_ca]
     subprocess.run([*new.split(), *files], check=True, capture_output=True)
     write(shop, web, "old-authority")
     shop.run("provision", *TIERS, "--yes")
     for vm in (vm for tier in TIERS for vm in shop.tier(tier)):
         place = "/etc/thems-monitor" if vm.name == shop.tier("monitor")[0].name else "/etc/thems-logs"
-        assert shop.ssh(vm, f"sudo cat {place}/ca.pem") == shop.layout.logs_authority.read_text(), vm.name
+        assert shop.ssh(vm, f"sudo cat {place}/ca.pem") == shop.layout.logs_ca.read_text(), vm.name
     write(shop, web, "new-authority")
     expect(shop, web.name, "old-authority", "new-authority")
 
@@ -213,7 +211,7 @@ def test_a_run_that_needs_no_platform_leaves_a_line_too(
     shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Jenkins is not in the machines' network."""
-    definitions, token = shutil.copytree(resources.jobs(), tmp_path / "jobs"), tmp_path / "token"
+    definitions, token = shutil.copytree(resources.find_jobs_dir(), tmp_path / "jobs"), tmp_path / "token"
     common = definitions / "defaults.yaml"
     common.write_text(common.read_text().replace("git.example.com", "git.shop.test"))
     token.write_text(f"{TOKEN}\n")

@@ -3,13 +3,13 @@
 from pathlib import Path
 
 import pytest
-from real_lab import run_lab
-from shop import PROVISION, RECORD, Shop, Visitors, later
 
-from platform_files import without_database
-from waiting import eventually
+from tests.lab.real_lab import run_lab
+from tests.lab.shop import PROVISION, RECORD, Shop, Visitors, later
+from tests.support.platform_files import without_database
+from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
 
 FENCE_S = 3  # a real cluster takes two minutes
 UP = ("scale", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes")

@@ -6,11 +6,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from archived import archive_of
-from shop import Shop, Visitors
+
+from tests.lab.archived import archive_of
+from tests.lab.shop import Shop, Visitors
 from tests.lab.test_os_upgrade import builds
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(3000)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000)]
 BAKED_S = 1200
 
 

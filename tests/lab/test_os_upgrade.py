@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-from archived import NAME, SETTINGS, archive_of
-from shop import Run, Shop, Visitors
 
-from thems_jobs.lab.archive import Archive, Package
+from tests.lab.archived import NAME, SETTINGS, archive_of
+from tests.lab.shop import Run, Shop, Visitors
+from thems_jobs.lab.apt_repository import AptRepository, Package
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(3000)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000)]
 
 PATIENCE_S = 1500
 VERSIONS = itertools.count(2)
@@ -64,7 +64,7 @@ BAD = {
 
 
 @pytest.fixture(scope="module")
-def archive(provisioned: Shop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Archive]:
+def archive(provisioned: Shop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[AptRepository]:
     with archive_of(provisioned, ["web"], tmp_path_factory.mktemp("archive")) as archive:
         yield archive
 
@@ -87,7 +87,7 @@ def upgraded(shop: Shop) -> tuple[Run, dict[str, int]]:
     return run, saw
 
 
-def test_all_web_machines_follow_a_good_canary_and_no_request_fails(shop: Shop, archive: Archive) -> None:
+def test_all_web_machines_follow_a_good_canary_and_no_request_fails(shop: Shop, archive: AptRepository) -> None:
     """In an empty shop, the canary waits for visitors. The package's new settings ask what to do with the changed ones,
     and nobody answers: those stay."""
     before = builds(shop)
@@ -110,7 +110,9 @@ def test_all_web_machines_follow_a_good_canary_and_no_request_fails(shop: Shop, 
 
 
 @pytest.mark.parametrize("trouble", BAD)
-def test_a_bad_package_stops_before_any_other_machine_has_it(provisioned: Shop, archive: Archive, trouble: str) -> None:
+def test_a_bad_package_stops_before_any_other_machine_has_it(
+    provisioned: Shop, archive: AptRepository, trouble: str
+) -> None:
     """What an earlier one left is removed on the way."""
     shop, (package, reason) = provisioned, BAD[trouble]
     serving = {vm.name: vm.vmid for vm in shop.tier("web") if "phase-serving" in vm.tags}

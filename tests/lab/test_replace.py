@@ -4,15 +4,16 @@ import json
 import warnings
 
 import pytest
-from shop import BALANCERS, Shop, Visitors
-from turns import in_turn
+
+from tests.lab.shop import BALANCERS, Shop, Visitors
+from tests.lab.turns import in_turn
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
 LOST_WITH_ADDRESS = 0.02  # of all requests: connections through the balancer whose address moves may be cut
 
 
-@pytest.mark.rehearsal
+@pytest.mark.nightly
 def test_a_web_machine_is_replaced_under_load_and_no_request_fails(shop: Shop) -> None:
     visitors = Visitors.enter(shop, count=20, slow=2)
     try:

@@ -3,7 +3,6 @@
 import http.client
 import re
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -13,27 +12,25 @@ from pathlib import Path
 
 import pytest
 import requests
-from inside import network_of
-from real_lab import Lab, Machine
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "clients"))
-from s3_server import KEY, USERS, s3_server, store_in
-
+from tests.lab.inside import network_of
+from tests.lab.real_lab import Lab, Machine
+from tests.support.http_load import visitors
+from tests.support.s3_server import KEY, USERS, s3_server, store_in
+from tests.support.waiting import eventually
 from thems_jobs.clients.ansible import Ansible
-from thems_jobs.clients.answers import read_answers
-from thems_jobs.clients.balancer import Balancers
+from thems_jobs.clients.haproxy import Balancers
+from thems_jobs.clients.haproxy_stats import fetch_response_stats
+from thems_jobs.clients.http_check import WebCheck
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.clients.ssh import Ssh
-from thems_jobs.clients.web_check import WebCheck
-from thems_jobs.core.facts import Front
-from thems_jobs.core.platform import Bucket
-from thems_jobs.core.rollout.verdict import total
-from thems_jobs.errors import EffectFailed, Transient, Unreachable
+from thems_jobs.core.canary import sum_stats
+from thems_jobs.core.facts import BackendList
+from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.errors import StepFailed, Transient, Unreachable
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
-from visiting import visitors
-from waiting import eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 ADDRESS = "10.77.9.250"  # VRRP
 PHP = "$(basename /usr/lib/systemd/system/php*-fpm.service)"  # its unit, which is named by its version
@@ -82,16 +79,16 @@ class Roles:
         assert answer.code == 0, f"{command}: {answer.error}"
         return answer.output
 
-    def views(self) -> dict[str, Front]:
-        views = self.lists.show({machine.name: machine.address for machine in self.balancers})
-        assert all(isinstance(view, Front) for view in views.values()), views
-        return {name: view for name, view in views.items() if isinstance(view, Front)}
+    def views(self) -> dict[str, BackendList]:
+        views = self.lists.fetch_states({machine.name: machine.address for machine in self.balancers})
+        assert all(isinstance(view, BackendList) for view in views.values()), views
+        return {name: view for name, view in views.items() if isinstance(view, BackendList)}
 
     def give_weight(self, *weights: int | None) -> None:
         wanted = {
             machine.name: (f"{machine.address}:80", weight) for machine, weight in zip(self.web, weights, strict=True)
         }
-        self.lists.change({machine.name: machine.address for machine in self.balancers}, wanted)
+        self.lists.set_backends({machine.name: machine.address for machine in self.balancers}, wanted)
 
     def connections(self, machine: Machine) -> int:
         return sum(
@@ -232,8 +229,8 @@ def test_uploads_in_a_store_are_a_folder_for_php_alone(roles: Roles, tmp_path: P
     place = {"endpoint": f"http://{gateway}:8333", "user": "shop", "pictures": "uploads", "others": "shop-files"}
     site = {"address": "http://shop.example", "database": {"address": gateway, "name": "shop", "user": "shop"}}
     with s3_server(tmp_path) as endpoint:
-        declared = {"uploads": Bucket(public=True), "shop-files": Bucket()}
-        Buckets(store_in(tmp_path, KEY), f"http://{endpoint}").arrange(declared)
+        declared = {"uploads": BucketConfig(public=True), "shop-files": BucketConfig()}
+        Buckets(store_in(tmp_path, KEY), f"http://{endpoint}").ensure(declared)
         command = ["socat", f"TCP-LISTEN:8333,bind={gateway},fork,reuseaddr", f"TCP:{endpoint}"]
         with subprocess.Popen(command) as passing:
             given = {**roles.variables("web"), "web_site": {**site, "uploads": place}, "web_secrets": files}
@@ -312,15 +309,15 @@ def test_the_balancers_tell_what_visitors_got_from_each_web_machine(roles: Roles
     machines, began = {machine.name: machine.address for machine in roles.web}, time.time()
     eventually(lambda: len(roles.holders()) == 1, "no single holder", within_s=15)
     roles.await_all_up()
-    read_answers(roles.ssh, hosts, machines, began)
+    fetch_response_stats(roles.ssh, hosts, machines, began)
     with visitors(ADDRESS, 80, 4) as visits:
         eventually(lambda: visits.answers.total() > 50, "nobody was answered", within_s=20)
-    answers = [window for window in read_answers(roles.ssh, hosts, machines, began) if window]
+    answers = [window for window in fetch_response_stats(roles.ssh, hosts, machines, began) if window]
     assert set(answers[-1]) == set(machines), "their logs could be read, too"
-    everything = total(answers[-1].values())
+    everything = sum_stats(answers[-1].values())
     assert (everything.count, everything.failed) == (visits.answers.total(), 0)
-    with pytest.raises(EffectFailed, match="thems-answers"):
-        read_answers(roles.ssh, machines, machines, began)
+    with pytest.raises(StepFailed, match="thems-answers"):
+        fetch_response_stats(roles.ssh, machines, machines, began)
 
 
 def test_a_balancer_will_not_be_left_with_too_few(roles: Roles) -> None:
@@ -329,9 +326,9 @@ def test_a_balancer_will_not_be_left_with_too_few(roles: Roles) -> None:
     wanted = {roles.web[0].name: (f"{roles.web[0].address}:80", 0)}
     before = {name: view.generation for name, view in roles.views().items()}
     with pytest.raises(Transient, match="at least 2 must"):
-        roles.lists.change(hosts, wanted, least_serving=2)
+        roles.lists.set_backends(hosts, wanted, least_serving=2)
     with pytest.raises(Transient, match="somebody else has just changed"):
-        Balancers(roles.ssh).change(hosts, wanted, generations={roles.balancers[0].name: "another"})
+        Balancers(roles.ssh).set_backends(hosts, wanted, generations={roles.balancers[0].name: "another"})
     assert {name: view.generation for name, view in roles.views().items()} == before
 
 
@@ -339,12 +336,14 @@ def test_the_address_moves_when_haproxy_or_the_machine_says_so(roles: Roles) -> 
     (holder,) = eventually(lambda: len(h := roles.holders()) == 1 and h, "no single holder", within_s=15)
     machine = next(machine for machine in roles.balancers if machine.name == holder)
     other = next(machine for machine in roles.balancers if machine.name != holder)
-    roles.lists.hand_over(machine.name, machine.address)
+    roles.lists.switch_over(machine.name, machine.address)
     eventually(lambda: roles.holders() == [other.name], "not handed over", within_s=10)
     roles.does(other, "systemctl kill --signal=SIGSTOP --kill-whom=all haproxy")  # hung, not dead
     hosts = {machine.name: machine.address}
     eventually(
-        lambda: ADDRESS in getattr(roles.lists.show(hosts)[machine.name], "holds", ()), "not taken over", within_s=15
+        lambda: ADDRESS in getattr(roles.lists.fetch_states(hosts)[machine.name], "holds", ()),
+        "not taken over",
+        within_s=15,
     )
     roles.does(other, "systemctl kill --signal=SIGCONT --kill-whom=all haproxy")
     eventually(lambda: roles.holders() == [machine.name], "not one holder again", within_s=20)
@@ -370,13 +369,13 @@ def test_a_machine_with_another_key_is_not_talked_to(roles: Roles, tmp_path: Pat
     ssh = Ssh("thems", roles.ssh.key_file, tmp_path)
     with pytest.raises(Unreachable, match="has not been read"):
         ssh.run(first.address, ["true"])
-    ssh.know({first.address: roles.keys[second.name]})
+    ssh.trust_host_keys({first.address: roles.keys[second.name]})
     with pytest.raises(Unreachable, match="verification failed"):
         ssh.run(first.address, ["true"])
-    ssh.know({first.address: roles.keys[first.name]})
+    ssh.trust_host_keys({first.address: roles.keys[first.name]})
     assert ssh.run(first.address, ["cat"], stdin="a 'b' $c\n").output == "a 'b' $c\n"
     assert ssh.run(first.address, ["sh", "-c", "echo oops >&2; exit 3"]).code == 3
-    assert (ssh.answers(first.address), ssh.answers("10.77.9.249")) == (True, False)
+    assert (ssh.is_reachable(first.address), ssh.is_reachable("10.77.9.249")) == (True, False)
     with pytest.raises(Unreachable, match="within 1 s"):
         ssh.run(first.address, ["sleep", "30"], timeout_s=1)
     wrong = Ansible(ssh, tmp_path, 60).converge(

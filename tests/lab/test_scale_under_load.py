@@ -6,10 +6,10 @@ import signal
 from xml.etree import ElementTree as Xml
 
 import pytest
-from shop import STOP_S, Run, Shop, Visitors, later
 
-from sampling import sample, seed
-from waiting import eventually
+from tests.lab.shop import STOP_S, Run, Shop, Visitors, later
+from tests.support.sampling import sample, seed
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 

@@ -5,7 +5,6 @@ import io
 import re
 import secrets
 import subprocess
-import sys
 import tarfile
 import time
 from collections.abc import Iterator
@@ -18,22 +17,20 @@ from typing import Any
 
 import pytest
 import yaml
-from archived import NAME, archive_of
-from inside import network_of
-from real_lab import Lab
-from shop import Run, Shop, Vm, kill_in_turn
-from store_shop import KEY, Objects, in_use, new_authority, platform_with_store, store_is_whole, store_told
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "clients"))
-from balancer_lab import BalancerLab
-from uploads_machines import machine_with_uploads
-
-from ports import free_port
-from thems_jobs.lab.archive import Package
+from tests.lab.archived import NAME, archive_of
+from tests.lab.inside import network_of
+from tests.lab.real_lab import Lab
+from tests.lab.shop import Run, Shop, Vm, kill_in_turn
+from tests.lab.store_shop import KEY, Objects, in_use, new_authority, platform_with_store, store_is_whole, store_told
+from tests.support.balancer_lab import BalancerLab
+from tests.support.ports import free_port
+from tests.support.uploads_machines import machine_with_uploads
+from tests.support.waiting import eventually
+from thems_jobs.lab.apt_repository import Package
 from thems_jobs.lab.errors import LabError
-from waiting import eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(1700)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1700)]
 PROGRAMS = ("etcd", "master", "volume", "filer", "s3")
 BACK_S = 60  # a program that was killed: seconds until its machine can read and write objects again
 
@@ -58,7 +55,7 @@ class StoreShop:
     def power(self, vm: Vm, how: str) -> None:
         """Start a machine, or take its power away."""
         path = f"/nodes/{vm.node}/qemu/{vm.vmid}/status/{how}"
-        self.shop.client.finish(self.shop.client.call("POST", path))
+        self.shop.client.await_task(self.shop.client.call("POST", path))
 
     def starts(self, vm: Vm) -> bool:
         """Start a machine; return whether that worked: right after a stop, the lab may refuse it."""

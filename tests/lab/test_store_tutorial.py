@@ -1,10 +1,11 @@
 """docs/tutorials/object-store.md, every command of it."""
 
 import pytest
-from real_lab import Lab
-from tutorials import follow
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(1500)]
+from tests.lab.real_lab import Lab
+from tests.lab.tutorials import follow
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1500)]
 
 
 def test_the_tutorial_about_the_object_store_works(fresh_lab: Lab) -> None:

@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from real_lab import Lab, Machine
 
+from tests.lab.real_lab import Lab, Machine
+from tests.support.waiting import eventually
 from thems_jobs.lab import faults
-from waiting import eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 
 UPGRADE_S = 30
@@ -46,7 +46,7 @@ def test_a_build_that_is_killed_again_and_again_ends_with_both_templates_on_two_
 ) -> None:
     """Its first boot upgrades packages and holds apt's lock for longer than it takes to bake and to seal."""
     lab = fresh_lab  # nobody else may have built the template
-    faults.ask(lab.layout.control, {"do": "latencies", "upgrade_s": UPGRADE_S})
+    faults.send_control_command(lab.layout.control, {"do": "latencies", "upgrade_s": UPGRADE_S})
     for number, (line, how) in enumerate([("create ok", signal.SIGKILL), ("await-boot ok", signal.SIGTERM)]):
         log = tmp_path / f"{number}.log"
         run = build(lab, log)

@@ -8,11 +8,11 @@ import signal
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from shop import PROVISION, Run, Shop, freeze_at, later
 
-from waiting import eventually
+from tests.lab.shop import PROVISION, Run, Shop, freeze_at, later
+from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(600)]
 
 UP = ("scale", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes")
 DOWN = ("scale", "--end", "test", "--yes")

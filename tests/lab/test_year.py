@@ -14,13 +14,13 @@ from typing import Any
 
 import pytest
 import yaml
-from real_lab import connect, run_lab
 
-from sampling import sample
+from tests.lab.real_lab import connect, run_lab
+from tests.support.sampling import sample
 from thems_jobs.core.record import LIMIT
 from thems_jobs.lab.layout import LabLayout
 
-pytestmark = [pytest.mark.rehearsal, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.nightly, pytest.mark.timeout(3600)]
 EVENTS, MONTH = 300, 30  # days
 MOVED = "import time; now = time.time; time.time = lambda: now() + {}; from thems_jobs.cli import main; main()"
 WITHOUT_TEMPLATE = (6, 7)  # the months in which none is built: the next event finds one that is too old

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampling import sample
+from tests.support.sampling import sample
 
 ALL = ("a member is cut off", "the writer is replaced", "a balancer is replaced")
 NOW = sample(ALL, 1)
@@ -11,4 +11,4 @@ NOW = sample(ALL, 1)
 def in_turn(what: str) -> pytest.MarkDecorator:
     """Mark a test as one of these."""
     assert what in ALL
-    return pytest.mark.lab if what in NOW else pytest.mark.rehearsal
+    return pytest.mark.lab if what in NOW else pytest.mark.nightly

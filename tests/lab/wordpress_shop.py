@@ -14,9 +14,10 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import requests
-from database_shop import DatabaseShop
-from real_lab import lab_command, run_lab
-from shop import Shop, Vm
+
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.real_lab import lab_command, run_lab
+from tests.lab.shop import Shop, Vm
 
 VERSION = "Version: "
 PAGE_S = 120  # the longest that a page may take
@@ -30,16 +31,16 @@ class Browser(requests.Session):
         self.headers["Host"] = urlsplit(shop.layout.shop).netloc
         self.computer = f"http://127.0.0.1:{urlsplit(shop.layout.shop).port}"
 
-    def ask(self, method: str, path: str, **form: str) -> requests.Response:
+    def visit(self, method: str, path: str, **form: str) -> requests.Response:
         url = f"{self.computer}{path}"
         return self.request(method, url, data=form or None, timeout=30, allow_redirects=False)
 
     def log_in(self, shop: DatabaseShop) -> None:
         """Become the administrator, who may also use WordPress' own interface for programs."""
-        self.ask("GET", "/wp-login.php")
+        self.visit("GET", "/wp-login.php")
         password = shop.layout.administrator_password.read_text().strip()
-        assert self.ask("POST", "/wp-login.php", log="admin", pwd=password, testcookie="1").status_code == 302
-        self.headers["X-WP-Nonce"] = self.ask("GET", "/wp-admin/admin-ajax.php?action=rest-nonce").text
+        assert self.visit("POST", "/wp-login.php", log="admin", pwd=password, testcookie="1").status_code == 302
+        self.headers["X-WP-Nonce"] = self.visit("GET", "/wp-admin/admin-ajax.php?action=rest-nonce").text
 
 
 def upload(editor: Browser, name: str, content: bytes, kind: str = "image/png") -> requests.Response:
@@ -89,7 +90,7 @@ def uploading(shop: DatabaseShop) -> Iterator[list[dict[str, Any]]]:
         for one in uploads:
             one.result()
     for path in [path for media in kept for path in paths_of(media).values()]:
-        shown = Browser(shop).ask("GET", path)
+        shown = Browser(shop).visit("GET", path)
         assert (shown.status_code, shown.content[:4]) == (200, content[:4]), path
 
 

@@ -5,7 +5,8 @@ from functools import cache
 from urllib.parse import parse_qs, urljoin, urlsplit
 
 import requests
-from shops import WOOCOMMERCE, Shop, found
+
+from tests.payu.shops import WOOCOMMERCE, Shop, found
 
 ADDRESS = {
     "billing_first_name": "Ada", "billing_last_name": "Buyer", "billing_email": "ada@example.com",

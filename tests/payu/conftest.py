@@ -3,10 +3,11 @@
 from collections.abc import Iterator
 
 import pytest
-import shops
-from buyers import Buyer
-from payu_server import PayU, payu_server
-from shops import WOOCOMMERCE, Shop
+
+from tests.payu import shops
+from tests.payu.buyers import Buyer
+from tests.payu.fake_payu import PayU, payu_server
+from tests.payu.shops import WOOCOMMERCE, Shop
 
 
 @pytest.fixture(scope="session")

@@ -10,11 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from programs import running
-
-from mariadb_install import INSTALL_OPTIONS
-from ports import free_port
-from waiting import eventually
+from tests.payu.programs import running
+from tests.support.mariadb_install import INSTALL_OPTIONS
+from tests.support.ports import free_port
+from tests.support.waiting import eventually
 
 GALERA = "/usr/lib/galera/libgalera_smm.so"
 USER = "mysql"

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 from typing import Any
 
-from shops import WOOCOMMERCE, Shop
+from tests.payu.shops import WOOCOMMERCE, Shop
 
 MAKE_IN_WOOCOMMERCE = """wp_set_current_user(0);
 $order = wc_create_order(['status' => 'pending', 'created_via' => 'checkout']);

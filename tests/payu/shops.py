@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Any
 
 import requests
-from databases import Writer, member
-from payu_server import PayU
-from programs import running
 
-from ports import free_port
-from waiting import eventually
+from tests.payu.databases import Writer, member
+from tests.payu.fake_payu import PayU
+from tests.payu.programs import running
+from tests.support.ports import free_port
+from tests.support.waiting import eventually
 
 REPOSITORY = Path(__file__).parents[2]
 RESOURCES = REPOSITORY / "resources" / "wordpress"

@@ -5,10 +5,11 @@ import shutil
 from collections.abc import Iterator
 
 import pytest
-from payu_server import PayU
 from playwright.sync_api import Page, sync_playwright
-from shops import WOOCOMMERCE, Shop
+
+from tests.payu.fake_payu import PayU
 from tests.payu.orders import state
+from tests.payu.shops import WOOCOMMERCE, Shop
 
 WAY = "#radio-control-wc-payment-method-options-thems_payu"
 PERSON = {"email": "ada@example.com", "given-name": "Ada", "family-name": "Buyer", "address-line1": "Main Street 1",

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 import requests
-from buyers import Buyer, payu_order
-from databases import member
-from payu_server import PayU
-from shops import Shop
-from tests.payu.orders import make_order, number, state
 
-from waiting import eventually
+from tests.payu.buyers import Buyer, payu_order
+from tests.payu.databases import member
+from tests.payu.fake_payu import PayU
+from tests.payu.orders import make_order, number, state
+from tests.payu.shops import Shop
+from tests.support.waiting import eventually
 
 
 def test_somebody_orders_and_pays(shop: Shop, payu: PayU, buyer: Buyer) -> None:

@@ -5,9 +5,10 @@ import re
 
 import pytest
 import requests
-from payu_server import PayU
-from shops import Shop, found
+
+from tests.payu.fake_payu import PayU
 from tests.payu.orders import make_order
+from tests.payu.shops import Shop, found
 
 pytestmark = pytest.mark.woocommerce
 PAGE = "/wp-admin/admin.php?page=wc-settings&tab=checkout&section=thems_payu"

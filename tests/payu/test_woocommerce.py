@@ -8,12 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from payu_server import PayU
-from shops import Shop, found
-from tests.payu.orders import make_order, number, state
 
+from tests.payu.fake_payu import PayU
+from tests.payu.orders import make_order, number, state
+from tests.payu.shops import Shop, found
 from thems_jobs import resources
-from thems_jobs.jobs.in_shop import program_of
+from thems_jobs.ops.shop.php_scripts import build_php_script
 
 pytestmark = pytest.mark.woocommerce
 # All have waited too long for their money, and nobody can ask PayU about the last one.
@@ -253,8 +253,8 @@ def test_held_money_goes_back_when_the_order_is_cancelled(shop: Shop, payu: PayU
 
 def from_web_machine(shop: Shop, script: str, asked: dict[str, Any]) -> dict[str, Any]:
     """Return what a program in resources/web says where the shop is."""
-    text = resources.path("web", script).read_text().replace("/srv/shop/current", str(shop.home / "site"))
-    done = subprocess.run(["php"], input=program_of(text, asked), capture_output=True, text=True)
+    text = resources.find_resource("web", script).read_text().replace("/srv/shop/current", str(shop.home / "site"))
+    done = subprocess.run(["php"], input=build_php_script(text, asked), capture_output=True, text=True)
     told: dict[str, Any] = json.loads(done.stdout)
     return told
 

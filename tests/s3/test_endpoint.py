@@ -7,18 +7,18 @@ import os
 
 import pytest
 
-from thems_jobs.clients.s3.contract import ALL, Promise, examine
-from thems_jobs.core.platform import Store
+from thems_jobs.clients.s3.contract import ALL_CHECKS, ConformanceCheck, run_checks
+from thems_jobs.core.schema.platform import Store
 
 URL = os.environ.get("S3_URL", "")
 pytestmark = pytest.mark.skipif(not URL, reason="S3_URL names no endpoint")
 
 
 @pytest.fixture(scope="module")
-def found() -> dict[Promise, str]:
-    return examine(Store(os.environ["S3_KEY_FILE"], user=os.environ["S3_USER"]), URL)
+def found() -> dict[ConformanceCheck, str]:
+    return run_checks(Store(os.environ["S3_KEY_FILE"], user=os.environ["S3_USER"]), URL)
 
 
-@pytest.mark.parametrize("promise", ALL, ids=lambda promise: promise.name)
-def test_it_keeps_what_we_rely_on(promise: Promise, found: dict[Promise, str]) -> None:
+@pytest.mark.parametrize("promise", ALL_CHECKS, ids=lambda promise: promise.name)
+def test_it_keeps_what_we_rely_on(promise: ConformanceCheck, found: dict[ConformanceCheck, str]) -> None:
     assert not found[promise], f"{found[promise]}; needed for {promise.needed_for}"

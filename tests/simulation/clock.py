@@ -34,7 +34,7 @@ class VirtualClock:
     def now(self) -> float:
         return self._now
 
-    def stopping(self) -> bool:
+    def is_stopping(self) -> bool:
         return self._now >= self.stop_at
 
     def stop(self) -> None:
@@ -76,12 +76,12 @@ class VirtualClock:
     def wait(self, calls: Collection["Future[Any]"], timeout_s: float) -> None:
         if self._now > self._end:
             raise AssertionError(f"still waiting after {self.DAYS} days")
-        end, was_stopping = self._now + timeout_s, self.stopping()
+        end, was_stopping = self._now + timeout_s, self.is_stopping()
         while self._events and self._events[0][0] <= end:
-            if any(call.done() for call in calls) or self.stopping() != was_stopping:
+            if any(call.done() for call in calls) or self.is_stopping() != was_stopping:
                 return
             self.step()
-        if not any(call.done() for call in calls) and self.stopping() == was_stopping:
+        if not any(call.done() for call in calls) and self.is_stopping() == was_stopping:
             self._now = max(self._now, min(end, self.stop_at) if self._now < self.stop_at else end)
 
     def go_on(self, until: float) -> None:
@@ -108,5 +108,5 @@ class VirtualClock:
             self.step()
         self._now = max(self._now, end)
 
-    def at_once(self, call: Callable[[Any], Any], arguments: Sequence[Any]) -> list[Any]:
+    def map_parallel(self, call: Callable[[Any], Any], arguments: Sequence[Any]) -> list[Any]:
         return [call(argument) for argument in arguments]

@@ -2,11 +2,10 @@
 
 from dataclasses import dataclass, field
 
-from world import Vm, World
-
+from tests.simulation.world import Vm, World
 from thems_jobs.core.facts import Phase
-from thems_jobs.core.machines.identity import read_stamp, tier_of
-from thems_jobs.core.platform import DatabaseCluster
+from thems_jobs.core.machines.identity import find_tier, read_stamp
+from thems_jobs.core.schema.platform import DatabaseCluster
 
 UNDER_WAY_S = 30.0  # what was decided before something died is carried out within that
 
@@ -55,7 +54,7 @@ class DatabaseMonitor:
 
     def before(self, what: str, vm: Vm) -> str:
         """Given what we are about to do to a machine (join, leave, shutdown), return why it must not be done."""
-        if self.settings is None or tier_of(self.world.platform, vm.name) != self.settings.tier:
+        if self.settings is None or find_tier(self.world.platform, vm.name) != self.settings.tier:
             return ""
         others = [other for other in self.world.vms.values() if other is not vm and other.database.asked]
         pair = len(others) == 1 and all(map(self._was_ready, (vm, *others)))

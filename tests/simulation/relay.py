@@ -8,16 +8,15 @@ configures it in resources/ansible/roles/.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from world import World
-
+from tests.simulation.world import World
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.job import Look
-from thems_jobs.core.machines.identity import tier_of
-from thems_jobs.core.plan import Action, Part, Refusal, Step
-from thems_jobs.core.platform import Platform
-from thems_jobs.core.rules import USED, Rules, TierUse, Use
-from thems_jobs.jobs.clients import Clients
-from thems_jobs.jobs.effects import Effects
+from thems_jobs.core.job import RefreshScope
+from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.plan import Action, PlanFragment, Refusal, Step
+from thems_jobs.core.rules import TRAFFIC_ACTIONS, MachineUsage, RoleRules, TierUsage
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.effects import Effects
 
 FULL = 100  # mails in a queue that does not get shorter
 
@@ -29,35 +28,38 @@ class Queues:
     mails: Mapping[str, int] = field(default_factory=dict)
 
 
-def use(_platform: Platform, facts: Facts, tier: str) -> TierUse:
+def use(_platform: Platform, facts: Facts, tier: str) -> TierUsage:
     """A relay is quiet when no mail waits on it."""
-    return TierUse(
-        {machine.name: Use(quiet=facts.of(Queues).mails.get(machine.name) == 0) for machine in facts.of_tier(tier)}
+    return TierUsage(
+        {
+            machine.name: MachineUsage(quiet=facts.get(Queues).mails.get(machine.name) == 0)
+            for machine in facts.list_machines(tier)
+        }
     )
 
 
-def adds(platform: Platform, facts: Facts, steps: Sequence[Step], _targets: Mapping[str, int]) -> Part:
+def adds(platform: Platform, facts: Facts, steps: Sequence[Step], _targets: Mapping[str, int]) -> PlanFragment:
     """No relay leaves while a queue is full: the others could not take its mail."""
     leave = [
         s
         for s in steps
-        if s.action is Action.WITHDRAW and platform.tiers[tier_of(platform, s.target) or ""].role == "relay"
+        if s.action is Action.WITHDRAW and platform.tiers[find_tier(platform, s.target) or ""].role == "relay"
     ]
-    full = [name for name, mails in facts.of(Queues).mails.items() if mails >= FULL] if leave else []
-    return Part(
+    full = [name for name, mails in facts.get(Queues).mails.items() if mails >= FULL] if leave else []
+    return PlanFragment(
         refusals=tuple(Refusal("relay-full", name, "its queue grows", "mail passes", "Look at it.") for name in full)
     )
 
 
-RULES = Rules(use=use, adds=adds, gates={"relay-full": ("mail passes", USED)})
+RULES = RoleRules(compute_usage=use, plan_additions=adds, gates={"relay-full": ("mail passes", TRAFFIC_ACTIONS)})
 
 
 def effects_in(world: World) -> Effects:
     """Given the world that the relays are in, return how they are looked at there."""
 
-    def look(_platform: Platform, _clients: Clients, facts: Facts, _again: Look | None) -> Facts:
+    def look(_platform: Platform, _clients: Clients, facts: Facts, _again: RefreshScope | None) -> Facts:
         there = {vm.name: vm for vm in world.vms.values() if vm.running}
         mails = {name: int(there[name].options.get("mails", 0)) for name in facts.machines if name in there}
-        return facts.knowing(Queues(mails))
+        return facts.updated(Queues(mails))
 
     return Effects(look=look)

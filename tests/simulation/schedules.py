@@ -7,9 +7,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
-from clock import Killed, VirtualClock
-from invariants_databases import DatabaseMonitor
-from schedules_databases import (
+from tests.simulation.clock import Killed, VirtualClock
+from tests.simulation.invariants_databases import DatabaseMonitor
+from tests.simulation.schedules_databases import (
     PROXIES,
     database_odds,
     disturb,
@@ -18,7 +18,7 @@ from schedules_databases import (
     what_is_wrong,
     with_databases,
 )
-from session import (
+from tests.simulation.session import (
     AnsibleOfRun,
     ArchivesOfRun,
     BackupsOfRun,
@@ -31,30 +31,46 @@ from session import (
     SshOfRun,
     WebOfRun,
 )
-from world import Odds, Vm, World
-
-from thems_jobs.core.facts import Facts, Half, ImageStamp, Making, Phase, Promotion, Stamp, build_of, number_of
+from tests.simulation.world import Odds, Vm, World
+from thems_jobs.core.facts import (
+    Facts,
+    ImageStamp,
+    NodeDegradation,
+    Phase,
+    Promotion,
+    Stamp,
+    TemplateStage,
+    format_build,
+    parse_machine_number,
+)
 from thems_jobs.core.job import Job
-from thems_jobs.core.machines.capacity import targets
-from thems_jobs.core.machines.identity import address_of, machine_name, read_stamp, tags_of, tier_of, write_stamp
+from thems_jobs.core.machines.capacity import compute_targets
+from thems_jobs.core.machines.identity import (
+    build_tags,
+    find_tier,
+    format_machine_name,
+    get_address,
+    read_stamp,
+    write_stamp,
+)
 from thems_jobs.core.machines.image import write_image_stamp
-from thems_jobs.core.outcome import Exit, Outcome
-from thems_jobs.core.platform import (
+from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.record import Claim, Record, read, write
+from thems_jobs.core.schema.platform import (
     Balancing,
     Health,
     Network,
     Platform,
-    Proxmox,
-    Ssh,
+    ProxmoxConfig,
+    SshConfig,
     Template,
     Tier,
     Timeouts,
-    vmids_of,
+    get_vmid_range,
 )
-from thems_jobs.core.record import Claim, Record, read, write
 from thems_jobs.errors import ThemsError
 from thems_jobs.jobs import os_rollback, os_upgrade, provision, scale
-from thems_jobs.jobs.clients import Clients, DatabaseClients
+from thems_jobs.ops.clients import Clients, DatabaseClients
 from thems_jobs.run.runner import Options, run
 
 ROLES = {tier: f"role-of-{tier}" for tier in ("web", "lb", "db", "proxy")}
@@ -80,10 +96,10 @@ def make_platform(chance: random.Random) -> Platform:
     lb = Tier("balancer", template, 1, 2, 2, 1, 512, 4, "1200-1209",
               Network("vmbr0", "10.77.2.11-10.77.2.16", 16), Health(8080))  # fmt: skip
     nodes = tuple(f"pve{n + 1}" for n in range(chance.randint(1, 3)))
-    proxmox = Proxmox(("https://10.77.0.1:8006",), "thems@pve!jobs", "token", "shop", 1000, nodes, None,
+    proxmox = ProxmoxConfig(("https://10.77.0.1:8006",), "thems@pve!jobs", "token", "shop", 1000, nodes, None,
                       chance.randint(1, 4))  # fmt: skip
     balancing = Balancing("10.77.0.10", 51, "lb", "web")
-    return Platform("shop", proxmox, Ssh("thems", "key"), balancing, {"web": web, "lb": lb}, timeouts=TIMEOUTS)
+    return Platform("shop", proxmox, SshConfig("thems", "key"), balancing, {"web": web, "lb": lb}, timeouts=TIMEOUTS)
 
 
 @dataclass
@@ -194,7 +210,7 @@ def scale_wish(platform: Platform, parameters: scale.Parameters) -> Wish:
 
 def provision_wish(platform: Platform, *replaced: str) -> Wish:
     parameters = provision.Parameters(replace=replaced)
-    tiers = tuple(sorted({tier_of(platform, name) or "" for name in replaced})) or tuple(platform.tiers)
+    tiers = tuple(sorted({find_tier(platform, name) or "" for name in replaced})) or tuple(platform.tiers)
     command = "provision " + " ".join(f"--replace {name}" for name in replaced)
     return Wish(command, lambda _, clients: provision.job(platform, parameters, clients), tiers, replaced)
 
@@ -230,22 +246,25 @@ class Schedule:
         for tier, count in counts.items():
             for number in range(1, count + 1):
                 self._furnish_machine(tier, number, nodes[number % len(nodes)], long_ago)
-        table = {vm.name: (f"{vm.address}:80", 100) for vm in self.ours() if tier_of(self.platform, vm.name) == "web"}
+        table = {vm.name: (f"{vm.address}:80", 100) for vm in self.ours() if find_tier(self.platform, vm.name) == "web"}
         for vm in self.ours():
-            if tier_of(self.platform, vm.name) == "lb":
+            if find_tier(self.platform, vm.name) == "lb":
                 vm.table = dict(table)
         furnish_databases(self.world)
         self.world.check, self.world.before = self.monitor.check, self.monitor.before
         self.monitor.check()
 
     def _furnish_machine(self, tier: str, number: int, node: str, at: float) -> None:
-        name, vmid = machine_name(self.platform, tier, number), vmids_of(self.platform.tiers[tier]).start + number - 1
+        name, vmid = (
+            format_machine_name(self.platform, tier, number),
+            get_vmid_range(self.platform.tiers[tier]).start + number - 1,
+        )
         vm = Vm(vmid, name, node, self.platform.proxmox.pool, created_at=at, changed_at=at, protection=True)
         stamp = Stamp(
-            self.platform.name, name, vmid, tier, Phase.SERVING, build_of("debian", at), ROLES[tier], at, vm.key
+            self.platform.name, name, vmid, tier, Phase.SERVING, format_build("debian", at), ROLES[tier], at, vm.key
         )
-        vm.description, vm.tags = write_stamp(stamp), tags_of(stamp)
-        vm.options = {"ipconfig0": f"ip={address_of(self.platform, name)}/16", "cores": "1", "memory": "1024"}
+        vm.description, vm.tags = write_stamp(stamp), build_tags(stamp)
+        vm.options = {"ipconfig0": f"ip={get_address(self.platform, name)}/16", "cores": "1", "memory": "1024"}
         vm.running, vm.ready_at, vm.converged = True, at, self.platform.tiers[tier].role
         self.world.vms[vmid] = vm
 
@@ -253,30 +272,30 @@ class Schedule:
         """Add machines that wait switched off, under names that nobody has: those that an OS upgrade replaced so many
         hours ago, or those that are ready."""
         nodes, at, taken = self.platform.proxmox.nodes, self.clock.now() - hours * 3600, {vm.name for vm in self.ours()}
-        names = (machine_name(self.platform, tier, number) for number in itertools.count(1))
+        names = (format_machine_name(self.platform, tier, number) for number in itertools.count(1))
         for name in itertools.islice((name for name in names if name not in taken), count):
-            number = number_of(name)
+            number = parse_machine_number(name)
             self._furnish_machine(tier, number, nodes[number % len(nodes)], at - 86400)
-            vm = self.world.vms[vmids_of(self.platform.tiers[tier]).start + number - 1]
+            vm = self.world.vms[get_vmid_range(self.platform.tiers[tier]).start + number - 1]
             vm.running, vm.ready_at, vm.protection, vm.options["onboot"] = False, float("inf"), False, "0"
             self.restamp(vm, phase=phase, since=at)
 
     def with_newer_template(self, promotion: Promotion = Promotion.DONE) -> str:
         """Add a template that was made after all machines; return its build."""
         at = self.clock.now() - 60
-        stamp = ImageStamp("shop", "debian", 1119, "web", Making.SEALED, built_at=at, promotion=promotion)
+        stamp = ImageStamp("shop", "debian", 1119, "web", TemplateStage.SEALED, built_at=at, promotion=promotion)
         self.world.vms[1119] = Vm(
             1119, "debian", self.platform.proxmox.nodes[0], "shop", write_image_stamp(stamp), ("thems-template",),
             template=True, created_at=at,
         )  # fmt: skip
-        return build_of("debian", at)
+        return format_build("debian", at)
 
     def restamp(self, vm: Vm, **changes: Any) -> None:
         """Change what a machine's stamp says."""
         stamp = read_stamp(vm.description)
         assert stamp is not None
         stamp = replace(stamp, **changes)
-        vm.description, vm.tags = write_stamp(stamp), tags_of(stamp)
+        vm.description, vm.tags = write_stamp(stamp), build_tags(stamp)
 
     def ours(self) -> list[Vm]:
         return [vm for vm in self.world.vms.values()
@@ -296,7 +315,7 @@ class Schedule:
     def in_use(self, tier: str) -> list[Vm]:
         """Given a tier, return its machines, without those that are switched off on purpose."""
         off = {vm.vmid for vm in (*self.kept(), *self.ready())}
-        return [vm for vm in self.ours() if vm.vmid not in off and tier_of(self.platform, vm.name) == tier]
+        return [vm for vm in self.ours() if vm.vmid not in off and find_tier(self.platform, vm.name) == tier]
 
     # Running
 
@@ -328,7 +347,7 @@ class Schedule:
             databases=tier if self.platform.database else None,
         )  # fmt: skip
         options = Options(
-            wish.command, token, lambda _plan, _facts: True, token, is_over=lambda other: other in self.dead_tokens,
+            wish.command, token, lambda _plan, _facts: True, token, is_run_dead=lambda other: other in self.dead_tokens,
             **{"any_plan": True, **how},
         )  # fmt: skip
         self.trace(f"{self.clock.now():.1f} {token}: {wish.command} {faults or 'without faults'}")
@@ -358,12 +377,12 @@ class Schedule:
 
     def _note(self, token: str, step: Any) -> None:
         self.trace(f"{self.clock.now():.1f} {token}: {step.outcome} {step.key} {step.detail}")
-        if step.outcome == "running" and self.clock.stopping():
+        if step.outcome == "running" and self.clock.is_stopping():
             raise Broken(f"{token} was asked to stop, and began {step.key}")
 
     def _judge_stop(self, outcome: Outcome, session: Session, token: str, seconds: float) -> None:
         """Given the seconds since a run was asked to stop, -inf if it was not: it ended so, soon, and let go."""
-        if (outcome.exit is Exit.ABORTED) != (seconds >= 0):
+        if (outcome.exit is ExitCode.ABORTED) != (seconds >= 0):
             raise Broken(f"{outcome.exit.name} {seconds:.1f} s after it was asked to stop: {outcome.message}")
         if seconds > STOP_S:
             raise Broken(f"it ended {seconds:.1f} s after it was asked to stop")
@@ -375,15 +394,15 @@ class Schedule:
 
     def _judge(self, outcome: Outcome) -> None:
         """Every ending says what it must."""
-        if outcome.exit in (Exit.CRASHED, Exit.USAGE):
+        if outcome.exit in (ExitCode.CRASHED, ExitCode.USAGE):
             raise Broken(f"{outcome.exit.name}: {outcome.message}")
-        if outcome.exit in (Exit.REFUSED, Exit.HALTED):
+        if outcome.exit in (ExitCode.REFUSED, ExitCode.HALTED):
             if not outcome.refusals and "not what was approved" not in outcome.message:
                 raise Broken(f"{outcome.exit.name} without a reason: {outcome.message}")
             if not outcome.next:
                 raise Broken(f"{outcome.exit.name} without a next command: {outcome.message}")
         changed = [step for step in outcome.steps if step.action != "claim" and not step.action.startswith("await")]
-        if outcome.exit is Exit.REFUSED and [step for step in changed if step.outcome == "ok"]:
+        if outcome.exit is ExitCode.REFUSED and [step for step in changed if step.outcome == "ok"]:
             raise Broken(f"refused after a change: {outcome.message}")
 
     def land_late_effects(self) -> None:
@@ -402,7 +421,7 @@ class Schedule:
         if record.intents or held:
             raise Broken(f"left over in the record: {record.intents} {record.lease}")
         facts = Facts(self.clock.now(), record)
-        wanted = targets(self.platform, facts)
+        wanted = compute_targets(self.platform, facts)
         for tier in wish.tiers:
             machines = self.in_use(tier)
             if len(machines) != wanted[tier]:
@@ -425,7 +444,7 @@ class Schedule:
 
     def assert_sound(self) -> None:
         """The database cluster, if there is one, is whole, and its proxies agree."""
-        wanted = targets(
+        wanted = compute_targets(
             self.platform, Facts(self.clock.now(), read(self.world.vms[1000].description, self.platform.name))
         )
         if self.platform.database and (broken := what_is_wrong(self.world, wanted["db"])):
@@ -482,7 +501,7 @@ def schedule_of(seed: int, trace: Callable[[str], None] = lambda _line: None) ->
     outcome = _faulty_runs(schedule, wish)
     schedule.world.odds = Odds()
     outcome = _clean_runs(schedule, wish, outcome)
-    if outcome is None or outcome.exit is not Exit.OK:
+    if outcome is None or outcome.exit is not ExitCode.OK:
         if not schedule.obstacle():
             raise Broken(f"not converged after {CLEAN_RUNS} runs without faults: {_why(outcome)}")
         return schedule
@@ -493,7 +512,7 @@ def schedule_of(seed: int, trace: Callable[[str], None] = lambda _line: None) ->
     # While another clone runs nobody can tell what an earlier one left: a later run names it, and a person removes it.
     if not calm or (outcome is not None and "was left by a failed clone" in outcome.message):
         outcome = _clean_runs(schedule, wish, outcome)
-    if outcome is None or outcome.exit is not Exit.OK:
+    if outcome is None or outcome.exit is not ExitCode.OK:
         if schedule.obstacle():
             return schedule
         raise Broken(f"converged, but the next run ends otherwise: {_why(outcome)}")
@@ -506,7 +525,9 @@ def schedule_of(seed: int, trace: Callable[[str], None] = lambda _line: None) ->
 def _clean_runs(schedule: Schedule, wish: Wish, outcome: Outcome | None) -> Outcome | None:
     """Given how the latest run ended, run without faults until one ends well; return how the last one ended."""
     for _ in range(CLEAN_RUNS):
-        if outcome is not None and (outcome.exit is Exit.OK or (outcome.exit is Exit.REFUSED and schedule.obstacle())):
+        if outcome is not None and (
+            outcome.exit is ExitCode.OK or (outcome.exit is ExitCode.REFUSED and schedule.obstacle())
+        ):
             break
         schedule.clock.pass_by(TIMEOUTS.lease_s + 1)
         _follow_advice(schedule, outcome)
@@ -521,7 +542,7 @@ def _provision_after(schedule: Schedule) -> Schedule:
     wish = provision_wish(schedule.platform)
     for _ in range(CLEAN_RUNS):
         outcome = schedule.run(wish)
-        if outcome is not None and outcome.exit is Exit.OK:
+        if outcome is not None and outcome.exit is ExitCode.OK:
             schedule.assert_converged(wish)
             if schedule.world.accepted != {schedule.world.password}:
                 raise Broken("the database still accepts an old password")
@@ -591,7 +612,7 @@ def _begin_to_go_back(schedule: Schedule) -> Wish:
     for vm in new:
         schedule.restamp(vm, image=build)
     for tier in ("web", "lb"):
-        replaced = sum(tier_of(schedule.platform, vm.name) == tier for vm in new)
+        replaced = sum(find_tier(schedule.platform, vm.name) == tier for vm in new)
         schedule.furnish_idle(tier, chance.randint(min(1, replaced), replaced), chance.uniform(0, 30))
     return Wish("os-rollback", lambda platform, clients: os_rollback.job(platform, os_rollback.Parameters(), clients),
                 ("web", "lb"), tuple(vm.key for vm in new))  # fmt: skip
@@ -635,8 +656,8 @@ def _add_stranger(schedule: Schedule) -> None:
             Vm(5000, "shop-web-4", node, "other"),
             Vm(1112, "shop-web-3", node, "shop", kind="lxc"),
             Vm(5001, "postgres", node, "other", tags=("thems", "tier-web")),
-            Vm(1111, "shop-web-1", node, "shop", write_stamp(copied), tags_of(copied)),
-            Vm(5002, "Copy-of-VM-shop-web-1", node, "shop", write_stamp(copied), tags_of(copied)),
+            Vm(1111, "shop-web-1", node, "shop", write_stamp(copied), build_tags(copied)),
+            Vm(5002, "Copy-of-VM-shop-web-1", node, "shop", write_stamp(copied), build_tags(copied)),
         )
     )
     vm.running = True
@@ -674,7 +695,7 @@ def _break_something(schedule: Schedule) -> None:
 
     def half() -> None:
         """A node but the record's loses something, and all that is on it runs on."""
-        node, how = chance.choice(schedule.platform.proxmox.nodes[1:]), chance.choice([*Half])
+        node, how = chance.choice(schedule.platform.proxmox.nodes[1:]), chance.choice([*NodeDegradation])
         world.half[node] = how
         schedule.clock.later(chance.uniform(60, 2000), lambda: world.half.pop(node, None))
         schedule.trace(f"{world.now():.1f} {node} {how}")
@@ -724,9 +745,9 @@ def _faulty_runs(schedule: Schedule, wish: Wish) -> Outcome | None:
                 schedule.dead_tokens.add(f"run-{schedule.runs}")
             else:
                 schedule.clock.pass_by(chance.choice((1.0, TIMEOUTS.lease_s + 1)))
-        elif outcome.exit is Exit.ABORTED and chance.random() < 0.5:
+        elif outcome.exit is ExitCode.ABORTED and chance.random() < 0.5:
             schedule.dead_tokens.add(f"run-{schedule.runs}")
-        elif outcome.exit is Exit.OK:
+        elif outcome.exit is ExitCode.OK:
             break
     return outcome
 

@@ -4,12 +4,11 @@ import random
 from collections.abc import Callable
 from dataclasses import replace
 
-from world import Odds, Vm, World
-
-from thems_jobs.core.machines.identity import address_of, machine_name, tier_of
-from thems_jobs.core.platform import (
+from tests.simulation.world import Odds, Vm, World
+from thems_jobs.core.machines.identity import find_tier, format_machine_name, get_address
+from thems_jobs.core.schema.platform import (
     Application,
-    BackupPlace,
+    BackupConfig,
     Database,
     DatabaseCluster,
     Health,
@@ -27,7 +26,7 @@ CLUSTER = DatabaseCluster(
     "ca.key",
     "password",
     Application("shop", "shop", "shop-password"),
-    backup=BackupPlace("/srv/backups", fresh_s=300.0),
+    backup=BackupConfig("/srv/backups", fresh_s=300.0),
 )
 PROXIES = 2
 
@@ -62,7 +61,7 @@ def furnish_databases(world: World) -> None:
 def machines(world: World, tier: str) -> list[Vm]:
     """Return our machines of a tier, lowest id first."""
     pool = world.platform.proxmox.pool
-    found = [vm for vm in world.vms.values() if vm.pool == pool and tier_of(world.platform, vm.name) == tier]
+    found = [vm for vm in world.vms.values() if vm.pool == pool and find_tier(world.platform, vm.name) == tier]
     return sorted((vm for vm in found if not vm.template), key=lambda vm: vm.vmid)
 
 
@@ -120,8 +119,8 @@ def _bring_back_a_place(world: World, chance: random.Random, _until: float) -> s
     proxies = machines(world, "proxy")
     if not proxies:
         return ""
-    proxy, name = chance.choice(proxies), machine_name(world.platform, "db", 10)
-    proxy.table = {name: (f"{address_of(world.platform, name)}:3306", 100), **proxy.table}
+    proxy, name = chance.choice(proxies), format_machine_name(world.platform, "db", 10)
+    proxy.table = {name: (f"{get_address(world.platform, name)}:3306", 100), **proxy.table}
     return f"{proxy.name} lists {name}, by hand"
 
 

@@ -8,19 +8,18 @@ from datetime import UTC, datetime
 from io import BytesIO
 from typing import IO, Any, TypeVar
 
-from clock import Gone, Killed
-from world import Cluster, Machines, World
-from world_databases import Programs
-
-from thems_jobs.clients.certificates import ENDS
+from tests.simulation.clock import Gone, Killed
+from tests.simulation.world import Cluster, Machines, World
+from tests.simulation.world_databases import Programs
+from thems_jobs.clients.certificates import EXPIRY_SCRIPT
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig
-from thems_jobs.clients.ssh import Answer
-from thems_jobs.core.facts import Front, TemplateImage, Unknown
-from thems_jobs.core.machines.packages import Packages, TemplateList, Upgraded
+from thems_jobs.clients.ssh import CommandResult
+from thems_jobs.core.facts import BackendList, TemplateImage, Unknown
+from thems_jobs.core.machines.packages import Packages, TemplatePackages, UpgradeResult
 from thems_jobs.core.record import Record
-from thems_jobs.core.roles.database.facts import Backup, Logins, Member, Proxy, Standing
-from thems_jobs.core.roles.database.keeping import Keep, superfluous
-from thems_jobs.errors import EffectFailed, Transient, Unreachable
+from thems_jobs.core.roles.database.facts import Backup, Member, MemberState, PasswordState, Proxy
+from thems_jobs.core.roles.database.retention import RetentionPolicy, expired_backups
+from thems_jobs.errors import StepFailed, Transient, Unreachable
 
 T = TypeVar("T")
 RECORD_ATTEMPTS = 5
@@ -68,7 +67,7 @@ class Session:
         if self._luck(self.faults.refused):
             raise Transient("Proxmox API", "can't lock file: got timeout.")
         if self._luck(self.faults.failed):
-            raise EffectFailed("Proxmox API", "something went wrong for good.")
+            raise StepFailed("Proxmox API", "something went wrong for good.")
         done = effect()
         if self.dead:
             raise Killed
@@ -105,35 +104,35 @@ class ProxmoxOfRun:
     def __init__(self, session: Session) -> None:
         self._session, self._cluster = session, Cluster(session.world)
 
-    def quorate(self) -> bool:
-        return self._session.read(self._cluster.quorate)
+    def is_quorate(self) -> bool:
+        return self._session.read(self._cluster.is_quorate)
 
-    def resources(self, cut: Collection[str] = ()) -> Resources:
-        return self._session.read(lambda: self._cluster.resources(cut))
+    def fetch_resources(self, cut: Collection[str] = ()) -> Resources:
+        return self._session.read(lambda: self._cluster.fetch_resources(cut))
 
-    def token(self) -> None:
+    def fetch_token(self) -> None:
         """It never ends."""
 
-    def answers_itself(self, node: str) -> bool:
-        return self._session.read(lambda: self._cluster.answers_itself(node))
+    def is_node_reachable(self, node: str) -> bool:
+        return self._session.read(lambda: self._cluster.is_node_reachable(node))
 
-    def config(self, node: str, vmid: int) -> VmConfig | None:
-        return self._session.read(lambda: self._cluster.config(node, vmid))
+    def fetch_config(self, node: str, vmid: int) -> VmConfig | None:
+        return self._session.read(lambda: self._cluster.fetch_config(node, vmid))
 
-    def running(self, node: str, vmid: int) -> bool:
-        return self._session.read(lambda: self._cluster.running(node, vmid))
+    def is_running(self, node: str, vmid: int) -> bool:
+        return self._session.read(lambda: self._cluster.is_running(node, vmid))
 
-    def agent_read(self, node: str, vmid: int, path: str) -> str | None:
-        return self._session.read(lambda: self._cluster.agent_read(node, vmid, path))
+    def read_guest_file(self, node: str, vmid: int, path: str) -> str | None:
+        return self._session.read(lambda: self._cluster.read_guest_file(node, vmid, path))
 
-    def tasks(self) -> tuple[Task, ...]:
-        return self._session.read(self._cluster.tasks)
+    def list_tasks(self) -> tuple[Task, ...]:
+        return self._session.read(self._cluster.list_tasks)
 
     def is_cloning(self) -> bool:
-        return any(task.kind == "qmclone" and task.ended_at is None for task in self.tasks())
+        return any(task.kind == "qmclone" and task.ended_at is None for task in self.list_tasks())
 
-    def task(self, upid: str) -> Task:
-        return self._session.read(lambda: self._cluster.task(upid))
+    def fetch_task(self, upid: str) -> Task:
+        return self._session.read(lambda: self._cluster.fetch_task(upid))
 
     def clone(self, template: TemplateImage, **wanted: Any) -> str:
         return self._session.write(lambda: self._cluster.clone(template, **wanted))
@@ -178,43 +177,43 @@ class SshOfRun:
         self._session, self._machines = session, Machines(session.world)
         self.known: dict[str, str] = {}
 
-    def answers(self, address: str, _connect_s: float = 2.0) -> bool:
+    def is_reachable(self, address: str, _connect_s: float = 2.0) -> bool:
         return self._session.read(lambda: self._machines.answers(address)) if not self._session.dead else False
 
-    finds = answers
+    is_reachable_after_arp = is_reachable
 
-    def run(self, address: str, command: Sequence[str], _stdin: str = "", _timeout_s: float = 30.0) -> Answer:
+    def run(self, address: str, command: Sequence[str], _stdin: str = "", _timeout_s: float = 30.0) -> CommandResult:
         """Say when the machine's certificate ends, as openssl does; or do what machines do with their logs: write a
         last word, say how many wait, and, on one, find those of all."""
         world = self._session.world
 
-        def answer() -> Answer:
+        def answer() -> CommandResult:
             vm = world.at(address)
             if vm is None:
                 raise Unreachable(address, "it does not answer.")
-            if command[-1] == ENDS:
+            if command[-1] == EXPIRY_SCRIPT:
                 end = datetime.fromtimestamp(vm.certified_until, UTC)
-                return Answer(0, f"notAfter={end:%b %d %H:%M:%S %Y} GMT\n" if vm.certified_until else "", "")
+                return CommandResult(0, f"notAfter={end:%b %d %H:%M:%S %Y} GMT\n" if vm.certified_until else "", "")
             if "-c" in command:
                 vm.last_words[command[-1]] = world.now() + LINES_TAKE_S
-                return Answer(0, command[-1], "")
+                return CommandResult(0, command[-1], "")
             if "curl" in command:
                 words = [
                     word for other in world.vms.values() for word, at in other.last_words.items() if at <= world.now()
                 ]
-                return Answer(0, "".join(json.dumps({"_msg": word}) + "\n" for word in words), "")
-            return Answer(0, f"{int(world.now()) - 600} 1000 1000000 0", "")
+                return CommandResult(0, "".join(json.dumps({"_msg": word}) + "\n" for word in words), "")
+            return CommandResult(0, f"{int(world.now()) - 600} 1000 1000000 0", "")
 
-        reads = "curl" in command or command[-1] == ENDS
+        reads = "curl" in command or command[-1] == EXPIRY_SCRIPT
         return self._session.read(answer) if reads else self._session.write(answer)
 
-    def know(self, keys: Mapping[str, str]) -> None:
+    def trust_host_keys(self, keys: Mapping[str, str]) -> None:
         self.known.update(keys)
 
     def log_in(self, addresses: Sequence[str]) -> str:
         return next(iter(addresses), "")
 
-    def ask(self, name: str, address: str, command: Sequence[str], *_: object) -> tuple[int, dict[str, Any]]:
+    def run_json(self, name: str, address: str, command: Sequence[str], *_: object) -> tuple[int, dict[str, Any]]:
         """Do what `thems-release` does with a machine's releases."""
         _, _, what, *given = command
 
@@ -246,31 +245,31 @@ class BalancersOfRun:
         self._session, self._machines = session, Machines(session.world)
         self._written: dict[str, str] = {}  # generation of the list that this run wrote last, by balancer
 
-    def show(self, hosts: Mapping[str, str]) -> dict[str, Front | Unknown]:
-        views: dict[str, Front | Unknown] = {}
+    def fetch_states(self, hosts: Mapping[str, str]) -> dict[str, BackendList | Unknown]:
+        views: dict[str, BackendList | Unknown] = {}
         for name, address in hosts.items():
             try:
                 views[name] = self._one(name, address)
-            except (Unreachable, EffectFailed) as error:
+            except (Unreachable, StepFailed) as error:
                 views[name] = Unknown(error.detail)
         return views
 
-    def _one(self, name: str, address: str) -> Front:
+    def _one(self, name: str, address: str) -> BackendList:
         return self._session.read(lambda: self._machines.show(name, address))
 
-    def show_proxies(self, hosts: Mapping[str, str]) -> dict[str, Proxy | Unknown]:
+    def fetch_proxy_states(self, hosts: Mapping[str, str]) -> dict[str, Proxy | Unknown]:
         views: dict[str, Proxy | Unknown] = {}
         for name, address in hosts.items():
             try:
                 views[name] = self._proxy(name, address)
-            except (Unreachable, EffectFailed) as error:
+            except (Unreachable, StepFailed) as error:
                 views[name] = Unknown(error.detail)
         return views
 
     def _proxy(self, name: str, address: str) -> Proxy:
         return self._session.read(lambda: self._session.world.proxies.show(name, address))
 
-    def change(
+    def set_backends(
         self,
         hosts: Mapping[str, str],
         wanted: Mapping[str, tuple[str, int | None]],
@@ -291,7 +290,7 @@ class BalancersOfRun:
                 self._written[name] = self._session.write(
                     lambda n=name, a=address, g=views[name][0]: self._apply(n, a, g, wanted, order)  # type: ignore[misc]
                 )
-            except (Transient, Unreachable, EffectFailed) as error:
+            except (Transient, Unreachable, StepFailed) as error:
                 errors.append(error)
         if errors:
             raise errors[0]
@@ -311,14 +310,14 @@ class BalancersOfRun:
             return self._session.world.proxies.apply(name, address, expected, wanted, order)
         return self._machines.apply(name, address, expected, wanted)
 
-    def hand_over(self, name: str, address: str) -> None:
+    def switch_over(self, name: str, address: str) -> None:
         self._session.write(lambda: self._machines.hand_over(name, address))
 
 
 class AnsibleOfRun:
     """`clients.ansible.Ansible` as far as our jobs use it."""
 
-    where_its_log_is = "A model keeps no log."
+    log_hint = "A model keeps no log."
 
     def __init__(self, session: Session) -> None:
         self._session, self._machines = session, Machines(session.world)
@@ -336,7 +335,7 @@ class AnsibleOfRun:
                 error = self._session.write(
                     lambda a=address, k=key: self._machines.play(a, k, role)  # type: ignore[misc]
                 )
-            except (Transient, EffectFailed) as lost:
+            except (Transient, StepFailed) as lost:
                 error = str(lost)
             if error:
                 errors[name] = error
@@ -357,24 +356,24 @@ class PackagesOfRun:
     def __init__(self, session: Session) -> None:
         self._session, self._machines = session, Machines(session.world)
 
-    def offered(self, name: str, address: str) -> TemplateList:
+    def offered(self, name: str, address: str) -> TemplatePackages:
         release = self._session.world.release
-        return TemplateList(release, {}, "", self._session.read(lambda: self._machines.offered(name, address)))
+        return TemplatePackages(release, {}, "", self._session.read(lambda: self._machines.offered(name, address)))
 
     def show(self, name: str, address: str) -> Packages:
         self._session.read(lambda: self._machines.offered(name, address))
         return Packages("bookworm", {})
 
-    def prepare(self, name: str, address: str, _wanted: TemplateList) -> None:
+    def prepare(self, name: str, address: str, _wanted: TemplatePackages) -> None:
         self._session.write(lambda: self._machines.offered(name, address))
 
-    def upgrade(self, name: str, address: str, wanted: TemplateList) -> Upgraded:
+    def upgrade(self, name: str, address: str, wanted: TemplatePackages) -> UpgradeResult:
         self._session.write(lambda: self._machines.change_packages(name, address, wanted.build))
-        return Upgraded({"openssl": ("1", "2")}, (), (), restart=True)
+        return UpgradeResult({"openssl": ("1", "2")}, (), (), restart=True)
 
-    def revert(self, name: str, address: str) -> Upgraded:
+    def revert(self, name: str, address: str) -> UpgradeResult:
         self._session.write(lambda: self._machines.change_packages(name, address, ""))
-        return Upgraded({"openssl": ("2", "1")}, (), (), restart=True)
+        return UpgradeResult({"openssl": ("2", "1")}, (), (), restart=True)
 
 
 class WebOfRun:
@@ -406,7 +405,7 @@ class DatabasesOfRun:
     def __init__(self, session: Session) -> None:
         self._session, self._programs = session, Programs(session.world)
 
-    def members(self, hosts: Mapping[str, str], window_s: float | None = None) -> dict[str, Member | Unknown]:
+    def fetch_members(self, hosts: Mapping[str, str], window_s: float | None = None) -> dict[str, Member | Unknown]:
         del window_s
         answers: dict[str, Member | Unknown] = {}
         for name, address in hosts.items():
@@ -419,41 +418,41 @@ class DatabasesOfRun:
     def _member(self, name: str, address: str) -> Member:
         return self._session.read(lambda: self._programs.member(name, address))
 
-    def logins(self, name: str, address: str) -> Logins:
-        return self._session.read(lambda: self._programs.logins(name, address))
+    def check_passwords(self, name: str, address: str) -> PasswordState:
+        return self._session.read(lambda: self._programs.check_passwords(name, address))
 
     @property
-    def passwords(self) -> dict[str, str]:
+    def read_passwords(self) -> dict[str, str]:
         return {"shop": self._session.world.password}
 
-    def accept(self, name: str, address: str, passwords: Mapping[str, str]) -> None:
-        self._session.write(lambda: self._programs.accept(name, address, {*passwords.values()}))
+    def add_passwords(self, name: str, address: str, passwords: Mapping[str, str]) -> None:
+        self._session.write(lambda: self._programs.add_passwords(name, address, {*passwords.values()}))
 
-    def accept_only(self, name: str, address: str, passwords: Mapping[str, str]) -> None:
-        self._session.write(lambda: self._programs.accept_only(name, address, {*passwords.values()}))
+    def revoke_old_passwords(self, name: str, address: str, passwords: Mapping[str, str]) -> None:
+        self._session.write(lambda: self._programs.revoke_old_passwords(name, address, {*passwords.values()}))
 
     def reject_queries(self, name: str, address: str, on: bool) -> None:
         self._session.write(lambda: self._programs.reject_queries(name, address, on))
 
-    def differences(self, source: tuple[str, str], copy: tuple[str, str]) -> tuple[str, ...]:
-        return self._session.read(lambda: self._programs.differences(source[1], copy[1]))
+    def compare_data(self, source: tuple[str, str], copy: tuple[str, str]) -> tuple[str, ...]:
+        return self._session.read(lambda: self._programs.compare_data(source[1], copy[1]))
 
-    def show(self, name: str, address: str) -> Standing:
-        return self._session.read(lambda: self._programs.show(name, address))
+    def fetch_state(self, name: str, address: str) -> MemberState:
+        return self._session.read(lambda: self._programs.fetch_state(name, address))
 
     def join(self, name: str, address: str, donors: Sequence[str], members: Sequence[str]) -> None:
         self._session.write(lambda: self._programs.join(name, address, donors, members))
 
-    def bootstrap(self, name: str, address: str, standing: Standing, absent: Sequence[str]) -> None:
+    def bootstrap(self, name: str, address: str, standing: MemberState, absent: Sequence[str]) -> None:
         self._session.write(lambda: self._programs.bootstrap(name, address, standing, absent))
 
     def await_upgrade(self, address: str) -> None:
-        self.show(address, address)
+        self.fetch_state(address, address)
 
-    def leave(self, name: str, address: str) -> Standing:
+    def leave(self, name: str, address: str) -> MemberState:
         return self._session.write(lambda: self._programs.leave(name, address))
 
-    def begin_backup(self, address: str, stopped: bool) -> Any:
+    def start_backup(self, address: str, stopped: bool) -> Any:
         return lambda: self._programs.copied(address, stopped)
 
 
@@ -465,7 +464,7 @@ class BackupsOfRun:
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    def newest(self) -> Backup | Unknown | None:
+    def find_latest(self) -> Backup | Unknown | None:
         return max(self._session.world.backups, key=lambda backup: backup.at, default=None)
 
     def save(self, member: str, begin: Callable[[], Callable[[], Backup]], tidy: bool = True) -> None:
@@ -474,7 +473,7 @@ class BackupsOfRun:
 
         def keep() -> None:
             there.append(begin()())
-            for old in superfluous(there, Keep(), there[-1].at) if tidy else ():
+            for old in expired_backups(there, RetentionPolicy(), there[-1].at) if tidy else ():
                 there.remove(old)
 
         self._session.write(keep)

@@ -6,10 +6,8 @@ import sys
 import time
 import traceback
 from collections import Counter
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parent))
-from schedules import schedule_of
+from tests.simulation.schedules import schedule_of
 
 SLICE = 50  # schedules that one process plays in a row
 

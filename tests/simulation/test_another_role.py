@@ -5,19 +5,18 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
-import relay
-import schedules
-from schedules import Schedule, Wish, make_platform, provision_wish, scale_wish
-from session import Faults
-from world import Vm
 
-from thems_jobs.core.outcome import Exit
-from thems_jobs.core.platform import Health, Network, Template, Tier
-from thems_jobs.core.roles.all_roles import RULES
-from thems_jobs.core.rules import Rules
+from tests.simulation import relay, schedules
+from tests.simulation.schedules import Schedule, Wish, make_platform, provision_wish, scale_wish
+from tests.simulation.session import Faults
+from tests.simulation.world import Vm
+from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.roles.registry import RULES
+from thems_jobs.core.rules import RoleRules
+from thems_jobs.core.schema.platform import Health, Network, Template, Tier
 from thems_jobs.jobs import scale
-from thems_jobs.jobs.effects import Effects
-from thems_jobs.jobs.roles.all_roles import EFFECTS
+from thems_jobs.ops.effects import Effects
+from thems_jobs.ops.roles.registry import EFFECTS
 
 MAIL = Tier("relay", Template("debian", 900, "shared"), 1, 2, 4, 1, 512, 4, "1500-1509",  # type: ignore[arg-type]
             Network("vmbr0", "10.77.5.11-10.77.5.19", 16), Health(8025))  # fmt: skip
@@ -58,7 +57,7 @@ def relays(schedule: Schedule) -> dict[str, Vm]:
 def done(schedule: Schedule, wish: Wish) -> None:
     outcome = schedule.run(wish)
     assert outcome is not None
-    assert outcome.exit is Exit.OK, outcome.message
+    assert outcome.exit is ExitCode.OK, outcome.message
     schedule.assert_converged(wish)
 
 
@@ -84,7 +83,7 @@ def test_its_gate_closes_and_is_named(begin: Callable[[], Schedule]) -> None:
     relays(schedule)["shop-mail-2"].options["mails"] = str(relay.FULL)
     outcome = schedule.run(provision_wish(schedule.platform, "shop-mail-1"))
     assert outcome is not None
-    assert outcome.exit is Exit.REFUSED
+    assert outcome.exit is ExitCode.REFUSED
     assert {(refusal.reference, refusal.subject) for refusal in outcome.refusals} == {("relay-full", "shop-mail-2")}
     assert "shop-mail-1" in relays(schedule)
 
@@ -111,7 +110,7 @@ def test_one_with_nothing_particular_needs_no_rules(
     begin: Callable[[], Schedule], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     schedule = begin()
-    monkeypatch.setitem(RULES, "relay", Rules())
+    monkeypatch.setitem(RULES, "relay", RoleRules())
     monkeypatch.setitem(EFFECTS, "relay", Effects())
     done(schedule, provision_wish(schedule.platform))
     done(schedule, provision_wish(schedule.platform, "shop-mail-1"))

@@ -3,10 +3,9 @@
 import random
 from dataclasses import replace
 
-from schedules import Schedule, make_platform, scale_wish
-
-from thems_jobs.core.machines.identity import tier_of
-from thems_jobs.core.outcome import Exit, Outcome
+from tests.simulation.schedules import Schedule, make_platform, scale_wish
+from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.runs.events import Event
 from thems_jobs.jobs.scale import Parameters
 
@@ -25,7 +24,7 @@ class Shop:
         self.clock = self.schedule.clock
 
     def web(self) -> int:
-        return sum(tier_of(self.schedule.platform, vm.name) == "web" for vm in self.schedule.ours())
+        return sum(find_tier(self.schedule.platform, vm.name) == "web" for vm in self.schedule.ours())
 
     def run(self, **asked: object) -> Outcome:
         outcome = self.schedule.run(scale_wish(self.schedule.platform, Parameters(**asked)))  # type: ignore[arg-type]
@@ -36,7 +35,7 @@ class Shop:
         """Return how the run of five minutes from now ended; what begins while it is at work is for the next."""
         self.clock.pass_by(CRON_S)
         outcome = self.run(calendar=calendar, at=self.clock.now())
-        assert outcome.exit in (Exit.OK, Exit.DEGRADED), outcome.message
+        assert outcome.exit in (ExitCode.OK, ExitCode.DEGRADED), outcome.message
         return outcome
 
     def event(self, name: str, starts_in_s: float, lasts_s: float, web: int, lead_s: float = 600) -> Event:
@@ -52,7 +51,7 @@ def test_an_event_is_announced_claimed_extended_and_ended_early_beside_cron() ->
     assert "web 2 → 4 serving" in shop.cron(gala).message
     assert "Nothing to do" in shop.cron(gala).message
 
-    assert shop.run(extend="gala", until=gala.ends_at + 3600, by="anna").exit is Exit.OK
+    assert shop.run(extend="gala", until=gala.ends_at + 3600, by="anna").exit is ExitCode.OK
     for at in (gala.ends_at - CRON_S, gala.ends_at + 1800):
         shop.clock.pass_by(at - shop.clock.now())
         assert "Nothing to do" in shop.cron(gala).message
@@ -101,12 +100,12 @@ def test_cron_warns_ahead_of_events_that_do_not_fit_together_and_claims_the_firs
     shop.schedule.platform = shop.schedule.world.platform = replace(platform, tiers=platform.tiers | {"lb": wide})
     sale = replace(shop.event("sale", 600, 7 * 86400, 6), tiers={"web": 6})
     launch = replace(shop.event("launch", 3 * 86400, 86400, 0), tiers={"lb": 6})
-    assert shop.cron(launch).exit is Exit.OK
+    assert shop.cron(launch).exit is ExitCode.OK
     (warning,) = shop.cron(sale, launch).warnings
     assert warning.startswith("Event launch (2027-01-18 08:00 UTC) would not fit beside sale: tier web")
     assert shop.web() == 6
     outcome = shop.cron(sale, launch)
-    assert (outcome.exit, outcome.message) == (Exit.DEGRADED, outcome.warnings[0])
+    assert (outcome.exit, outcome.message) == (ExitCode.DEGRADED, outcome.warnings[0])
     assert "would not fit beside sale" in outcome.message
 
 

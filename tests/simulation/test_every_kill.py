@@ -6,12 +6,12 @@ from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 
 import pytest
-from schedules import TIMEOUTS, Schedule, Wish, make_platform, provision_wish, scale_wish
-from schedules_databases import with_databases
-from session import Faults
 
-from sampling import WHOLE, sample
-from thems_jobs.core.outcome import Exit
+from tests.simulation.schedules import TIMEOUTS, Schedule, Wish, make_platform, provision_wish, scale_wish
+from tests.simulation.schedules_databases import with_databases
+from tests.simulation.session import Faults
+from tests.support.sampling import WHOLE, sample
+from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.record import Claim
 from thems_jobs.jobs import scale
 
@@ -80,7 +80,7 @@ def calls_of(begin: Begin) -> list[int]:
     whole, wish = schedule(begin)
     outcome = whole.run(wish)
     assert outcome is not None
-    assert outcome.exit is Exit.OK
+    assert outcome.exit is ExitCode.OK
     assert whole.last is not None
     return whole.last.writes if begin in DATABASES and not WHOLE else list(range(1, whole.last.calls + 1))
 
@@ -91,7 +91,7 @@ def finishes(begin: Begin, how: str, index: int) -> None:
     if how == "stopped":
         stopped = killed.run(wish, Faults(stop_at=index))
         assert stopped is not None
-        assert stopped.exit is Exit.ABORTED
+        assert stopped.exit is ExitCode.ABORTED
     else:
         assert killed.run(wish, Faults(kill_at=index, kill_how=how)) is None
     killed.land_late_effects()
@@ -101,15 +101,15 @@ def finishes(begin: Begin, how: str, index: int) -> None:
         killed.clock.pass_by(TIMEOUTS.lease_s + 1)
     for _ in range(2):  # a late effect may come after the next run has begun
         outcome = killed.run(wish)
-        if outcome is not None and outcome.exit is Exit.OK:
+        if outcome is not None and outcome.exit is ExitCode.OK:
             break
         killed.clock.pass_by(TIMEOUTS.lease_s + 1)
     assert outcome is not None
-    assert outcome.exit is Exit.OK, outcome.message
+    assert outcome.exit is ExitCode.OK, outcome.message
     killed.clock.pass_by(60)
     outcome = killed.run(wish)
     assert outcome is not None
-    assert outcome.exit is Exit.OK, outcome.message
+    assert outcome.exit is ExitCode.OK, outcome.message
     killed.assert_converged(wish)
     killed.assert_sound()
 
@@ -145,9 +145,9 @@ def test_a_run_that_lost_its_lease_does_nothing_more() -> None:
 
     outcome = both.run(wish, Faults(stall_at=80), take_over)
     assert outcome is not None
-    assert outcome.exit in (Exit.HALTED, Exit.OK)
+    assert outcome.exit in (ExitCode.HALTED, ExitCode.OK)
     both.clock.pass_by(60)
     last = both.run(wish)
     assert last is not None
-    assert last.exit is Exit.OK
+    assert last.exit is ExitCode.OK
     both.assert_converged(wish)

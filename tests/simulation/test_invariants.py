@@ -3,8 +3,9 @@
 import random
 
 import pytest
-from schedules import Broken, Schedule, make_platform
-from world import Cluster, Machines
+
+from tests.simulation.schedules import Broken, Schedule, make_platform
+from tests.simulation.world import Cluster, Machines
 
 
 def test_stopping_a_web_machine_that_has_visitors_is_noticed() -> None:

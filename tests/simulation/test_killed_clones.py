@@ -3,12 +3,12 @@
 import random
 
 import pytest
-from schedules import Schedule, make_platform, scale_wish
-from session import ProxmoxOfRun
-from world import HALF_CLONED, Odds, Vm
 
+from tests.simulation.schedules import Schedule, make_platform, scale_wish
+from tests.simulation.session import ProxmoxOfRun
+from tests.simulation.world import HALF_CLONED, Odds, Vm
 from thems_jobs.clients.proxmox import Task
-from thems_jobs.core.outcome import Exit, Outcome
+from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.jobs import scale
 
 
@@ -30,7 +30,7 @@ def test_a_storage_that_a_dead_worker_locked_is_waited_for(locked_s: float) -> N
     schedule = made()
     schedule.world.storage_locked_until = schedule.clock.now() + locked_s
     outcome = scaled_up(schedule, 4)
-    assert outcome.exit is Exit.OK, [outcome.message, *map(str, outcome.refusals)]
+    assert outcome.exit is ExitCode.OK, [outcome.message, *map(str, outcome.refusals)]
     assert schedule.monitor.serving() == 4
     assert "await-unlock" in {step.action for step in outcome.steps}
 
@@ -39,7 +39,7 @@ def test_a_storage_that_stays_locked_is_named() -> None:
     schedule = made()
     schedule.world.storage_locked_until = schedule.clock.now() + 10**6
     outcome = scaled_up(schedule, 3)
-    assert outcome.exit is Exit.HALTED
+    assert outcome.exit is ExitCode.HALTED
     assert "cfs-lock 'storage-shared'" in str(outcome.refusals[0])
 
 
@@ -50,7 +50,7 @@ def test_what_a_dead_worker_left_stops_nothing_and_is_named_with_what_removes_it
     before = left.state()
     for count in (3, 4):
         outcome = scaled_up(schedule, count)
-        assert outcome.exit is Exit.DEGRADED, [outcome.message, *map(str, outcome.refusals)]
+        assert outcome.exit is ExitCode.DEGRADED, [outcome.message, *map(str, outcome.refusals)]
         assert "qm unlock 1102 && qm destroy 1102 --destroy-unreferenced-disks 1" in " ".join(outcome.warnings)
     assert left.state() == before
     assert schedule.monitor.serving() == 4
@@ -62,7 +62,7 @@ def test_a_clone_that_ends_while_it_is_looked_at_is_not_named_for_removal(monkey
     schedule.world.vms[1102] = Vm(1102, "", "pve1", "", HALF_CLONED, lock="clone", created_at=0.0)
     monkeypatch.setattr(ProxmoxOfRun, "is_cloning", lambda _: bool(schedule.world.vms.pop(1102, None)) and False)
     outcome = scaled_up(schedule, 3)
-    assert outcome.exit is Exit.OK, [outcome.message, *map(str, outcome.refusals)]
+    assert outcome.exit is ExitCode.OK, [outcome.message, *map(str, outcome.refusals)]
     assert not outcome.warnings
 
 
@@ -71,7 +71,7 @@ def test_a_worker_that_dies_costs_a_run_some_minutes_and_no_more() -> None:
     schedule.world.odds = Odds(clone_dies=1.0)
     schedule.clock.later(5, lambda: setattr(schedule.world, "odds", Odds()))
     outcome = scaled_up(schedule, 3)
-    assert outcome.exit is Exit.DEGRADED, [outcome.message, *map(str, outcome.refusals)]
+    assert outcome.exit is ExitCode.DEGRADED, [outcome.message, *map(str, outcome.refusals)]
     assert "qm unlock" in outcome.message
     assert schedule.monitor.serving() == 3
 

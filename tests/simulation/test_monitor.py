@@ -4,19 +4,19 @@ import random
 from dataclasses import replace
 
 import pytest
-import schedules
-from schedules import Schedule, Wish, make_platform, provision_wish, scale_wish, upgrade_wish
-from session import Faults
 
+from tests.simulation import schedules
+from tests.simulation.schedules import Schedule, Wish, make_platform, provision_wish, scale_wish, upgrade_wish
+from tests.simulation.session import Faults
 from thems_jobs.core.facts import Phase, Promotion
-from thems_jobs.core.machines.identity import read_stamp, tier_of
-from thems_jobs.core.outcome import Exit
-from thems_jobs.core.platform import Health, Logs, Network, Template, Tier
+from thems_jobs.core.machines.identity import find_tier, read_stamp
+from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.schema.platform import Health, LogsConfig, Network, Template, Tier
 from thems_jobs.jobs import scale
 
 MONITOR = Tier("monitor", Template("debian", 900, "shared"), 1, 1, 1, 1, 512, 4, "1500-1509",
                Network("vmbr0", "10.77.6.11-10.77.6.19", 16), Health(8404))  # fmt: skip
-LOGS = Logs("monitor", "10.77.0.30", 79, "ca.pem", "ca.key", "/nonexistent")
+LOGS = LogsConfig("monitor", "10.77.0.30", 79, "ca.pem", "ca.key", "/nonexistent")
 
 
 @pytest.fixture
@@ -34,7 +34,7 @@ def schedule(monkeypatch: pytest.MonkeyPatch) -> Schedule:
 def done(schedule: Schedule, wish: Wish) -> None:
     outcome = schedule.run(wish)
     assert outcome is not None
-    assert outcome.exit is Exit.OK, outcome.message
+    assert outcome.exit is ExitCode.OK, outcome.message
 
 
 @pytest.mark.parametrize("promotion", [Promotion.DONE, Promotion.PENDING])
@@ -58,7 +58,7 @@ def test_another_one_takes_its_place(schedule: Schedule) -> None:
 
 def left(schedule: Schedule) -> list[Phase]:
     """Return the phases of the web machines that do not serve."""
-    stamps = [read_stamp(vm.description) for vm in schedule.ours() if tier_of(schedule.platform, vm.name) == "web"]
+    stamps = [read_stamp(vm.description) for vm in schedule.ours() if find_tier(schedule.platform, vm.name) == "web"]
     return [stamp.phase for stamp in stamps if stamp and stamp.phase is not Phase.SERVING]
 
 

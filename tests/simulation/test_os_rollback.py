@@ -1,15 +1,14 @@
 """After an OS upgrade, the machines from before it serve again, whatever happens on the way."""
 
-from schedules import TIMEOUTS, Schedule, Wish, scale_wish
-from session import Faults
+from tests.simulation.schedules import TIMEOUTS, Schedule, Wish, scale_wish
+from tests.simulation.session import Faults
 from tests.simulation.test_os_upgrade import NEWER, all_new, begin, done, images, promotion_of
-from world import Vm
-
-from sampling import sample
+from tests.simulation.world import Vm
+from tests.support.sampling import sample
 from thems_jobs.core.facts import Promotion
-from thems_jobs.core.machines.identity import address_of
-from thems_jobs.core.outcome import Exit
-from thems_jobs.core.platform import addresses_of
+from thems_jobs.core.machines.identity import get_address
+from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.schema.platform import list_addresses
 from thems_jobs.jobs import os_rollback, scale
 
 BACK = Wish("os-rollback", lambda platform, clients: os_rollback.job(platform, os_rollback.Parameters(), clients),
@@ -45,7 +44,7 @@ def went_back(schedule: Schedule) -> None:
     """Expect that the old machines serve, and nobody clones the new template any more."""
     outcome = schedule.run(BACK)
     assert outcome is not None
-    assert outcome.exit is Exit.OK, (outcome.message, outcome.refusals)
+    assert outcome.exit is ExitCode.OK, (outcome.message, outcome.refusals)
     assert NEWER not in {image for _, image in images(schedule)}
     assert promotion_of(schedule) == Promotion.UNDONE
     schedule.assert_converged(BACK)
@@ -78,7 +77,7 @@ def test_without_old_machines_it_refuses_and_says_why() -> None:
     schedule = begin()
     outcome = schedule.run(BACK)
     assert outcome is not None
-    assert outcome.exit is Exit.REFUSED
+    assert outcome.exit is ExitCode.REFUSED
     assert [refusal.reference for refusal in outcome.refusals] == ["nothing-to-go-back-to"]
 
 
@@ -95,10 +94,10 @@ def test_old_machines_are_removed_when_their_time_is_over() -> None:
 
 def test_an_event_gets_the_names_of_old_machines_and_the_way_back_is_made_anew() -> None:
     schedule = upgraded()
-    tier, names = schedule.platform.tiers["web"], len(addresses_of(schedule.platform.tiers["web"].network))
+    tier, names = schedule.platform.tiers["web"], len(list_addresses(schedule.platform.tiers["web"].network))
     others = list(range(2 * tier.baseline + 1, names))  # they have taken all free addresses but one
     for number in others:
-        address = address_of(schedule.platform, f"shop-web-{number}")
+        address = get_address(schedule.platform, f"shop-web-{number}")
         vm = Vm(5000 + number, f"printer-{number}", "pve1", "other", options={"ipconfig0": f"ip={address}/16"})
         vm.running, vm.ready_at = True, 0.0
         schedule.world.vms[vm.vmid] = vm

@@ -6,22 +6,22 @@ from dataclasses import replace
 from typing import TypeVar
 
 import pytest
-from schedules import TIMEOUTS, Schedule, Wish, make_platform, scale_wish, upgrade_wish
-from schedules_databases import with_databases
-from session import Faults
-from together import Stage, Together
-from world import Vm
 
-from sampling import sample
+from tests.simulation.concurrent_runs import Stage, Together
+from tests.simulation.schedules import TIMEOUTS, Schedule, Wish, make_platform, scale_wish, upgrade_wish
+from tests.simulation.schedules_databases import with_databases
+from tests.simulation.session import Faults
+from tests.simulation.world import Vm
+from tests.support.sampling import sample
 from thems_jobs.core.facts import PASSED, Promotion
 from thems_jobs.core.machines.identity import read_stamp
 from thems_jobs.core.machines.image import read_image_stamp
-from thems_jobs.core.outcome import Exit
-from thems_jobs.core.platform import Platform
+from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.planners.rolling_upgrade import CanaryComparison
 from thems_jobs.core.record import Claim
-from thems_jobs.core.rollout.roll import Compared
+from thems_jobs.core.schema.platform import Platform
 from thems_jobs.jobs import os_upgrade, scale
-from thems_jobs.jobs.roles.all_roles import EFFECTS
+from thems_jobs.ops.roles.registry import EFFECTS
 
 NEWER = "debian@1799999940"
 UPGRADE = upgrade_wish("web", "lb")
@@ -80,7 +80,7 @@ def all_new(schedule: Schedule) -> bool:
 def done(schedule: Schedule, wish: Wish = UPGRADE) -> None:
     outcome = schedule.run(wish)
     assert outcome is not None
-    assert outcome.exit is Exit.OK, outcome.message
+    assert outcome.exit is ExitCode.OK, outcome.message
 
 
 @pytest.fixture
@@ -89,7 +89,7 @@ def compared(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], None]:
 
     def say(found: str) -> None:
         for role, effects in EFFECTS.items():
-            monkeypatch.setitem(EFFECTS, role, replace(effects, compare=lambda *_: Compared(found)))
+            monkeypatch.setitem(EFFECTS, role, replace(effects, compare=lambda *_: CanaryComparison(found)))
 
     return say
 
@@ -132,7 +132,7 @@ def test_nobody_follows_a_canary_that_failed(compared: Callable[[str], None]) ->
     before = images(schedule)
     outcome = schedule.run(UPGRADE)
     assert outcome is not None
-    assert outcome.exit is Exit.HALTED
+    assert outcome.exit is ExitCode.HALTED
     assert "5.1 % of its answers failed" in outcome.message
     assert promotion_of(schedule) == Promotion.REJECTED
     assert schedule.monitor.serving() == schedule.platform.tiers["web"].baseline
@@ -154,7 +154,7 @@ def test_nothing_is_replaced_at_night_while_an_event_lasts() -> None:
     before = images(schedule)
     outcome = schedule.run(NIGHTLY)
     assert outcome is not None
-    assert outcome.exit is Exit.OK
+    assert outcome.exit is ExitCode.OK
     assert "during gala" in outcome.message
     assert images(schedule) == before
     schedule.clock.pass_by(7200)
@@ -207,7 +207,7 @@ def test_a_database_machine_that_is_worse_gets_its_old_packages_back(compared: C
     compared("it does not keep up")
     outcome = schedule.run(DATABASES)
     assert outcome is not None
-    assert outcome.exit is Exit.HALTED
+    assert outcome.exit is ExitCode.HALTED
     assert "it does not keep up" in outcome.message
     assert promotion_of(schedule) == Promotion.REJECTED
     assert not any(vm.packages for vm in schedule.ours())
@@ -240,7 +240,7 @@ def test_who_needs_machines_meanwhile_waits_a_minute_and_the_whole_cluster_serve
     upgrade, gala = (outcome for _, outcome in sorted(schedule.outcomes.items()))
     assert upgrade is not None
     assert gala is not None
-    assert (upgrade.exit, gala.exit) == (Exit.OK, Exit.OK), f"{upgrade.message} {gala.message}"
+    assert (upgrade.exit, gala.exit) == (ExitCode.OK, ExitCode.OK), f"{upgrade.message} {gala.message}"
     assert "Gave way" in upgrade.message
     waited = [step for step in gala.steps if step.action == "await-turn"]
     assert all(step.ended_at and step.ended_at - step.started_at < 60 for step in waited)
@@ -259,7 +259,7 @@ def test_a_database_that_does_not_stay_up_with_new_packages_gets_the_old_ones_ba
     galera.start = dies_if_new  # type: ignore[method-assign]
     outcome = schedule.run(DATABASES)
     assert outcome is not None
-    assert outcome.exit is Exit.HALTED
+    assert outcome.exit is ExitCode.HALTED
     assert "does not stay up with the new packages" in outcome.message
     assert not any(vm.packages for vm in schedule.ours())
     assert len(galera.whole()) == 3
@@ -271,7 +271,7 @@ def test_a_machine_of_another_release_is_left_as_it_is() -> None:
     schedule.world.release = "trixie"  # of the template
     outcome = schedule.run(DATABASES)
     assert outcome is not None
-    assert outcome.exit is Exit.DEGRADED
+    assert outcome.exit is ExitCode.DEGRADED
     assert "it has Debian bookworm, its template trixie" in outcome.message
     assert len(schedule.world.galera.whole()) == 3
     assert not any(vm.packages for vm in schedule.ours())

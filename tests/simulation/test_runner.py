@@ -5,15 +5,15 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 import pytest
-from clock import VirtualClock
-from schedules import make_platform
 
+from tests.simulation.clock import VirtualClock
+from tests.simulation.schedules import make_platform
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.job import Done, Job, Look
-from thems_jobs.core.outcome import Exit, Outcome
+from thems_jobs.core.job import Job, RefreshScope, StepResult
+from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait
 from thems_jobs.core.record import Record
-from thems_jobs.errors import EffectFailed, ThemsError, Transient
+from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.run.runner import Options, run
 
 HELD_UP = Step(Action.ADMIT, "shop-web-3")
@@ -21,7 +21,7 @@ BALANCER = Step(Action.CONVERGE, "shop-lb-1")
 
 
 def run_job(
-    plan: Callable[[Facts], Plan], perform: Callable[[Sequence[Step]], Mapping[str, Done]], seed: int = 1
+    plan: Callable[[Facts], Plan], perform: Callable[[Sequence[Step]], Mapping[str, StepResult]], seed: int = 1
 ) -> Outcome:
     """Run a made-up job, whose facts are nothing but the time and the record."""
     clock = VirtualClock(random.Random(seed))
@@ -32,7 +32,7 @@ def run_job(
         facts[0] = replace(facts[0], record=change(facts[0].known_record))
         return facts[0].known_record
 
-    def observe(_before: Facts | None, _look: Look) -> Facts:
+    def observe(_before: Facts | None, _look: RefreshScope) -> Facts:
         return replace(facts[0], at=clock.now())
 
     platform = make_platform(random.Random(1))
@@ -49,9 +49,9 @@ def run_plans(first: Plan, then: Plan, errors: Mapping[str, ThemsError]) -> tupl
         assert len(planned) < 1000, "the runner goes round in circles"
         return then if tried else first
 
-    def perform(steps: Sequence[Step]) -> Mapping[str, Done]:
+    def perform(steps: Sequence[Step]) -> Mapping[str, StepResult]:
         tried.extend(step.key for step in steps)
-        return {step.key: Done(errors.get(step.key)) for step in steps}
+        return {step.key: StepResult(errors.get(step.key)) for step in steps}
 
     return run_job(plan, perform), len(planned)
 
@@ -73,11 +73,11 @@ def test_machines_that_boot_at_almost_the_same_time_are_configured_by_one_playbo
                 steps.append(configure)
         return Plan(tuple(steps), changes=tuple(Change("make", step.target, "", "") for step in steps))
 
-    def perform(steps: Sequence[Step]) -> Mapping[str, Done]:
+    def perform(steps: Sequence[Step]) -> Mapping[str, StepResult]:
         playbooks.append({step.target for step in steps})
-        return {step.key: Done() for step in steps}
+        return {step.key: StepResult() for step in steps}
 
-    assert run_job(plan, perform).exit is Exit.OK
+    assert run_job(plan, perform).exit is ExitCode.OK
     assert playbooks == [{"shop-web-1", "shop-web-2", "shop-web-3"}, {"shop-web-4"}]
 
 
@@ -94,9 +94,9 @@ def test_a_machine_has_one_step_at_a_time_even_if_the_effect_of_the_first_is_see
         steps = [replace(step, after=after) if step is configure else step for step in steps]
         return Plan((*steps, boot) if steps else (), changes=(Change("repair", "shop-db-1", "", ""),))
 
-    def perform(steps: Sequence[Step]) -> Mapping[str, Done]:
+    def perform(steps: Sequence[Step]) -> Mapping[str, StepResult]:
         done.update(step.action for step in steps)
-        return {step.key: Done() for step in steps}
+        return {step.key: StepResult() for step in steps}
 
     ran = {step.action: step for step in run_job(plan, perform, seed).steps}
     assert ran[Action.CONVERGE].started_at >= (ran[Action.RESTORE].ended_at or 0)
@@ -109,10 +109,10 @@ def test_a_step_that_others_came_to_hold_up_is_not_waited_for() -> None:
     then = Plan((BALANCER, replace(HELD_UP, after=frozenset({BALANCER.key}))), changes=changes)
     errors = {
         HELD_UP.key: Transient("shop-web-3", "not now."),
-        BALANCER.key: EffectFailed("shop-lb-1", "no route to host."),
+        BALANCER.key: StepFailed("shop-lb-1", "no route to host."),
     }
     outcome, planned = run_plans(first, then, errors)
-    assert outcome.exit is Exit.HALTED
+    assert outcome.exit is ExitCode.HALTED
     assert "shop-lb-1" in outcome.message
     assert planned < 50
 
@@ -120,7 +120,7 @@ def test_a_step_that_others_came_to_hold_up_is_not_waited_for() -> None:
 def test_an_effect_that_goes_well_in_vain_is_given_up() -> None:
     plan = Plan((HELD_UP,), changes=(Change("make", "shop-web-3", "", ""),))
     outcome, planned = run_plans(plan, plan, {})
-    assert outcome.exit is Exit.HALTED
+    assert outcome.exit is ExitCode.HALTED
     assert "shop-web-3" in outcome.message
     assert planned < 50
 
@@ -128,7 +128,7 @@ def test_an_effect_that_goes_well_in_vain_is_given_up() -> None:
 def test_a_step_that_fails_for_a_while_is_tried_again_and_then_given_up() -> None:
     plan = Plan((HELD_UP,), changes=(Change("make", "shop-web-3", "", ""),))
     outcome, _ = run_plans(plan, plan, {HELD_UP.key: Transient("shop-web-3", "not now.")})
-    assert outcome.exit is Exit.HALTED
+    assert outcome.exit is ExitCode.HALTED
     assert [step.outcome for step in outcome.steps].count("failed") == 5
 
 
@@ -137,7 +137,7 @@ def test_a_gate_that_is_closed_from_the_beginning_is_asked_again_after_what_is_g
     given_back = Step(Action.RESTORE, "shop-web-3")
     first = Plan((given_back, BALANCER), (closed,), (Change("restore", "shop-web-3", "", ""),))
     outcome, _ = run_plans(first, Plan(), {})
-    assert outcome.exit is Exit.OK
+    assert outcome.exit is ExitCode.OK
     assert [step.key for step in outcome.steps if step.outcome == "ok"] == [given_back.key]
     outcome, _ = run_plans(first, Plan((BALANCER,), (closed,)), {})
-    assert outcome.exit is Exit.HALTED, "something was changed"
+    assert outcome.exit is ExitCode.HALTED, "something was changed"

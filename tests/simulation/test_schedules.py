@@ -4,10 +4,10 @@ import os
 from concurrent.futures import ProcessPoolExecutor
 
 import pytest
-from schedules import schedule_of
-from simulate import SLICE, play
 
-from sampling import WHOLE, seed
+from tests.simulation.schedules import schedule_of
+from tests.simulation.simulate import SLICE, play
+from tests.support.sampling import WHOLE, seed
 
 SCHEDULES = int(os.environ.get("THEMS_SEEDS") or ("20000" if WHOLE else "100"))
 

@@ -2,13 +2,13 @@
 
 import pytest
 
-from sampling import WHOLE
-from soaks import ending, soak
-from thems_jobs.core.rollout.verdict import Finding
+from tests.support.canary_samples import ending, soak
+from tests.support.sampling import WHOLE
+from thems_jobs.core.canary import CanaryResult
 
 
 def count_failed(soaks: int, **worse: float) -> int:
-    return sum(ending(soak(seed, **worse)).finding is Finding.FAILED for seed in range(soaks))
+    return sum(ending(soak(seed, **worse)).finding is CanaryResult.FAILED for seed in range(soaks))
 
 
 def test_an_identical_machine_is_accused_at_most_three_times_in_a_thousand() -> None:

@@ -7,18 +7,18 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 import pytest
-from schedules import make_platform
 
+from tests.simulation.schedules import make_platform
+from tests.support.waiting import eventually
 from thems_jobs.clock import SystemClock
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.job import Done, Job, Look
-from thems_jobs.core.outcome import Exit, Outcome
+from thems_jobs.core.job import Job, RefreshScope, StepResult
+from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step
 from thems_jobs.core.record import Lease, Record
-from thems_jobs.errors import EffectFailed, Refused, ThemsError
-from thems_jobs.run import ending, lease
+from thems_jobs.errors import Refused, StepFailed, ThemsError
+from thems_jobs.run import finish, lease
 from thems_jobs.run.runner import Options, run
-from waiting import eventually
 
 LEASE_S = 3.0
 FIRST, SECOND = Step(Action.CONVERGE, "shop-web-3"), Step(Action.CONVERGE, "shop-web-4")
@@ -52,7 +52,7 @@ class Place:
     def count(self, what: str) -> int:
         return self.calls.count(what)
 
-    def observe(self, _before: Facts | None, _look: Look) -> Facts:
+    def observe(self, _before: Facts | None, _look: RefreshScope) -> Facts:
         self.call("look")
         if self.fails and self.count("effect"):
             raise self.fails
@@ -62,13 +62,13 @@ class Place:
         landed = {key for key, _ in self.landed}
         return Plan(tuple(step for step in self.steps if step.key not in landed), self.refusals, CHANGES)
 
-    def perform(self, steps: Sequence[Step], _facts: Facts) -> Mapping[str, Done]:
+    def perform(self, steps: Sequence[Step], _facts: Facts) -> Mapping[str, StepResult]:
         self.call("effect")
         held = self.record.lease
         if self.cancelled.is_set() and steps[0].action is Action.BACKUP:
-            return {step.key: Done(EffectFailed(step.target, "it was cancelled.")) for step in steps}
+            return {step.key: StepResult(StepFailed(step.target, "it was cancelled.")) for step in steps}
         self.landed += [(step.key, held is not None and held.until > time.time()) for step in steps]
-        return {step.key: Done() for step in steps}
+        return {step.key: StepResult() for step in steps}
 
     def change_record(self, change: Callable[[Record], Record]) -> Record:
         self.call("record")
@@ -103,8 +103,8 @@ class Place:
 @pytest.fixture
 def place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Place]:
     """Return a place where all that takes seconds takes less."""
-    monkeypatch.setattr(ending, "STOP_S", 0.5)
-    monkeypatch.setattr(ending, "GIVE_BACK_S", 0.3)
+    monkeypatch.setattr(finish, "STOP_S", 0.5)
+    monkeypatch.setattr(finish, "RELEASE_TIMEOUT_S", 0.3)
     monkeypatch.setattr(lease, "MARGIN_S", 0.5)
     monkeypatch.setattr(lease, "RETRY_S", 0.2)
     made = Place()
@@ -140,7 +140,7 @@ def test_whatever_hangs_a_stop_is_soon_and_nothing_new_is_begun(place: Place, wh
     outcome = place.run()
     ended_at, effects = time.time(), place.count("effect")
     stopping.join()
-    assert outcome.exit is Exit.ABORTED, outcome.message
+    assert outcome.exit is ExitCode.ABORTED, outcome.message
     assert ended_at - place.stopped_at < 5, "STOP_S, GIVE_BACK_S and a busy machine"
     held, begun = place.record.lease, "effect" in what
     if not place.landed and not begun:
@@ -160,7 +160,7 @@ def test_what_waits_for_its_turn_is_not_begun_after_a_stop(place: Place) -> None
     place.clock, place.steps = SystemClock(workers=1), (FIRST, SECOND)
     place.hangs = lambda what: what == "effect"
     stopping = place.stop_when(lambda: place.count("effect"))
-    assert place.run().exit is Exit.ABORTED
+    assert place.run().exit is ExitCode.ABORTED
     stopping.join()
     place.let_go.set()
     eventually(lambda: place.landed, "what hung goes on", 10)
@@ -174,7 +174,7 @@ def test_a_look_that_fails_for_good_lets_effects_end_under_the_lease(place: Plac
     place.hangs = lambda what: what == "effect"
     threading.Timer(LEASE_S * 1.3, place.let_go.set).start()
     outcome = place.run()
-    assert outcome.exit is Exit.HALTED, "something was changed"
+    assert outcome.exit is ExitCode.HALTED, "something was changed"
     assert [refusal.reference for refusal in outcome.refusals] == ["privilege-missing"]
     assert place.landed == [(FIRST.key, True)]
     assert [step.outcome for step in outcome.steps] == ["ok"]
@@ -183,12 +183,12 @@ def test_a_look_that_fails_for_good_lets_effects_end_under_the_lease(place: Plac
 
 
 def test_a_stop_is_noticed_while_effects_are_let_end(place: Place) -> None:
-    place.fails, place.hangs = EffectFailed("nodes/pve1", "no."), lambda what: what == "effect"
+    place.fails, place.hangs = StepFailed("nodes/pve1", "no."), lambda what: what == "effect"
     threading.Thread(target=lambda: (place.cancelled.wait(30), place.let_go.set())).start()
     stopping = place.stop_when(lambda: place.count("look") > 2)  # the one that failed
     outcome = place.run()
     stopping.join()
-    assert outcome.exit is Exit.ABORTED
+    assert outcome.exit is ExitCode.ABORTED
     assert [refusal.reference for refusal in outcome.refusals] == ["effect-failed"]
     assert place.cancelled.is_set()
     assert place.landed == [(FIRST.key, True)]
@@ -207,7 +207,7 @@ def test_a_run_that_lost_its_lease_cancels_what_it_has_under_way(place: Place) -
 
     threading.Thread(target=take_over).start()
     outcome = place.run()
-    assert outcome.exit is Exit.HALTED
+    assert outcome.exit is ExitCode.HALTED
     assert "bert@jenkins" in outcome.message
     assert place.cancelled.is_set()
     assert place.record.lease == theirs
@@ -226,7 +226,7 @@ def test_a_lease_that_cannot_be_renewed_is_lost_before_it_ends(place: Place, mon
 
     threading.Thread(target=cancelled).start()
     outcome = place.run()
-    assert outcome.exit is Exit.HALTED
+    assert outcome.exit is ExitCode.HALTED
     assert [refusal.reference for refusal in outcome.refusals] == ["lease-lost"]
     assert left_s[0] > 0, "it may be another's by now"
 
@@ -236,10 +236,10 @@ def test_who_holds_the_platform_is_told_also_when_gates_are_closed(place: Place)
     place.record = Record(lease=Lease("theirs", "bert@jenkins", time.time() + 1000))
     place.refusals = (Refusal("vrrp-holder", "10.77.0.10", "held by nobody", "exactly one holder", "Look."),)
     refused, skipped = place.run(), place.run(scheduled=True)
-    assert refused.exit is Exit.REFUSED
+    assert refused.exit is ExitCode.REFUSED
     assert "bert@jenkins" in refused.message
     assert [refusal.reference for refusal in refused.refusals] == ["lease-held", "vrrp-holder"]
-    assert skipped.exit is Exit.OK
+    assert skipped.exit is ExitCode.OK
     assert "bert@jenkins" in skipped.message
     assert place.record.asks == ()
 
@@ -247,7 +247,7 @@ def test_who_holds_the_platform_is_told_also_when_gates_are_closed(place: Place)
 def test_a_copy_that_takes_an_hour_is_cut_short_when_a_person_asks(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(lease, "LOOK_S", 0.2)
+    monkeypatch.setattr(lease, "QUEUE_POLL_S", 0.2)
     place.steps, place.hangs = (Step(Action.BACKUP, "shop-db-3"),), lambda what: what == "effect"
 
     def ask() -> None:
@@ -259,7 +259,7 @@ def test_a_copy_that_takes_an_hour_is_cut_short_when_a_person_asks(
 
     threading.Thread(target=ask).start()
     outcome = place.run(scheduled=True)
-    assert outcome.exit is Exit.OK
+    assert outcome.exit is ExitCode.OK
     assert outcome.message.startswith("Gave way to bert@jenkins (scale)")
     assert place.record.lease is None
 
@@ -270,7 +270,7 @@ def test_who_is_asked_to_stop_while_it_waits_changes_nothing_and_leaves_the_line
     stopping = place.stop_when(lambda: place.record.asks)
     outcome = place.run(turn_s=600)
     stopping.join()
-    assert outcome.exit is Exit.ABORTED
+    assert outcome.exit is ExitCode.ABORTED
     assert outcome.message == "Aborted on request, nothing was changed."
     assert [(step.action, step.target) for step in outcome.steps] == [("await-turn", "bert@jenkins")]
     assert place.record == Record(lease=theirs)

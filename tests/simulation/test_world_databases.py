@@ -3,16 +3,16 @@
 import random
 
 import pytest
-from invariants_databases import UNDER_WAY_S
-from schedules import Broken, Schedule, make_platform, provision_wish
-from schedules_databases import keeps_majority, machines, what_is_wrong, with_databases
-from world import Cluster, Vm
-from world_databases import Programs
 
+from tests.simulation.invariants_databases import UNDER_WAY_S
+from tests.simulation.schedules import Broken, Schedule, make_platform, provision_wish
+from tests.simulation.schedules_databases import keeps_majority, machines, what_is_wrong, with_databases
+from tests.simulation.world import Cluster, Vm
+from tests.simulation.world_databases import Programs
 from thems_jobs.core.facts import Phase
 from thems_jobs.core.machines.identity import read_stamp, write_stamp
-from thems_jobs.core.outcome import Exit
-from thems_jobs.core.roles.database.facts import Standing
+from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.roles.database.facts import MemberState
 
 
 def cluster_of(count: int) -> tuple[Schedule, list[Vm]]:
@@ -149,7 +149,7 @@ def test_a_cluster_is_not_made_where_another_answers() -> None:
     schedule, members = cluster_of(3)
     members[2].database.running = False
     schedule.world.galera.members.remove(members[2])
-    standing = Standing(False, members[2].database.uuid, members[2].database.seqno, "none")
+    standing = MemberState(False, members[2].database.uuid, members[2].database.seqno, "none")
     with pytest.raises(Exception, match="must join it"):
         Programs(schedule.world).bootstrap(
             members[2].name, members[2].address, standing, [vm.address for vm in members[:2]]
@@ -160,7 +160,7 @@ def test_a_run_says_for_how_long_the_database_took_no_write() -> None:
     schedule, members = cluster_of(3)
     outcome = schedule.run(provision_wish(schedule.platform, members[0].name))
     assert outcome is not None
-    assert outcome.exit in (Exit.OK, Exit.DEGRADED), outcome.message
+    assert outcome.exit in (ExitCode.OK, ExitCode.DEGRADED), outcome.message
     told = {run.key: run.told for run in outcome.steps if run.told}
     assert list(told) == [f"withdraw {members[0].name}"]
     assert told[f"withdraw {members[0].name}"].startswith("writes were interrupted for at most ")

@@ -8,17 +8,17 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-from schedules import TIMEOUTS, Schedule, Wish, make_platform, provision_wish, scale_wish
-from schedules_databases import with_databases
-from session import Faults
-from tests.simulation.test_os_upgrade import NIGHTLY
 
-from sampling import WHOLE, seed
-from thems_jobs.core.outcome import Exit, Outcome
+from tests.simulation.schedules import TIMEOUTS, Schedule, Wish, make_platform, provision_wish, scale_wish
+from tests.simulation.schedules_databases import with_databases
+from tests.simulation.session import Faults
+from tests.simulation.test_os_upgrade import NIGHTLY
+from tests.support.sampling import WHOLE, seed
+from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.record import LIMIT, Record, read, write
 from thems_jobs.core.runs.events import Event
-from thems_jobs.core.shop.delivery import published
-from thems_jobs.jobs import backup, certificate, make_ready, scale
+from thems_jobs.core.shop.deploy import mark_published
+from thems_jobs.jobs import backup, certificate, scale, warm_pool
 
 HOUR_S, DAY_S = 3600.0, 86400.0
 DAYS = 365 if WHOLE else 50
@@ -60,7 +60,7 @@ class House:
         outcome = self.schedule.run(wish)
         assert outcome is not None
         refused = {refusal.reference for refusal in outcome.refusals}
-        well = outcome.exit in (Exit.OK, Exit.DEGRADED) or refused == {closed}
+        well = outcome.exit in (ExitCode.OK, ExitCode.DEGRADED) or refused == {closed}
         assert well, f"{wish.command}: {outcome.message} {refused}"
         for text in outcome.warnings:
             self.warnings.setdefault(text, self.clock.now())
@@ -82,7 +82,7 @@ class House:
                 vm.offered = ""
         self.run(NIGHTLY)
         if WHOLE:
-            self.run(Wish("make-ready", lambda platform, clients: make_ready.job(
+            self.run(Wish("make-ready", lambda platform, clients: warm_pool.job(
                 platform, self.calendar, clients), ("web", "db")), "template-too-old")  # fmt: skip
 
     def plan_events(self, day: int) -> None:
@@ -105,7 +105,7 @@ class House:
     def release(self) -> None:
         """Give the shop a release, as its update does."""
         name = f"{self.chance.getrandbits(256):064x}"
-        record = replace(self.record, delivered=published(self.record.delivered, name, self.clock.now()))
+        record = replace(self.record, delivered=mark_published(self.record.delivered, name, self.clock.now()))
         self.schedule.world.vms[1000].description = write(record, "shop")
         for vm in self.schedule.in_use("web"):
             vm.releases = (*vm.releases[-3:], name)

@@ -13,17 +13,16 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import TypeVar
 
-from clock import VirtualClock
-from world_databases import Database, Galera, Proxies
-
+from tests.simulation.clock import VirtualClock
+from tests.simulation.world_databases import Database, Galera, Proxies
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig, VmRow
 from thems_jobs.core import record as records
-from thems_jobs.core.facts import Counters, Front, Half, Node, Server, Storage, TemplateImage
-from thems_jobs.core.platform import Platform
+from thems_jobs.core.facts import BackendList, BackendServer, Counters, Node, NodeDegradation, Storage, TemplateImage
 from thems_jobs.core.record import Record
 from thems_jobs.core.roles.database.facts import Backup
 from thems_jobs.core.roles.database.galera import SYNCED
-from thems_jobs.errors import EffectFailed, Refused, Transient, Unreachable
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable
 
 T = TypeVar("T")
 DEAD_LOCK_S = 120.0  # the lock of a storage outlives a worker that died with it
@@ -117,7 +116,7 @@ class World:
         self.vms: dict[int, Vm] = {}
         self.tasks: dict[str, Task] = {}
         self.offline: set[str] = set()
-        self.half: dict[str, Half] = {}  # by node: all that is on it runs on
+        self.half: dict[str, NodeDegradation] = {}  # by node: all that is on it runs on
         self.memory_mib = dict.fromkeys(platform.proxmox.nodes, 65536)
         self.storage_locked_until = 0.0
         self.holder = 0  # the vmid of the balancer that has the VRRP address
@@ -201,10 +200,10 @@ class World:
         if vm is None or vm.pool != self.platform.proxmox.pool:
             raise Refused("privilege-missing", path, f"Permission check failed (/vms/{vmid}).", "Run doctor.")
         if vm.node != node:
-            raise EffectFailed(path, NOT_THERE.format(node=node, vmid=vmid))
-        if node in self.offline or self.half.get(node) is Half.SILENT:
+            raise StepFailed(path, NOT_THERE.format(node=node, vmid=vmid))
+        if node in self.offline or self.half.get(node) is NodeDegradation.SILENT:
             raise Transient(path, f"no answer from {node}. The change may have been made all the same.")
-        if self.half.get(node) is Half.CUT and not to_read:
+        if self.half.get(node) is NodeDegradation.CUT and not to_read:
             raise Transient(path, "cluster not ready - no quorum?")
         return vm
 
@@ -238,20 +237,23 @@ class Cluster:
     def __init__(self, world: World) -> None:
         self.world = world
 
-    def answers_itself(self, node: str) -> bool:
-        return node not in self.world.offline and self.world.half.get(node) is not Half.SILENT
+    def is_node_reachable(self, node: str) -> bool:
+        return node not in self.world.offline and self.world.half.get(node) is not NodeDegradation.SILENT
 
     def _reach(self, node: str) -> None:
-        if not self.answers_itself(node):
+        if not self.is_node_reachable(node):
             raise Unreachable("Proxmox API", f"no answer from {node}.")
 
-    def quorate(self) -> bool:
+    def is_quorate(self) -> bool:
         return len(self.world.offline) * 2 < len(self.world.platform.proxmox.nodes)
 
-    def resources(self, cut: Collection[str] = ()) -> Resources:
-        world, half = self.world, {name: how for name, how in self.world.half.items() if how is not Half.SILENT}
-        half = {name: how for name, how in half.items() if how is Half.GREY or name in cut}
-        away = world.offline | {name for name, how in world.half.items() if how is Half.CUT}
+    def fetch_resources(self, cut: Collection[str] = ()) -> Resources:
+        world, half = (
+            self.world,
+            {name: how for name, how in self.world.half.items() if how is not NodeDegradation.SILENT},
+        )
+        half = {name: how for name, how in half.items() if how is NodeDegradation.GREY or name in cut}
+        away = world.offline | {name for name, how in world.half.items() if how is NodeDegradation.CUT}
         vms = tuple(self._row(vm) for vm in world.vms.values())
         record = world.platform.proxmox.record_vmid
         counted = [vm for vm in world.vms.values() if not vm.template and vm.vmid != record]
@@ -261,7 +263,7 @@ class Cluster:
                 sum(int(vm.options.get("cores", 1)) for vm in counted if vm.node == name),
                 world.memory_mib[name],
                 sum(int(vm.options.get("memory", 512)) for vm in counted if vm.node == name),
-                half=half.get(name),
+                degradation=half.get(name),
             )
             for name in world.platform.proxmox.nodes
         }  # fmt: skip
@@ -276,7 +278,7 @@ class Cluster:
         return VmRow(vm.vmid, name, vm.node, vm.pool, vm.tags, vm.template, status, vm.lock,
                      int(vm.options.get("memory", 512)), int(vm.options.get("cores", 1)), vm.kind)  # fmt: skip
 
-    def config(self, node: str, vmid: int) -> VmConfig | None:
+    def fetch_config(self, node: str, vmid: int) -> VmConfig | None:
         vm = self.world.vms.get(vmid)
         if vm is None or vm.node != node or vm.kind != "qemu":
             return None
@@ -284,20 +286,20 @@ class Cluster:
         options = {**vm.options, "name": vm.name, "template": "1" if vm.template else "0"}
         return VmConfig(vm.name, vm.description, vm.digest, vm.tags, vm.lock, vm.protection, vm.created_at, options)
 
-    def running(self, node: str, vmid: int) -> bool:
+    def is_running(self, node: str, vmid: int) -> bool:
         self._reach(node)
         vm = self.world.vms.get(vmid)
         return vm is not None and vm.node == node and vm.running
 
-    def agent_read(self, node: str, vmid: int, path: str) -> str | None:
+    def read_guest_file(self, node: str, vmid: int, path: str) -> str | None:
         assert path == "/etc/ssh/ssh_host_ed25519_key.pub"
         vm = self.world.ours(node, vmid, to_read=True)
         return f"{vm.key} root@{vm.name}\n" if self.world.up(vm) else None
 
-    def tasks(self) -> tuple[Task, ...]:
+    def list_tasks(self) -> tuple[Task, ...]:
         return tuple(list(self.world.tasks.values())[-25:])
 
-    def task(self, upid: str) -> Task:
+    def fetch_task(self, upid: str) -> Task:
         return self.world.tasks[upid]
 
     def clone(
@@ -305,13 +307,13 @@ class Cluster:
     ) -> str:
         world = self.world
         if template.vmid not in world.vms or template.node in world.offline:
-            raise EffectFailed("clone", NOT_THERE.format(node=template.node, vmid=template.vmid))
+            raise StepFailed("clone", NOT_THERE.format(node=template.node, vmid=template.vmid))
         if world.luck(world.odds.id_race) and vmid not in world.vms:
             world.take_id(vmid)
         taken = f"unable to create VM {vmid}: config file already exists"
         if vmid in world.vms:
             if world.chance.random() < 0.5:
-                raise EffectFailed("clone", taken, "The next attempt uses another id.", "vmid-taken")
+                raise StepFailed("clone", taken, "The next attempt uses another id.", "vmid-taken")
             return world.task(template.node, "qmclone", vmid, 0.2, lambda: taken)
         source = world.vms[template.vmid]
         vm = world.vms[vmid] = Vm(
@@ -413,9 +415,9 @@ class Cluster:
             return ""
         vm = world.ours(node, vmid)
         if vm.protection:
-            raise EffectFailed(f"VM {vmid}", f"can't remove VM {vmid} - protection mode enabled.")
+            raise StepFailed(f"VM {vmid}", f"can't remove VM {vmid} - protection mode enabled.")
         if vm.running:
-            raise EffectFailed(f"VM {vmid}", f"VM {vmid} is running - destroy failed.")
+            raise StepFailed(f"VM {vmid}", f"VM {vmid} is running - destroy failed.")
 
         def end() -> str:
             if world.vms.get(vmid) is not vm:
@@ -454,19 +456,19 @@ class Machines:
     def answers(self, address: str) -> bool:
         return self.world.at(address) is not None
 
-    def show(self, name: str, address: str) -> Front:
+    def show(self, name: str, address: str) -> BackendList:
         """Given a balancer, return what it tells. Raise Unreachable if it does not."""
         vm = self._balancer(name, address)
         servers = {key: self._server(vm, key) for key in vm.table}
         holds = (self.world.platform.balancing.address,) if self.world.current_holder() is vm else ()
         connections = sum(server.connections for server in servers.values()) if holds else 0
-        return Front(servers, self.generation(vm), holds, connections, Counters())
+        return BackendList(servers, self.generation(vm), holds, connections, Counters())
 
-    def _server(self, balancer: Vm, name: str) -> Server:
+    def _server(self, balancer: Vm, name: str) -> BackendServer:
         address, weight = balancer.table[name]
         vm = self.world.at(address.partition(":")[0])
         visitors = 1 if vm is not None and self.world.visited(balancer, name) else 0
-        return Server(address, weight, vm is not None and self.world.web_serves(vm), visitors)
+        return BackendServer(address, weight, vm is not None and self.world.web_serves(vm), visitors)
 
     @staticmethod
     def generation(vm: Vm) -> str:
@@ -477,7 +479,7 @@ class Machines:
         if vm is None:
             raise Unreachable(name, "no route to host.")
         if vm.converged != "balancer":
-            raise EffectFailed(name, "show exited with 1: there is no such program.")
+            raise StepFailed(name, "show exited with 1: there is no such program.")
         return vm
 
     def apply(self, name: str, address: str, expected: str, wanted: Mapping[str, tuple[str, int | None]]) -> str:

@@ -11,15 +11,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from thems_jobs.core.machines.identity import tier_of
-from thems_jobs.core.platform import addresses_of
-from thems_jobs.core.roles.database.facts import Backend, Backup, Logins, Member, Proxy, Standing
+from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.roles.database.facts import Backend, Backup, Member, MemberState, PasswordState, Proxy
 from thems_jobs.core.roles.database.galera import DONOR, IN_SERVICE, JOINED, SYNCED
-from thems_jobs.core.roles.database.members import NEW
-from thems_jobs.errors import EffectFailed, Transient, Unreachable
+from thems_jobs.core.roles.database.members import NIL_UUID
+from thems_jobs.core.schema.platform import list_addresses
+from thems_jobs.errors import StepFailed, Transient, Unreachable
 
 if TYPE_CHECKING:
-    from world import Vm, World
+    from tests.simulation.world import Vm, World
 
 JOINING = 1
 GIVES_UP_S = 30.0  # a start that finds no cluster ends after that
@@ -34,7 +34,7 @@ KEPT = int(0.8 * GCACHE / BYTES_S / EVERY_S)  # write sets
 class Database:
     """One machine's database: its data, and the server if it runs."""
 
-    uuid: str = NEW
+    uuid: str = NIL_UUID
     seqno: int = -1  # of its last transaction
     enabled: bool = False  # its machine starts it at boot
     peers: tuple[str, ...] = ()  # addresses that a start joins
@@ -163,7 +163,7 @@ class Galera:
             return
         giver = next((other for other in free if other in chosen), free[0])
         giver.database.state, database.giver = DONOR, giver.vmid
-        database.uuid, database.seqno = NEW, -1
+        database.uuid, database.seqno = NIL_UUID, -1
         slow = world.luck(world.odds.copy_slow)
         seconds = world.chance.uniform(120, 900) if slow else world.chance.uniform(2, 40)
         breaks = world.luck(world.odds.copy_fails)
@@ -215,7 +215,7 @@ class Galera:
             self.trouble = f"{vm.name} makes a second cluster beside {', '.join(others)}"
         elif self.acknowledged and (vm.database.uuid, vm.database.seqno) != (self.uuid, self.acknowledged):
             self.trouble = f"{vm.name} makes a cluster without what the shop has written"
-        if vm.database.uuid == NEW:
+        if vm.database.uuid == NIL_UUID:
             self.world.accepted = {self.world.password}
             vm.database.uuid, vm.database.seqno = f"{vm.vmid:08d}-1111-1111-1111-{int(self.world.now()):012d}", 0
         self.uuid, self.seqno, self.members, self.primary = vm.database.uuid, vm.database.seqno, [vm], True
@@ -259,23 +259,23 @@ class Programs:
         vm.database.rejects = on
         self.world.changed()
 
-    def logins(self, name: str, address: str) -> Logins:
+    def check_passwords(self, name: str, address: str) -> PasswordState:
         self.member(name, address)
         wanted, accepted = self.world.password, self.world.accepted
         shop = frozenset({"shop"})
-        return Logins(frozenset() if wanted in accepted else shop, shop if accepted - {wanted} else frozenset())
+        return PasswordState(frozenset() if wanted in accepted else shop, shop if accepted - {wanted} else frozenset())
 
-    def accept(self, name: str, address: str, passwords: set[str]) -> None:
+    def add_passwords(self, name: str, address: str, passwords: set[str]) -> None:
         self.member(name, address)
         self.world.accepted |= passwords
         self.world.changed()
 
-    def accept_only(self, name: str, address: str, passwords: set[str]) -> None:
+    def revoke_old_passwords(self, name: str, address: str, passwords: set[str]) -> None:
         self.member(name, address)
         self.world.accepted = passwords
         self.world.changed()
 
-    def differences(self, source: str, copy: str) -> tuple[str, ...]:
+    def compare_data(self, source: str, copy: str) -> tuple[str, ...]:
         seen = [self.member(address, address) for address in (source, copy)]
         return () if seen[0].uuid == seen[1].uuid else ("table wp_posts is missing",)
 
@@ -284,15 +284,15 @@ class Programs:
         if vm is None:
             raise Unreachable(name, "no route to host.")
         if vm.converged != "database":
-            raise EffectFailed(name, "thems-galera exited with 127: there is no such program.")
+            raise StepFailed(name, "thems-galera exited with 127: there is no such program.")
         return vm
 
-    def show(self, name: str, address: str) -> Standing:
+    def fetch_state(self, name: str, address: str) -> MemberState:
         return self._standing(self._machine(name, address))
 
-    def _standing(self, vm: Vm) -> Standing:
+    def _standing(self, vm: Vm) -> MemberState:
         inside = vm in self.galera.members and vm.database.state != JOINING
-        return Standing(vm.database.running, vm.database.uuid, vm.database.seqno, "member" if inside else "none")
+        return MemberState(vm.database.running, vm.database.uuid, vm.database.seqno, "member" if inside else "none")
 
     def join(self, name: str, address: str, donors: Sequence[str], members: Sequence[str]) -> None:
         vm = self._machine(name, address)
@@ -303,13 +303,13 @@ class Programs:
             raise Transient(name, "there is no other member to join.")
         vm.database.slept = vm.database.uuid == self.galera.uuid and vm.database.seqno + 1 >= self.galera.oldest
         self.world.before("join", vm)
-        tier = self.world.platform.tiers[tier_of(self.world.platform, name) or ""]
-        vm.database.enabled, vm.database.peers = True, (*peers, *addresses_of(tier.network))
+        tier = self.world.platform.tiers[find_tier(self.world.platform, name) or ""]
+        vm.database.enabled, vm.database.peers = True, (*peers, *list_addresses(tier.network))
         vm.database.asked, vm.database.strict, vm.database.donors = True, bool(donors), tuple(donors)
         self.galera.start(vm)
         self.world.changed()
 
-    def bootstrap(self, name: str, address: str, standing: Standing, absent: Sequence[str]) -> None:
+    def bootstrap(self, name: str, address: str, standing: MemberState, absent: Sequence[str]) -> None:
         vm = self._machine(name, address)
         if vm.database.running:
             if vm not in self.galera.members or vm.database.uuid != standing.uuid:
@@ -323,7 +323,7 @@ class Programs:
         self.galera.make(vm)
         self.world.changed()
 
-    def leave(self, name: str, address: str) -> Standing:
+    def leave(self, name: str, address: str) -> MemberState:
         vm = self._machine(name, address)
         if vm.database.running:
             self.world.before("leave", vm)
@@ -405,7 +405,7 @@ class Proxies:
         if vm is None or self.silent.get(vm.vmid, 0.0) > self.world.now():
             raise Unreachable(name, "no answer in time.")
         if vm.converged != "proxy":
-            raise EffectFailed(name, "show exited with 1: there is no such program.")
+            raise StepFailed(name, "show exited with 1: there is no such program.")
         return vm
 
     def apply(

@@ -6,7 +6,7 @@
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.internal.conjecture import providers
 
-from sampling import WHOLE, count_examples
+from tests.support.sampling import WHOLE, count_examples
 
 settings.register_profile(
     "thems",

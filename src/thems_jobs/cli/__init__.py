@@ -14,9 +14,9 @@ from typing import Any, NoReturn
 
 import typer
 
-from thems_jobs.cli import database, jenkins, logs, looking, machines, reports, shop, store
-from thems_jobs.cli.endings import ABORTED, OK, crash, say, show_warnings
-from thems_jobs.cli.telling import tell_error
+from thems_jobs.cli import database, jenkins, logs, machines, reports, shop, status, store
+from thems_jobs.cli.errors import ABORTED, OK, print_error, report_crash, show_warnings
+from thems_jobs.cli.notify import notify_error
 from thems_jobs.errors import ThemsError
 
 THREADS_END_S = 3.0  # for threads that a run has given up on; Jenkins kills 20 s after SIGTERM
@@ -77,11 +77,11 @@ def version() -> None:
 
 
 @about.command("lab", add_help_option=False)
-def lab_stands_in() -> None:
+def lab_placeholder() -> None:
     """Run a whole platform on this machine, to try things on."""
 
 
-for commands in (machines.app, shop.app, store.app, database.app, looking.app, logs.app, reports.app, about):
+for commands in (machines.app, shop.app, store.app, database.app, status.app, logs.app, reports.app, about):
     app.add_typer(commands)
 app.add_typer(machines.template, name="template")
 app.add_typer(jenkins.app, name="jobs-sync")
@@ -107,13 +107,13 @@ def run() -> int:
         show_warnings()
         app(prog_name="thems-jobs")
     except ThemsError as error:
-        code = say(error)
-        tell_error(error)
+        code = print_error(error)
+        notify_error(error)
         return code
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # the reader has gone, as `| head` does
     except Exception as error:
-        return crash(error)
+        return report_crash(error)
     return OK
 
 

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from thems_jobs.cli import endings, running
-from thems_jobs.cli.options import AskedAt, shared_options
+from thems_jobs.cli import errors, execute
+from thems_jobs.cli.options import AskedAt, add_shared_options
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
     from thems_jobs.core.job import Job
-    from thems_jobs.core.platform import Platform
-    from thems_jobs.jobs.clients import Clients
+    from thems_jobs.core.schema.platform import Platform
+    from thems_jobs.ops.clients import Clients
 
 WATCH_PAUSE_S = 3.0  # between two checks, which take some seconds themselves
 
@@ -25,7 +25,7 @@ app = typer.Typer(rich_markup_mode=None)
 
 
 @app.command("galera-health", epilog="Example: thems-jobs galera-health --for restart shop-db-2 --outage 90")
-@shared_options("platform_file", "as_json", "report_dir", "started_by", "parameters")
+@add_shared_options("platform_file", "as_json", "report_dir", "started_by", "parameters")
 def galera_health(
     invocation: Invocation,
     asked: Annotated[
@@ -52,15 +52,15 @@ def galera_health(
     watch: Annotated[bool, typer.Option("--watch", help="Keep checking until Ctrl-C.")] = False,
 ) -> None:
     """Check every member and proxy of the database cluster. Changes nothing."""
-    from thems_jobs.core.roles.database.members import settings_of
+    from thems_jobs.core.roles.database.members import get_cluster_config
     from thems_jobs.jobs import galera_health as job
 
-    platform = running.platform_of(invocation)
+    platform = execute.platform_of(invocation)
     action, name = asked or ("", "")
     wanted = job.Parameters(action, name, outage, target, accept_sst, tuple(accept_donor or ()))
-    if not action and settings_of(platform) is None:
-        running.rest(platform, invocation, job.mistakes(platform, wanted))
-    running.stop_on(job.mistakes(platform, wanted))
+    if not action and get_cluster_config(platform) is None:
+        execute.skip_unconfigured(platform, invocation, job.validate(platform, wanted))
+    execute.raise_usage_errors(job.validate(platform, wanted))
 
     def make_job(clients: "Clients") -> "Job":
         return job.job(platform, wanted, clients)
@@ -68,11 +68,11 @@ def galera_health(
     if watch:
         _follow(platform, make_job, invocation.as_json)
     else:
-        running.carry_out(platform, make_job, invocation)
+        execute.execute_job(platform, make_job, invocation)
 
 
 @app.command("galera-recover", epilog="Example: thems-jobs galera-recover --bootstrap shop-db-2")
-@shared_options()
+@add_shared_options()
 def galera_recover(
     invocation: Invocation,
     bootstrap: Annotated[
@@ -89,15 +89,15 @@ def galera_recover(
     """
     from thems_jobs.jobs import galera_recover as job
 
-    platform = running.platform_of(invocation)
+    platform = execute.platform_of(invocation)
     wanted = job.Parameters(bootstrap)
-    running.stop_on(job.mistakes(platform, wanted))
+    execute.raise_usage_errors(job.validate(platform, wanted))
     invocation = replace(invocation, plan_only=invocation.plan_only or not bootstrap)
-    running.carry_out(platform, lambda clients: job.job(platform, wanted, clients), invocation)
+    execute.execute_job(platform, lambda clients: job.job(platform, wanted, clients), invocation)
 
 
 @app.command(epilog="Example: thems-jobs backup --if-older 20")
-@shared_options()
+@add_shared_options()
 def backup(
     invocation: Invocation,
     if_older: Annotated[
@@ -108,20 +108,20 @@ def backup(
     """Copy all data of the database while it serves, and the logs of all machines."""
     import time
 
-    from thems_jobs.core.roles.database.members import settings_of
+    from thems_jobs.core.roles.database.members import get_cluster_config
     from thems_jobs.jobs import backup as job
 
-    platform = running.platform_of(invocation)
-    if if_older and settings_of(platform) is None and (without := job.mistakes(platform)):
-        running.rest(platform, invocation, without)
-    running.stop_on(job.mistakes(platform, if_older))
+    platform = execute.platform_of(invocation)
+    if if_older and get_cluster_config(platform) is None and (without := job.validate(platform)):
+        execute.skip_unconfigured(platform, invocation, without)
+    execute.raise_usage_errors(job.validate(platform, if_older))
     asked_at = asked_at_ms / 1000 if asked_at_ms else time.time()
     wanted = job.Parameters(asked_at - if_older * 3600)
-    running.carry_out(platform, partial(job.job, platform, wanted), invocation, scheduled=if_older > 0)
+    execute.execute_job(platform, partial(job.job, platform, wanted), invocation, scheduled=if_older > 0)
 
 
 @app.command("restore-test", epilog="Example: thems-jobs restore-test --plan")
-@shared_options()
+@add_shared_options()
 def restore_test(
     invocation: Invocation,
     nightly: Annotated[
@@ -129,18 +129,18 @@ def restore_test(
     ] = False,
 ) -> None:
     """Start a database from the newest backup on a spare machine, check all its tables, and remove it again."""
-    from thems_jobs.core.roles.database.members import settings_of
+    from thems_jobs.core.roles.database.members import get_cluster_config
     from thems_jobs.jobs import restore, restore_test
 
-    platform = running.platform_of(invocation)
-    if nightly and settings_of(platform) is None:
-        running.rest(platform, invocation, restore.mistakes(platform))
-    running.stop_on(restore.mistakes(platform))
-    running.carry_out(platform, partial(restore_test.job, platform), invocation, scheduled=nightly)
+    platform = execute.platform_of(invocation)
+    if nightly and get_cluster_config(platform) is None:
+        execute.skip_unconfigured(platform, invocation, restore.validate(platform))
+    execute.raise_usage_errors(restore.validate(platform))
+    execute.execute_job(platform, partial(restore_test.job, platform), invocation, scheduled=nightly)
 
 
 @app.command(epilog="Example: thems-jobs restore shop-db-3-20261201T010000Z --plan")
-@shared_options()
+@add_shared_options()
 def restore(
     invocation: Invocation,
     name: Annotated[
@@ -157,11 +157,11 @@ def restore(
 
     from thems_jobs.jobs import restore as job
 
-    platform = running.platform_of(invocation)
-    running.stop_on(job.mistakes(platform))
+    platform = execute.platform_of(invocation)
+    execute.raise_usage_errors(job.validate(platform))
     asked_at = asked_at_ms / 1000 if asked_at_ms else time.time()
     wanted = job.Parameters(name, asked_at if anew else 0.0)
-    running.carry_out(
+    execute.execute_job(
         platform, partial(job.job, platform, wanted), replace(invocation, plan_only=invocation.plan_only or not name)
     )
 
@@ -173,22 +173,22 @@ def _follow(platform: "Platform", make_job: "Callable[[Clients], Job]", as_json:
     """
     from rich.live import Live
 
-    from thems_jobs.clock import Stopped, answer_of
-    from thems_jobs.core.job import Look
-    from thems_jobs.shown import display, report
+    from thems_jobs.clock import Stopped, call_interruptibly
+    from thems_jobs.core.job import RefreshScope
+    from thems_jobs.output import report, terminal
 
     facts, plan = None, None
-    with running.opened_clients(platform) as (clients, clock), running.stopping_gently(clock):
+    with execute.opened_clients(platform) as (clients, clock), execute.stop_gracefully(clock):
         job = make_job(clients)
-        with Live(console=endings.console_on(sys.stderr if as_json else sys.stdout)) as live, suppress(Stopped):
+        with Live(console=errors.create_console(sys.stderr if as_json else sys.stdout)) as live, suppress(Stopped):
             while True:
-                facts = answer_of(clock, partial(job.observe, facts, Look(anew=True)))
+                facts = call_interruptibly(clock, partial(job.observe, facts, RefreshScope(full=True)))
                 plan = job.plan(facts)
                 if as_json:
-                    print(json.dumps(report.health_as_json(plan, facts.at)), flush=True)
+                    print(json.dumps(report.build_health_json(plan, facts.at)), flush=True)
                 else:
-                    live.update(display.health_view(plan, facts.at))
+                    live.update(terminal.render_health(plan, facts.at))
                 clock.wait((), WATCH_PAUSE_S)
     if plan is None:
-        raise typer.Exit(endings.ABORTED)
-    raise typer.Exit(endings.REFUSED if plan.refusals else endings.OK)
+        raise typer.Exit(errors.ABORTED)
+    raise typer.Exit(errors.REFUSED if plan.refusals else errors.OK)

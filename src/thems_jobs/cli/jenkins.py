@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from thems_jobs.cli import endings, running
-from thems_jobs.cli.options import shared_options
+from thems_jobs.cli import errors, execute
+from thems_jobs.cli.options import add_shared_options
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ DisableLeft = Annotated[bool, typer.Option("--disable-left", help="Disable jobs 
 
 
 @app.command("plan", epilog="Example: thems-jobs jobs-sync plan --jenkins-url https://jenkins.example.com/")
-@shared_options("platform_file", "detailed_exitcode", "as_json", "report_dir", "started_by", "parameters")
+@add_shared_options("platform_file", "detailed_exitcode", "as_json", "report_dir", "started_by", "parameters")
 def jobs_sync_plan(
     invocation: Invocation,
     jenkins_url: JenkinsUrl = "",
@@ -58,7 +58,7 @@ def jobs_sync_plan(
 
 
 @app.command("apply", epilog="Example: thems-jobs jobs-sync apply --yes")
-@shared_options("platform_file", "yes", "expect_plan", "as_json", "report_dir", "started_by", "parameters")
+@add_shared_options("platform_file", "yes", "expect_plan", "as_json", "report_dir", "started_by", "parameters")
 def jobs_sync_apply(
     invocation: Invocation,
     jenkins_url: JenkinsUrl = "",
@@ -77,18 +77,18 @@ def _sync_jobs(
     from thems_jobs import resources
     from thems_jobs.clients.job_builder import read_definitions
     from thems_jobs.clock import SystemClock
-    from thems_jobs.core.outcome import Exit
+    from thems_jobs.core.outcome import ExitCode
     from thems_jobs.jobs import jobs_sync as job
-    from thems_jobs.shown import display
-    from thems_jobs.shown.screen import Screen
+    from thems_jobs.output import terminal
+    from thems_jobs.output.screen import Screen
 
     if invocation.report_dir:
-        running.make_report_dir(invocation.report_dir)
+        execute.make_report_dir(invocation.report_dir)
     jenkins = job.open_jenkins(url, ca_file, os.environ)
-    wanted = job.Parameters(read_definitions(definitions or resources.jobs()), disable_left)
-    running.stop_on(job.mistakes(wanted.definitions))
+    wanted = job.Parameters(read_definitions(definitions or resources.find_jobs_dir()), disable_left)
+    execute.raise_usage_errors(job.validate(wanted.definitions))
     clock = SystemClock()
-    screen = Screen(invocation, clock, endings.console_on(sys.stderr), jenkins.url)
+    screen = Screen(invocation, clock, errors.create_console(sys.stderr), jenkins.url)
     options = job.Options(
         invocation.command,
         invocation.started_by,
@@ -98,42 +98,42 @@ def _sync_jobs(
         invocation.detailed,
         invocation.expect_plan,
     )
-    with running.stopping_gently(clock):
+    with execute.stop_gracefully(clock):
         try:
             with _interrupting(clock):
                 outcome = job.run(jenkins, wanted, clock, options)
         finally:
             screen.close()
-        shown = invocation.plan_only and outcome.plan.steps and outcome.exit not in (Exit.REFUSED, Exit.ABORTED)
-        if shown or (screen.unapproved and not clock.stopping()):
+        shown = invocation.plan_only and outcome.plan.steps and outcome.exit not in (ExitCode.REFUSED, ExitCode.ABORTED)
+        if shown or (screen.unapproved and not clock.is_stopping()):
             arguments = ("jobs-sync", "apply", *invocation.arguments[2:])
             outcome = replace(
-                outcome, next=replace(invocation, arguments=arguments).approved_command(outcome.plan.digest)
+                outcome, next=replace(invocation, arguments=arguments).format_approved_command(outcome.plan.digest)
             )
         if invocation.plan_only and not invocation.as_json:
-            endings.console_on(sys.stdout).print(display.jobs_view(outcome.plan, outcome.differences))
+            errors.create_console(sys.stdout).print(terminal.render_jobs(outcome.plan, outcome.differences))
         if invocation.detailed or not invocation.plan_only:
-            _keep_line(invocation.platform_file, outcome)
-        running.conclude(outcome, invocation, plan_shown=invocation.plan_only)
+            _log_outcome(invocation.platform_file, outcome)
+        execute.report_outcome(outcome, invocation, plan_shown=invocation.plan_only)
     raise typer.Exit(int(outcome.exit))
 
 
-def _keep_line(platform_file: Path | None, outcome: "Outcome") -> None:
+def _log_outcome(platform_file: Path | None, outcome: "Outcome") -> None:
     """Keep a line about the run where the logs of all machines are, if a platform file is there that names them."""
     import logging
 
-    from thems_jobs.clock import detached
+    from thems_jobs.clock import run_detached
+    from thems_jobs.config.platform_file import read_platform
     from thems_jobs.errors import ThemsError
-    from thems_jobs.files.platform_file import read_platform
-    from thems_jobs.jobs.logs import noted
+    from thems_jobs.ops.monitoring.logs import log_outcome
 
     def note() -> None:
         if platform_file and platform_file.exists() and (platform := read_platform(platform_file)).logs:
-            with running.opened_clients(platform) as (clients, _):
-                noted(platform, clients, endings.outcome_by_credential(outcome))
+            with execute.opened_clients(platform) as (clients, _):
+                log_outcome(platform, clients, errors.mask_outcome_paths(outcome))
 
     try:
-        detached(note).result(endings.REPORT_S)  # in a thread of its own, as it may enter the machines' network
+        run_detached(note).result(errors.REPORT_S)  # in a thread of its own, as it may enter the machines' network
     except (ThemsError, TimeoutError) as error:
         why = str(error)[:300] or "they do not answer."
         logging.getLogger(__name__).warning("This run is not in the logs of all machines: %s", why)
@@ -147,5 +147,5 @@ def _interrupting(clock: "SystemClock") -> Iterator[None]:
         clock.stop()
         raise KeyboardInterrupt
 
-    with running.on_signals(stop):
+    with execute.handle_signals(stop):
         yield

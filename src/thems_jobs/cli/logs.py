@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from thems_jobs.cli import endings, running
-from thems_jobs.cli.options import shared_options
+from thems_jobs.cli import errors, execute
+from thems_jobs.cli.options import add_shared_options
 from thems_jobs.errors import parsing_response
 from thems_jobs.run.invocation import Invocation
 
@@ -20,14 +20,14 @@ if TYPE_CHECKING:
 
     from thems_jobs.core.logs import Line
 
-PAGE_PORT = 9428
+UI_PORT = 9428
 NO_ZABBIX = "The platform file has no `zabbix`, so nobody watches: see docs/monitoring.md."
 
 app = typer.Typer(rich_markup_mode=None)
 
 
 @app.command(epilog="Example: thems-jobs logs --machine shop-web-1 --since 2h --errors")
-@shared_options("platform_file", "as_json")
+@add_shared_options("platform_file", "as_json")
 def logs(
     invocation: Invocation,
     text: Annotated[list[str] | None, typer.Argument(help="Words that a line must have.")] = None,
@@ -39,38 +39,38 @@ def logs(
     page: Annotated[bool, typer.Option("--page", help="Open VictoriaLogs' own web page for a browser here.")] = False,
 ) -> None:
     """Find lines in the logs of all machines."""
-    from thems_jobs.core.logs import Wanted, once, query_of
-    from thems_jobs.core.times import NoTime, read_length
-    from thems_jobs.jobs.logs import logs_of
+    from thems_jobs.core.logs import LogQuery, build_filter, deduplicate
+    from thems_jobs.core.times import TimeParseError, parse_duration
+    from thems_jobs.ops.monitoring.logs import open_logs
 
-    platform = running.platform_of(invocation)
+    platform = execute.platform_of(invocation)
     if platform.logs is None:
-        running.stop_on(
+        execute.raise_usage_errors(
             [f"{invocation.platform_file}: it has no `logs`, so each machine keeps its own. See docs/logs.md."]
         )
     try:
-        seconds = read_length(since)
-    except NoTime as error:
-        running.stop_on([f"--since: {error}."])
-    door = _door() if page else None  # here, not in the machines' network
-    with running.opened_clients(platform) as (clients, clock):
-        found = logs_of(platform, clients)
+        seconds = parse_duration(since)
+    except TimeParseError as error:
+        execute.raise_usage_errors([f"--since: {error}."])
+    door = _open_listener() if page else None  # here, not in the machines' network
+    with execute.opened_clients(platform) as (clients, clock):
+        found = open_logs(platform, clients)
         if door:
-            _show_page(door, found.pass_on, "select/vmui/")
-        wanted = Wanted(" ".join(text or ()), tuple(machine or ()), clock.now() - seconds, errors)
+            _serve_ui(door, found.forward, "select/vmui/")
+        wanted = LogQuery(" ".join(text or ()), tuple(machine or ()), clock.now() - seconds, errors)
         with parsing_response("VictoriaLogs", "the log query"):
-            lines = once(found.find(query_of(wanted), most))
+            lines = deduplicate(found.find(build_filter(wanted), most))
             _print_lines(lines, platform.time_zone, invocation.as_json)
         if not follow:
             print(f"{len(lines)} lines. For more, in a browser: thems-jobs logs --page", file=sys.stderr)
             return
-        for line in found.follow(query_of(replace(wanted, since=None))):
+        for line in found.follow(build_filter(replace(wanted, since=None))):
             with parsing_response("VictoriaLogs", "the live tail"):
                 _print_lines([line], platform.time_zone, invocation.as_json)
 
 
 @app.command("zabbix-sync", epilog="Example: thems-jobs zabbix-sync")
-@shared_options("platform_file", "report_dir", "started_by", "parameters")
+@add_shared_options("platform_file", "report_dir", "started_by", "parameters")
 def zabbix_sync(
     invocation: Invocation,
     page: Annotated[bool, typer.Option("--page", help="Open the pages of our Zabbix for a browser here.")] = False,
@@ -79,59 +79,61 @@ def zabbix_sync(
     import os
     import time
 
-    from thems_jobs.core.outcome import Exit
+    from thems_jobs.core.outcome import ExitCode
     from thems_jobs.errors import ThemsError
-    from thems_jobs.jobs import alerting, provision
-    from thems_jobs.jobs.jobs_sync import tokens_ending
-    from thems_jobs.jobs.watching import door_to
-    from thems_jobs.jobs.wordpress_update import exposed_now
-    from thems_jobs.jobs.zabbix_sync import in_words, run
+    from thems_jobs.jobs import alert, provision
+    from thems_jobs.jobs.jobs_sync import list_token_warnings
+    from thems_jobs.jobs.wordpress_update import list_vulnerability_warnings
+    from thems_jobs.jobs.zabbix_sync import format_sync_result, run
+    from thems_jobs.ops.monitoring.zabbix import open_ui_tunnel
     from thems_jobs.run import runner
 
-    platform, began = running.platform_of(invocation), time.time()
+    platform, began = execute.platform_of(invocation), time.time()
     if platform.zabbix is None:
-        running.rest(platform, invocation, [NO_ZABBIX])
-    door = _door() if page else None
-    with running.opened_clients(platform) as (clients, _):
+        execute.skip_unconfigured(platform, invocation, [NO_ZABBIX])
+    door = _open_listener() if page else None
+    with execute.opened_clients(platform) as (clients, _):
         if door:
-            password, pass_on = door_to(platform, clients)
+            password, pass_on = open_ui_tunnel(platform, clients)
             print(f"Log in as operator with the password {password}")
-            _show_page(door, pass_on, "")
+            _serve_ui(door, pass_on, "")
         _, facts = runner.preview(provision.job(platform, provision.Parameters(), clients))
         try:
-            known = exposed_now(platform), tokens_ending(os.environ, facts.at)
-            seen = alerting.patiently(clients, lambda: run(platform, clients, facts, *known))
-            message, silence = in_words(*seen), alerting.silence(platform, clients)
+            known = list_vulnerability_warnings(platform), list_token_warnings(os.environ, facts.at)
+            seen = alert.retry_zabbix(clients, lambda: run(platform, clients, facts, *known))
+            message, silence = format_sync_result(*seen), alert.alerting_problems(platform, clients)
         except ThemsError as error:  # the monitoring machine may know better what it lacks
-            message, silence = "", alerting.silence(platform, clients) or [str(error).rstrip(".")]
-        if silence and alerting.is_upgraded(facts):
+            message, silence = "", alert.alerting_problems(platform, clients) or [str(error).rstrip(".")]
+        if silence and alert.is_upgrade_running(facts):
             message, silence = f"An OS upgrade is at work. Until it is over: {'; '.join(silence)}", []
         if silence:
-            message = f"Nobody hears of problems: {'; '.join(silence)}. {alerting.MENDING}"
-        running.end(platform, invocation, Exit.HALTED if silence else Exit.OK, message, clients, started_at=began)
+            message = f"Nobody hears of problems: {'; '.join(silence)}. {alert.REMEDY}"
+        execute.exit_with_outcome(
+            platform, invocation, ExitCode.HALTED if silence else ExitCode.OK, message, clients, started_at=began
+        )
 
 
 def _print_lines(lines: "Sequence[Line]", zone: str, as_json: bool) -> None:
-    from thems_jobs.core.logs import in_words, is_error
-    from thems_jobs.shown.display import words
+    from thems_jobs.core.logs import format_entry, is_error
+    from thems_jobs.output.terminal import make_text
 
-    console = endings.console_on(sys.stdout)
+    console = errors.create_console(sys.stdout)
     for line in lines:
         if as_json:
             print(json.dumps(line), flush=True)
         else:
-            console.print(words(in_words(line, zone), "red" if is_error(line) else ""), soft_wrap=True)
+            console.print(make_text(format_entry(line, zone), "red" if is_error(line) else ""), soft_wrap=True)
 
 
-def _door() -> socket.socket:
+def _open_listener() -> socket.socket:
     """Return a socket for browsers on this computer: on the usual port if it is free, else on any."""
     try:
-        return socket.create_server(("127.0.0.1", PAGE_PORT))
+        return socket.create_server(("127.0.0.1", UI_PORT))
     except OSError:
         return socket.create_server(("127.0.0.1", 0))
 
 
-def _show_page(door: socket.socket, pass_on: "Callable[[socket.socket], None]", path: str) -> None:
+def _serve_ui(door: socket.socket, pass_on: "Callable[[socket.socket], None]", path: str) -> None:
     """Print the page's address, and bring browsers there until Ctrl-C: each connection goes through SSH."""
     print(f"http://localhost:{door.getsockname()[1]}/{path} is the page, until you press Ctrl-C.", flush=True)
     while True:

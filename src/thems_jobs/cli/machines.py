@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from thems_jobs.cli import running
-from thems_jobs.cli.endings import ASKED
-from thems_jobs.cli.options import AskedAt, shared_options
+from thems_jobs.cli import execute
+from thems_jobs.cli.errors import REPORT_REQUEST
+from thems_jobs.cli.options import AskedAt, add_shared_options
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
     from thems_jobs.core.outcome import Outcome
-    from thems_jobs.core.platform import Platform
-    from thems_jobs.jobs.clients import Clients
+    from thems_jobs.core.schema.platform import Platform
+    from thems_jobs.ops.clients import Clients
 
 EVENT_S = 120.0  # for the report about an event, when it is over
 
@@ -26,7 +26,7 @@ template = typer.Typer(
 
 
 @app.command(epilog="Example: thems-jobs provision web --replace shop-web-2 --plan")
-@shared_options()
+@add_shared_options()
 def provision(
     invocation: Invocation,
     tiers: Annotated[list[str] | None, typer.Argument(help="The tiers to provision; all if none is named.")] = None,
@@ -36,13 +36,13 @@ def provision(
     avoid: Annotated[str, typer.Option(metavar="NODE", help="Create no machine on this Proxmox node.")] = "",
 ) -> None:
     """Bring the platform or some tiers to the declared state."""
-    from thems_jobs.cli.parameters import in_words_of
+    from thems_jobs.cli.parameters import format_form_errors
     from thems_jobs.jobs import provision as job
 
-    platform = running.platform_of(invocation)
+    platform = execute.platform_of(invocation)
     wanted = job.Parameters(tuple(tiers or ()), tuple(replace or ()), avoid)
-    running.stop_on(in_words_of(ASKED.form, job.mistakes(platform, wanted)))
-    running.carry_out(platform, lambda clients: job.job(platform, wanted, clients), invocation)
+    execute.raise_usage_errors(format_form_errors(REPORT_REQUEST.form, job.validate(platform, wanted)))
+    execute.execute_job(platform, lambda clients: job.job(platform, wanted, clients), invocation)
 
 
 SCALE_EXAMPLES = """
@@ -64,7 +64,7 @@ Where claims overlap, the larger number counts, so nobody can take away what som
 
 
 @app.command(epilog=SCALE_EXAMPLES)
-@shared_options()
+@add_shared_options()
 def scale(
     invocation: Invocation,
     tier: Annotated[
@@ -87,18 +87,20 @@ def scale(
     """Claim capacity for an event, or change or end a claim."""
     import time
 
-    from thems_jobs.cli.parameters import Asked, read_scale
-    from thems_jobs.core.times import iso
+    from thems_jobs.cli.parameters import ScaleOptions, read_scale
+    from thems_jobs.core.times import format_local_iso
     from thems_jobs.jobs import scale as job
 
-    platform = running.platform_of(invocation)
+    platform = execute.platform_of(invocation)
     asked_at = (asked_at_ms or 0) / 1000
-    asked = Asked(tuple(tier or ()), until, event, reason, extend, end, expire, calendar, asked_at, ASKED.form)
+    asked = ScaleOptions(
+        tuple(tier or ()), until, event, reason, extend, end, expire, calendar, asked_at, REPORT_REQUEST.form
+    )
     wanted = read_scale(platform, asked, invocation.started_by, time.time())
     invocation = dataclasses.replace(invocation, reason=reason)
     if wanted.until:
-        invocation = invocation.meaning("--until", iso(wanted.until, platform.time_zone))
-    running.carry_out(
+        invocation = invocation.pin_option("--until", format_local_iso(wanted.until, platform.time_zone))
+    execute.execute_job(
         platform, lambda clients: job.job(platform, wanted, clients), invocation, scheduled=expire or bool(calendar),
         then=partial(_with_events, platform, invocation.report_dir),
     )  # fmt: skip
@@ -108,24 +110,31 @@ def _with_events(platform: "Platform", folder: Path | None, clients: "Clients", 
     """Given how a run ended, return it with what each event was like that is over now, and write a page about it."""
     import logging
 
-    from thems_jobs.clock import detached
-    from thems_jobs.core.day import event_lines
+    from thems_jobs.clock import run_detached
+    from thems_jobs.core.daily_report import build_event_entries
     from thems_jobs.errors import ThemsError
-    from thems_jobs.jobs.daily_report import look_at_event, mail
-    from thems_jobs.shown import day as page
+    from thems_jobs.jobs.daily_report import collect_event_report, send_report
+    from thems_jobs.output import daily_report as page
 
-    over = [line["event"] for line in event_lines(outcome) if line["phase"] == "over"] if platform.logs else []
+    over = [line["event"] for line in build_event_entries(outcome) if line["phase"] == "over"] if platform.logs else []
     for event in over:
         try:
-            seen = detached(partial(look_at_event, platform, clients, event, outcome.ended_at)).result(EVENT_S)
+            seen = run_detached(partial(collect_event_report, platform, clients, event, outcome.ended_at)).result(
+                EVENT_S
+            )
             if seen is None:
                 continue
-            said, shown = page.in_words(seen.day, platform.time_zone), page.view(seen.day, seen.earlier, platform)
+            said, shown = (
+                page.format_summary(seen.day, platform.time_zone),
+                page.build_context(seen.day, seen.earlier, platform),
+            )
             if folder:
                 page.write_day(shown, folder, f"event-{event}")
                 outcome = dataclasses.replace(outcome, pages=(*outcome.pages, f"event-{event}.html"))
             outcome = dataclasses.replace(outcome, message=f"{outcome.message} {said} {shown['used']}")
-            why = detached(partial(mail, platform, clients, said, page.as_mail(shown, ""))).result(EVENT_S)
+            why = run_detached(partial(send_report, platform, clients, said, page.render_email(shown, ""))).result(
+                EVENT_S
+            )
         except (ThemsError, OSError) as error:  # TimeoutError is one, too
             why = str(error) or "no answer in time."
         if why:
@@ -134,7 +143,7 @@ def _with_events(platform: "Platform", folder: Path | None, clients: "Clients", 
 
 
 @app.command("make-ready", epilog="Example: thems-jobs make-ready --calendar events.yaml --plan")
-@shared_options()
+@add_shared_options()
 def make_ready(
     invocation: Invocation,
     calendar: Annotated[
@@ -148,17 +157,17 @@ def make_ready(
     """Make the machines that wait, switched off, until an event or a failure needs them."""
     import time
 
-    from thems_jobs.cli.parameters import Asked, read_scale
-    from thems_jobs.jobs import make_ready as job
+    from thems_jobs.cli.parameters import ScaleOptions, read_scale
+    from thems_jobs.jobs import warm_pool as job
 
-    platform = running.platform_of(invocation)
-    asked = Asked(calendar=calendar) if calendar else None
+    platform = execute.platform_of(invocation)
+    asked = ScaleOptions(calendar=calendar) if calendar else None
     events = read_scale(platform, asked, invocation.started_by, time.time()).calendar if asked else None
-    running.carry_out(platform, partial(job.job, platform, events or ()), invocation, scheduled=scheduled)
+    execute.execute_job(platform, partial(job.job, platform, events or ()), invocation, scheduled=scheduled)
 
 
 @template.command("build", epilog="Example: thems-jobs template build web db --plan")
-@shared_options()
+@add_shared_options()
 def template_build(
     invocation: Invocation,
     tiers: Annotated[
@@ -171,14 +180,14 @@ def template_build(
 
     from thems_jobs.jobs import template_build as job
 
-    platform = running.platform_of(invocation)
+    platform = execute.platform_of(invocation)
     wanted = job.Parameters(tuple(tiers or ()), time.time() if anew else None)
-    running.stop_on(job.mistakes(platform, wanted))
-    running.carry_out(platform, lambda clients: job.job(platform, wanted, clients), invocation)
+    execute.raise_usage_errors(job.validate(platform, wanted))
+    execute.execute_job(platform, lambda clients: job.job(platform, wanted, clients), invocation)
 
 
 @app.command("os-upgrade", epilog="Example: thems-jobs os-upgrade web --plan")
-@shared_options()
+@add_shared_options()
 def os_upgrade(
     invocation: Invocation,
     tiers: Annotated[
@@ -200,20 +209,20 @@ def os_upgrade(
     """Install pending OS upgrades, on one machine first, which is compared with the others."""
     import time
 
-    from thems_jobs.cli.parameters import Asked, read_os_upgrade
+    from thems_jobs.cli.parameters import ScaleOptions, read_os_upgrade
     from thems_jobs.jobs import os_upgrade as job
     from thems_jobs.jobs import template_build
 
-    platform = running.platform_of(invocation)
-    asked = Asked((), until, calendar=calendar, at=(asked_at_ms or 0) / 1000, form=ASKED.form)
+    platform = execute.platform_of(invocation)
+    asked = ScaleOptions((), until, calendar=calendar, at=(asked_at_ms or 0) / 1000, form=REPORT_REQUEST.form)
     wanted = read_os_upgrade(platform, tiers or (), only or (), nightly, asked, time.time())
-    builds = template_build.Parameters(tuple(job.tiers_of(platform, wanted)), for_upgrade=True)
+    builds = template_build.Parameters(tuple(job.order_tiers(platform, wanted)), for_upgrade=True)
     first = [partial(template_build.job, platform, builds)] if builds.tiers else []
-    running.carry_out(platform, partial(job.job, platform, wanted), invocation, scheduled=nightly, first=first)
+    execute.execute_job(platform, partial(job.job, platform, wanted), invocation, scheduled=nightly, first=first)
 
 
 @app.command("os-rollback", epilog="Example: thems-jobs os-rollback web --plan")
-@shared_options()
+@add_shared_options()
 def os_rollback(
     invocation: Invocation,
     tiers: Annotated[
@@ -222,10 +231,10 @@ def os_rollback(
     ] = None,
 ) -> None:
     """Go back to the machines from before the last OS upgrade."""
-    from thems_jobs.cli.parameters import in_words_of
+    from thems_jobs.cli.parameters import format_form_errors
     from thems_jobs.jobs import os_rollback as job
 
-    platform = running.platform_of(invocation)
+    platform = execute.platform_of(invocation)
     wanted = job.Parameters(tuple(tiers or ()))
-    running.stop_on(in_words_of(ASKED.form, job.mistakes(platform, wanted)))
-    running.carry_out(platform, partial(job.job, platform, wanted), invocation)
+    execute.raise_usage_errors(format_form_errors(REPORT_REQUEST.form, job.validate(platform, wanted)))
+    execute.execute_job(platform, partial(job.job, platform, wanted), invocation)

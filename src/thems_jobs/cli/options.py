@@ -9,24 +9,24 @@ from typing import Annotated, Any, Concatenate
 
 import typer
 
-from thems_jobs.cli.endings import ASKED
+from thems_jobs.cli.errors import REPORT_REQUEST
 from thems_jobs.run.invocation import Invocation
 
 AskedAt = Annotated[
     int | None, typer.Option(envvar="THEMS_ASKED_AT_MS", hidden=True, help="When this was asked for, in unix ms.")
 ]
-OF_ONE_BUILD = ("report_dir", "started_by", "approved_by")  # left out where the command is shown to be run again
+PER_BUILD_OPTIONS = ("report_dir", "started_by", "approved_by")  # left out where the command is shown to be run again
 
 
-def shared_options(*names: str) -> Callable[[Callable[Concatenate[Invocation, ...], None]], Callable[..., None]]:
+def add_shared_options(*names: str) -> Callable[[Callable[Concatenate[Invocation, ...], None]], Callable[..., None]]:
     """Give a command the options that `invoked` declares, or only those named. Its first argument is the Invocation."""
-    declared = signature(invoked).parameters
+    declared = signature(build_invocation).parameters
     shared = [declared[name] for name in names or declared]
 
     def extend(command: Callable[Concatenate[Invocation, ...], None]) -> Callable[..., None]:
         @wraps(command)
         def extended(**values: Any) -> None:
-            invocation = invoked(**{option.name: values.pop(option.name) for option in shared})
+            invocation = build_invocation(**{option.name: values.pop(option.name) for option in shared})
             command(invocation, **values)
 
         _, *own = signature(command).parameters.values()
@@ -38,7 +38,7 @@ def shared_options(*names: str) -> Callable[[Callable[Concatenate[Invocation, ..
 
 def _take_parameters(ctx: typer.Context, path: Path | None) -> Path | None:
     """Given a parameter file, use its values for options that are not on the command line."""
-    ASKED.options, ASKED.form = {}, {}
+    REPORT_REQUEST.options, REPORT_REQUEST.form = {}, {}
     if path is None or ctx.resilient_parsing:
         return path
     from thems_jobs.cli.parameters import read_parameters
@@ -49,12 +49,14 @@ def _take_parameters(ctx: typer.Context, path: Path | None) -> Path | None:
             long = [option.removeprefix("--") for option in parameter.opts if option.startswith("--")]
             known[(long or [parameter.name])[0]] = parameter.name
             options[parameter.name] = f"--{long[0]}" if long else ""
-    ctx.default_map, ASKED.form = read_parameters(path, known)
-    ASKED.options = {options[name]: value for name, value in ctx.default_map.items() if name not in OF_ONE_BUILD}
+    ctx.default_map, REPORT_REQUEST.form = read_parameters(path, known)
+    REPORT_REQUEST.options = {
+        options[name]: value for name, value in ctx.default_map.items() if name not in PER_BUILD_OPTIONS
+    }
     return path
 
 
-def invoked(
+def build_invocation(
     platform_file: Annotated[
         Path | None, typer.Option("--platform", envvar="THEMS_PLATFORM", metavar="FILE", help="The platform file.")
     ] = None,
@@ -85,14 +87,14 @@ def invoked(
     ] = None,
 ) -> Invocation:
     """Given the options that commands share, return them as one value."""
-    from thems_jobs.run.host import NAME_LIMIT, who
+    from thems_jobs.run.host import NAME_LIMIT, identify_user
 
-    ASKED.report_dir = report_dir
+    REPORT_REQUEST.report_dir = report_dir
     invocation = Invocation(
         tuple(sys.argv[1:]), plan, yes, expect_plan, detailed_exitcode, as_json, report_dir,
-        (started_by or who())[:NAME_LIMIT], platform_file=platform_file,
+        (started_by or identify_user())[:NAME_LIMIT], platform_file=platform_file,
         approved_by=approved_by[:NAME_LIMIT],
     )  # fmt: skip
-    invocation = invocation.written_out(ASKED.options)
-    ASKED.command = invocation.command
+    invocation = invocation.inline_parameters(REPORT_REQUEST.options)
+    REPORT_REQUEST.command = invocation.command
     return invocation

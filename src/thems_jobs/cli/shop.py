@@ -8,15 +8,15 @@ from typing import Annotated
 
 import typer
 
-from thems_jobs.cli import endings, running
-from thems_jobs.cli.options import shared_options
+from thems_jobs.cli import errors, execute
+from thems_jobs.cli.options import add_shared_options
 from thems_jobs.run.invocation import Invocation
 
 app = typer.Typer(rich_markup_mode=None)
 
 
 @app.command("wordpress-update", epilog="Example: thems-jobs wordpress-update --plan")
-@shared_options()
+@add_shared_options()
 def wordpress_update(
     invocation: Invocation,
     anew: Annotated[
@@ -35,34 +35,34 @@ def wordpress_update(
     """Bring WordPress, plugins and themes to what the site's list in git says. The first run installs the shop."""
     from thems_jobs.jobs import wordpress_update as job
 
-    platform = running.platform_of(invocation)
+    platform = execute.platform_of(invocation)
     if hourly and platform.shop is None:
-        running.rest(platform, invocation, job.mistakes(platform))
-    running.stop_on(job.mistakes(platform))
-    delivered = running.record_of(platform).delivered
+        execute.skip_unconfigured(platform, invocation, job.validate(platform))
+    execute.raise_usage_errors(job.validate(platform))
+    delivered = execute.fetch_record(platform).delivered
     wanted = replace(
         job.prepare(platform, delivered, anew, partial(typer.echo, err=True)),
         hourly=hourly,
         looks_right=looks_right,
         untried=untried,
     )
-    running.carry_out(platform, partial(job.job, platform, wanted), invocation, scheduled=hourly)
+    execute.execute_job(platform, partial(job.job, platform, wanted), invocation, scheduled=hourly)
 
 
 @app.command("wordpress-rollback", epilog="Example: thems-jobs wordpress-rollback --plan")
-@shared_options()
+@add_shared_options()
 def wordpress_rollback(invocation: Invocation) -> None:
     """Give all visitors the release from before the last update."""
     from thems_jobs.jobs import wordpress_rollback as job
     from thems_jobs.jobs import wordpress_update
 
-    platform = running.platform_of(invocation)
-    running.stop_on(wordpress_update.mistakes(platform))
-    running.carry_out(platform, partial(job.job, platform), invocation)
+    platform = execute.platform_of(invocation)
+    execute.raise_usage_errors(wordpress_update.validate(platform))
+    execute.execute_job(platform, partial(job.job, platform), invocation)
 
 
 @app.command(epilog="Example: thems-jobs certificate --plan")
-@shared_options()
+@add_shared_options()
 def certificate(
     invocation: Invocation,
     nightly: Annotated[
@@ -75,15 +75,15 @@ def certificate(
     """
     from thems_jobs.jobs import certificate as job
 
-    platform = running.platform_of(invocation)
-    if nightly and (without := job.mistakes(platform)):
-        running.rest(platform, invocation, without)
-    running.stop_on(job.mistakes(platform))
-    running.carry_out(platform, partial(job.job, platform), invocation, scheduled=nightly)
+    platform = execute.platform_of(invocation)
+    if nightly and (without := job.validate(platform)):
+        execute.skip_unconfigured(platform, invocation, without)
+    execute.raise_usage_errors(job.validate(platform))
+    execute.execute_job(platform, partial(job.job, platform), invocation, scheduled=nightly)
 
 
 @app.command(epilog="Example: thems-jobs forget /wp-content/uploads/2026/12/hat.jpg")
-@shared_options("platform_file", "plan", "yes", "as_json")
+@add_shared_options("platform_file", "plan", "yes", "as_json")
 def forget(
     invocation: Invocation,
     paths: Annotated[
@@ -94,22 +94,22 @@ def forget(
 
     Old versions of a picture are removed, too, so nobody can bring it back.
     """
-    from thems_jobs.jobs import forget as job
-    from thems_jobs.shown import gone as shown
+    from thems_jobs.jobs import purge as job
+    from thems_jobs.output import purge as shown
 
-    platform = running.platform_of(invocation)
+    platform = execute.platform_of(invocation)
     wanted = job.read(platform, paths)
-    console = endings.console_on(sys.stderr if invocation.as_json else sys.stdout)
-    with running.opened_clients(platform) as (clients, _):
-        found = job.look(platform, wanted)
-        console.print(shown.found_view(found.wanted, found.versions), soft_wrap=True)
+    console = errors.create_console(sys.stderr if invocation.as_json else sys.stdout)
+    with execute.opened_clients(platform) as (clients, _):
+        found = job.find_versions(platform, wanted)
+        console.print(shown.render_targets(found.wanted, found.versions), soft_wrap=True)
         if invocation.plan_only:
             return
         if not invocation.yes and not (sys.stdin.isatty() and typer.confirm("Remove this for ever?", err=True)):
             print("Nothing was changed. To do it without a question: --yes", file=sys.stderr)
-            raise typer.Exit(endings.REFUSED)
-        answers = job.forget(platform, clients, found)
+            raise typer.Exit(errors.REFUSED)
+        answers = job.purge(platform, clients, found)
     if invocation.as_json:
         print(json.dumps([asdict(answer) for answer in answers], indent=2))
-    console.print(shown.answers_view(answers), soft_wrap=True)
-    raise typer.Exit(shown.code_of(answers))
+    console.print(shown.render_results(answers), soft_wrap=True)
+    raise typer.Exit(shown.choose_exit_code(answers))

@@ -5,15 +5,15 @@ from typing import Annotated
 
 import typer
 
-from thems_jobs.cli import running
-from thems_jobs.cli.options import shared_options
+from thems_jobs.cli import execute
+from thems_jobs.cli.options import add_shared_options
 from thems_jobs.run.invocation import Invocation
 
 app = typer.Typer(rich_markup_mode=None)
 
 
 @app.command("store-copy", epilog="Example: thems-jobs store-copy")
-@shared_options("platform_file", "as_json", "report_dir", "started_by", "parameters")
+@add_shared_options("platform_file", "as_json", "report_dir", "started_by", "parameters")
 def store_copy(
     invocation: Invocation,
     lately: Annotated[
@@ -28,24 +28,24 @@ def store_copy(
     ] = False,
 ) -> None:
     """Bring the copy of the object store in another place up to date, and say whether it is whole."""
-    from thems_jobs.clock import Stopped, answer_of
-    from thems_jobs.core.copying import Ending
-    from thems_jobs.core.outcome import Exit
-    from thems_jobs.jobs import store_copy as job
+    from thems_jobs.clock import Stopped, call_interruptibly
+    from thems_jobs.core.outcome import ExitCode
+    from thems_jobs.core.replication import ReplicationResult
+    from thems_jobs.jobs import store_replicate as job
 
-    platform, wanted = running.platform_of(invocation), job.Parameters(lately, back, delete)
-    if lately and (without := job.mistakes(platform)):
-        running.rest(platform, invocation, without)
-    running.stop_on(job.mistakes(platform, wanted))
+    platform, wanted = execute.platform_of(invocation), job.Parameters(lately, back, delete)
+    if lately and (without := job.validate(platform)):
+        execute.skip_unconfigured(platform, invocation, without)
+    execute.raise_usage_errors(job.validate(platform, wanted))
     if invocation.report_dir:
-        running.make_report_dir(invocation.report_dir)
-    with running.opened_clients(platform) as (clients, clock), running.stopping_gently(clock):
+        execute.make_report_dir(invocation.report_dir)
+    with execute.opened_clients(platform) as (clients, clock), execute.stop_gracefully(clock):
         started_at = clock.now()
         try:
-            told = answer_of(clock, partial(job.bring, platform, wanted, clock, minutes * 60.0))
+            told = call_interruptibly(clock, partial(job.replicate, platform, wanted, clock, minutes * 60.0))
         except Stopped:
-            told = Ending(Exit.ABORTED, "Aborted on request. The next run copies what is left.")
-        running.end(
+            told = ReplicationResult(ExitCode.ABORTED, "Aborted on request. The next run copies what is left.")
+        execute.exit_with_outcome(
             platform, invocation, told.exit, told.message, clients, started_at=started_at, refusals=told.refusals,
             warnings=told.warnings,
         )  # fmt: skip

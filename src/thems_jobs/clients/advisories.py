@@ -16,42 +16,42 @@ import ijson
 import requests
 import urllib3
 
-from thems_jobs.core.platform import Advisories
-from thems_jobs.core.shop.holes import ANY, Hole, Span
-from thems_jobs.core.shop.site import CORE
+from thems_jobs.config.yaml_loader import read_text
+from thems_jobs.core.schema.platform import VulnerabilityFeedConfig
+from thems_jobs.core.shop.manifest import CORE
+from thems_jobs.core.shop.vulnerabilities import ANY, VersionRange, Vulnerability
 from thems_jobs.errors import Unreachable, expect, parsing_response
-from thems_jobs.files.documents import read_text
 from thems_jobs.tls import create_session
 
 TIMEOUTS_S = (5.0, 60.0)  # to connect, and without any data
-WHOLE_AGAIN_S = 12 * 3600.0  # how often to load it from a server that does not say whether it has changed
+FULL_REFRESH_S = 12 * 3600.0  # how often to load it from a server that does not say whether it has changed
 KEY_LIMIT = 4096  # bytes
 FIELDS = {"core": CORE, "plugin": "plugins/{}", "theme": "themes/{}"}
 
 
-class KnownHoles:
+class VulnerabilityFeed:
     """The holes as they were last loaded, in a folder that may be lost."""
 
-    def __init__(self, place: Advisories, folder: Path) -> None:
+    def __init__(self, place: VulnerabilityFeedConfig, folder: Path) -> None:
         self._place, self._path = place, folder / "holes.jsonl"
 
-    def age_s(self) -> float:
+    def get_age_s(self) -> float:
         """Return for how long the list may be out of date; infinite if there is none."""
         return time.time() - self._path.stat().st_mtime if self._path.exists() else float("inf")
 
-    def of(self, keys: Collection[str]) -> list[Hole]:
+    def find(self, keys: Collection[str]) -> list[Vulnerability]:
         """Return the known holes of these parts."""
         if not self._path.exists():
             return []
         with self._path.open() as lines:
             next(lines)  # what the server called this state of the list
             found = [json.loads(line) for line in lines if line.partition('"')[2].partition('"')[0] in keys]
-        return [Hole(key, title, tuple(Span(**span) for span in spans)) for key, title, spans in found]
+        return [Vulnerability(key, title, tuple(VersionRange(**span) for span in spans)) for key, title, spans in found]
 
-    def renew(self) -> None:
+    def refresh(self) -> None:
         """Load the list if it has changed. Raise Unreachable if that is impossible; the old one stays."""
         mark = self._mark()
-        if not mark and self.age_s() < WHOLE_AGAIN_S:
+        if not mark and self.get_age_s() < FULL_REFRESH_S:
             return
         headers = {"If-None-Match": mark} if mark else {}
         if self._place.key_file:
@@ -65,7 +65,7 @@ class KnownHoles:
                 if answer.status_code == requests.codes.not_modified:
                     os.utime(self._path)
                 else:
-                    self._keep(answer)
+                    self._save(answer)
         except (requests.RequestException, urllib3.exceptions.HTTPError, ijson.JSONError, OSError) as error:
             why = " ".join(str(error).split())[:200]
             raise Unreachable(self._place.url, f"the list of known holes cannot be loaded: {why}.") from error
@@ -76,7 +76,7 @@ class KnownHoles:
         with self._path.open() as lines:
             return str(json.loads(next(lines)))
 
-    def _keep(self, answer: requests.Response) -> None:
+    def _save(self, answer: requests.Response) -> None:
         self._path.parent.mkdir(parents=True, exist_ok=True)
         new = self._path.with_suffix(".new")
         answer.raw.decode_content = True
@@ -87,22 +87,22 @@ class KnownHoles:
             if not body.peek().lstrip().startswith(b"{"):  # null or a list would count as "no vulnerabilities"
                 raise TypeError("expected a JSON object")
             for _, record in ijson.kvitems(body, ""):
-                for hole in _holes(record):
+                for hole in _parse_vulnerabilities(record):
                     spans = [asdict(span) for span in hole.spans]
                     file.write(json.dumps([hole.key, hole.title, spans]) + "\n")
         new.replace(self._path)
 
 
-def _holes(record: Mapping[str, Any]) -> Iterator[Hole]:
+def _parse_vulnerabilities(record: Mapping[str, Any]) -> Iterator[Vulnerability]:
     """Given one record, return the hole in each part that it names."""
     title = " ".join(str(word) for word in (record.get("cve"), record["title"]) if word)
     for software in record["software"]:
         spans = tuple(
-            Span(
+            VersionRange(
                 str(span.get("from_version") or ANY), str(span.get("to_version") or ANY),
                 not span.get("from_inclusive", True), not span.get("to_inclusive", True),
             )
             for span in software["affected_versions"].values()
         )  # fmt: skip
         if software["type"] in FIELDS and not record.get("informational"):
-            yield Hole(FIELDS[software["type"]].format(expect(software["slug"], str)), title, spans)
+            yield Vulnerability(FIELDS[software["type"]].format(expect(software["slug"], str)), title, spans)

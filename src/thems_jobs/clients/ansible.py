@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from thems_jobs import resources
-from thems_jobs.private_folder import PrivateFolder
+from thems_jobs.tempdir import PrivateTempDir
 
 if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
@@ -29,14 +29,14 @@ POLL_S = 0.5  # how often ansible-runner asks whether to continue
 KILL_AFTER_S = 3.0  # from SIGTERM to SIGKILL; jobs must end within 5 s of being told to
 CONNECT_TIMEOUT_S = 10
 PYTHON_TIMEOUT_S = 60  # to connect and start Python there, which takes a busy machine a while
-SAID_LIMIT = 500  # how many characters of a failed task's output to pass on, from the end
+MESSAGE_LIMIT = 500  # how many characters of a failed task's output to pass on, from the end
 # What a failed `raw` task says when its reason is in stdout, as with mitogen (findings/mitogen-hides-errors.sh).
-SAYS_NOTHING = re.compile(r"Shared connection to \S+ closed\.|^non-zero return code$")
-HIDDEN = "********"
+NOISE_LINE = re.compile(r"Shared connection to \S+ closed\.|^non-zero return code$")
+REDACTED = "********"
 SECRET_LENGTH = 6  # characters; shorter lines would match everywhere
 # Playbooks with dozens of tasks, which take a quarter of the processor time with mitogen. Others have a few, and gain
 # nothing. Ansible means to drop such strategies in version 2.23: then remove this, and baking takes its old time.
-LONG = ("bake.yml", "edge.yml")
+LONG_PLAYBOOKS = ("bake.yml", "edge.yml")
 LOG_S = 2.0  # how long to wait for the log after a playbook has ended
 
 
@@ -76,7 +76,7 @@ class Ansible:
         return self.play("restart.yml", hosts, {})
 
     @property
-    def where_its_log_is(self) -> str:
+    def log_hint(self) -> str:
         """Return a sentence that says where to find out why a playbook failed."""
         if self._logs:
             return "Ansible's log is beside the report: ansible-….log."
@@ -92,13 +92,15 @@ class Ansible:
         """Run a playbook on machines; return errors by name. Its output goes into its own log file."""
         if not hosts or self._cancelled.is_set():
             return dict.fromkeys(hosts, "cancelled")
-        self._ssh.know(dict(hosts.values()))
+        self._ssh.trust_host_keys(dict(hosts.values()))
         name = f"ansible-{Path(playbook).stem}-{next(self._numbers)}.log"
         log = _Log(self._logs / name if self._logs else Path(os.devnull))
         # ansible-runner writes the whole environment into its folder, so that is private, and removed afterwards.
-        with PrivateFolder() as folder:
+        with PrivateTempDir() as folder:
             try:
-                return self._run(folder.path, playbook, hosts, variables, log, long or Path(playbook).name in LONG)
+                return self._run(
+                    folder.path, playbook, hosts, variables, log, long or Path(playbook).name in LONG_PLAYBOOKS
+                )
             finally:
                 log.close()
 
@@ -117,10 +119,10 @@ class Ansible:
         inventory.write_text(json.dumps(self._inventory(hosts, variables)))
         results = _Results(log, _secrets_in(variables))
         _write_wrapper(folder)
-        watch = _Watch(folder / "pid", self._cancelled, time.monotonic() + self._limit_s)
+        watch = _Watchdog(folder / "pid", self._cancelled, time.monotonic() + self._limit_s)
         ansible_runner.run(
             private_data_dir=str(folder),
-            playbook=str(resources.path("ansible", playbook)),
+            playbook=str(resources.find_resource("ansible", playbook)),
             inventory=str(inventory),
             envvars={**self._environment(folder, len(hosts)), **(_quick_strategy() if long else {})},
             settings={"pexpect_timeout": POLL_S},
@@ -145,7 +147,7 @@ class Ansible:
 
     def _environment(self, folder: Path, host_count: int) -> dict[str, str]:
         return {
-            "ANSIBLE_CONFIG": str(resources.path("ansible", "ansible.cfg")),
+            "ANSIBLE_CONFIG": str(resources.find_resource("ansible", "ansible.cfg")),
             "ANSIBLE_FORKS": str(min(FORKS, host_count)),
             "ANSIBLE_HOME": str(folder / "home"),
             "ANSIBLE_HOST_KEY_CHECKING": "True",  # ansible-runner would disable it
@@ -205,7 +207,7 @@ class _Results:
         kind = event.get("event")
         if kind in ("runner_on_failed", "runner_on_unreachable") and not data.get("ignore_errors"):
             what = "cannot be reached" if kind == "runner_on_unreachable" else f"task {data.get('task')!r} failed"
-            said = self._without_secrets(_message(data.get("res", {})))[-SAID_LIMIT:]
+            said = self._without_secrets(_message(data.get("res", {})))[-MESSAGE_LIMIT:]
             self._complaints[data["host"]] = f"{what}: {said}"
         elif kind == "playbook_on_stats":
             self._unwell = {*data.get("failures", {}), *data.get("dark", {})}
@@ -213,7 +215,7 @@ class _Results:
 
     def _without_secrets(self, text: str) -> str:
         for secret in self._secrets:
-            text = text.replace(secret, HIDDEN)
+            text = text.replace(secret, REDACTED)
         return text
 
     def errors(self, hosts: Mapping[str, object], verdict: str) -> dict[str, str]:
@@ -224,7 +226,7 @@ class _Results:
         return {name: self._complaints.get(name, "failed, see the log") for name in hosts if name in self._unwell}
 
 
-class _Watch:
+class _Watchdog:
     """Ends Ansible in time. Its workers have their own process groups, and end only if Ansible itself gets a SIGTERM.
 
     ansible-runner would send SIGKILL to Ansible's group alone, and leave the workers and their ssh behind.
@@ -289,6 +291,6 @@ def _write_wrapper(folder: Path) -> None:
 def _message(result: Mapping[str, Any]) -> str:
     """Given a task's result, return the shortest text that explains the failure."""
     for key in ("stderr", "msg", "module_stderr", "stdout"):
-        if text := SAYS_NOTHING.sub("", str(result.get(key, ""))).strip():
+        if text := NOISE_LINE.sub("", str(result.get(key, ""))).strip():
             return text
     return f"exit code {result['rc']}" if "rc" in result else "no message"

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 from urllib.parse import urljoin, urlsplit
 
-from thems_jobs.errors import EffectFailed
+from thems_jobs.errors import StepFailed
 
 if TYPE_CHECKING:
     from playwright.sync_api import BrowserContext, Page, Route
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 PROGRAMS = ("chromium", "google-chrome")
 PAGE_MS = 60_000.0  # the first pages of a new release take seconds each
 STEP_MS = 30_000.0
-QUIET_MS = 5_000.0  # for what a page asks for after it was loaded
+NETWORK_IDLE_MS = 5_000.0  # for what a page asks for after it was loaded
 UPLOADS = "/wp-content/uploads/"
 REFUSED = "net::ERR_CONNECTION_REFUSED"
-PICTURE = {"type": "jpeg", "quality": 70, "full_page": True, "animations": "disabled"}
+SCREENSHOT_OPTIONS = {"type": "jpeg", "quality": 70, "full_page": True, "animations": "disabled"}
 # Classes of WooCommerce's buttons, in its old and its new pages. Their words differ with the language.
 TO_CART = ".add_to_cart_button"
 TO_CHECKOUT = "a.checkout-button, a.wc-block-cart__submit-button, a.added_to_cart, a.wc-forward"
@@ -33,13 +33,13 @@ PAGES_BETWEEN = 2  # at most, between a product and the checkout: the cart, and 
 NO_ORDER = "no order can be made"
 ORDERED = re.compile(r"order-received|[?&]order=\d+")
 # Who orders, by the names that HTML has for such fields. Most countries have postal codes of five digits.
-PERSON: Mapping[str, str] = {
+TEST_CUSTOMER: Mapping[str, str] = {
     "name": "Ada Trial", "given-name": "Ada", "family-name": "Trial", "email": "trial@example.com",
     "address-line1": "Main Street 1", "postal-code": "10115", "address-level2": "Springfield", "tel": "+1 555 0100",
 }  # fmt: skip
 # Given three pictures of a page, which share of its pixels differs visibly between the first and the last? Squares in
 # which the first two differ do not count: there, the page looks different each time, as where it has a clock.
-DIFFER = """async pictures => {
+DIFF_SCRIPT = """async pictures => {
     const images = await Promise.all(pictures.map(async data => {
         const image = new Image();
         image.src = `data:image/jpeg;base64,${data}`;
@@ -70,7 +70,7 @@ DIFFER = """async pictures => {
 
 
 @dataclass(frozen=True)
-class Seen:
+class PageCapture:
     """A page as a person sees it. `faults`: what its programs complained about, and what could not be loaded.
 
     `again` is its picture after it was loaded once more: what differs there looks different each time.
@@ -82,24 +82,24 @@ class Seen:
 
 
 @dataclass
-class Visit:
+class BrowserSession:
     """One visitor with his cookies."""
 
     context: BrowserContext
     site: str
     faults: set[str] = field(default_factory=set)
 
-    def look(self, path: str, twice: bool = False) -> Seen:
+    def capture(self, path: str, twice: bool = False) -> PageCapture:
         """Open a page, perhaps `twice`, and return what a person sees of it."""
         self.faults.clear()
         page = self._open(path)
         try:
-            seen = self._seen(page)
+            seen = self._capture_page(page)
         finally:
             page.close()
-        return replace(seen, again=self.look(path).picture) if twice else seen
+        return replace(seen, again=self.capture(path).picture) if twice else seen
 
-    def order(self, by_payu: bool = False) -> Seen:
+    def place_order(self, by_payu: bool = False) -> PageCapture:
         """Put something into the cart and order it, perhaps paid through PayU.
 
         If that is impossible, a fault says how far it went.
@@ -115,7 +115,7 @@ class Visit:
                 if not page.locator(CHECKOUT).count():
                     page.goto(urljoin(page.url, page.locator(TO_CHECKOUT).first.get_attribute("href") or ""))
             page.locator(TO_ORDER).first.wait_for()
-            for use, value in PERSON.items():
+            for use, value in TEST_CUSTOMER.items():
                 for entry in page.locator(f'input[autocomplete~="{use}"]:visible').all():
                     entry.fill(value)
             if by_payu:
@@ -125,18 +125,18 @@ class Visit:
         except _errors() as error:
             self.faults.add(f"{NO_ORDER}: at {urlsplit(page.url).path}, {_first_line(error)}")
         finally:
-            seen = self._seen(page)
+            seen = self._capture_page(page)
             page.close()
         return seen
 
-    def differ_ratio(self, one: Seen, other: Seen) -> float:
+    def compute_diff_ratio(self, one: PageCapture, other: PageCapture) -> float:
         """Return which share of the pixels of two pages differs visibly, without what looks different each time."""
         if not (one.picture and other.picture):
             return float(one.picture != other.picture)
         page = self.context.new_page()
         try:
             pictures = (one.picture, one.again or one.picture, other.picture)
-            return float(page.evaluate(DIFFER, [b64encode(picture).decode() for picture in pictures]))
+            return float(page.evaluate(DIFF_SCRIPT, [b64encode(picture).decode() for picture in pictures]))
         finally:
             page.close()
 
@@ -144,36 +144,40 @@ class Visit:
         page = self.context.new_page()
         page.set_default_timeout(STEP_MS)
         page.on("pageerror", lambda error: self.faults.add(f"{path}: {error}"))
-        page.on("response", lambda answer: self._note(answer.url, f"answers {answer.status}", answer.status >= 400))
-        page.on("requestfailed", lambda asked: self._note(asked.url, "does not answer", asked.failure == REFUSED))
+        page.on(
+            "response", lambda answer: self._record_fault(answer.url, f"answers {answer.status}", answer.status >= 400)
+        )
+        page.on(
+            "requestfailed", lambda asked: self._record_fault(asked.url, "does not answer", asked.failure == REFUSED)
+        )
         try:
             page.goto(urljoin(self.site, path), timeout=PAGE_MS)
         except _errors() as error:
             self.faults.add(f"{path}: {_first_line(error)}")
         return page
 
-    def _note(self, url: str, said: str, wrong: bool) -> None:
+    def _record_fault(self, url: str, said: str, wrong: bool) -> None:
         if wrong:
             self.faults.add(f"{urlsplit(url).path} {said}")
 
-    def _seen(self, page: Page) -> Seen:
+    def _capture_page(self, page: Page) -> PageCapture:
         with suppress(_errors()):
-            page.wait_for_load_state("networkidle", timeout=QUIET_MS)
+            page.wait_for_load_state("networkidle", timeout=NETWORK_IDLE_MS)
         try:
-            picture = page.screenshot(**PICTURE)  # type: ignore[arg-type]
+            picture = page.screenshot(**SCREENSHOT_OPTIONS)  # type: ignore[arg-type]
         except _errors() as error:
             picture = b""
             self.faults.add(f"{urlsplit(page.url).path} cannot be shown: {_first_line(error)}")
-        return Seen(picture, frozenset(self.faults))
+        return PageCapture(picture, frozenset(self.faults))
 
 
-def is_there() -> bool:
+def is_installed() -> bool:
     """Return whether this machine has a browser."""
     return any(map(shutil.which, PROGRAMS))
 
 
 @contextmanager
-def visit(site: str, machine: str, balancers: str, pictures: str = "") -> Iterator[Visit]:
+def open_browser(site: str, machine: str, balancers: str, pictures: str = "") -> Iterator[BrowserSession]:
     """Open a browser in which the site's address leads to one machine, and all others nowhere. All four are addresses
     as http://HOST.
 
@@ -211,14 +215,14 @@ def visit(site: str, machine: str, balancers: str, pictures: str = "") -> Iterat
             except _errors():  # Jenkins' agents are often containers, or run as root: there, Chromium cannot have one
                 browser = playwright.chromium.launch(executable_path=program, chromium_sandbox=False)
         except _errors() as error:
-            raise EffectFailed(
+            raise StepFailed(
                 program, f"the browser does not start: {_first_line(error)}.",
                 "Install it anew. Without any, releases are tried, but nobody looks at their pages.", "browser-broken",
             ) from error  # fmt: skip
         try:
             context = browser.new_context(viewport={"width": 1200, "height": 900}, ignore_https_errors=True)
             context.route("**/*", answer)
-            yield Visit(context, site)
+            yield BrowserSession(context, site)
         finally:
             browser.close()
 

@@ -7,12 +7,12 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from thems_jobs.errors import EffectFailed, Unreachable
+from thems_jobs.errors import StepFailed, Unreachable
 
 TIMEOUT_S = 300
-PUSHES = 5  # somebody else may push at the same moment
-OUTRUN = re.compile(r"fetch first|non-fast-forward|cannot lock ref|stale info|failed to update ref")
-LEFT = ".lock': File exists"  # a git that was killed has left its lock
+PUSH_ATTEMPTS = 5  # somebody else may push at the same moment
+PUSH_REJECTED = re.compile(r"fetch first|non-fast-forward|cannot lock ref|stale info|failed to update ref")
+STALE_LOCK = ".lock': File exists"  # a git that was killed has left its lock
 AUTHOR = ("-c", "user.name=thems-jobs", "-c", "user.email=thems-jobs@localhost")
 
 
@@ -24,49 +24,53 @@ class Repository:
         login = f"ssh -i {shlex.quote(key_file)} -o IdentitiesOnly=yes -o BatchMode=yes" if key_file else "ssh"
         self._environment = {**os.environ, "GIT_SSH_COMMAND": login, "GIT_TERMINAL_PROMPT": "0", "LC_ALL": "C"}
 
-    def tags(self) -> list[str]:
+    def list_tags(self) -> list[str]:
         """Return its tags. Raise Unreachable if it cannot be asked."""
         self.folder.mkdir(parents=True, exist_ok=True)
-        return re.findall(r"refs/tags/(\S+)$", self._asked("ls-remote", "--tags", "--refs", self.url), re.MULTILINE)
+        return re.findall(
+            r"refs/tags/(\S+)$", self._run_remote("ls-remote", "--tags", "--refs", self.url), re.MULTILINE
+        )
 
     def fetch(self, what: str = "HEAD") -> Path:
         """Bring the folder to a tag, or to what the repository has now; return it. Raise Unreachable."""
         try:
             return self._fetched(what)
         except Unreachable as error:
-            if LEFT not in error.detail:
+            if STALE_LOCK not in error.detail:
                 raise
             shutil.rmtree(self.folder)
             return self._fetched(what)
 
     def _fetched(self, what: str) -> Path:
         self.folder.mkdir(parents=True, exist_ok=True)
-        self._asked("init", "--quiet")
-        self._asked("fetch", "--quiet", "--depth", "1", self.url, what)
-        self._asked("reset", "--quiet", "--hard", "FETCH_HEAD")
-        self._asked("clean", "--quiet", "-ffdx")
+        self._run_remote("init", "--quiet")
+        self._run_remote("fetch", "--quiet", "--depth", "1", self.url, what)
+        self._run_remote("reset", "--quiet", "--hard", "FETCH_HEAD")
+        self._run_remote("clean", "--quiet", "-ffdx")
         return self.folder
 
     def push(self, name: str, text: str, message: str) -> None:
         """Bring one file back, on top of whatever others have pushed meanwhile. Raise Unreachable or EffectFailed."""
-        for _ in range(PUSHES):
+        for _ in range(PUSH_ATTEMPTS):
             self.fetch()
             (self.folder / name).write_text(text)
-            self._asked("add", "--", name)
-            if not self._asked("status", "--porcelain"):
+            self._run_remote("add", "--", name)
+            if not self._run_remote("status", "--porcelain"):
                 return
-            self._asked(*AUTHOR, "commit", "--quiet", "--message", message)
-            branch = re.findall(r"^ref: (\S+)\s+HEAD$", self._asked("ls-remote", "--symref", self.url, "HEAD"), re.M)
+            self._run_remote(*AUTHOR, "commit", "--quiet", "--message", message)
+            branch = re.findall(
+                r"^ref: (\S+)\s+HEAD$", self._run_remote("ls-remote", "--symref", self.url, "HEAD"), re.M
+            )
             done = self._git("push", "--quiet", self.url, f"HEAD:{branch[0] if branch else 'refs/heads/main'}")
             if done.returncode == 0:
                 return
-            if not OUTRUN.search(done.stderr):
+            if not PUSH_REJECTED.search(done.stderr):
                 break
         why = " ".join(done.stderr.split())[-300:]
         remedy = "The account needs to be allowed to push there. Then run the same command again."
-        raise EffectFailed(self.url, f"it did not take {name}: {why}.", remedy, "not-pushed")
+        raise StepFailed(self.url, f"it did not take {name}: {why}.", remedy, "not-pushed")
 
-    def _asked(self, *command: str) -> str:
+    def _run_remote(self, *command: str) -> str:
         done = self._git(*command)
         if done.returncode:
             why = " ".join(done.stderr.split())[-300:] or f"git {command[0]} failed"

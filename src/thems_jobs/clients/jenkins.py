@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urljoin, urlsplit
 
+import jenkins
 import requests
 from tenacity import Retrying, retry_if_exception_type, stop_after_attempt, wait_exponential
 
-import jenkins
 from thems_jobs.errors import (
-    EffectFailed,
     Refused,
+    StepFailed,
     ThemsError,
     Transient,
     Unreachable,
@@ -37,7 +37,7 @@ READ_PAUSE = wait_exponential(multiplier=0.3, max=3)
 
 CONNECT_S = 5.0  # to open a connection, TLS included
 TIMEOUT_S = 30.0  # for an answer; garbage collection can pause a busy controller for seconds
-SAID_LIMIT = 200  # how many characters of Jenkins' message to pass on
+MESSAGE_LIMIT = 200  # how many characters of Jenkins' message to pass on
 WHO_AM_I = "/me/api/json"  # its answer always has the header X-Jenkins; answers about a config.xml never do
 
 # The page that lists a user's API tokens; no part of the API does. Dates are as the asked language writes them.
@@ -77,20 +77,20 @@ class Jenkins:
         self, url: str, user: str, token: str, ca_file: Path | None = None, timeout_s: float = TIMEOUT_S
     ) -> None:
         """Given its URL and our user, connect only when first used. Raise UsageError if the URL is invalid."""
-        self.url, self._user = _checked(url), user
+        self.url, self._user = _normalize_url(url), user
         self._api = jenkins.Jenkins(self.url, user, token, timeout=(min(CONNECT_S, timeout_s), timeout_s))
         session = self._api._session
         session.trust_env = False  # no proxy, no other CA, no .netrc
         session.mount("https://", TlsAdapter(create_context(ca_file)))  # regardless of PYTHONHTTPSVERIFY
         session.hooks["response"].append(self._inspect)
 
-    def user_id(self) -> str:
+    def fetch_user_id(self) -> str:
         """Return our user id in Jenkins; a first request that shows whether Jenkins is there and accepts us."""
         found = self._read("", self._api.get_whoami)
         with parsing_response(self.url, f"GET {WHO_AM_I}"):
             return expect(found.get("id", ""), str)
 
-    def token_ends(self) -> dict[str, float]:
+    def fetch_token_expiries(self) -> dict[str, float]:
         """Return when our user's API tokens end, by name, in unix seconds.
 
         New versions give a token 30 days unless somebody chooses otherwise. Older ones tell nothing.
@@ -102,7 +102,7 @@ class Jenkins:
             return {}
         return {name: datetime(day.year, day.month, day.day, tzinfo=UTC).timestamp() for name, day in ends.items()}
 
-    def jobs_in(self, folder: str) -> list[str] | None:
+    def list_jobs(self, folder: str) -> list[str] | None:
         """Given a folder, return the full names of everything in it, or None if there is no such folder."""
         path = "/".join(f"job/{part}" for part in folder.split("/"))
         try:
@@ -112,7 +112,7 @@ class Jenkins:
         with parsing_response(self.url, f"GET /{path}/api/json"):
             return [f"{folder}/{expect(job['name'], str)}" for job in expect(found.get("jobs", []), list)]
 
-    def config(self, name: str) -> str | None:
+    def fetch_config(self, name: str) -> str | None:
         """Given a job's full name, return its config.xml, or None if there is no such job."""
         try:
             text: str = self._read(name, self._api.get_job_config, name)
@@ -141,41 +141,41 @@ class Jenkins:
             stop=stop_after_attempt(READ_ATTEMPTS), wait=READ_PAUSE, reraise=True,
         )  # fmt: skip
         try:
-            return tries(self._ask, name, call, *arguments)
+            return tries(self._request, name, call, *arguments)
         except (_NotSentError, _LostError) as error:
             raise self._unanswered(error) from error
         except Transient as error:
             raise Unreachable(error.subject, error.detail, "Check whether Jenkins is up, or overloaded.") from error
         except _BrokenError as error:
-            raise EffectFailed(name or self.url, str(error), "Jenkins' own log says why.") from error
+            raise StepFailed(name or self.url, str(error), "Jenkins' own log says why.") from error
 
     def _write(self, name: str, call: Callable[..., Any], *arguments: object) -> None:
         """Request a change once; a second time only if Jenkins refused it because of an old crumb."""
         try:
             try:
-                self._ask(name, call, *arguments)
+                self._request(name, call, *arguments)
             except _OldCrumbError:
                 self._api.crumb = None
-                self._ask(name, call, *arguments)
+                self._request(name, call, *arguments)
         except _OldCrumbError as error:
-            raise EffectFailed(name, "Jenkins does not accept the crumbs that it hands out.") from error
+            raise StepFailed(name, "Jenkins does not accept the crumbs that it hands out.") from error
         except _MissingError as error:
-            raise EffectFailed(name, "it, or its folder, does not exist, or is hidden from us.") from error
+            raise StepFailed(name, "it, or its folder, does not exist, or is hidden from us.") from error
         except _NotSentError as error:
             raise self._unanswered(error) from error
         except (_LostError, _BrokenError) as error:  # the second comes from the lookups before and after the change
             raise Transient(name, f"{error} The change may have been made all the same.") from error
 
-    def _ask(self, name: str, call: Callable[..., T], *arguments: object) -> T:
+    def _request(self, name: str, call: Callable[..., T], *arguments: object) -> T:
         """Send one request, and translate every exception of python-jenkins and requests."""
         try:
             return call(*arguments)
         except jenkins.TimeoutException as error:
-            raise _never_came(error) from error
+            raise _classify_failure(error) from error
         except (jenkins.JenkinsException, requests.exceptions.HTTPError) as error:
             raise self._translated(name, error) from error
         except requests.exceptions.RequestException as error:
-            raise _never_came(error) from error
+            raise _classify_failure(error) from error
         except (ValueError, KeyError, TypeError, AttributeError) as error:  # JSON, but not as Jenkins writes it
             raise _not_jenkins(self.url, f"{call.__name__} with something that makes no sense") from error
 
@@ -190,9 +190,9 @@ class Jenkins:
             return (
                 Transient(subject, "it has been created in the meantime.")
                 if taken
-                else EffectFailed(subject, f"{error}.")
+                else StepFailed(subject, f"{error}.")
             )
-        code, said = response.status_code, _said(response)
+        code, said = response.status_code, _extract_message(response)
         if code == 401:
             return Unreachable(
                 self.url, f"it does not accept the API token of {self._user}.",
@@ -213,7 +213,7 @@ class Jenkins:
         if code in (429, 502, 503, 504):
             return Transient(subject, f"Jenkins answers {code}: {said}.")
         hint = " It may exist but be hidden from us: grant Job/Read." if "already exists" in said else ""
-        return EffectFailed(subject, f"Jenkins answers {code}: {said}.{hint}")
+        return StepFailed(subject, f"Jenkins answers {code}: {said}.{hint}")
 
     def _inspect(self, response: requests.Response, **_: object) -> None:
         """Given any answer, make sure that it comes from our Jenkins, and is decoded correctly."""
@@ -240,7 +240,7 @@ class Jenkins:
         return Unreachable(self.url, str(error), "Check whether Jenkins is up, then run the same command again.")
 
 
-def _checked(url: str) -> str:
+def _normalize_url(url: str) -> str:
     """Given a URL, return it with one slash at the end. Raise UsageError if we cannot use it."""
     subject = "--jenkins-url"
     try:
@@ -272,12 +272,12 @@ def _response_of(error: BaseException | None) -> requests.Response | None:
     return None
 
 
-def _said(response: requests.Response) -> str:
+def _extract_message(response: requests.Response) -> str:
     """Given an answer, return Jenkins' message in one line: the header X-Error, or the text of the page."""
     headers: Mapping[str, str] = response.headers
     text = headers.get("X-Error") or re.sub(r"(?s)<(script|style|head)\b.*?</\1>|<[^>]*>", " ", response.text)
     words = " ".join(html.unescape(text).split()).rstrip(".")
-    return words[:SAID_LIMIT] or response.reason or "nothing"
+    return words[:MESSAGE_LIMIT] or response.reason or "nothing"
 
 
 def _not_jenkins(url: str, answer: str, remedy: str = "") -> Unreachable:
@@ -285,7 +285,7 @@ def _not_jenkins(url: str, answer: str, remedy: str = "") -> Unreachable:
     return Unreachable(url, f"it answers {answer}.", remedy, "not-jenkins")
 
 
-def _never_came(error: Exception) -> Exception:
+def _classify_failure(error: Exception) -> Exception:
     """Given why no answer came, return an error that says whether the request may have been carried out."""
     text = str(error)
     if "CERTIFICATE_VERIFY_FAILED" in text:

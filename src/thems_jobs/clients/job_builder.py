@@ -5,7 +5,7 @@ import os
 import warnings
 from pathlib import Path
 
-from thems_jobs.core.jenkins.definitions import Definition, Definitions, mark
+from thems_jobs.core.jenkins.definitions import Definition, Definitions, format_marker
 from thems_jobs.errors import UsageError
 from thems_jobs.resources import find_files
 
@@ -35,13 +35,15 @@ def read_definitions(folder: Path) -> Definitions:
     try:
         root = _render(files[COMMON], files[FOLDER])
     except Exception as error:
-        raise UsageError("wrong-file", str(folder), [f"{FOLDER}.yaml: {_in_words(error, folder)}"], REMEDY) from error
+        raise UsageError(
+            "wrong-file", str(folder), [f"{FOLDER}.yaml: {_format_error(error, folder)}"], REMEDY
+        ) from error
     jobs, broken = list[Definition](), dict[str, str]()
     for source in files.keys() - {COMMON, FOLDER}:
         try:
             job = _render(files[COMMON], files[source])
         except Exception as error:  # whatever the library does with a bad file, carry on with the others
-            broken[source] = _in_words(error, folder)
+            broken[source] = _format_error(error, folder)
             continue
         if job.name == f"{root.name}/{source}":
             jobs.append(job)
@@ -67,7 +69,7 @@ def _render(common: Path, path: Path) -> Definition:
     (job,) = XmlJobGenerator(registry).generateXML(jobs)
     description = job.xml.find("description")
     said = (description.text or "").replace(MAGIC_MANAGE_STRING, "").strip()
-    description.text = f"{said}\n\n{mark(path.stem)}".strip()
+    description.text = f"{said}\n\n{format_marker(path.stem)}".strip()
     for parent in list(job.xml.iter()):
         for field in parent.findall("credentialsId"):
             if not field.text:  # Jenkins would look for a credential without a name, and complain in every build
@@ -75,7 +77,7 @@ def _render(common: Path, path: Path) -> Definition:
     return Definition(job.name, path.stem, job.output().decode())
 
 
-def _in_words(error: Exception, folder: Path) -> str:
+def _format_error(error: Exception, folder: Path) -> str:
     """Given why a file cannot be rendered, return that in one line, without this host's paths."""
     lines = getattr(error, "lines", None) or str(error).splitlines() or [type(error).__name__]
     said = [line for line in lines if line.strip("^ ") and not line.startswith("    ")]  # no excerpts of the file

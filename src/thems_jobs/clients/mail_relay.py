@@ -7,10 +7,10 @@ from thems_jobs.errors import Unreachable
 from thems_jobs.tls import create_context
 
 TIMEOUT_S = 5.0
-ENCRYPTED = 465  # the port where connections are encrypted from the beginning
+SMTPS_PORT = 465  # the port where connections are encrypted from the beginning
 
 
-def try_relay(address: str, user: str = "", password: str = "") -> str:
+def check_relay(address: str, user: str = "", password: str = "") -> str:
     """Given HOST:PORT, and our account if there is one, return what it does. Raise Unreachable if it cannot be used.
 
     With a password, it must encrypt, with a certificate that proves whose it is.
@@ -20,7 +20,7 @@ def try_relay(address: str, user: str = "", password: str = "") -> str:
     if not user:  # as mail servers do among themselves (RFC 7435)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
-        if int(port) == ENCRYPTED:
+        if int(port) == SMTPS_PORT:
             relay: smtplib.SMTP = smtplib.SMTP_SSL(host, int(port), timeout=TIMEOUT_S, context=context)
             encrypts = True
         else:
@@ -28,7 +28,7 @@ def try_relay(address: str, user: str = "", password: str = "") -> str:
             relay.ehlo()
             encrypts = relay.has_extn("starttls") or bool(user)
         with relay:
-            if encrypts and int(port) != ENCRYPTED:
+            if encrypts and int(port) != SMTPS_PORT:
                 relay.starttls(context=context)
             if user:
                 relay.login(user, password)

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from thems_jobs import resources
-from thems_jobs.core.machines.packages import Packages, TemplateList, Update, Upgraded
-from thems_jobs.errors import EffectFailed, Refused, Transient, expect, parsing_response
+from thems_jobs.core.machines.packages import Packages, TemplatePackages, Update, UpgradeResult
+from thems_jobs.errors import Refused, StepFailed, Transient, expect, parsing_response
 
 if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
@@ -36,10 +36,10 @@ class MachinePackages:
 
     def refresh(self, name: str, address: str) -> Packages:
         """Have a machine ask its archive now, then `show`. Raise EffectFailed if the archive does not answer."""
-        self._do(name, address, "refresh", REFRESH_S)
+        self._run(name, address, "refresh", REFRESH_S)
         return self.show(name, address)
 
-    def template(self, name: str, address: str) -> TemplateList:
+    def template(self, name: str, address: str) -> TemplatePackages:
         """Return the packages of the template that a machine was cloned from, or upgraded to since.
 
         Raise Refused if that template was made without a list.
@@ -47,32 +47,32 @@ class MachinePackages:
         with self._calling(name, address, "template", SHOW_S) as told:
             return _list(told)
 
-    def record(self, name: str, address: str, build: str) -> TemplateList:
+    def record(self, name: str, address: str, build: str) -> TemplatePackages:
         """Write the list on a machine that is becoming the template `build`, and return it."""
         with self._calling(name, address, "record", RECORD_S) as told:
             return _list({**told, "build": build})
 
-    def offer(self, name: str, address: str, newer: TemplateList) -> None:
+    def offer(self, name: str, address: str, newer: TemplatePackages) -> None:
         """Have a machine keep the list of a newer template, for itself and its peers.
 
         It gets the current program first: its own may be from a version before there were such lists.
         """
-        program = resources.path("ansible", "roles", "base", "files", "thems-packages").read_text()
+        program = resources.find_resource("ansible", "roles", "base", "files", "thems-packages").read_text()
         answer = self._ssh.run(address, ["sudo", "install", "-m", "755", "/dev/stdin", PROGRAM], program, SHOW_S)
         if answer.code:
-            raise EffectFailed(name, f"{PROGRAM} cannot be replaced: {answer.error.strip()}")
-        self._do(name, address, "offer", SHOW_S, newer.text)
+            raise StepFailed(name, f"{PROGRAM} cannot be replaced: {answer.error.strip()}")
+        self._run(name, address, "offer", SHOW_S, newer.text)
 
-    def offered(self, name: str, address: str) -> TemplateList:
+    def offered(self, name: str, address: str) -> TemplatePackages:
         """Return the list that was offered to a machine last. Raise Refused if there is none."""
         with self._calling(name, address, "offered", SHOW_S) as told:
             return _list(told)
 
-    def prepare(self, name: str, address: str, wanted: TemplateList) -> None:
+    def prepare(self, name: str, address: str, wanted: TemplatePackages) -> None:
         """Have a machine download what `upgrade` will need. Raise Refused if it cannot be upgraded to this list."""
-        self._do(name, address, "prepare", UPGRADE_S, wanted.text)
+        self._run(name, address, "prepare", UPGRADE_S, wanted.text)
 
-    def upgrade(self, name: str, address: str, wanted: TemplateList) -> Upgraded:
+    def upgrade(self, name: str, address: str, wanted: TemplatePackages) -> UpgradeResult:
         """Bring a machine to exactly the packages of a template; do nothing if it has them already.
 
         Raise Refused if that is not possible and nothing was changed, EffectFailed if a package failed: then `revert`
@@ -81,7 +81,7 @@ class MachinePackages:
         with self._calling(name, address, "upgrade", UPGRADE_S, wanted.text) as told:
             return _upgraded(told)
 
-    def revert(self, name: str, address: str) -> Upgraded:
+    def revert(self, name: str, address: str) -> UpgradeResult:
         """Undo a machine's last upgrade; repeating this does nothing more. Raise the same errors as `upgrade`."""
         with self._calling(name, address, "revert", UPGRADE_S) as told:
             return _upgraded(told)
@@ -89,26 +89,26 @@ class MachinePackages:
     @contextmanager
     def _calling(self, name: str, address: str, command: str, timeout_s: float, given: str = "") -> Iterator[Any]:
         """Run a command and yield its JSON. If the block cannot parse that, raise EffectFailed."""
-        told = self._do(name, address, command, timeout_s, given)
-        with parsing_response(name, f"thems-packages {command}", EffectFailed):
+        told = self._run(name, address, command, timeout_s, given)
+        with parsing_response(name, f"thems-packages {command}", StepFailed):
             yield told
 
-    def _do(self, name: str, address: str, command: str, timeout_s: float, given: str = "") -> dict[str, Any]:
+    def _run(self, name: str, address: str, command: str, timeout_s: float, given: str = "") -> dict[str, Any]:
         needs_root = command not in ("show", "template", "offered")
         root = ["sudo"] if needs_root else []
-        code, told = self._ssh.ask(name, address, [*root, PROGRAM, command], given, timeout_s)
+        code, told = self._ssh.run_json(name, address, [*root, PROGRAM, command], given, timeout_s)
         if code == BUSY:
             raise Transient(name, f"{told['error']}.")
         if code == IMPOSSIBLE:
             raise Refused("packages-unchanged", name, f"{told['error']}.")
         if code:
-            raise EffectFailed(name, f"{command} of its packages failed: {told['error']}.", "", "packages-failed")
+            raise StepFailed(name, f"{command} of its packages failed: {told['error']}.", "", "packages-failed")
         return told
 
 
-def _list(told: dict[str, Any]) -> TemplateList:
+def _list(told: dict[str, Any]) -> TemplatePackages:
     versions = {package: str(entry["version"]) for package, entry in told["packages"].items()}
-    return TemplateList(str(told["release"]), versions, json.dumps(told), str(told.get("build", "")))
+    return TemplatePackages(str(told["release"]), versions, json.dumps(told), str(told.get("build", "")))
 
 
 def _packages(told: dict[str, Any]) -> Packages:
@@ -125,6 +125,6 @@ def _parse_update(entry: dict[str, Any]) -> Update:
     )  # fmt: skip
 
 
-def _upgraded(told: dict[str, Any]) -> Upgraded:
+def _upgraded(told: dict[str, Any]) -> UpgradeResult:
     changed = {name: (before, after) for name, (before, after) in told["changed"].items()}
-    return Upgraded(changed, tuple(told["lost"]), tuple(told["set_aside"]), bool(told["restart"]))
+    return UpgradeResult(changed, tuple(told["lost"]), tuple(told["set_aside"]), bool(told["restart"]))

@@ -13,24 +13,24 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any
 
-from thems_jobs.errors import EffectFailed, Refused, Unreachable, UsageError
-from thems_jobs.private_folder import PrivateFolder
+from thems_jobs.errors import Refused, StepFailed, Unreachable, UsageError
+from thems_jobs.tempdir import PrivateTempDir
 
 PORT = 22
 BANNER_TIMEOUT_S = 2.0  # a machine in the same network answers in milliseconds, a missing one never
-KNOCK_S = 0.5  # for one that is booting: short, because others wait meanwhile, and it is tried again
+PROBE_TIMEOUT_S = 0.5  # for one that is booting: short, because others wait meanwhile, and it is tried again
 CONNECT_TIMEOUT_S = 5
 ALIVE_INTERVAL_S = 5  # a dead machine is noticed after two intervals
 # The kernel tries an old hardware address for 5 s, probes it three times, then looks it up again: arp(7).
-FORGETS_S = 10.0
-FORGETS_POLL_S = 0.5
+ARP_EXPIRY_S = 10.0
+ARP_POLL_S = 0.5
 TRIES = 3  # machines that may refuse our key before we give up
 DENIED = "Permission denied"
 PERSIST_S = 60  # an idle connection is closed after this time, even if we are gone
 
 
 @dataclass(frozen=True)
-class Answer:
+class CommandResult:
     """The result of a command: exit code, standard output and standard error."""
 
     code: int
@@ -53,7 +53,7 @@ class Ssh:
         self._keys: dict[str, str] = {}
         self._lock = threading.Lock()
         # A socket's path may have at most 107 bytes, and ssh appends a random suffix, so it cannot be in run_dir.
-        self._sockets = PrivateFolder()
+        self._sockets = PrivateTempDir()
         self.close = weakref.finalize(self, _close_connections, self._sockets)
 
     @property
@@ -97,7 +97,7 @@ class Ssh:
             *old,
         )
 
-    def know(self, keys: Mapping[str, str]) -> None:
+    def trust_host_keys(self, keys: Mapping[str, str]) -> None:
         """Given host keys ("type base64") by address, trust them from now on; a changed key ends the connection.
 
         Raise Unreachable if a key does not look like one, because it came from the machine itself.
@@ -117,7 +117,7 @@ class Ssh:
         for address in changed:
             self._drop(address)
 
-    def answers(self, address: str, connect_s: float = BANNER_TIMEOUT_S) -> bool:
+    def is_reachable(self, address: str, connect_s: float = BANNER_TIMEOUT_S) -> bool:
         """Return whether an SSH server answers at the address; if there is one, it accepts the connection at once."""
         try:
             with socket.create_connection((address, PORT), timeout=connect_s) as connection:
@@ -126,25 +126,27 @@ class Ssh:
         except OSError:
             return False
 
-    def finds(self, address: str) -> bool:
+    def is_reachable_after_arp(self, address: str) -> bool:
         """Return whether an SSH server answers at the address, even if it has only just taken over the address.
 
         Where nobody in this network says that the address is his, a second is enough.
         While this host still tries the old machine's hardware address, silence means nothing. So make the host forget
         it, or, without the right to do so, wait until it has.
         """
-        deadline = time.monotonic() + FORGETS_S
-        if _hardware_address_known(address):
-            _forget_hardware_address(address)
-        found, waited = self.answers(address, BANNER_TIMEOUT_S / 2), False
-        if not found and _hardware_address_known(address) is not False:
-            found = self.answers(address, BANNER_TIMEOUT_S / 2)
-        while not found and _hardware_address_known(address) and time.monotonic() < deadline:
-            time.sleep(FORGETS_POLL_S)
+        deadline = time.monotonic() + ARP_EXPIRY_S
+        if _has_arp_entry(address):
+            _flush_arp_entry(address)
+        found, waited = self.is_reachable(address, BANNER_TIMEOUT_S / 2), False
+        if not found and _has_arp_entry(address) is not False:
+            found = self.is_reachable(address, BANNER_TIMEOUT_S / 2)
+        while not found and _has_arp_entry(address) and time.monotonic() < deadline:
+            time.sleep(ARP_POLL_S)
             waited = True
-        return found or (waited and self.answers(address))
+        return found or (waited and self.is_reachable(address))
 
-    def run(self, address: str, command: Sequence[str], stdin: str | IO[bytes] = "", timeout_s: float = 30.0) -> Answer:
+    def run(
+        self, address: str, command: Sequence[str], stdin: str | IO[bytes] = "", timeout_s: float = 30.0
+    ) -> CommandResult:
         """Run a command on a machine, given text or an open file as input; return its result, whatever the exit code.
 
         Raise Unreachable if the machine does not answer, is not the one we know, or takes longer than timeout_s.
@@ -161,7 +163,7 @@ class Ssh:
             raise Unreachable(address, f"no answer to {command[0]!r} within {timeout_s:g} s.") from None
         if done.returncode == 255:  # ssh's own exit code; none of our commands uses it
             raise Unreachable(address, f"ssh: {_last_line(done.stderr) or 'connection lost'}.")
-        return Answer(done.returncode, done.stdout, done.stderr)
+        return CommandResult(done.returncode, done.stdout, done.stderr)
 
     def log_in(self, addresses: Sequence[str]) -> str:
         """Try some machines until one lets us in; return it, or "" if none answers. Raise Refused if all refuse us.
@@ -184,7 +186,7 @@ class Ssh:
             )  # fmt: skip
         return ""
 
-    def ask(
+    def run_json(
         self, name: str, address: str, command: Sequence[str], given: str | IO[bytes] = "", timeout_s: float = 30.0
     ) -> tuple[int, dict[str, Any]]:
         """Run one of our own programs on a machine; return its exit code and its JSON: {"error": ...} if it failed.
@@ -198,9 +200,9 @@ class Ssh:
                 return answer.code, told
         program, action = [Path(word).name for word in command if word != "sudo"][:2]
         said = (answer.error or answer.output).strip()[:200]
-        raise EffectFailed(name, f"{program} {action} exited with {answer.code}: {said}")
+        raise StepFailed(name, f"{program} {action} exited with {answer.code}: {said}")
 
-    def begin(self, address: str, command: Sequence[str]) -> "subprocess.Popen[bytes]":
+    def spawn(self, address: str, command: Sequence[str]) -> "subprocess.Popen[bytes]":
         """Start a command on a machine whose output is read as it comes; the caller must end it.
 
         Its standard input stays open as long as we live. If it cannot start, raise the same errors as `run`.
@@ -208,18 +210,18 @@ class Ssh:
         arguments = self._arguments(address, command)
         return subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
 
-    def connect(self, address: str, port: int, connection: socket.socket) -> None:
+    def forward(self, address: str, port: int, connection: socket.socket) -> None:
         """Connect somebody to a port that only the machine itself can reach; return when that has ended."""
-        self._pass_on(address, port, connection).wait()
+        self._spawn_forwarder(address, port, connection).wait()
 
-    def way_to(self, address: str, port: int) -> socket.socket:
+    def open_tunnel(self, address: str, port: int) -> socket.socket:
         """Return a connection to a port of a machine that goes through SSH; closing it ends that."""
         ours, theirs = socket.socketpair()
         with theirs:
-            self._pass_on(address, port, theirs)
+            self._spawn_forwarder(address, port, theirs)
         return ours
 
-    def _pass_on(self, address: str, port: int, connection: socket.socket) -> "subprocess.Popen[bytes]":
+    def _spawn_forwarder(self, address: str, port: int, connection: socket.socket) -> "subprocess.Popen[bytes]":
         """Have ssh pass everything on between a connection and a port of the machine's own."""
         *before, login = self._arguments(address, [])[:-2]
         command, ends = [*before, "-W", f"127.0.0.1:{port}", login], connection.fileno()
@@ -246,7 +248,7 @@ def _public_half(key_file: Path) -> str:
     return said.stdout.strip()
 
 
-def _close_connections(sockets: PrivateFolder) -> None:
+def _close_connections(sockets: PrivateTempDir) -> None:
     """End every connection whose control socket is in the folder, and remove the folder."""
     for path in sockets.path.glob("*"):
         arguments = ["ssh", "-F", "/dev/null", "-o", f"ControlPath={path}", "-O", "exit", "any"]
@@ -255,7 +257,7 @@ def _close_connections(sockets: PrivateFolder) -> None:
     sockets.remove()
 
 
-def _hardware_address_known(address: str) -> bool | None:
+def _has_arp_entry(address: str) -> bool | None:
     """True if this host's neighbour table has a hardware address for this address (ATF_COM), False if it has asked for
     one in vain, None if it never asked: the address may be in another network."""
     with suppress(OSError), Path("/proc/thread-self/net/arp").open() as table:
@@ -264,7 +266,7 @@ def _hardware_address_known(address: str) -> bool | None:
     return None
 
 
-def _forget_hardware_address(address: str) -> None:
+def _flush_arp_entry(address: str) -> None:
     """Make this host look up the address again. Only root may do that; for others, nothing happens."""
     with suppress(OSError):
         subprocess.run(["ip", "neighbour", "flush", "to", address], capture_output=True, check=False)

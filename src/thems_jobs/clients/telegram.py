@@ -7,9 +7,9 @@ from pathlib import Path
 
 from thems_jobs import resources
 from thems_jobs.errors import Unreachable
-from thems_jobs.private_folder import PrivateFolder
+from thems_jobs.tempdir import PrivateTempDir
 
-WITHIN_S = 60.0
+TIMEOUT_S = 60.0
 
 
 def check(address: str, chat: int, token: str) -> str:
@@ -17,17 +17,17 @@ def check(address: str, chat: int, token: str) -> str:
 
     Raise Unreachable with the reason if the bot cannot. Nobody in the chat notices.
     """
-    program = resources.path("ansible", "roles", "alerts", "files", "thems-alerts")
-    with PrivateFolder() as folder:
+    program = resources.find_resource("ansible", "roles", "alerts", "files", "thems-alerts")
+    with PrivateTempDir() as folder:
         settings = folder.path / "settings.json"
         settings.write_text(json.dumps({"telegram": address, "chat": str(chat)}))
         secret = Path(folder.path / "telegram")
         secret.write_text(token)
         command = [sys.executable, str(program), str(settings), "--check"]
         try:
-            done = subprocess.run(command, capture_output=True, text=True, timeout=WITHIN_S, check=False)
+            done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
         except subprocess.TimeoutExpired:
-            raise Unreachable("Telegram", f"no answer within {WITHIN_S:g} s.") from None
+            raise Unreachable("Telegram", f"no answer within {TIMEOUT_S:g} s.") from None
     if done.returncode:
         said = (done.stderr.strip().splitlines() or ["it cannot be asked"])[-1]
         if "Traceback (most recent call last)" in done.stderr:  # the script could not parse a response

@@ -15,9 +15,9 @@ from typing import Any
 import requests
 from tenacity import RetryCallState, Retrying, retry_if_exception_type, stop_after_attempt
 
-from thems_jobs.core.shop.site import CORE
-from thems_jobs.core.shop.versions import is_unfinished, order
-from thems_jobs.errors import EffectFailed, Refused, Unreachable, expect, parsing_response
+from thems_jobs.core.shop.manifest import CORE
+from thems_jobs.core.shop.versions import is_prerelease, sort_key
+from thems_jobs.errors import Refused, StepFailed, Unreachable, expect, parsing_response
 from thems_jobs.tls import create_session
 
 API, DOWNLOADS = "https://api.wordpress.org", "https://downloads.wordpress.org"
@@ -25,7 +25,7 @@ TIMEOUTS_S = (5.0, 60.0)  # to connect, and without any data
 DOWNLOAD_S = 600.0  # for one archive, however slowly it comes
 SIZE_LIMIT = 512 << 20
 ATTEMPTS, PAUSE_S, LONGEST_PAUSE_S = 4, 2.0, 60.0
-AGENT = "thems-jobs (updates one shop)"
+USER_AGENT = "thems-jobs (updates one shop)"
 
 
 class _BusyError(Exception):
@@ -43,9 +43,9 @@ class WordPressOrg:
         self._api, self._downloads, self._pause_s = api, downloads, pause_s
         self._attempts = ATTEMPTS
         self._session = create_session()
-        self._session.headers["User-Agent"] = AGENT
+        self._session.headers["User-Agent"] = USER_AGENT
 
-    def offered(self, key: str) -> dict[str, str]:
+    def list_versions(self, key: str) -> dict[str, str]:
         """Given a part's key, return the address of each version.
 
         None is insecure, unfinished or newer than its stable one.
@@ -57,7 +57,7 @@ class WordPressOrg:
             "action": f"{kind.removesuffix('s')}_information", "request[slug]": slug, "request[fields][versions]": "1",
             "request[fields][sections]": "0",
         }  # fmt: skip
-        told = self._ask(key, f"{self._api}/{kind}/info/1.2/", question)
+        told = self._request(key, f"{self._api}/{kind}/info/1.2/", question)
         if not isinstance(told, dict) or "error" in told:
             why = str(told.get("description") or told.get("error", "")) if isinstance(told, dict) else ""
             known = self._nearest(kind, slug)
@@ -69,7 +69,7 @@ class WordPressOrg:
             stable = str(told["version"]) if isinstance(told["version"], int | float) else expect(told["version"], str)
             older = {
                 version: expect(url, str) for version, url in (told.get("versions") or {}).items()
-                if version != "trunk" and order(version) < order(stable) and not is_unfinished(version)
+                if version != "trunk" and sort_key(version) < sort_key(stable) and not is_prerelease(version)
             }  # fmt: skip
             return {**older, stable: expect(told["download_link"], str)}
 
@@ -77,7 +77,7 @@ class WordPressOrg:
         """Return the name most like one that does not exist, or ""."""
         question = {"action": f"query_{kind}", "request[search]": slug.replace("-", " "), "request[per_page]": "50"}
         try:
-            told = self._ask(slug, f"{self._api}/{kind}/info/1.2/", question)
+            told = self._request(slug, f"{self._api}/{kind}/info/1.2/", question)
             there = [str(found["slug"]) for found in told[kind]]
         except (Unreachable, KeyError, TypeError):
             return ""
@@ -85,18 +85,18 @@ class WordPressOrg:
 
     def _core(self) -> dict[str, str]:
         """Return all secure versions, in English: translations come by themselves, and nothing waits for them."""
-        told = self._ask(CORE, f"{self._api}/core/stable-check/1.0/", {})
+        told = self._request(CORE, f"{self._api}/core/stable-check/1.0/", {})
         with parsing_response("wordpress.org", "GET /core/stable-check/1.0/"):
             secure = [version for version, state in told.items() if expect(state, str) != "insecure"]
         return {version: f"{self._downloads}/release/wordpress-{version}.zip" for version in secure}
 
-    def _ask(self, key: str, url: str, question: Mapping[str, str]) -> Any:
+    def _request(self, key: str, url: str, question: Mapping[str, str]) -> Any:
         def ask() -> Any:
             answer = self._session.get(url, params=question, timeout=TIMEOUTS_S)
-            _judge(answer)
+            _check_response(answer)
             return answer.json()
 
-        return self._patiently(key, ask)
+        return self._retry(key, ask)
 
     def download(self, key: str, url: str, path: Path, secret: str = "") -> str:
         """Write an archive to a file, dated as it was published; return its digest.
@@ -108,9 +108,9 @@ class WordPressOrg:
             digest, size, deadline = hashlib.sha256(), 0, time.monotonic() + DOWNLOAD_S
             full = url.replace("{key}", secret)
             with self._session.get(full, stream=True, timeout=TIMEOUTS_S) as answer, path.open("wb") as file:
-                _judge(answer)
+                _check_response(answer)
                 if answer.status_code != 200:
-                    raise EffectFailed(key, f"{url} answers {answer.status_code}.", "Try again later.", "part-unknown")
+                    raise StepFailed(key, f"{url} answers {answer.status_code}.", "Try again later.", "part-unknown")
                 for data in answer.iter_content(1 << 20):
                     size += len(data)
                     digest.update(data)
@@ -123,7 +123,7 @@ class WordPressOrg:
             os.utime(path, (_published_at(answer),) * 2)
             return digest.hexdigest()
 
-        return str(self._patiently(key, load, secret))
+        return str(self._retry(key, load, secret))
 
     def download_language(self, key: str, version: str, language: str, path: Path) -> tuple[str, str] | None:
         """Write a part's translation to a file; return its address and digest, None if there is none."""
@@ -132,10 +132,10 @@ class WordPressOrg:
         url = f"{self._downloads}/translation/{part}/{version}/{language}.zip"
         try:
             return url, self.download(key, url, path)
-        except EffectFailed:
+        except StepFailed:
             return None
 
-    def _patiently(self, key: str, question: Any, secret: str = "") -> Any:
+    def _retry(self, key: str, question: Any, secret: str = "") -> Any:
         def pause(state: RetryCallState) -> float:
             error = state.outcome.exception() if state.outcome else None
             wanted = error.after_s if isinstance(error, _BusyError) else 0.0
@@ -157,7 +157,7 @@ class WordPressOrg:
         return answer
 
 
-def _judge(answer: requests.Response) -> None:
+def _check_response(answer: requests.Response) -> None:
     """Raise _BusyError for an answer that will be another one later."""
     if answer.status_code == 429 or answer.status_code >= 500:
         after = answer.headers.get("Retry-After", "")

@@ -13,16 +13,16 @@ from contextlib import contextmanager
 from http.client import HTTPException
 from typing import TYPE_CHECKING, Any
 
-from thems_jobs.core.watching.hosts import MADE, OURS, Host
-from thems_jobs.errors import EffectFailed, Unreachable, expect, parsing_response
+from thems_jobs.core.monitoring.hosts import DIGEST_TAG, OWNER_TAG, Host
+from thems_jobs.errors import StepFailed, Unreachable, expect, parsing_response
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
     from http.client import HTTPConnection
 
-    from thems_jobs.core.watching.hosts import Changes, Watched
+    from thems_jobs.core.monitoring.hosts import Changes, DesiredHost
 
-PAGE_PORT = 8480  # of ours, on its own machine only
+UI_PORT = 8480  # of ours, on its own machine only
 AGENT_PORT, AGENT = 10050, 1
 BY_PSK, OPEN = 2, 1  # how an agent and Zabbix connect
 TIER, VMID = "tier", "vmid"
@@ -37,7 +37,7 @@ class Zabbix:
         self._headers = {"Content-Type": "application/json-rpc", "Authorization": f"Bearer {token}"}
         self._numbers = itertools.count(1)
 
-    def ask(self, method: str, parameters: Any) -> Any:
+    def call(self, method: str, parameters: Any) -> Any:
         """Return the result of a method. Raise Unreachable if there is none, and EffectFailed if it is an error."""
         body = {"jsonrpc": "2.0", "method": method, "params": parameters, "id": next(self._numbers)}
         connection = self._connect()
@@ -58,12 +58,12 @@ class Zabbix:
                 return told["result"]
             wrong = told["error"]
             reason, *_ = wrong.get("data", "").split(" Possible reasons:")  # the rest is advice for a manual setup
-        raise EffectFailed(self.name, f"{method}: {wrong.get('message', '')} {reason}".strip())
+        raise StepFailed(self.name, f"{method}: {wrong.get('message', '')} {reason}".strip())
 
     @contextmanager
     def calling(self, method: str, parameters: Any) -> Iterator[Any]:
         """Yield the result of a method. Raise like `ask`, and Unreachable if the block cannot parse the result."""
-        result = self.ask(method, parameters)
+        result = self.call(method, parameters)
         with parsing_response(self.name, method):
             yield result
 
@@ -74,23 +74,26 @@ class Zabbix:
 
     # Hosts
 
-    def hosts(self, platform: str, names: Sequence[str]) -> list[Host]:
+    def list_hosts(self, platform: str, names: Sequence[str]) -> list[Host]:
         """Return the hosts that were made for a platform, and those of other people that have one of these names."""
         asked = {"output": ["host"], "selectTags": ["tag", "value"], "selectInterfaces": ["ip"]}
         hosts = dict[str, Host]()
-        for wanted in ({"tags": [{"tag": OURS, "value": platform, "operator": 1}]}, {"filter": {"host": list(names)}}):
+        for wanted in (
+            {"tags": [{"tag": OWNER_TAG, "value": platform, "operator": 1}]},
+            {"filter": {"host": list(names)}},
+        ):
             with self.calling("host.get", {**asked, **wanted}) as rows:
                 hosts |= {host.id: host for host in map(_host, expect(rows, list))}
         return list(hosts.values())
 
-    def bring(self, platform: str, changes: Changes) -> None:
+    def apply_changes(self, platform: str, changes: Changes) -> None:
         """Carry out changes to hosts, those that make Zabbix watch first."""
         everybody = (*changes.create, *changes.change.values())
         groups = self._groups({group for host in everybody for group in _groups_of(platform, host)})
         templates = self._templates({host.template for host in everybody})
 
-        def settings(host: Watched) -> dict[str, Any]:
-            tags = {OURS: platform, MADE: host.made_from, TIER: host.tier, VMID: str(host.vmid)}
+        def settings(host: DesiredHost) -> dict[str, Any]:
+            tags = {OWNER_TAG: platform, DIGEST_TAG: host.digest, TIER: host.tier, VMID: str(host.vmid)}
             return {
                 "groups": [{"groupid": groups[name]} for name in _groups_of(platform, host)],
                 "templates": [{"templateid": templates[host.template]}],
@@ -102,12 +105,14 @@ class Zabbix:
         for hostid, host in changes.change.items():
             asked = {"output": ["interfaceid"], "hostids": hostid}
             known = next(iter(self._get_rows("hostinterface.get", asked, "interfaceid")), {})
-            self.ask("host.update", {"hostid": hostid, **settings(host), "interfaces": [{**_interface(host), **known}]})
+            self.call(
+                "host.update", {"hostid": hostid, **settings(host), "interfaces": [{**_interface(host), **known}]}
+            )
         if changes.create:
             new = [{"host": host.name, **settings(host), "interfaces": [_interface(host)]} for host in changes.create]
-            self.ask("host.create", new)
+            self.call("host.create", new)
         if changes.remove:
-            self.ask("host.delete", [host.id for host in changes.remove])
+            self.call("host.delete", [host.id for host in changes.remove])
 
     def _groups(self, names: set[str]) -> dict[str, str]:
         """Return the ids of host groups by name, of new ones, too."""
@@ -124,12 +129,12 @@ class Zabbix:
         known = self._get_rows("template.get", asked, "host", "templateid")
         found = {template["host"]: template["templateid"] for template in known}
         if missing := sorted(names - found.keys()):
-            raise EffectFailed(self.name, f"it has no template {', '.join(missing)}.")
+            raise StepFailed(self.name, f"it has no template {', '.join(missing)}.")
         return found
 
     # Templates and values
 
-    def versions_of(self, names: Collection[str]) -> dict[str, str]:
+    def fetch_template_versions(self, names: Collection[str]) -> dict[str, str]:
         """Return the versions of those of these templates that there are."""
         asked = {"output": ["host", "vendor_version"], "filter": {"host": list(names)}}
         known = self._get_rows("template.get", asked, "host", "vendor_version")
@@ -143,15 +148,15 @@ class Zabbix:
             "template_groups": new, "templates": new, "items": all_of, "triggers": all_of, "discoveryRules": all_of,
             "templateLinkage": {"createMissing": True, "deleteMissing": True},
         }  # fmt: skip
-        self.ask("configuration.import", {"format": "json", "rules": rules, "source": json.dumps(document)})
+        self.call("configuration.import", {"format": "json", "rules": rules, "source": json.dumps(document)})
 
-    def quieten(self, template: str, names: Sequence[str]) -> None:
+    def disable_triggers(self, template: str, names: Sequence[str]) -> None:
         """Switch off, for one of our templates alone, triggers of these names that it has from linked ones."""
         asked = {"output": ["triggerid", "description"], "templateids": self._templates({template})[template]}
         for kind in ("trigger", "triggerprototype"):  # the latter are for what is found on each machine
             enabled = {**asked, "filter": {"status": 0, "description": list(names)}}
             if found := self._get_rows(f"{kind}.get", enabled, "triggerid"):
-                self.ask(f"{kind}.update", [{"triggerid": one["triggerid"], "status": 1} for one in found])
+                self.call(f"{kind}.update", [{"triggerid": one["triggerid"], "status": 1} for one in found])
 
     def push(self, host: str, values: Mapping[str, str]) -> list[str]:
         """Give a host's items these values, by key; return for which Zabbix did not take them, and why."""
@@ -162,7 +167,7 @@ class Zabbix:
 
     # Planned work
 
-    def maintain(self, platform: str, names: Sequence[str], until: float, known: str = "") -> str:
+    def start_maintenance(self, platform: str, names: Sequence[str], until: float, known: str = "") -> str:
         """Have nobody told of these hosts until a moment (unix seconds); return the maintenance's id.
 
         That is `known`, unless it lacks one of them: a new maintenance counts after seconds, but for a host that joins
@@ -180,7 +185,7 @@ class Zabbix:
             "timeperiods": [{"timeperiod_type": 0, "start_date": now - now % 60, "period": end - now + 60}],
         }  # fmt: skip
         if known and hosts <= self._get_maintained_hosts(known):
-            self.ask("maintenance.update", {"maintenanceid": known, **settings})
+            self.call("maintenance.update", {"maintenanceid": known, **settings})
             return known
         name = f"{platform}: thems-jobs works, {time.time():.3f}.{os.getpid()}"
         with self.calling("maintenance.create", {"name": name, **settings}) as created:
@@ -196,15 +201,15 @@ class Zabbix:
         """End those of these, which `maintain` has made, that are still there."""
         asked = {"output": ["maintenanceid"], "maintenanceids": sorted({*made} - {""})}
         if there := self._get_rows("maintenance.get", asked, "maintenanceid") if asked["maintenanceids"] else ():
-            self.ask("maintenance.delete", [one["maintenanceid"] for one in there])
+            self.call("maintenance.delete", [one["maintenanceid"] for one in there])
 
-    def forget_maintenances(self, platform: str, before: float) -> None:
+    def delete_expired_maintenances(self, platform: str, before: float) -> None:
         """Remove those that ended before a moment: of runs that died."""
         asked = {"output": ["maintenanceid", "active_till"], "search": {"name": f"{platform}: thems-jobs works, "}}
         with self.calling("maintenance.get", {**asked, "startSearch": True}) as found:
             over = [one["maintenanceid"] for one in found if int(one["active_till"]) < before]
         if over:
-            self.ask("maintenance.delete", over)
+            self.call("maintenance.delete", over)
 
 
 def _host(found: Mapping[str, Any]) -> Host:
@@ -213,18 +218,18 @@ def _host(found: Mapping[str, Any]) -> Host:
     address = next((interface["ip"] for interface in found["interfaces"]), "")
     vmid = int(number) if number.isdigit() else 0
     hostid, name = expect(found["hostid"], str), expect(found["host"], str)
-    return Host(hostid, name, tags.get(OURS, ""), tags.get(MADE, ""), vmid, address)
+    return Host(hostid, name, tags.get(OWNER_TAG, ""), tags.get(DIGEST_TAG, ""), vmid, address)
 
 
-def _groups_of(platform: str, host: Watched) -> list[str]:
+def _groups_of(platform: str, host: DesiredHost) -> list[str]:
     return [platform, *([f"{platform}/{host.tier}"] if host.tier else [])]
 
 
-def _interface(host: Watched) -> dict[str, Any]:
+def _interface(host: DesiredHost) -> dict[str, Any]:
     return {"type": AGENT, "main": 1, "useip": 1, "ip": host.address, "dns": "", "port": str(AGENT_PORT)}
 
 
-def _agent(host: Watched) -> dict[str, Any]:
+def _agent(host: DesiredHost) -> dict[str, Any]:
     """Return how a host and Zabbix know each other."""
     if not host.psk:
         return {"tls_connect": OPEN, "tls_accept": OPEN}

@@ -50,11 +50,11 @@ class Stamp:
 
 
 # Proxmox's locks on a VM that is only half there. With any other lock, the VM is complete and may be serving.
-HALF = ("clone", "create", "destroyed")
-UNDER_WAY = ("cloning", "starting", "stopping", "destroying")
+INCOMPLETE_LOCKS = ("clone", "create", "destroyed")
+IN_PROGRESS = ("cloning", "starting", "stopping", "destroying")
 
 
-class Making(StrEnum):
+class TemplateStage(StrEnum):
     """How far along a template is; kept in its stamp."""
 
     MADE = "made"
@@ -80,19 +80,19 @@ class ImageStamp:
     template: str
     vmid: int
     tier: str
-    making: Making
+    making: TemplateStage
     roles: str = ""  # digest of the configuration that was baked into it
     built_at: float = 0.0
     source: str = ""  # the volume that it was made from; "" if an older version made it
     promotion: Promotion = Promotion.DONE
 
 
-SO_FAR, PASSED = "as good so far", "passed"  # results of comparing a canary with its peers, if it is not worse
-ARRIVED, STUCK = "arrived", "do not arrive"  # of a leaving machine's last log lines
+SOAK_OK_SO_FAR, PASSED = "as good so far", "passed"  # results of comparing a canary with its peers, if it is not worse
+LOGS_SHIPPED, LOGS_STUCK = "arrived", "do not arrive"  # of a leaving machine's last log lines
 
 
 @dataclass(frozen=True)
-class Remembered:
+class RunMemory:
     """What only this run knows about a machine, from its own steps. The next run begins without it."""
 
     task: str = ""  # UPID of the task under way, if this run began it
@@ -114,7 +114,7 @@ class Remembered:
     lines: str = ""  # of its logs, up to these words: "" while they are on their way, ARRIVED or STUCK
 
 
-OF_RUN = frozenset(field.name for field in fields(Remembered))
+RUN_MEMORY_FIELDS = frozenset(field.name for field in fields(RunMemory))
 
 
 @dataclass(frozen=True)
@@ -137,7 +137,7 @@ class Machine:
     memory_mib: int = 0  # as configured; 0: its tier's, once that is set, like the number of cores
     cores: int = 0
     locked: str = ""
-    spared: bool = False  # Proxmox was working on it at the last full look, so others are removed first
+    was_locked: bool = False  # Proxmox was working on it at the last full look, so others are removed first
     running: bool = False
     clone: str = ""
     power: str = ""
@@ -149,14 +149,14 @@ class Machine:
     joining: bool = False  # its database has been started and is joining the cluster
     image: ImageStamp | None = None  # if it is becoming a template, or is an old one
     template: bool = False  # it is a template already
-    rests: tuple[str, ...] = ()  # the machines whose disks depend on it
+    linked_clones: tuple[str, ...] = ()  # the machines whose disks depend on it
     disk_gib: int = 0  # of a future template
     first_boot: str = ""  # of a future template: what cloud-init is still doing, "" when it is done
-    run: Remembered = Remembered()
+    run: RunMemory = RunMemory()
 
-    def learning(self, **news: Any) -> "Machine":
+    def updated(self, **news: Any) -> "Machine":
         """Given new values, by name, for fields of this machine or of `run`, return the machine with them."""
-        remembered = {name: news.pop(name) for name in OF_RUN & news.keys()}
+        remembered = {name: news.pop(name) for name in RUN_MEMORY_FIELDS & news.keys()}
         return replace(self, **news, run=replace(self.run, **remembered))
 
     @property
@@ -172,10 +172,10 @@ class Machine:
     @property
     def complete(self) -> bool:
         """True if the VM exists and is neither being created nor being removed."""
-        return self.exists and self.locked not in HALF
+        return self.exists and self.locked not in INCOMPLETE_LOCKS
 
     @property
-    def occupied(self) -> bool:
+    def is_locked_by_proxmox(self) -> bool:
         """True if Proxmox is working on it, as for a backup. It may be serving, but cannot be changed until then."""
         return self.complete and self.locked != ""
 
@@ -185,9 +185,9 @@ class Machine:
         return self.run.packages or (self.stamp.image if self.stamp else "")
 
     @property
-    def worse(self) -> bool:
+    def is_failed_canary(self) -> bool:
         """True if it is a canary that did worse than its peers."""
-        return self.run.soak not in ("", SO_FAR, PASSED)
+        return self.run.soak not in ("", SOAK_OK_SO_FAR, PASSED)
 
     @property
     def reachable(self) -> bool:
@@ -196,7 +196,7 @@ class Machine:
 
 
 @dataclass(frozen=True)
-class Stranger:
+class UnmanagedVm:
     """A VM that is not ours, but has an id, a name or a place that is."""
 
     vmid: int
@@ -208,7 +208,7 @@ class Stranger:
     runs: bool = False  # its node does not answer, but something does at its address
 
 
-class Half(StrEnum):
+class NodeDegradation(StrEnum):
     """How a node is half there, while its machines may be running: what is said of it in a sentence."""
 
     GREY = "sends no statistics: does one of its storages hang?"  # but it can be asked and changed
@@ -230,17 +230,17 @@ class Node:
     memory_mib: int = 0
     memory_used_mib: int = 0
     up_s: int = 0  # since it booted
-    half: Half | None = None
+    degradation: NodeDegradation | None = None
 
     @property
-    def answers(self) -> bool:
+    def is_reachable(self) -> bool:
         """True if it can be asked for its VMs."""
-        return self.online or self.half is Half.CUT
+        return self.online or self.degradation is NodeDegradation.CUT
 
     @property
-    def trouble(self) -> str:
+    def problem(self) -> str:
         """What is wrong with it, as the end of a sentence; "" if nothing is."""
-        return self.half or ("" if self.online else "is offline")
+        return self.degradation or ("" if self.online else "is offline")
 
 
 @dataclass(frozen=True)
@@ -255,12 +255,12 @@ class Storage:
     content: frozenset[str] = frozenset()  # kinds of volumes that it may hold, such as images and import
 
 
-def build_of(template: str, built_at: float) -> str:
+def format_build(template: str, built_at: float) -> str:
     """Given a template's name and when it was built, return both as in the stamps of its tier's machines."""
     return f"{template}@{int(built_at)}"
 
 
-def built_at(build: str) -> int:
+def parse_build_time(build: str) -> int:
     """Given a build as in a machine's stamp, return when it was built, or 0 if the stamp does not say that."""
     at = build.rpartition("@")[2]
     return int(at) if at.isdigit() else 0
@@ -282,11 +282,11 @@ class TemplateImage:
     @property
     def build(self) -> str:
         """The template and its build, as it stands in the stamps of machines that were cloned from it."""
-        return build_of(self.name, self.built_at)
+        return format_build(self.name, self.built_at)
 
 
 @dataclass(frozen=True)
-class Server:
+class BackendServer:
     """A machine as a balancer or proxy in front of it sees it. `connections` counts all requests in flight."""
 
     address: str
@@ -304,16 +304,16 @@ class Counters:
 
 
 @dataclass(frozen=True)
-class Front:
+class BackendList:
     """The answer of a machine in front of others, such as a balancer: its list of them. `holds` are the VRRP addresses
     that it has now."""
 
-    servers: Mapping[str, Server]
+    servers: Mapping[str, BackendServer]
     generation: str
     holds: tuple[str, ...] = ()
     connections: int = 0  # all servers together
     counters: Counters = field(default_factory=Counters)
-    turned_away: Mapping[str, int] = field(default_factory=dict)  # since yesterday, by "login/ADDRESS" or "rush"
+    rate_limited: Mapping[str, int] = field(default_factory=dict)  # since yesterday, by "login/ADDRESS" or "rush"
 
 
 @dataclass(frozen=True)
@@ -323,31 +323,35 @@ class Facts:
     at: float
     record: Record | Unknown
     machines: Mapping[str, Machine] = field(default_factory=dict)
-    strangers: tuple[Stranger, ...] = ()
-    cut_off: tuple[Stranger, ...] = ()  # VMs on nodes that do not answer: some may run, but none can be identified
-    remains: tuple[Stranger, ...] = ()  # in nobody's way, but only a person can remove them
+    unmanaged_vms: tuple[UnmanagedVm, ...] = ()
+    unreachable_vms: tuple[
+        UnmanagedVm, ...
+    ] = ()  # VMs on nodes that do not answer: some may run, but none can be identified
+    orphaned_vms: tuple[UnmanagedVm, ...] = ()  # in nobody's way, but only a person can remove them
     nodes: Mapping[str, Node] = field(default_factory=dict)
     storages: tuple[Storage, ...] = ()
     templates: Mapping[str, tuple[TemplateImage, ...]] = field(default_factory=dict)  # by tier: the newest, its copies
-    untried: frozenset[str] = frozenset()  # builds of templates that only os-upgrade may clone, or nobody any more
-    undone: frozenset[str] = frozenset()  # those of them that os-rollback went back from
+    unpromoted_builds: frozenset[str] = (
+        frozenset()
+    )  # builds of templates that only os-upgrade may clone, or nobody any more
+    rolled_back_builds: frozenset[str] = frozenset()  # those of them that os-rollback went back from
     image_nodes: Mapping[str, frozenset[str]] = field(default_factory=dict)  # by image for templates: who has it
     quiet_since: Mapping[str, float] = field(default_factory=dict)  # since when nobody has had a connection to them
     taken_vmids: frozenset[int] = frozenset()
     taken_addresses: Mapping[str, str] = field(default_factory=dict)  # by address: what else answers there
     quorate: bool = True
     record_node: str = ""  # where the record VM is
-    authorities: Mapping[str, float] = field(default_factory=dict)  # by place in the platform file: when each ends
-    token_ends_at: float = 0.0  # when our API token or its user expires; 0: never, or we may not see that
+    ca_expiries: Mapping[str, float] = field(default_factory=dict)  # by place in the platform file: when each ends
+    token_expires_at: float = 0.0  # when our API token or its user expires; 0: never, or we may not see that
     polled_at: float = 0.0  # when the cluster's tasks were last read
     listed_at: float = 0.0  # when the list of all VMs was last read to see whether booting machines are still running
     locks_at: float = 0.0  # when we last checked whether Proxmox has unlocked the machines that wait for it
     configurations: Mapping[str, str] = field(default_factory=dict)  # by tier: digest of the one it should have
     history: Mapping[str, float] = field(default_factory=dict)  # seconds by action, from the cluster's latest tasks
-    took: Mapping[str, frozenset[float]] = field(default_factory=dict)  # the same of each of them
+    task_durations: Mapping[str, frozenset[float]] = field(default_factory=dict)  # the same of each of them
     seen: Mapping[type, object] = field(default_factory=dict)  # what one role or job needs, by its class; see `of`
 
-    def of(self, form: type[Seen]) -> Seen:
+    def get(self, form: type[Seen]) -> Seen:
         """Given the class in which a role keeps what it saw, return that; with its defaults if the role did not look.
 
         So each role's facts are defined in its own room, and typed.
@@ -355,11 +359,11 @@ class Facts:
         seen = self.seen.get(form)
         return seen if isinstance(seen, form) else form()
 
-    def knowing(self, *seen: object) -> "Facts":
+    def updated(self, *seen: object) -> "Facts":
         """Given what roles or jobs saw, each in its own class, return the facts with that instead of what was known."""
         return replace(self, seen={**self.seen, **{type(one): one for one in seen}})
 
-    def template_of(self, tier: str) -> TemplateImage | None:
+    def get_template(self, tier: str) -> TemplateImage | None:
         """Return the template that a tier's machines are cloned from, or the first of its copies."""
         return next(iter(self.templates.get(tier, ())), None)
 
@@ -373,29 +377,29 @@ class Facts:
         """How long actions take here: as measured by our own runs, or else from the cluster's task history."""
         return {**self.history, **self.known_record.seconds}
 
-    def of_tier(self, tier: str) -> list[Machine]:
+    def list_machines(self, tier: str) -> list[Machine]:
         """Given a tier, return its machines, lowest number first. Idle ones do not count."""
         mine = (m for m in self.machines.values() if m.tier == tier and not m.idle)
-        return sorted(mine, key=lambda m: number_of(m.name))
+        return sorted(mine, key=lambda m: parse_machine_number(m.name))
 
-    def kept_of(self, tier: str) -> list[Machine]:
+    def list_retained(self, tier: str) -> list[Machine]:
         """Given a tier, return the machines that an OS upgrade replaced and kept, lowest number first."""
         return self._in_phase(tier, Phase.KEPT)
 
-    def ready_of(self, tier: str) -> list[Machine]:
+    def list_standby(self, tier: str) -> list[Machine]:
         """Given a tier, return the machines that wait switched off until it needs them, lowest number first."""
         return self._in_phase(tier, Phase.READY)
 
     def _in_phase(self, tier: str, phase: Phase) -> list[Machine]:
         mine = (m for m in self.machines.values() if m.tier == tier and m.phase is phase)
-        return sorted(mine, key=lambda m: number_of(m.name))
+        return sorted(mine, key=lambda m: parse_machine_number(m.name))
 
-    def sending_of(self, tier: str) -> list[Machine]:
+    def list_shipping_logs(self, tier: str) -> list[Machine]:
         """Given a tier, return the machines that have left and only send their last log lines, lowest number first."""
         return self._in_phase(tier, Phase.SENDING)
 
 
-def number_of(name: str) -> int:
+def parse_machine_number(name: str) -> int:
     """Given a machine name such as `shop-web-7`, return 7, or 0 if it has no number, like a template."""
     number = name.rpartition("-")[2]
     return int(number) if number.isdigit() else 0

@@ -5,15 +5,15 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.outcome import Shown
+from thems_jobs.core.outcome import ScreenshotPair
 from thems_jobs.core.plan import Plan, Step
-from thems_jobs.core.platform import Platform
 from thems_jobs.core.record import Record
+from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
 
 
 @dataclass(frozen=True)
-class Look:
+class RefreshScope:
     """What to look at again: only machines that were just touched, and those that are being waited for.
 
     `record` is the platform's record if a step has just written it. `anew` means look at everything. Any facts passed
@@ -24,12 +24,12 @@ class Look:
     touched: frozenset[str] = frozenset()
     waits: tuple[Step, ...] = ()
     record: Record | None = None
-    anew: bool = False
+    full: bool = False
     last: bool = False
 
 
 @dataclass(frozen=True)
-class Done:
+class StepResult:
     """The result of one step: an error, or what was learned about its machine (see `Machine.learning`).
 
     `record` is the platform's record if the step wrote it; `told` is what people should know even if all went well, and
@@ -39,8 +39,8 @@ class Done:
     error: ThemsError | None = None
     learned: Mapping[str, Any] = field(default_factory=dict)
     record: Record | None = None
-    told: str = ""
-    shown: tuple[Shown, ...] = ()
+    message: str = ""
+    screenshots: tuple[ScreenshotPair, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -54,8 +54,8 @@ class Job:
 
     name: str
     platform: Platform
-    observe: Callable[[Facts | None, Look], Facts]
+    observe: Callable[[Facts | None, RefreshScope], Facts]
     plan: Callable[[Facts], Plan]
-    perform: Callable[[Sequence[Step], Facts], Mapping[str, Done]]
+    perform: Callable[[Sequence[Step], Facts], Mapping[str, StepResult]]
     change_record: Callable[[Callable[[Record], Record]], Record]
     cancel: Callable[[], None]

@@ -5,13 +5,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
 
+from thems_jobs.core.canary import Verdict
 from thems_jobs.core.facts import Counters, Facts
 from thems_jobs.core.plan import Action, Plan, Refusal
-from thems_jobs.core.roles.balancer import Balancers
-from thems_jobs.core.rollout.verdict import Verdict
+from thems_jobs.core.roles.balancer import BalancerFacts
 
 
-class Exit(IntEnum):
+class ExitCode(IntEnum):
     """The whole contract with Jenkins."""
 
     OK = 0
@@ -24,8 +24,20 @@ class Exit(IntEnum):
     ABORTED = 143
 
 
+EXIT_WORDS = {
+    ExitCode.OK: "ok",
+    ExitCode.CRASHED: "crashed",
+    ExitCode.USAGE: "usage",
+    ExitCode.CHANGES: "changes",
+    ExitCode.REFUSED: "refused",
+    ExitCode.DEGRADED: "degraded",
+    ExitCode.HALTED: "halted",
+    ExitCode.ABORTED: "aborted",
+}
+
+
 @dataclass(frozen=True)
-class Shown:
+class ScreenshotPair:
     """A page before and after a change. Its pictures lie beside the report, under these names."""
 
     page: str
@@ -49,7 +61,7 @@ class StepRun:
     outcome: str = "running"  # running, ok, failed, aborted
     detail: str = ""
     told: str = ""  # what people should know even if it succeeded
-    shown: tuple[Shown, ...] = ()
+    shown: tuple[ScreenshotPair, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -74,7 +86,7 @@ class Outcome:
     started_by: str
     started_at: float
     ended_at: float
-    exit: Exit
+    exit: ExitCode
     message: str  # the most important line
     next: str  # the command that continues; "" if there is nothing to do
     plan: Plan
@@ -96,12 +108,12 @@ class Outcome:
     running: bool = False  # not finished: `exit` and `ended_at` apply only if nothing more is heard of it
 
 
-def machine_rows(facts: Facts) -> tuple[MachineRow, ...]:
+def build_machine_rows(facts: Facts) -> tuple[MachineRow, ...]:
     """Given facts, return a row for each machine, tier by tier."""
-    views = list(facts.of(Balancers).answering.values())
+    views = list(facts.get(BalancerFacts).reachable.values())
     rows = []
     for tier in sorted({machine.tier for machine in facts.machines.values()}):
-        for machine in facts.of_tier(tier):
+        for machine in facts.list_machines(tier):
             servers = [view.servers[machine.name] for view in views if machine.name in view.servers]
             rows.append(
                 MachineRow(
@@ -114,16 +126,21 @@ def machine_rows(facts: Facts) -> tuple[MachineRow, ...]:
     return tuple(rows)
 
 
-def turned_away(after: Facts) -> Counter[str]:
+def count_rate_limited(after: Facts) -> Counter[str]:
     """Given the facts at the end, return how many requests the balancers have turned away since yesterday."""
-    return sum((Counter(view.turned_away) for view in after.of(Balancers).answering.values()), Counter[str]())
+    return sum((Counter(view.rate_limited) for view in after.get(BalancerFacts).reachable.values()), Counter[str]())
 
 
-def served(before: Facts, after: Facts) -> Counters | None:
+def count_served(before: Facts, after: Facts) -> Counters | None:
     """Given the facts before and after, return the requests in between, or None if a balancer was replaced."""
-    first, last = before.of(Balancers).answering, after.of(Balancers).answering
+    first, last = before.get(BalancerFacts).reachable, after.get(BalancerFacts).reachable
     if not first or first.keys() != last.keys():
         return None
     requests = [last[name].counters.requests - first[name].counters.requests for name in first]
     failed = [last[name].counters.failed - first[name].counters.failed for name in first]
     return Counters(sum(requests), sum(failed)) if min(requests) >= 0 and min(failed) >= 0 else None
+
+
+def format_outcome(outcome: Outcome) -> str:
+    """Given an outcome, return the one word for it."""
+    return "running" if outcome.running else EXIT_WORDS[outcome.exit]

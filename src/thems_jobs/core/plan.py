@@ -8,108 +8,125 @@ from typing import Literal
 
 
 @dataclass(frozen=True)
-class About:
+class ActionInfo:
     """What the general code and the reports need to know about a kind of step."""
 
     work: str  # the kind of work it is, which sets its colour in pictures
     doing: str  # in words for people: what its machine is doing meanwhile
     done: str = ""  # what it did; "": the same words
     assumed_s: float | None = None  # how long it takes, as long as nobody has measured it; None: a moment
-    free: bool = False  # it needs no approval: it changes no machine, or takes nothing away from anybody
-    noted: bool = False  # its note is part of what is approved
-    changes_lists: bool = False  # it changes the lists of the machines in front, so only one such step runs at a time
-    locked_out: bool = False  # Proxmox refuses it while it is working on the VM, as for a backup
-    asks_others: bool = False  # it waits for what other machines say about this one
+    needs_no_approval: bool = False  # it needs no approval: it changes no machine, or takes nothing away from anybody
+    note_is_approved: bool = False  # its note is part of what is approved
+    changes_backends: bool = (
+        False  # it changes the lists of the machines in front, so only one such step runs at a time
+    )
+    blocked_by_lock: bool = False  # Proxmox refuses it while it is working on the VM, as for a backup
+    polls_peers: bool = False  # it waits for what other machines say about this one
     approved_as: tuple[str, ...] = ()  # the actions in whose place it may come, under the same approval
 
 
 class Action(StrEnum):
     """What a step does. Those that start with `await-` only wait until the facts say that they are over."""
 
-    about: About
+    about: ActionInfo
 
-    def __new__(cls, name: str, about: About) -> "Action":
+    def __new__(cls, name: str, about: ActionInfo) -> "Action":
         action = str.__new__(cls, name)
         action._value_, action.about = name, about
         return action
 
-    AWAIT_TURN = "await-turn", About("record", "comes first", "no longer comes first")
-    CLAIM = "claim", About("record", "saving the claim", "saved", noted=True)
-    FORGET = "forget", About("record", "removing an expired claim", free=True)
-    RESERVE = "reserve", About("record", "reserving ids", free=True)
-    CLONE = "clone", About("clone", "requesting a clone")
-    AWAIT_CLONE = "await-clone", About("clone", "cloning", assumed_s=30)
-    AWAIT_UNLOCK = "await-unlock", About("drain", "waiting for Proxmox to unlock it", assumed_s=600, free=True)
-    CONFIGURE = "configure", About("boot", "setting size and network", locked_out=True)
-    START = "start", About("boot", "starting", locked_out=True)
-    AWAIT_BOOT = "await-boot", About("boot", "booting", assumed_s=30)
-    ACCEPT = "accept", About("configure", "accepting new passwords, too", "accepts new passwords, too", free=True)
-    CONVERGE = "converge", About("configure", "configuring", assumed_s=30)
-    CHECK = "check", About("configure", "checking and warming up", assumed_s=3)
-    REVOKE = "revoke", About("configure", "refusing old passwords", "refuses old passwords")
-    CERTIFY = "certify", About("configure", "getting the certificate", assumed_s=20)
-    INSTALL = "install", About("configure", "unpacking the release", assumed_s=10)
-    TRY = "try", About("configure", "trying the new release", assumed_s=60)
-    PUBLISH = "publish", About("configure", "bringing the database up to date", assumed_s=5, noted=True)
-    SWITCH = "switch", About("configure", "getting the new release", assumed_s=3)
-    WATCH = "watch", About("compare", "using the new release", assumed_s=30)
-    PREPARE = "prepare", About("configure", "downloading new packages", assumed_s=20)
-    UPGRADE = "upgrade", About("configure", "getting new packages", assumed_s=90)
-    REVERT = "revert", About("configure", "getting its old packages back", assumed_s=90)
-    FORBID_BOOTSTRAP = "forbid-bootstrap", About("join", "ruling out a second cluster", assumed_s=3)
-    BACKUP = "backup", About("copy", "copying its data", assumed_s=60, free=True)
-    PROVE = "prove", About("copy", "starting a database from a backup", assumed_s=60)
-    HALT = "halt", About("copy", "stopping its database", assumed_s=10)
-    EMPTY = "empty", About("copy", "removing its data", assumed_s=3)
-    LOAD = "load", About("copy", "getting the backup's data", assumed_s=60)
-    BOOTSTRAP = "bootstrap", About("join", "starting the cluster", assumed_s=10, noted=True)
-    JOIN = "join", About("join", "joining the cluster")
-    AWAIT_SYNC = "await-sync", About("join", "receiving the data", assumed_s=30, asks_others=True)
-    LEAVE = "leave", About("remove", "leaving the cluster", assumed_s=10)
-    ADMIT = "admit", About("admit", "getting its first visitors", changes_lists=True)
-    AWAIT_UP = "await-up", About("admit", "being checked by the balancers", assumed_s=5, asks_others=True)
-    AWAIT_SOAK = "await-soak", About("compare", "being compared with its peers", assumed_s=600, asks_others=True)
-    AWAIT_SUCCESSOR = "await-successor", About("compare", "standing by for its successor", assumed_s=60)
-    WIDEN = "widen", About("compare", "getting more visitors", free=True, changes_lists=True)
-    PROMOTE = "promote", About("compare", "becoming the template for all")
-    REJECT = "reject", About("compare", "being set aside")
-    SERVE = "serve", About("admit", "getting its full share", "serves", changes_lists=True, locked_out=True)
-    RESTORE = "restore", About("admit", "getting its share back", "serves again", free=True, changes_lists=True)
-    WITHDRAW = "withdraw", About("drain", "taking no new visitors", changes_lists=True, locked_out=True)
-    AWAIT_DRAIN = "await-drain", About("drain", "draining", assumed_s=30, asks_others=True)
-    RETIRE = "retire", About("drain", "leaving the balancers", "left the balancers", changes_lists=True)
-    SIGN_OFF = "sign-off", About("remove", "writing its last log lines", free=True)
-    AWAIT_LINES = "await-lines", About("remove", "sending its last log lines", assumed_s=6, free=True)
+    AWAIT_TURN = "await-turn", ActionInfo("record", "comes first", "no longer comes first")
+    CLAIM = "claim", ActionInfo("record", "saving the claim", "saved", note_is_approved=True)
+    FORGET = "forget", ActionInfo("record", "removing an expired claim", needs_no_approval=True)
+    RESERVE = "reserve", ActionInfo("record", "reserving ids", needs_no_approval=True)
+    CLONE = "clone", ActionInfo("clone", "requesting a clone")
+    AWAIT_CLONE = "await-clone", ActionInfo("clone", "cloning", assumed_s=30)
+    AWAIT_UNLOCK = (
+        "await-unlock",
+        ActionInfo("drain", "waiting for Proxmox to unlock it", assumed_s=600, needs_no_approval=True),
+    )
+    CONFIGURE = "configure", ActionInfo("boot", "setting size and network", blocked_by_lock=True)
+    START = "start", ActionInfo("boot", "starting", blocked_by_lock=True)
+    AWAIT_BOOT = "await-boot", ActionInfo("boot", "booting", assumed_s=30)
+    ACCEPT = (
+        "accept",
+        ActionInfo("configure", "accepting new passwords, too", "accepts new passwords, too", needs_no_approval=True),
+    )
+    CONVERGE = "converge", ActionInfo("configure", "configuring", assumed_s=30)
+    CHECK = "check", ActionInfo("configure", "checking and warming up", assumed_s=3)
+    REVOKE = "revoke", ActionInfo("configure", "refusing old passwords", "refuses old passwords")
+    CERTIFY = "certify", ActionInfo("configure", "getting the certificate", assumed_s=20)
+    INSTALL = "install", ActionInfo("configure", "unpacking the release", assumed_s=10)
+    TRY = "try", ActionInfo("configure", "trying the new release", assumed_s=60)
+    PUBLISH = "publish", ActionInfo("configure", "bringing the database up to date", assumed_s=5, note_is_approved=True)
+    SWITCH = "switch", ActionInfo("configure", "getting the new release", assumed_s=3)
+    WATCH = "watch", ActionInfo("compare", "using the new release", assumed_s=30)
+    PREPARE = "prepare", ActionInfo("configure", "downloading new packages", assumed_s=20)
+    UPGRADE = "upgrade", ActionInfo("configure", "getting new packages", assumed_s=90)
+    REVERT = "revert", ActionInfo("configure", "getting its old packages back", assumed_s=90)
+    FORBID_BOOTSTRAP = "forbid-bootstrap", ActionInfo("join", "ruling out a second cluster", assumed_s=3)
+    BACKUP = "backup", ActionInfo("copy", "copying its data", assumed_s=60, needs_no_approval=True)
+    PROVE = "prove", ActionInfo("copy", "starting a database from a backup", assumed_s=60)
+    HALT = "halt", ActionInfo("copy", "stopping its database", assumed_s=10)
+    EMPTY = "empty", ActionInfo("copy", "removing its data", assumed_s=3)
+    LOAD = "load", ActionInfo("copy", "getting the backup's data", assumed_s=60)
+    BOOTSTRAP = "bootstrap", ActionInfo("join", "starting the cluster", assumed_s=10, note_is_approved=True)
+    JOIN = "join", ActionInfo("join", "joining the cluster")
+    AWAIT_SYNC = "await-sync", ActionInfo("join", "receiving the data", assumed_s=30, polls_peers=True)
+    LEAVE = "leave", ActionInfo("remove", "leaving the cluster", assumed_s=10)
+    ADMIT = "admit", ActionInfo("admit", "getting its first visitors", changes_backends=True)
+    AWAIT_UP = "await-up", ActionInfo("admit", "being checked by the balancers", assumed_s=5, polls_peers=True)
+    AWAIT_SOAK = "await-soak", ActionInfo("compare", "being compared with its peers", assumed_s=600, polls_peers=True)
+    AWAIT_SUCCESSOR = "await-successor", ActionInfo("compare", "standing by for its successor", assumed_s=60)
+    WIDEN = "widen", ActionInfo("compare", "getting more visitors", needs_no_approval=True, changes_backends=True)
+    PROMOTE = "promote", ActionInfo("compare", "becoming the template for all")
+    REJECT = "reject", ActionInfo("compare", "being set aside")
+    SERVE = (
+        "serve",
+        ActionInfo("admit", "getting its full share", "serves", changes_backends=True, blocked_by_lock=True),
+    )
+    RESTORE = (
+        "restore",
+        ActionInfo("admit", "getting its share back", "serves again", needs_no_approval=True, changes_backends=True),
+    )
+    WITHDRAW = "withdraw", ActionInfo("drain", "taking no new visitors", changes_backends=True, blocked_by_lock=True)
+    AWAIT_DRAIN = "await-drain", ActionInfo("drain", "draining", assumed_s=30, polls_peers=True)
+    RETIRE = "retire", ActionInfo("drain", "leaving the balancers", "left the balancers", changes_backends=True)
+    SIGN_OFF = "sign-off", ActionInfo("remove", "writing its last log lines", needs_no_approval=True)
+    AWAIT_LINES = "await-lines", ActionInfo("remove", "sending its last log lines", assumed_s=6, needs_no_approval=True)
     HOLD = (
         "hold",
-        About("remove", "staying until its logs are sent", locked_out=True, approved_as=("stop", "destroy")),
+        ActionInfo("remove", "staying until its logs are sent", blocked_by_lock=True, approved_as=("stop", "destroy")),
     )
-    STOP = "stop", About("remove", "shutting down", locked_out=True)
-    SWITCH_OFF = "switch-off", About("remove", "shutting down", free=True, locked_out=True)
-    AWAIT_STOP = "await-stop", About("remove", "shutting down", assumed_s=10, free=True)
-    DESTROY = "destroy", About("remove", "being removed", locked_out=True)
-    AWAIT_DESTROY = "await-destroy", About("remove", "being removed", "is gone", assumed_s=5, free=True)
-    KEEP = "keep", About("remove", "being kept", "is kept, switched off")
-    STAND_BY = "stand-by", About("remove", "being put by", "is ready, switched off")
-    SET_ASIDE = "set-aside", About("compare", "being set aside")
-    RECALL = "recall", About("boot", "being called back")
-    DISCARD = "discard", About("remove", "being removed", free=True, locked_out=True)
-    SETTLE = "settle", About("record", "tidying up", "tidied up", free=True)
-    CREATE = "create", About("clone", "requesting a VM")
-    AWAIT_CREATE = "await-create", About("clone", "importing the image", assumed_s=30)
-    COPY = "copy", About("clone", "requesting a copy")
-    AWAIT_COPY = "await-copy", About("clone", "being copied", assumed_s=30, asks_others=True)
-    GROW = "grow", About("clone", "enlarging the disk")
-    AWAIT_GROW = "await-grow", About("clone", "enlarging the disk", assumed_s=2)
-    AWAIT_UPGRADE = "await-upgrade", About("boot", "upgrading its packages", assumed_s=60)
-    BAKE = "bake", About("configure", "installing its role", assumed_s=180)
-    SEAL = "seal", About("configure", "removing its identity", assumed_s=10)
-    CONVERT = "convert", About("configure", "becoming a template")
-    AWAIT_CONVERT = "await-convert", About("configure", "becoming a template", "is a template", assumed_s=5)
-    MAKE_FOLDER = "make-folder", About("jenkins", "being created", noted=True)
-    CREATE_JOB = "create-job", About("jenkins", "being created", noted=True)
-    UPDATE_JOB = "update-job", About("jenkins", "being updated", noted=True)
-    DISABLE_JOB = "disable-job", About("jenkins", "being disabled", noted=True)
+    STOP = "stop", ActionInfo("remove", "shutting down", blocked_by_lock=True)
+    SWITCH_OFF = "switch-off", ActionInfo("remove", "shutting down", needs_no_approval=True, blocked_by_lock=True)
+    AWAIT_STOP = "await-stop", ActionInfo("remove", "shutting down", assumed_s=10, needs_no_approval=True)
+    DESTROY = "destroy", ActionInfo("remove", "being removed", blocked_by_lock=True)
+    AWAIT_DESTROY = (
+        "await-destroy",
+        ActionInfo("remove", "being removed", "is gone", assumed_s=5, needs_no_approval=True),
+    )
+    KEEP = "keep", ActionInfo("remove", "being kept", "is kept, switched off")
+    STAND_BY = "stand-by", ActionInfo("remove", "being put by", "is ready, switched off")
+    SET_ASIDE = "set-aside", ActionInfo("compare", "being set aside")
+    RECALL = "recall", ActionInfo("boot", "being called back")
+    DISCARD = "discard", ActionInfo("remove", "being removed", needs_no_approval=True, blocked_by_lock=True)
+    SETTLE = "settle", ActionInfo("record", "tidying up", "tidied up", needs_no_approval=True)
+    CREATE = "create", ActionInfo("clone", "requesting a VM")
+    AWAIT_CREATE = "await-create", ActionInfo("clone", "importing the image", assumed_s=30)
+    COPY = "copy", ActionInfo("clone", "requesting a copy")
+    AWAIT_COPY = "await-copy", ActionInfo("clone", "being copied", assumed_s=30, polls_peers=True)
+    GROW = "grow", ActionInfo("clone", "enlarging the disk")
+    AWAIT_GROW = "await-grow", ActionInfo("clone", "enlarging the disk", assumed_s=2)
+    AWAIT_UPGRADE = "await-upgrade", ActionInfo("boot", "upgrading its packages", assumed_s=60)
+    BAKE = "bake", ActionInfo("configure", "installing its role", assumed_s=180)
+    SEAL = "seal", ActionInfo("configure", "removing its identity", assumed_s=10)
+    CONVERT = "convert", ActionInfo("configure", "becoming a template")
+    AWAIT_CONVERT = "await-convert", ActionInfo("configure", "becoming a template", "is a template", assumed_s=5)
+    MAKE_FOLDER = "make-folder", ActionInfo("jenkins", "being created", note_is_approved=True)
+    CREATE_JOB = "create-job", ActionInfo("jenkins", "being created", note_is_approved=True)
+    UPDATE_JOB = "update-job", ActionInfo("jenkins", "being updated", note_is_approved=True)
+    DISABLE_JOB = "disable-job", ActionInfo("jenkins", "being disabled", note_is_approved=True)
 
 
 @dataclass(frozen=True)
@@ -140,7 +157,7 @@ class Step:
 
 
 @dataclass(frozen=True)
-class Order:
+class Dependency:
     """Steps that wait for others, both by key. `why` explains it to people; "" if it needs no explanation."""
 
     later: frozenset[str]
@@ -205,16 +222,16 @@ class Rejoin:
 
 
 @dataclass(frozen=True)
-class Part:
+class PlanFragment:
     """What one tier needs, or one role adds to a plan: steps, their order, and any refusals."""
 
     steps: tuple[Step, ...] = ()
-    orders: tuple[Order, ...] = ()
+    dependencies: tuple[Dependency, ...] = ()
     changes: tuple[Change, ...] = ()
     refusals: tuple[Refusal, ...] = ()
     warnings: tuple[str, ...] = ()
     checks: tuple[Condition, ...] = ()
-    in_vain: tuple[str, ...] = ()  # keys of steps that would have no effect now
+    redundant_steps: tuple[str, ...] = ()  # keys of steps that would have no effect now
 
 
 @dataclass(frozen=True)
@@ -240,21 +257,21 @@ class Plan:
     for_event: bool = False
 
     @property
-    def bound(self) -> tuple[str, ...]:
+    def approval_scope(self) -> tuple[str, ...]:
         """What an approval covers: targets and steps, but no ids, addresses, seconds or measurements."""
-        bound = [step for step in self.steps if not step.action.about.free]
+        bound = [step for step in self.steps if not step.action.about.needs_no_approval]
         return tuple(sorted(
-            f"{action} {step.target}" + (f" {step.note}" if step.action.about.noted else "")
+            f"{action} {step.target}" + (f" {step.note}" if step.action.about.note_is_approved else "")
             for step in bound for action in step.action.about.approved_as or (step.action,)
         ))  # fmt: skip
 
     @property
     def digest(self) -> str:
         """A short name for what an approval covers."""
-        return hashlib.sha256("\n".join(self.bound).encode()).hexdigest()[:12]
+        return hashlib.sha256("\n".join(self.approval_scope).encode()).hexdigest()[:12]
 
 
-def heads(plan: Plan, in_flight: frozenset[str]) -> list[Step]:
+def find_ready_steps(plan: Plan, in_flight: frozenset[str]) -> list[Step]:
     """Given the steps under way, return those that can begin or continue waiting: predecessors done, a slot free."""
     remaining = {step.key for step in plan.steps}
     free = dict(plan.slots)
@@ -273,37 +290,37 @@ def heads(plan: Plan, in_flight: frozenset[str]) -> list[Step]:
     return ready
 
 
-def behind(step: Step, after: frozenset[str]) -> Step:
+def add_predecessors(step: Step, after: frozenset[str]) -> Step:
     """Given a step, return it so that it also waits for these others. (Faster than `replace`, as plans are long.)"""
     if step.after:
         after = step.after | after
     return Step(step.action, step.target, after, step.wait, step.node, step.slot, step.batch, step.note)
 
 
-def together(parts: Sequence[Part]) -> Part:
+def merge_fragments(parts: Sequence[PlanFragment]) -> PlanFragment:
     """Given parts of a plan, merge them into one."""
-    return Part(
+    return PlanFragment(
         steps=tuple(step for part in parts for step in part.steps),
-        orders=tuple(order for part in parts for order in part.orders),
+        dependencies=tuple(order for part in parts for order in part.dependencies),
         changes=tuple(change for part in parts for change in part.changes),
         refusals=tuple(refusal for part in parts for refusal in part.refusals),
         warnings=tuple(warning for part in parts for warning in part.warnings),
         checks=tuple(check for part in parts for check in part.checks),
-        in_vain=tuple(key for part in parts for key in part.in_vain),
+        redundant_steps=tuple(key for part in parts for key in part.redundant_steps),
     )
 
 
-def in_order(steps: Iterable[Step], orders: Iterable[Order]) -> list[Step]:
+def apply_dependencies(steps: Iterable[Step], orders: Iterable[Dependency]) -> list[Step]:
     """Given steps and orders, return the steps, each with the steps that it waits for."""
     first: dict[str, frozenset[str]] = {}
     for order in orders:
         if order.first:
             for key in order.later:
                 first[key] = first[key] | order.first if key in first else order.first
-    return [behind(step, first[step.key]) if step.key in first else step for step in steps]
+    return [add_predecessors(step, first[step.key]) if step.key in first else step for step in steps]
 
 
-def with_waits(changes: Iterable[Change], orders: Iterable[Order]) -> tuple[Change, ...]:
+def annotate_waits(changes: Iterable[Change], orders: Iterable[Dependency]) -> tuple[Change, ...]:
     """Given changes and orders, return the changes, each with a sentence about the machines it waits for."""
     waits: dict[str, dict[str, None]] = {}  # sentences by machine, each once
     for order in orders:
@@ -324,7 +341,7 @@ def _by_number(name: str) -> tuple[str, int]:
     return head, int(number) if number.isdigit() else 0
 
 
-def with_more(changes: Sequence[Change], more: Sequence[Change]) -> tuple[Change, ...]:
+def merge_changes(changes: Sequence[Change], more: Sequence[Change]) -> tuple[Change, ...]:
     """Given two lists of changes, merge them so that there is one for each machine."""
     besides = {change.machine: change for change in more}
     known = [
@@ -338,12 +355,12 @@ def chain(steps: Iterable[Step], after: frozenset[str] = frozenset()) -> tuple[S
     """Given steps in order, make each wait for the one before, and the first for `after`."""
     linked: list[Step] = []
     for step in steps:
-        linked.append(behind(step, after))
+        linked.append(add_predecessors(step, after))
         after = frozenset({linked[-1].key})
     return tuple(linked)
 
 
-def expected_s(step: Step, measured: Mapping[str, float]) -> tuple[float, bool]:
+def estimate_step_s(step: Step, measured: Mapping[str, float]) -> tuple[float, bool]:
     """Given measured seconds by action, return the step's expected seconds, and whether they are only assumed."""
     if step.action in measured:
         return measured[step.action], False

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from thems_jobs.core.times import shown
+from thems_jobs.core.times import format_time
 
 LIMIT = 8192
 HEADING = "Record of platform {name}, kept by thems-jobs. Do not edit: it holds the lease and the claims."
-_OF_A_LEASE = ("token", "holder", "until")  # earlier versions need these
+_REQUIRED_LEASE_KEYS = ("token", "holder", "until")  # earlier versions need these
 _OWNER = re.compile(HEADING.partition("{")[0] + "(?P<platform>[^,{]+), kept by")
 
 
@@ -61,7 +61,7 @@ class Intent:
 
 
 @dataclass(frozen=True)
-class Approved:
+class Approval:
     """An approved plan: its digest, and the machines that it may touch, by kind of change."""
 
     digest: str
@@ -71,7 +71,7 @@ class Approved:
 
 
 @dataclass(frozen=True)
-class Delivered:
+class ReleaseState:
     """The shop's releases: the one that web machines get, the one before, and one that somebody went back from.
 
     `tried` is one that went well on a spare machine, and may follow.
@@ -93,8 +93,8 @@ class Record:
     asks: tuple[Lease, ...] = ()  # people's runs that wait for the lease, first come, first served
     claims: tuple[Claim, ...] = ()
     intents: Mapping[str, Intent] = field(default_factory=dict)
-    approved: Approved | None = None
-    delivered: Delivered = field(default_factory=Delivered)
+    approved: Approval | None = None
+    delivered: ReleaseState = field(default_factory=ReleaseState)
     seconds: Mapping[str, float] = field(default_factory=dict)  # measured duration of each action, smoothed
 
 
@@ -118,8 +118,8 @@ def read(description: str, platform: str) -> Record:
             asks=tuple(_lease(*ask[:5]) for ask in data.get("asks", [])),
             claims=tuple(_claim(**claim) for claim in data.get("claims", [])),
             intents={name: Intent(*map(_number, values)) for name, values in data.get("intents", {}).items()},
-            approved=_approved(**data["approved"]) if "approved" in data else None,
-            delivered=_delivered(*data.get("delivered", [])[:6]),
+            approved=_approval(**data["approved"]) if "approved" in data else None,
+            delivered=_release_state(*data.get("delivered", [])[:6]),
             seconds={action: _number(value) for action, value in data.get("seconds", {}).items()},
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
@@ -146,21 +146,23 @@ def _claim(
     return Claim(str(name), counts, _number(until), str(by), str(reason), str(event), _number(event_until))
 
 
-def _delivered(
+def _release_state(
     release: str = "", before: str = "", undone: str = "", tried: str = "", locks_s: float = 0.0, since: float = 0.0
-) -> Delivered:
-    return Delivered(str(release), str(before), str(undone), str(tried), _number(locks_s), _number(since))
+) -> ReleaseState:
+    return ReleaseState(str(release), str(before), str(undone), str(tried), _number(locks_s), _number(since))
 
 
-def _approved(digest: str, by: str, at: float, changes: dict[str, list[str]]) -> Approved:
-    return Approved(str(digest), str(by), _number(at), {kind: tuple(names) for kind, names in changes.items()})
+def _approval(digest: str, by: str, at: float, changes: dict[str, list[str]]) -> Approval:
+    return Approval(str(digest), str(by), _number(at), {kind: tuple(names) for kind, names in changes.items()})
 
 
 def write(record: Record, platform: str) -> str:
     """Given a record, return the VM description for it. Raise ValueError if that would exceed 8192 characters."""
     data: dict[str, object] = {}
     if record.lease:
-        data["lease"] = {key: value for key, value in asdict(record.lease).items() if value or key in _OF_A_LEASE}
+        data["lease"] = {
+            key: value for key, value in asdict(record.lease).items() if value or key in _REQUIRED_LEASE_KEYS
+        }
     if record.asks:
         data["asks"] = [[ask.token, ask.holder, int(ask.until), int(ask.since), ask.work] for ask in record.asks]
     if record.claims:
@@ -195,25 +197,25 @@ def holds_lease(record: Record, token: str, now: float) -> bool:
     return record.lease is not None and record.lease.token == token and record.lease.until > now
 
 
-def with_claim(record: Record, claim: Claim) -> Record:
+def set_claim(record: Record, claim: Claim) -> Record:
     """Given a claim, return the record with it, in place of any claim of the same name."""
     return replace(record, claims=(*(c for c in record.claims if c.name != claim.name), claim))
 
 
-def without_claims(record: Record, names: frozenset[str]) -> Record:
+def remove_claims(record: Record, names: frozenset[str]) -> Record:
     """Given names of claims, return the record without them."""
     return replace(record, claims=tuple(c for c in record.claims if c.name not in names))
 
 
-def live_claims(record: Record, now: float) -> tuple[Claim, ...]:
+def list_active_claims(record: Record, now: float) -> tuple[Claim, ...]:
     """Given the time, return the claims that have not ended."""
     return tuple(claim for claim in record.claims if claim.until > now)
 
 
-def present_event(record: Record, now: float, zone: str) -> str:
+def describe_current_event(record: Record, now: float, zone: str) -> str:
     """Return the event that lasts longest of those now, as in "gala, which lasts until 23:00"; "" if there is none."""
-    last = max(live_claims(record, now), key=lambda claim: claim.until, default=None)
-    return f"{last.name}, which lasts until {shown(last.until, zone)}" if last else ""
+    last = max(list_active_claims(record, now), key=lambda claim: claim.until, default=None)
+    return f"{last.name}, which lasts until {format_time(last.until, zone)}" if last else ""
 
 
 def smooth(old: float | None, new: float) -> float:

@@ -5,13 +5,13 @@ import re
 from datetime import datetime, timedelta
 from zoneinfo import ZoneInfo
 
-TIME_WORDS = "a time such as 23:00, tomorrow 2:00, 6 hours, friday 11pm, 25 Dec 23:00 or 2026-12-25 23:00"
-DATE_TIME_WORDS = "a day and a time, for example 2026-12-01 18:00, or with its zone 2026-12-01T18:00+01:00"
-LENGTH_WORDS = "minutes, hours or days, for example 30m, 12h or 2 days"
+TIME_HINT = "a time such as 23:00, tomorrow 2:00, 6 hours, friday 11pm, 25 Dec 23:00 or 2026-12-25 23:00"
+DATE_TIME_HINT = "a day and a time, for example 2026-12-01 18:00, or with its zone 2026-12-01T18:00+01:00"
+DURATION_HINT = "minutes, hours or days, for example 30m, 12h or 2 days"
 DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 MONTHS = ("january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november",
           "december")  # fmt: skip
-LENGTH = re.compile(
+DURATION = re.compile(
     r"(?:(?P<days>\d{1,5}) ?d(?:ays?)?)? ?(?:(?P<hours>\d{1,5}) ?h(?:(?:ou)?rs?)?)? ?"
     r"(?:(?P<minutes>\d{1,5}) ?m(?:in(?:ute)?s?)?)?", re.ASCII,
 )  # fmt: skip
@@ -29,7 +29,7 @@ DAY = timedelta(days=1)
 NIGHT = (6, 17)  # `tonight` is over at the first hour, and begins at the second
 
 
-class NoTime(ValueError):
+class TimeParseError(ValueError):
     """A text is not a time: what was found, and what is expected."""
 
     def __init__(self, found: str, expected: str) -> None:
@@ -45,7 +45,7 @@ def is_zone(name: str) -> bool:
         return False
 
 
-def read_time(text: str, zone: str, now: float) -> float:
+def parse_time(text: str, zone: str, now: float) -> float:
     """Given a time as people say it, return the moment; without a day, the next such time after `now`.
 
     A day without a time means its end. Raise NoTime if it makes no sense, or can mean different times.
@@ -54,17 +54,17 @@ def read_time(text: str, zone: str, now: float) -> float:
     if seconds := _seconds(words.removeprefix("in ").removeprefix("for ")):
         return math.ceil((now + seconds) / 60) * 60.0
     if DATE_TIME.fullmatch(words):
-        return read_date_time(text, zone, TIME_WORDS)
-    meant = _meanings(words, datetime.fromtimestamp(now, ZoneInfo(zone)).replace(tzinfo=None))
+        return parse_date_time(text, zone, TIME_HINT)
+    meant = _interpretations(words, datetime.fromtimestamp(now, ZoneInfo(zone)).replace(tzinfo=None))
     if not meant:
-        raise _no_time(text, TIME_WORDS)
+        raise _parse_error(text, TIME_HINT)
     if len(meant) > 1:
         each = " or ".join(f"{local:%Y-%m-%d %H:%M}" for local in sorted(meant))
-        raise NoTime(f"{text!r}, which can mean different times", each)
+        raise TimeParseError(f"{text!r}, which can mean different times", each)
     return _moment(meant.pop(), zone)
 
 
-def _meanings(words: str, here: datetime) -> set[datetime]:
+def _interpretations(words: str, here: datetime) -> set[datetime]:
     """Given words and the local time, return every local time that they can mean: a day, a time, or both."""
     parts = [word for word in words.split() if word not in FILLERS]
     cuts = [(" ".join(parts[:cut]), " ".join(parts[cut:])) for cut in range(len(parts) + 1)]
@@ -129,15 +129,15 @@ def _beginning(year: int, month: int, day: int) -> datetime | None:
         return None
 
 
-def read_date_time(text: str, zone: str, expected: str = DATE_TIME_WORDS) -> float:
+def parse_date_time(text: str, zone: str, expected: str = DATE_TIME_HINT) -> float:
     """Given a date and time, return the moment; `zone` applies if the text has none. Raise NoTime as above."""
     words = " ".join(text.lower().split())
     if not DATE_TIME.fullmatch(words):
-        raise _no_time(text, expected)
+        raise _parse_error(text, expected)
     try:
         written = datetime.fromisoformat(words.upper())
     except ValueError:  # there is no such day, or hour
-        raise _no_time(text, expected) from None
+        raise _parse_error(text, expected) from None
     return written.timestamp() if written.tzinfo else _moment(written, zone)
 
 
@@ -150,31 +150,31 @@ def _moment(local: datetime, zone: str) -> float:
     found = f"{local:%Y-%m-%d %H:%M}, which "
     if there > after:
         later = "an hour later" if there - after == timedelta(hours=1) else "later"
-        raise NoTime(
+        raise TimeParseError(
             f"{found}comes twice in {zone}, because clocks are put back",
             f"{first.isoformat(timespec='minutes')} or, {later}, {second.isoformat(timespec='minutes')}",
         )
     near = [f"{local + shift:%Y-%m-%d %H:%M}" for shift in (there - after, after - there)]
-    raise NoTime(f"{found}does not exist in {zone}, because clocks are put forward", " or ".join(near))
+    raise TimeParseError(f"{found}does not exist in {zone}, because clocks are put forward", " or ".join(near))
 
 
-def _no_time(text: str, expected: str) -> NoTime:
-    return NoTime(repr(text) if text.strip() else "nothing", expected)
+def _parse_error(text: str, expected: str) -> TimeParseError:
+    return TimeParseError(repr(text) if text.strip() else "nothing", expected)
 
 
 def _seconds(words: str) -> float | None:
     """Given words such as `6 hours` or `1h 30m`, return seconds, or None for anything else."""
-    match = LENGTH.fullmatch(words)
+    match = DURATION.fullmatch(words)
     if not match or not any(match.groups()):
         return None
     return timedelta(**{unit: int(number or 0) for unit, number in match.groupdict().items()}).total_seconds()
 
 
-def read_length(text: str) -> float:
+def parse_duration(text: str) -> float:
     """Given `30m`, `12h` or `2 days`, return seconds. Raise NoTime if it is none of these."""
     seconds = _seconds(" ".join(text.lower().split()))
     if seconds is None:
-        raise _no_time(text, LENGTH_WORDS)
+        raise _parse_error(text, DURATION_HINT)
     return seconds
 
 
@@ -191,28 +191,28 @@ def is_night(at: float, zone: str) -> bool:
     return is_within("00:00-06:00", at, zone)
 
 
-def night_before(at: float, zone: str) -> float:
+def find_previous_night(at: float, zone: str) -> float:
     """Given a moment, return when the last night begins that is over by then."""
     by_then = datetime.fromtimestamp(at, ZoneInfo(zone)) - timedelta(hours=6)
     return by_then.replace(hour=0, minute=0, second=0, microsecond=0).timestamp()
 
 
-def shown(at: float, zone: str) -> str:
+def format_time(at: float, zone: str) -> str:
     """Given a moment, return it for people: 2026-12-01 23:00 Europe/Warsaw."""
     return f"{datetime.fromtimestamp(at, ZoneInfo(zone)):%Y-%m-%d %H:%M} {zone}"
 
 
-def weekday(at: float, zone: str) -> str:
+def format_weekday(at: float, zone: str) -> str:
     """Given a moment, return the name of its weekday."""
     return DAYS[datetime.fromtimestamp(at, ZoneInfo(zone)).weekday()].capitalize()
 
 
-def iso(at: float, zone: str) -> str:
+def format_local_iso(at: float, zone: str) -> str:
     """Given a moment, return it in a form that means the same anywhere: 2026-12-01T23:00+01:00."""
     return datetime.fromtimestamp(at, ZoneInfo(zone)).isoformat(timespec="auto" if at % 60 else "minutes")
 
 
-def length(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Given seconds, return them in the two largest units, rounded to minutes: 6 h 10 min."""
     minutes = math.ceil(seconds / 60)
     days, hours = minutes // 1440, minutes // 60 % 24

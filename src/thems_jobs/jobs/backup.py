@@ -4,19 +4,19 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.job import Job, Look
+from thems_jobs.core.job import Job, RefreshScope
 from thems_jobs.core.machines import gates
 from thems_jobs.core.plan import Plan
-from thems_jobs.core.platform import Platform
 from thems_jobs.core.roles import monitor, store
 from thems_jobs.core.roles.database import backups
 from thems_jobs.core.roles.database.facts import Backup
-from thems_jobs.core.roles.database.members import settings_of
-from thems_jobs.jobs.clients import Clients, job_of
-from thems_jobs.jobs.observe import observe
-from thems_jobs.jobs.perform import perform
+from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.inventory.observe import observe
+from thems_jobs.ops.perform import perform
 
-NOTHING = (
+NOTHING_TO_BACK_UP = (
     "The platform file names no database.cluster, no store.cluster.names_folder and no logs.backup_folder: "
     "there is nothing to copy."
 )
@@ -29,12 +29,12 @@ class Parameters:
     since: float
 
 
-def mistakes(platform: Platform, if_older_hours: float = 0) -> list[str]:
+def validate(platform: Platform, if_older_hours: float = 0) -> list[str]:
     """Given a platform and the option, return a sentence for each mistake."""
-    settings, cluster = settings_of(platform), store.cluster_of(platform)
+    settings, cluster = get_cluster_config(platform), store.get_store_cluster(platform)
     others = (cluster and cluster.names_folder) or (platform.logs and platform.logs.backup_folder)
     if settings is None and not others:
-        return [NOTHING]
+        return [NOTHING_TO_BACK_UP]
     if settings and settings.backup is None:
         return ["The platform file names no database.cluster.backup: there is no place for a copy."]
     if not 0 <= if_older_hours <= 24 * 365:
@@ -42,21 +42,21 @@ def mistakes(platform: Platform, if_older_hours: float = 0) -> list[str]:
     return []
 
 
-def look(platform: Platform, clients: Clients, previous: Facts | None, asked: Look) -> Facts:
+def observe_job(platform: Platform, clients: Clients, previous: Facts | None, asked: RefreshScope) -> Facts:
     """Given the previous facts, return the current ones, with the times of the last copies of names and logs."""
     facts = observe(platform, clients, previous, asked)
-    if isinstance(names := clients.names.newest() if clients.names else None, Backup):
-        facts = facts.knowing(replace(facts.of(store.Holders), names_copied_at=names.at))
-    if isinstance(logs := clients.log_copies.newest() if clients.log_copies else None, Backup):
-        facts = facts.knowing(replace(facts.of(monitor.Keepers), copied_at=logs.at))
+    if isinstance(names := clients.names.find_latest() if clients.names else None, Backup):
+        facts = facts.updated(replace(facts.get(store.StoreFacts), metadata_backed_up_at=names.at))
+    if isinstance(logs := clients.log_copies.find_latest() if clients.log_copies else None, Backup):
+        facts = facts.updated(replace(facts.get(monitor.LogServerFacts), backed_up_at=logs.at))
     return facts
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     """Given the facts, return the copies to make, if there are none yet that are new enough."""
-    since, ours = parameters.since, settings_of(platform) is not None
-    data = backups.plan(platform, facts, since) if ours else Plan(refusals=(*gates.readable_record(platform, facts),))
-    names, logs = store.plan_names(platform, facts, since), monitor.plan_copy(platform, facts, since)
+    since, ours = parameters.since, get_cluster_config(platform) is not None
+    data = backups.plan(platform, facts, since) if ours else Plan(refusals=(*gates.check_record(platform, facts),))
+    names, logs = store.plan_metadata_backup(platform, facts, since), monitor.plan_log_backup(platform, facts, since)
     notes = names.notes + logs.notes
     return replace(
         data, steps=data.steps + names.steps + logs.steps, changes=data.changes + names.changes + logs.changes,
@@ -66,4 +66,4 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Given a platform and its clients, return the job for the runner."""
-    return job_of("backup", platform, clients, look, partial(plan, platform, parameters), perform)
+    return build_job("backup", platform, clients, observe_job, partial(plan, platform, parameters), perform)

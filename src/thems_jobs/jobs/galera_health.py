@@ -3,18 +3,18 @@
 from dataclasses import dataclass
 from functools import partial
 
-from thems_jobs.core import phrases
+from thems_jobs.core import humanize
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job
-from thems_jobs.core.machines.identity import tier_of
+from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Plan, Rejoin
-from thems_jobs.core.platform import Platform
 from thems_jobs.core.roles.database import galera
-from thems_jobs.core.roles.database.facts import Cluster, Databases
-from thems_jobs.core.roles.database.members import settings_of
-from thems_jobs.core.roles.database.rejoin import forecast, kept
-from thems_jobs.jobs.clients import Clients, job_of
-from thems_jobs.jobs.observe import observe
+from thems_jobs.core.roles.database.facts import Cluster, DatabaseFacts
+from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.database.rejoin import compute_gcache_window, predict_rejoin
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.inventory.observe import observe
 
 ACTIONS = ("remove", "restart", "add", "upgrade")
 # How long a member is away by default: for a clean restart, and for one with a package upgrade and a reboot.
@@ -33,9 +33,9 @@ class Parameters:
     donors: tuple[str, ...] = ()  # members whose state 2 (Donor/Desynced) is known and accepted
 
 
-def mistakes(platform: Platform, parameters: Parameters) -> list[str]:
+def validate(platform: Platform, parameters: Parameters) -> list[str]:
     """Given parameters, return a sentence for each mistake in them."""
-    cluster = settings_of(platform)
+    cluster = get_cluster_config(platform)
     if cluster is None:
         return ["The platform file names no database.cluster: there is nothing to check."]
     wrong = []
@@ -47,7 +47,7 @@ def mistakes(platform: Platform, parameters: Parameters) -> list[str]:
     wrong += [
         f"{option} {name}: a member's name is {form}."
         for option, name in named
-        if tier_of(platform, name) != cluster.tier
+        if find_tier(platform, name) != cluster.tier
     ]
     if parameters.outage_s is not None and not 0 <= parameters.outage_s <= 7 * 86400:
         wrong.append(f"--outage {parameters.outage_s:g}: expected a number of seconds, at most a week.")
@@ -60,59 +60,63 @@ def mistakes(platform: Platform, parameters: Parameters) -> list[str]:
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     """Given the facts, return a plan without steps: the checks, any refusals, and what would happen."""
-    settings, cluster = settings_of(platform), facts.of(Databases).cluster
+    settings, cluster = get_cluster_config(platform), facts.get(DatabaseFacts).cluster
     if settings is None or cluster is None:
         raise ValueError("galera-health was run on a platform without a database cluster")
-    asked = asked_of(parameters)
+    asked = build_operation(parameters)
     if asked.action == "add":
-        cluster = galera.with_place(cluster, asked.name)
+        cluster = galera.place_member(cluster, asked.name)
     allow = {("galera-not-synced", name) for name in parameters.donors}
     if parameters.accept_sst:
         allow.add(("galera-outage-needs-sst", asked.name))
-    checks = galera.conditions(settings, cluster, asked, allow)
-    rejoin = forecast(cluster, asked.name, asked.outage_s) if asked.action in ("restart", "upgrade", "add") else None
-    refusals = galera.refusals(checks)
+    checks = galera.evaluate_conditions(settings, cluster, asked, allow)
+    rejoin = (
+        predict_rejoin(cluster, asked.name, asked.outage_s) if asked.action in ("restart", "upgrade", "add") else None
+    )
+    refusals = galera.collect_refusals(checks)
     return Plan(refusals=refusals, checks=checks, rejoin=rejoin, finding=_finding(asked, cluster, rejoin))
 
 
-def asked_of(parameters: Parameters) -> galera.Asked:
+def build_operation(parameters: Parameters) -> galera.PlannedOperation:
     """Given parameters, return the question for the cluster's conditions."""
     action: galera.Action = "none"
     for known in galera.ACTIONS:
         if known == parameters.action:
             action = known
     outage_s = OUTAGE_S.get(action, 0.0) if parameters.outage_s is None else parameters.outage_s
-    return galera.Asked(action, parameters.name, outage_s, parameters.target)
+    return galera.PlannedOperation(action, parameters.name, outage_s, parameters.target)
 
 
-def _finding(asked: galera.Asked, cluster: Cluster, rejoin: Rejoin | None) -> str:
+def _finding(asked: galera.PlannedOperation, cluster: Cluster, rejoin: Rejoin | None) -> str:
     """Return the sentences for a healthy cluster."""
     if asked.action == "none":
         well = f"The database cluster is healthy: {cluster.expected} members, all conditions are met."
         return f"{well} {_gcache(cluster)}".rstrip()
-    return f"Safe: {asked.action} {asked.name}. {comes_back(rejoin)}".rstrip()
+    return f"Safe: {asked.action} {asked.name}. {describe_rejoin(rejoin)}".rstrip()
 
 
 def _gcache(cluster: Cluster) -> str:
     """Return how large the gcache should be for an upgrade's outage, or "" if it is large enough or unknown."""
     outage_s = OUTAGE_S["upgrade"]
-    cache = kept(cluster, outage_s)
+    cache = compute_gcache_window(cluster, outage_s)
     if cache is None or cache.seconds >= outage_s:
         return ""
     return (
-        f"But its gcache keeps only {phrases.duration(cache.seconds)} of writes at the current rate, and an upgrade "
-        f"takes {phrases.duration(outage_s)}: gcache_mib should be at least {cache.needed_mib}."
+        f"But its gcache keeps only {humanize.format_seconds(cache.seconds)} of writes at the current rate, and an upgrade "
+        f"takes {humanize.format_seconds(outage_s)}: gcache_mib should be at least {cache.needed_mib}."
     )
 
 
-def comes_back(rejoin: Rejoin | None) -> str:
+def describe_rejoin(rejoin: Rejoin | None) -> str:
     """Given a forecast, return it as a sentence, or "" if there is none."""
     if rejoin is None:
         return ""
-    seconds = f"about {phrases.duration(rejoin.seconds)}" if rejoin.seconds is not None else "for an unknown time"
+    seconds = (
+        f"about {humanize.format_seconds(rejoin.seconds)}" if rejoin.seconds is not None else "for an unknown time"
+    )
     return f"It comes back by {rejoin.by}, {seconds}: {rejoin.why}."
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Given a platform and its clients, return the job for the runner."""
-    return job_of("galera-health", platform, clients, observe, partial(plan, platform, parameters), lambda *_: {})
+    return build_job("galera-health", platform, clients, observe, partial(plan, platform, parameters), lambda *_: {})

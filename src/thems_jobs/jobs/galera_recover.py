@@ -4,17 +4,17 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.job import Job, Look
-from thems_jobs.core.machines.identity import tier_of
+from thems_jobs.core.job import Job, RefreshScope
+from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Plan
-from thems_jobs.core.platform import Platform
 from thems_jobs.core.roles.database import recovery
-from thems_jobs.core.roles.database.facts import Databases
-from thems_jobs.core.roles.database.members import settings_of
-from thems_jobs.jobs.clients import Clients, job_of
-from thems_jobs.jobs.observe import observe
-from thems_jobs.jobs.roles.database import read_standings
-from thems_jobs.jobs.stopped_databases import do
+from thems_jobs.core.roles.database.facts import DatabaseFacts
+from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.inventory.observe import observe
+from thems_jobs.ops.offline_databases import perform_steps
+from thems_jobs.ops.roles.database import read_member_states
 
 
 @dataclass(frozen=True)
@@ -24,26 +24,29 @@ class Parameters:
     bootstrap: str = ""
 
 
-def mistakes(platform: Platform, parameters: Parameters) -> list[str]:
+def validate(platform: Platform, parameters: Parameters) -> list[str]:
     """Given parameters, return a sentence for each mistake in them."""
-    settings = settings_of(platform)
+    settings = get_cluster_config(platform)
     if settings is None:
         return ["The platform file names no database.cluster: there is nothing to recover."]
-    if parameters.bootstrap and tier_of(platform, parameters.bootstrap) != settings.tier:
+    if parameters.bootstrap and find_tier(platform, parameters.bootstrap) != settings.tier:
         form = f"{platform.name}-{settings.tier}-NUMBER"
         return [f"--bootstrap {parameters.bootstrap}: a database machine's name is {form}."]
     return []
 
 
-def look(platform: Platform, clients: Clients, previous: Facts | None, asked: Look) -> Facts:
+def observe_job(platform: Platform, clients: Clients, previous: Facts | None, asked: RefreshScope) -> Facts:
     """Given the previous facts, return the current ones; a full look also reads each machine's last transaction."""
     facts = observe(platform, clients, previous, asked)
-    settings = settings_of(platform)
-    if settings is None or not (previous is None or asked.anew):
+    settings = get_cluster_config(platform)
+    if settings is None or not (previous is None or asked.full):
         return facts
-    told, known = read_standings(clients, recovery.unasked(facts, settings.tier)), facts.of(Databases)
-    standings = {**known.standings, **told, **recovery.silent(facts, settings.tier)}
-    return facts.knowing(replace(known, standings=standings))
+    told, known = (
+        read_member_states(clients, recovery.list_unqueried_machines(facts, settings.tier)),
+        facts.get(DatabaseFacts),
+    )
+    standings = {**known.member_states, **told, **recovery.find_unreadable_machines(facts, settings.tier)}
+    return facts.updated(replace(known, member_states=standings))
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
@@ -53,4 +56,6 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Given a platform and its clients, return the job for the runner."""
-    return job_of("galera-recover", platform, clients, look, partial(plan, platform, parameters), do)
+    return build_job(
+        "galera-recover", platform, clients, observe_job, partial(plan, platform, parameters), perform_steps
+    )

@@ -10,25 +10,25 @@ from pathlib import Path
 
 from thems_jobs.clients.jenkins import Jenkins
 from thems_jobs.clock import Clock
+from thems_jobs.config.secret_files import check_ca_file, read_token
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.jenkins import job_xml
 from thems_jobs.core.jenkins.definitions import (
     Definition,
     Definitions,
     LiveJobs,
-    Sync,
-    as_is,
-    as_switched,
-    ending_tokens,
-    fingerprint_of,
-    in_words_of_off,
+    SyncPlan,
+    compute_fingerprint,
+    describe_disabled_jobs,
+    describe_expiring_tokens,
+    is_in_sync,
     plan_sync,
+    preserve_disabled,
 )
-from thems_jobs.core.outcome import Exit, Outcome, StepRun
-from thems_jobs.core.plan import Action, Plan, Refusal, Step, expected_s
+from thems_jobs.core.outcome import ExitCode, Outcome, StepRun
+from thems_jobs.core.plan import Action, Plan, Refusal, Step, estimate_step_s
 from thems_jobs.core.runs import approval
-from thems_jobs.errors import EffectFailed, Refused, ThemsError, Transient, Unreachable, UsageError
-from thems_jobs.files.trusted_files import check_authority, read_token
+from thems_jobs.errors import Refused, StepFailed, ThemsError, Transient, Unreachable, UsageError
 
 ATTEMPTS = 3  # for a write whose answer is lost; the job is checked before each
 PAUSE_S = 1.0  # before that check
@@ -49,14 +49,14 @@ class Options:
 
     command: str
     started_by: str
-    approve: Callable[[Sync], bool]
+    approve: Callable[[SyncPlan], bool]
     on_step: Callable[[StepRun], None]
     plan_only: bool = False
     detailed: bool = False  # if only the plan is wanted, drift means CHANGES
     expect_plan: str = ""
 
 
-def mistakes(definitions: Definitions) -> list[str]:
+def validate(definitions: Definitions) -> list[str]:
     """Given definitions, return a sentence for each mistake in them."""
     if EXAMPLE_GIT not in definitions.folder.xml:
         return []
@@ -77,44 +77,46 @@ def open_jenkins(url: str, ca_file: Path | None, environment: Mapping[str, str])
             "usage", "jobs-sync", wrong, "The token file must contain one line, an API token of that user."
         )
     if ca_file:
-        check_authority(ca_file, "Name the certificate of the authority that signed Jenkins' own, in PEM.")
+        check_ca_file(ca_file, "Name the certificate of the authority that signed Jenkins' own, in PEM.")
     return Jenkins(url, user, read_token(Path(token_file)), ca_file)
 
 
-def tokens_ending(environment: Mapping[str, str], now: float) -> list[str]:
+def list_token_warnings(environment: Mapping[str, str], now: float) -> list[str]:
     """Return a sentence for each of our API tokens in Jenkins that ends soon, if the environment says how to log in."""
     url, ca_file = environment.get("THEMS_JENKINS_URL", ""), environment.get("THEMS_JENKINS_CA_FILE")
     try:
-        return ending_tokens(open_jenkins(url, Path(ca_file) if ca_file else None, environment).token_ends(), now)
+        return describe_expiring_tokens(
+            open_jenkins(url, Path(ca_file) if ca_file else None, environment).fetch_token_expiries(), now
+        )
     except ThemsError:
         return []
 
 
 def observe(jenkins: Jenkins, definitions: Definitions, now: float) -> LiveJobs:
     """Return the jobs in our folder. Raise ThemsError if Jenkins fails; if a single job fails, it is Unknown."""
-    jenkins.user_id()
-    names = jenkins.jobs_in(definitions.folder.name)
+    jenkins.fetch_user_id()
+    names = jenkins.list_jobs(definitions.folder.name)
     jobs = dict[str, str | Unknown]()
     for name in names or ():
         try:
-            found = jenkins.config(name)
-        except (EffectFailed, Refused) as error:
+            found = jenkins.fetch_config(name)
+        except (StepFailed, Refused) as error:
             found = Unknown(error.detail)  # type: ignore[assignment]
         if found is not None:  # it may have disappeared since it was listed
             jobs[name] = found
     folder = _folder_xml(jenkins, definitions) if names is not None else ""
-    return LiveJobs(now, names is not None, jobs, folder, jenkins.token_ends())
+    return LiveJobs(now, names is not None, jobs, folder, jenkins.fetch_token_expiries())
 
 
 def _folder_xml(jenkins: Jenkins, definitions: Definitions) -> str:
     """Return the folder's own config.xml, which is only for a warning, or "" if it is hidden from us."""
     try:
-        return jenkins.config(definitions.folder.name) or ""
-    except (EffectFailed, Refused):
+        return jenkins.fetch_config(definitions.folder.name) or ""
+    except (StepFailed, Refused):
         return ""
 
 
-def plan(parameters: Parameters, live: LiveJobs) -> Sync:
+def plan(parameters: Parameters, live: LiveJobs) -> SyncPlan:
     """Given the jobs in Jenkins, return the remaining work."""
     return plan_sync(parameters.definitions, live, parameters.disable_left)
 
@@ -130,7 +132,7 @@ def perform(jenkins: Jenkins, definitions: Definitions, step: Step, clock: Clock
     wanted = {job.name: job for job in (definitions.folder, *definitions.jobs)}
     for attempt in range(1, ATTEMPTS + 1):
         try:
-            return _try(jenkins, wanted, step)
+            return _sync_job(jenkins, wanted, step)
         except Transient:
             if attempt == ATTEMPTS:
                 raise
@@ -138,48 +140,48 @@ def perform(jenkins: Jenkins, definitions: Definitions, step: Step, clock: Clock
     raise AssertionError("the last attempt ends the loop")
 
 
-def _try(jenkins: Jenkins, definitions: Mapping[str, Definition], step: Step) -> str:
+def _sync_job(jenkins: Jenkins, definitions: Mapping[str, Definition], step: Step) -> str:
     """Check the job and write it if necessary. Jenkins has no digests, so somebody may still save it in between."""
     if step.action is Action.MAKE_FOLDER:
-        if jenkins.jobs_in(step.target) is None:
+        if jenkins.list_jobs(step.target) is None:
             jenkins.create(step.target, definitions[step.target].xml)
         return ""
-    found = jenkins.config(step.target)
+    found = jenkins.fetch_config(step.target)
     if step.action is Action.DISABLE_JOB:
         return _disable(jenkins, step.target, found)
     wanted = definitions[step.target]
     if found is not None:
-        wanted = as_switched(wanted, found)
-    if found is not None and as_is(wanted, found):
+        wanted = preserve_disabled(wanted, found)
+    if found is not None and is_in_sync(wanted, found):
         return ""
     if step.action is Action.CREATE_JOB and found is None:
         jenkins.create(step.target, wanted.xml)
-    elif step.action is Action.UPDATE_JOB and found is not None and fingerprint_of(wanted, found) == step.note:
+    elif step.action is Action.UPDATE_JOB and found is not None and compute_fingerprint(wanted, found) == step.note:
         jenkins.update(step.target, wanted.xml)
     else:
-        raise EffectFailed(
+        raise StepFailed(
             step.target, "somebody has changed it in Jenkins since the plan was made, so it was left as it is.",
             "Read the new plan, then run this again.", "job-moved",
         )  # fmt: skip
-    return _not_kept(wanted, jenkins.config(step.target))
+    return _describe_drift(wanted, jenkins.fetch_config(step.target))
 
 
 def _disable(jenkins: Jenkins, name: str, found: str | None) -> str:
-    if found is not None and job_xml.field(found, "disabled") != "true":
+    if found is not None and job_xml.get_field(found, "disabled") != "true":
         jenkins.disable(name)
-        after = jenkins.config(name)
-        if after is not None and job_xml.field(after, "disabled") != "true":
-            raise EffectFailed(name, "Jenkins accepted the request to disable it, but it is still enabled.")
+        after = jenkins.fetch_config(name)
+        if after is not None and job_xml.get_field(after, "disabled") != "true":
+            raise StepFailed(name, "Jenkins accepted the request to disable it, but it is still enabled.")
     return ""
 
 
-def _not_kept(wanted: Definition, found: str | None) -> str:
+def _describe_drift(wanted: Definition, found: str | None) -> str:
     """Given what was sent and what Jenkins has now, return what differs, usually because a plugin is missing."""
     if found is None:
-        raise EffectFailed(wanted.name, "Jenkins accepted it, but has no such job.")
-    if as_is(wanted, found):
+        raise StepFailed(wanted.name, "Jenkins accepted it, but has no such job.")
+    if is_in_sync(wanted, found):
         return ""
-    return job_xml.differences(job_xml.meaning(found), job_xml.meaning(wanted.xml))
+    return job_xml.format_diff(job_xml.normalize(found), job_xml.normalize(wanted.xml))
 
 
 # The run
@@ -193,7 +195,7 @@ class _Run:
     clock: Clock
     options: Options
     started_at: float
-    sync: Sync = field(default_factory=lambda: Sync(Plan(), {}, ()))
+    sync: SyncPlan = field(default_factory=lambda: SyncPlan(Plan(), {}, ()))
     steps: list[StepRun] = field(default_factory=list)
     errors: list[ThemsError] = field(default_factory=list)
     refusals: list[Refusal] = field(default_factory=list)
@@ -210,35 +212,37 @@ def run(jenkins: Jenkins, parameters: Parameters, clock: Clock, options: Options
         state.sync = plan(parameters, observe(jenkins, parameters.definitions, clock.now()))
     except ThemsError as error:
         state.refusals.append(_as_refusal(error))
-        return _end(state, Exit.REFUSED, f"Refused, nothing was changed: {error}")
+        return _end(state, ExitCode.REFUSED, f"Refused, nothing was changed: {error}")
     except KeyboardInterrupt:
-        return _end(state, Exit.ABORTED, "Aborted on request, nothing was changed.")
-    changed = approval.closed(state.sync.plan, options.expect_plan, None)
+        return _end(state, ExitCode.ABORTED, "Aborted on request, nothing was changed.")
+    changed = approval.check_approval(state.sync.plan, options.expect_plan, None)
     state.refusals += [*changed, *state.sync.plan.refusals]
     if changed:
         message = "Refused, nothing was changed: the plan is no longer the one that was approved."
-        return replace(_end(state, Exit.REFUSED, message), next="")  # the approved plan no longer exists
+        return replace(_end(state, ExitCode.REFUSED, message), next="")  # the approved plan no longer exists
     if options.plan_only:
-        return _end(state, *_found(state))
+        return _end(state, *_comparison_result(state))
     if state.sync.plan.steps and not options.approve(state.sync):
-        code, text = (Exit.ABORTED, "Aborted on request") if clock.stopping() else (Exit.REFUSED, "Not approved")
+        code, text = (
+            (ExitCode.ABORTED, "Aborted on request") if clock.is_stopping() else (ExitCode.REFUSED, "Not approved")
+        )
         return _end(state, code, f"{text}, nothing was changed.")
     with suppress(KeyboardInterrupt):  # a write under way may still succeed; the next run checks
-        _do_all(state, parameters.definitions)
+        _perform_all(state, parameters.definitions)
     state.refusals += [_as_refusal(error) for error in state.errors]
-    return _end(state, *_became(state))
+    return _end(state, *_apply_result(state))
 
 
-def _do_all(state: _Run, definitions: Definitions) -> None:
+def _perform_all(state: _Run, definitions: Definitions) -> None:
     """Carry out all steps in order. A failed step stops those that wait for it; if Jenkins is gone, stop all."""
     clock, undone = state.clock, set[str]()
     for step in state.sync.plan.steps:
-        if clock.stopping() or any(isinstance(error, Unreachable) for error in state.errors):
+        if clock.is_stopping() or any(isinstance(error, Unreachable) for error in state.errors):
             return
         if step.after & undone:
             undone.add(step.key)
             continue
-        expected, assumed = expected_s(step, {})
+        expected, assumed = estimate_step_s(step, {})
         going = StepRun(step.key, step.action, step.target, "", expected, assumed, clock.now())
         state.options.on_step(going)
         try:
@@ -253,35 +257,39 @@ def _do_all(state: _Run, definitions: Definitions) -> None:
         state.options.on_step(ended)
 
 
-def _found(state: _Run) -> tuple[Exit, str]:
+def _comparison_result(state: _Run) -> tuple[ExitCode, str]:
     """Return the outcome of a comparison."""
     steps = _counted(state.sync.plan.steps, "to ")
-    others = [*(f"{name} is no longer in git" for name in _still_left(state)), *state.sync.by_hand]
+    others = [*(f"{name} is no longer in git" for name in _remaining_orphans(state)), *state.sync.manual_fixes]
     if state.sync.plan.refusals:
         drift = f"Drift: {', '.join(steps)}. " if steps else ""
-        return Exit.DEGRADED, f"Nothing was changed. {drift}{_items(state)}"
+        return ExitCode.DEGRADED, f"Nothing was changed. {drift}{_items(state)}"
     if not steps and not others:
-        words = ["No drift: all jobs match git.", *in_words_of_off(state.sync.off), *state.sync.ending]
-        return (Exit.DEGRADED if state.sync.ending else Exit.OK), " ".join(words)
-    return (Exit.CHANGES if state.options.detailed else Exit.OK), (
+        words = [
+            "No drift: all jobs match git.",
+            *describe_disabled_jobs(state.sync.disabled),
+            *state.sync.expiring_tokens,
+        ]
+        return (ExitCode.DEGRADED if state.sync.expiring_tokens else ExitCode.OK), " ".join(words)
+    return (ExitCode.CHANGES if state.options.detailed else ExitCode.OK), (
         f"Drift: {', '.join([*steps, *others])}. Nothing was changed."
     )
 
 
-def _became(state: _Run) -> tuple[Exit, str]:
+def _apply_result(state: _Run) -> tuple[ExitCode, str]:
     """Return the outcome of a run that was to change something."""
     total, done = len(state.sync.plan.steps), [step for step in state.steps if step.outcome == "ok"]
     first = state.errors[0] if state.errors else None
     if first and not done and isinstance(first, Refused | Unreachable):
-        return Exit.REFUSED, f"Refused, nothing was changed: {first}"
+        return ExitCode.REFUSED, f"Refused, nothing was changed: {first}"
     if first:
-        return Exit.HALTED, f"Halted, {len(done)} of {total} done: {first}"
+        return ExitCode.HALTED, f"Halted, {len(done)} of {total} done: {first}"
     if len(done) < total:
-        return Exit.ABORTED, f"Aborted on request, {len(done)} of {total} done."
+        return ExitCode.ABORTED, f"Aborted on request, {len(done)} of {total} done."
     words = f"Done: {', '.join(_counted(state.sync.plan.steps))}." if done else "Nothing to do: all jobs match git."
-    words = " ".join([words, *in_words_of_off(state.sync.off)])
+    words = " ".join([words, *describe_disabled_jobs(state.sync.disabled)])
     skipped = _items(state)
-    return (Exit.DEGRADED, f"{words} {skipped}") if skipped else (Exit.OK, words)
+    return (ExitCode.DEGRADED, f"{words} {skipped}") if skipped else (ExitCode.OK, words)
 
 
 def _counted(steps: Sequence[Step], to: str = "") -> list[str]:
@@ -298,27 +306,27 @@ def _items(state: _Run) -> str:
     """Return a sentence for each job that was skipped, was not kept as sent, is no longer in git, or needs a person."""
     parts = [f"{refusal.subject} was skipped: {refusal.measured}" for refusal in state.sync.plan.refusals]
     parts += [f"{name} differs from what was sent: Jenkins did not keep all of it" for name in state.not_kept]
-    parts += [f"{name} is no longer in git, but still enabled" for name in _still_left(state)]
-    parts += [*state.sync.by_hand, *state.sync.ending]
+    parts += [f"{name} is no longer in git, but still enabled" for name in _remaining_orphans(state)]
+    parts += [*state.sync.manual_fixes, *state.sync.expiring_tokens]
     return " ".join(f"{part.rstrip('.')}." for part in parts)
 
 
-def _still_left(state: _Run) -> list[str]:
+def _remaining_orphans(state: _Run) -> list[str]:
     disabled = {step.target for step in state.sync.plan.steps if step.action is Action.DISABLE_JOB}
-    return [name for name in state.sync.left if name not in disabled]
+    return [name for name in state.sync.orphans if name not in disabled]
 
 
 def _as_refusal(error: ThemsError) -> Refusal:
     return Refusal(error.reference, error.subject, error.detail, "success", error.remedy)
 
 
-def _end(state: _Run, code: Exit, message: str) -> Outcome:
+def _end(state: _Run, code: ExitCode, message: str) -> Outcome:
     options, sync = state.options, state.sync
     not_kept = {f"{name} (not kept)": text for name, text in state.not_kept.items()}
     return Outcome(
         command=options.command, platform=state.jenkins.url, started_by=options.started_by,
         started_at=state.started_at, ended_at=state.clock.now(), exit=code, message=message,
-        next=options.command if code in (Exit.REFUSED, Exit.HALTED, Exit.ABORTED) else "", plan=sync.plan, measured={},
+        next=options.command if code in (ExitCode.REFUSED, ExitCode.HALTED, ExitCode.ABORTED) else "", plan=sync.plan, measured={},
         steps=tuple(state.steps), refusals=tuple(state.refusals), warnings=sync.plan.warnings,
         about="job", differences={**sync.differences, **not_kept},
     )  # fmt: skip

@@ -5,17 +5,17 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from thems_jobs.core.facts import Facts, Promotion
-from thems_jobs.core.job import Done, Job
+from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.machines.image import write_image_stamp
 from thems_jobs.core.plan import Action, Plan, Step
-from thems_jobs.core.platform import Mistake, Platform
-from thems_jobs.core.rollout.back import plan_back
-from thems_jobs.core.rollout.roll import keeps_data
+from thems_jobs.core.planners.os_rollback import plan_os_rollback
+from thems_jobs.core.planners.rolling_upgrade import is_stateful
+from thems_jobs.core.schema.platform import ConfigError, Platform
 from thems_jobs.errors import ThemsError
-from thems_jobs.jobs.clients import Clients, job_of
-from thems_jobs.jobs.images import find_images
-from thems_jobs.jobs.observe import observe
-from thems_jobs.jobs.perform import perform
+from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.inventory.observe import observe
+from thems_jobs.ops.inventory.templates import find_images
+from thems_jobs.ops.perform import perform
 
 
 @dataclass(frozen=True)
@@ -25,40 +25,42 @@ class Parameters:
     tiers: tuple[str, ...] = ()
 
 
-def mistakes(platform: Platform, parameters: Parameters) -> list[Mistake]:
+def validate(platform: Platform, parameters: Parameters) -> list[ConfigError]:
     """Given parameters, return the mistakes in them."""
-    able = ", ".join(_able(platform))
+    able = ", ".join(_list_eligible_tiers(platform))
     return [
-        Mistake("TIERS", repr(name), f"a tier whose machines an OS upgrade replaces: {able}")
+        ConfigError("TIERS", repr(name), f"a tier whose machines an OS upgrade replaces: {able}")
         for name in parameters.tiers
-        if name not in _able(platform)
+        if name not in _list_eligible_tiers(platform)
     ]
 
 
-def _able(platform: Platform) -> list[str]:
-    return [name for name in platform.tiers if not keeps_data(platform, name)]
+def _list_eligible_tiers(platform: Platform) -> list[str]:
+    return [name for name in platform.tiers if not is_stateful(platform, name)]
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     """Given the facts, return the remaining steps until the machines from before the upgrade serve."""
-    return plan_back(platform, facts, parameters.tiers or _able(platform))
+    return plan_os_rollback(platform, facts, parameters.tiers or _list_eligible_tiers(platform))
 
 
-def do(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> Mapping[str, Done]:
+def perform_steps(
+    platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
+) -> Mapping[str, StepResult]:
     """Given a batch of steps with the same action, carry them out and return the result of each."""
     if steps[0].action is not Action.SET_ASIDE:
         return perform(platform, clients, steps, facts)
     try:
         for step in steps:
-            _set_aside(platform, clients, step.target, int(step.note))
+            _revert_template(platform, clients, step.target, int(step.note))
     except ThemsError as error:
-        return {step.key: Done(error) for step in steps}
-    return {step.key: Done() for step in steps}
+        return {step.key: StepResult(error) for step in steps}
+    return {step.key: StepResult() for step in steps}
 
 
-def _set_aside(platform: Platform, clients: Clients, name: str, since: int) -> None:
+def _revert_template(platform: Platform, clients: Clients, name: str, since: int) -> None:
     """Write to all builds of a template since then, and their copies, that nobody clones them any more."""
-    resources = clients.proxmox.resources()
+    resources = clients.proxmox.fetch_resources()
     tiers = [tier for tier, declared in platform.tiers.items() if declared.template.name == name]
     images = [image for tier in tiers for image in find_images(platform, tier, resources, clients.proxmox)]
     for found in {image.row.vmid: image for image in images}.values():
@@ -70,4 +72,4 @@ def _set_aside(platform: Platform, clients: Clients, name: str, since: int) -> N
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Given a platform and its clients, return the job for the runner."""
-    return job_of("os-rollback", platform, clients, observe, partial(plan, platform, parameters), do)
+    return build_job("os-rollback", platform, clients, observe, partial(plan, platform, parameters), perform_steps)

@@ -4,19 +4,19 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
-from thems_jobs.core.edges.edges import not_tiers, with_edges
-from thems_jobs.core.edges.settings import EDGE
+from thems_jobs.core.edges.edges import add_edge_steps, validate_tier_names
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job
-from thems_jobs.core.machines.capacity import avoiding, targets
-from thems_jobs.core.machines.identity import tier_of
-from thems_jobs.core.machines.ready import plan_with_ready
+from thems_jobs.core.machines.capacity import compute_targets, exclude_node
+from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Plan
-from thems_jobs.core.platform import Mistake, Platform
-from thems_jobs.jobs import edges
-from thems_jobs.jobs.clients import Clients, job_of
-from thems_jobs.jobs.observe import observe
-from thems_jobs.jobs.perform import perform
+from thems_jobs.core.planners.warm_pool import plan_with_warm_pool
+from thems_jobs.core.schema.edges import EDGE
+from thems_jobs.core.schema.platform import ConfigError, Platform
+from thems_jobs.ops import edges
+from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.inventory.observe import observe
+from thems_jobs.ops.perform import perform
 
 
 @dataclass(frozen=True)
@@ -31,34 +31,36 @@ class Parameters:
     avoid: str = ""
 
 
-def mistakes(platform: Platform, parameters: Parameters) -> list[Mistake]:
+def validate(platform: Platform, parameters: Parameters) -> list[ConfigError]:
     """Given parameters, return the mistakes in them."""
-    wrong = not_tiers(platform, parameters.tiers)
+    wrong = validate_tier_names(platform, parameters.tiers)
     for name in parameters.replace:
-        tier = tier_of(platform, name)
+        tier = find_tier(platform, name)
         if tier is None:
             expected = (
                 f"a machine's name, {platform.name}-TIER-NUMBER with one of the tiers {', '.join(platform.tiers)}"
             )
-            wrong.append(Mistake("--replace", repr(name) if name else "nothing", expected))
+            wrong.append(ConfigError("--replace", repr(name) if name else "nothing", expected))
         elif parameters.tiers and tier not in parameters.tiers:
-            wrong.append(Mistake("--replace", f"{name} of tier {tier}", "a machine of one of the tiers you named"))
+            wrong.append(ConfigError("--replace", f"{name} of tier {tier}", "a machine of one of the tiers you named"))
     if parameters.avoid and parameters.avoid not in platform.proxmox.nodes:
         expected = f"a node that the platform uses: {', '.join(platform.proxmox.nodes)}"
-        wrong.append(Mistake("--avoid", repr(parameters.avoid), expected))
+        wrong.append(ConfigError("--avoid", repr(parameters.avoid), expected))
     return wrong
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     """Given the facts, return the remaining steps until the tiers are as declared."""
-    wanted = targets(platform, facts)
+    wanted = compute_targets(platform, facts)
     tiers: Mapping[str, int] = {n: wanted[n] for n in parameters.tiers if n != EDGE} if parameters.tiers else wanted
     if parameters.replace and not parameters.tiers:
-        tiers = {name: wanted[name] for name in {tier_of(platform, machine) or "" for machine in parameters.replace}}
-    remaining = plan_with_ready(avoiding(platform, parameters.avoid), facts, tiers, frozenset(parameters.replace))
+        tiers = {name: wanted[name] for name in {find_tier(platform, machine) or "" for machine in parameters.replace}}
+    remaining = plan_with_warm_pool(
+        exclude_node(platform, parameters.avoid), facts, tiers, frozenset(parameters.replace)
+    )
     if EDGE in parameters.tiers or not (parameters.tiers or parameters.replace):
-        remaining = with_edges(platform, facts, remaining)
-    missing = _not_there(platform, parameters, facts)
+        remaining = add_edge_steps(platform, facts, remaining)
+    missing = _describe_missing(platform, parameters, facts)
     if not missing:
         return remaining
     return replace(
@@ -66,20 +68,20 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     )
 
 
-def _not_there(platform: Platform, parameters: Parameters, facts: Facts) -> list[str]:
+def _describe_missing(platform: Platform, parameters: Parameters, facts: Facts) -> list[str]:
     """Given the machines to replace, return a remark on each that does not exist: replaced already, or misspelt."""
     seen = {name for name, machine in facts.machines.items() if not machine.idle}
-    seen |= {vm.name for vm in facts.cut_off}
+    seen |= {vm.name for vm in facts.unreachable_vms}
     remarks = list[str]()
     for name in parameters.replace:
         if name not in seen:
-            tier = tier_of(platform, name) or ""
-            there = ", ".join(machine.name for machine in facts.of_tier(tier)) or "no machine"
+            tier = find_tier(platform, name) or ""
+            there = ", ".join(machine.name for machine in facts.list_machines(tier)) or "no machine"
             remarks.append(f"{name} does not exist: it was replaced, or has another name ({tier} has {there})")
     return remarks
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Given a platform and its clients, return the job for the runner."""
-    look, do = edges.seeing(observe), edges.doing(perform)
-    return job_of("provision", platform, clients, look, partial(plan, platform, parameters), do)
+    look, do = edges.with_edge_facts(observe), edges.with_edge_steps(perform)
+    return build_job("provision", platform, clients, look, partial(plan, platform, parameters), do)

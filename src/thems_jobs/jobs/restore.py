@@ -4,16 +4,16 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from thems_jobs.core.facts import Facts, Unknown
-from thems_jobs.core.job import Job, Look
+from thems_jobs.core.job import Job, RefreshScope
 from thems_jobs.core.plan import Plan
-from thems_jobs.core.platform import Platform
-from thems_jobs.core.roles.database import restoring
-from thems_jobs.core.roles.database.facts import Databases
-from thems_jobs.core.roles.database.members import settings_of
-from thems_jobs.jobs.clients import Clients, database_clients, job_of
-from thems_jobs.jobs.observe import observe
-from thems_jobs.jobs.roles.database import read_standings
-from thems_jobs.jobs.stopped_databases import do
+from thems_jobs.core.roles.database import restore
+from thems_jobs.core.roles.database.facts import DatabaseFacts
+from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.ops.clients import Clients, build_job, require_database_clients
+from thems_jobs.ops.inventory.observe import observe
+from thems_jobs.ops.offline_databases import perform_steps
+from thems_jobs.ops.roles.database import read_member_states
 
 
 @dataclass(frozen=True)
@@ -24,32 +24,32 @@ class Parameters:
     since: float = 0.0
 
 
-def mistakes(platform: Platform) -> list[str]:
+def validate(platform: Platform) -> list[str]:
     """Given a platform, return why it has no backups to go back to."""
-    settings = settings_of(platform)
+    settings = get_cluster_config(platform)
     if settings is None or settings.backup is None:
         return ["The platform file names no database.cluster.backup: there are no backups."]
     return []
 
 
-def look(platform: Platform, clients: Clients, previous: Facts | None, asked: Look) -> Facts:
+def observe_job(platform: Platform, clients: Clients, previous: Facts | None, asked: RefreshScope) -> Facts:
     """Given the previous facts, return the current ones, with the state that every database's own program tells."""
-    facts, settings = observe(platform, clients, previous, asked), settings_of(platform)
-    if settings and (previous is None or asked.anew or asked.touched):
-        there = [machine for machine in facts.of_tier(settings.tier) if machine.exists]
-        told = read_standings(clients, [machine for machine in there if machine.reachable])
-        backups = database_clients(clients).backups
-        known = facts.of(Databases)
-        copies = backups.copies() if backups and not isinstance(known.backup, Unknown) else ()
-        facts = facts.knowing(replace(known, all_standings=told, copies=copies))
+    facts, settings = observe(platform, clients, previous, asked), get_cluster_config(platform)
+    if settings and (previous is None or asked.full or asked.touched):
+        there = [machine for machine in facts.list_machines(settings.tier) if machine.exists]
+        told = read_member_states(clients, [machine for machine in there if machine.reachable])
+        backups = require_database_clients(clients).backups
+        known = facts.get(DatabaseFacts)
+        copies = backups.list_backups() if backups and not isinstance(known.backup, Unknown) else ()
+        facts = facts.updated(replace(known, all_member_states=told, backups=copies))
     return facts
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     """Given the facts, return the remaining steps until all members have the backup's data."""
-    return restoring.plan(platform, facts, parameters.name, parameters.since)
+    return restore.plan(platform, facts, parameters.name, parameters.since)
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Given a platform and its clients, return the job for the runner."""
-    return job_of("restore", platform, clients, look, partial(plan, platform, parameters), do)
+    return build_job("restore", platform, clients, observe_job, partial(plan, platform, parameters), perform_steps)

@@ -5,26 +5,26 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.job import Done, Job
-from thems_jobs.core.machines.capacity import target
-from thems_jobs.core.machines.ending import for_an_event
-from thems_jobs.core.machines.fleet import plan_tiers, settled
-from thems_jobs.core.machines.identity import tier_of
-from thems_jobs.core.machines.ready import plan_with_ready
-from thems_jobs.core.machines.spare import without_those_of_others, without_unfinished
+from thems_jobs.core.job import Job, StepResult
+from thems_jobs.core.machines.capacity import compute_target
+from thems_jobs.core.machines.expiry import allow_old_templates
+from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Plan, Refusal, Step
-from thems_jobs.core.platform import Mistake, Platform
-from thems_jobs.core.record import Claim, Record, live_claims, with_claim, without_claims
-from thems_jobs.core.roles.all_roles import RULES
+from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
+from thems_jobs.core.planners.temporary_vms import exclude_other_runs_vms, exclude_unfinished
+from thems_jobs.core.planners.warm_pool import plan_with_warm_pool
+from thems_jobs.core.record import Claim, Record, list_active_claims, remove_claims, set_claim
+from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.runs import approval, claims
 from thems_jobs.core.runs.events import Event
-from thems_jobs.core.times import length, shown, weekday
+from thems_jobs.core.schema.platform import ConfigError, Platform
+from thems_jobs.core.times import format_duration, format_time, format_weekday
 from thems_jobs.errors import ThemsError
-from thems_jobs.jobs.clients import Clients, job_of
-from thems_jobs.jobs.observe import observe
-from thems_jobs.jobs.perform import guarded, perform
+from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.inventory.observe import observe
+from thems_jobs.ops.perform import guard_by_lease, perform
 
-REMAIN_NAMED = 3  # of the events that remain
+MAX_LISTED_CLAIMS = 3  # of the events that remain
 WARN_AHEAD_S = 14 * 86400  # how long before an event to warn that it would not fit
 # The gates that close because too many machines are asked for.
 CAPACITY = frozenset({"node-capacity", "storage-full", "addresses-used-up", "vmids-used-up"}).union(
@@ -53,7 +53,7 @@ class Parameters:
     zone: str = "UTC"
 
 
-def mistakes(platform: Platform, parameters: Parameters, now: float) -> list[Mistake]:
+def validate(platform: Platform, parameters: Parameters, now: float) -> list[ConfigError]:
     """Given parameters, return the mistakes in them. Events that are over are ignored."""
     wrong = []
     for path, tiers in [("--tier", parameters.tiers or {})] + [
@@ -62,10 +62,14 @@ def mistakes(platform: Platform, parameters: Parameters, now: float) -> list[Mis
         for name, count in tiers.items():
             expected = _count_expected(platform, name, count)
             if expected:
-                wrong.append(Mistake(f"{path} {name}", str(count), expected))
+                wrong.append(ConfigError(f"{path} {name}", str(count), expected))
     until, zone = parameters.until, platform.time_zone
     if until is not None and until <= now:
-        wrong.append(Mistake("--until", shown(until, zone), f"a time in the future: it is {shown(now, zone)} now"))
+        wrong.append(
+            ConfigError(
+                "--until", format_time(until, zone), f"a time in the future: it is {format_time(now, zone)} now"
+            )
+        )
     return wrong
 
 
@@ -75,19 +79,19 @@ def _count_expected(platform: Platform, name: str, count: int) -> str:
         return f"a tier that the platform has: {', '.join(platform.tiers)}"
     tier = platform.tiers[name]
     limits = f"from {tier.minimum} to {tier.maximum}, the limits of tier {name}"
-    odd = RULES[tier.role].odd
+    odd = RULES[tier.role].odd_size_reason
     if odd and (count % 2 == 0 or not tier.minimum <= count <= tier.maximum):
         return f"an odd number {limits}: {odd}"
     return "" if tier.minimum <= count <= tier.maximum else f"a number {limits}"
 
 
-def claims_after(parameters: Parameters, record: Record, now: float) -> tuple[Record, list[Step]]:
+def plan_claims(parameters: Parameters, record: Record, now: float) -> tuple[Record, list[Step]]:
     """Given the record, return it with the claims as requested, and the steps that write the changes."""
-    after = _asked(parameters, record, now)
+    after = _apply_request(parameters, record, now)
     if parameters.calendar is not None:
-        after = claims.follow(after, parameters.calendar, now)
-    over = frozenset(claim.name for claim in after.claims if claims.is_over(claim, now))
-    after = without_claims(after, over)
+        after = claims.sync_with_calendar(after, parameters.calendar, now)
+    over = frozenset(claim.name for claim in after.claims if claims.is_expired(claim, now))
+    after = remove_claims(after, over)
     old, new = _by_name(record), _by_name(after)
     changed = [name for name in {**new, **old} if old.get(name) != new.get(name)]
     steps = [_step(name, old.get(name), new.get(name), now, parameters.zone) for name in changed]
@@ -98,59 +102,59 @@ def _by_name(record: Record) -> dict[str, Claim]:
     return {claim.name: claim for claim in record.claims}
 
 
-def _wanted(parameters: Parameters) -> Claim | None:
+def _requested_claim(parameters: Parameters) -> Claim | None:
     """Given the parameters, return the requested claim, if there is one."""
     if not parameters.tiers or not parameters.until:
         return None
     claim = Claim(parameters.event, parameters.tiers, parameters.until, parameters.by, parameters.reason)
-    return claim if claim.name else claims.named(claim)
+    return claim if claim.name else claims.ensure_name(claim)
 
 
-def _asked(parameters: Parameters, record: Record, now: float) -> Record:
+def _apply_request(parameters: Parameters, record: Record, now: float) -> Record:
     """Given a person's request, return the record with it. The claim names that person, and keeps its event."""
     held = _by_name(record)
-    if wanted := _wanted(parameters):
+    if wanted := _requested_claim(parameters):
         there = held.get(wanted.name)
         if there is None:
-            return with_claim(record, wanted)
+            return set_claim(record, wanted)
         same = (there.tiers, there.until) == (wanted.tiers, wanted.until) and there.by != claims.CALENDAR
-        if same or claims.takes_away(wanted, there, now):
+        if same or claims.reduces_others_claim(wanted, there, now):
             return record
-        return with_claim(record, replace(wanted, event=there.event, event_until=there.event_until))
+        return set_claim(record, replace(wanted, event=there.event, event_until=there.event_until))
     extended, ended = held.get(parameters.extend), held.get(parameters.end)
     if extended and parameters.until and extended.until != parameters.until:
-        return with_claim(record, replace(extended, until=parameters.until, by=parameters.by))
+        return set_claim(record, replace(extended, until=parameters.until, by=parameters.by))
     if ended and ended.until > now:
-        return with_claim(record, replace(ended, until=now, by=parameters.by))
+        return set_claim(record, replace(ended, until=now, by=parameters.by))
     return record
 
 
 def _step(name: str, old: Claim | None, new: Claim | None, now: float, zone: str) -> Step:
     """Given a claim before and after, return the step that writes the change, with a note about both."""
     is_live = old is not None and old.until > now
-    was = f", was {_ask(old, zone)} by {old.by}" if old and is_live else ""
+    was = f", was {_describe_claim(old, zone)} by {old.by}" if old and is_live else ""
     if new is None or new.until <= now:
         action, note = (Action.CLAIM, f"ended{was}") if is_live else (Action.FORGET, "")
     else:
         action = Action.CLAIM
-        note = _ask(new, zone) + (was if old and claims.takes_away(new, old, now) else "")
+        note = _describe_claim(new, zone) + (was if old and claims.reduces_others_claim(new, old, now) else "")
     return Step(action, name, batch="claims", note=note)  # they are written together
 
 
-def _ask(claim: Claim, zone: str) -> str:
+def _describe_claim(claim: Claim, zone: str) -> str:
     counts = " ".join(f"{tier}={count}" for tier, count in sorted(claim.tiers.items()))
-    return f"{counts} until {shown(claim.until, zone)}"
+    return f"{counts} until {format_time(claim.until, zone)}"
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     """Given the facts, return the remaining steps until the tiers have as many machines as the claims ask for."""
-    asked = _as_asked(parameters, facts)
-    record, claiming = claims_after(parameters, facts.known_record, asked.at)
-    live = live_claims(record, asked.at)
+    asked = _facts_at_request(parameters, facts)
+    record, claiming = plan_claims(parameters, facts.known_record, asked.at)
+    live = list_active_claims(record, asked.at)
     tiers = {platform.balancing.web_tier} | {tier for claim in record.claims for tier in claim.tiers}
     tiers |= {tier for claim in facts.known_record.claims for tier in claim.tiers}
-    wanted = {name: target(name, tier, live) for name, tier in platform.tiers.items()}
-    surplus = {name for name, count in wanted.items() if len(facts.of_tier(name)) > count}
+    wanted = {name: compute_target(name, tier, live) for name, tier in platform.tiers.items()}
+    surplus = {name for name, count in wanted.items() if len(facts.list_machines(name)) > count}
     named = _named(parameters, facts.known_record)
     # What an ended claim left goes by the timer. Who asks for more machines is asked about these alone: there may be a
     # machine too many only because another run tries something on it.
@@ -159,7 +163,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     tiers = tiers - (surplus - named) if named else tiers | surplus | ready
     targets = {name: wanted[name] for name in sorted(tiers & set(platform.tiers))}
     # Before a show, nothing that serves well is touched.
-    tiers_plan = for_an_event(_plan_asked(platform, settled(facts), targets, named))
+    tiers_plan = allow_old_templates(_plan_asked(platform, ignore_config_drift(facts), targets, named))
     first = frozenset(step.key for step in claiming)
     steps = tuple(
         replace(step, after=step.after | first) if step.action is not Action.RESTORE else step
@@ -175,7 +179,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
         finding=f"Nothing to do: {'; '.join(remarks)}." if remarks else "",
         notes=(
             *_when(parameters, written, asked.at), *_raised(parameters, asked, claiming),
-            *(remarks if claiming or steps else ()), *_remain(others, parameters.zone),
+            *(remarks if claiming or steps else ()), *_describe_other_claims(others, parameters.zone),
         ),
         for_event=parameters.calendar is not None and (makes or any(s.action is Action.CLAIM for s in claiming)),
     )  # fmt: skip
@@ -187,12 +191,12 @@ def _plan_asked(platform: Platform, facts: Facts, targets: Mapping[str, int], na
     Machines that another run makes for a piece of work are its own. If it leaves them, they are used if they are
     needed; otherwise the timer removes them, and nobody is asked about them.
     """
-    facts, approved = without_those_of_others(facts), facts.known_record.approved
-    plan = plan_with_ready(platform, facts, targets)
+    facts, approved = exclude_other_runs_vms(facts), facts.known_record.approved
+    plan = plan_with_warm_pool(platform, facts, targets)
     gone = {change.machine for change in plan.changes if change.kind == "remove"}
-    spare = {name for name in gone & (approval.spares(approved) | approval.left(approved))
-             if tier_of(platform, name) in named}  # fmt: skip
-    return plan_with_ready(platform, without_unfinished(facts, spare), targets) if spare else plan
+    spare = {name for name in gone & (approval.list_temporary_vms(approved) | approval.list_leftover_vms(approved))
+             if find_tier(platform, name) in named}  # fmt: skip
+    return plan_with_warm_pool(platform, exclude_unfinished(facts, spare), targets) if spare else plan
 
 
 def _named(parameters: Parameters, record: Record) -> set[str]:
@@ -201,32 +205,34 @@ def _named(parameters: Parameters, record: Record) -> set[str]:
     return {*(parameters.tiers or (extended.tiers if extended else ()))}
 
 
-def _remain(others: Sequence[Claim], zone: str) -> list[str]:
+def _describe_other_claims(others: Sequence[Claim], zone: str) -> list[str]:
     """Given the claims that stay as they are, return one sentence about them."""
     if len(others) < 2:
-        return [f"{claim.name}: {_ask(claim, zone)} by {claim.by} remains" for claim in others]
-    names = [claim.name for claim in others[:REMAIN_NAMED]]
-    more = [f"{len(others) - REMAIN_NAMED} more"] if len(others) > REMAIN_NAMED else []
+        return [f"{claim.name}: {_describe_claim(claim, zone)} by {claim.by} remains" for claim in others]
+    names = [claim.name for claim in others[:MAX_LISTED_CLAIMS]]
+    more = [f"{len(others) - MAX_LISTED_CLAIMS} more"] if len(others) > MAX_LISTED_CLAIMS else []
     return [f"{len(others)} other events remain: {', '.join([*names, *more])}"]
 
 
 def _raised(parameters: Parameters, facts: Facts, claiming: Sequence[Step]) -> list[str]:
     """Given the steps that write claims, return the previous values of claims that are only raised."""
     kept = {step.target for step in claiming if ", was " not in step.note}
-    live = [claim for claim in live_claims(facts.known_record, facts.at) if claim.name in kept]
-    return [f"{claim.name} was {_ask(claim, parameters.zone)} by {claim.by}" for claim in live]
+    live = [claim for claim in list_active_claims(facts.known_record, facts.at) if claim.name in kept]
+    return [f"{claim.name} was {_describe_claim(claim, parameters.zone)} by {claim.by}" for claim in live]
 
 
 def _when(parameters: Parameters, written: Collection[str], now: float) -> list[str]:
     """Given the claims that will be written, return when the requested one ends, as it was understood."""
-    wanted = _wanted(parameters)
+    wanted = _requested_claim(parameters)
     name = wanted.name if wanted else parameters.extend
     if parameters.until is None or name not in written:
         return []
-    return [f"The event ends in {length(parameters.until - now)}, on {weekday(parameters.until, parameters.zone)}"]
+    return [
+        f"The event ends in {format_duration(parameters.until - now)}, on {format_weekday(parameters.until, parameters.zone)}"
+    ]
 
 
-def _as_asked(parameters: Parameters, facts: Facts) -> Facts:
+def _facts_at_request(parameters: Parameters, facts: Facts) -> Facts:
     """Return the facts as of the time of the request, by which claims and events are judged."""
     return replace(facts, at=parameters.at or facts.at)
 
@@ -240,11 +246,11 @@ def _claims_refused(parameters: Parameters, facts: Facts) -> list[Refusal]:
             Refusal("unknown-claim", parameters.extend, "no such claim", f"one of {', '.join(sorted(held)) or 'none'}",
                     "thems-jobs status lists the claims.")
         )  # fmt: skip
-    wanted = _wanted(parameters)
+    wanted = _requested_claim(parameters)
     there = held.get(wanted.name) if wanted else None
-    if wanted and there and claims.takes_away(wanted, there, facts.at):
+    if wanted and there and claims.reduces_others_claim(wanted, there, facts.at):
         refusals.append(
-            Refusal("claim-of-another", f"claim {there.name}", f"{_ask(there, parameters.zone)}, by {there.by}",
+            Refusal("claim-of-another", f"claim {there.name}", f"{_describe_claim(there, parameters.zone)}, by {there.by}",
                     f"at least that, and no earlier end, from {wanted.by}",
                     "Claim under another name: the larger number counts. Then, if they agree that theirs is over, "
                     f"end it: thems-jobs scale --end {there.name}.")
@@ -254,7 +260,7 @@ def _claims_refused(parameters: Parameters, facts: Facts) -> list[Refusal]:
 
 def _remarks(parameters: Parameters, facts: Facts, record: Record) -> list[str]:
     """Given the claims before (facts) and after (record), return remarks on requests that have no effect."""
-    live = _by_name(Record(claims=live_claims(facts.known_record, facts.at)))
+    live = _by_name(Record(claims=list_active_claims(facts.known_record, facts.at)))
     remarks = []
     if parameters.end and parameters.end not in live:
         there = f"there are {', '.join(sorted(live))}" if live else "there are none"
@@ -264,7 +270,10 @@ def _remarks(parameters: Parameters, facts: Facts, record: Record) -> list[str]:
         there_is = after.get(event.name)
         if not event.begins_at <= facts.at < event.ends_at or not there_is or there_is.by == claims.CALENDAR:
             continue
-        asked, held = _ask(claims.of_event(event), parameters.zone), _ask(there_is, parameters.zone)
+        asked, held = (
+            _describe_claim(claims.build_event_claim(event), parameters.zone),
+            _describe_claim(there_is, parameters.zone),
+        )
         if there_is.until <= facts.at:
             remarks.append(f"{event.name} was ended by {there_is.by}, but the calendar asks for {asked}")
         elif held != asked:
@@ -281,17 +290,17 @@ def _events_that_do_not_fit(platform: Platform, parameters: Parameters, facts: F
     for event in parameters.calendar or ():
         if not facts.at < event.begins_at <= facts.at + WARN_AHEAD_S:
             continue
-        others = [*live_claims(record, event.begins_at)]
+        others = [*list_active_claims(record, event.begins_at)]
         others += [
-            claims.of_event(other)
+            claims.build_event_claim(other)
             for other in parameters.calendar or ()
             if other != event and facts.at < other.begins_at <= event.begins_at < other.ends_at
         ]
-        asked = [claims.of_event(event), *others]
-        targets = {name: target(name, tier, asked) for name, tier in platform.tiers.items()}
+        asked = [claims.build_event_claim(event), *others]
+        targets = {name: compute_target(name, tier, asked) for name, tier in platform.tiers.items()}
         beside = f" beside {', '.join(sorted({other.name for other in others} - {event.name}))}" if others else ""
         warnings += [
-            f"Event {event.name} ({shown(event.starts_at, platform.time_zone)}) would not fit{beside}: {refusal}"
+            f"Event {event.name} ({format_time(event.starts_at, platform.time_zone)}) would not fit{beside}: {refusal}"
             for refusal in plan_tiers(platform, _without_leaving(platform, facts, targets), targets).refusals
             if refusal.reference in CAPACITY
         ]
@@ -308,20 +317,20 @@ def _without_leaving(platform: Platform, facts: Facts, targets: Mapping[str, int
 
 def _perform(
     parameters: Parameters, platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
-) -> Mapping[str, Done]:
+) -> Mapping[str, StepResult]:
     if steps[0].action not in (Action.CLAIM, Action.FORGET):
         return perform(platform, clients, steps, facts)
     try:
-        at = _as_asked(parameters, facts).at
-        change = guarded(facts, lambda record: claims_after(parameters, record, at)[0])
+        at = _facts_at_request(parameters, facts).at
+        change = guard_by_lease(facts, lambda record: plan_claims(parameters, record, at)[0])
         record = clients.proxmox.change_record(change)
-        return {step.key: Done(record=record) for step in steps}
+        return {step.key: StepResult(record=record) for step in steps}
     except ThemsError as error:
-        return {step.key: Done(error) for step in steps}
+        return {step.key: StepResult(error) for step in steps}
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Given a platform and its clients, return the job for the runner."""
-    return job_of(
+    return build_job(
         "scale", platform, clients, observe, partial(plan, platform, parameters), partial(_perform, parameters)
     )

@@ -7,33 +7,52 @@ from functools import partial
 from typing import Any
 
 from thems_jobs.clients.proxmox import Resources, VmConfig
-from thems_jobs.core.configured import roles_of
-from thems_jobs.core.facts import Facts, ImageStamp, Machine, Making, Promotion, TemplateImage, Unknown, build_of
-from thems_jobs.core.job import Done, Job, Look
+from thems_jobs.core.config_digest import get_roles_digest
+from thems_jobs.core.facts import (
+    Facts,
+    ImageStamp,
+    Machine,
+    Promotion,
+    TemplateImage,
+    TemplateStage,
+    Unknown,
+    format_build,
+)
+from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.machines.image import (
     COPIES,
-    build_address,
     choose_image_vmid,
-    copy_name,
-    current,
-    fresh_since,
+    compute_fresh_since,
+    format_copy_name,
+    get_build_address,
     is_image,
     is_shared,
     read_image_stamp,
+    select_current_templates,
     write_image_stamp,
 )
 from thems_jobs.core.machines.template import plan_builds
 from thems_jobs.core.plan import Action, Plan, Step
-from thems_jobs.core.platform import Platform, Tier, hardware_of
 from thems_jobs.core.record import Record
-from thems_jobs.core.roles.all_roles import RULES
-from thems_jobs.errors import EffectFailed, IdentityMismatch, ThemsError, Transient
-from thems_jobs.jobs.belonging import nodes_besides
-from thems_jobs.jobs.clients import Clients, job_of
-from thems_jobs.jobs.configuration import secrets_of, variables_of
-from thems_jobs.jobs.half_made import being_made, half_made, seen
-from thems_jobs.jobs.images import TAG, find_images, image_nodes, newest_templates, old_templates
-from thems_jobs.jobs.packages import latest_update, offer_list
+from thems_jobs.core.roles.registry import RULES
+from thems_jobs.core.schema.platform import Platform, Tier, build_hardware_options
+from thems_jobs.errors import IdentityMismatch, StepFailed, ThemsError, Transient
+from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
+from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.inventory.ownership import compute_other_usage
+from thems_jobs.ops.inventory.partial_templates import (
+    find_partial_templates,
+    find_running_build,
+    observe_partial_template,
+)
+from thems_jobs.ops.inventory.templates import (
+    TAG,
+    find_image_nodes,
+    find_images,
+    find_old_templates,
+    select_newest_templates,
+)
+from thems_jobs.ops.packages import distribute_package_list, fetch_latest_update_time
 
 IN_USE = re.compile(r"base volume '.*' is still in use")  # Proxmox' message when it refuses before removing anything
 
@@ -58,7 +77,7 @@ class Parameters:
     for_upgrade: bool = False
 
 
-def mistakes(platform: Platform, parameters: Parameters) -> list[str]:
+def validate(platform: Platform, parameters: Parameters) -> list[str]:
     """Given parameters, return a sentence for each mistake in them."""
     unknown = [tier for tier in parameters.tiers if tier not in platform.tiers]
     return [f"Unknown tier {tier!r}: the platform has {', '.join(platform.tiers)}." for tier in unknown]
@@ -66,14 +85,14 @@ def mistakes(platform: Platform, parameters: Parameters) -> list[str]:
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Given a platform and its clients, return the job for the runner."""
-    return job_of(
+    return build_job(
         "template-build", platform, clients, partial(observe, parameters), partial(plan, platform, parameters), perform
     )
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     """Given the facts, return the remaining steps until there are such templates."""
-    updates_at = facts.of(Pending).since
+    updates_at = facts.get(Pending).since
     since = {
         tier: _since(platform, parameters, tier, facts.at, updates_at.get(tier))
         for tier in _tiers(platform, parameters)
@@ -94,63 +113,67 @@ def _tiers(platform: Platform, parameters: Parameters) -> list[str]:
 
 def _since(platform: Platform, parameters: Parameters, tier: str, now: float, updates_at: float | None) -> float:
     asked_at = parameters.asked_at
-    return max(fresh_since(platform.tiers[tier], now), updates_at or 0) if asked_at is None else asked_at
+    return max(compute_fresh_since(platform.tiers[tier], now), updates_at or 0) if asked_at is None else asked_at
 
 
 # Looking
 
 
-def observe(parameters: Parameters, platform: Platform, clients: Clients, previous: Facts | None, look: Look) -> Facts:
+def observe(
+    parameters: Parameters, platform: Platform, clients: Clients, previous: Facts | None, look: RefreshScope
+) -> Facts:
     """Given the previous facts and what to look at again, return the current facts.
 
     While a step is under way and there is nothing to wait for, read nothing, so that its changes are not seen
     half-done. Raise EffectFailed if a task that this run started has failed.
     """
-    if previous is None or look.anew:
-        return _look_at(platform, parameters, clients, previous, _tiers(platform, parameters))
+    if previous is None or look.full:
+        return _observe_tiers(platform, parameters, clients, previous, _tiers(platform, parameters))
     facts = replace(previous, at=clients.clock.now())
     names = sorted({*look.touched, *(step.target for step in look.waits)} & set(facts.machines))
-    seen_again = clients.clock.at_once(lambda name: _again(platform, clients, facts.machines[name]), names)
+    seen_again = clients.clock.map_parallel(
+        lambda name: _refresh_machine(platform, clients, facts.machines[name]), names
+    )
     machines = dict(zip(names, seen_again, strict=True))
     copied = {m.tier for name, m in machines.items() if facts.machines[name].power == "copying" and not m.run.task}
     ended = {machine.tier for machine in machines.values() if machine.image and not machine.exists}  # or is a template
     facts = replace(facts, machines={**facts.machines, **machines})
     if changed := copied | ended:
-        return _look_at(platform, parameters, clients, facts, sorted(changed))
+        return _observe_tiers(platform, parameters, clients, facts, sorted(changed))
     return facts
 
 
-def _look_at(
+def _observe_tiers(
     platform: Platform, parameters: Parameters, clients: Clients, before: Facts | None, tiers: Sequence[str]
 ) -> Facts:
     """Look at everything that concerns these tiers. What is known of the others stays: they may be half changed."""
-    resources, record = clients.proxmox.resources(), clients.record()
-    known = _of_others(platform, before, tiers) if before else Facts(clients.clock.now(), record)
-    look = partial(_of_tier, platform, parameters, clients, resources, record, before)
-    parts = [known, *clients.clock.at_once(look, tiers)]
+    resources, record = clients.proxmox.fetch_resources(), clients.read_record()
+    known = _without_tiers(platform, before, tiers) if before else Facts(clients.clock.now(), record)
+    look = partial(_observe_tier, platform, parameters, clients, resources, record, before)
+    parts = [known, *clients.clock.map_parallel(look, tiers)]
     machines = {name: machine for facts in parts for name, machine in facts.machines.items()}
     return Facts(
         at=clients.clock.now(),
         record=record,
         machines=machines,
-        nodes=nodes_besides(resources, machines.values()),
+        nodes=compute_other_usage(resources, machines.values()),
         storages=resources.storages,
         templates={tier: templates for facts in parts for tier, templates in facts.templates.items()},
         image_nodes={image: nodes for facts in parts for image, nodes in facts.image_nodes.items()},
         taken_vmids=frozenset(row.vmid for row in resources.vms),
         taken_addresses={address: what for facts in parts for address, what in facts.taken_addresses.items()},
-        quorate=clients.proxmox.quorate(),
+        quorate=clients.proxmox.is_quorate(),
         configurations={
             **clients.configurations,
             **{tier: roles for facts in parts for tier, roles in facts.configurations.items()},
         },
-        seen={Pending: Pending({tier: at for facts in parts for tier, at in facts.of(Pending).since.items()})},
+        seen={Pending: Pending({tier: at for facts in parts for tier, at in facts.get(Pending).since.items()})},
     )
 
 
-def _of_others(platform: Platform, facts: Facts, tiers: Sequence[str]) -> Facts:
+def _without_tiers(platform: Platform, facts: Facts, tiers: Sequence[str]) -> Facts:
     """Return the facts without those about these tiers."""
-    addresses = {build_address(platform.tiers[tier]) for tier in tiers}
+    addresses = {get_build_address(platform.tiers[tier]) for tier in tiers}
     return replace(
         facts,
         machines={name: machine for name, machine in facts.machines.items() if machine.tier not in tiers},
@@ -159,69 +182,69 @@ def _of_others(platform: Platform, facts: Facts, tiers: Sequence[str]) -> Facts:
     )
 
 
-def _of_tier(
+def _observe_tier(
     platform: Platform, parameters: Parameters, clients: Clients, resources: Resources, record: Record | Unknown,
     before: Facts | None, tier: str,
 ) -> Facts:  # fmt: skip
     """Return what concerns one tier. VMs that cannot be finished are listed by id, one that can be by the template's
     name."""
-    now, address = clients.clock.now(), build_address(platform.tiers[tier])
+    now, address = clients.clock.now(), get_build_address(platform.tiers[tier])
     images = [*find_images(platform, tier, resources, clients.proxmox)]
-    updates_at = before.of(Pending).since.get(tier) if before else None
+    updates_at = before.get(Pending).since.get(tier) if before else None
     if parameters.for_upgrade and updates_at is None:
-        updates_at = latest_update(platform, tier, clients, resources)
+        updates_at = fetch_latest_update_time(platform, tier, clients, resources)
     since = _since(platform, parameters, tier, now, updates_at)
     # Once a template was rejected, do not build the same packages again: wait for the next upgrade, or for --anew.
-    newest = newest_templates(images, (*Promotion,) if parameters.for_upgrade else (Promotion.DONE,))
+    newest = select_newest_templates(images, (*Promotion,) if parameters.for_upgrade else (Promotion.DONE,))
     roles = _roles(platform, parameters, tier, clients, newest, since)
-    templates = current(newest, platform.tiers[tier], roles, since)
-    machines = half_made(platform, tier, parameters.for_upgrade, clients, images, templates, since, roles)
+    templates = select_current_templates(newest, platform.tiers[tier], roles, since)
+    machines = find_partial_templates(platform, tier, parameters.for_upgrade, clients, images, templates, since, roles)
     begun = any(machine.exists for machine in machines.values())
     if not begun:
-        machines |= being_made(platform, tier, clients, templates, resources, record)
-    for key, old in old_templates(platform, tier, images, resources, clients.proxmox).items():
+        machines |= find_running_build(platform, tier, clients, templates, resources, record)
+    for key, old in find_old_templates(platform, tier, images, resources, clients.proxmox).items():
         known = before.machines.get(key) if before else None
         if known and known.run.task:
             machines[key] = known  # it is being removed, which `_again` follows
         elif not old.locked:
-            machines[key] = old.learning(in_use=known.run.in_use) if known else old
+            machines[key] = old.updated(in_use=known.run.in_use) if known else old
     here = is_shared(platform.tiers[tier], resources.storages)
     needed = not templates or (not here and len(templates) < COPIES)  # a machine will be started from the image
     # On a second look, only our own machine can have just left the address.
-    knock = clients.ssh.answers if before else clients.ssh.finds
+    knock = clients.ssh.is_reachable if before else clients.ssh.is_reachable_after_arp
     taken = needed and not begun and knock(address)
     image = platform.tiers[tier].template.image or ""
     return Facts(
         now, record, machines=machines, templates={tier: newest} if newest else {},
-        image_nodes={image: image_nodes(platform, tier, resources, clients.proxmox)} if needed else {},
+        image_nodes={image: find_image_nodes(platform, tier, resources, clients.proxmox)} if needed else {},
         taken_addresses={address: "a machine answers there"} if taken else {},
         configurations={tier: roles}, seen={Pending: Pending({} if updates_at is None else {tier: updates_at})},
     )  # fmt: skip
 
 
-def _again(platform: Platform, clients: Clients, machine: Machine) -> Machine:
+def _refresh_machine(platform: Platform, clients: Clients, machine: Machine) -> Machine:
     """Given a machine, return its current state. Raise EffectFailed if the task that we were waiting for has failed."""
     if machine.run.task:
-        task = clients.proxmox.task(machine.run.task)
+        task = clients.proxmox.fetch_task(machine.run.task)
         if task.ended_at is None:
             return machine
         if machine.template and IN_USE.search(task.error):
-            return machine.learning(task="", power="", in_use="a VM that is not ours still depends on it")
+            return machine.updated(task="", power="", in_use="a VM that is not ours still depends on it")
         if task.error:
-            raise EffectFailed(
+            raise StepFailed(
                 machine.name, f"{task.kind} of VM {machine.vmid} on {task.node} failed: {task.error}.",
                 "Read the task's log in Proxmox, fix the cause and run the same command again.", "task-failed",
             )  # fmt: skip
         if machine.power == "copying":
-            return machine.learning(task="", power="")
-        machine = machine.learning(task="", power="")
-    config = clients.proxmox.config(machine.node, machine.vmid) if machine.vmid else None
+            return machine.updated(task="", power="")
+        machine = machine.updated(task="", power="")
+    config = clients.proxmox.fetch_config(machine.node, machine.vmid) if machine.vmid else None
     pool = platform.proxmox.pool  # where it was created; only an administrator can move it elsewhere
     if machine.template and config and config.is_template:
         return replace(machine, locked=config.lock)
     if config is None or config.is_template or not is_image(platform, machine.vmid, pool, config.description):
         return replace(machine, exists=False, running=False, locked="", power="")
-    return seen(clients, machine, config, read_image_stamp(config.description))
+    return observe_partial_template(clients, machine, config, read_image_stamp(config.description))
 
 
 def _roles(
@@ -235,27 +258,27 @@ def _roles(
     """
     tier = platform.tiers[tier_name]
     for template in newest if parameters.for_upgrade and RULES[tier.role].keeps_data else ():
-        if current([template], tier, template.roles, since):
+        if select_current_templates([template], tier, template.roles, since):
             return template.roles
-    return roles_of(clients.configurations[tier_name])
+    return get_roles_digest(clients.configurations[tier_name])
 
 
 # Doing
 
 
-def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> Mapping[str, Done]:
+def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> Mapping[str, StepResult]:
     """Given a step, carry it out and return the result."""
     step = steps[0]
     try:
         learned = _EFFECTS[step.action](platform, clients, facts, step)
     except ThemsError as error:
-        return {step.key: Done(error)}
-    return {step.key: Done(learned=learned)}
+        return {step.key: StepResult(error)}
+    return {step.key: StepResult(learned=learned)}
 
 
-def _identified(clients: Clients, machine: Machine) -> tuple[VmConfig, ImageStamp]:
+def _verify_identity(clients: Clients, machine: Machine) -> tuple[VmConfig, ImageStamp]:
     """Given a machine, return its current configuration. Raise IdentityMismatch if it is not the VM that we made."""
-    config = clients.proxmox.config(machine.node, machine.vmid)
+    config = clients.proxmox.fetch_config(machine.node, machine.vmid)
     if config is None:
         raise Transient(machine.name, f"VM {machine.vmid} does not exist.")
     stamp = read_image_stamp(config.description)
@@ -270,7 +293,7 @@ def _create(platform: Platform, clients: Clients, facts: Facts, step: Step) -> M
     gateway = f",gw={tier.network.gateway}" if tier.network.gateway else ""
     options: dict[str, str | int] = {
         "ostype": "l26",
-        **hardware_of(tier),
+        **build_hardware_options(tier),
         "agent": "enabled=1",
         "scsihw": "virtio-scsi-single",
         "scsi0": f"{storage}:0,import-from={tier.template.image}",
@@ -287,7 +310,7 @@ def _create(platform: Platform, clients: Clients, facts: Facts, step: Step) -> M
         source = tier.template.image or ""
         promotion = Promotion(step.note)
         stamp = ImageStamp(
-            platform.name, tier.template.name, vmid, machine.tier, Making.MADE, built_at=clients.clock.now(),
+            platform.name, tier.template.name, vmid, machine.tier, TemplateStage.MADE, built_at=clients.clock.now(),
             source=source, promotion=promotion,
         )  # fmt: skip
         return clients.proxmox.create(
@@ -302,7 +325,7 @@ def _copy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
     """Make a full clone of the template on another node. Its stamp is the same except for the id."""
     machine = facts.machines[step.target]
     tier, template = platform.tiers[machine.tier], facts.templates[machine.tier][0]
-    config = clients.proxmox.config(template.node, template.vmid)
+    config = clients.proxmox.fetch_config(template.node, template.vmid)
     stamp = read_image_stamp(config.description) if config else None
     if stamp is None or stamp.vmid != template.vmid:
         raise IdentityMismatch(
@@ -322,14 +345,14 @@ def _with_free_vmid(
     clients: Clients, tier: Tier, step: Step, power: str, begin: Callable[[int], str]
 ) -> Mapping[str, Any]:
     """Start creating a VM with a free id. Raise Transient if somebody else takes the id first."""
-    vmid = choose_image_vmid(tier, {row.vmid for row in clients.proxmox.resources().vms})
+    vmid = choose_image_vmid(tier, {row.vmid for row in clients.proxmox.fetch_resources().vms})
     if vmid is None:
-        raise EffectFailed(
+        raise StepFailed(
             step.target, f"there is no free id in {tier.vmids}.", "Widen the tier's vmids.", "vmids-used-up"
         )
     try:
         task = begin(vmid)
-    except EffectFailed as error:
+    except StepFailed as error:
         if error.reference == "vmid-taken":
             raise Transient(step.target, error.detail) from error
         raise
@@ -340,10 +363,10 @@ def _begun(clients: Clients, power: str, task: str) -> dict[str, Any]:
     return {"power": power, "task": task, "task_at": clients.clock.now()}
 
 
-def _grow(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+def _resize_disk(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     """Enlarge the disk to the size for machines, which linked clones inherit."""
     machine = facts.machines[step.target]
-    _identified(clients, machine)
+    _verify_identity(clients, machine)
     size_gib = platform.tiers[machine.tier].disk_gib
     return _begun(clients, "growing", clients.proxmox.resize(machine.node, machine.vmid, "scsi0", size_gib))
 
@@ -352,7 +375,7 @@ def _start(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
     """Tag and start it. We may tag it only once it is in our pool, which it is not when it is created."""
     del platform
     machine = facts.machines[step.target]
-    config, _ = _identified(clients, machine)
+    config, _ = _verify_identity(clients, machine)
     if TAG not in config.tags:
         clients.proxmox.configure(machine.node, machine.vmid, config.digest, {"tags": TAG})
     return _begun(clients, "starting", clients.proxmox.start(machine.node, machine.vmid))
@@ -362,45 +385,45 @@ def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
     """Install everything that machines of the tier share."""
     machine, roles = facts.machines[step.target], facts.configurations[facts.machines[step.target].tier]
     variables = {
-        **variables_of(platform, machine.tier), **secrets_of(platform, machine.tier), "thems_roles_digest": roles
+        **collect_variables(platform, machine.tier), **collect_secrets(platform, machine.tier), "thems_roles_digest": roles
     }  # fmt: skip
     _expect_done(clients, step, clients.ansible.bake({machine.name: (machine.address, machine.host_key)}, variables))
-    _stamp(clients, machine, Making.BAKED, roles=roles)
+    _stamp(clients, machine, TemplateStage.BAKED, roles=roles)
     return {}
 
 
 def _seal(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     """Remove its identity. Record that first, because afterwards nobody can log in to see how far this got."""
     machine, tier = facts.machines[step.target], platform.tiers[facts.machines[step.target].tier]
-    copied = facts.templates[machine.tier][0].built_at if machine.name == copy_name(tier) else 0
+    copied = facts.templates[machine.tier][0].built_at if machine.name == format_copy_name(tier) else 0
     built_at = copied or clients.clock.now()  # a copy is as old as the original
     if RULES[tier.role].keeps_data and not copied:
-        offer_list(platform, clients, machine, build_of(tier.template.name, built_at))
-    machine = replace(machine, image=_stamp(clients, machine, Making.SEALING))
+        distribute_package_list(platform, clients, machine, format_build(tier.template.name, built_at))
+    machine = replace(machine, image=_stamp(clients, machine, TemplateStage.SEALING))
     _expect_done(clients, step, clients.ansible.seal({machine.name: (machine.address, machine.host_key)}))
-    _stamp(clients, machine, Making.SEALED, built_at=built_at)
+    _stamp(clients, machine, TemplateStage.SEALED, built_at=built_at)
     return {}
 
 
 def _expect_done(clients: Clients, step: Step, errors: Mapping[str, str]) -> None:
     for error in errors.values():
-        raise EffectFailed(step.target, f"{error}.", clients.ansible.where_its_log_is, f"{step.action}-failed")
+        raise StepFailed(step.target, f"{error}.", clients.ansible.log_hint, f"{step.action}-failed")
 
 
-def _stamp(clients: Clients, machine: Machine, making: Making, **changes: Any) -> ImageStamp:
+def _stamp(clients: Clients, machine: Machine, making: TemplateStage, **changes: Any) -> ImageStamp:
     """Write to the VM's description how far along it is, and return its stamp."""
-    config, stamp = _identified(clients, machine)
+    config, stamp = _verify_identity(clients, machine)
     stamp = replace(stamp, making=making, **changes)
     clients.proxmox.configure(
         machine.node, machine.vmid, config.digest, {"description": write_image_stamp(stamp)},
-        delete=["ipconfig0"] if making is Making.SEALED else (),  # a clone must not start with this address
+        delete=["ipconfig0"] if making is TemplateStage.SEALED else (),  # a clone must not start with this address
     )  # fmt: skip
     return stamp
 
 
 def _stop(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     machine = facts.machines[step.target]
-    _identified(clients, machine)
+    _verify_identity(clients, machine)
     task = clients.proxmox.shutdown(machine.node, machine.vmid, platform.timeouts.stop_s / 2)
     return _begun(clients, "stopping", task)
 
@@ -408,14 +431,14 @@ def _stop(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
 def _convert(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     del platform
     machine = facts.machines[step.target]
-    _identified(clients, machine)
+    _verify_identity(clients, machine)
     return _begun(clients, "converting", clients.proxmox.convert_to_template(machine.node, machine.vmid))
 
 
 def _destroy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     """Remove a leftover of an earlier build, or an old template, but never the one that machines are cloned from."""
     machine = facts.machines[step.target]
-    config, _ = _identified(clients, machine)
+    config, _ = _verify_identity(clients, machine)
     if machine.template:
         _expect_old(platform, clients, machine, config)
     return _begun(clients, "destroying", clients.proxmox.destroy(machine.node, machine.vmid))
@@ -423,9 +446,9 @@ def _destroy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> 
 
 def _expect_old(platform: Platform, clients: Clients, machine: Machine, config: VmConfig) -> None:
     """Raise IdentityMismatch unless pool, name, tag and age still show that this is an old template of ours."""
-    resources, name = clients.proxmox.resources(), platform.tiers[machine.tier].template.name
+    resources, name = clients.proxmox.fetch_resources(), platform.tiers[machine.tier].template.name
     row = next((row for row in resources.vms if row.vmid == machine.vmid), None)
-    newest = newest_templates(find_images(platform, machine.tier, resources, clients.proxmox))
+    newest = select_newest_templates(find_images(platform, machine.tier, resources, clients.proxmox))
     ours = row is not None and is_image(platform, machine.vmid, row.pool, config.description)
     tagged = config.name == name and TAG in config.tags and not config.protection
     if not ours or not tagged or machine.vmid in {template.vmid for template in newest} or not newest:
@@ -437,7 +460,7 @@ def _expect_old(platform: Platform, clients: Clients, machine: Machine, config: 
 _EFFECTS: Mapping[Action, Callable[[Platform, Clients, Facts, Step], Mapping[str, Any]]] = {
     Action.CREATE: _create,
     Action.COPY: _copy,
-    Action.GROW: _grow,
+    Action.GROW: _resize_disk,
     Action.START: _start,
     Action.BAKE: _bake,
     Action.SEAL: _seal,

@@ -5,17 +5,17 @@ from dataclasses import replace
 from functools import partial
 
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.job import Done, Job
+from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.plan import Action, Plan, Refusal, Step
-from thems_jobs.core.platform import Platform
-from thems_jobs.core.shop import delivery
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.shop import deploy
 from thems_jobs.errors import ThemsError
-from thems_jobs.jobs.clients import Clients, job_of
-from thems_jobs.jobs.observe import observe
-from thems_jobs.jobs.perform import guarded, perform
-from thems_jobs.jobs.roles.web import schedule_again
+from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.inventory.observe import observe
+from thems_jobs.ops.perform import guard_by_lease, perform
+from thems_jobs.ops.roles.web import restore_cron_events
 
-ASKED = ("balancer", "web")  # visitors wait: nobody else has to answer first
+OBSERVED_ROLES = ("balancer", "web")  # visitors wait: nobody else has to answer first
 
 
 def plan(platform: Platform, facts: Facts) -> Plan:
@@ -30,24 +30,33 @@ def plan(platform: Platform, facts: Facts) -> Plan:
             "nothing-to-go-back-to", "the shop", "there was no update since it was installed", "an earlier release",
             "Change the site's list, and run thems-jobs wordpress-update.",
         ),))  # fmt: skip
-    return delivery.plan(platform, facts, target, "somebody goes back")
+    return deploy.plan(platform, facts, target, "somebody goes back")
 
 
-def carry_out(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> Mapping[str, Done]:
+def perform_steps(
+    platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
+) -> Mapping[str, StepResult]:
     """Carry out steps; the platform's record first says that this release is the one."""
     if steps[0].action is not Action.PUBLISH:
         return perform(platform, clients, steps, facts)
     release, undone = steps[0].note, facts.known_record.delivered.release
     try:
-        change = guarded(facts, lambda r: replace(r, delivered=delivery.published(r.delivered, release)))
+        change = guard_by_lease(facts, lambda r: replace(r, delivered=deploy.mark_published(r.delivered, release)))
         record = clients.proxmox.change_record(change)
     except ThemsError as error:
-        return {steps[0].key: Done(error)}
-    return {steps[0].key: Done(record=record, told=schedule_again(platform, clients, facts, release, undone))}
+        return {steps[0].key: StepResult(error)}
+    return {
+        steps[0].key: StepResult(record=record, message=restore_cron_events(platform, clients, facts, release, undone))
+    }
 
 
 def job(platform: Platform, clients: Clients) -> Job:
     """Given a platform and its clients, return the job for the runner."""
-    return job_of(
-        "wordpress-rollback", platform, clients, partial(observe, asked=ASKED), partial(plan, platform), carry_out
+    return build_job(
+        "wordpress-rollback",
+        platform,
+        clients,
+        partial(observe, asked=OBSERVED_ROLES),
+        partial(plan, platform),
+        perform_steps,
     )

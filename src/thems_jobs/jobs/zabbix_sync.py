@@ -5,20 +5,20 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from thems_jobs.core import phrases
+from thems_jobs.core import humanize
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.platform import Platform
-from thems_jobs.core.watching import templates, timers
-from thems_jobs.core.watching.concerns import CONCERNS, Known, concerns
-from thems_jobs.core.watching.hosts import Changes
-from thems_jobs.core.watching.orders import WEEK_S, WEEKS, silence
+from thems_jobs.core.monitoring import missed_runs, templates
+from thems_jobs.core.monitoring.hosts import Changes
+from thems_jobs.core.monitoring.order_gap import WEEK_S, WEEKS, order_gap_warning
+from thems_jobs.core.monitoring.problems import PROBLEMS, ExtraStatus, describe_problems
+from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import SHAPE_ERRORS, ThemsError, parsing_response
-from thems_jobs.jobs.clients import Clients
-from thems_jobs.jobs.in_shop import on_web_machine
-from thems_jobs.jobs.logs import logs_of, not_sent
-from thems_jobs.jobs.roles.web import look_for_waiting
-from thems_jobs.jobs.room import filling_soon
-from thems_jobs.jobs.watching import bring_hosts, zabbix_of
+from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.inventory.disk_usage import list_disk_warnings
+from thems_jobs.ops.monitoring.logs import find_shipping_problems, open_logs
+from thems_jobs.ops.monitoring.zabbix import open_zabbix, sync_hosts
+from thems_jobs.ops.roles.web import fetch_backlog
+from thems_jobs.ops.shop.php_scripts import run_on_web_servers
 
 
 def run(
@@ -30,43 +30,43 @@ def run(
 
     Raise ThemsError if it does not answer.
     """
-    zabbix = zabbix_of(platform, clients)
-    changes = bring_hosts(platform, clients, zabbix)
-    told = concerns(platform, facts, look(platform, clients, facts, holes, soon))
-    values = {f"thems[{key}]": text for key, text in told.items()} | {templates.LOOKED: str(int(facts.at))}
+    zabbix = open_zabbix(platform, clients)
+    changes = sync_hosts(platform, clients, zabbix)
+    told = describe_problems(platform, facts, collect_extra_status(platform, clients, facts, holes, soon))
+    values = {f"thems[{key}]": text for key, text in told.items()} | {templates.HEARTBEAT_KEY: str(int(facts.at))}
     return changes, told, zabbix.push(platform.name, values)
 
 
-def look(
+def collect_extra_status(
     platform: Platform, clients: Clients, facts: Facts, holes: Sequence[str] = (), soon: Sequence[str] = ()
-) -> Known:
+) -> ExtraStatus:
     """Return what there is to know besides the facts."""
-    shop = _pulse(platform, clients, facts.at)
-    return Known(
-        holes=holes,
-        waiting=look_for_waiting(clients, facts),
-        soon=[*filling_soon(platform, clients, facts), *soon],
-        logs=not_sent(platform, clients, facts),
-        orders=silence(shop.get("hours", {}), shop.get("last", 0), facts.at, platform.time_zone),
-        jobs=_timers(platform, clients, facts.at),
+    shop = _fetch_shop_activity(platform, clients, facts.at)
+    return ExtraStatus(
+        vulnerabilities=holes,
+        backlog=fetch_backlog(clients, facts),
+        early_warnings=[*list_disk_warnings(platform, clients, facts), *soon],
+        logs=find_shipping_problems(platform, clients, facts),
+        orders=order_gap_warning(shop.get("hours", {}), shop.get("last", 0), facts.at, platform.time_zone),
+        jobs=_check_scheduled_runs(platform, clients, facts.at),
         late_actions=shop.get("late", 0),
         late_since=shop.get("late_since", 0),
     )
 
 
-def _timers(platform: Platform, clients: Clients, now: float) -> list[str]:
+def _check_scheduled_runs(platform: Platform, clients: Clients, now: float) -> list[str]:
     """Return what is to be said of the runs that a timer starts; nothing without logs, which others miss."""
     try:
-        lines = logs_of(platform, clients).find(timers.QUERY)
+        lines = open_logs(platform, clients).find(missed_runs.QUERY)
         with parsing_response("VictoriaLogs", "the query for scheduled runs"):
-            return timers.missing_or_failed(lines, now, platform.time_zone)
+            return missed_runs.describe_missed_runs(lines, now, platform.time_zone)
     except ThemsError:
         return []
 
 
-def _pulse(platform: Platform, clients: Clients, now: float) -> dict[str, Any]:
+def _fetch_shop_activity(platform: Platform, clients: Clients, now: float) -> dict[str, Any]:
     """Ask the shop for its orders and scheduled actions; return {} if it has no WooCommerce."""
-    for answer in on_web_machine(platform, clients, "pulse.php", {"since": int(now - WEEKS * WEEK_S)}):
+    for answer in run_on_web_servers(platform, clients, "pulse.php", {"since": int(now - WEEKS * WEEK_S)}):
         with suppress(*SHAPE_ERRORS):  # the next web server may know
             told = json.loads(answer)
             hours = {int(hour): int(orders) for hour, orders in told.get("hours", ())}
@@ -74,10 +74,10 @@ def _pulse(platform: Platform, clients: Clients, now: float) -> dict[str, Any]:
     return {}
 
 
-def in_words(changes: Changes, told: dict[str, str], refused: Sequence[str]) -> str:
+def format_sync_result(changes: Changes, told: dict[str, str], refused: Sequence[str]) -> str:
     """Return what was done, for people."""
-    wrong = [f"{CONCERNS[key][0]}: {text}" for key, text in told.items() if text]
-    lines = [f"Zabbix knows the machines ({changes}), and was told of {phrases.count(len(wrong), 'problem')}."]
+    wrong = [f"{PROBLEMS[key][0]}: {text}" for key, text in told.items() if text]
+    lines = [f"Zabbix knows the machines ({changes}), and was told of {humanize.format_count(len(wrong), 'problem')}."]
     if changes.foreign:
         lines.append(f"Somebody has made hosts by hand for {', '.join(changes.foreign)}: they were left alone.")
     if refused:

@@ -44,7 +44,7 @@ def find_trees() -> HostTrees:
     return HostTrees(unified, v1_memory)
 
 
-def show_unified(trees: HostTrees) -> None:
+def mount_unified(trees: HostTrees) -> None:
     """In the lab's own mount namespace, put the unified tree where systemd looks for it."""
     if trees.v1_memory is not None:
         V1_MEMORY.mkdir(parents=True)
@@ -106,7 +106,7 @@ class LabGroups:
             else:
                 (self._unified / leaf / "memory.max").write_text(limit)
 
-    def memory_used(self, leaf: str) -> int:
+    def get_memory_used(self, leaf: str) -> int:
         """Return the bytes a machine uses, except file cache that could be dropped; 0 where nothing counts memory."""
         with suppress(OSError):
             if self._v1_memory is not None:

@@ -21,7 +21,7 @@ class RootClient:
     def __init__(self, layout: LabLayout, endpoint: str) -> None:
         """Log in. Raise LabError when the API does not answer."""
         self._endpoint = endpoint
-        self._tls = ssl.create_default_context(cafile=str(layout.authority))
+        self._tls = ssl.create_default_context(cafile=str(layout.api_ca))
         self._headers: dict[str, str] = {}
         password = layout.root_password.read_text().strip()
         ticket = self.call("POST", "/access/ticket", username="root@pam", password=password)
@@ -50,7 +50,7 @@ class RootClient:
         except (OSError, ValueError) as error:
             raise LabError(f"the lab's API at {self._endpoint} does not answer: {error}") from error
 
-    def finish(self, upid: str) -> None:
+    def await_task(self, upid: str) -> None:
         """Wait for a task's end. Raise LabError with its text when it failed."""
         node = upid.split(":")[1]
         deadline = time.monotonic() + TASK_TIMEOUT_S

@@ -85,7 +85,7 @@ class Faults:
                     return fault
         return None
 
-    def takes_boot(self, vmid: int, name: str) -> bool:
+    def take_boot_fault(self, vmid: int, name: str) -> bool:
         """Tell whether a fault keeps this VM from booting."""
         with self._lock:
             if {str(vmid), name} & self.dead_boots:
@@ -99,11 +99,11 @@ class Faults:
         """Tell whether a fault silences this VM's agent."""
         return bool({str(vmid), name} & self.silent_agents)
 
-    def lacks(self, node: str, *what: Lost) -> bool:
+    def has_lost(self, node: str, *what: Lost) -> bool:
         """Tell whether a node has lost any of these, or its power."""
         return node in self.offline_nodes or not self.half_there.get(node, set()).isdisjoint(what)
 
-    def armed(self) -> dict[str, Any]:
+    def list_armed(self) -> dict[str, Any]:
         """Return the active faults, for people."""
         with self._lock:
             return {
@@ -118,7 +118,7 @@ class Faults:
             }
 
 
-def ask(control: Path, command: dict[str, Any], timeout_s: float = 30.0) -> dict[str, Any]:
+def send_control_command(control: Path, command: dict[str, Any], timeout_s: float = 30.0) -> dict[str, Any]:
     """Given the path of the control socket and a command, return the answer. Raise ValueError with its `error`."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(timeout_s)

@@ -9,7 +9,7 @@ NOT_RUNNING = "QEMU guest agent is not running"
 GUEST_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-def answers(leader: int) -> bool:
+def is_active(leader: int) -> bool:
     """Given the guest's pid 1, tell whether its agent unit is active (the unit's runtime folder is there)."""
     return Path(f"/proc/{leader}/root/run/lab-agent").is_dir()
 

@@ -51,22 +51,22 @@ class Hypervisor(Protocol):
     def shutdown(self, vmid: int) -> None:
         """Ask for a clean power off and return at once."""
 
-    def running(self, vmid: int) -> bool:
+    def is_running(self, vmid: int) -> bool:
         """Tell whether the guest has power."""
 
-    def agent_ping(self, vmid: int) -> bool:
+    def ping_agent(self, vmid: int) -> bool:
         """Tell whether the guest agent answers: whether systemd has come far enough to run commands."""
 
-    def agent_exec(self, vmid: int, argv: list[str], input_data: bytes) -> tuple[int, bytes, bytes]:
+    def exec_in_guest(self, vmid: int, argv: list[str], input_data: bytes) -> tuple[int, bytes, bytes]:
         """Run argv in the guest; return exit code, stdout, stderr. Raise GuestError if argv[0] is missing."""
 
-    def agent_read(self, vmid: int, path: str) -> bytes:
+    def read_guest_file(self, vmid: int, path: str) -> bytes:
         """Return the content of a file of the guest. Raise GuestError if it cannot be read."""
 
-    def agent_write(self, vmid: int, path: str, content: bytes) -> None:
+    def write_guest_file(self, vmid: int, path: str, content: bytes) -> None:
         """Write a file of the guest. Raise GuestError if that fails."""
 
-    def agent_interfaces(self, vmid: int) -> list[dict[str, object]]:
+    def list_guest_interfaces(self, vmid: int) -> list[dict[str, object]]:
         """Return what qga guest-network-get-interfaces returns."""
 
     def cut_network(self, vmid: int, cut: bool) -> None:
@@ -75,12 +75,12 @@ class Hypervisor(Protocol):
     def freeze(self, vmid: int, frozen: bool) -> None:
         """Freeze the guest's processors, or resume them."""
 
-    def memory_used(self, vmid: int) -> int:
+    def get_memory_used(self, vmid: int) -> int:
         """Return the bytes the guest uses; 0 when it is off."""
 
 
 @dataclass
-class _PretendGuest:
+class _FakeGuest:
     spec: GuestSpec
     disk: Path
     answers_at: float  # time.monotonic()
@@ -89,12 +89,12 @@ class _PretendGuest:
 
 
 @dataclass
-class PretendHypervisor:
+class FakeHypervisor:
     """No machines: guests "boot" after boot_delay_s and answer the agent with a generated host key."""
 
     boot_delay_s: float = 0.0
     shutdown_delay_s: float = 0.0
-    _guests: dict[int, _PretendGuest] = field(default_factory=dict)
+    _guests: dict[int, _FakeGuest] = field(default_factory=dict)
     _files: dict[Path, dict[str, bytes]] = field(default_factory=dict)  # by disk
     _lock: threading.RLock = field(default_factory=threading.RLock)
 
@@ -122,7 +122,7 @@ class PretendHypervisor:
             files = self._files.setdefault(disk, {})
             files.setdefault(HOST_KEY_PATH, _new_host_key(spec.name))
             files["/etc/hostname"] = f"{spec.name}\n".encode()
-            self._guests[spec.vmid] = _PretendGuest(spec, disk, time.monotonic() + self.boot_delay_s)
+            self._guests[spec.vmid] = _FakeGuest(spec, disk, time.monotonic() + self.boot_delay_s)
 
     def kill(self, vmid: int) -> None:
         """Forget the guest."""
@@ -142,18 +142,18 @@ class PretendHypervisor:
         timer.daemon = True
         timer.start()
 
-    def running(self, vmid: int) -> bool:
+    def is_running(self, vmid: int) -> bool:
         """Tell whether the guest was started and has not been powered off."""
         return vmid in self._guests
 
-    def agent_ping(self, vmid: int) -> bool:
+    def ping_agent(self, vmid: int) -> bool:
         """Answer once boot_delay_s has passed."""
         guest = self._guests.get(vmid)
         return guest is not None and not guest.frozen and time.monotonic() >= guest.answers_at
 
-    def agent_exec(self, vmid: int, argv: list[str], input_data: bytes) -> tuple[int, bytes, bytes]:
+    def exec_in_guest(self, vmid: int, argv: list[str], input_data: bytes) -> tuple[int, bytes, bytes]:
         """Run true, false, cat (of its input), hostname and sh (does nothing); all others are missing."""
-        guest = self._answering(vmid)
+        guest = self._require_agent(vmid)
         match argv[0].rsplit("/", 1)[-1]:
             case "true" | "sh":
                 return 0, b"", b""
@@ -165,21 +165,21 @@ class PretendHypervisor:
                 return 0, f"{guest.spec.name}\n".encode(), b""
         raise GuestError(f"Failed to execute child process “{argv[0]}” (No such file or directory)")
 
-    def agent_read(self, vmid: int, path: str) -> bytes:
+    def read_guest_file(self, vmid: int, path: str) -> bytes:
         """Return a file that was written earlier, the host key or /etc/hostname."""
-        guest = self._answering(vmid)
+        guest = self._require_agent(vmid)
         content = self._files[guest.disk].get(path)
         if content is None:
             raise GuestError(f"failed to open file '{path}' (mode: 'r'): No such file or directory")
         return content
 
-    def agent_write(self, vmid: int, path: str, content: bytes) -> None:
+    def write_guest_file(self, vmid: int, path: str, content: bytes) -> None:
         """Keep the file with the guest's disk."""
-        self._files[self._answering(vmid).disk][path] = content
+        self._files[self._require_agent(vmid).disk][path] = content
 
-    def agent_interfaces(self, vmid: int) -> list[dict[str, object]]:
+    def list_guest_interfaces(self, vmid: int) -> list[dict[str, object]]:
         """Return lo and one interface per address."""
-        spec = self._answering(vmid).spec
+        spec = self._require_agent(vmid).spec
         interfaces = [_interface("lo", "00:00:00:00:00:00", "127.0.0.1/8")]
         interfaces += [_interface(f"eth{n}", spec.mac.lower(), cidr) for n, cidr in enumerate(spec.addresses)]
         return interfaces
@@ -192,18 +192,18 @@ class PretendHypervisor:
         """A frozen guest keeps running but does not answer."""
         self._guests[vmid].frozen = frozen
 
-    def memory_used(self, vmid: int) -> int:
+    def get_memory_used(self, vmid: int) -> int:
         """Half of its memory."""
         guest = self._guests.get(vmid)
         return guest.spec.memory_mib * 1024 * 1024 // 2 if guest else 0
 
-    def spec_of(self, vmid: int) -> GuestSpec:
+    def get_spec(self, vmid: int) -> GuestSpec:
         """Return what a running guest was started with."""
         return self._guests[vmid].spec
 
-    def _answering(self, vmid: int) -> _PretendGuest:
+    def _require_agent(self, vmid: int) -> _FakeGuest:
         guest = self._guests.get(vmid)
-        if guest is None or not self.agent_ping(vmid):
+        if guest is None or not self.ping_agent(vmid):
             raise GuestError("QEMU guest agent is not running")
         return guest
 

@@ -18,7 +18,7 @@ SHOP_HTTPS_PORT = 8078  # the same, once the balancers speak HTTPS: there, too
 ADDRESS = re.compile(rf"(?<=^  address: )https?://{SHOP_NAME}:\d+$", re.MULTILINE)  # in the platform file
 
 
-def shipped(*parts: str) -> Path:
+def find_resource(*parts: str) -> Path:
     """Given a path below resources/, return where it is: in the installed package, or in the checkout."""
     package = Path(__file__).parent.parent
     packaged = package / "resources"
@@ -52,7 +52,7 @@ class LabLayout:
         return self.state / "images"
 
     @property
-    def pretended(self) -> Path:
+    def fake_machines(self) -> Path:
         """Notes on the machines of a lab that only pretends to have some; other labs have no such folder."""
         return self.directory / "pretended"
 
@@ -62,7 +62,7 @@ class LabLayout:
         return self.directory / "log"
 
     @property
-    def world_log(self) -> Path:
+    def supervisor_log(self) -> Path:
         """The log of the API and of whatever starts the machines."""
         return self.log / "world.log"
 
@@ -103,12 +103,12 @@ class LabLayout:
         return found[0] if found else f"http://{SHOP_NAME}:{SHOP_PORT}"
 
     @property
-    def database_authority(self) -> Path:
+    def database_ca(self) -> Path:
         """Certificate that signs the database machines' certificates."""
         return self.directory / "database-ca.pem"
 
     @property
-    def database_authority_key(self) -> Path:
+    def database_ca_key(self) -> Path:
         """Its key: every new database machine gets a certificate."""
         return self.directory / "database-ca.key"
 
@@ -118,12 +118,12 @@ class LabLayout:
         return self.directory / "database-password", self.directory / "shop-database-password"
 
     @property
-    def store_authority(self) -> Path:
+    def store_ca(self) -> Path:
         """Certificate that signs the certificates of the object store's machines."""
         return self.directory / "store-ca.pem"
 
     @property
-    def store_authority_key(self) -> Path:
+    def store_ca_key(self) -> Path:
         """Its key."""
         return self.directory / "store-ca.key"
 
@@ -133,12 +133,12 @@ class LabLayout:
         return self.directory / "store-key"
 
     @property
-    def store_names(self) -> Path:
+    def store_metadata(self) -> Path:
         """Where backups save which names the store has."""
         return self.directory / "store-names"
 
     @property
-    def visitors_authority(self) -> Path:
+    def acme_folder(self) -> Path:
         """Folder of the authority that issues visitors' certificate, once `lab https` has asked for one."""
         return self.directory / "authority"
 
@@ -163,7 +163,7 @@ class LabLayout:
         return self.directory / "mail"
 
     @property
-    def archive(self) -> Path:
+    def apt_repository(self) -> Path:
         """The packages that the machines can get."""
         return self.directory / "archive"
 
@@ -173,12 +173,12 @@ class LabLayout:
         return self.directory / "releases"
 
     @property
-    def logs_authority(self) -> Path:
+    def logs_ca(self) -> Path:
         """Certificate that signs those with which machines send their logs; `lab monitor` makes it."""
         return self.directory / "logs-ca.pem"
 
     @property
-    def logs_authority_key(self) -> Path:
+    def logs_ca_key(self) -> Path:
         """Its key."""
         return self.directory / "logs-ca.key"
 
@@ -198,7 +198,7 @@ class LabLayout:
         return self.directory / "root-password"
 
     @property
-    def authority(self) -> Path:
+    def api_ca(self) -> Path:
         """Certificate that signed the API's."""
         return self.directory / "ca.pem"
 
@@ -223,14 +223,14 @@ class LabLayout:
         return self.directory / "backups"
 
     @property
-    def made_by_up(self) -> tuple[Path, ...]:
+    def generated_paths(self) -> tuple[Path, ...]:
         """Everything that `lab up` and runs on the lab create here and `lab down` removes: all but cache and lock."""
         return (
             self.endpoint, self.process, self.netns, self.control, self.platform, self.token, self.root_password,
-            self.authority, self.certificate, self.certificate_key, self.ssh_key, self.ssh_key.with_suffix(".pub"),
-            self.database_authority, self.database_authority_key, *self.database_passwords,
-            self.logs_authority, self.logs_authority_key, self.zabbix_key,
-            self.store_authority, self.store_authority_key, self.store_key, self.store_names, self.visitors_authority,
-            self.shop_key, self.administrator_password, self.site, self.releases, self.mail, self.archive,
-            self.backups, self.state, self.log, self.pretended,
+            self.api_ca, self.certificate, self.certificate_key, self.ssh_key, self.ssh_key.with_suffix(".pub"),
+            self.database_ca, self.database_ca_key, *self.database_passwords,
+            self.logs_ca, self.logs_ca_key, self.zabbix_key,
+            self.store_ca, self.store_ca_key, self.store_key, self.store_metadata, self.acme_folder,
+            self.shop_key, self.administrator_password, self.site, self.releases, self.mail, self.apt_repository,
+            self.backups, self.state, self.log, self.fake_machines,
         )  # fmt: skip

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from thems_jobs.lab import archive, cgroups, disks, kept
+from thems_jobs.lab import apt_repository, cgroups, disks, template_cache
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.layout import (
@@ -35,15 +35,15 @@ TOOLS = {
     "mmdebstrap": "mmdebstrap", "systemd-nspawn": "systemd-container", "ip": "iproute2", "openssl": "openssl",
     "ssh-keygen": "openssh-client", "nsenter": "util-linux", "unshare": "util-linux", "mount": "mount",
 }  # fmt: skip
-FOR_PRETENCE = ("openssl", "ssh-keygen")  # where there are no machines, nothing else is needed
-PRETENDED_ENDPOINT = "https://127.0.0.1:8006"  # in the platform file of such a lab
+SIMULATION_TOOLS = ("openssl", "ssh-keygen")  # where there are no machines, nothing else is needed
+SIMULATED_ENDPOINT = "https://127.0.0.1:8006"  # in the platform file of such a lab
 SOCKET_PATH_LIMIT = 107  # bytes of a unix socket's address
 
 Report = Callable[[str], None]
 
 
 @dataclass(frozen=True)
-class Wishes:
+class LabOptions:
     """What the lab should be like."""
 
     cache: Path
@@ -54,7 +54,7 @@ class Wishes:
     templates: bool = True  # begin with those that an earlier lab has built
 
 
-def bring_up(layout: LabLayout, wishes: Wishes, report: Report) -> bool:
+def start_lab(layout: LabLayout, wishes: LabOptions, report: Report) -> bool:
     """Bring the lab up. Return False if it was up already. If that fails, remove everything and raise LabError."""
     _check_host(layout, wishes)
     layout.directory.mkdir(parents=True, exist_ok=True)
@@ -62,9 +62,9 @@ def bring_up(layout: LabLayout, wishes: Wishes, report: Report) -> bool:
     if strangers and not layout.lock.exists():
         raise LabError(f"--dir {layout.directory}: this folder holds other things ({strangers[0]}); name an empty one")
     with _locked(layout):
-        if endpoint_of(layout) is not None:
+        if find_endpoint(layout) is not None:
             return False
-        if any(path.exists() or path.is_symlink() for path in layout.made_by_up):
+        if any(path.exists() or path.is_symlink() for path in layout.generated_paths):
             report("remains of a lab that was killed: removing them")
             _remove(layout)
         try:
@@ -79,12 +79,12 @@ def bring_up(layout: LabLayout, wishes: Wishes, report: Report) -> bool:
     return True
 
 
-def take_down(layout: LabLayout, *, purge: bool) -> bool:
+def stop_lab(layout: LabLayout, *, purge: bool) -> bool:
     """Take the lab down; purge also removes the cache in its folder. Return False if there was no lab."""
     if not layout.lock.exists():
         return False
     with _locked(layout):
-        existed = any(path.exists() or path.is_symlink() for path in layout.made_by_up)
+        existed = any(path.exists() or path.is_symlink() for path in layout.generated_paths)
         existed |= purge and layout.cache.is_dir()
         _remove(layout)
         if purge and layout.cache.is_dir():
@@ -95,7 +95,7 @@ def take_down(layout: LabLayout, *, purge: bool) -> bool:
     return existed
 
 
-def endpoint_of(layout: LabLayout) -> str | None:
+def find_endpoint(layout: LabLayout) -> str | None:
     """Return the API's address on the host when the lab is up, else None."""
     process = read_process(layout.process)
     if process is None or not process.is_alive() or not layout.endpoint.exists():
@@ -108,7 +108,7 @@ def _no_root(_cache: Path, _suite: str, _report: Report) -> Path:
     return Path("/nonexistent")
 
 
-def _check_host(layout: LabLayout, wishes: Wishes) -> None:
+def _check_host(layout: LabLayout, wishes: LabOptions) -> None:
     limit = SOCKET_PATH_LIMIT - len("/control")
     for option, path in (("--dir", layout.directory), ("--cache", wishes.cache)):
         if any(character in str(path) for character in ":,\\\n \t") or len(str(path)) > limit:
@@ -118,7 +118,7 @@ def _check_host(layout: LabLayout, wishes: Wishes) -> None:
             )
     if layout.directory.is_relative_to("/run"):
         raise LabError(f"--dir {layout.directory}: /run does not keep files; choose another folder")
-    needed = FOR_PRETENCE if wishes.pretended else TOOLS
+    needed = SIMULATION_TOOLS if wishes.pretended else TOOLS
     missing = sorted({TOOLS[tool] for tool in needed if shutil.which(tool) is None})
     if missing:
         raise LabError(
@@ -142,34 +142,36 @@ def _locked(layout: LabLayout) -> Iterator[None]:
         yield
 
 
-def _build(layout: LabLayout, wishes: Wishes, roots: dict[str, Path], report: Report) -> None:
+def _build(layout: LabLayout, wishes: LabOptions, roots: dict[str, Path], report: Report) -> None:
     report("keys and certificates")
     layout.log.mkdir(mode=0o700)
     layout.state.mkdir(mode=0o700)
     if wishes.pretended:
-        layout.pretended.mkdir()
+        layout.fake_machines.mkdir()
     make_certificates(layout, NODES)
     make_ssh_key(layout)
     make_platform_secrets(layout)
     for image, root in roots.items():
         disks.make_base_image(layout.images / image, root)
     if not wishes.pretended:
-        packages = archive.Archive(layout.archive, f"http://{ROUTER_ADDRESS}:{ARCHIVE_PORT}")
-        news = archive.publish_news(packages)
+        packages = apt_repository.AptRepository(layout.apt_repository, f"http://{ROUTER_ADDRESS}:{ARCHIVE_PORT}")
+        news = apt_repository.publish_update(packages)
         for image, root in roots.items():
-            archive.make_known(packages, news, layout.images / image, root)
-    templates = kept.put_back(layout, roots["debian"]) if wishes.templates and not wishes.pretended else []
+            apt_repository.configure_image(packages, news, layout.images / image, root)
+    templates = (
+        template_cache.restore_templates(layout, roots["debian"]) if wishes.templates and not wishes.pretended else []
+    )
     report("network, API")
     sockets = [_loopback_socket(port) for port in (API_PORT, SHOP_PORT, SHOP_HTTPS_PORT)]
     api, http, https = (each.getsockname()[1] for each in sockets)
     endpoint = f"https://127.0.0.1:{api}"
     if wishes.platform is not None:
-        text = wishes.platform.read_text().replace(PRETENDED_ENDPOINT, endpoint)
+        text = wishes.platform.read_text().replace(SIMULATED_ENDPOINT, endpoint)
         text = text.replace(f"{SHOP_NAME}:{SHOP_PORT}", f"{SHOP_NAME}:{http}")
         layout.platform.write_text(text.replace(f"port: {SHOP_HTTPS_PORT}\n", f"port: {https}\n"))
     if http != SHOP_PORT and not wishes.pretended:
         report(f"another program has port {SHOP_PORT}: this lab's shop will be at {layout.shop}")
-    _start_world(layout, wishes, sockets)
+    _start_supervisor(layout, wishes, sockets)
     report("pool, role, token, record VM")
     client = RootClient(layout, endpoint)
     prepare_cluster(client, layout, NODES[0], "pretend" if wishes.pretended else "shop")
@@ -179,7 +181,7 @@ def _build(layout: LabLayout, wishes: Wishes, roots: dict[str, Path], report: Re
     layout.endpoint.write_text(endpoint + "\n")  # written last: only now the lab is up
 
 
-def _start_world(layout: LabLayout, wishes: Wishes, sockets: Sequence[socket.socket]) -> None:
+def _start_supervisor(layout: LabLayout, wishes: LabOptions, sockets: Sequence[socket.socket]) -> None:
     """Start the lab's first process; return once its API answers. Raise LabError if it does not.
 
     The sockets listen on the host's loopback: for the API, and for the shop by HTTP and HTTPS.
@@ -190,13 +192,13 @@ def _start_world(layout: LabLayout, wishes: Wishes, sockets: Sequence[socket.soc
         "unshare", "--mount", "--pid", "--uts", "--ipc", "--net", "--fork", "--kill-child", "--mount-proc",
         "--propagation", "private",
     ]  # fmt: skip
-    command = [*([] if wishes.pretended else apart), sys.executable, "-m", "thems_jobs.lab.world"]
+    command = [*([] if wishes.pretended else apart), sys.executable, "-m", "thems_jobs.lab.supervisor"]
     order = {
         "directory": str(layout.directory), "nodes": NODES, "node_memory_gib": wishes.node_memory_gib,
         "api_socket": sockets[0].fileno(), "shop_sockets": [each.fileno() for each in sockets[1:]],
         "ready": ready_writer, "pretended": wishes.pretended,
     }  # fmt: skip
-    with layout.world_log.open("ab") as log:
+    with layout.supervisor_log.open("ab") as log:
         process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=log, stderr=log, cwd="/", start_new_session=True,
             pass_fds=[*(found.fileno() for found in sockets), ready_writer],
@@ -212,7 +214,7 @@ def _start_world(layout: LabLayout, wishes: Wishes, sockets: Sequence[socket.soc
         process.stdin.write(json.dumps(order).encode() + b"\n")
     with os.fdopen(ready) as listening:
         if listening.readline() != "ready\n":
-            tail = layout.world_log.read_text(errors="replace").strip().splitlines()[-8:]
+            tail = layout.supervisor_log.read_text(errors="replace").strip().splitlines()[-8:]
             raise LabError("the lab's API did not start; its last lines were:\n  " + "\n  ".join(tail))
 
 
@@ -235,12 +237,12 @@ def _remove(layout: LabLayout) -> None:
     process: ProcessRecord | None = read_process(layout.process)
     if process is not None:
         process.kill()
-    pretended = layout.pretended.is_dir()
+    pretended = layout.fake_machines.is_dir()
     if not pretended:
         cgroups.kill_lab_groups(layout.group)
         cgroups.remove_lab_groups(layout.group)
-        kept.keep(layout)
-    for path in layout.made_by_up:
+        template_cache.cache_templates(layout)
+    for path in layout.generated_paths:
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
         else:

@@ -31,7 +31,7 @@ def raise_limits(
     layout: LabLayout, report: Callable[[str], None], limit: Path = INOTIFY, record: Path = RECORD
 ) -> None:
     """If the host's limit is too low for sixteen machines, raise it and say so. Record that this lab needs it."""
-    with _alone(limit):
+    with _lock_limit(limit):
         allowed, known = int(limit.read_text()), _read(record)
         if allowed >= INOTIFY_INSTANCES and known is None:
             return  # set by somebody else, or by an earlier version, which did not record the old limit
@@ -46,7 +46,7 @@ def raise_limits(
 
 def restore_limits(layout: LabLayout, limit: Path = INOTIFY, record: Path = RECORD) -> None:
     """Given a lab that is gone, restore the limit unless another lab needs it or somebody has changed it since."""
-    with _alone(limit):
+    with _lock_limit(limit):
         known = _read(record)
         if known is None:
             return
@@ -60,7 +60,7 @@ def restore_limits(layout: LabLayout, limit: Path = INOTIFY, record: Path = RECO
 
 
 @contextmanager
-def _alone(limit: Path) -> Iterator[None]:
+def _lock_limit(limit: Path) -> Iterator[None]:
     """Let one lab at a time change the limit. The lock is on the limit's own file, so no lock file is left behind."""
     with limit.open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)

@@ -68,7 +68,7 @@ class NspawnHypervisor:
             self._groups.limit_memory(machine.leaf, spec.memory_mib)
             self._groups.make(f"{machine.leaf}/agent")
         except BaseException:
-            self._clear_away(machine)
+            self._clean_up(machine)
             raise
         threading.Thread(target=self._keep_powered, args=(machine,), name=machine.leaf, daemon=True).start()
         deadline = time.monotonic() + START_TIMEOUT_S
@@ -94,36 +94,36 @@ class NspawnHypervisor:
             with suppress(ProcessLookupError):
                 os.kill(machine.leader, POWER_OFF_SIGNAL)
 
-    def running(self, vmid: int) -> bool:
+    def is_running(self, vmid: int) -> bool:
         """Tell whether the guest has power."""
         return vmid in self._machines
 
-    def agent_ping(self, vmid: int) -> bool:
+    def ping_agent(self, vmid: int) -> bool:
         """Tell whether the guest has reached multi-user and is neither frozen nor shutting down."""
         machine = self._machines.get(vmid)
         return (
             machine is not None
             and machine.leader is not None
             and not machine.frozen
-            and guest_agent.answers(machine.leader)
+            and guest_agent.is_active(machine.leader)
         )
 
-    def agent_exec(self, vmid: int, argv: list[str], input_data: bytes) -> tuple[int, bytes, bytes]:
+    def exec_in_guest(self, vmid: int, argv: list[str], input_data: bytes) -> tuple[int, bytes, bytes]:
         """Run argv in the guest; return exit code, stdout, stderr. Raise GuestError if argv[0] is missing."""
         return guest_agent.execute(*self._agent(vmid), argv, input_data)
 
-    def agent_read(self, vmid: int, path: str) -> bytes:
+    def read_guest_file(self, vmid: int, path: str) -> bytes:
         """Return the content of a file of the guest. Raise GuestError if it cannot be read."""
         return guest_agent.read_file(*self._agent(vmid), path)
 
-    def agent_write(self, vmid: int, path: str, content: bytes) -> None:
+    def write_guest_file(self, vmid: int, path: str, content: bytes) -> None:
         """Write a file of the guest. Raise GuestError if that fails."""
         guest_agent.write_file(*self._agent(vmid), path, content)
 
-    def agent_interfaces(self, vmid: int) -> list[dict[str, object]]:
+    def list_guest_interfaces(self, vmid: int) -> list[dict[str, object]]:
         """Return what qga guest-network-get-interfaces returns."""
         self._agent(vmid)
-        return network.interfaces(vmid)
+        return network.list_interfaces(vmid)
 
     def cut_network(self, vmid: int, cut: bool) -> None:
         """Unplug the guest's network cables, or plug them in again."""
@@ -136,10 +136,10 @@ class NspawnHypervisor:
         self._groups.freeze(machine.leaf, frozen)
         machine.frozen = frozen
 
-    def memory_used(self, vmid: int) -> int:
+    def get_memory_used(self, vmid: int) -> int:
         """Return the bytes the guest uses; 0 when it is off."""
         machine = self._machines.get(vmid)
-        return self._groups.memory_used(machine.leaf) if machine is not None else 0
+        return self._groups.get_memory_used(machine.leaf) if machine is not None else 0
 
     def _powered(self, vmid: int) -> _Machine:
         machine = self._machines.get(vmid)
@@ -150,7 +150,7 @@ class NspawnHypervisor:
     def _agent(self, vmid: int) -> tuple[int, list[Path]]:
         """Return the guest's pid 1, and the control groups for its agent's commands."""
         machine = self._machines.get(vmid)
-        if machine is None or machine.leader is None or not self.agent_ping(vmid):
+        if machine is None or machine.leader is None or not self.ping_agent(vmid):
             raise GuestError(guest_agent.NOT_RUNNING)
         return machine.leader, self._groups.make(f"{machine.leaf}/agent")
 
@@ -167,7 +167,7 @@ class NspawnHypervisor:
                     status = process.wait()
                 machine.leader = None
         finally:
-            self._clear_away(machine)
+            self._clean_up(machine)
 
     def _boot_command(self, machine: _Machine) -> list[str]:
         folders = self._groups.make(machine.leaf)
@@ -177,7 +177,7 @@ class NspawnHypervisor:
             "env", "SYSTEMD_NSPAWN_API_VFS_WRITABLE=network",  # guests set their own network's sysctls
             "systemd-nspawn", "-q", "-b", "-D", str(machine.root), "-M", f"vm{machine.spec.vmid}",
             f"--hostname={machine.spec.name}", "--register=no", "--keep-unit", "--console=read-only",
-            f"--network-namespace-path=/run/netns/{network.namespace_name(machine.spec.vmid)}",
+            f"--network-namespace-path=/run/netns/{network.format_namespace_name(machine.spec.vmid)}",
             "--capability=CAP_NET_ADMIN",  # keepalived moves addresses
             *([f"--bind={FUSE}:/dev/fuse"] if FUSE.exists() else []),
             "--resolv-conf=off", "--timezone=off", "--link-journal=no",
@@ -194,7 +194,7 @@ class NspawnHypervisor:
                         return
             time.sleep(0.01)
 
-    def _clear_away(self, machine: _Machine) -> None:
+    def _clean_up(self, machine: _Machine) -> None:
         """Unmount the disk and remove the guest's namespace and groups; only then is the guest off."""
         vmid = machine.spec.vmid
         self._groups.kill(machine.leaf)

@@ -18,14 +18,14 @@ def receive(address: str, folder: Path) -> None:
     Controller(Mailbox(folder), hostname=address, port=RELAY_PORT).start()
 
 
-def mails(folder: Path) -> Iterator[EmailMessage]:
+def read_emails(folder: Path) -> Iterator[EmailMessage]:
     """Return all mails that came, the oldest first."""
     box = mailbox.Maildir(folder)
     for name in sorted(box.keys()):
         yield message_from_bytes(box.get_bytes(name), policy=policy.default)
 
 
-def in_words(mail: EmailMessage) -> str:
+def format_email(mail: EmailMessage) -> str:
     """Return a mail as people read it."""
     body = mail.get_body(("plain", "html"))
     text = body.get_content().strip() if body else ""

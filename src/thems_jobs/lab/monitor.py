@@ -6,9 +6,9 @@ import subprocess
 from pathlib import Path
 
 from thems_jobs.lab import zabbix_packages
-from thems_jobs.lab.archive import publish_backports
+from thems_jobs.lab.apt_repository import publish_backports
 from thems_jobs.lab.errors import LabError
-from thems_jobs.lab.layout import LabLayout, shipped
+from thems_jobs.lab.layout import LabLayout, find_resource
 from thems_jobs.lab.secrets import make_certificate
 
 PROGRAMS = ("victoria-logs", "vlagent")
@@ -38,7 +38,7 @@ TIER = """
 """
 
 
-def add(layout: LabLayout, cache: Path) -> bool:
+def add_log_server(layout: LabLayout, cache: Path) -> bool:
     """Add the machine to the platform file. Return False if it is there already. Raise LabError if that fails."""
     text = layout.platform.read_text()
     if "\nlogs:\n" in text:
@@ -46,19 +46,19 @@ def add(layout: LabLayout, cache: Path) -> bool:
     programs = cache / "victoria-logs"
     if not all((programs / name).is_file() for name in PROGRAMS):
         _build(programs)
-    make_certificate("logs authority", layout.logs_authority_key, layout.logs_authority)
+    make_certificate("logs authority", layout.logs_ca_key, layout.logs_ca)
     before, tiers = text.split("\ntiers:\n")
     layout.platform.write_text(f"{before}\n{LOGS.format(programs=programs)}\ntiers:\n{tiers.rstrip()}\n{TIER}")
     return True
 
 
-def watch(layout: LabLayout, cache: Path) -> bool:
+def enable_zabbix(layout: LabLayout, cache: Path) -> bool:
     """Have Zabbix on that machine watch all others. Return False if it does already. Raise LabError if that fails."""
     text = layout.platform.read_text()
     if "\nzabbix:" in text:
         return False
     root = Path((layout.images / "debian" / "lower").read_text().splitlines()[-1])  # of the lab's machines
-    publish_backports(layout.archive, zabbix_packages.fetch(root, cache / f"zabbix-{root.name}"))
+    publish_backports(layout.apt_repository, zabbix_packages.fetch(root, cache / f"zabbix-{root.name}"))
     layout.zabbix_key.write_text(secrets.token_hex(32))
     layout.zabbix_key.chmod(0o600)
     layout.platform.write_text(text.replace("\nlogs:\n", f"\nzabbix: {{key_file: {layout.zabbix_key.name}}}\nlogs:\n"))
@@ -71,7 +71,7 @@ def _build(folder: Path) -> None:
             "`go` is not installed, and VictoriaLogs is in no package: install Go 1.21 or newer (on Debian 13: "
             f"`apt-get install golang-go`), or put the makers' programs {' and '.join(PROGRAMS)} into {folder}"
         )
-    script = shipped("bootstrap", "victoria-logs.sh")
+    script = find_resource("bootstrap", "victoria-logs.sh")
     done = subprocess.run(["sh", str(script), str(folder)], capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise LabError(f"VictoriaLogs could not be built: {done.stderr.strip()[-300:]}")

@@ -35,7 +35,7 @@ def make_bridge() -> None:
 
 def plug(spec: GuestSpec) -> None:
     """Make the guest's network namespace with one card per address, cabled to the bridge."""
-    namespace = namespace_name(spec.vmid)
+    namespace = format_namespace_name(spec.vmid)
     _ip(f"netns add {namespace}")
     cables = [
         f"link add {_cable(spec.vmid, card)} type veth peer name eth{card} netns {namespace}"
@@ -61,7 +61,7 @@ def unplug(vmid: int) -> None:
         command = ["ip", "link", "delete", _cable(vmid, card)]
         if subprocess.run(command, capture_output=True, check=False).returncode != 0:
             break
-    subprocess.run(["ip", "netns", "delete", namespace_name(vmid)], capture_output=True, check=False)
+    subprocess.run(["ip", "netns", "delete", format_namespace_name(vmid)], capture_output=True, check=False)
 
 
 def cut(vmid: int, is_cut: bool) -> None:
@@ -71,13 +71,13 @@ def cut(vmid: int, is_cut: bool) -> None:
     _ip(*(f"link set {cable} {'down' if is_cut else 'up'}" for cable in cables))
 
 
-def interfaces(vmid: int) -> list[dict[str, object]]:
+def list_interfaces(vmid: int) -> list[dict[str, object]]:
     """Return the guest's interfaces as the guest agent's guest-network-get-interfaces does."""
-    found = json.loads(_read("ip", "-n", namespace_name(vmid), "-j", "-s", "address", "show"))
-    return [_as_agent_says(link) for link in found]
+    found = json.loads(_read("ip", "-n", format_namespace_name(vmid), "-j", "-s", "address", "show"))
+    return [_to_agent_format(link) for link in found]
 
 
-def namespace_name(vmid: int) -> str:
+def format_namespace_name(vmid: int) -> str:
     """Return the name of the guest's network namespace under /run/netns."""
     return f"vm{vmid}"
 
@@ -86,7 +86,7 @@ def _cable(vmid: int, card: int) -> str:
     return f"v{vmid}.{card}"  # 9 digits at most: fits the 15 characters of an interface name
 
 
-def _as_agent_says(link: dict[str, object]) -> dict[str, object]:
+def _to_agent_format(link: dict[str, object]) -> dict[str, object]:
     statistics = link.get("stats64", {})
     counted = {
         f"{way}-{ours}": statistics.get(way, {}).get(theirs, 0)  # type: ignore[attr-defined]

@@ -47,5 +47,5 @@ def prepare_cluster(client: RootClient, layout: LabLayout, node: str, platform: 
         "memory": 16,
         "cores": 1,
     }
-    client.finish(client.call("POST", f"/nodes/{node}/qemu", **record))
+    client.await_task(client.call("POST", f"/nodes/{node}/qemu", **record))
     client.call("POST", "/cluster/ha/resources", sid=f"vm:{RECORD_VMID}", state="stopped")

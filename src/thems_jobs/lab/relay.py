@@ -11,10 +11,10 @@ def relay(listener: socket.socket, balancers: tuple[str, int]) -> None:
     """Pass on all connections, for as long as the lab is up."""
     while True:
         browser, _ = listener.accept()
-        threading.Thread(target=_pass_on, args=(browser, balancers), daemon=True).start()
+        threading.Thread(target=_forward, args=(browser, balancers), daemon=True).start()
 
 
-def _pass_on(browser: socket.socket, balancers: tuple[str, int]) -> None:
+def _forward(browser: socket.socket, balancers: tuple[str, int]) -> None:
     with browser, suppress(OSError), socket.create_connection(balancers, timeout=CONNECT_S) as shop:
         shop.settimeout(None)
         back = threading.Thread(target=_copy, args=(shop, browser), daemon=True)

@@ -39,16 +39,16 @@ def make_certificates(layout: LabLayout, nodes: Iterable[str]) -> None:
         common = ["openssl", "req", "-x509", "-config", str(config), "-days", str(LIFE_DAYS), "-nodes",
                   "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"]  # fmt: skip
         _run(*common, "-extensions", "authority", "-subj", "/CN=thems-jobs lab authority",
-             "-keyout", str(authority_key), "-out", str(layout.authority))  # fmt: skip
+             "-keyout", str(authority_key), "-out", str(layout.api_ca))  # fmt: skip
         _run(*common, "-extensions", "server", "-subj", "/CN=thems-jobs lab API",
-             "-CA", str(layout.authority), "-CAkey", str(authority_key),
+             "-CA", str(layout.api_ca), "-CAkey", str(authority_key),
              "-keyout", str(layout.certificate_key), "-out", str(layout.certificate))  # fmt: skip
 
 
 def make_platform_secrets(layout: LabLayout) -> None:
     """Write the authorities of database and store machines with their keys, and passwords and keys of the shop."""
-    make_certificate("database authority", layout.database_authority_key, layout.database_authority)
-    make_certificate("store authority", layout.store_authority_key, layout.store_authority)
+    make_certificate("database authority", layout.database_ca_key, layout.database_ca)
+    make_certificate("store authority", layout.store_ca_key, layout.store_ca)
     for path in (*layout.database_passwords, layout.shop_key, layout.store_key):
         with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
             file.write(secrets.token_urlsafe(24) + "\n")

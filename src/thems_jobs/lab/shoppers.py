@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 import pymysql
 import requests
 
-from thems_jobs.lab.authority import root_of
+from thems_jobs.lab.acme_server import get_root_certificate_path
+from thems_jobs.lab.http_adapter import HostHeaderAdapter, resolve_url
 from thems_jobs.lab.layout import LabLayout
-from thems_jobs.lab.way_in import ByName, machine_of
 
 DATABASE = "10.77.0.20"  # the VRRP address of its proxies
 TIMEOUT_S = 15.0
@@ -22,7 +22,7 @@ STORE = "/wp-json/wc/store/v1"  # where WooCommerce takes orders of programs
 PRODUCT = re.compile(r'name="product" value="([a-z0-9-]+)"')
 TOKEN = re.compile(r'name="token" value="([0-9a-f]{32})"')
 ORDERED = re.compile(r"[?&]order=([0-9]+)$")
-ADA = {
+TEST_CUSTOMER = {
     "first_name": "Ada", "last_name": "Shopper", "address_1": "ul. Prosta 1", "city": "Warszawa", "postcode": "00-001",
     "country": "PL", "email": "shopper@example.com",
 }  # fmt: skip
@@ -36,12 +36,12 @@ class Orders:
     failures: Counter[str] = field(default_factory=Counter)
     asked: str = "SELECT token FROM wp_thems_orders"  # what finds them in the database
 
-    def lost(self, layout: LabLayout) -> set[str]:
+    def find_lost(self, layout: LabLayout) -> set[str]:
         """Return the orders that were acknowledged, but are not in the shop's database, or are there twice."""
         password = layout.database_passwords[1].read_text().strip()
         with (
             pymysql.connect(
-                host=DATABASE, user="shop", password=password, database="shop", ssl_ca=str(layout.database_authority)
+                host=DATABASE, user="shop", password=password, database="shop", ssl_ca=str(layout.database_ca)
             ) as connection,
             connection.cursor() as cursor,
         ):  # fmt: skip
@@ -50,7 +50,7 @@ class Orders:
             there = Counter(str(order) for (order,) in cursor.fetchall())
         return {order for order in self.acknowledged if there[order] != 1}
 
-    def in_words(self, lost: set[str]) -> list[str]:
+    def format_summary(self, lost: set[str]) -> list[str]:
         """Given the lost orders, return lines for people."""
         all_ = len(self.acknowledged)
         return [
@@ -59,11 +59,11 @@ class Orders:
         ]
 
 
-def shop(layout: LabLayout, stop: threading.Event, orders: Orders, pause_s: float) -> None:
+def run_shopper(layout: LabLayout, stop: threading.Event, orders: Orders, pause_s: float) -> None:
     """Be one shopper until `stop` is set: look, fill the cart, order."""
     while not stop.is_set():
-        visit = _Visit(layout, orders, stop)
-        if page := visit.ask("GET", "/"):
+        visit = _ShopperSession(layout, orders, stop)
+        if page := visit.request("GET", "/"):
             if "/plugins/woocommerce/" in page.text:
                 visit.buy_at_woocommerce()
             else:
@@ -71,25 +71,25 @@ def shop(layout: LabLayout, stop: threading.Event, orders: Orders, pause_s: floa
         stop.wait(pause_s)
 
 
-class _Visit:
+class _ShopperSession:
     """One browser with its cookies."""
 
     def __init__(self, layout: LabLayout, orders: Orders, stop: threading.Event) -> None:
         self._orders, self._stop, self._session = orders, stop, requests.Session()
-        self._session.mount("https://", ByName())
+        self._session.mount("https://", HostHeaderAdapter())
         self._session.trust_env = False  # or REQUESTS_CA_BUNDLE would count instead of the lab's authority
         self._session.headers["User-Agent"] = "thems-jobs-shopper"
-        self._authority = root_of(layout)
+        self._authority = get_root_certificate_path(layout)
         self._go_to(layout.shop)
 
     def _go_to(self, shop: str) -> None:
         """Ask for pages at this address of the shop from now on."""
-        machine, port = machine_of(shop)
+        machine, port = resolve_url(shop)
         self._base = f"{urlsplit(shop).scheme}://{machine}:{port}"
         self._session.headers["Host"] = urlsplit(shop).netloc
         self._session.verify = str(self._authority) if self._authority.exists() else True
 
-    def ask(
+    def request(
         self, method: str, path: str, form: Mapping[str, str] | None = None, json: Mapping[str, Any] | None = None
     ) -> requests.Response | None:
         """Ask for a page; return None if that failed, which is counted."""
@@ -101,7 +101,7 @@ class _Visit:
             return None
         if answer.status_code == requests.codes.moved_permanently and self._base.startswith("http:"):  # to HTTPS
             self._go_to(answer.headers["Location"])
-            return self.ask(method, path, form, json)
+            return self.request(method, path, form, json)
         if answer.status_code not in ((303,) if form else (200, 201)):
             self._orders.failures[f"{method} {path}: HTTP {answer.status_code}"] += 1
             return None
@@ -112,16 +112,16 @@ class _Visit:
         if not products:
             self._orders.failures["the shop shows no products"] += 1
             return
-        self.ask("POST", "/", {"thems": "add", "product": random.choice(products)})  # noqa: S311 (nobody is to be surprised)
-        cart = self.ask("GET", "/cart/")
+        self.request("POST", "/", {"thems": "add", "product": random.choice(products)})  # noqa: S311 (nobody is to be surprised)
+        cart = self.request("GET", "/cart/")
         if token := TOKEN.search(cart.text if cart else ""):
             self._order(token[1])
 
     def _order(self, token: str) -> None:
         """Order what is in the cart. The token makes it one order, so what fails is tried again, as people do."""
-        form = {"thems": "order", "token": token, "name": "Ada Shopper", "email": ADA["email"]}
+        form = {"thems": "order", "token": token, "name": "Ada Shopper", "email": TEST_CUSTOMER["email"]}
         while True:
-            answer = self.ask("POST", "/cart/", form)
+            answer = self.request("POST", "/cart/", form)
             if answer and ORDERED.search(answer.headers["Location"]):
                 self._orders.acknowledged.append(token)
                 return
@@ -134,13 +134,13 @@ class _Visit:
         """Order one of WooCommerce's products."""
         # Where they are depends on a setting that WooCommerce makes when somebody first opens its administration.
         self._orders.asked = "SELECT id FROM wp_wc_orders UNION SELECT ID FROM wp_posts WHERE post_type = 'shop_order'"
-        products, cart = self.ask("GET", f"{STORE}/products"), self.ask("GET", f"{STORE}/cart")
+        products, cart = self.request("GET", f"{STORE}/products"), self.request("GET", f"{STORE}/cart")
         if not products or not cart or not products.json():
             self._orders.failures["the shop offers nothing"] += 1
             return
         self._session.headers["Nonce"] = cart.headers["Nonce"]
         chosen = random.choice(products.json())["id"]  # noqa: S311 (nobody is to be surprised)
-        if self.ask("POST", f"{STORE}/cart/add-item", json={"id": chosen, "quantity": 1}):
-            paid = {"billing_address": ADA, "shipping_address": ADA, "payment_method": "cod"}
-            if answer := self.ask("POST", f"{STORE}/checkout", json=paid):
+        if self.request("POST", f"{STORE}/cart/add-item", json={"id": chosen, "quantity": 1}):
+            paid = {"billing_address": TEST_CUSTOMER, "shipping_address": TEST_CUSTOMER, "payment_method": "cod"}
+            if answer := self.request("POST", f"{STORE}/checkout", json=paid):
                 self._orders.acknowledged.append(str(answer.json()["order_id"]))

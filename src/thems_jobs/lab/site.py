@@ -7,10 +7,10 @@ from pathlib import Path
 import requests
 
 from thems_jobs.lab.errors import LabError
-from thems_jobs.lab.layout import shipped
+from thems_jobs.lab.layout import find_resource
 
 WORDPRESS_ORG = "https://api.wordpress.org/core/stable-check/1.0/"
-PATIENCE_S = 5.0
+TIMEOUT_S = 5.0
 
 
 def write_site(folder: Path, parts: Path | None) -> str:
@@ -20,10 +20,10 @@ def write_site(folder: Path, parts: Path | None) -> str:
     """
     if folder.exists():
         return "was there already; nothing was changed"
-    source, new = shipped("wordpress"), folder.with_name(f".{folder.name}")
+    source, new = find_resource("wordpress"), folder.with_name(f".{folder.name}")
     shutil.rmtree(new, ignore_errors=True)
     shutil.copytree(source / "plugins", new / "plugins")
-    if parts or _is_there():
+    if parts or _is_wordpress_org_reachable():
         text = (source / "lab-woocommerce.yaml").read_text()
         for key, name in (("core", "wordpress"), ("woocommerce", "woocommerce"), ("storefront", "storefront")):
             text = text.replace(f'{key}: "*"', f"{key}: {{folder: {parts / name}}}") if parts else text
@@ -31,20 +31,20 @@ def write_site(folder: Path, parts: Path | None) -> str:
         said = "is the list of a WooCommerce shop"
     else:
         shutil.copyfile(source / "lab-site.yaml", new / "site.yaml")
-        _unpack_debians(source / "from-debian.sh", new / "wordpress")
+        _unpack_debian_wordpress(source / "from-debian.sh", new / "wordpress")
         said = "is the list of a small shop of our own: wordpress.org cannot be reached, so there is no WooCommerce"
     new.rename(folder)
     return said
 
 
-def _is_there() -> bool:
+def _is_wordpress_org_reachable() -> bool:
     try:
-        return requests.get(WORDPRESS_ORG, timeout=PATIENCE_S).ok
+        return requests.get(WORDPRESS_ORG, timeout=TIMEOUT_S).ok
     except requests.RequestException:
         return False
 
 
-def _unpack_debians(script: Path, folder: Path) -> None:
+def _unpack_debian_wordpress(script: Path, folder: Path) -> None:
     done = subprocess.run(["sh", script, folder], capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise LabError(f"Debian's wordpress package cannot be had: {done.stderr.strip()[-300:]}")

@@ -99,7 +99,7 @@ printf '%s \\t %s\\n' "$2" "$3" >> /var/lib/ucf/registry
 }
 
 
-def recipe_digest() -> str:
+def compute_recipe_digest() -> str:
     """Return 16 hex digits that change whenever anything that shapes the root filesystems changes."""
     recipe = (BASE_PACKAGES, SHOP_PACKAGES, QUICK, FINISH_SCRIPT)
     return hashlib.sha256(repr(recipe).encode()).hexdigest()[:16]
@@ -111,7 +111,7 @@ def template_root(cache: Path, suite: str, report: Callable[[str], None]) -> Pat
     Nothing writes to the tree again: machines use it through overlays. Raise LabError if it cannot be built.
     """
     cache.mkdir(mode=0o700, parents=True, exist_ok=True)  # nobody else may run its sudo and su
-    root = cache / f"{suite}-{recipe_digest()}"
+    root = cache / f"{suite}-{compute_recipe_digest()}"
     if root.is_dir():  # whoever holds the lock may be building another one
         return root
     with (cache / "lock").open("w") as lock:  # labs that share a cache build it once
@@ -130,7 +130,7 @@ def template_root(cache: Path, suite: str, report: Callable[[str], None]) -> Pat
 
 
 def _build(target: Path, suite: str, report: Callable[[str], None]) -> None:
-    sources = debian_sources(suite)
+    sources = list_debian_sources(suite)
     # In the cache, not in /tmp: the next build removes what a killed one left.
     with tempfile.TemporaryDirectory(dir=target.parent, suffix=".partial") as scratch:
         finish = Path(scratch) / "finish"
@@ -186,7 +186,7 @@ def _run_showing_progress(command: list[str], scratch: str, report: Callable[[st
         )
 
 
-def debian_sources(suite: str) -> list[str]:
+def list_debian_sources(suite: str) -> list[str]:
     """Return sources.list lines for a release, from the Debian archives that this machine uses.
 
     Raise LabError when it has none.
@@ -196,7 +196,7 @@ def debian_sources(suite: str) -> list[str]:
         ["apt-get", "indextargets", "--format", fields, "Created-By: Packages"],
         capture_output=True, text=True, check=False,
     ).stdout  # fmt: skip
-    sources = sources_of(suite, listing)
+    sources = build_sources(suite, listing)
     if not any(f" {suite} " in line for line in sources):
         raise LabError(
             "no Debian archive among this machine's apt sources: the lab builds its machines from the one that this "
@@ -205,7 +205,7 @@ def debian_sources(suite: str) -> list[str]:
     return sources
 
 
-def sources_of(suite: str, listing: str) -> list[str]:
+def build_sources(suite: str, listing: str) -> list[str]:
     """Given what apt uses, a line ORIGIN|CODENAME|URI|COMPONENT each, return the same archives' lines for a release.
 
     The archives that have updates for the host's release have them for this one, too.

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from thems_jobs.lab.errors import LabError
-from thems_jobs.lab.template import SUITES, debian_sources
+from thems_jobs.lab.template import SUITES, list_debian_sources
 
 WANTED = ("zabbix-server-mysql", "zabbix-frontend-php", "zabbix-agent2")
 # As the Ansible role `agent` says it on machines: all else stays as the release has it.
@@ -29,7 +29,7 @@ def fetch(root: Path, folder: Path, wanted: Sequence[str] = WANTED) -> list[Path
 
 def _download(root: Path, folder: Path, scratch: Path, wanted: Sequence[str]) -> None:
     suite = SUITES["debian"]
-    sources = debian_sources(suite)
+    sources = list_debian_sources(suite)
     sources += [line.replace(f" {suite} ", f" {suite}-backports ") for line in sources if f" {suite} " in line]
     (scratch / "sources.list").write_text("".join(f"{line}\n" for line in sources))
     (scratch / "preferences").write_text(PREFERENCES)

@@ -17,7 +17,7 @@ CLONE_NEWNET = 0x40000000  # from linux/sched.h
 NAME_LIMIT = 60  # characters; a name is kept in the record, which is small
 
 
-def who(environment: Mapping[str, str] = os.environ) -> str:
+def identify_user(environment: Mapping[str, str] = os.environ) -> str:
     """Return who started the run, as ACCOUNT@HOST: the person behind Jenkins or sudo if known, or else the account."""
     person = next((environment[key] for key in ("BUILD_USER", "SUDO_USER", "USER") if environment.get(key)), "")
     if not person:
@@ -49,7 +49,7 @@ def enter_network(path: str) -> None:
     raise UsageError("network-unreachable", subject, [sentence], lab)
 
 
-def state_folder() -> Path:
+def get_state_dir() -> Path:
     """Return where our account keeps what may be lost."""
     state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111 - must not raise
     return Path(state) / "thems-jobs"
@@ -58,7 +58,7 @@ def state_folder() -> Path:
 def write_crash(error: BaseException, folder: Path | None) -> Path | None:
     """Given an unexpected error, write its traceback to a file; return the file, or None if none can be written."""
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    for place in [folder, state_folder(), Path(tempfile.gettempdir())]:
+    for place in [folder, get_state_dir(), Path(tempfile.gettempdir())]:
         if place is None:
             continue
         path = place / f"crash-{stamp}-{os.getpid()}.log"

@@ -27,16 +27,16 @@ class Invocation:
         """The command as written, for showing and running again."""
         return shlex.join(["thems-jobs", *self.arguments])
 
-    def approved_command(self, digest: str) -> str:
+    def format_approved_command(self, digest: str) -> str:
         """Given a plan's digest, return the command that carries out that plan and no other."""
         kept = [word for word in self._without("--expect-plan") if word not in ("--plan", "--detailed-exitcode")]
         return shlex.join(["thems-jobs", *kept, "--expect-plan", digest])
 
-    def meaning(self, option: str, value: str) -> "Invocation":
+    def pin_option(self, option: str, value: str) -> "Invocation":
         """Given how an option was understood, return it written like that, so that it means the same next time."""
         return replace(self, arguments=(*self._without(option), option, value))
 
-    def written_out(self, options: Mapping[str, object]) -> "Invocation":
+    def inline_parameters(self, options: Mapping[str, object]) -> "Invocation":
         """Given what a parameter file contains, return it with that instead of the file, which may soon be gone.
 
         `options` has values by option; those under "" are positional. The command line overrides the file.

@@ -7,13 +7,13 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
-from thems_jobs.clock import Clock, answer_of
+from thems_jobs.clock import Clock, call_interruptibly
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.job import Done, Job
-from thems_jobs.core.outcome import Shown, StepRun
-from thems_jobs.core.plan import Action, Plan, Step, expected_s
+from thems_jobs.core.job import Job, StepResult
+from thems_jobs.core.outcome import ScreenshotPair, StepRun
+from thems_jobs.core.plan import Action, Plan, Step, estimate_step_s
 from thems_jobs.core.record import Lease
-from thems_jobs.errors import EffectFailed, ThemsError, Transient
+from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.run.lease import HeldLease
 
 T = TypeVar("T")
@@ -32,7 +32,7 @@ class Options:
     started_by: str
     approve: Callable[[Plan, Facts], bool]
     token: str  # identifies this run in the lease
-    is_over: Callable[[str], bool] = lambda _token: False  # whether the run of a token is certainly dead
+    is_run_dead: Callable[[str], bool] = lambda _token: False  # whether the run of a token is certainly dead
     approved_by: str = ""  # if that is somebody else than who started it
     expect_plan: str = ""
     any_plan: bool = False  # any plan is approved, not just the one shown
@@ -53,15 +53,15 @@ class Run:
     options: Options
     on_step: Callable[[StepRun], None]
     measured: Mapping[str, float] = field(default_factory=dict)
-    calls: dict["Future[dict[str, Done]]", tuple[Step, ...]] = field(default_factory=dict)
+    calls: dict["Future[dict[str, StepResult]]", tuple[Step, ...]] = field(default_factory=dict)
     runs: dict[str, StepRun] = field(default_factory=dict)
     ended: list[StepRun] = field(default_factory=list)
     attempts: dict[str, int] = field(default_factory=dict)  # by key, since it last went well
-    went_well: Counter[tuple[str, str]] = field(default_factory=Counter)  # by key and note, which says for whom
+    successes: Counter[tuple[str, str]] = field(default_factory=Counter)  # by key and note, which says for whom
     not_before: dict[str, float] = field(default_factory=dict)
     failed: dict[str, ThemsError] = field(default_factory=dict)
     closed_since: float = 0.0
-    way_for: Lease | None = None  # the run that it gives way to
+    yielding_to: Lease | None = None  # the run that it gives way to
     plan: Plan = field(default_factory=Plan)  # the plan that was shown and approved
     before: Facts | None = None
     facts: Facts | None = None  # the latest
@@ -69,29 +69,29 @@ class Run:
     def __post_init__(self) -> None:
         self.lease = HeldLease(
             self.job.change_record, self.clock, self.options.token, self.options.started_by,
-            self.job.platform.timeouts.lease_s, self.options.is_over, self.job.name, self.options.scheduled,
+            self.job.platform.timeouts.lease_s, self.options.is_run_dead, self.job.name, self.options.scheduled,
         )  # fmt: skip
 
     @property
-    def begun(self) -> bool:
+    def has_begun(self) -> bool:
         """True if anything has been changed, or is being changed."""
         return bool(self.calls) or any(run.action != Action.AWAIT_TURN for run in self.ended)
 
-    def ask(self, question: Callable[[], T]) -> T:
+    def call_interruptibly(self, question: Callable[[], T]) -> T:
         """Given a question that may hang, return its answer; keep the lease while waiting.
 
         Raise Stopped on a request to stop, or LeaseLost if the lease is lost, before there is an answer.
         """
-        return answer_of(self.clock, question, self.hold)
+        return call_interruptibly(self.clock, question, self.renew_lease)
 
-    def hold(self) -> None:
+    def renew_lease(self) -> None:
         """Renew the lease if necessary. Raise LeaseLost if it is lost."""
-        self.lease.keep()
+        self.lease.keep_alive()
         if self.lease.lost:
             raise self.lease.lost
 
     def begin(self, step: Step) -> None:
-        seconds, assumed = expected_s(step, self.measured)
+        seconds, assumed = estimate_step_s(step, self.measured)
         attempt = self.attempts.get(step.key, 0) + 1
         run = StepRun(
             step.key, step.action, step.target, step.node, seconds, assumed, self.clock.now(),
@@ -101,7 +101,12 @@ class Run:
         self.on_step(run)
 
     def end(
-        self, step: Step, error: ThemsError | None, outcome: str = "", told: str = "", shown: tuple[Shown, ...] = ()
+        self,
+        step: Step,
+        error: ThemsError | None,
+        outcome: str = "",
+        told: str = "",
+        shown: tuple[ScreenshotPair, ...] = (),
     ) -> None:
         """Note that a step ended. After a transient error it is tried again; after any other, not in this run."""
         run, now = self.runs.pop(step.key, None), self.clock.now()
@@ -113,8 +118,8 @@ class Run:
                 self.failed[step.key] = error
         elif not outcome:
             self.attempts.pop(step.key, None)
-            self.went_well[step.key, step.note] += 1
-            times = self.went_well[step.key, step.note]
+            self.successes[step.key, step.note] += 1
+            times = self.successes[step.key, step.note]
             self.not_before[step.key] = now + (BACKOFF_S * math.pow(2, times - 2) if times > 1 else 0)
         if run:
             outcome = outcome or ("failed" if error else "ok")
@@ -122,13 +127,13 @@ class Run:
             self.ended.append(replace(run, ended_at=now, outcome=outcome, detail=detail, told=told, shown=shown))
             self.on_step(self.ended[-1])
 
-    def take_ended(self) -> list[tuple[Step, Done]]:
+    def collect_finished(self) -> list[tuple[Step, StepResult]]:
         """Note the steps that have ended since the last call, and return them with their results."""
         results = []
         for call in [call for call in self.calls if call.done()]:
             for step in self.calls.pop(call):
-                done = call.result().get(step.key) or Done()
-                self.end(step, done.error, told=done.told, shown=done.shown)
+                done = call.result().get(step.key) or StepResult()
+                self.end(step, done.error, told=done.message, shown=done.screenshots)
                 results.append((step, done))
         return results
 
@@ -144,7 +149,7 @@ class Run:
             if step.key not in self.runs:
                 self.begin(step)
             if step.wait and self.clock.now() - self.runs[step.key].started_at > step.wait.deadline_s:
-                waited = EffectFailed(
+                waited = StepFailed(
                     step.target, f"gave up after {step.wait.deadline_s:g} s: {step.wait.reason}.",
                     "It was left as it is; check it, then run the same command again.", f"{step.action}-deadline",
                 )  # fmt: skip

@@ -6,14 +6,24 @@ from dataclasses import replace
 
 from thems_jobs.clock import Clock, Stopped
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.job import Job, Look
-from thems_jobs.core.outcome import Exit, Outcome, StepRun
-from thems_jobs.core.plan import Action, Plan, Step, heads
-from thems_jobs.core.record import Approved
-from thems_jobs.core.runs import approval, turns
-from thems_jobs.errors import EffectFailed, ThemsError, Transient, Unreachable
-from thems_jobs.run import turn
-from thems_jobs.run.ending import Ending, aborted, closed, failed, finished, give_back, let_end, outcome
+from thems_jobs.core.job import Job, RefreshScope
+from thems_jobs.core.outcome import ExitCode, Outcome, StepRun
+from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
+from thems_jobs.core.record import Approval
+from thems_jobs.core.runs import approval
+from thems_jobs.core.runs import queue as turns
+from thems_jobs.errors import StepFailed, ThemsError, Transient, Unreachable
+from thems_jobs.run import queue
+from thems_jobs.run.finish import (
+    RunResult,
+    build_aborted_result,
+    build_failed_result,
+    build_finished_result,
+    build_outcome,
+    build_refused_result,
+    release_lease,
+    wait_for_steps,
+)
 from thems_jobs.run.run_state import ATTEMPTS, Options, Run
 
 __all__ = ["Options", "preview", "run"]
@@ -22,15 +32,15 @@ log = logging.getLogger(__name__)
 
 BATCHES = 2  # batches of one kind that run at once; meanwhile, later steps gather for the next one
 GATHER_S = 5.0  # how long a machine that has booted waits for others that boot, as one playbook configures them all
-ALIKE_S = 0.1  # how long to wait for the next step like one that has just ended; a look takes longer
+COALESCE_S = 0.1  # how long to wait for the next step like one that has just ended; a look takes longer
 CLOSED_POLL_S = 2.0  # how often to check a gate again that closed during the run
 CHANGED = "Refused, nothing was changed: the plan is no longer the one that was approved."
-SAME_LOOK_S = 10.0  # how long after a look we need not repeat the parts that cannot have changed
+OBSERVATION_TTL_S = 10.0  # how long after a look we need not repeat the parts that cannot have changed
 
 
 def preview(job: Job) -> tuple[Plan, Facts]:
     """Given a job, return its plan and the facts behind it. Nothing is changed."""
-    facts = job.observe(None, Look())
+    facts = job.observe(None, RefreshScope())
     return job.plan(facts), facts
 
 
@@ -40,28 +50,30 @@ def run(job: Job, clock: Clock, options: Options, on_step: Callable[[StepRun], N
     This raises only for bugs: any outside failure becomes an outcome, and a request to stop becomes ABORTED.
     """
     state, started_at = Run(job, clock, options, on_step), clock.now()
-    ending: Ending | None = None
+    ending: RunResult | None = None
     try:
-        state.plan, before = state.ask(lambda: preview(job))
+        state.plan, before = state.call_interruptibly(lambda: preview(job))
         state.before, state.measured = before, before.seconds
         ending = _refusal_before(state, before) or _apply(state, before)
     except ThemsError as error:
-        ending = failed(state, error)
+        ending = build_failed_result(state, error)
     except Stopped:
         log.info("Told to stop before anything was changed.")
-    after = _after(state)
-    if ending is None or clock.stopping():
-        ending = aborted(state, ending)
-    return outcome(state, started_at, state.plan, after, ending)
+    after = _observe_final(state)
+    if ending is None or clock.is_stopping():
+        ending = build_aborted_result(state, ending)
+    return build_outcome(state, started_at, state.plan, after, ending)
 
 
-def _after(state: Run) -> Facts | None:
+def _observe_final(state: Run) -> Facts | None:
     """Return the facts at the end of a run. The machines are known already, so only the roles look again."""
     facts = state.facts
     if facts is None:
         return state.before
     try:
-        return state.ask(lambda: state.job.observe(facts, Look(frozenset(facts.machines), last=True)))
+        return state.call_interruptibly(
+            lambda: state.job.observe(facts, RefreshScope(frozenset(facts.machines), last=True))
+        )
     except ThemsError as error:
         log.warning("The platform could not be checked after the run: %s", error)
     except Stopped:
@@ -69,7 +81,7 @@ def _after(state: Run) -> Facts | None:
     return facts
 
 
-def _refusal_before(state: Run, facts: Facts) -> Ending | None:
+def _refusal_before(state: Run, facts: Facts) -> RunResult | None:
     """Given the facts, return why the run must end before it changes anything, or None if it may continue.
 
     While another run is at work, its changes may be what closes gates or alters the plan, so both are checked only once
@@ -78,129 +90,131 @@ def _refusal_before(state: Run, facts: Facts) -> Ending | None:
     plan = state.plan
     if not plan.steps and not plan.refusals:
         _tidy(state, facts)
-        exit_code = Exit.DEGRADED if plan.warnings else Exit.OK
-        return Ending(
+        exit_code = ExitCode.DEGRADED if plan.warnings else ExitCode.OK
+        return RunResult(
             exit_code,
             plan.warnings[0] if plan.warnings else plan.finding or "Nothing to do: everything is as declared.",
             (),
             False,
         )
-    if other := state.lease.ahead(facts.known_record):
-        if turn.gives_way(state, plan):
-            return turn.missed(state, other)
-        state.plan = replace(plan, notes=(*plan.notes, turns.note(other, state.job.platform.time_zone)))
+    if other := state.lease.find_run_ahead(facts.known_record):
+        if queue.should_yield(state, plan):
+            return queue.build_missed_result(state, other)
+        state.plan = replace(plan, notes=(*plan.notes, turns.format_queue_note(other, state.job.platform.time_zone)))
     elif refused := _refused(state, facts):
         return refused
     if not state.options.approve(state.plan, facts):
-        return Ending(Exit.REFUSED, "Not approved, nothing was changed.")
+        return RunResult(ExitCode.REFUSED, "Not approved, nothing was changed.")
     return None
 
 
-def _refused(state: Run, facts: Facts) -> Ending | None:
+def _refused(state: Run, facts: Facts) -> RunResult | None:
     """Given the facts, return how the run ends if gates are closed, or if the plan is not the approved one."""
     plan = state.plan
     if plan.refusals and not any(step.action is Action.RESTORE for step in plan.steps):
         count = len(plan.refusals)
         gates_closed = "1 gate is" if count == 1 else f"{count} gates are"
-        return Ending(Exit.REFUSED, f"Refused, nothing was changed: {gates_closed} closed.", plan.refusals)
-    changed = approval.closed(plan, state.options.expect_plan, facts.known_record.approved)
-    return Ending(Exit.REFUSED, CHANGED, tuple(changed)) if changed else None
+        return RunResult(ExitCode.REFUSED, f"Refused, nothing was changed: {gates_closed} closed.", plan.refusals)
+    changed = approval.check_approval(plan, state.options.expect_plan, facts.known_record.approved)
+    return RunResult(ExitCode.REFUSED, CHANGED, tuple(changed)) if changed else None
 
 
 def _tidy(state: Run, facts: Facts) -> None:
     """Nothing is left to do: remove from the record whatever a run left that died after its last step."""
     record = facts.known_record
-    if (record.lease or record.approved or record.asks) and state.lease.ahead(record) is None:
-        state.ask(lambda: state.lease.forget_the_dead(lambda approved: approval.finished(approved, facts)))
+    if (record.lease or record.approved or record.asks) and state.lease.find_run_ahead(record) is None:
+        state.call_interruptibly(
+            lambda: state.lease.clear_stale_lease(lambda approved: approval.is_fulfilled(approved, facts))
+        )
 
 
-def _apply(state: Run, before: Facts) -> Ending:
+def _apply(state: Run, before: Facts) -> RunResult:
     """Given an approved plan and the facts behind it, wait for our turn, take the lease, and work until nothing
     remains."""
     plan, options = state.plan, state.options
-    is_it = not approval.closed(plan, options.expect_plan, before.known_record.approved)
+    is_it = not approval.check_approval(plan, options.expect_plan, before.known_record.approved)
     digest = options.expect_plan or plan.digest
     approved = approval.approve(plan if is_it else Plan(), options.approver, state.clock.now(), digest)
     try:
-        other = turn.take(state, approved)
+        other = queue.wait_for_lease(state, approved)
         if other:
-            ending = turn.missed(state, other)
+            ending = queue.build_missed_result(state, other)
         else:
-            state.before = before = _look_under_lease(state, before)
-            ending = _work(state, approved, before)
+            state.before = before = _observe_under_lease(state, before)
+            ending = _reconcile(state, approved, before)
     except ThemsError as error:
-        ending = failed(state, error)
+        ending = build_failed_result(state, error)
     except Stopped:
-        ending = aborted(state, None)
+        ending = build_aborted_result(state, None)
     except Exception:  # a bug: nothing looks after the steps that are under way
-        let_end(state, cancel=True)
-        give_back(state, done=False)
+        wait_for_steps(state, cancel=True)
+        release_lease(state, done=False)
         raise
-    let_end(state)
-    give_back(state, ending.done)
+    wait_for_steps(state)
+    release_lease(state, ending.is_success)
     return ending
 
 
-def _look_under_lease(state: Run, before: Facts) -> Facts:
+def _observe_under_lease(state: Run, before: Facts) -> Facts:
     """Given the facts behind the plan, look at everything again, now that no other run can change it.
 
     If the last look was only a moment ago and no run has been at work since, skip what Proxmox lists as unchanged.
     Before each change, the machine's own configuration is checked anyway.
     """
     lease, moments = state.lease, state.clock.now() - before.at
-    if lease.record is None or lease.found != before.record or moments > SAME_LOOK_S:
-        return state.ask(lambda: state.job.observe(None, Look()))
+    if lease.record is None or lease.found != before.record or moments > OBSERVATION_TTL_S:
+        return state.call_interruptibly(lambda: state.job.observe(None, RefreshScope()))
     again = replace(before, record=lease.record)
-    return state.ask(lambda: state.job.observe(again, Look(anew=True)))
+    return state.call_interruptibly(lambda: state.job.observe(again, RefreshScope(full=True)))
 
 
-def _work(state: Run, approved: Approved, facts: Facts) -> Ending:
+def _reconcile(state: Run, approved: Approval, facts: Facts) -> RunResult:
     """Given the facts, plan, carry out the steps that are ready and look again, until the end; return how it ended.
 
     Raise Stopped on a request to stop, LeaseLost if the lease is lost, and any lasting error of looking.
     """
     while True:
-        state.facts, plan = facts, turn.remaining(state, facts)
-        if not state.way_for and not approval.covers(approved, plan):
-            if state.begun or not (state.options.any_plan or plan.digest == approved.digest):
-                return _untrue(state, approved, plan)
-            approved = _agree_anew(state, plan, facts)
+        state.facts, plan = facts, queue.plan_remaining(state, facts)
+        if not state.yielding_to and not approval.covers(approved, plan):
+            if state.has_begun or not (state.options.any_plan or plan.digest == approved.digest):
+                return _unapproved_result(state, approved, plan)
+            approved = _reapprove(state, plan, facts)
         state.end_waits(plan)
-        state.hold()
-        if state.clock.stopping():
+        state.renew_lease()
+        if state.clock.is_stopping():
             raise Stopped
         ready = _ready(state, plan)
         waits = [step for step in ready if step.wait]
         state.start_waits(waits)
         for batch in _batches([step for step in ready if not step.wait]):
-            if state.clock.stopping():
+            if state.clock.is_stopping():
                 raise Stopped
             _start(state, batch, facts)
-        later = _later(state, plan)
+        later = _retry_times(state, plan)
         if not state.calls and not waits and not state.closed_since and not later:
-            return finished(state, plan)
-        if state.closed_since and _given_up(state):
-            return closed(state, plan)
-        facts = _look_again(state, facts, waits, later)
+            return build_finished_result(state, plan)
+        if state.closed_since and _has_gate_timed_out(state):
+            return build_refused_result(state, plan)
+        facts = _wait_and_observe(state, facts, waits, later)
 
 
-def _untrue(state: Run, approved: Approved, plan: Plan) -> Ending:
+def _unapproved_result(state: Run, approved: Approval, plan: Plan) -> RunResult:
     """Given a plan that goes beyond what was approved, return how the run ends."""
-    refusals = (*plan.refusals, *approval.closed(plan, approved.digest, approved))
-    if state.begun:
+    refusals = (*plan.refusals, *approval.check_approval(plan, approved.digest, approved))
+    if state.has_begun:
         message = "The platform changed during the run: the remaining plan is not what was approved."
-        return Ending(Exit.HALTED, message, refusals)
+        return RunResult(ExitCode.HALTED, message, refusals)
     state.plan = plan
-    return Ending(Exit.REFUSED, CHANGED, refusals)
+    return RunResult(ExitCode.REFUSED, CHANGED, refusals)
 
 
-def _agree_anew(state: Run, plan: Plan, facts: Facts) -> Approved:
+def _reapprove(state: Run, plan: Plan, facts: Facts) -> Approval:
     """Given the current plan, which is covered by the approval although it is not the one that was shown, show it and
     return the approval for it."""
     state.plan = plan
     state.options.approve(plan, facts)
     approved = approval.approve(plan, state.options.approver, state.clock.now(), plan.digest)
-    state.ask(lambda: state.lease.note(approved))
+    state.call_interruptibly(lambda: state.lease.save_approval(approved))
     return approved
 
 
@@ -216,11 +230,11 @@ def _ready(state: Run, plan: Plan) -> list[Step]:
     # What a step does can be seen before its call ends. Until then, it may still write what the machine was before.
     ending = {under_way[key] for key in under_way.keys() - {step.key for step in plan.steps}}
     ready = []
-    for step in heads(plan, frozenset(under_way)):
+    for step in find_ready_steps(plan, frozenset(under_way)):
         if not step.wait and step.target in ending:
             continue
-        if not step.wait and state.went_well[step.key, step.note] >= ATTEMPTS:
-            state.failed.setdefault(step.key, _in_vain(step))
+        if not step.wait and state.successes[step.key, step.note] >= ATTEMPTS:
+            state.failed.setdefault(step.key, _no_effect_error(step))
         if step.key in state.failed or state.not_before.get(step.key, 0) > now:
             continue
         if closed and not step.wait and step.action is not Action.RESTORE:
@@ -229,8 +243,8 @@ def _ready(state: Run, plan: Plan) -> list[Step]:
     busy = [steps[0].batch for steps in state.calls.values()]
     full = {batch for batch in busy if busy.count(batch) >= BATCHES} | _gathering(state, plan, ready)
     ready = [step for step in ready if not step.batch or step.batch not in full]
-    turn = _turn_at_tables(state, ready)
-    return [step for step in ready if not step.action.about.changes_lists or step.batch == turn]
+    turn = _select_backend_batch(state, ready)
+    return [step for step in ready if not step.action.about.changes_backends or step.batch == turn]
 
 
 def _gathering(state: Run, plan: Plan, ready: list[Step]) -> set[str]:
@@ -249,25 +263,29 @@ def _gathering(state: Run, plan: Plan, ready: list[Step]) -> set[str]:
     return found
 
 
-def _turn_at_tables(state: Run, ready: list[Step]) -> str | None:
+def _select_backend_batch(state: Run, ready: list[Step]) -> str | None:
     """Return which batch may change the lists in front now. Two at once would trip over each other's changes."""
-    if any(steps[0].action.about.changes_lists for steps in state.calls.values()):
+    if any(steps[0].action.about.changes_backends for steps in state.calls.values()):
         return None
-    return next((step.batch for step in ready if step.action.about.changes_lists), None)
+    return next((step.batch for step in ready if step.action.about.changes_backends), None)
 
 
-def _in_vain(step: Step) -> EffectFailed:
+def _no_effect_error(step: Step) -> StepFailed:
     """Given a step that has succeeded repeatedly but is still in the plan, return that as its failure."""
-    return EffectFailed(
+    return StepFailed(
         step.target, f"{step.action} succeeded {ATTEMPTS} times, but is still needed.",
         "Find out what undoes it, then run the same command again.",
     )  # fmt: skip
 
 
-def _later(state: Run, plan: Plan) -> list[float]:
+def _retry_times(state: Run, plan: Plan) -> list[float]:
     """Return when steps that failed temporarily may be tried again, if their predecessors are done."""
     now = state.clock.now()
-    times = [state.not_before.get(step.key, 0) for step in heads(plan, frozenset()) if step.key not in state.failed]
+    times = [
+        state.not_before.get(step.key, 0)
+        for step in find_ready_steps(plan, frozenset())
+        if step.key not in state.failed
+    ]
     return [at for at in times if at > now]
 
 
@@ -287,7 +305,7 @@ def _start(state: Run, batch: tuple[Step, ...], facts: Facts) -> None:
     state.calls[call] = batch
 
 
-def _look_again(state: Run, facts: Facts, waits: list[Step], later: list[float]) -> Facts:
+def _wait_and_observe(state: Run, facts: Facts, waits: list[Step], later: list[float]) -> Facts:
     """Wait until something ends or is due, take in the results, and look again at what was touched."""
     now = state.clock.now()
     polls = [step.wait.poll_s for step in waits if step.wait] + [at - now for at in later]
@@ -295,36 +313,36 @@ def _look_again(state: Run, facts: Facts, waits: list[Step], later: list[float])
         polls = [max(CLOSED_POLL_S, poll) for poll in (CLOSED_POLL_S, *polls)]
     renewal = state.lease.renew_at - now
     state.clock.wait(list(state.calls), max(0.05, min([*polls, renewal, 5.0])))
-    _await_alike(state)
+    _coalesce_results(state)
     touched, record = set[str](), None
     machines = dict(facts.machines)
-    for step, done in state.take_ended():
+    for step, done in state.collect_finished():
         touched.add(step.target)
         record = done.record or record
         if step.target in machines and done.learned:
-            machines[step.target] = machines[step.target].learning(**done.learned)
+            machines[step.target] = machines[step.target].updated(**done.learned)
     facts = replace(facts, machines=machines)
-    look = Look(frozenset(touched), tuple(waits), record)
+    look = RefreshScope(frozenset(touched), tuple(waits), record)
     if state.closed_since:
-        look = Look(frozenset(facts.machines), tuple(waits))
+        look = RefreshScope(frozenset(facts.machines), tuple(waits))
     try:
-        return state.ask(lambda: state.job.observe(facts, look))
+        return state.call_interruptibly(lambda: state.job.observe(facts, look))
     except (Transient, Unreachable) as error:
         if not state.closed_since:
             log.warning("Looking again: %s", error)
         return replace(facts, at=state.clock.now())
 
 
-def _await_alike(state: Run) -> None:
+def _coalesce_results(state: Run) -> None:
     """Let steps of one kind that end within moments share one look, so that their machines go on together."""
     kinds = {steps[0].action for call, steps in state.calls.items() if call.done()}
     while rest := [call for call, steps in state.calls.items() if steps[0].action in kinds and not call.done()]:
-        state.clock.wait(rest, ALIKE_S)
+        state.clock.wait(rest, COALESCE_S)
         if not any(call.done() for call in rest):
             return
 
 
-def _given_up(state: Run) -> bool:
+def _has_gate_timed_out(state: Run) -> bool:
     """True if a gate has been closed for too long. Capacity that is being restored may open it."""
-    patience_s = state.job.platform.timeouts.patience_s if state.begun else 0.0
+    patience_s = state.job.platform.timeouts.patience_s if state.has_begun else 0.0
     return state.clock.now() - state.closed_since > patience_s

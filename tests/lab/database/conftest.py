@@ -3,9 +3,10 @@
 from collections.abc import Iterator
 
 import pytest
-from database_shop import DatabaseShop, with_database
-from shop import Shop
-from wordpress_shop import shop_of_site
+
+from tests.lab.database_shop import DatabaseShop, with_database
+from tests.lab.shop import Shop
+from tests.lab.wordpress_shop import shop_of_site
 
 
 @pytest.fixture(scope="package")

@@ -5,13 +5,13 @@ import json
 import signal
 
 import pytest
-from database_shop import DatabaseShop
-from shop import kill_when, later
+
+from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import writing
+from tests.lab.shop import kill_when, later
+from tests.support.waiting import eventually
 
-from waiting import eventually
-
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 
 def test_an_event_takes_database_and_web_in_one_plan_and_no_order_is_lost(shop: DatabaseShop) -> None:

@@ -1,14 +1,15 @@
 """Runs on the database tier, killed and run again while a shop writes orders: no order lost, the cluster as declared.
 
-In `make test-rehearsals` one kill after every kind of step, in `make test-kill` after every step of every machine.
+In `make test-nightly` one kill after every kind of step, in `make test-kill` after every step of every machine.
 """
 
 import pytest
-from database_shop import DatabaseShop
-from shop import kill_in_turn, later
-from tests.lab.orders import Orders, writing
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(2400)]
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.orders import Orders, writing
+from tests.lab.shop import kill_in_turn, later
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
 
 THREE, FIVE = 3, 5
 UP = ("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes")

@@ -9,19 +9,19 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from database_cluster import DatabaseCluster
-from database_shop import DatabaseShop
-from inside import network_of
-from real_lab import Lab, Machine
-from shop import Run, Shop
-from tests.lab.orders import Orders
 
+from tests.lab.database_cluster import DatabaseCluster
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.inside import network_of
+from tests.lab.orders import Orders
+from tests.lab.real_lab import Lab, Machine
+from tests.lab.shop import Run, Shop
+from tests.support.waiting import eventually
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
-from waiting import eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 GIVES_UP_S = 120  # a database that boots waits half a minute for others, and then reads its log
 
@@ -52,7 +52,7 @@ class Crashing:
     def switch_on(self, *names: str) -> None:
         """Give machines their power back."""
         for name in names:
-            self.shop.client.finish(self.shop.client.call("POST", f"{self.vms()[name]}/status/start"))
+            self.shop.client.await_task(self.shop.client.call("POST", f"{self.vms()[name]}/status/start"))
 
     def recover(self, *arguments: str, exit_code: int) -> Run:
         """Run galera-recover to its end, which must be of this code."""
@@ -94,7 +94,7 @@ def tier(database_shop: DatabaseShop, tmp_path_factory: pytest.TempPathFactory) 
         key = lab.client.call("GET", f"/nodes/{vm.node}/qemu/{vm.vmid}/agent/file-read", file=HOST_KEY_PATH)
         keys[vm.address] = " ".join(key["content"].split()[:2])
         members.append(Machine(lab, vm.vmid, vm.name, vm.address))
-    ssh.know(keys)
+    ssh.trust_host_keys(keys)
     yield Crashing(shop, DatabaseCluster(lab, members, [], keys, ssh, Ansible(ssh, folder, 280), folder))
     ssh.close()
 

@@ -3,12 +3,12 @@
 from datetime import datetime
 
 import pytest
-from database_shop import DatabaseShop
-from shop import later
-from tests.lab.orders import connect, writing
-from turns import in_turn
 
-from waiting import eventually
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.orders import connect, writing
+from tests.lab.shop import later
+from tests.lab.turns import in_turn
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
@@ -39,7 +39,7 @@ def test_the_writer_is_replaced_and_hands_over_first(shop: DatabaseShop) -> None
     assert any("Trying until it listens" in log for log in logs)
 
 
-@pytest.mark.rehearsal
+@pytest.mark.nightly
 def test_after_a_replacement_a_member_that_reboots_finds_the_others_by_itself(shop: DatabaseShop) -> None:
     """The first member, which all others joined when they were made, is gone since the test before."""
     vm = next(vm for vm in shop.tier("db") if vm.name == "shop-db-2")
@@ -52,7 +52,7 @@ def test_after_a_replacement_a_member_that_reboots_finds_the_others_by_itself(sh
         shop.fault(do="kill", vm=vm.vmid)
         eventually(lambda: shop.client.call("GET", f"{path}/current")["status"] == "stopped", "it still runs", 20)
         orders.wait_for_more()
-        shop.client.finish(shop.client.call("POST", f"{path}/start"))
+        shop.client.await_task(shop.client.call("POST", f"{path}/start"))
         eventually(well, f"{vm.name} does not come back", 90)
     print(f"member rebooted: longest time without an acknowledged order {orders.longest_gap_s:.2f} s")
     for vm in shop.tier("db"):

@@ -3,11 +3,12 @@
 from typing import Any
 
 import pytest
-from database_shop import DatabaseShop
-from shop import kill_in_turn
-from tests.lab.orders import connect, writing
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(900)]
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.orders import connect, writing
+from tests.lab.shop import kill_in_turn
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 
 def newest(shop: DatabaseShop) -> str:

@@ -4,21 +4,21 @@ back from the first database machine."""
 from collections.abc import Iterator
 
 import pytest
-from archived import NAME, archive_of
-from database_shop import DatabaseShop
-from shop import Run, Visitors
+
+from tests.lab.archived import NAME, archive_of
+from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import writing
+from tests.lab.shop import Run, Visitors
+from thems_jobs.lab.apt_repository import AptRepository, Package
 
-from thems_jobs.lab.archive import Archive, Package
-
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(4000)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(4000)]
 
 PATIENCE_S = 3000
 TIERS = ("balancer", "proxy", "web", "db")
 
 
 @pytest.fixture(scope="module")
-def archive(database_shop: DatabaseShop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Archive]:
+def archive(database_shop: DatabaseShop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[AptRepository]:
     with archive_of(database_shop, TIERS, tmp_path_factory.mktemp("archive")) as archive:
         yield archive
 
@@ -48,7 +48,7 @@ def upgraded(shop: DatabaseShop, *tiers: str) -> Run:
     return run
 
 
-def test_every_machine_of_every_tier_gets_new_packages(shop: DatabaseShop, archive: Archive) -> None:
+def test_every_machine_of_every_tier_gets_new_packages(shop: DatabaseShop, archive: AptRepository) -> None:
     members = versions(shop, "db")
     archive.publish(Package(NAME, "2"))
     run = upgraded(shop, *TIERS)
@@ -58,7 +58,7 @@ def test_every_machine_of_every_tier_gets_new_packages(shop: DatabaseShop, archi
     assert [target for action, target in run.steps if action == "upgrade"][-1] == "shop-db-1", "the writer goes last"
 
 
-def test_a_package_that_fails_is_taken_back_from_the_first_member(shop: DatabaseShop, archive: Archive) -> None:
+def test_a_package_that_fails_is_taken_back_from_the_first_member(shop: DatabaseShop, archive: AptRepository) -> None:
     """It can be installed in the template, where there is no data."""
     before = versions(shop, "db")
     archive.publish(Package(NAME, "3", postinst="[ ! -e /var/lib/mysql/shop ] || { echo cannot convert; exit 1; }"))

@@ -4,10 +4,10 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from database_shop import DatabaseShop
-from shop import Vm
 
-from waiting import eventually
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.shop import Vm
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 

@@ -1,10 +1,11 @@
 """docs/tutorials/database.md, every command of it."""
 
 import pytest
-from database_shop import DatabaseShop
-from tutorials import follow
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(1500)]
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.tutorials import follow
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1500)]
 
 
 def test_the_tutorial_about_the_database_works(shop: DatabaseShop) -> None:

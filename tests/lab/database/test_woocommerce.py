@@ -1,4 +1,4 @@
-"""The released WooCommerce on real machines, where it is at hand: WOOCOMMERCE=FOLDER[:NEWER…] make test-rehearsals
+"""The released WooCommerce on real machines, where it is at hand: WOOCOMMERCE=FOLDER[:NEWER…] make test-nightly
 
 Each folder has `wordpress`, `woocommerce` and `storefront`, unpacked. The shop goes from each folder to the next.
 """
@@ -9,14 +9,15 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from database_shop import DatabaseShop
-from shop import later
+
+from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import connect
-from wordpress_shop import Browser, edit, releases, shop_of_site, shopping
+from tests.lab.shop import later
+from tests.lab.wordpress_shop import Browser, edit, releases, shop_of_site, shopping
 
 FOLDERS = [folder for folder in os.environ.get("WOOCOMMERCE", "").split(":") if folder]
 pytestmark = [
-    pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(2400),
+    pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400),
     pytest.mark.skipif(not FOLDERS, reason="WOOCOMMERCE names no folder with wordpress, woocommerce and storefront"),
 ]  # fmt: skip
 
@@ -29,7 +30,7 @@ def shop(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
 
 
 def test_each_version_to_the_next_an_event_and_the_way_back_while_people_order(shop: DatabaseShop) -> None:
-    assert "woocommerce" in Browser(shop).ask("GET", "/").text
+    assert "woocommerce" in Browser(shop).visit("GET", "/").text
     site = shop.layout.site / "site.yaml"
     for older, newer in pairwise(FOLDERS):
         site.write_text(site.read_text().replace(older, newer))

@@ -4,8 +4,9 @@ import json
 from urllib.parse import urlsplit
 
 import pytest
-from database_shop import DatabaseShop
-from wordpress_shop import Browser, edit, picture, releases, shopping, upload
+
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.wordpress_shop import Browser, edit, picture, releases, shopping, upload
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
@@ -18,14 +19,14 @@ def shop(installed: DatabaseShop) -> DatabaseShop:
 @pytest.mark.usefixtures("shop")
 def test_a_person_orders_with_a_browser_on_this_computer(shop: DatabaseShop) -> None:
     browser = Browser(shop)
-    front = browser.ask("GET", "/")
+    front = browser.visit("GET", "/")
     assert front.status_code == 200
     assert "Evening dress" in front.text
-    assert browser.ask("POST", "/", thems="add", product="dress").headers["Location"] == f"{shop.layout.shop}/cart/"
-    cart = browser.ask("GET", "/cart/").text
+    assert browser.visit("POST", "/", thems="add", product="dress").headers["Location"] == f"{shop.layout.shop}/cart/"
+    cart = browser.visit("GET", "/cart/").text
     token = cart.split('name="token" value="')[1][:32]
-    bought = browser.ask("POST", "/cart/", thems="order", token=token, name="Ada", email="ada@example.com")
-    assert "Thank you!" in browser.ask("GET", bought.headers["Location"].removeprefix(shop.layout.shop)).text
+    bought = browser.visit("POST", "/cart/", thems="order", token=token, name="Ada", email="ada@example.com")
+    assert "Thank you!" in browser.visit("GET", bought.headers["Location"].removeprefix(shop.layout.shop)).text
 
 
 def test_one_login_counts_on_every_machine(shop: DatabaseShop) -> None:

@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 
 import pytest
-from database_shop import DatabaseShop
-from shop import Run, kill_in_turn, later
-from wordpress_shop import Browser, edit, expect_no_visitor_gets, releases, shopping, told_of
 
-from waiting import eventually
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.shop import Run, kill_in_turn, later
+from tests.lab.wordpress_shop import Browser, edit, expect_no_visitor_gets, releases, shopping, told_of
+from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
 
 UPDATE = ("wordpress-update", "--yes")
 EVENT = ("scale", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes")
@@ -26,7 +26,7 @@ def test_killed_at_any_step_the_same_command_finishes(shop: DatabaseShop) -> Non
     shop.forget_shop()
     steps = kill_in_turn(lambda kill: shop.start(*UPDATE, on_step=kill))
     assert {action for action, _ in steps} == {"install", "publish", "switch"}
-    assert "Evening dress" in Browser(shop).ask("GET", "/").text
+    assert "Evening dress" in Browser(shop).visit("GET", "/").text
     (before,) = releases(shop)
     edit(shop, "2.0.0")
     with shopping(shop):
@@ -82,12 +82,12 @@ def test_what_stops_pages_only_for_visitors_is_taken_back_by_itself(shop: Databa
     edit(shop, "2.4.0", f"if (isset($_GET['hat']) && !({on_trial})) nobody_wrote_this();")
     run, answers = shop.start(*UPDATE), list[int]()
     while run.let_run(0.5).process.poll() is None:
-        answers.append(Browser(shop).ask("GET", "/?hat=1").status_code)
+        answers.append(Browser(shop).visit("GET", "/?hat=1").status_code)
     assert run.wait().code == 6, run
     assert "pages stop: PHP Fatal error" in " ".join(run.said.split())
     assert set(answers) == {200, 500}, "it was never with visitors"
     assert releases(shop) == before
-    assert Browser(shop).ask("GET", "/?hat=1").status_code == 200
+    assert Browser(shop).visit("GET", "/?hat=1").status_code == 200
     refused = shop.do("wordpress-update", "--yes", exit_code=4)
     assert "plugins/thems-shop would be the same again" in " ".join(refused.said.split())
 
@@ -97,13 +97,13 @@ def test_a_lost_database_leaves_the_machines_with_the_balancers(shop: DatabaseSh
     for vm in proxies:
         shop.ssh(vm, "sudo systemctl stop thems.target; sudo systemctl stop haproxy")
     try:
-        eventually(lambda: Browser(shop).ask("GET", "/").status_code == 500, "the shop needs no database", 30)
+        eventually(lambda: Browser(shop).visit("GET", "/").status_code == 500, "the shop needs no database", 30)
         assert [told_of(shop, vm)["ready"] for vm in shop.tier("web")] == [True, True]
         assert all(told_of(shop, vm)["database"] != "answers" for vm in shop.tier("web"))
     finally:
         for vm in proxies:
             shop.ssh(vm, "sudo systemctl start thems.target")
-    eventually(lambda: Browser(shop).ask("GET", "/").status_code == 200, "the shop is not back", 60)
+    eventually(lambda: Browser(shop).visit("GET", "/").status_code == 200, "the shop is not back", 60)
 
 
 def test_a_plugin_that_php_cannot_parse_reaches_no_visitor(shop: DatabaseShop) -> None:

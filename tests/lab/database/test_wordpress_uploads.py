@@ -8,13 +8,13 @@ from urllib.parse import urlsplit
 
 import pytest
 import requests
-from database_shop import DatabaseShop
-from store_shop import platform_with_uploads
-from wordpress_shop import Browser, paths_of, picture, shop_of_site, upload
 
-from waiting import eventually
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.store_shop import platform_with_uploads
+from tests.lab.wordpress_shop import Browser, paths_of, picture, shop_of_site, upload
+from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.lab, pytest.mark.rehearsal, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +36,7 @@ def editor(database_shop: DatabaseShop) -> Iterator[Browser]:
 
 def look(shop: DatabaseShop, path: str) -> requests.Response:
     """Open a page as somebody who was never here."""
-    return Browser(shop).ask("GET", path)
+    return Browser(shop).visit("GET", path)
 
 
 def test_a_picture_is_in_the_store_with_all_its_sizes(editor: Browser, database_shop: DatabaseShop) -> None:
@@ -52,8 +52,8 @@ def test_a_picture_is_in_the_store_with_all_its_sizes(editor: Browser, database_
     again = upload(editor, "hat.png", picture(300, 300)).json()
     assert again["source_url"] != media["source_url"], "two uploads of one name"
     for one in (media, again):
-        assert editor.ask("DELETE", f"/wp-json/wp/v2/media/{one['id']}?force=true").status_code == 200
-    gone = Browser(database_shop).ask(
+        assert editor.visit("DELETE", f"/wp-json/wp/v2/media/{one['id']}?force=true").status_code == 200
+    gone = Browser(database_shop).visit(
         "GET", unseen
     )  # what somebody has seen lately stays in the balancers' memory for an hour
     assert gone.status_code in (403, 404), "it was deleted"
@@ -108,7 +108,7 @@ def test_people_without_a_cart_get_pages_while_all_web_machines_and_then_a_balan
     try:
         time.sleep(5)
         assert "Evening dress" in look(database_shop, "/").text
-        assert editor.ask("GET", "/").status_code == 503
+        assert editor.visit("GET", "/").status_code == 503
         database_shop.fault(do="kill", vm=holder.vmid)
         eventually(
             lambda: "Evening dress" in look(database_shop, "/").text,
@@ -116,9 +116,9 @@ def test_people_without_a_cart_get_pages_while_all_web_machines_and_then_a_balan
             15,
         )
     finally:
-        database_shop.client.finish(
+        database_shop.client.await_task(
             database_shop.client.call("POST", f"/nodes/{holder.node}/qemu/{holder.vmid}/status/start")
         )
         for vm in machines:
             database_shop.ssh(vm, "sudo systemctl start thems.target")
-    eventually(lambda: editor.ask("GET", "/").status_code == 200, "the web machines are not back", 60)
+    eventually(lambda: editor.visit("GET", "/").status_code == 200, "the web machines are not back", 60)

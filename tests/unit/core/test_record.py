@@ -5,10 +5,10 @@ import json
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from platforms import AT
 
+from tests.support.sample_platforms import AT
 from thems_jobs.core import record as records
-from thems_jobs.core.record import Approved, Claim, Intent, Lease, Record
+from thems_jobs.core.record import Approval, Claim, Intent, Lease, Record
 
 words = st.text(max_size=12)
 times = st.integers(0, 2_000_000_000).map(float)
@@ -21,7 +21,7 @@ known = st.builds(
     asks=st.lists(st.builds(Lease, words, words, times, times, words), max_size=3).map(tuple),
     claims=st.lists(st.builds(Claim, words, counts, times, words, words, words, times), max_size=3).map(tuple),
     intents=st.dictionaries(names, st.builds(Intent, st.integers(100, 999), st.integers(1, 3), times), max_size=3),
-    approved=st.none() | st.builds(Approved, words, words, times, changes),
+    approved=st.none() | st.builds(Approval, words, words, times, changes),
     seconds=st.dictionaries(words, st.integers(0, 999).map(lambda tenths: tenths / 10), max_size=3),
 )
 
@@ -122,10 +122,10 @@ def test_leases_of_earlier_versions_and_of_later_ones_are_read() -> None:
 def test_a_claim_takes_the_place_of_its_namesake_alone() -> None:
     show, sale = Claim("show", {"web": 4}, AT, "a"), Claim("sale", {"web": 6}, AT, "b")
     longer = Claim("show", {"web": 4}, AT + 60, "a")
-    record = records.with_claim(Record(claims=(show, sale)), longer)
+    record = records.set_claim(Record(claims=(show, sale)), longer)
     assert sorted(record.claims, key=lambda claim: claim.name) == [sale, longer]
-    assert records.without_claims(record, frozenset({"sale"})).claims == (longer,)
-    assert records.live_claims(record, AT) == (longer,)
+    assert records.remove_claims(record, frozenset({"sale"})).claims == (longer,)
+    assert records.list_active_claims(record, AT) == (longer,)
 
 
 def test_measurements_move_half_the_way() -> None:

@@ -6,16 +6,16 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from thems_jobs.core.times import (
-    NoTime,
+    TimeParseError,
+    find_previous_night,
+    format_duration,
+    format_local_iso,
+    format_time,
     is_night,
     is_within,
-    iso,
-    length,
-    night_before,
-    read_date_time,
-    read_length,
-    read_time,
-    shown,
+    parse_date_time,
+    parse_duration,
+    parse_time,
 )
 
 WARSAW = "Europe/Warsaw"
@@ -98,18 +98,18 @@ NOW = at("2026-12-01 22:30")  # a Tuesday
     ],
 )
 def test_a_time_is_read_as_people_mean_it(text: str, means: str) -> None:
-    assert read_time(text, WARSAW, NOW) == at(means)
+    assert parse_time(text, WARSAW, NOW) == at(means)
 
 
 def test_the_zone_is_the_platform_s() -> None:
-    assert read_time("23:00", "UTC", NOW) == at("2026-12-01 23:00", "UTC")
-    assert read_time("0:15", "America/New_York", NOW) == at("2026-12-02 00:15", "America/New_York")
+    assert parse_time("23:00", "UTC", NOW) == at("2026-12-01 23:00", "UTC")
+    assert parse_time("0:15", "America/New_York", NOW) == at("2026-12-02 00:15", "America/New_York")
 
 
 def test_a_length_ends_on_a_full_minute_so_that_it_can_be_written_down() -> None:
-    until = read_time("6 hours", WARSAW, NOW + 12.3)
+    until = parse_time("6 hours", WARSAW, NOW + 12.3)
     assert until == at("2026-12-02 04:31")
-    assert read_time(iso(until, WARSAW), WARSAW, NOW + 999) == until
+    assert parse_time(format_local_iso(until, WARSAW), WARSAW, NOW + 999) == until
 
 
 @pytest.mark.parametrize(
@@ -122,8 +122,8 @@ def test_a_length_ends_on_a_full_minute_so_that_it_can_be_written_down() -> None
      "9999-12-31T23:59-12:00", "2026-12-05T23:00+25:00", "999999 days", "２３:００"],
 )  # fmt: skip
 def test_what_may_mean_anything_means_nothing(text: str) -> None:
-    with pytest.raises(NoTime) as caught:
-        read_time(text, WARSAW, NOW)
+    with pytest.raises(TimeParseError) as caught:
+        parse_time(text, WARSAW, NOW)
     assert caught.value.found == (repr(text) if text else "nothing")
     assert "23:00, tomorrow 2:00, 6 hours" in caught.value.expected
 
@@ -138,59 +138,59 @@ def test_what_may_mean_anything_means_nothing(text: str) -> None:
     ],
 )
 def test_what_can_mean_two_times_is_asked_for_again(text: str, either: str) -> None:
-    with pytest.raises(NoTime) as caught:
-        read_time(text, WARSAW, NOW)
+    with pytest.raises(TimeParseError) as caught:
+        parse_time(text, WARSAW, NOW)
     assert (caught.value.found, caught.value.expected) == (f"{text!r}, which can mean different times", either)
 
 
 def test_a_night_goes_on_after_midnight() -> None:
     late = at("2026-12-02 01:00")
-    assert read_time("tonight 3:00", WARSAW, late) == at("2026-12-02 03:00")
-    assert read_time("tonight 23:00", WARSAW, late) == at("2026-12-02 23:00")
+    assert parse_time("tonight 3:00", WARSAW, late) == at("2026-12-02 03:00")
+    assert parse_time("tonight 23:00", WARSAW, late) == at("2026-12-02 23:00")
 
 
 def test_a_time_that_comes_twice_is_asked_for_again() -> None:
-    with pytest.raises(NoTime) as caught:
-        read_time("2026-10-25 02:30", WARSAW, NOW)
+    with pytest.raises(TimeParseError) as caught:
+        parse_time("2026-10-25 02:30", WARSAW, NOW)
     assert "comes twice" in caught.value.found
     assert caught.value.expected == "2026-10-25T02:30+02:00 or, an hour later, 2026-10-25T02:30+01:00"
-    first, second = (read_time(f"2026-10-25T02:30+0{hours}:00", WARSAW, NOW) for hours in (2, 1))
+    first, second = (parse_time(f"2026-10-25T02:30+0{hours}:00", WARSAW, NOW) for hours in (2, 1))
     assert second - first == 3600
-    with pytest.raises(NoTime, match="comes twice"):
-        read_time("2:30", WARSAW, at("2026-10-24 20:00"))
+    with pytest.raises(TimeParseError, match="comes twice"):
+        parse_time("2:30", WARSAW, at("2026-10-24 20:00"))
 
 
 def test_a_time_that_clocks_skip_is_asked_for_again() -> None:
-    with pytest.raises(NoTime) as caught:
-        read_time("tomorrow 2:30", WARSAW, at("2026-03-28 20:00"))
+    with pytest.raises(TimeParseError) as caught:
+        parse_time("tomorrow 2:30", WARSAW, at("2026-03-28 20:00"))
     assert "does not exist" in caught.value.found
     assert caught.value.expected == "2026-03-29 01:30 or 2026-03-29 03:30"
 
 
 def test_a_file_names_days() -> None:
-    assert read_date_time("2026-12-05 18:00", WARSAW) == at("2026-12-05 18:00")
+    assert parse_date_time("2026-12-05 18:00", WARSAW) == at("2026-12-05 18:00")
     for text in ("23:00", "6 hours", "tomorrow 2:00", "soon"):
-        with pytest.raises(NoTime, match="a day and a time"):
-            read_date_time(text, WARSAW)
+        with pytest.raises(TimeParseError, match="a day and a time"):
+            parse_date_time(text, WARSAW)
 
 
 def test_lengths() -> None:
-    assert [read_length(text) for text in ("30m", "12h", "0m", "1 day 2 hours")] == [1800, 43200, 0, 93600]
+    assert [parse_duration(text) for text in ("30m", "12h", "0m", "1 day 2 hours")] == [1800, 43200, 0, 93600]
     for text in ("", "soon", "12", "h", "2d 2d"):
-        with pytest.raises(NoTime, match="minutes, hours or days"):
-            read_length(text)
+        with pytest.raises(TimeParseError, match="minutes, hours or days"):
+            parse_duration(text)
 
 
 def test_what_is_shown() -> None:
-    assert shown(NOW, WARSAW) == "2026-12-01 22:30 Europe/Warsaw"
-    assert shown(NOW, "UTC") == "2026-12-01 21:30 UTC"
+    assert format_time(NOW, WARSAW) == "2026-12-01 22:30 Europe/Warsaw"
+    assert format_time(NOW, "UTC") == "2026-12-01 21:30 UTC"
     lengths = {30: "1 min", 3600: "1 h", 22200: "6 h 10 min", 93600: "1 day 2 h", 864000: "10 days"}
-    assert {seconds: length(seconds) for seconds in lengths} == lengths
+    assert {seconds: format_duration(seconds) for seconds in lengths} == lengths
 
 
 def test_hours_of_a_day_may_go_past_midnight() -> None:
     zone = "Europe/Warsaw"
-    at = {hour: read_date_time(f"2026-12-01 {hour:02}:30", zone) for hour in (1, 3, 12, 23)}
+    at = {hour: parse_date_time(f"2026-12-01 {hour:02}:30", zone) for hour in (1, 3, 12, 23)}
     assert [hour for hour in at if is_within("01:00-04:00", at[hour], zone)] == [1, 3]
     assert [hour for hour in at if is_within("23:30-03:30", at[hour], zone)] == [1, 23]
     assert not any(is_within("", moment, zone) for moment in at.values())
@@ -198,5 +198,5 @@ def test_hours_of_a_day_may_go_past_midnight() -> None:
 
 def test_the_night_before_is_over_by_then() -> None:
     for moment, begins in (("2026-12-05 16:00", "2026-12-05 00:00"), ("2026-12-05 04:00", "2026-12-04 00:00")):
-        assert night_before(at(moment), WARSAW) == at(begins)
+        assert find_previous_night(at(moment), WARSAW) == at(begins)
         assert is_night(at(moment), WARSAW) is (moment < "2026-12-05 06:00")

@@ -16,9 +16,9 @@ from typing import IO, TYPE_CHECKING, Any
 
 import pyrage
 
-from thems_jobs.clients.backups.stream import Measured
-from thems_jobs.clock import detached
-from thems_jobs.errors import EffectFailed, ThemsError, UsageError
+from thems_jobs.clients.backups.stream import HashingReader
+from thems_jobs.clock import run_detached
+from thems_jobs.errors import StepFailed, ThemsError, UsageError
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from thems_jobs.clients.backups.stream import Stream
     from thems_jobs.clients.s3 import Objects
 
-COPY, NOTE = ".tar.gz.age", ".json"
-SECRET = "AGE-SECRET-KEY-"  # noqa: S105 - how an age identity begins; other lines of the file are comments
+BACKUP_SUFFIX, METADATA_SUFFIX = ".tar.gz.age", ".json"
+AGE_KEY_PREFIX = "AGE-SECRET-KEY-"
 
 
 class Bucket:
@@ -38,31 +38,33 @@ class Bucket:
         self._objects, self._prefix, self._key_file = objects, prefix, key_file
         self._known: dict[str, dict[str, Any]] = {}  # notes that were read before
 
-    def path(self, name: str) -> str:
+    def format_path(self, name: str) -> str:
         """Return where a copy is, as people write it."""
-        return f"s3://{self._objects.bucket}/{name}{COPY}"
+        return f"s3://{self._objects.bucket}/{name}{BACKUP_SUFFIX}"
 
-    def trouble(self) -> str:
+    def find_problem(self) -> str:
         """Return why copies cannot be kept here, or ""; looking for them tells more."""
         return ""
 
-    def free(self) -> int | None:
+    def get_free_bytes(self) -> int | None:
         """Return None: S3 does not tell. The disks of a store of ours do."""
         return None
 
-    def notes(self, ours: re.Pattern[str]) -> dict[str, dict[str, Any]]:
+    def list_metadata(self, ours: re.Pattern[str]) -> dict[str, dict[str, Any]]:
         """Return the notes of all whole copies with such names, by name. Raise OSError if the store does not answer."""
         try:
-            sizes = self._objects.sizes(self._prefix)
-            names = [name.removesuffix(COPY) for name in sizes if name.endswith(COPY)]
-            there = [name for name in names if ours.fullmatch(name) and f"{name}{NOTE}" in sizes]
+            sizes = self._objects.list_sizes(self._prefix)
+            names = [name.removesuffix(BACKUP_SUFFIX) for name in sizes if name.endswith(BACKUP_SUFFIX)]
+            there = [name for name in names if ours.fullmatch(name) and f"{name}{METADATA_SUFFIX}" in sizes]
             self._known = {name: self._known.get(name) or self._read(name) for name in there}
         except ThemsError as error:
             raise OSError(0, error.detail.rstrip(".")) from error
-        return {name: note for name, note in self._known.items() if note.get("bytes") == sizes[f"{name}{COPY}"]}
+        return {
+            name: note for name, note in self._known.items() if note.get("bytes") == sizes[f"{name}{BACKUP_SUFFIX}"]
+        }
 
     def _read(self, name: str) -> dict[str, Any]:
-        with self._objects.reading(f"{name}{NOTE}") as content, suppress(ValueError):
+        with self._objects.open_object(f"{name}{METADATA_SUFFIX}") as content, suppress(ValueError):
             note = json.loads(content.read())
             if isinstance(note, dict):
                 return note
@@ -72,50 +74,50 @@ class Bucket:
         """Write a copy and its note."""
         recipient = self._keys()[0].to_public()
         try:
-            self._objects.arrange()
-            sealed = Measured(_Piped(lambda end: pyrage.encrypt_io(stream, end, [recipient])))
-            self._objects.write(f"{name}{COPY}", sealed)
+            self._objects.ensure_bucket()
+            sealed = HashingReader(_Piped(lambda end: pyrage.encrypt_io(stream, end, [recipient])))
+            self._objects.write(f"{name}{BACKUP_SUFFIX}", sealed)
         except ThemsError as error:
-            raise stream.error or self.unusable(error.detail.rstrip(".")) from error
-        self.note(name, stream.note | sealed.measures)
+            raise stream.error or self.build_error(error.detail.rstrip(".")) from error
+        self.write_metadata(name, stream.note | sealed.size_and_checksum)
 
-    def note(self, name: str, note: dict[str, Any]) -> None:
+    def write_metadata(self, name: str, note: dict[str, Any]) -> None:
         """Write a copy's note."""
-        self._objects.write(f"{name}{NOTE}", BytesIO(json.dumps(note, indent=2).encode()))
+        self._objects.write(f"{name}{METADATA_SUFFIX}", BytesIO(json.dumps(note, indent=2).encode()))
         self._known.pop(name, None)
 
     @contextmanager
-    def reading(self, name: str) -> Iterator[IO[bytes]]:
+    def open_backup(self, name: str) -> Iterator[IO[bytes]]:
         """Give a copy, opened, as a file. Raise EffectFailed at the end if it could not be read or opened."""
         keys = self._keys()
-        with self._objects.reading(f"{name}{COPY}") as content:
+        with self._objects.open_object(f"{name}{BACKUP_SUFFIX}") as content:
             piped = _Piped(lambda end: pyrage.decrypt_io(content, end, keys))
             with piped.file:
                 yield piped.file
-            if why := piped.trouble():
-                raise EffectFailed(
-                    self.path(name), f"it cannot be read: {why}.",
+            if why := piped.wait_for_error():
+                raise StepFailed(
+                    self.format_path(name), f"it cannot be read: {why}.",
                     "The key that it was sealed with must be in database.cluster.backup.key_file, below a newer one.",
                     "backup-bucket",
                 )  # fmt: skip
 
     def remove(self, name: str) -> None:
         """Remove a copy with its note, unless the bucket has locked them."""
-        for kind in (NOTE, COPY):
+        for kind in (METADATA_SUFFIX, BACKUP_SUFFIX):
             self._objects.remove(f"{name}{kind}")
 
-    def unusable(self, what: str, remedy: str = "See what is wrong with the object store") -> EffectFailed:
+    def build_error(self, what: str, remedy: str = "See what is wrong with the object store") -> StepFailed:
         """Given why no copy can be kept here, return that as an error."""
         where = f"s3://{self._objects.bucket}"
-        return EffectFailed(where, f"{what}.", f"{remedy}, and run the same command again.", "backup-bucket")
+        return StepFailed(where, f"{what}.", f"{remedy}, and run the same command again.", "backup-bucket")
 
     def _keys(self) -> list[pyrage.x25519.Identity]:
         """Return the keys in the key file: new copies are sealed with the first, old ones opened with whichever fits.
 
         Raise UsageError if there is none.
         """
-        wrong = f"this is not the key of age, a line that begins with {SECRET}: make one with age-keygen."
-        words = [word for word in self._key_file.read_text().split() if word.startswith(SECRET)]
+        wrong = f"this is not the key of age, a line that begins with {AGE_KEY_PREFIX}: make one with age-keygen."
+        words = [word for word in self._key_file.read_text().split() if word.startswith(AGE_KEY_PREFIX)]
         try:
             if words:
                 return [pyrage.x25519.Identity.from_str(word) for word in words]
@@ -135,16 +137,16 @@ class _Piped:
             with os.fdopen(write_end, "wb") as end:
                 write(end)
 
-        self._writing: Future[None] = detached(work)
+        self._writing: Future[None] = run_detached(work)
 
     def read(self, size: int = -1, /) -> bytes:
         """Return at most so many bytes, b"" at the end. Raise OSError if there is less than there should be."""
         data = self.file.read(size)
-        if not data and (why := self.trouble()):
+        if not data and (why := self.wait_for_error()):
             raise OSError(0, why)
         return data
 
-    def trouble(self) -> str:
+    def wait_for_error(self) -> str:
         """Wait until the function has ended, and return what went wrong, or ""."""
         error = self._writing.exception()
         return " ".join(str(error).split()).rstrip(".") or type(error).__name__ if error else ""

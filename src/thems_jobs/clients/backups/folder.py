@@ -16,14 +16,14 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
-from thems_jobs.clients.backups.stream import CHUNK, Measured
-from thems_jobs.errors import EffectFailed
+from thems_jobs.clients.backups.stream import CHUNK, HashingReader
+from thems_jobs.errors import StepFailed
 
 if TYPE_CHECKING:
     from thems_jobs.clients.backups.stream import Stream
 
-COPY, PARTIAL, NOTE = ".tar.gz", ".tar.gz.partial", ".json"
-FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+BACKUP_SUFFIX, PARTIAL_SUFFIX, METADATA_SUFFIX = ".tar.gz", ".tar.gz.partial", ".json"
+DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 class Folder:
@@ -32,11 +32,11 @@ class Folder:
     def __init__(self, path: Path) -> None:
         self._path = path
 
-    def path(self, name: str) -> str:
+    def format_path(self, name: str) -> str:
         """Return where a copy is, as people write it."""
-        return str(self._path / f"{name}{COPY}")
+        return str(self._path / f"{name}{BACKUP_SUFFIX}")
 
-    def trouble(self) -> str:
+    def find_problem(self) -> str:
         """Return why copies cannot be kept here, or ""."""
         try:
             there = self._path.is_dir()
@@ -47,40 +47,40 @@ class Folder:
             return f"it cannot be read: {error.strerror}"
         return ""
 
-    def free(self) -> int | None:
+    def get_free_bytes(self) -> int | None:
         """Return how many bytes are free, None if it cannot be read."""
         try:
             return shutil.disk_usage(self._path).free
         except OSError:
             return None
 
-    def notes(self, ours: re.Pattern[str]) -> dict[str, dict[str, Any]]:
+    def list_metadata(self, ours: re.Pattern[str]) -> dict[str, dict[str, Any]]:
         """Return the notes of all whole copies with such names, by name."""
         if not self._path.is_dir():
             return {}
-        names = [path.name.removesuffix(COPY) for path in self._path.glob(f"*{COPY}")]
-        found = {name: self._note(name) for name in names if ours.fullmatch(name)}
+        names = [path.name.removesuffix(BACKUP_SUFFIX) for path in self._path.glob(f"*{BACKUP_SUFFIX}")]
+        found = {name: self._read_metadata(name) for name in names if ours.fullmatch(name)}
         return {name: note for name, note in found.items() if note}
 
     def write(self, name: str, stream: Stream, ours: re.Pattern[str]) -> None:
         """Write a copy and its note; also remove what dead runs have left. Nothing remains of one that is not whole."""
         try:
             self._path.mkdir(mode=0o700, exist_ok=True)
-            self._sweep(ours)
+            self._remove_orphans(ours)
             with self._partial(name) as file:
-                measured = Measured(stream)
+                measured = HashingReader(stream)
                 shutil.copyfileobj(measured, file, CHUNK)
                 file.flush()
                 os.fsync(file.fileno())
-                self.note(name, stream.note | measured.measures)
-                (self._path / f"{name}{PARTIAL}").rename(self._path / f"{name}{COPY}")
+                self.write_metadata(name, stream.note | measured.size_and_checksum)
+                (self._path / f"{name}{PARTIAL_SUFFIX}").rename(self._path / f"{name}{BACKUP_SUFFIX}")
                 self._sync()
         except OSError as error:
             raise self._unwritable(error) from error
 
-    def note(self, name: str, note: dict[str, Any]) -> None:
+    def write_metadata(self, name: str, note: dict[str, Any]) -> None:
         """Write a copy's note, at once or not at all."""
-        path = self._path / f"{name}{NOTE}"
+        path = self._path / f"{name}{METADATA_SUFFIX}"
         new = path.with_name(f"{path.name}.tmp")
         with os.fdopen(os.open(new, os.O_CREAT | os.O_TRUNC | os.O_WRONLY, 0o600), "w") as file:
             file.write(json.dumps(note, indent=2) + "\n")
@@ -89,28 +89,28 @@ class Folder:
         new.rename(path)
 
     @contextmanager
-    def reading(self, name: str) -> Iterator[IO[bytes]]:
+    def open_backup(self, name: str) -> Iterator[IO[bytes]]:
         """Give a copy as an open file."""
-        with (self._path / f"{name}{COPY}").open("rb") as file:
+        with (self._path / f"{name}{BACKUP_SUFFIX}").open("rb") as file:
             yield file
 
     def remove(self, name: str) -> None:
         """Remove a copy with its note."""
-        (self._path / f"{name}{COPY}").unlink(missing_ok=True)
-        (self._path / f"{name}{NOTE}").unlink(missing_ok=True)
+        (self._path / f"{name}{BACKUP_SUFFIX}").unlink(missing_ok=True)
+        (self._path / f"{name}{METADATA_SUFFIX}").unlink(missing_ok=True)
 
-    def _note(self, name: str) -> dict[str, Any]:
+    def _read_metadata(self, name: str) -> dict[str, Any]:
         """Return a copy's note, or {} if the copy is not whole."""
         with suppress(OSError, ValueError, KeyError, TypeError):
-            note: dict[str, Any] = json.loads((self._path / f"{name}{NOTE}").read_text())
-            if (self._path / f"{name}{COPY}").stat().st_size == note["bytes"]:
+            note: dict[str, Any] = json.loads((self._path / f"{name}{METADATA_SUFFIX}").read_text())
+            if (self._path / f"{name}{BACKUP_SUFFIX}").stat().st_size == note["bytes"]:
                 return note
         return {}
 
     @contextmanager
     def _partial(self, name: str) -> Iterator[IO[bytes]]:
         """Yield a new file that stays locked as long as we live, so that others know that it is in use."""
-        path = self._path / f"{name}{PARTIAL}"
+        path = self._path / f"{name}{PARTIAL_SUFFIX}"
         with os.fdopen(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600), "wb") as file:
             try:
                 with suppress(OSError):  # a file system without locks: leftovers then stay
@@ -119,14 +119,16 @@ class Folder:
             finally:
                 path.unlink(missing_ok=True)
 
-    def _sweep(self, ours: re.Pattern[str]) -> None:
+    def _remove_orphans(self, ours: re.Pattern[str]) -> None:
         """Remove partial files that nobody is writing, and notes without a copy."""
-        for path in self._path.glob(f"*{PARTIAL}"):
-            if ours.fullmatch(path.name.removesuffix(PARTIAL)) and not _is_held(path):
+        for path in self._path.glob(f"*{PARTIAL_SUFFIX}"):
+            if ours.fullmatch(path.name.removesuffix(PARTIAL_SUFFIX)) and not _is_locked(path):
                 path.unlink(missing_ok=True)
-        for path in self._path.glob(f"*{NOTE}*"):
-            name = path.name.partition(NOTE)[0]
-            if ours.fullmatch(name) and not any((self._path / f"{name}{kind}").exists() for kind in (COPY, PARTIAL)):
+        for path in self._path.glob(f"*{METADATA_SUFFIX}*"):
+            name = path.name.partition(METADATA_SUFFIX)[0]
+            if ours.fullmatch(name) and not any(
+                (self._path / f"{name}{kind}").exists() for kind in (BACKUP_SUFFIX, PARTIAL_SUFFIX)
+            ):
                 path.unlink(missing_ok=True)
 
     def _sync(self) -> None:
@@ -136,25 +138,25 @@ class Folder:
         finally:
             os.close(folder)
 
-    def _unwritable(self, error: OSError) -> EffectFailed:
+    def _unwritable(self, error: OSError) -> StepFailed:
         what, remedy = f"{_account()} cannot write a backup there: {error.strerror or error}", "Correct its permissions"
-        if error.errno in FULL:
+        if error.errno in DISK_FULL_ERRNOS:
             what, remedy = (
                 "it is full",
                 "Free some space there, or keep fewer copies (database.cluster.backup.keep_monthly)",
             )
-        return self.unusable(what, remedy)
+        return self.build_error(what, remedy)
 
-    def unusable(self, what: str, remedy: str = "Mount it, or correct its permissions") -> EffectFailed:
+    def build_error(self, what: str, remedy: str = "Mount it, or correct its permissions") -> StepFailed:
         """Given why no copy can be kept here, return that as an error."""
-        return EffectFailed(str(self._path), f"{what}.", f"{remedy}, and run the same command again.", "backup-folder")
+        return StepFailed(str(self._path), f"{what}.", f"{remedy}, and run the same command again.", "backup-folder")
 
 
 def _account() -> str:
     return f"the account with uid {os.geteuid()}"
 
 
-def _is_held(path: Path) -> bool:
+def _is_locked(path: Path) -> bool:
     """True if a living process is writing this file."""
     with suppress(FileNotFoundError), path.open("rb") as file:
         try:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Protocol
 
-from thems_jobs.errors import EffectFailed, ThemsError, Transient, Unreachable
+from thems_jobs.errors import StepFailed, ThemsError, Transient, Unreachable
 
 if TYPE_CHECKING:
     import threading
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
 CHUNK = 1 << 20
 TAIL = 1 << 16  # how many bytes of a machine's standard error to keep
-LOOK_S = 0.2  # how soon a cancel is noticed
-ENDS_S = 10.0  # from the end of the program's output to its own end
+POLL_S = 0.2  # how soon a cancel is noticed
+EXIT_TIMEOUT_S = 10.0  # from the end of the program's output to its own end
 BAD_USAGE, UNEXPECTED, CONNECTION = 2, 9, 255  # exit codes: the program's for arguments and states, and ssh's own
 
 
@@ -72,7 +72,7 @@ class Stream:
     def _next(self, size: int) -> bytes:
         last = time.monotonic()
         while self._ready.get_map():
-            for key, _ in self._ready.select(LOOK_S):
+            for key, _ in self._ready.select(POLL_S):
                 last, mine = time.monotonic(), key.fileobj is self._process.stdout
                 data = os.read(key.fd, size if mine else CHUNK)
                 if not data:
@@ -84,9 +84,9 @@ class Stream:
                     self._said = (self._said + data)[-TAIL:]
             if self._cancelled.is_set():
                 cancelled = "its backup was cancelled."
-                raise EffectFailed(self._member, cancelled, "Run the command again.", "backup-failed")
+                raise StepFailed(self._member, cancelled, "Run the command again.", "backup-failed")
             if time.monotonic() - last > self._stalled_s:
-                raise EffectFailed(
+                raise StepFailed(
                     self._member, f"its backup made no progress for {self._stalled_s:g} s, after "
                     f"{self._size >> 20} MiB.",
                     "See what its database is waiting for (SHOW PROCESSLIST), then run the same command again.",
@@ -97,11 +97,11 @@ class Stream:
     def _end(self) -> bytes:
         """Return b"" if the program ended well and left its note."""
         with suppress(subprocess.TimeoutExpired):
-            self._process.wait(ENDS_S)
+            self._process.wait(EXIT_TIMEOUT_S)
         code, said = self._process.poll(), self._said.decode(errors="replace")
-        told = _last_word(said)
+        told = _parse_last_json(said)
         if code != 0:
-            raise _why(self._member, code, told, said)
+            raise _translate_exit(self._member, code, told, said)
         try:
             self.note = {
                 "member": str(told["member"]), "uuid": str(told["uuid"]), "seqno": int(told["seqno"]),
@@ -110,11 +110,11 @@ class Stream:
             }  # fmt: skip
         except (KeyError, TypeError, ValueError) as error:
             without = f"its backup came without its note: {said[-200:]!r}."
-            raise EffectFailed(self._member, without, "Check its log.", "backup-failed") from error
+            raise StepFailed(self._member, without, "Check its log.", "backup-failed") from error
         return b""
 
 
-class Measured:
+class HashingReader:
     """Passes on what it reads; `measures` has the size and digest of all of it."""
 
     def __init__(self, source: Readable) -> None:
@@ -129,12 +129,12 @@ class Measured:
         return data
 
     @property
-    def measures(self) -> dict[str, Any]:
+    def size_and_checksum(self) -> dict[str, Any]:
         """What a copy's note says about its file."""
         return {"bytes": self._size, "sha256": self._digest.hexdigest()}
 
 
-def _last_word(said: str) -> dict[str, Any]:
+def _parse_last_json(said: str) -> dict[str, Any]:
     """Given standard error, return the last JSON object in it, or {} if there is none."""
     for line in reversed(said.splitlines()):
         with suppress(ValueError):
@@ -144,7 +144,9 @@ def _last_word(said: str) -> dict[str, Any]:
     return {}
 
 
-def _why(member: str, code: int | None, told: dict[str, Any], said: str) -> Transient | EffectFailed | Unreachable:
+def _translate_exit(
+    member: str, code: int | None, told: dict[str, Any], said: str
+) -> Transient | StepFailed | Unreachable:
     """Given the exit code of the program on the machine (None if it did not end), return the error."""
     words = " ".join(line for line in said.splitlines() if not line.startswith("{"))[-200:]
     detail = f"{told.get('error') or words.strip().rstrip('.') or f'its backup exited with {code}'}."
@@ -152,8 +154,8 @@ def _why(member: str, code: int | None, told: dict[str, Any], said: str) -> Tran
         return Transient(member, detail)
     if code == BAD_USAGE:
         detail = "its thems-galera cannot make such a backup: the machine was configured by an older version."
-        return EffectFailed(member, detail, "Update its configuration: thems-jobs provision.", "backup-failed")
+        return StepFailed(member, detail, "Update its configuration: thems-jobs provision.", "backup-failed")
     if code == CONNECTION:
         return Unreachable(member, f"the connection was lost while it was being copied: {detail}")
     remedy = "Check it (journalctl, SHOW PROCESSLIST), then run the same command again."
-    return EffectFailed(member, detail, remedy, "backup-failed")
+    return StepFailed(member, detail, remedy, "backup-failed")

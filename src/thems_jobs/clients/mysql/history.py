@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import fmean
 
-from thems_jobs.clients.mysql.wire import Row
+from thems_jobs.clients.mysql.connection import Row
 
 COUNTERS = ("Uptime", "wsrep_flow_control_paused_ns", "wsrep_replicated_bytes", "wsrep_received_bytes")
 
@@ -30,27 +30,27 @@ class History:
     samples: list[Sample] = field(default_factory=list)
     queues: list[tuple[float, int | None]] = field(default_factory=list)
 
-    def begin(self, now: Sample, window_s: float) -> Sample:
+    def pick_baseline(self, now: Sample, window_s: float) -> Sample:
         """Given the current sample, return the one to compare it with, or `now` itself if no earlier one will do.
 
         That is the latest sample at least `window_s` old. Samples older than `kept_s` are dropped; all are if the
         counters have been reset, by a restart or by FLUSH STATUS.
         """
-        if self.samples and not _goes_on(self.samples[-1].status, now.status):
+        if self.samples and not _is_monotonic(self.samples[-1].status, now.status):
             self.samples, self.queues = [], []
         kept_since = now.at - self.kept_s
         self.samples = [sample for sample in self.samples if sample.at >= kept_since]
         self.queues = [poll for poll in self.queues if poll[0] >= kept_since]
         return max((s for s in self.samples if now.at - s.at >= window_s), key=lambda s: s.at, default=now)
 
-    def mean_queue(self, since: float) -> float | None:
+    def compute_mean_queue(self, since: float) -> float | None:
         """Return the mean length of the receive queue since then, or None if the member did not always report it."""
         seen = [queue for at, queue in self.queues if at >= since]
         known = [queue for queue in seen if queue is not None]
         return fmean(known) if known and len(known) == len(seen) else None
 
 
-def _goes_on(before: Mapping[str, str], now: Mapping[str, str]) -> bool:
+def _is_monotonic(before: Mapping[str, str], now: Mapping[str, str]) -> bool:
     """True if no counter has gone down."""
     pairs = [(before.get(name, ""), now.get(name, "")) for name in COUNTERS]
     return all(first.isdigit() and last.isdigit() and int(first) <= int(last) for first, last in pairs)

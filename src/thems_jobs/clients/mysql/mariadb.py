@@ -11,31 +11,31 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
-from thems_jobs.clients.mysql.history import History, Sample
-from thems_jobs.clients.mysql.wire import (
+from thems_jobs.clients.mysql.connection import (
     Account,
-    Around,
     Row,
     Session,
-    code_of,
-    each,
-    opened,
+    TunnelFactory,
+    get_error_code,
+    open_session,
+    query_all,
     read_account,
     read_password,
 )
+from thems_jobs.clients.mysql.history import History, Sample
 from thems_jobs.core.facts import Unknown
-from thems_jobs.core.platform import DatabaseCluster
-from thems_jobs.core.roles.database.facts import Logins, Member
+from thems_jobs.core.roles.database.facts import Member, PasswordState
+from thems_jobs.core.schema.platform import DatabaseCluster
 from thems_jobs.errors import Unreachable
 
 LIMIT_S = 10.0  # for all queries to one server, without the window
 WINDOWS_KEPT = 5  # how many times longer than necessary a window may be; older values say little about now
 POLLS = 8  # how often to read the receive queue within a window ...
 BEGUN_SHARE = 1 / 16  # ... or within this part of it, if it started with an earlier look
-FORGOTTEN_S = 60  # idle sessions older than this may belong to a dead proxy, which TCP takes two hours to notice
+IDLE_SESSION_S = 60  # idle sessions older than this may belong to a dead proxy, which TCP takes two hours to notice
 NEVER = 2**64 - 1  # what Galera says for "none"
 # The accounts that copy all data: the machine's own (for new members), the one for backups, and Percona's own.
-COPIERS = ("mysql", "thems_backup", "mysql.pxc.sst.user")
+BACKUP_USERS = ("mysql", "thems_backup", "mysql.pxc.sst.user")
 # The machine's account asks this, too; it has chosen this database, to be told apart.
 HEALTH_CHECK = "information_schema"
 
@@ -88,7 +88,7 @@ LOCKS = {
 }
 # Errors "unknown table" and "access denied": a member made by an older version may show no locks, or not to us. Then
 # its list of sessions must do.
-NOT_SHOWN = (1109, 1142)
+UNAVAILABLE_ERRORS = (1109, 1142)
 UNITS = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
 DENIED = 1045
@@ -101,7 +101,7 @@ class Databases:
     """All database machines of a platform, queried in parallel."""
 
     def __init__(
-        self, settings: DatabaseCluster, base: Path, earlier: Earlier | None = None, around: Around | None = None
+        self, settings: DatabaseCluster, base: Path, earlier: Earlier | None = None, around: TunnelFactory | None = None
     ) -> None:
         """`base` is where relative paths start. `earlier` finds our password of before, for members that refuse ours.
         `around` is the way to those whose certificate we cannot accept.
@@ -115,7 +115,7 @@ class Databases:
         shop = settings.application
         self.passwords = {shop.user: read_password(base / shop.password_file), settings.user: self._account.password}
 
-    def members(self, hosts: Mapping[str, str], window_s: float | None = None) -> dict[str, Member | Unknown]:
+    def fetch_members(self, hosts: Mapping[str, str], window_s: float | None = None) -> dict[str, Member | Unknown]:
         """Given addresses by machine name, return the state of each, or why it is unknown.
 
         Counters are compared over at least `window_s`, by default `sample_s` in the settings; an earlier look may
@@ -128,47 +128,49 @@ class Databases:
             history = self._histories.setdefault((name, address), History(kept_s))
             try:
                 with self._opened(name, address, window + LIMIT_S) as session:
-                    return self._look(session, window, history)
+                    return self._observe_member(session, window, history)
             except Unreachable as error:
                 self._histories.pop((name, address), None)
                 return Unknown(error.detail)
 
-        return each(hosts, ask)
+        return query_all(hosts, ask)
 
-    def _look(self, session: Session, window_s: float, history: History) -> Member:
+    def _observe_member(self, session: Session, window_s: float, history: History) -> Member:
         """Read one member's counters twice, or use an earlier look as the first time; read the rest in between."""
         now = _sample(session)
-        began = history.begin(now, window_s)
+        began = history.pick_baseline(now, window_s)
         polls_s = window_s * (1 if began is now else BEGUN_SHARE)
-        size = session.rows(DATA[self._settings.flavour])
+        size = session.query(DATA[self._settings.flavour])
         history.queues.append((now.at, _queue(now.status)))
         for poll in range(1, POLLS):
             time.sleep(max(0.0, now.at + polls_s * poll / POLLS - time.monotonic()))
-            history.queues.append((time.monotonic(), _queue(_pairs(session.rows(QUEUE)))))
-        variables = _pairs(session.rows(VARIABLES))
+            history.queues.append((time.monotonic(), _queue(_pairs(session.query(QUEUE)))))
+        variables = _pairs(session.query(VARIABLES))
         time.sleep(max(0.0, now.at + polls_s - time.monotonic()))
         locks = self._locks(session)
         last = _sample(session)
         history.queues.append((last.at, _queue(last.status)))
         history.samples += [now, last]
         sessions = last.sessions
-        return read_member(
+        return parse_member(
             began.status,
             last.status,
             last.at - began.at,
             variables,
-            queue=history.mean_queue(began.at),
-            busy=_busy(began.sessions, sessions, locks),
-            connections=sum(row["USER"] == self._settings.application.user and not _forgotten(row) for row in sessions),
+            queue=history.compute_mean_queue(began.at),
+            busy=_find_running_operations(began.sessions, sessions, locks),
+            connections=sum(
+                row["USER"] == self._settings.application.user and not _is_long_idle(row) for row in sessions
+            ),
             data_bytes=int(size[0]["size"]) if size and size[0]["size"] is not None else None,
         )
 
     def _locks(self, session: Session) -> list[Row]:
         """Return who holds locks that keep others from changing tables, as far as the member shows them."""
         try:
-            return session.rows(LOCKS[self._settings.flavour])
+            return session.query(LOCKS[self._settings.flavour])
         except Unreachable as error:
-            if code_of(error) in NOT_SHOWN:
+            if get_error_code(error) in UNAVAILABLE_ERRORS:
                 return []
             raise
 
@@ -180,41 +182,45 @@ class Databases:
         switch, out, into = OUT_OF_SERVICE[self._settings.flavour]
         wanted = out if on else into
         look = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{switch}', '{TRANSITION}')"
-        told = self._change(name, address, lambda session: _pairs(session.rows(look)))
+        told = self._change(name, address, lambda session: _pairs(session.query(look)))
         if told.get(switch, "").upper() == wanted:
             return
         waits_s = _number(told.get(TRANSITION)) or 0
         with self._opened(name, address, LIMIT_S + waits_s, waits_s) as session:
-            session.do(f"SET GLOBAL {switch} = '{wanted}'")
+            session.execute(f"SET GLOBAL {switch} = '{wanted}'")
 
-    def logins(self, name: str, address: str) -> Logins:
+    def check_passwords(self, name: str, address: str) -> PasswordState:
         """Given a member, return which accounts refuse our passwords, and which accept others besides."""
         refused, old = set[str](), set[str]()
         for user, password in self.passwords.items():
             try:
-                with opened(name, address, replace(self._account, user=user, password=password), LIMIT_S) as session:
-                    old |= self._with_old(session, user)
+                with open_session(
+                    name, address, replace(self._account, user=user, password=password), LIMIT_S
+                ) as session:
+                    old |= self._find_dual_passwords(session, user)
             except Unreachable as error:
-                refused |= {user} if code_of(error) == DENIED else set()
-        return Logins(frozenset(refused), frozenset(old))
+                refused |= {user} if get_error_code(error) == DENIED else set()
+        return PasswordState(frozenset(refused), frozenset(old))
 
-    def _with_old(self, session: Session, user: str) -> set[str]:
+    def _find_dual_passwords(self, session: Session, user: str) -> set[str]:
         """Return which accounts a session sees with a second password: its own, or all, depending on the flavour."""
         if self._settings.flavour == "mariadb":
             return (
-                {user} if any(" OR " in str(text) for text in session.rows("SHOW CREATE USER")[0].values()) else set()
+                {user} if any(" OR " in str(text) for text in session.query("SHOW CREATE USER")[0].values()) else set()
             )
         try:
-            rows = session.rows(
+            rows = session.query(
                 "SELECT User FROM mysql.user WHERE User_attributes->'$.additional_password' IS NOT NULL"
             )
         except Unreachable as error:
-            if code_of(error) in NOT_SHOWN:  # to the shop's account, and to ours in a cluster of an earlier version
+            if (
+                get_error_code(error) in UNAVAILABLE_ERRORS
+            ):  # to the shop's account, and to ours in a cluster of an earlier version
                 return set()
             raise
         return {str(row["User"]) for row in rows} & self.passwords.keys()
 
-    def differences(self, source: tuple[str, str], copy: tuple[str, str]) -> tuple[str, ...]:
+    def compare_data(self, source: tuple[str, str], copy: tuple[str, str]) -> tuple[str, ...]:
         """Given name and address of a member and of a new one, return what differs in the new one's data.
 
         This compares the shop's tables, their columns, and the highest auto-increment value in each; the new member is
@@ -235,9 +241,9 @@ class Databases:
     def _tables(self, session: Session, caught_up: bool = False) -> dict[str, tuple[str, int]]:
         """Return for each of the shop's tables its columns and its highest auto-increment value (0 if it has none)."""
         if caught_up:
-            session.do("SET SESSION wsrep_sync_wait = 1")
+            session.execute("SET SESSION wsrep_sync_wait = 1")
         schema = self._settings.application.database
-        rows = session.rows(
+        rows = session.query(
             "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, EXTRA FROM information_schema.COLUMNS "
             "WHERE TABLE_SCHEMA = %s ORDER BY TABLE_NAME, ORDINAL_POSITION",
             [schema],
@@ -252,7 +258,7 @@ class Databases:
         highest = dict.fromkeys(columns, 0)
         for table, column in counting.items():
             named = ".".join(_quoted(part) for part in (schema, table))
-            found = session.rows(f"SELECT MAX({_quoted(column)}) AS highest FROM {named}")  # noqa: S608 - quoted
+            found = session.query(f"SELECT MAX({_quoted(column)}) AS highest FROM {named}")  # noqa: S608 - quoted
             highest[table] = int(found[0]["highest"] or 0)
         return {table: (columns[table], highest[table]) for table in columns}
 
@@ -265,17 +271,17 @@ class Databases:
         """Open a session as the jobs' account, if need be with its password of before, until members know the new."""
         with ExitStack() as stack:
             try:
-                session = stack.enter_context(opened(name, address, self._account, limit_s, waits_s))
+                session = stack.enter_context(open_session(name, address, self._account, limit_s, waits_s))
             except Unreachable as error:
-                earlier = self._earlier(address) if self._earlier and code_of(error) == DENIED else {}
+                earlier = self._earlier(address) if self._earlier and get_error_code(error) == DENIED else {}
                 if self._account.user not in earlier:
                     raise
                 account = replace(self._account, password=earlier[self._account.user])
-                session = stack.enter_context(opened(name, address, account, limit_s, waits_s))
+                session = stack.enter_context(open_session(name, address, account, limit_s, waits_s))
             yield session
 
 
-def read_member(
+def parse_member(
     first: Mapping[str, str],
     last: Mapping[str, str],
     seconds: float,
@@ -303,8 +309,8 @@ def read_member(
         size=_number(last.get("wsrep_cluster_size")),
         index=_number(last.get("wsrep_local_index")),
         state=_number(last.get("wsrep_local_state")),
-        connected=_switch(last.get("wsrep_connected")),
-        ready=_switch(last.get("wsrep_ready")),
+        connected=_parse_bool(last.get("wsrep_connected")),
+        ready=_parse_bool(last.get("wsrep_ready")),
         switches={name: variables[name].upper() for name in SWITCHES if name in variables},
         receive_queue=queue,
         flow_control_ratio=min(1.0, paused / 1e9 / seconds) if paused is not None and seconds else None,
@@ -322,8 +328,8 @@ def read_member(
 
 
 def _sample(session: Session) -> Sample:
-    at, status = time.monotonic(), _pairs(session.rows(STATUS))
-    return Sample(at, status, session.rows(SESSIONS))
+    at, status = time.monotonic(), _pairs(session.query(STATUS))
+    return Sample(at, status, session.query(SESSIONS))
 
 
 def _queue(status: Mapping[str, str]) -> int | None:
@@ -342,7 +348,7 @@ def _number(text: str | None) -> int | None:
     return None if int(text) == NEVER else int(text)
 
 
-def _switch(text: str | None) -> bool | None:
+def _parse_bool(text: str | None) -> bool | None:
     return {"ON": True, "OFF": False}.get((text or "").upper())
 
 
@@ -364,12 +370,12 @@ def _resend_s(options: str) -> float | None:
     return max(map(float, found)) if len(found) == 2 else None
 
 
-def _forgotten(session: Row) -> bool:
+def _is_long_idle(session: Row) -> bool:
     """True if a session has been idle for so long that it is probably abandoned."""
-    return session["COMMAND"] == "Sleep" and int(session["TIME"] or 0) > FORGOTTEN_S
+    return session["COMMAND"] == "Sleep" and int(session["TIME"] or 0) > IDLE_SESSION_S
 
 
-def _busy(before: Sequence[Row], sessions: Sequence[Row], locks: Sequence[Row]) -> tuple[str, ...]:
+def _find_running_operations(before: Sequence[Row], sessions: Sequence[Row], locks: Sequence[Row]) -> tuple[str, ...]:
     """Given the sessions at both ends of the window and the locks held, return what must end before a change.
 
     Each session is listed once. A dump has no statement between two tables; most others have locks and statements.
@@ -383,7 +389,7 @@ def _busy(before: Sequence[Row], sessions: Sequence[Row], locks: Sequence[Row]) 
     }
     here = {row["ID"] for row in before}
     for row in sessions:
-        if row["ID"] in here and row["USER"] in COPIERS and row["DB"] != HEALTH_CHECK:
+        if row["ID"] in here and row["USER"] in BACKUP_USERS and row["DB"] != HEALTH_CHECK:
             found.setdefault(("backup", row["ID"]), f"a copy or backup of the whole machine, by {row['USER']}")
     users = {row["ID"]: row["USER"] for row in sessions}
     for lock in locks:

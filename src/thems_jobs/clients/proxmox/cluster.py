@@ -10,15 +10,15 @@ from typing import Any
 
 from tenacity import Retrying, retry_if_exception_type, stop_after_attempt, wait_random_exponential
 
-from thems_jobs.clients.proxmox import answers
-from thems_jobs.clients.proxmox.answers import Resources, Task, Token, VmConfig
+from thems_jobs.clients.proxmox import responses
 from thems_jobs.clients.proxmox.connection import Connection
+from thems_jobs.clients.proxmox.responses import Resources, Task, Token, VmConfig
 from thems_jobs.core import record as records
 from thems_jobs.core.facts import Storage, TemplateImage
-from thems_jobs.core.machines.room import Room
-from thems_jobs.core.platform import Proxmox as Settings
+from thems_jobs.core.machines.disk_usage import DiskSample
 from thems_jobs.core.record import Record
-from thems_jobs.errors import EffectFailed, Refused, Transient, Unreachable, expect, parsing_response
+from thems_jobs.core.schema.platform import ProxmoxConfig as Settings
+from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, expect, parsing_response
 
 SYSTEM = "Proxmox API"
 
@@ -27,7 +27,7 @@ SYSTEM = "Proxmox API"
 RECORD_ATTEMPTS = 8
 RECORD_PAUSE = wait_random_exponential(multiplier=0.3, max=5)
 NODE_S = 3.0  # for a node to say which VMs it has, which takes milliseconds
-SILENT_S = 30.0  # before a node that did not is asked again
+UNREACHABLE_CACHE_S = 30.0  # before a node that did not is asked again
 
 _GONE = re.compile(r"Configuration file '[^']*' does not exist|unable to find configuration file for VM")
 _NO_AGENT = re.compile(r"guest agent|VM \d+ is not running")
@@ -39,7 +39,7 @@ def _ignoring(*messages: re.Pattern[str]) -> Iterator[None]:
     """Leave the block without an error if Proxmox fails with one of these messages."""
     try:
         yield
-    except EffectFailed as error:
+    except StepFailed as error:
         if not any(message.search(error.detail) for message in messages):
             raise
 
@@ -64,7 +64,7 @@ class Proxmox:
         self._silent_at = dict[str, float]()  # by node: when it did not answer
 
     @property
-    def requests(self) -> int:
+    def request_count(self) -> int:
         """How many requests have been sent so far."""
         return self._connection.requests
 
@@ -77,48 +77,48 @@ class Proxmox:
         with parsing_response(SYSTEM, f"GET {path}"):
             yield data
 
-    def version(self) -> str:
+    def fetch_version(self) -> str:
         """Return the version of Proxmox VE, for example 9.1.3."""
         with self._reading("version") as row:
             return expect(row["version"], str)
 
-    def permissions(self, path: str, who: str = "") -> frozenset[str]:
+    def fetch_permissions(self, path: str, who: str = "") -> frozenset[str]:
         """Given an access control path such as /pool/shop, return the privileges there of the token, or of its user."""
         with self._reading("access/permissions", path=path, **({"userid": who} if who else {})) as by_path:
             return frozenset(expect(by_path.get(path, {}), dict))
 
-    def token(self) -> Token | None:
+    def fetch_token(self) -> Token | None:
         """Return what the cluster says about our token, or None if the token may not see that."""
         with self._reading("access/users", full=1) as rows:
-            return answers.token(expect(rows, list), self._settings.token_id)
+            return responses.find_token(expect(rows, list), self._settings.token_id)
 
-    def pools(self) -> frozenset[str]:
+    def list_pools(self) -> frozenset[str]:
         """Return the pools the token may see."""
         with self._reading("pools") as rows:
             return frozenset(expect(row["poolid"], str) for row in expect(rows, list))
 
-    def bridges(self, node: str, *, vnets: bool) -> frozenset[str]:
+    def list_bridges(self, node: str, *, vnets: bool) -> frozenset[str]:
         """Given a node, return the names of its bridges, and with `vnets` also those of the SDN's vnets there."""
         with self._reading(f"nodes/{node}/network", type="any_bridge" if vnets else "any_local_bridge") as rows:
             return frozenset(expect(row["iface"], str) for row in expect(rows, list))
 
-    def refused_tags(self, wanted: Collection[str]) -> frozenset[str]:
+    def find_restricted_tags(self, wanted: Collection[str]) -> frozenset[str]:
         """Given tags, return those that only the cluster's administrators may set."""
         with self._reading("cluster/options") as options:
-            return answers.refused_tags(options, wanted)
+            return responses.find_restricted_tags(options, wanted)
 
-    def quorate(self) -> bool:
+    def is_quorate(self) -> bool:
         """True if the cluster has quorum; a single node without a cluster always does."""
         with self._reading("cluster/status") as rows:
             return all(int(row["quorate"]) for row in expect(rows, list) if expect(row["type"], str) == "cluster")
 
-    def ha_state(self, vmid: int) -> str:
+    def fetch_ha_state(self, vmid: int) -> str:
         """Return the state in which high availability keeps a VM, such as stopped, or "" if it does not manage it."""
         with self._reading("cluster/ha/resources") as rows:
             states = {row["sid"]: expect(row.get("state", "started"), str) for row in expect(rows, list)}
         return states.get(f"vm:{vmid}", "")
 
-    def resources(self, cut: Collection[str] = ()) -> Resources:
+    def fetch_resources(self, cut: Collection[str] = ()) -> Resources:
         """Return every VM, node and storage that the token may see, in one request.
 
         Proxmox forgets what is on a node that has sent no statistics for five minutes, though everything there may run.
@@ -132,21 +132,23 @@ class Proxmox:
         doubtful = [node for node, state in nodes.items() if state == "unknown" or (state == "offline" and node in cut)]
         told = {node: own for node in doubtful if (own := self._vms_on(node)) is not None}
         rows = [{**row, **told.get(row.get("node"), {}).get(row.get("vmid"), {})} for row in rows]
-        vms = tuple(answers.vm_row(row) for row in rows if row["type"] in ("qemu", "lxc"))
+        vms = tuple(responses.parse_vm_row(row) for row in rows if row["type"] in ("qemu", "lxc"))
         record = [vm for vm in vms if vm.vmid == self._settings.record_vmid and vm.pool == self._settings.pool]
         self._record_node = record[0].node if record else ""
         counted = [vm for vm in vms if not vm.template and vm.vmid != self._settings.record_vmid]
-        seen = {r["node"]: answers.node(r, counted, answers=r["node"] in told) for r in rows if r["type"] == "node"}
+        seen = {
+            r["node"]: responses.parse_node(r, counted, answers=r["node"] in told) for r in rows if r["type"] == "node"
+        }
         self._record_home_online = self._record_node in seen and seen[self._record_node].online
-        return Resources(vms, seen, tuple(answers.storage(row) for row in rows if row["type"] == "storage"))
+        return Resources(vms, seen, tuple(responses.parse_storage(row) for row in rows if row["type"] == "storage"))
 
-    def history(self, storage: Storage) -> tuple[Room, ...]:
+    def fetch_storage_history(self, storage: Storage) -> tuple[DiskSample, ...]:
         """Return how full a storage was in the last weeks, as its node noted it. The storage itself is not asked."""
         with self._reading(f"nodes/{storage.node}/storage/{storage.name}/rrddata", timeframe="month") as rows:
             measured = [row for row in expect(rows, list) if row.get("total") and row.get("used") is not None]
-            return tuple(answers.room(storage, row) for row in measured)
+            return tuple(responses.parse_disk_sample(storage, row) for row in measured)
 
-    def answers_itself(self, node: str) -> bool:
+    def is_node_reachable(self, node: str) -> bool:
         """Given a node, return whether its own API answers. The cluster may say that it is online although it hangs."""
         return self._vms_on(node) is not None
 
@@ -155,32 +157,32 @@ class Proxmox:
 
         Never ask it for its storages like this: if one hangs, each such request would block one of its few workers.
         """
-        if self._is_silent(node):
+        if self._is_unreachable(node):
             return None
         path = f"nodes/{node}/qemu"
-        rows = self._connection.soon(path, NODE_S)
+        rows = self._connection.try_read(path, NODE_S)
         if rows is None:
             self._silent_at[node] = time.monotonic()
             return None
         with parsing_response(SYSTEM, f"GET {path}"):
             return {int(row["vmid"]): row for row in expect(rows, list)}
 
-    def _is_silent(self, node: str) -> bool:
+    def _is_unreachable(self, node: str) -> bool:
         """True if a node did not answer when it was asked a moment ago."""
-        return time.monotonic() - self._silent_at.get(node, float("-inf")) < SILENT_S
+        return time.monotonic() - self._silent_at.get(node, float("-inf")) < UNREACHABLE_CACHE_S
 
-    def tasks(self) -> tuple[Task, ...]:
+    def list_tasks(self) -> tuple[Task, ...]:
         """Return the latest tasks, about 25 per node, in one request."""
         with self._reading("cluster/tasks") as rows:
-            return tuple(answers.task(row) for row in expect(rows, list))
+            return tuple(responses.parse_task(row) for row in expect(rows, list))
 
     def is_cloning(self) -> bool:
         """True if any clone is under way. The task does not say which VM it is creating."""
-        return any(task.kind == "qmclone" and task.ended_at is None for task in self.tasks())
+        return any(task.kind == "qmclone" and task.ended_at is None for task in self.list_tasks())
 
-    def task(self, upid: str) -> Task:
+    def fetch_task(self, upid: str) -> Task:
         """Given a UPID, return its task. If its node has forgotten the task, it counts as failed."""
-        row = answers.parse_upid(upid)
+        row = responses.parse_upid(upid)
         try:
             status = self._task_status(row["node"], upid)
             if (
@@ -188,33 +190,35 @@ class Proxmox:
             ):  # also seen for an instant at the end of a successful task
                 time.sleep(1)
                 status = self._task_status(row["node"], upid)
-        except EffectFailed as error:
+        except StepFailed as error:
             if "no such task" not in error.detail:
                 raise
             status = {"status": "stopped", "exitstatus": "its node has no record of this task any more"}
         if status["status"] == "running":
-            return answers.task(row)
+            return responses.parse_task(row)
         # The answer does not say when it ended, but we ask about the time it does.
-        return answers.task({**row, "endtime": time.time(), "status": status.get("exitstatus", "unexpected status")})
+        return responses.parse_task(
+            {**row, "endtime": time.time(), "status": status.get("exitstatus", "unexpected status")}
+        )
 
     def _task_status(self, node: str, upid: str) -> Mapping[str, Any]:
         with self._reading(f"nodes/{node}/tasks/{upid}/status") as row:
             expect(row["status"], str)
             return dict(row)
 
-    def config(self, node: str, vmid: int) -> VmConfig | None:
+    def fetch_config(self, node: str, vmid: int) -> VmConfig | None:
         """Given a VM's node and id, return its configuration with pending changes, or None if it is not there."""
         with _ignoring(_GONE), self._reading(f"nodes/{node}/qemu/{vmid}/config") as row:
-            return answers.vm_config(row)
+            return responses.parse_vm_config(row)
         return None
 
-    def running(self, node: str, vmid: int) -> bool:
+    def is_running(self, node: str, vmid: int) -> bool:
         """Given a VM's node and id, return whether it is running; False if it does not exist."""
         with _ignoring(_GONE), self._reading(f"nodes/{node}/qemu/{vmid}/status/current") as row:
             return expect(row["status"], str) == "running"
         return False
 
-    def agent_read(self, node: str, vmid: int, path: str) -> str | None:
+    def read_guest_file(self, node: str, vmid: int, path: str) -> str | None:
         """Given a path in a VM, return the file's text, or None if there is no running agent or no such file."""
         with (
             _ignoring(_NO_AGENT, _NO_FILE, _GONE),
@@ -223,7 +227,7 @@ class Proxmox:
             return expect(row["content"], str)
         return None
 
-    def volume_exists(self, node: str, volume: str) -> bool:
+    def has_volume(self, node: str, volume: str) -> bool:
         """Given a volume such as local:import/debian.qcow2, return whether the node has access to it."""
         storage = volume.partition(":")[0]
         with self._reading(f"nodes/{node}/storage/{storage}/content") as rows:
@@ -270,19 +274,19 @@ class Proxmox:
     def _record_vm(self) -> VmConfig:
         """Return the VM that holds the record. Raise Refused if there is none, or it is not this platform's."""
         vmid, config = self._settings.record_vmid, None
-        if self._is_silent(self._record_node):
+        if self._is_unreachable(self._record_node):
             raise self._unreadable(f"its node {self._record_node} does not answer.")
         if self._record_node and self._record_home_online:  # to ask a dead node costs half a minute
             with suppress(Unreachable):  # it may have died, and the VM may be on another one by now
-                config = self.config(self._record_node, vmid)
+                config = self.fetch_config(self._record_node, vmid)
         if config is None:  # not looked up yet, or moved
-            nodes = self.resources().nodes
+            nodes = self.fetch_resources().nodes
             home = nodes.get(self._record_node)
             if home and not home.online:
                 raise self._unreadable(
-                    f"its node {home.name} {home.trouble}. If HA looks after the record, it moves within minutes."
+                    f"its node {home.name} {home.problem}. If HA looks after the record, it moves within minutes."
                 )
-            config = self.config(self._record_node, vmid) if home else None
+            config = self.fetch_config(self._record_node, vmid) if home else None
         if config is None:
             raise self._unreadable(f"there is no such VM in pool {self._settings.pool}.")
         if config.name != (name := f"{self._platform}-record"):
@@ -298,7 +302,7 @@ class Proxmox:
     def _start_task(self, method: str, path: str, parameters: Mapping[str, object]) -> str:
         """Request a change that Proxmox makes in a task, and return the UPID. Raise EffectFailed if there is none."""
         upid = self._write(method, path, parameters)
-        with parsing_response(SYSTEM, f"{method} {path}", EffectFailed):
+        with parsing_response(SYSTEM, f"{method} {path}", StepFailed):
             return expect(upid, str)
 
     def clone(
@@ -355,10 +359,10 @@ class Proxmox:
         try:
             return self._start_task("DELETE", f"nodes/{node}/qemu/{vmid}", options)
         except Refused:  # a VM that is gone has left the pool, and our privileges for it went too
-            if self.config(node, vmid) is None:
+            if self.fetch_config(node, vmid) is None:
                 return ""
             raise
-        except EffectFailed as error:
+        except StepFailed as error:
             if _GONE.search(error.detail):
                 return ""
             raise

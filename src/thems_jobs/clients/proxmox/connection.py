@@ -25,10 +25,10 @@ from tenacity import (
     wait_random,
 )
 
-from thems_jobs.core.machines.privileges import endless
-from thems_jobs.core.platform import Proxmox as Settings
-from thems_jobs.errors import EffectFailed, Refused, ThemsError, Transient, Unreachable
-from thems_jobs.files.trusted_files import read_token
+from thems_jobs.config.secret_files import read_token
+from thems_jobs.core.machines.privileges import no_expiry_command
+from thems_jobs.core.schema.platform import ProxmoxConfig as Settings
+from thems_jobs.errors import Refused, StepFailed, ThemsError, Transient, Unreachable
 from thems_jobs.tls import TlsAdapter, create_context
 
 # The whole retry policy. A read gets so many attempts, each on every endpoint, but none begins after timeout_s.
@@ -82,13 +82,13 @@ class Connection:
             reraise=True,
         )
         try:
-            return tries(self._ask, method, path, parameters, repeatable=True)
+            return tries(self._request, method, path, parameters, repeatable=True)
         except (_NotSentError, _LostError) as error:
             raise _unanswered(error) from error
         except Transient as error:
             raise Unreachable(error.subject, error.detail, error.remedy) from error
 
-    def soon(self, path: str, within_s: float) -> Any | None:
+    def try_read(self, path: str, within_s: float) -> Any | None:
         """Read from the first endpoint that answers, once and at most for so long; return None if none does."""
         found = self._first(path, within_s)
         return None if found is None or isinstance(found[1], Exception) else found[1]
@@ -124,13 +124,13 @@ class Connection:
     def write(self, method: str, path: str, parameters: Mapping[str, object]) -> Any:
         """Request a change, once."""
         try:
-            return self._ask(method, path, parameters, repeatable=False)
+            return self._request(method, path, parameters, repeatable=False)
         except _NotSentError as error:
             raise _unanswered(error) from error
         except _LostError as error:
             raise Transient(path, f"{error} The change may have been made all the same.") from error
 
-    def _ask(self, method: str, path: str, parameters: Mapping[str, object], *, repeatable: bool) -> Any:
+    def _request(self, method: str, path: str, parameters: Mapping[str, object], *, repeatable: bool) -> Any:
         """Send one request to the first endpoint that accepts it, starting with the one that last answered."""
         self._choose()
         passed_on = (_NotSentError, _LostError) if repeatable else _NotSentError
@@ -186,7 +186,7 @@ class Connection:
                 endpoint,
                 f"it refuses the token {self._token_id}.",
                 f"Check the secret in {self._token_file}, and that token and user are enabled and not expired (if they "
-                f"are: {endless(self._token_id)}); then run: thems-jobs doctor.",
+                f"are: {no_expiry_command(self._token_id)}); then run: thems-jobs doctor.",
                 "token-refused",
             )
         if code == 403:
@@ -197,10 +197,10 @@ class Connection:
         if code in range(595, 600):  # the endpoint could not pass it on to the node, or lost the answer
             return _LostError(f"{endpoint} got no answer for {path}: {text or code}.")
         if _TAKEN.search(text):
-            return EffectFailed(path, f"{text}.", "The next attempt uses another id.", "vmid-taken")
+            return StepFailed(path, f"{text}.", "The next attempt uses another id.", "vmid-taken")
         if _TRANSIENT.search(text):
             return Transient(path, f"{text}.")
-        return EffectFailed(path, f"{text}.")
+        return StepFailed(path, f"{text}.")
 
 
 # Connecting

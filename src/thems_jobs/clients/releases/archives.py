@@ -19,14 +19,14 @@ if TYPE_CHECKING:
     from thems_jobs.clients.s3 import Objects
 
 COMPRESSION = 6  # of nine; more takes three times as long for two percent
-PART = re.compile(r"wp-content/((?:plugins|themes)/[^/]+)/")
+COMPONENT_PATH = re.compile(r"wp-content/((?:plugins|themes)/[^/]+)/")
 TRANSLATION = re.compile(
     r"wp-content/languages/((?:plugins|themes)/)?((.+?)-[a-z]{2,3}(?:_[A-Z]{2})?(?:_[a-z]+)?[-.][^/]*|[^/]+)$"
 )
-KEPT = 5  # archives in the folder
-KEPT_FOR_ALL = 20  # and in the bucket, besides those that the platform's record names
+RETAINED = 5  # archives in the folder
+RETAINED_IN_BUCKET = 20  # and in the bucket, besides those that the platform's record names
 NEW, NEW_S = ".new-", 86400.0  # a file that is being written, and for how long at most
-OURS = re.compile(r"([0-9a-f]{64})\.tar\.gz")
+ARCHIVE_NAME = re.compile(r"([0-9a-f]{64})\.tar\.gz")
 
 
 class Readable(Protocol):
@@ -42,7 +42,7 @@ class Archives:
     def __init__(self, folder: Path, objects: Objects | None) -> None:
         self.folder, self._objects = folder, objects
 
-    def make(self, files: Iterable[tuple[str, bytes]]) -> str:
+    def build(self, files: Iterable[tuple[str, bytes]]) -> str:
         """Given files with their names, in order, put them into an archive; return its name.
 
         The same files always give the same name, which is the digest of the archive before it is compressed.
@@ -50,7 +50,7 @@ class Archives:
         self.folder.mkdir(parents=True, exist_ok=True)
         with tempfile.NamedTemporaryFile(dir=self.folder, prefix=NEW, delete=False) as file:
             packed = gzip.GzipFile(filename="", fileobj=file, mode="wb", compresslevel=COMPRESSION, mtime=0)
-            digested = _Digested(packed)
+            digested = _HashingWriter(packed)
             with packed, tarfile.TarFile(fileobj=digested, mode="w", format=tarfile.PAX_FORMAT) as archive:  # type: ignore[arg-type]  # it writes, and nothing else
                 for name, data in files:
                     entry = tarfile.TarInfo(name)
@@ -63,24 +63,26 @@ class Archives:
     def _path(self, release: str) -> Path:
         return self.folder / f"{release}.tar.gz"
 
-    def in_folder(self, release: str) -> bool:
+    def is_cached(self, release: str) -> bool:
         """Return whether a release is in the folder."""
         return self._path(release).exists()
 
-    def keep(self, release: str, needed: Collection[str] = ()) -> None:
+    def upload(self, release: str, needed: Collection[str] = ()) -> None:
         """Put a release into the bucket, unless it is there; remove old ones, but none that is `needed`."""
-        if self._objects and self.in_folder(release) and not self._objects.sizes(release):
-            self._objects.arrange()
+        if self._objects and self.is_cached(release) and not self._objects.list_sizes(release):
+            self._objects.ensure_bucket()
             with self._path(release).open("rb") as file:
                 self._objects.write(f"{release}.tar.gz", file)
         if self._objects:
-            written_at = self._objects.written_at()
-            archives = sorted(filter(OURS.fullmatch, written_at), key=lambda name: written_at[name], reverse=True)
-            for name in archives[KEPT_FOR_ALL:]:
+            written_at = self._objects.list_modified_times()
+            archives = sorted(
+                filter(ARCHIVE_NAME.fullmatch, written_at), key=lambda name: written_at[name], reverse=True
+            )
+            for name in archives[RETAINED_IN_BUCKET:]:
                 if name.partition(".")[0] not in (release, *needed):
                     self._objects.remove(name)
         old = sorted(self.folder.glob("*.tar.gz"), key=lambda path: path.stat().st_mtime, reverse=True)
-        for path in old[KEPT:]:
+        for path in old[RETAINED:]:
             path.unlink(missing_ok=True)
         for path in self.folder.glob(f"{NEW}*"):  # of a run that was killed
             if path.stat().st_mtime < time.time() - NEW_S:
@@ -88,27 +90,27 @@ class Archives:
 
     def open(self, release: str) -> IO[bytes] | None:
         """Return a release's archive, or None if neither the folder nor the bucket can give it now."""
-        if not self.in_folder(release) and self._objects:
+        if not self.is_cached(release) and self._objects:
             try:
-                with self._objects.reading(f"{release}.tar.gz") as content:
-                    self.take(release, content)
+                with self._objects.open_object(f"{release}.tar.gz") as content:
+                    self.cache_archive(release, content)
             except ThemsError:
                 return None
-        return self._path(release).open("rb") if self.in_folder(release) else None
+        return self._path(release).open("rb") if self.is_cached(release) else None
 
-    def parts(self, release: str) -> dict[str, dict[str, bytes]]:
+    def read_components(self, release: str) -> dict[str, dict[str, bytes]]:
         """Return the files of a release by the key of their part, {} if its archive is not at hand."""
         found = dict[str, dict[str, bytes]]()
         archive = self.open(release) if release else None
         if archive:
             with archive, tarfile.open(fileobj=archive) as files:
                 for entry in files:
-                    key, name = _part_of(entry.name)
+                    key, name = _split_component_path(entry.name)
                     if file := files.extractfile(entry):
                         found.setdefault(key, {})[name] = file.read()
         return found
 
-    def take(self, release: str, content: Readable) -> IO[bytes]:
+    def cache_archive(self, release: str, content: Readable) -> IO[bytes]:
         """Keep what is read from a release's archive in the folder, and return it, opened."""
         self.folder.mkdir(parents=True, exist_ok=True)
         with tempfile.NamedTemporaryFile(dir=self.folder, prefix=NEW, delete=False) as file:
@@ -118,9 +120,9 @@ class Archives:
         return self._path(release).open("rb")
 
 
-def _part_of(path: str) -> tuple[str, str]:
+def _split_component_path(path: str) -> tuple[str, str]:
     """Given a file of a release, return the key of its part, and its name there."""
-    if match := PART.match(path):
+    if match := COMPONENT_PATH.match(path):
         return match[1], path[match.end() :]
     if match := TRANSLATION.match(path):
         return (f"languages/{match[1]}{match[3]}" if match[1] else "languages/wordpress"), match[2]
@@ -128,7 +130,7 @@ def _part_of(path: str) -> tuple[str, str]:
     return "thems-jobs" if ours else "wordpress", path
 
 
-class _Digested:
+class _HashingWriter:
     """Passes on what is written, and has the digest of all of it."""
 
     def __init__(self, target: gzip.GzipFile) -> None:

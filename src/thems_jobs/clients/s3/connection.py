@@ -11,13 +11,13 @@ import urllib3
 from minio import Minio
 from minio.error import MinioException
 
-from thems_jobs.core.platform import Store
+from thems_jobs.core.schema.platform import Store
 from thems_jobs.errors import SHAPE_ERRORS, Transient, Unreachable
 from thems_jobs.tls import create_context
 
-ANSWERS_S = 1.0  # a machine in the same network accepts a connection in milliseconds, a missing one never
+PROBE_TIMEOUT_S = 1.0  # a machine in the same network accepts a connection in milliseconds, a missing one never
 TIMEOUT_S = 30.0  # a store that has just lost its leading machine answers after 20 s
-AT_ONCE = 32  # addresses that are tried together
+CONCURRENCY = 32  # addresses that are tried together
 REGION = "us-east-1"  # what S3 servers that have no regions call theirs
 FAILURES = (MinioException, urllib3.exceptions.HTTPError, OSError, *SHAPE_ERRORS)  # minio parses responses unchecked
 
@@ -37,17 +37,17 @@ def connect(store: Store, endpoint: str, at_once: int = 1) -> Minio:
     return Minio(url.netloc, store.user, secret, secure=url.scheme == "https", region=REGION, http_client=web)
 
 
-def answering(endpoints: Sequence[str]) -> str:
+def find_reachable_endpoint(endpoints: Sequence[str]) -> str:
     """Given the URLs of one store, return the first that accepts a connection. Raise Unreachable if none does."""
 
     def answers(endpoint: str) -> bool:
         url = urlsplit(endpoint)
         port = url.port or (443 if url.scheme == "https" else 80)
-        with suppress(OSError), socket.create_connection((url.hostname, port), ANSWERS_S):
+        with suppress(OSError), socket.create_connection((url.hostname, port), PROBE_TIMEOUT_S):
             return True
         return False
 
-    with ThreadPoolExecutor(AT_ONCE) as pool:
+    with ThreadPoolExecutor(CONCURRENCY) as pool:
         found = [endpoint for endpoint, there in zip(endpoints, pool.map(answers, endpoints), strict=True) if there]
     if not found:
         raise Unreachable("the object store", f"nothing answers at {', '.join(endpoints[:3])}.")
@@ -55,7 +55,7 @@ def answering(endpoints: Sequence[str]) -> str:
 
 
 @contextmanager
-def in_our_words(subject: str, doing: str) -> Iterator[None]:
+def translate_s3_errors(subject: str, doing: str) -> Iterator[None]:
     """Raise Transient for whatever the store refuses or does not answer in this block."""
     try:
         yield

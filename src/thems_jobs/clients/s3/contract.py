@@ -17,9 +17,9 @@ from minio.error import S3Error
 from minio.retention import Retention
 from minio.versioningconfig import VersioningConfig
 
-from thems_jobs.clients.s3.buckets import forgetting, readable
+from thems_jobs.clients.s3.buckets import public_read_policy, version_expiry_rule
 from thems_jobs.clients.s3.connection import FAILURES, connect
-from thems_jobs.core.platform import Store
+from thems_jobs.core.schema.platform import Store
 from thems_jobs.tls import create_context
 
 NAME = "Größe 1+1 & 50%.jpg"  # names come from people
@@ -29,7 +29,7 @@ LOCKED_S = 4
 
 
 @dataclass(frozen=True)
-class Place:
+class TestLocation:
     """Where promises are tried: a bucket, and what the names of our objects there begin with."""
 
     s3: Minio
@@ -50,7 +50,7 @@ class Place:
         finally:
             answer.close()
 
-    def status(self, method: str, path: str, **headers: str) -> int:
+    def fetch_anonymous_status(self, method: str, path: str, **headers: str) -> int:
         """Return how the endpoint answers without our key."""
         web = urllib3.PoolManager(timeout=10, retries=False, ssl_context=self.tls)
         url = path if "://" in path else f"{self.url}/{self.bucket}/{path}"
@@ -58,46 +58,46 @@ class Place:
 
 
 @dataclass(frozen=True)
-class Promise:
+class ConformanceCheck:
     """One thing that we rely on. `kept` returns what was seen instead, or ""; any error of the client counts, too."""
 
     name: str
     needed_for: str
-    kept: Callable[[Place], str]
+    kept: Callable[[TestLocation], str]
 
 
-def _reads(place: Place) -> str:
+def _reads(place: TestLocation) -> str:
     place.put(NAME)
     return "" if place.get(NAME) == TEXT else "other bytes came back"
 
 
-def _lists(place: Place) -> str:
+def _lists(place: TestLocation) -> str:
     for name in ("list/a", "list/b/c"):
         place.put(name)
     seen = [found.object_name for found in place.s3.list_objects(place.bucket, f"{place.prefix}list/", recursive=True)]
     return "" if seen == [f"{place.prefix}list/a", f"{place.prefix}list/b/c"] else f"it lists {seen}"
 
 
-def _one_writer_wins(place: Place) -> str:
+def _one_writer_wins(place: TestLocation) -> str:
     url = place.s3.presigned_put_object(place.bucket, f"{place.prefix}once", timedelta(minutes=1))
-    first, second = (place.status("PUT", url, **{"If-None-Match": "*"}) for _ in range(2))
+    first, second = (place.fetch_anonymous_status("PUT", url, **{"If-None-Match": "*"}) for _ in range(2))
     return "" if (first, second) == (200, 412) else f"two writers of one name were answered {first} and {second}"
 
 
-def _refuses_strangers(place: Place) -> str:
+def _denies_anonymous(place: TestLocation) -> str:
     place.put("private")
     paths = {"GET": f"{place.prefix}private", "PUT": f"{place.prefix}mine", "DELETE": f"{place.prefix}private"}
-    open_to = [method for method, path in paths.items() if place.status(method, path) not in (401, 403)]
+    open_to = [method for method, path in paths.items() if place.fetch_anonymous_status(method, path) not in (401, 403)]
     return f"without a key, {' and '.join(open_to)} are allowed" if open_to else ""
 
 
-def _takes_parts(place: Place) -> str:
+def _accepts_multipart(place: TestLocation) -> str:
     place.s3.put_object(place.bucket, f"{place.prefix}parts", io.BytesIO(bytes(PARTS)), -1, part_size=PART)
     size = place.s3.stat_object(place.bucket, f"{place.prefix}parts").size
     return "" if size == PARTS else f"{PARTS} bytes were written, {size} are there"
 
 
-def _keeps_versions(place: Place) -> str:
+def _keeps_versions(place: TestLocation) -> str:
     place.s3.set_bucket_versioning(place.bucket, VersioningConfig(ENABLED))
     first = place.put("logo", b"the shop's")
     place.put("logo", b"a thief's")
@@ -107,7 +107,7 @@ def _keeps_versions(place: Place) -> str:
     return "" if there and place.get("logo", first) == b"the shop's" else "what was replaced and deleted is gone"
 
 
-def _locks(place: Place) -> str:
+def _locks(place: TestLocation) -> str:
     until = datetime.now(UTC) + timedelta(seconds=LOCKED_S)
     name = f"{place.prefix}locked"
     put = place.s3.put_object(
@@ -121,66 +121,75 @@ def _locks(place: Place) -> str:
     return ""
 
 
-def _public(place: Place) -> str:
+def _public(place: TestLocation) -> str:
     place.put("open.jpg")
-    place.s3.set_bucket_policy(place.bucket, json.dumps(readable(place.bucket)))
-    seen = [place.status(method, path) for method, path in (("GET", "open.jpg"), ("GET", ""), ("DELETE", "open.jpg"))]
+    place.s3.set_bucket_policy(place.bucket, json.dumps(public_read_policy(place.bucket)))
+    seen = [
+        place.fetch_anonymous_status(method, path)
+        for method, path in (("GET", "open.jpg"), ("GET", ""), ("DELETE", "open.jpg"))
+    ]
     return "" if seen[0] == 200 and {*seen[1:]} <= {401, 403} else f"reading, listing and deleting are answered {seen}"
 
 
-def _expires(place: Place) -> str:
+def _expires(place: TestLocation) -> str:
     url = place.s3.presigned_get_object(place.bucket, f"{place.prefix}{NAME}", timedelta(seconds=1))
     time.sleep(2.5)
-    return "" if place.status("GET", url) in (400, 401, 403) else "an address is good for longer than it says"
+    return (
+        ""
+        if place.fetch_anonymous_status("GET", url) in (400, 401, 403)
+        else "an address is good for longer than it says"
+    )
 
 
-def _forgets(place: Place) -> str:
-    place.s3.set_bucket_lifecycle(place.bucket, forgetting(7))
+def _keeps_lifecycle_rule(place: TestLocation) -> str:
+    place.s3.set_bucket_lifecycle(place.bucket, version_expiry_rule(7))
     return "" if place.s3.get_bucket_lifecycle(place.bucket) else "it forgets the rule"
 
 
-QUICK = (
-    Promise("objects come back as they were", "everything", _reads),
-    Promise("objects are listed by the beginning of their names", "finding backups", _lists),
-    Promise(
+QUICK_CHECKS = (
+    ConformanceCheck("objects come back as they were", "everything", _reads),
+    ConformanceCheck("objects are listed by the beginning of their names", "finding backups", _lists),
+    ConformanceCheck(
         "of two writers of one name, the second is refused", "uploads on two web machines at once", _one_writer_wins
     ),
-    Promise("nobody reads or writes without a key", "everything but pictures", _refuses_strangers),
+    ConformanceCheck("nobody reads or writes without a key", "everything but pictures", _denies_anonymous),
 )
-ALL = (
-    *QUICK,
-    Promise("objects are written in parts, of any length", "backups", _takes_parts),
-    Promise("addresses that are signed for a while end", "files that a customer has bought", _expires),
-    Promise("a bucket can be read by everybody, and only read", "pictures (public)", _public),
-    Promise("what is replaced or deleted can be brought back", "buckets with old_versions_days", _keeps_versions),
-    Promise("old versions are removed by a rule", "buckets with old_versions_days", _forgets),
-    Promise("locked objects cannot be deleted", "buckets with locked_days", _locks),
+ALL_CHECKS = (
+    *QUICK_CHECKS,
+    ConformanceCheck("objects are written in parts, of any length", "backups", _accepts_multipart),
+    ConformanceCheck("addresses that are signed for a while end", "files that a customer has bought", _expires),
+    ConformanceCheck("a bucket can be read by everybody, and only read", "pictures (public)", _public),
+    ConformanceCheck(
+        "what is replaced or deleted can be brought back", "buckets with old_versions_days", _keeps_versions
+    ),
+    ConformanceCheck("old versions are removed by a rule", "buckets with old_versions_days", _keeps_lifecycle_rule),
+    ConformanceCheck("locked objects cannot be deleted", "buckets with locked_days", _locks),
 )
 
 
-def examine(store: Store, endpoint: str, bucket: str = "") -> dict[Promise, str]:
+def run_checks(store: Store, endpoint: str, bucket: str = "") -> dict[ConformanceCheck, str]:
     """Try what we rely on; return by promise what was seen instead, or "" if it is kept.
 
     With a bucket, try only what takes no time, and leave nothing there. Without one, try all in buckets of our own.
     """
     s3, tls = connect(store, endpoint), create_context(store.ca_file)
     if bucket:
-        place = Place(s3, tls, endpoint, bucket, f"thems-doctor/{secrets.token_hex(4)}/")
+        place = TestLocation(s3, tls, endpoint, bucket, f"thems-doctor/{secrets.token_hex(4)}/")
         try:
-            return {promise: _seen(promise, place) for promise in QUICK}
+            return {promise: _run_check(promise, place) for promise in QUICK_CHECKS}
         finally:
             _empty(place)
-    found = dict[Promise, str]()
+    found = dict[ConformanceCheck, str]()
     with (
-        _bucket_of_ours(s3, tls, endpoint, locking=False) as plain,
-        _bucket_of_ours(s3, tls, endpoint, locking=True) as locking,
+        _temporary_bucket(s3, tls, endpoint, locking=False) as plain,
+        _temporary_bucket(s3, tls, endpoint, locking=True) as locking,
     ):
-        for promise in ALL:
-            found[promise] = _seen(promise, locking if promise.kept is _locks else plain)
+        for promise in ALL_CHECKS:
+            found[promise] = _run_check(promise, locking if promise.kept is _locks else plain)
     return found
 
 
-def _seen(promise: Promise, place: Place) -> str:
+def _run_check(promise: ConformanceCheck, place: TestLocation) -> str:
     try:
         return promise.kept(place)
     except FAILURES as error:
@@ -188,8 +197,8 @@ def _seen(promise: Promise, place: Place) -> str:
 
 
 @contextmanager
-def _bucket_of_ours(s3: Minio, tls: ssl.SSLContext, endpoint: str, locking: bool) -> Iterator[Place]:
-    place = Place(s3, tls, endpoint, f"thems-contract-{secrets.token_hex(4)}")
+def _temporary_bucket(s3: Minio, tls: ssl.SSLContext, endpoint: str, locking: bool) -> Iterator[TestLocation]:
+    place = TestLocation(s3, tls, endpoint, f"thems-contract-{secrets.token_hex(4)}")
     with suppress(*FAILURES):  # then each promise says what is wrong
         s3.make_bucket(place.bucket, object_lock=locking)
     try:
@@ -200,7 +209,7 @@ def _bucket_of_ours(s3: Minio, tls: ssl.SSLContext, endpoint: str, locking: bool
             s3.remove_bucket(place.bucket)
 
 
-def _empty(place: Place) -> None:
+def _empty(place: TestLocation) -> None:
     """Remove all our objects, with all their versions."""
     with suppress(*FAILURES):
         for found in list(place.s3.list_objects(place.bucket, place.prefix, recursive=True, include_version=True)):

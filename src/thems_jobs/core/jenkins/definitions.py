@@ -5,20 +5,20 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from thems_jobs.core.certificate import SOON_S
+from thems_jobs.core.certificate import EXPIRY_WARNING_S
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.jenkins import job_xml
-from thems_jobs.core.machines.gate_list import GateState
 from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step
-from thems_jobs.core.times import shown
+from thems_jobs.core.planners.gate_registry import GateState
+from thems_jobs.core.times import format_time
 
 # The end of the description of every job that we made: tells people where it is defined, and us that it is ours.
-MARK = re.compile(r"Defined in git: jobs/([a-z0-9-]+)\.yaml")
+MARKER = re.compile(r"Defined in git: jobs/([a-z0-9-]+)\.yaml")
 LIBRARIES = "org.jenkinsci.plugins.workflow.libs.FolderLibraries"
 MULTIBRANCH = "org.jenkinsci.plugins.workflow.multibranch.WorkflowMultiBranchProject"  # it creates its own jobs
 
 
-def mark(source: str) -> str:
+def format_marker(source: str) -> str:
     """Given the name of a definition's file, return the sentence that ends its job's description."""
     return f"Defined in git: jobs/{source}.yaml. Changes made here show up as drift in Jobs sync."
 
@@ -58,11 +58,11 @@ class LiveJobs:
     folder: bool  # whether the folder exists
     jobs: Mapping[str, str | Unknown] = field(default_factory=dict)
     folder_xml: str = ""  # its own config.xml; "" if it cannot be read
-    token_ends: Mapping[str, float] = field(default_factory=dict)  # of our user's API tokens, by name
+    token_expiries: Mapping[str, float] = field(default_factory=dict)  # of our user's API tokens, by name
 
 
 @dataclass(frozen=True)
-class Sync:
+class SyncPlan:
     """The plan, and a diff for each job that differs. `left` are enabled jobs that are no longer in git.
 
     `by_hand` has a sentence for each difference that only a person can correct. `off` are jobs that a person has
@@ -71,13 +71,13 @@ class Sync:
 
     plan: Plan
     differences: Mapping[str, str]
-    left: tuple[str, ...]
-    by_hand: tuple[str, ...] = ()
-    off: tuple[str, ...] = ()
-    ending: tuple[str, ...] = ()
+    orphans: tuple[str, ...]
+    manual_fixes: tuple[str, ...] = ()
+    disabled: tuple[str, ...] = ()
+    expiring_tokens: tuple[str, ...] = ()
 
 
-def plan_sync(definitions: Definitions, live: LiveJobs, disable_left: bool) -> Sync:
+def plan_sync(definitions: Definitions, live: LiveJobs, disable_left: bool) -> SyncPlan:
     """Given the definitions and the jobs in Jenkins, return the remaining work. A broken job stops no other."""
     steps, changes, differences, off = list[Step](), list[Change](), dict[str, str](), list[str]()
     refusals = [_broken(source, why) for source, why in sorted(definitions.broken.items())]
@@ -89,21 +89,21 @@ def plan_sync(definitions: Definitions, live: LiveJobs, disable_left: bool) -> S
     for job in definitions.jobs:
         found = live.jobs.get(job.name)
         if found is None:
-            steps.append(Step(Action.CREATE_JOB, job.name, behind, note=_fingerprint(*job_xml.meaning(job.xml))))
+            steps.append(Step(Action.CREATE_JOB, job.name, behind, note=_fingerprint(*job_xml.normalize(job.xml))))
             changes.append(Change("make", job.name, "", "it is missing"))
             continue
-        refusal, before = _reading(job, found)
+        refusal, before = _normalize_or_refuse(job, found)
         if refusal:
             refusals.append(refusal)
             continue
-        kept = as_switched(job, str(found))
+        kept = preserve_disabled(job, str(found))
         off += [job.name] if kept is not job else []
-        wanted = job_xml.meaning(kept.xml)
+        wanted = job_xml.normalize(kept.xml)
         if before != wanted:
-            differences[job.name] = job_xml.differences(before, wanted)
+            differences[job.name] = job_xml.format_diff(before, wanted)
             steps.append(Step(Action.UPDATE_JOB, job.name, note=_fingerprint(*before, "", *wanted)))
-            changes.append(Change("update", job.name, "", _in_words(differences[job.name])))
-    left = tuple(_left(definitions, live))
+            changes.append(Change("update", job.name, "", _describe_diff(differences[job.name])))
+    left = tuple(_find_orphans(definitions, live))
     if disable_left:
         steps += [Step(Action.DISABLE_JOB, name) for name in left]
         changes += [Change("disable", name, "", "it is no longer in git: disabled, not deleted") for name in left]
@@ -113,7 +113,7 @@ def plan_sync(definitions: Definitions, live: LiveJobs, disable_left: bool) -> S
         else [f"{name} is no longer in git, but still enabled; --disable-left disables it." for name in left]
     )
     by_hand = tuple[str, ...]()
-    if library := _other_library(definitions, live):
+    if library := _describe_library_drift(definitions, live):
         differences[root] = library
         by_hand = (f"{root} has a different shared library",)
         warnings.append(
@@ -122,30 +122,30 @@ def plan_sync(definitions: Definitions, live: LiveJobs, disable_left: bool) -> S
         )
     warnings += [
         f"{name} is in the folder, but neither in git nor marked as ours: it is left alone."
-        for name in _strangers(definitions, live)
+        for name in _find_unmanaged_jobs(definitions, live)
     ]
-    ending = tuple(ending_tokens(live.token_ends, live.at))
-    warnings += [*in_words_of_off(off), *ending]
+    ending = tuple(describe_expiring_tokens(live.token_expiries, live.at))
+    warnings += [*describe_disabled_jobs(off), *ending]
     plan = Plan(tuple(steps), tuple(refusals), tuple(changes), {}, tuple(warnings))
-    return Sync(plan, differences, left, by_hand, tuple(off), ending)
+    return SyncPlan(plan, differences, left, by_hand, tuple(off), ending)
 
 
-def ending_tokens(ends: Mapping[str, float], now: float) -> list[str]:
+def describe_expiring_tokens(ends: Mapping[str, float], now: float) -> list[str]:
     """Given when our user's API tokens end, return a sentence for each that does so within two weeks."""
     return [
-        f"The API token {name!r} in Jenkins ends on {shown(end, 'UTC').split()[0]}. If it is the one in "
+        f"The API token {name!r} in Jenkins ends on {format_time(end, 'UTC').split()[0]}. If it is the one in "
         "THEMS_JENKINS_TOKEN_FILE, put a new one there (user menu, Security, API Token); otherwise revoke it."
         for name, end in ends.items()
-        if now - 86400 < end < now + SOON_S
+        if now - 86400 < end < now + EXPIRY_WARNING_S
     ]
 
 
-def in_words_of_off(names: Sequence[str]) -> list[str]:
+def describe_disabled_jobs(names: Sequence[str]) -> list[str]:
     """Given jobs that a person has switched off, return a sentence for each."""
     return [f"{name} is switched off in Jenkins, and stays so." for name in names]
 
 
-def gate_states_of_jobs(refusals: Sequence[Refusal], looked: bool) -> list[GateState]:
+def list_job_gate_states(refusals: Sequence[Refusal], looked: bool) -> list[GateState]:
     """Given all refusals of a run, and whether Jenkins was read, return the gates for jobs, then any others."""
     closed = {
         ref: tuple(r for r in refusals if r.reference == ref) for ref in [*GATES, *(r.reference for r in refusals)]
@@ -156,35 +156,35 @@ def gate_states_of_jobs(refusals: Sequence[Refusal], looked: bool) -> list[GateS
     ]
 
 
-def as_switched(definition: Definition, found: str) -> Definition:
+def preserve_disabled(definition: Definition, found: str) -> Definition:
     """Given a definition and a job's config.xml in Jenkins, return it switched off if a person did that there."""
-    if job_xml.field(found, "disabled") != "true" or job_xml.field(definition.xml, "disabled") == "true":
+    if job_xml.get_field(found, "disabled") != "true" or job_xml.get_field(definition.xml, "disabled") == "true":
         return definition
     without = definition.xml.replace("<disabled>false</disabled>", "")
     return replace(definition, xml=re.sub(r"(</[^<>]+>\s*)$", r"<disabled>true</disabled>\1", without))
 
 
-def as_is(definition: Definition, found: str) -> bool:
+def is_in_sync(definition: Definition, found: str) -> bool:
     """True if a config.xml in Jenkins means the same as the definition."""
-    return job_xml.meaning(found) == job_xml.meaning(definition.xml)
+    return job_xml.normalize(found) == job_xml.normalize(definition.xml)
 
 
-def fingerprint_of(definition: Definition, found: str) -> str:
+def compute_fingerprint(definition: Definition, found: str) -> str:
     """Given a definition and the present config.xml, return the fingerprint in the note of the step that updates it."""
-    return _fingerprint(*job_xml.meaning(found), "", *job_xml.meaning(definition.xml))
+    return _fingerprint(*job_xml.normalize(found), "", *job_xml.normalize(definition.xml))
 
 
 def _fingerprint(*lines: str) -> str:
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()[:12]
 
 
-def _in_words(difference: str) -> str:
+def _describe_diff(difference: str) -> str:
     lines = difference.splitlines()[2:]
     more, less = sum(line.startswith("+") for line in lines), sum(line.startswith("-") for line in lines)
     return f"it differs: +{more} −{less} lines" if lines else "a secret in it differs"
 
 
-def _reading(job: Definition, found: str | Unknown) -> tuple[Refusal | None, tuple[str, ...]]:
+def _normalize_or_refuse(job: Definition, found: str | Unknown) -> tuple[Refusal | None, tuple[str, ...]]:
     """Given a job and its config.xml in Jenkins, return the latter's meaning, or why the two cannot be compared."""
     try:
         if isinstance(found, Unknown):
@@ -200,7 +200,7 @@ def _reading(job: Definition, found: str | Unknown) -> tuple[Refusal | None, tup
             "job-of-other-kind", job.name, f"it is a {theirs}", f"a {ours}",
             "Rename it in Jenkins, or delete it if nobody needs it: a job's kind cannot be changed.", job.name,
         ), ()  # fmt: skip
-    return None, job_xml.meaning(found)
+    return None, job_xml.normalize(found)
 
 
 def _broken(source: str, why: str) -> Refusal:
@@ -210,13 +210,13 @@ def _broken(source: str, why: str) -> Refusal:
     )  # fmt: skip
 
 
-def _marked(found: str | Unknown) -> tuple[bool, bool]:
+def _parse_marker(found: str | Unknown) -> tuple[bool, bool]:
     """Given a config.xml in Jenkins, return whether we made the job, and whether it is disabled."""
     if isinstance(found, Unknown):
         return False, False
     try:
-        marked = bool(MARK.search(job_xml.field(found, "description")))
-        return marked, job_xml.field(found, "disabled") == "true"
+        marked = bool(MARKER.search(job_xml.get_field(found, "description")))
+        return marked, job_xml.get_field(found, "disabled") == "true"
     except ValueError:
         return False, False
 
@@ -227,22 +227,25 @@ def _undefined(definitions: Definitions, live: LiveJobs) -> Iterator[str]:
     yield from sorted(live.jobs.keys() - defined)
 
 
-def _left(definitions: Definitions, live: LiveJobs) -> Iterator[str]:
+def _find_orphans(definitions: Definitions, live: LiveJobs) -> Iterator[str]:
     """Yield jobs that we made, that are no longer in git, and that are still enabled."""
-    yield from (name for name in _undefined(definitions, live) if _marked(live.jobs[name]) == (True, False))
+    yield from (name for name in _undefined(definitions, live) if _parse_marker(live.jobs[name]) == (True, False))
 
 
-def _other_library(definitions: Definitions, live: LiveJobs) -> str:
+def _describe_library_drift(definitions: Definitions, live: LiveJobs) -> str:
     """Return how the folder's shared library differs from the one in git, or "" if it does not or is hidden from us.
 
     We never write it: the folder's credentials would have to be sent back too, and Jenkins may have hidden them from
     us.
     """
-    wanted, found = job_xml.part(definitions.folder.xml, LIBRARIES), job_xml.part(live.folder_xml, LIBRARIES)
-    return job_xml.differences(found, wanted) if live.folder_xml else ""
+    wanted, found = (
+        job_xml.normalize_element(definitions.folder.xml, LIBRARIES),
+        job_xml.normalize_element(live.folder_xml, LIBRARIES),
+    )
+    return job_xml.format_diff(found, wanted) if live.folder_xml else ""
 
 
-def _strangers(definitions: Definitions, live: LiveJobs) -> Iterator[str]:
+def _find_unmanaged_jobs(definitions: Definitions, live: LiveJobs) -> Iterator[str]:
     for name in _undefined(definitions, live):
-        if not _marked(live.jobs[name])[0] and f"<{MULTIBRANCH}" not in str(live.jobs[name]):
+        if not _parse_marker(live.jobs[name])[0] and f"<{MULTIBRANCH}" not in str(live.jobs[name]):
             yield name

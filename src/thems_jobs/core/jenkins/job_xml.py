@@ -10,7 +10,7 @@ PIPELINE_TRIGGERS = "org.jenkinsci.plugins.workflow.job.properties.PipelineTrigg
 # Fields that Jenkins or its plugins add with these values, or drop, by the class or tag of their parent element.
 # Collected from files written by Jenkins 2.4xx to 2.5xx with git 5, workflow-job 1400 to 1571 and workflow-cps 3800 to
 # 4331. None means any value, a tuple any of its values. Any other difference is drift.
-OF_NO_MEANING: Mapping[str, Mapping[str, str | tuple[str, ...] | None]] = {
+IGNORED_FIELDS: Mapping[str, Mapping[str, str | tuple[str, ...] | None]] = {
     "flow-definition": {"actions": None, "keepDependencies": "false", "disabled": "false"},
     "org.jenkinsci.plugins.workflow.cps.CpsScmFlowDefinition": {"sandbox": None, "lightweight": "false"},
     "hudson.plugins.git.GitSCM": {
@@ -29,12 +29,14 @@ OF_NO_MEANING: Mapping[str, Mapping[str, str | tuple[str, ...] | None]] = {
         "removeLastBuild": "false",
     },
 }  # fmt: skip
-IN_ORDER = ("parameterDefinitions",)  # people see these children in their order; other children's order means nothing
+ORDERED_ELEMENTS = (
+    "parameterDefinitions",
+)  # people see these children in their order; other children's order means nothing
 SECRET_FIELD = re.compile(r"(<[\w.]*(?:token|password|passphrase|secret|apikey)\b[^>]*>)[^<]+", re.IGNORECASE)
 # Secrets as Jenkins encrypts them, and those in URLs.
 SECRET_TEXT = re.compile(r"\{A[A-Za-z0-9+/]{15,}={0,2}\}|(?<=://)[^/@\s<]+(?=@)")
 HIDDEN = "********"
-AROUND = 2  # lines of context around a difference
+DIFF_CONTEXT_LINES = 2  # lines of context around a difference
 
 _DECLARATION = re.compile(r"^\s*<\?xml[^>]*\?>")
 _CONTROL = re.compile(r"&#(?:x0*(?:[0-8bcef]|1[0-9a-f])|0*(?:[0-8]|1[124-9]|2\d|3[01]));", re.IGNORECASE)
@@ -54,24 +56,24 @@ def read_xml(text: str) -> Xml.Element:
         raise ValueError(f"it is not XML ({error})") from error
 
 
-def meaning(text: str) -> tuple[str, ...]:
+def normalize(text: str) -> tuple[str, ...]:
     """Given a config.xml, return its lines in a form that is the same for all files with the same meaning."""
     return tuple(_lines(read_xml(text), 0))
 
 
-def differences(live: tuple[str, ...], wanted: tuple[str, ...]) -> str:
+def format_diff(live: tuple[str, ...], wanted: tuple[str, ...]) -> str:
     """Given two meanings, return the change as a unified diff with all secrets hidden."""
-    before, after = ([_hidden(line) for line in lines] for lines in (live, wanted))
-    shown = "\n".join(difflib.unified_diff(before, after, "in Jenkins", "in git", n=AROUND, lineterm=""))
+    before, after = ([_mask_secrets(line) for line in lines] for lines in (live, wanted))
+    shown = "\n".join(difflib.unified_diff(before, after, "in Jenkins", "in git", n=DIFF_CONTEXT_LINES, lineterm=""))
     return shown or ("" if live == wanted else "(a secret differs, which is not shown)")
 
 
-def field(text: str, name: str) -> str:
+def get_field(text: str, name: str) -> str:
     """Given a config.xml, return the text of a field of its root element, or "" if there is none."""
     return read_xml(text).findtext(name, "").strip()
 
 
-def part(text: str, tag: str) -> tuple[str, ...]:
+def normalize_element(text: str, tag: str) -> tuple[str, ...]:
     """Given a config.xml, return the meaning of the first element with this tag, or () if there is none."""
     try:
         found = next(read_xml(text).iter(tag), None)
@@ -107,22 +109,22 @@ def _opening(element: Xml.Element) -> str:
 
 
 def _children(element: Xml.Element) -> list[Xml.Element]:
-    kept = [child for child in element if not _means_nothing(element, child)]
-    return kept if element.tag in IN_ORDER else sorted(kept, key=lambda child: child.tag)
+    kept = [child for child in element if not _is_ignored(element, child)]
+    return kept if element.tag in ORDERED_ELEMENTS else sorted(kept, key=lambda child: child.tag)
 
 
-def _means_nothing(parent: Xml.Element, child: Xml.Element) -> bool:
+def _is_ignored(parent: Xml.Element, child: Xml.Element) -> bool:
     """True for fields that Jenkins adds or drops by itself, and for empty fields, but not for empty objects."""
-    known = OF_NO_MEANING.get(parent.get("class", parent.tag), {})
+    known = IGNORED_FIELDS.get(parent.get("class", parent.tag), {})
     text, inner = (child.text or "").strip(), _children(child)
     if child.tag in known:
         values = known[child.tag]
         if values is None or (text in (values if isinstance(values, tuple) else (values,)) and not inner):
             return True
-    is_object = "." in child.tag or parent.tag in IN_ORDER or parent.tag == "a"  # <a> holds an array's entries
+    is_object = "." in child.tag or parent.tag in ORDERED_ELEMENTS or parent.tag == "a"  # <a> holds an array's entries
     return not text and not inner and not set(child.attrib) - {"plugin"} and not is_object
 
 
-def _hidden(line: str) -> str:
+def _mask_secrets(line: str) -> str:
     """Given a line, return it with any secrets hidden."""
     return SECRET_TEXT.sub(HIDDEN, SECRET_FIELD.sub(rf"\1{HIDDEN}", line))

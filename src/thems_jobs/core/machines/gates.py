@@ -3,38 +3,49 @@
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
-from thems_jobs.core.facts import Facts, Machine, Node, Stranger, Unknown
-from thems_jobs.core.machines.capacity import serves, storage_left_mib, storage_of
-from thems_jobs.core.machines.identity import by_tier, choose_vmids, cut_off_of, named, nameless, tier_of
+from thems_jobs.core.facts import Facts, Machine, Node, Unknown, UnmanagedVm
+from thems_jobs.core.machines.capacity import get_clone_storage, get_free_storage_mib, is_serving
+from thems_jobs.core.machines.identity import (
+    choose_vmids,
+    find_tier,
+    format_vm_name,
+    group_by_tier,
+    list_unreachable_vms,
+    unnamed_offline_vms,
+)
 from thems_jobs.core.plan import Action, Refusal, Step
-from thems_jobs.core.platform import Platform, Tier
 from thems_jobs.core.record import Lease
-from thems_jobs.core.rules import USED, Uses, listed_anywhere
-from thems_jobs.core.runs import turns
+from thems_jobs.core.rules import TRAFFIC_ACTIONS, TierUsages, list_all_backends
+from thems_jobs.core.runs import queue
+from thems_jobs.core.schema.platform import Platform, Tier
 
 DAY_S = 86400
 
 
-def closed(
-    platform: Platform, facts: Facts, uses: Uses, steps: Sequence[Step], replaced: Collection[str]
+def check_gates(
+    platform: Platform, facts: Facts, uses: TierUsages, steps: Sequence[Step], replaced: Collection[str]
 ) -> list[Refusal]:
     """Given a plan's steps, return the refusals of all gates that apply to every kind of machine.
 
     Steps that restore capacity pass all gates. A machine to be replaced that is out of reach may leave no steps; still
     say that it cannot be removed.
     """
-    hidden = [vm for vm in facts.cut_off if vm.name in replaced]
+    hidden = [vm for vm in facts.unreachable_vms if vm.name in replaced]
     if all(step.action is Action.RESTORE for step in steps):
-        return out_of_reach(hidden)
+        return refuse_unreachable_vms(hidden)
     made = [step.target for step in steps if step.action is Action.CLONE]
-    refusals = quorum(facts) + readable_record(platform, facts) + strangers(facts) + nodes(facts, steps)
-    refusals += out_of_reach(list(dict.fromkeys([*hidden, *_missed(platform, facts, uses, steps)])))
-    for name in sorted({tier_of(platform, machine) or "" for machine in made}):
-        refusals += template(name, platform.tiers[name], facts)
-    return refusals + storages(platform, facts, made)
+    refusals = (
+        check_quorum(facts) + check_record(platform, facts) + check_unmanaged_vms(facts) + check_nodes(facts, steps)
+    )
+    refusals += refuse_unreachable_vms(
+        list(dict.fromkeys([*hidden, *_find_blocking_vms(platform, facts, uses, steps)]))
+    )
+    for name in sorted({find_tier(platform, machine) or "" for machine in made}):
+        refusals += check_template(name, platform.tiers[name], facts)
+    return refusals + check_storages(platform, facts, made)
 
 
-def quorum(facts: Facts) -> list[Refusal]:
+def check_quorum(facts: Facts) -> list[Refusal]:
     """The Proxmox cluster must have quorum; without it, /etc/pve is read-only."""
     if facts.quorate:
         return []
@@ -46,7 +57,7 @@ def quorum(facts: Facts) -> list[Refusal]:
     ]  # fmt: skip
 
 
-def readable_record(platform: Platform, facts: Facts) -> list[Refusal]:
+def check_record(platform: Platform, facts: Facts) -> list[Refusal]:
     """The platform's record must exist and be ours."""
     if not isinstance(facts.record, Unknown):
         return []
@@ -59,7 +70,7 @@ def readable_record(platform: Platform, facts: Facts) -> list[Refusal]:
     ]  # fmt: skip
 
 
-def strangers(facts: Facts) -> list[Refusal]:
+def check_unmanaged_vms(facts: Facts) -> list[Refusal]:
     """No other VM may have an id in our ranges, a name like ours, or our pool and tag."""
     return [
         Refusal(
@@ -67,11 +78,11 @@ def strangers(facts: Facts) -> list[Refusal]:
             "only machines of this platform in its VMID ranges, names and pool",
             "It was left alone. Move it, rename it, or change the ranges in the platform file.",
         )
-        for stranger in facts.strangers
+        for stranger in facts.unmanaged_vms
     ]  # fmt: skip
 
 
-def template(name: str, tier: Tier, facts: Facts) -> list[Refusal]:
+def check_template(name: str, tier: Tier, facts: Facts) -> list[Refusal]:
     """A tier's template must exist and not be older than allowed."""
     found = facts.templates.get(name)
     build = f"thems-jobs template build {name}"
@@ -98,42 +109,47 @@ def _day(at: float) -> str:
     return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%d")
 
 
-def nodes(facts: Facts, steps: Sequence[Step]) -> list[Refusal]:
+def check_nodes(facts: Facts, steps: Sequence[Step]) -> list[Refusal]:
     """A machine can be changed only while its node is online. Other machines on an offline node stop nothing."""
     touched = {step.target for step in steps if step.action is not Action.RETIRE}
     there = [machine for machine in facts.machines.values() if machine.exists and machine.name in touched]
     away = [(machine, facts.nodes.get(machine.node) or Node(machine.node, False)) for machine in there]
     return [
-        offline(machine.name, f"node {node.name} {node.trouble}", runs=machine.running)
+        refuse_offline(machine.name, f"node {node.name} {node.problem}", runs=machine.running)
         for machine, node in away
         if not node.online
     ]
 
 
-def _missed(platform: Platform, facts: Facts, uses: Uses, steps: Sequence[Step]) -> list[Stranger]:
+def _find_blocking_vms(platform: Platform, facts: Facts, uses: TierUsages, steps: Sequence[Step]) -> list[UnmanagedVm]:
     """Given a plan's steps, return the VMs on offline nodes that rule these steps out.
 
     In a tier that must be complete, that is every such VM: it may be a member, or have data that no other has. In other
     tiers, it is one whose name is unknown, if machines are to be created: it would come back with a name and an
     address. And it is one that runs and distributes traffic: its list could not be changed with the others'.
     """
-    steps_of = by_tier(platform, steps)
+    steps_of = group_by_tier(platform, steps)
     made = {tier for tier, mine in steps_of.items() if any(step.action is Action.CLONE for step in mine)}
     linked = [{name, use.front} - {""} for name, use in uses.items() if use.needs_all]
     whole = {name for tiers in linked if tiers & steps_of.keys() for name in tiers}
-    missed = [vm for tier in sorted(whole) for vm in cut_off_of(platform, facts, tier)]
-    fronts = {uses[tier].front for tier, mine in steps_of.items() if any(step.action in USED for step in mine)} - {""}
-    missed += [vm for tier in sorted(fronts - whole) for vm in cut_off_of(platform, facts, tier) if vm.runs]
-    listed = listed_anywhere(uses)
-    return missed + [vm for tier in sorted(made - whole) for vm in nameless(platform, facts, tier, listed)]
+    missed = [vm for tier in sorted(whole) for vm in list_unreachable_vms(platform, facts, tier)]
+    fronts = {
+        uses[tier].front for tier, mine in steps_of.items() if any(step.action in TRAFFIC_ACTIONS for step in mine)
+    } - {""}
+    missed += [vm for tier in sorted(fronts - whole) for vm in list_unreachable_vms(platform, facts, tier) if vm.runs]
+    listed = list_all_backends(uses)
+    return missed + [vm for tier in sorted(made - whole) for vm in unnamed_offline_vms(platform, facts, tier, listed)]
 
 
-def out_of_reach(vms: Sequence[Stranger]) -> list[Refusal]:
+def refuse_unreachable_vms(vms: Sequence[UnmanagedVm]) -> list[Refusal]:
     """Given VMs on nodes that do not answer, return a refusal for each."""
-    return [offline(named(vm), f"{vm.why}, but the machine runs" if vm.runs else vm.why, runs=vm.runs) for vm in vms]
+    return [
+        refuse_offline(format_vm_name(vm), f"{vm.why}, but the machine runs" if vm.runs else vm.why, runs=vm.runs)
+        for vm in vms
+    ]
 
 
-def offline(subject: str, why: str, *, runs: bool = False) -> Refusal:
+def refuse_offline(subject: str, why: str, *, runs: bool = False) -> Refusal:
     """Given what cannot be reached because of its node, and whether it runs all the same, return the refusal."""
     remedy = "Bring the node back (or remove the machine by hand if it will not come back), then run this again."
     if runs:
@@ -141,35 +157,35 @@ def offline(subject: str, why: str, *, runs: bool = False) -> Refusal:
     return Refusal("node-offline", subject, why, "its node online", remedy)
 
 
-def unwell(node: Node) -> Refusal:
+def refuse_unhealthy_node(node: Node) -> Refusal:
     """Given a node that is not there, or only half, return the refusal."""
-    if node.half is None:
-        return offline(f"node {node.name}", "it is offline")
+    if node.degradation is None:
+        return refuse_offline(f"node {node.name}", "it is offline")
     remedy = f"Its machines may be serving: leave them alone. On {node.name}: pvesm status, pvecm status."
-    return Refusal("node-offline", f"node {node.name}", f"it {node.half}", "a node that is well", remedy)
+    return Refusal("node-offline", f"node {node.name}", f"it {node.degradation}", "a node that is well", remedy)
 
 
-def elsewhere(platform: Platform, facts: Facts, steps: Sequence[Step]) -> list[str]:
+def describe_storage_mismatches(platform: Platform, facts: Facts, steps: Sequence[Step]) -> list[str]:
     """Given a plan's steps, return a sentence for each tier whose new machines go to another storage than declared."""
-    made = {tier_of(platform, step.target) or "" for step in steps if step.action is Action.CLONE}
+    made = {find_tier(platform, step.target) or "" for step in steps if step.action is Action.CLONE}
     return [
         f"New {name} machines go to storage {used}, where their template is. The platform file names {wanted}: "
         f"thems-jobs template build {name}"
         for name in sorted(made)
-        if (used := storage_of(platform, facts, name)) != (wanted := platform.tiers[name].template.storage)
+        if (used := get_clone_storage(platform, facts, name)) != (wanted := platform.tiers[name].template.storage)
     ]
 
 
-def storages(platform: Platform, facts: Facts, made: Sequence[str]) -> list[Refusal]:
+def check_storages(platform: Platform, facts: Facts, made: Sequence[str]) -> list[Refusal]:
     """Each template's storage must have room for all new disks at their full size."""
     wanted: dict[str, list[Tier]] = {}
     for machine in made:
-        name = tier_of(platform, machine) or ""
-        wanted.setdefault(storage_of(platform, facts, name), []).append(platform.tiers[name])
+        name = find_tier(platform, machine) or ""
+        wanted.setdefault(get_clone_storage(platform, facts, name), []).append(platform.tiers[name])
     refusals = []
     for name, tiers in wanted.items():
         needed_mib = sum(tier.disk_gib for tier in tiers) * 1024
-        free_mib = storage_left_mib(facts.storages, name) or 0  # 0: no node has access to it
+        free_mib = get_free_storage_mib(facts.storages, name) or 0  # 0: no node has access to it
         if free_mib < needed_mib:
             refusals.append(
                 Refusal(
@@ -181,11 +197,11 @@ def storages(platform: Platform, facts: Facts, made: Sequence[str]) -> list[Refu
     return refusals
 
 
-def identifiers(platform: Platform, facts: Facts, names: Sequence[str]) -> list[Refusal]:
+def check_free_vmids(platform: Platform, facts: Facts, names: Sequence[str]) -> list[Refusal]:
     """The tier's id range must have a free id for every new machine."""
     refusals = []
-    for name in sorted({tier_of(platform, machine) or "" for machine in names}):
-        count = sum(tier_of(platform, machine) == name for machine in names)
+    for name in sorted({find_tier(platform, machine) or "" for machine in names}):
+        count = sum(find_tier(platform, machine) == name for machine in names)
         free = len(choose_vmids(platform.tiers[name], facts.taken_vmids, count))
         if free < count:
             refusals.append(
@@ -197,7 +213,7 @@ def identifiers(platform: Platform, facts: Facts, names: Sequence[str]) -> list[
     return refusals
 
 
-def free_addresses(platform: Platform, name: str, wanted: int, free: int) -> list[Refusal]:
+def check_free_addresses(platform: Platform, name: str, wanted: int, free: int) -> list[Refusal]:
     """The tier's address range must have a free address for every new machine."""
     if free >= wanted:
         return []
@@ -209,7 +225,7 @@ def free_addresses(platform: Platform, name: str, wanted: int, free: int) -> lis
     ]  # fmt: skip
 
 
-def size(name: str, tier: Tier, target: int) -> list[Refusal]:
+def check_tier_size(name: str, tier: Tier, target: int) -> list[Refusal]:
     """A tier's target must be within its limits; old claims may exceed those of a platform file changed since."""
     if target <= tier.maximum:
         return []
@@ -221,21 +237,21 @@ def size(name: str, tier: Tier, target: int) -> list[Refusal]:
     ]  # fmt: skip
 
 
-def survivors(name: str, tier: Tier, staying: Sequence[Machine], target: int) -> list[Refusal]:
+def check_tier_minimum(name: str, tier: Tier, staying: Sequence[Machine], target: int) -> list[Refusal]:
     """Machines may leave only if at least the minimum remains once those that stay are serving."""
     if max(len(staying), target) >= tier.minimum:
         return []
     return [
         Refusal(
-            "below-minimum", f"tier {name}", f"{sum(serves(m) for m in staying)} would still serve",
+            "below-minimum", f"tier {name}", f"{sum(is_serving(m) for m in staying)} would still serve",
             f"at least {tier.minimum}", "Ask for more machines.",
         )
     ]  # fmt: skip
 
 
-def lease(held: Lease, now: float, zone: str) -> Refusal:
+def refuse_held_lease(held: Lease, now: float, zone: str) -> Refusal:
     """Given a lease that another run holds, return the refusal that names it."""
     return Refusal(
-        "lease-held", "platform", f"held by {held.holder} ({turns.in_words(held, zone)})", "no other run",
+        "lease-held", "platform", f"held by {held.holder} ({queue.describe_lease(held, zone)})", "no other run",
         f"Wait for it to end, then run this again. If it died, others can start in {max(0.0, held.until - now):.0f} s.",
     )  # fmt: skip

@@ -9,11 +9,11 @@ import json
 from collections.abc import Collection, Iterable
 from dataclasses import asdict
 
-from thems_jobs.core.facts import ImageStamp, Making, Promotion, Storage, TemplateImage
-from thems_jobs.core.platform import Platform, Tier, addresses_of, vmids_of
+from thems_jobs.core.facts import ImageStamp, Promotion, Storage, TemplateImage, TemplateStage
+from thems_jobs.core.schema.platform import Platform, Tier, get_vmid_range, list_addresses
 
 COPIES = 2  # of each template, including the first
-FRESH_SHARE = 0.5  # share of a template's allowed age after which `template build` builds a new one
+REBUILD_AGE_RATIO = 0.5  # share of a template's allowed age after which `template build` builds a new one
 DAY_S = 86400.0
 
 
@@ -31,7 +31,7 @@ def read_image_stamp(description: str) -> ImageStamp | None:
         data = json.loads(brace + rest)["image"]
         return ImageStamp(
             platform=str(data["platform"]), template=str(data["template"]), vmid=int(data["vmid"]),
-            tier=str(data["tier"]), making=Making(data["making"]), roles=str(data["roles"]),
+            tier=str(data["tier"]), making=TemplateStage(data["making"]), roles=str(data["roles"]),
             built_at=float(data["built_at"]), source=str(data.get("source", "")),
             promotion=Promotion(data.get("trial", "")),
         )  # fmt: skip
@@ -48,29 +48,29 @@ def is_image(platform: Platform, vmid: int, pool: str, description: str) -> bool
     return (stamp.platform, stamp.template, stamp.vmid) == (platform.name, name, vmid)
 
 
-def image_vmids(tier: Tier) -> list[int]:
+def list_image_vmids(tier: Tier) -> list[int]:
     """Given a tier, return the ids that its templates may have, in order of preference."""
-    return [tier.template.vmid, *reversed(vmids_of(tier))]
+    return [tier.template.vmid, *reversed(get_vmid_range(tier))]
 
 
 def choose_image_vmid(tier: Tier, taken: Collection[int]) -> int | None:
     """Given the ids in use, return the one for the next template, or None if there is none left."""
-    return next((vmid for vmid in image_vmids(tier) if vmid not in taken), None)
+    return next((vmid for vmid in list_image_vmids(tier) if vmid not in taken), None)
 
 
-def build_address(tier: Tier) -> str:
+def get_build_address(tier: Tier) -> str:
     """Given a tier, return the address for building its templates: the last one, which machines get last."""
-    return addresses_of(tier.network)[-1]
+    return list_addresses(tier.network)[-1]
 
 
-def copy_name(tier: Tier) -> str:
+def format_copy_name(tier: Tier) -> str:
     """Given a tier, return the name of its template's copy while that is being made."""
     return f"{tier.template.name}-copy"
 
 
-def fresh_since(tier: Tier, now: float) -> float:
+def compute_fresh_since(tier: Tier, now: float) -> float:
     """Given the time, return the earliest build time at which a template is still fresh enough."""
-    return now - tier.template.max_age_days * DAY_S * FRESH_SHARE
+    return now - tier.template.max_age_days * DAY_S * REBUILD_AGE_RATIO
 
 
 def is_of_image(made: ImageStamp | TemplateImage, tier: Tier) -> bool:
@@ -78,14 +78,16 @@ def is_of_image(made: ImageStamp | TemplateImage, tier: Tier) -> bool:
     return made.source in ("", tier.template.image)
 
 
-def current(templates: Collection[TemplateImage], tier: Tier, roles: str, since: float) -> list[TemplateImage]:
+def select_current_templates(
+    templates: Collection[TemplateImage], tier: Tier, roles: str, since: float
+) -> list[TemplateImage]:
     """Given a template and its copies, return those with the current image, configuration and storage, built after
     `since`."""
     there = [t for t in templates if t.storage in ("", tier.template.storage)]
     return [t for t in there if t.roles == roles and t.built_at >= since and is_of_image(t, tier)]
 
 
-def newest_builds(built_at: Iterable[float], count: int) -> list[float]:
+def select_newest_builds(built_at: Iterable[float], count: int) -> list[float]:
     """Given build times, return the `count` latest distinct ones. A template and its copies share one."""
     return sorted({*built_at}, reverse=True)[:count]
 
@@ -95,18 +97,18 @@ def is_shared(tier: Tier, storages: Iterable[Storage]) -> bool:
     return any(storage.shared for storage in storages if storage.name == tier.template.storage)
 
 
-def of_no_use(stamp: ImageStamp, tier: Tier, roles: str, since: float) -> bool:
+def needs_rebuild(stamp: ImageStamp, tier: Tier, roles: str, since: float) -> bool:
     """Given the stamp of an unfinished template that no run is working on, return True if it must be rebuilt.
 
     If sealing was interrupted, nobody can tell how far it got; and a sealed template can no longer be changed. One that
     was begun for an OS upgrade has the upgrades of that day, which may be why it is unfinished.
     """
     outdated = stamp.roles != roles or stamp.built_at < since
-    unfinishable = stamp.making is Making.SEALING or (stamp.making is Making.SEALED and outdated)
+    unfinishable = stamp.making is TemplateStage.SEALING or (stamp.making is TemplateStage.SEALED and outdated)
     older_packages = stamp.promotion is Promotion.PENDING and stamp.built_at < since
     return unfinishable or older_packages or not is_of_image(stamp, tier)
 
 
-def keepers(tier: Tier) -> int:
+def templates_to_keep(tier: Tier) -> int:
     """Given a tier, return how many existing builds to keep, leaving one place for a new build."""
     return tier.template.keep_templates - 1

@@ -6,7 +6,9 @@ from dataclasses import dataclass, field
 
 from thems_jobs.core.facts import Unknown
 
-SILENT_S = 2 * 86400.0  # machines ask their archive twice a day; after this time, the list of upgrades is out of date
+STALE_INDEX_S = (
+    2 * 86400.0
+)  # machines ask their archive twice a day; after this time, the list of upgrades is out of date
 
 
 @dataclass(frozen=True)
@@ -43,7 +45,7 @@ class Packages:
 
 
 @dataclass(frozen=True)
-class TemplateList:
+class TemplatePackages:
     """The packages of a template, by name. `text` is what an upgrade needs: their addresses and checksums, too.
 
     `build` names the template, if the list was offered to its tier's machines.
@@ -56,7 +58,7 @@ class TemplateList:
 
 
 @dataclass(frozen=True)
-class Upgraded:
+class UpgradeResult:
     """The result of an upgrade, or of undoing one. `changed`: versions before and after, by package; "" for none.
 
     `lost` are old versions that the archive no longer has, so they cannot be restored. `set_aside` are configuration
@@ -70,7 +72,7 @@ class Upgraded:
     restart: bool = False
 
 
-def differences(template: TemplateList, machine: Packages) -> dict[str, tuple[str, str]]:
+def diff_packages(template: TemplatePackages, machine: Packages) -> dict[str, tuple[str, str]]:
     """Return, for each package that differs, the template's version and the machine's ("" for none).
 
     Packages that only the machine has do not count, such as a tool that somebody installed, or the previous kernel.
@@ -82,9 +84,9 @@ def differences(template: TemplateList, machine: Packages) -> dict[str, tuple[st
     }
 
 
-def security_updates(machines: Iterable[Packages | Unknown], now: float) -> dict[str, float] | Unknown:
+def find_security_updates(machines: Iterable[Packages | Unknown], now: float) -> dict[str, float] | Unknown:
     """Given a tier's machines, return by package the security updates pending on any of them, and since when."""
-    answered = [m for m in machines if isinstance(m, Packages) and m.refreshed_at > now - SILENT_S]
+    answered = [m for m in machines if isinstance(m, Packages) and m.refreshed_at > now - STALE_INDEX_S]
     if not answered:
         return Unknown("no machine has reached its archive for two days")
     found: dict[str, float] = {}

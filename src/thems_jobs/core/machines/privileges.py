@@ -6,7 +6,7 @@ Names and paths are those of Proxmox VE 9, where VM.Monitor was replaced by VM.G
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from thems_jobs.core.platform import Platform
+from thems_jobs.core.schema.platform import Platform
 
 
 @dataclass(frozen=True)
@@ -18,7 +18,7 @@ class Grant:
     privileges: dict[str, str]
 
 
-LOOK = Grant(
+AUDIT = Grant(
     "ThemsLook",
     "the whole cluster",
     {
@@ -55,13 +55,13 @@ IMAGES = Grant(
     "ThemsImages", "the storages of the images", {"Datastore.Audit": "import the images that templates are built from"}
 )
 BRIDGES = Grant("ThemsBridges", "the bridges and vnets", {"SDN.Use": "attach machines to the bridge"})
-PLAIN = "localnetwork"  # the zone of plain bridges, which are not vnets of Proxmox's SDN
-ROLE = (LOOK, MACHINES, STORAGE, IMAGES, BRIDGES)
+LOCAL_ZONE = "localnetwork"  # the zone of plain bridges, which are not vnets of Proxmox's SDN
+ROLE = (AUDIT, MACHINES, STORAGE, IMAGES, BRIDGES)
 
 
-def granted_paths(platform: Platform) -> Iterator[tuple[str, Grant]]:
+def list_granted_paths(platform: Platform) -> Iterator[tuple[str, Grant]]:
     """Given a platform, return every access control path on which a role is needed, with that role."""
-    yield "/", LOOK
+    yield "/", AUDIT
     yield f"/pool/{platform.proxmox.pool}", MACHINES
     tiers = platform.tiers.values()
     storages = sorted({tier.template.storage for tier in tiers})
@@ -70,39 +70,45 @@ def granted_paths(platform: Platform) -> Iterator[tuple[str, Grant]]:
         yield f"/storage/{storage}", STORAGE
     for storage in sorted(images.difference(storages)):
         yield f"/storage/{storage}", IMAGES
-    for zone, bridge in sorted({(tier.network.zone or PLAIN, tier.network.bridge) for tier in tiers}):
+    for zone, bridge in sorted({(tier.network.zone or LOCAL_ZONE, tier.network.bridge) for tier in tiers}):
         yield f"/sdn/zones/{zone}/{bridge}", BRIDGES
 
 
-def commands(platform: Platform) -> list[str]:
+def build_setup_commands(platform: Platform) -> list[str]:
     """Given a platform, return the commands that an administrator runs once, on any node, to give us access."""
     user, _, token = platform.proxmox.token_id.partition("!")
     lines = [f"pveum pool add {platform.proxmox.pool}"]
     lines += [f'pveum role add {grant.role} --privs "{" ".join(sorted(grant.privileges))}"' for grant in ROLE]
     lines.append(f"pveum user add {user}")
-    lines += [f"pveum acl modify {path} --users {user} --roles {grant.role}" for path, grant in granted_paths(platform)]
-    lines += [f"pveum user token add {user} {token} --privsep 0", record_command(platform), ha_command(platform)]
+    lines += [
+        f"pveum acl modify {path} --users {user} --roles {grant.role}" for path, grant in list_granted_paths(platform)
+    ]
+    lines += [
+        f"pveum user token add {user} {token} --privsep 0",
+        format_record_command(platform),
+        format_ha_command(platform),
+    ]
     return lines
 
 
-def unseparated(platform: Platform) -> str:
+def format_privsep_command(platform: Platform) -> str:
     """Given a platform, return the command that gives its token all privileges of its user."""
     user, _, token = platform.proxmox.token_id.partition("!")
     return f"pveum user token modify {user} {token} --privsep 0"
 
 
-def endless(token_id: str) -> str:
+def no_expiry_command(token_id: str) -> str:
     """Given a token's id, return the command that lets it and its user never expire."""
     user, _, token = token_id.partition("!")
     return f"pveum user token modify {user} {token} --expire 0 && pveum user modify {user} --expire 0"
 
 
-def record_command(platform: Platform) -> str:
+def format_record_command(platform: Platform) -> str:
     """Given a platform, return the command that creates its record VM: no disk, never started."""
     proxmox = platform.proxmox
     return f"qm create {proxmox.record_vmid} --name {platform.name}-record --pool {proxmox.pool} --memory 16"
 
 
-def ha_command(platform: Platform) -> str:
+def format_ha_command(platform: Platform) -> str:
     """Given a platform, return the command that has HA move its record VM if the node dies."""
     return f"ha-manager add vm:{platform.proxmox.record_vmid} --state stopped"

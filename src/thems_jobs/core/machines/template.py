@@ -8,21 +8,21 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
-from thems_jobs.core.facts import Facts, Machine, Making, Storage
+from thems_jobs.core.facts import Facts, Machine, Storage, TemplateStage
 from thems_jobs.core.machines import gates
-from thems_jobs.core.machines.capacity import place, room_refusals, rooms, storage_left_mib
+from thems_jobs.core.machines.capacity import check_capacity, compute_free_capacity, get_free_storage_mib, place
 from thems_jobs.core.machines.image import (
     COPIES,
-    build_address,
     choose_image_vmid,
-    copy_name,
-    current,
+    format_copy_name,
+    get_build_address,
     is_shared,
-    newest_builds,
+    select_current_templates,
+    select_newest_builds,
 )
-from thems_jobs.core.machines.life import boot_reason
-from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait, behind, chain
-from thems_jobs.core.platform import Platform, Tier
+from thems_jobs.core.machines.lifecycle import describe_boot_wait
+from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait, add_predecessors, chain
+from thems_jobs.core.schema.platform import Platform, Tier
 
 
 def plan_builds(platform: Platform, since: Mapping[str, float], facts: Facts) -> Plan:
@@ -36,14 +36,16 @@ def plan_builds(platform: Platform, since: Mapping[str, float], facts: Facts) ->
         if any(refusal.reference == "node-capacity" for refusal in part.refusals):
             own = {name: machine for name, machine in facts.machines.items() if machine.tier == tier}
             part = plan_build(platform, tier, at, replace(left, machines=own))
-            others = _ends(*parts)
-            part = replace(part, steps=tuple(step if step.after else behind(step, others) for step in part.steps))
+            others = _last_step_keys(*parts)
+            part = replace(
+                part, steps=tuple(step if step.after else add_predecessors(step, others) for step in part.steps)
+            )
         parts.append(part)
-        left = _less(platform, left, part)
-    return _together(parts)
+        left = _subtract_capacity(platform, left, part)
+    return _merge_plans(parts)
 
 
-def _less(platform: Platform, facts: Facts, part: Plan) -> Facts:
+def _subtract_capacity(platform: Platform, facts: Facts, part: Plan) -> Facts:
     """Given what is planned for one tier, return the facts with the room that it leaves for the others."""
     nodes = {step.target: step.node for step in part.steps if step.action is Action.CREATE}
     coming = [facts.machines[step.target] for step in part.steps if step.action is Action.AWAIT_CREATE]
@@ -57,7 +59,7 @@ def _less(platform: Platform, facts: Facts, part: Plan) -> Facts:
     return replace(facts, machines={**facts.machines, **machines}, storages=storages)
 
 
-def _together(parts: Iterable[Plan]) -> Plan:
+def _merge_plans(parts: Iterable[Plan]) -> Plan:
     """Given parts of a plan, merge them into one. Several may have the same refusals."""
     parts = [*parts]
     return Plan(
@@ -72,55 +74,57 @@ def plan_build(platform: Platform, tier_name: str, since: float, facts: Facts) -
     """Given the facts, return the remaining steps until there is a template built after `since`, with the current
     configuration, and a copy on a second node."""
     tier = platform.tiers[tier_name]
-    templates = current(facts.templates.get(tier_name, ()), tier, facts.configurations.get(tier_name, ""), since)
+    templates = select_current_templates(
+        facts.templates.get(tier_name, ()), tier, facts.configurations.get(tier_name, ""), since
+    )
     homes = {template.node for template in templates}
     mine = [machine for machine in facts.machines.values() if machine.tier == tier_name]
-    parts = [_without_leftovers(platform, tier, mine)]
+    parts = [_plan_leftover_removal(platform, tier, mine)]
     if not templates:
-        parts.append(_first(platform, tier_name, facts, _ends(parts[-1])))
+        parts.append(_plan_original(platform, tier_name, facts, _last_step_keys(parts[-1])))
         homes = {parts[-1].changes[0].node}
-    parts.append(_copy(platform, tier_name, facts, homes, _ends(parts[-1])))
-    parts.append(_without_old(platform, mine, 1 if templates else 0, _ends(*parts)))
-    plan = _together(parts)
-    refusals = gates.quorum(facts) + gates.readable_record(platform, facts) if plan.steps else []
+    parts.append(_plan_copy(platform, tier_name, facts, homes, _last_step_keys(parts[-1])))
+    parts.append(_plan_pruning(platform, mine, 1 if templates else 0, _last_step_keys(*parts)))
+    plan = _merge_plans(parts)
+    refusals = gates.check_quorum(facts) + gates.check_record(platform, facts) if plan.steps else []
     return replace(plan, refusals=(*refusals, *plan.refusals))
 
 
-def _ends(*parts: Plan) -> frozenset[str]:
+def _last_step_keys(*parts: Plan) -> frozenset[str]:
     """Return the last steps of these parts."""
     steps = [step for part in parts for step in part.steps]
     return frozenset(step.key for step in steps) - {key for step in steps for key in step.after}
 
 
-def _without_leftovers(platform: Platform, tier: Tier, machines: Iterable[Machine]) -> Plan:
+def _plan_leftover_removal(platform: Platform, tier: Tier, machines: Iterable[Machine]) -> Plan:
     """Remove unfinished templates that are of no use. They may occupy the address for building the next one."""
-    names = (tier.template.name, copy_name(tier))
+    names = (tier.template.name, format_copy_name(tier))
     left = [m for m in machines if m.exists and not m.template and m.name not in names]
     changes = tuple(Change("remove", m.name, m.node, "left over from an earlier build") for m in left)
     return Plan(tuple(step for machine in left for step in _discard(platform, machine)), changes=changes)
 
 
-def _first(platform: Platform, tier_name: str, facts: Facts, after: frozenset[str]) -> Plan:
+def _plan_original(platform: Platform, tier_name: str, facts: Facts, after: frozenset[str]) -> Plan:
     """Build a new template, or finish one, after the steps named in `after`."""
     tier = platform.tiers[tier_name]
     machine = facts.machines[tier.template.name]
-    if _begun(machine):
+    if _has_begun(machine):
         node, refusals = machine.node, list[Refusal]()
     else:
-        nodes = place(tier, 1, rooms(platform, facts, tier_name, {}, within=_build_nodes(tier, facts)))
-        node, refusals = nodes[0] if nodes else "", _to_begin(tier_name, tier, facts, len(nodes))
+        nodes = place(tier, 1, compute_free_capacity(platform, facts, tier_name, {}, within=_build_nodes(tier, facts)))
+        node, refusals = nodes[0] if nodes else "", _check_prerequisites(tier_name, tier, facts, len(nodes))
     kind, why = ("finish", "an earlier run left it unfinished") if machine.exists else ("make", "a new template")
     steps = _remaining(platform, machine, tier, node, facts.configurations.get(tier_name, ""), after)
     return Plan(steps, tuple(refusals), (Change(kind, machine.name, node, why),))
 
 
-def _copy(platform: Platform, tier_name: str, facts: Facts, homes: Collection[str], after: frozenset[str]) -> Plan:
+def _plan_copy(platform: Platform, tier_name: str, facts: Facts, homes: Collection[str], after: frozenset[str]) -> Plan:
     """Copy a template to a second node, or say why that is not possible."""
     tier = platform.tiers[tier_name]
-    machine, home = facts.machines[copy_name(tier)], min(homes)
+    machine, home = facts.machines[format_copy_name(tier)], min(homes)
     if len(homes) >= COPIES or len(platform.proxmox.nodes) < COPIES or not home:
         return Plan()
-    node = machine.node if _begun(machine) else _copy_node(platform, tier_name, facts, home)
+    node = machine.node if _has_begun(machine) else _copy_node(platform, tier_name, facts, home)
     if not node:
         lacks = f"room on {tier.template.storage}"
         lacks += "" if is_shared(tier, facts.storages) else f" and {tier.template.image}"
@@ -139,14 +143,16 @@ def _copy_node(platform: Platform, tier_name: str, facts: Facts, home: str) -> s
     """Return the node for the copy of a template on `home`, or "" if there is none."""
     tier = platform.tiers[tier_name]
     if not is_shared(tier, facts.storages):
-        free = rooms(platform, facts, tier_name, {}, within=_build_nodes(tier, facts) - {home})
+        free = compute_free_capacity(platform, facts, tier_name, {}, within=_build_nodes(tier, facts) - {home})
         return next(iter(place(tier, 1, free)), "")
     first = facts.machines[tier.template.name]
-    disks = 1 if _begun(first) or home in {template.node for template in facts.templates.get(tier_name, ())} else COPIES
-    if (storage_left_mib(facts.storages, tier.template.storage) or 0) < disks * tier.disk_gib * 1024:
+    disks = (
+        1 if _has_begun(first) or home in {template.node for template in facts.templates.get(tier_name, ())} else COPIES
+    )
+    if (get_free_storage_mib(facts.storages, tier.template.storage) or 0) < disks * tier.disk_gib * 1024:
         return ""
     seeing = {s.node for s in facts.storages if s.name == tier.template.storage and s.active} - {home}
-    free = rooms(platform, facts, tier_name, {}, within=seeing)  # it never runs, so any node will do
+    free = compute_free_capacity(platform, facts, tier_name, {}, within=seeing)  # it never runs, so any node will do
     return max(free, key=lambda room: room.memory_mib).node if free else ""
 
 
@@ -157,12 +163,12 @@ def _build_nodes(tier: Tier, facts: Facts) -> frozenset[str]:
     }
 
 
-def _without_old(platform: Platform, machines: Iterable[Machine], staying: int, after: frozenset[str]) -> Plan:
+def _plan_pruning(platform: Platform, machines: Iterable[Machine], staying: int, after: frozenset[str]) -> Plan:
     """Keep the newest `staying` builds. Remove older templates that no machine depends on, and say which cannot go."""
     templates = [(m, m.image.built_at) for m in machines if m.exists and m.template and m.image]
-    stay = newest_builds((built_at for _, built_at in templates), staying)
+    stay = select_newest_builds((built_at for _, built_at in templates), staying)
     templates.sort(key=lambda pair: -pair[1])
-    old = [machine for machine, built_at in templates if built_at not in stay and not machine.rests]
+    old = [machine for machine, built_at in templates if built_at not in stay and not machine.linked_clones]
     gone = [machine for machine in old if not machine.run.in_use]
     return Plan(
         tuple(step for machine in gone for step in _discard(platform, machine, after)),
@@ -171,12 +177,12 @@ def _without_old(platform: Platform, machines: Iterable[Machine], staying: int, 
     )
 
 
-def _to_begin(name: str, tier: Tier, facts: Facts, placed: int) -> list[Refusal]:
+def _check_prerequisites(name: str, tier: Tier, facts: Facts, placed: int) -> list[Refusal]:
     """Refuse a build if it lacks an image, a node with room, an id, or a free address."""
-    address, refusals = build_address(tier), _no_image(name, tier, facts)
+    address, refusals = get_build_address(tier), _check_image(name, tier, facts)
     if not refusals:
-        refusals = room_refusals(name, tier, 1, placed, facts)
-    free_mib = storage_left_mib(facts.storages, tier.template.storage) or 0
+        refusals = check_capacity(name, tier, 1, placed, facts)
+    free_mib = get_free_storage_mib(facts.storages, tier.template.storage) or 0
     if free_mib < tier.disk_gib * 1024:
         refusals.append(
             Refusal(
@@ -201,7 +207,7 @@ def _to_begin(name: str, tier: Tier, facts: Facts, placed: int) -> list[Refusal]
     return refusals
 
 
-def _no_image(name: str, tier: Tier, facts: Facts) -> list[Refusal]:
+def _check_image(name: str, tier: Tier, facts: Facts) -> list[Refusal]:
     """A build needs an image on an online node. A local storage is a separate one on each node."""
     image = tier.template.image
     if image is None:
@@ -212,12 +218,12 @@ def _no_image(name: str, tier: Tier, facts: Facts) -> list[Refusal]:
     return [
         Refusal(
             "image-missing", f"tier {name}", f"no online node has {image}",
-            f"it on a node with access to storage {tier.template.storage}", image_remedy(image, facts.storages),
+            f"it on a node with access to storage {tier.template.storage}", describe_image_remedy(image, facts.storages),
         )
     ]  # fmt: skip
 
 
-def image_remedy(image: str, storages: Iterable[Storage]) -> str:
+def describe_image_remedy(image: str, storages: Iterable[Storage]) -> str:
     """Given an image that no node has, return what to do. A fresh Proxmox VE has no storage that allows images."""
     name = image.partition(":")[0]
     kinds = {kind for storage in storages if storage.name == name for kind in storage.content}
@@ -227,7 +233,7 @@ def image_remedy(image: str, storages: Iterable[Storage]) -> str:
     return f"Allow images on {name}: pvesm set {name} --content {','.join(sorted({*kinds, 'import'}))}. {upload}"
 
 
-def _begun(machine: Machine) -> bool:
+def _has_begun(machine: Machine) -> bool:
     """True if building this template has already started."""
     return machine.exists or machine.power in ("creating", "copying")
 
@@ -251,7 +257,7 @@ def _remaining(
 ) -> tuple[Step, ...]:
     """Given an unfinished template, return the remaining steps, after those named in `after`."""
     name, limits, steps = machine.name, platform.timeouts, list[Step]()
-    sealed = machine.image is not None and machine.image.making is Making.SEALED
+    sealed = machine.image is not None and machine.image.making is TemplateStage.SEALED
     if not machine.exists and machine.power != "creating":
         steps.append(Step(Action.CREATE, name, node=node))
     if not machine.exists or machine.locked == "create" or machine.power == "creating":
@@ -270,13 +276,13 @@ def _remaining(
 def _steps_to_seal(platform: Platform, machine: Machine, roles: str) -> list[Step]:
     """Given a template's machine, return the remaining steps until its role is installed and its identity removed."""
     name, limits, steps = machine.name, platform.timeouts, list[Step]()
-    baked = machine.image is not None and machine.image.making in (Making.BAKED, Making.SEALING)
-    if machine.image and machine.image.making is Making.BAKED and machine.image.roles != roles:
+    baked = machine.image is not None and machine.image.making in (TemplateStage.BAKED, TemplateStage.SEALING)
+    if machine.image and machine.image.making is TemplateStage.BAKED and machine.image.roles != roles:
         baked = False  # the roles have changed since
     if not machine.running and machine.power != "starting":
         steps.append(Step(Action.START, name))
     if not machine.reachable:
-        steps.append(_wait(Action.AWAIT_BOOT, name, boot_reason(machine), limits.boot_s))
+        steps.append(_wait(Action.AWAIT_BOOT, name, describe_boot_wait(machine), limits.boot_s))
     if not baked:
         if not machine.reachable or machine.first_boot:
             why = machine.first_boot or "cloud-init is upgrading its packages"

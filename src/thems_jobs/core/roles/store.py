@@ -5,25 +5,36 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from thems_jobs.core.configured import has_old_secrets
-from thems_jobs.core.facts import Facts, Machine, Phase, Unknown, number_of
-from thems_jobs.core.machines.identity import by_tier
-from thems_jobs.core.plan import Action, Change, Order, Part, Plan, Refusal, Step, Wait, behind, together
-from thems_jobs.core.platform import Mistake, Platform, Store, StoreCluster, addresses_of
-from thems_jobs.core.rules import FULL_WEIGHT, Rules, TierUse, Use
+from thems_jobs.core.config_digest import has_old_secrets
+from thems_jobs.core.facts import Facts, Machine, Phase, Unknown, parse_machine_number
+from thems_jobs.core.machines.identity import group_by_tier
+from thems_jobs.core.plan import (
+    Action,
+    Change,
+    Dependency,
+    Plan,
+    PlanFragment,
+    Refusal,
+    Step,
+    Wait,
+    add_predecessors,
+    merge_fragments,
+)
+from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, RoleRules, TierUsage
+from thems_jobs.core.schema.platform import ConfigError, Platform, Store, StoreCluster, list_addresses
 
-JOBS = "thems"  # the jobs' own account
+JOBS_USER = "thems"  # the jobs' own account
 BUCKET = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")  # as S3 demands it, but without dots
 ENDPOINT = re.compile(r"https?://[A-Za-z0-9.-]+(:\d{1,5})?/?")
 PATH = re.compile(r"/([A-Za-z0-9._-]+/)+")
-LONGEST_DAYS = 36500
-LEAST = 3  # of three machines, any two are a majority, and can hold two copies of everything
+MAX_RETENTION_DAYS = 36500
+MIN_NODES = 3  # of three machines, any two are a majority, and can hold two copies of everything
 SETTLED = (Phase.SERVING, Phase.DRAINING)
-ENDS = (Action.RETIRE, Action.LEAVE, Action.HOLD, Action.STOP)  # of what a machine that leaves does for others
+FINAL_ACTIONS = (Action.RETIRE, Action.LEAVE, Action.HOLD, Action.STOP)  # of what a machine that leaves does for others
 
 
 @dataclass(frozen=True)
-class Holder:
+class StoreNode:
     """What one machine of the store reports about itself."""
 
     joined: bool = False  # it is on the store's list of machines, and its programs are meant to run
@@ -35,87 +46,91 @@ class Holder:
     data: bool = False  # it was part of the store before
 
 
-Answers = Mapping[str, Holder | Unknown]
+NodeStatuses = Mapping[str, StoreNode | Unknown]
 
 
 @dataclass(frozen=True)
-class Holders:
+class StoreFacts:
     """What was seen of the object store: its machines' answers, and when the names of all objects were last copied."""
 
-    answers: Answers = field(default_factory=dict)  # those that were not asked are missing
-    names_copied_at: float | None = None  # unix seconds
+    store_nodes: NodeStatuses = field(default_factory=dict)  # those that were not asked are missing
+    metadata_backed_up_at: float | None = None  # unix seconds
 
 
-def cluster_of(platform: Platform) -> StoreCluster | None:
+def get_store_cluster(platform: Platform) -> StoreCluster | None:
     """Given a platform, return how its own machines store objects, or None if it has no such machines."""
     return platform.store.cluster if platform.store else None
 
 
-def endpoints(platform: Platform) -> tuple[str, ...]:
+def list_endpoints(platform: Platform) -> tuple[str, ...]:
     """Given a platform, return the URLs at which its object store may answer; each that does has all objects."""
-    store, cluster = platform.store, cluster_of(platform)
+    store, cluster = platform.store, get_store_cluster(platform)
     if cluster:
         tier = platform.tiers[cluster.tier]
-        return tuple(f"http://{address}:{tier.health.port}" for address in addresses_of(tier.network))
+        return tuple(f"http://{address}:{tier.health.port}" for address in list_addresses(tier.network))
     return (store.endpoint,) if store else ()
 
 
-def copy_of(store: Store) -> Store | None:
+def get_replica(store: Store) -> Store | None:
     """Given a store, return the one elsewhere that is a copy of it, or None if there is none."""
     if (copy := store.copy) is None:
         return None
     return Store(copy.key_file, store.buckets, endpoint=copy.endpoint, user=copy.user, ca_file=copy.ca_file)
 
 
-def answers(facts: Facts) -> Answers:
+def get_store_nodes(facts: Facts) -> NodeStatuses:
     """Given the facts, return what the machines of the store answered; those that were not asked are missing."""
-    return facts.of(Holders).answers
+    return facts.get(StoreFacts).store_nodes
 
 
-def holder(facts: Facts, name: str) -> Holder | None:
+def get_store_node(facts: Facts, name: str) -> StoreNode | None:
     """Given a machine, return its answer, or None if it gave none."""
-    answer = answers(facts).get(name)
-    return answer if isinstance(answer, Holder) else None
+    answer = get_store_nodes(facts).get(name)
+    return answer if isinstance(answer, StoreNode) else None
 
 
-def present(facts: Facts, besides: str = "") -> list[str]:
+def list_ready_nodes(facts: Facts, besides: str = "") -> list[str]:
     """Return the machines where objects can be read and written, except one."""
-    working = [name for name, seen in answers(facts).items() if isinstance(seen, Holder) and seen.ready]
+    working = [name for name, seen in get_store_nodes(facts).items() if isinstance(seen, StoreNode) and seen.ready]
     return [name for name in working if name != besides]
 
 
-def short_of_copies(facts: Facts, besides: Collection[str] = ()) -> list[str]:
+def list_under_replicated(facts: Facts, besides: Collection[str] = ()) -> list[str]:
     """Return the volumes that fewer machines have than should, without counting some of them."""
     wanted, found = dict[str, int](), Counter[str]()
-    for name, seen in answers(facts).items():
-        if isinstance(seen, Holder):
+    for name, seen in get_store_nodes(facts).items():
+        if isinstance(seen, StoreNode):
             wanted |= seen.copies
             found.update([*seen.copies] if name not in besides else ())
     return sorted(volume for volume, count in wanted.items() if found[volume] < count)
 
 
-def use(platform: Platform, facts: Facts, tier: str) -> TierUse:
+def compute_usage(platform: Platform, facts: Facts, tier: str) -> TierUsage:
     """Given the facts, return how far each machine is part of the store."""
     del platform
-    machines = facts.of_tier(tier)
-    known = any(seen.joined or seen.data for seen in answers(facts).values() if isinstance(seen, Holder))
-    return TierUse(
-        machines={machine.name: _use_of(facts, machine) for machine in machines},
+    machines = facts.list_machines(tier)
+    known = any(seen.joined or seen.data for seen in get_store_nodes(facts).values() if isinstance(seen, StoreNode))
+    return TierUsage(
+        machines={machine.name: _machine_usage(facts, machine) for machine in machines},
         first_weight=FULL_WEIGHT,
         joins=True,
-        founded=known or any(machine.phase in SETTLED for machine in machines),
+        bootstrapped=known or any(machine.phase in SETTLED for machine in machines),
         needs_all=True,
     )
 
 
-def _use_of(facts: Facts, machine: Machine) -> Use:
+def _machine_usage(facts: Facts, machine: Machine) -> MachineUsage:
     """A machine leaves by itself; one that does not answer is taken off the others' list, where its weight is 0."""
-    seen, settled, listed = holder(facts, machine.name), machine.phase in SETTLED, machine.address in _listed(facts)
+    seen, settled, listed = (
+        get_store_node(facts, machine.name),
+        machine.phase in SETTLED,
+        machine.address in _listed(facts),
+    )
     if seen is None:
-        return Use(weights=(0,) if listed else (), member=None if settled else False, quiet=True)
-    return Use(
+        return MachineUsage(weights=(0,) if listed else (), member=None if settled else False, quiet=True)
+    return MachineUsage(
         member=seen.joined and (seen.ready or machine.phase is Phase.SERVING),
-        takes_part=seen.joined or (listed and seen.empty),
+        must_leave_cluster=seen.joined or (listed and seen.empty),
         quiet=True,
         health="ok" if seen.ready else "",
     )
@@ -123,77 +138,86 @@ def _use_of(facts: Facts, machine: Machine) -> Use:
 
 def _listed(facts: Facts) -> set[str]:
     """Return the addresses on the store's list of machines, as those that work know it."""
-    return {address for name in present(facts) if (seen := holder(facts, name)) for address in seen.members}
+    return {
+        address for name in list_ready_nodes(facts) if (seen := get_store_node(facts, name)) for address in seen.members
+    }
 
 
-def adds(platform: Platform, facts: Facts, steps: Sequence[Step], _targets: Mapping[str, int]) -> Part:
+def plan_additions(
+    platform: Platform, facts: Facts, steps: Sequence[Step], _targets: Mapping[str, int]
+) -> PlanFragment:
     """Have machines that leave for good give their objects to the others first, and close the gate if others are away.
 
     A machine that is dead already may always be removed; that waits until its objects have two copies again.
     """
-    cluster = cluster_of(platform)
+    cluster = get_store_cluster(platform)
     if cluster is None:
-        return Part()
-    mine = by_tier(platform, steps).get(cluster.tier, [])
+        return PlanFragment()
+    mine = group_by_tier(platform, steps).get(cluster.tier, [])
     leaving = {step.target for step in mine if step.action in (Action.WITHDRAW, Action.LEAVE)}
     gone = {step.target for step in mine if step.action in (Action.DESTROY, Action.HOLD)}
-    refusals = _not_whole(platform, facts, gone) if any(holder(facts, name) for name in leaving) else []
-    parts = [_emptied(platform, facts, name, mine) for name in sorted(gone)]
-    keys = _same_keys(platform, facts, steps)
-    return replace(together([*parts, keys]), refusals=(*refusals, *keys.refusals))
+    refusals = (
+        _check_store_health(platform, facts, gone) if any(get_store_node(facts, name) for name in leaving) else []
+    )
+    parts = [_plan_evacuation(platform, facts, name, mine) for name in sorted(gone)]
+    keys = _plan_key_rotation(platform, facts, steps)
+    return replace(merge_fragments([*parts, keys]), refusals=(*refusals, *keys.refusals))
 
 
-def _same_keys(platform: Platform, facts: Facts, steps: Sequence[Step]) -> Part:
+def _plan_key_rotation(platform: Platform, facts: Facts, steps: Sequence[Step]) -> PlanFragment:
     """All machines of the store need the same keys at any time, and get new ones together.
 
     It knows one secret of each user, and web machines know two: so they must have a new one before it does.
     """
-    cluster, web = cluster_of(platform), platform.balancing.web_tier
-    given = by_tier(platform, [step for step in steps if step.action is Action.CONVERGE])
+    cluster, web = get_store_cluster(platform), platform.balancing.web_tier
+    given = group_by_tier(platform, [step for step in steps if step.action is Action.CONVERGE])
     if cluster is None or cluster.tier not in given:
-        return Part()
+        return PlanFragment()
     uses_it = platform.shop is not None and platform.shop.uploads is not None
     old = {
-        tier: {m.name for m in facts.of_tier(tier) if m.reachable and has_old_secrets(facts, m)}
+        tier: {m.name for m in facts.list_machines(tier) if m.reachable and has_old_secrets(facts, m)}
         for tier in (cluster.tier, *([web] if uses_it else []))
     }
     if not old[cluster.tier]:
-        return Part()
+        return PlanFragment()
     first = frozenset(step.key for step in given.get(web, []) if step.target in old.get(web, ()))
     mine = frozenset(step.key for step in given[cluster.tier] if step.target in old[cluster.tier])
     joins = frozenset(step.key for step in steps if step.action is Action.JOIN and step.target not in old[cluster.tier])
-    orders = (Order(mine, first, "web machines know both keys"), Order(joins, mine, "all need the same keys"))
+    orders = (Dependency(mine, first, "web machines know both keys"), Dependency(joins, mine, "all need the same keys"))
     late = sorted(set[str]().union(*old.values()) - {step.target for tier in given.values() for step in tier})
     refusals = [Refusal(
         "store-keys-differ", name, "it has an old key of the store", "the same on all machines that use it",
         "Bring it to all at once, without naming any tier: thems-jobs provision.",
     ) for name in late[:1]]  # fmt: skip
-    return Part(orders=orders, refusals=tuple(refusals))
+    return PlanFragment(dependencies=orders, refusals=tuple(refusals))
 
 
-def _emptied(platform: Platform, facts: Facts, name: str, steps: Sequence[Step]) -> Part:
+def _plan_evacuation(platform: Platform, facts: Facts, name: str, steps: Sequence[Step]) -> PlanFragment:
     """Given a machine that leaves for good, return the steps until all that it has is on others."""
-    seen = holder(facts, name)
+    seen = get_store_node(facts, name)
     works = seen is not None and seen.joined
-    if (seen and seen.empty) or not (works or short_of_copies(facts)):
-        return Part()
-    ends = [s.key for s in steps if s.target == name and s.action in ENDS]
+    if (seen and seen.empty) or not (works or list_under_replicated(facts)):
+        return PlanFragment()
+    ends = [s.key for s in steps if s.target == name and s.action in FINAL_ACTIONS]
     begins = {s.key for s in steps if s.target == name and s.action in (Action.WITHDRAW, Action.AWAIT_DRAIN)}
     wait = Wait("its objects are copied to other machines", 2.0, platform.timeouts.sync_s)
     copied = Step(Action.AWAIT_COPY, name, frozenset(begins), wait)
     added = [copied]
     if works and not (seen and seen.leaving):
-        added = [Step(Action.COPY, name, frozenset(begins)), behind(copied, frozenset({f"{Action.COPY} {name}"}))]
-    return Part(tuple(added), (Order(frozenset(ends), frozenset({copied.key})),))
+        added = [
+            Step(Action.COPY, name, frozenset(begins)),
+            add_predecessors(copied, frozenset({f"{Action.COPY} {name}"})),
+        ]
+    return PlanFragment(tuple(added), (Dependency(frozenset(ends), frozenset({copied.key})),))
 
 
-def _not_whole(platform: Platform, facts: Facts, gone: Collection[str]) -> list[Refusal]:
+def _check_store_health(platform: Platform, facts: Facts, gone: Collection[str]) -> list[Refusal]:
     """Return why no machine can be spared now: another one that stays is away, or objects lack a copy."""
-    cluster = cluster_of(platform)
+    cluster = get_store_cluster(platform)
     tier = cluster.tier if cluster else ""
-    staying = [m.name for m in facts.of_tier(tier) if m.phase is Phase.SERVING and m.name not in gone]
-    refusals = [_away(facts, name) for name in staying if name not in present(facts)]
-    if short := short_of_copies(facts):
+    staying = [m.name for m in facts.list_machines(tier) if m.phase is Phase.SERVING and m.name not in gone]
+    refusals = [_node_down_refusal(facts, name) for name in staying if name not in list_ready_nodes(facts)]
+    if short := list_under_replicated(facts):
         refusals.append(Refusal(
             "store-copies-missing", f"tier {tier}", f"{len(short)} volumes lack a copy ({', '.join(short[:5])})",
             "two copies of every object", "The store copies them by itself, beginning within a minute: try again then.",
@@ -201,8 +225,8 @@ def _not_whole(platform: Platform, facts: Facts, gone: Collection[str]) -> list[
     return refusals
 
 
-def _away(facts: Facts, name: str) -> Refusal:
-    seen = answers(facts).get(name, Unknown("it was not asked"))
+def _node_down_refusal(facts: Facts, name: str) -> Refusal:
+    seen = get_store_nodes(facts).get(name, Unknown("it was not asked"))
     why = f"it does not answer: {seen.reason}" if isinstance(seen, Unknown) else "its part of the store does not work"
     return Refusal(
         "store-machine-away", name, why, "every machine that stays can read and write objects",
@@ -210,51 +234,53 @@ def _away(facts: Facts, name: str) -> Refusal:
     )  # fmt: skip
 
 
-def plan_names(platform: Platform, facts: Facts, since: float) -> Plan:
+def plan_metadata_backup(platform: Platform, facts: Facts, since: float) -> Plan:
     """Given a moment, return the step that copies the names of all objects, unless there is a copy from after it."""
-    cluster, newest = cluster_of(platform), facts.of(Holders).names_copied_at
-    if cluster is None or (newest is not None and newest >= since) or not present(facts):
+    cluster, newest = get_store_cluster(platform), facts.get(StoreFacts).metadata_backed_up_at
+    if cluster is None or (newest is not None and newest >= since) or not list_ready_nodes(facts):
         return Plan()
     if not cluster.names_folder:
         missing = "If the object store lost its names, nobody could find an object: set store.cluster.names_folder."
         return Plan(notes=(missing,))
-    source = min(present(facts), key=number_of)
+    source = min(list_ready_nodes(facts), key=parse_machine_number)
     change = Change("backup", source, facts.machines[source].node, "the names of all objects are copied from it")
     return Plan((Step(Action.BACKUP, source),), changes=(change,))
 
 
-def after(platform: Platform, facts: Facts, step: Step, before: Machine | None) -> Facts:
+def predict(platform: Platform, facts: Facts, step: Step, before: Machine | None) -> Facts:
     """Given the facts with a step's effect on its machine, add its effect on the store."""
     del platform
     if step.action is Action.BACKUP:
-        return facts.knowing(replace(facts.of(Holders), names_copied_at=facts.at))
-    name, seen = step.target, dict(answers(facts))
-    machine, mine = facts.machines.get(name) or before, holder(facts, name) or Holder()
+        return facts.updated(replace(facts.get(StoreFacts), metadata_backed_up_at=facts.at))
+    name, seen = step.target, dict(get_store_nodes(facts))
+    machine, mine = facts.machines.get(name) or before, get_store_node(facts, name) or StoreNode()
     match step.action:
         case Action.BOOTSTRAP | Action.AWAIT_SYNC if machine:
             listed = frozenset({machine.address, *_listed(facts)})
             seen[name] = replace(mine, joined=True, ready=True, data=True, members=listed)
-            seen = _copied(seen) if mine.data else seen  # one that comes back has what the others lack
+            seen = _predict_replicated(seen) if mine.data else seen  # one that comes back has what the others lack
         case Action.COPY:
             seen[name] = replace(mine, leaving=True)
         case Action.AWAIT_COPY:
-            seen = _copied({**seen, name: replace(mine, copies={}, empty=True)} if holder(facts, name) else seen)
-        case Action.SERVE if holder(facts, name):
+            seen = _predict_replicated(
+                {**seen, name: replace(mine, copies={}, empty=True)} if get_store_node(facts, name) else seen
+            )
+        case Action.SERVE if get_store_node(facts, name):
             seen[name] = replace(mine, leaving=False, empty=False)
         case Action.LEAVE | Action.RETIRE if machine:
-            if holder(facts, name):
+            if get_store_node(facts, name):
                 seen[name] = replace(mine, joined=False, ready=False)
-            if mine.empty or not holder(facts, name):
+            if mine.empty or not get_store_node(facts, name):
                 seen = {key: _without(answer, machine.address) for key, answer in seen.items()}
         case Action.START | Action.AWAIT_STOP | Action.AWAIT_DESTROY:
             seen.pop(name, None)
-    return facts.knowing(replace(facts.of(Holders), answers=seen))
+    return facts.updated(replace(facts.get(StoreFacts), store_nodes=seen))
 
 
-def _copied(seen: Mapping[str, Holder | Unknown]) -> dict[str, Holder | Unknown]:
+def _predict_replicated(seen: Mapping[str, StoreNode | Unknown]) -> dict[str, StoreNode | Unknown]:
     """Return the answers once every volume has all its copies again, on machines that work."""
-    told = [answer for answer in seen.values() if isinstance(answer, Holder)]
-    working = {name: answer for name, answer in seen.items() if isinstance(answer, Holder) and answer.ready}
+    told = [answer for answer in seen.values() if isinstance(answer, StoreNode)]
+    working = {name: answer for name, answer in seen.items() if isinstance(answer, StoreNode) and answer.ready}
     for volume, count in {volume: count for answer in told for volume, count in answer.copies.items()}.items():
         lack = count - sum(volume in answer.copies for answer in working.values())
         able = [name for name, answer in working.items() if volume not in answer.copies and not answer.empty]
@@ -263,65 +289,76 @@ def _copied(seen: Mapping[str, Holder | Unknown]) -> dict[str, Holder | Unknown]
     return {**seen, **working}
 
 
-def _without(answer: Holder | Unknown, address: str) -> Holder | Unknown:
-    return replace(answer, members=answer.members - {address}) if isinstance(answer, Holder) else answer
+def _without(answer: StoreNode | Unknown, address: str) -> StoreNode | Unknown:
+    return replace(answer, members=answer.members - {address}) if isinstance(answer, StoreNode) else answer
 
 
-def mistakes(platform: Platform) -> list[Mistake]:
+def validate(platform: Platform) -> list[ConfigError]:
     """Given a platform, return the mistakes in its `store` section and its tier."""
-    store, cluster, found = platform.store, cluster_of(platform), list[Mistake]()
+    store, cluster, found = platform.store, get_store_cluster(platform), list[ConfigError]()
     for name, tier in platform.tiers.items():
         if tier.role != "store":
             continue
         if cluster is None or cluster.tier != name:
-            found.append(Mistake(f"tiers.{name}.role", repr(tier.role), "store.cluster.tier to name this tier"))
-        if tier.minimum < LEAST:
-            expected = f"at least {LEAST} machines, so that any one may be missing"
-            found.append(Mistake(f"tiers.{name}.minimum", repr(tier.minimum), expected))
+            found.append(ConfigError(f"tiers.{name}.role", repr(tier.role), "store.cluster.tier to name this tier"))
+        if tier.minimum < MIN_NODES:
+            expected = f"at least {MIN_NODES} machines, so that any one may be missing"
+            found.append(ConfigError(f"tiers.{name}.minimum", repr(tier.minimum), expected))
     if cluster and (cluster.tier not in platform.tiers or platform.tiers[cluster.tier].role != "store"):
-        found.append(Mistake("store.cluster.tier", repr(cluster.tier), "a tier with role store"))
-    return found + (_whose(store) + _bucket_mistakes(store) + _user_mistakes(store) if store else [])
+        found.append(ConfigError("store.cluster.tier", repr(cluster.tier), "a tier with role store"))
+    return found + (_validate_backend(store) + _validate_buckets(store) + _validate_users(store) if store else [])
 
 
-def _whose(store: Store) -> list[Mistake]:
+def _validate_backend(store: Store) -> list[ConfigError]:
     """A store has machines of ours, or an address that somebody else runs."""
-    if store.cluster and (store.endpoint or store.ca_file or store.user != JOBS):
-        return [Mistake("store.endpoint", repr(store.endpoint), "no endpoint, user or ca_file beside store.cluster")]
+    if store.cluster and (store.endpoint or store.ca_file or store.user != JOBS_USER):
+        return [
+            ConfigError("store.endpoint", repr(store.endpoint), "no endpoint, user or ca_file beside store.cluster")
+        ]
     if not store.cluster and not ENDPOINT.fullmatch(store.endpoint):
-        return [Mistake("store.endpoint", repr(store.endpoint), "https://HOST[:PORT], or store.cluster for our own")]
+        return [
+            ConfigError("store.endpoint", repr(store.endpoint), "https://HOST[:PORT], or store.cluster for our own")
+        ]
     if store.copy and not ENDPOINT.fullmatch(store.copy.endpoint):
-        return [Mistake("store.copy.endpoint", repr(store.copy.endpoint), "https://HOST[:PORT]")]
+        return [ConfigError("store.copy.endpoint", repr(store.copy.endpoint), "https://HOST[:PORT]")]
     if store.copy and store.copy.endpoint.rstrip("/") == store.endpoint.rstrip("/"):
-        return [Mistake("store.copy.endpoint", repr(store.copy.endpoint), "another place than the store itself")]
+        return [ConfigError("store.copy.endpoint", repr(store.copy.endpoint), "another place than the store itself")]
     return []
 
 
-def _bucket_mistakes(store: Store) -> list[Mistake]:
-    found = list[Mistake]()
+def _validate_buckets(store: Store) -> list[ConfigError]:
+    found = list[ConfigError]()
     for name, bucket in store.buckets.items():
         path = f"store.buckets.{name}"
         if not BUCKET.fullmatch(name):
-            found.append(Mistake(path, repr(name), "3 to 63 lower-case letters, digits and dashes"))
+            found.append(ConfigError(path, repr(name), "3 to 63 lower-case letters, digits and dashes"))
         served = store.cluster is not None and bucket.public and PATH.fullmatch(bucket.path)
         if bucket.path and not served:
             expected = "a path as /pictures/, of a public bucket in a store.cluster"
-            found.append(Mistake(f"{path}.path", repr(bucket.path), expected))
+            found.append(ConfigError(f"{path}.path", repr(bucket.path), expected))
         for key in ("old_versions_days", "locked_days"):
             days = getattr(bucket, key)
-            if days is not None and not 1 <= days <= LONGEST_DAYS:
-                found.append(Mistake(f"{path}.{key}", repr(days), f"1 to {LONGEST_DAYS} days"))
+            if days is not None and not 1 <= days <= MAX_RETENTION_DAYS:
+                found.append(ConfigError(f"{path}.{key}", repr(days), f"1 to {MAX_RETENTION_DAYS} days"))
     return found
 
 
-def _user_mistakes(store: Store) -> list[Mistake]:
-    found = list[Mistake]()
+def _validate_users(store: Store) -> list[ConfigError]:
+    found = list[ConfigError]()
     for user, names in store.cluster.users.items() if store.cluster else ():
         path = f"store.cluster.users.{user}"
-        if user == JOBS or not BUCKET.fullmatch(user):
-            expected = f"3 to 63 lower-case letters, digits and dashes, and not {JOBS}, who are the jobs"
-            found.append(Mistake(path, repr(user), expected))
-        found += [Mistake(path, repr(name), "one of store.buckets") for name in names if name not in store.buckets]
+        if user == JOBS_USER or not BUCKET.fullmatch(user):
+            expected = f"3 to 63 lower-case letters, digits and dashes, and not {JOBS_USER}, who are the jobs"
+            found.append(ConfigError(path, repr(user), expected))
+        found += [ConfigError(path, repr(name), "one of store.buckets") for name in names if name not in store.buckets]
     return found
 
 
-RULES = Rules(use=use, adds=adds, after=after, mistakes=mistakes, keeps_data=True, lasts_s=None)
+RULES = RoleRules(
+    compute_usage=compute_usage,
+    plan_additions=plan_additions,
+    predict=predict,
+    validate=validate,
+    keeps_data=True,
+    compute_max_standby_s=None,
+)

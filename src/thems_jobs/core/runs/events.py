@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-BEFORE_S = 3600.0  # nothing risky is begun this long before an event asks for its machines
+FREEZE_BEFORE_S = 3600.0  # nothing risky is begun this long before an event asks for its machines
 
 
 @dataclass(frozen=True)
@@ -26,4 +26,4 @@ class Event:
 
     def is_near(self, at: float) -> bool:
         """True during the event, and shortly before its machines are requested."""
-        return self.begins_at - BEFORE_S <= at < self.ends_at
+        return self.begins_at - FREEZE_BEFORE_S <= at < self.ends_at

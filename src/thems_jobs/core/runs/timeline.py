@@ -4,7 +4,7 @@ import heapq
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from thems_jobs.core.plan import Plan, Step, expected_s
+from thems_jobs.core.plan import Plan, Step, estimate_step_s
 
 
 @dataclass
@@ -15,7 +15,7 @@ class _Barrier:
     behind: list[int]
 
 
-def timeline(plan: Plan, measured: Mapping[str, float]) -> dict[str, tuple[float, float]]:
+def simulate_timeline(plan: Plan, measured: Mapping[str, float]) -> dict[str, tuple[float, float]]:
     """Given measured seconds by action, return when each step should start and end, in seconds from now.
 
     Every step starts as soon as its predecessors are done and a slot is free; waits go first. If a plan waits for
@@ -31,7 +31,7 @@ def timeline(plan: Plan, measured: Mapping[str, float]) -> dict[str, tuple[float
             step = steps[index]
             if step.slot:
                 free[step.slot] = free.get(step.slot, 1) - 1
-            end = now + expected_s(step, measured)[0]
+            end = now + estimate_step_s(step, measured)[0]
             spans[step.key] = (now, end)
             heapq.heappush(under_way, (end, index))
 

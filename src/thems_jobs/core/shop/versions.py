@@ -7,18 +7,18 @@ TOKEN = re.compile(r"\d+|[^\d.+_-]+")
 # Words sort before the end of a version, numbers after it: 1.0-beta < 1.0 < 1.0.1 < 1.0pl1.
 WORDS = (("dev", 1), ("alpha", 2), ("a", 2), ("beta", 3), ("b", 3), ("RC", 4), ("rc", 4), ("pl", 7), ("p", 7))
 UNKNOWN_WORD, END, NUMBER = 0, 5, 6
-UNFINISHED = (1, 2, 3, 4)  # places of the words before the end
+PRERELEASE_RANKS = (1, 2, 3, 4)  # places of the words before the end
 CONDITION = re.compile(r"(>=|<=|!=|>|<|=)?\s*([0-9][0-9A-Za-z.+_-]*?)(\.\*)?")
 
-Order = tuple[tuple[int, int], ...]
+SortKey = tuple[tuple[int, int], ...]
 
 
-def order(version: str) -> Order:
+def sort_key(version: str) -> SortKey:
     """Given a version, return a key that sorts versions as PHP's `version_compare` does."""
-    return (*(_place(token) for token in TOKEN.findall(version)), (END, 0))
+    return (*(_rank_token(token) for token in TOKEN.findall(version)), (END, 0))
 
 
-def _place(token: str) -> tuple[int, int]:
+def _rank_token(token: str) -> tuple[int, int]:
     if token.isdigit():
         return NUMBER, int(token)
     return next((place for word, place in WORDS if token.startswith(word)), UNKNOWN_WORD), 0
@@ -45,7 +45,7 @@ def _meets(condition: str, version: str) -> bool:
     if match is None:
         raise ValueError(f"{condition!r} is no condition for a version")
     sign, wanted, any_more = match.groups()
-    mine, limit = order(version), order(wanted)
+    mine, limit = sort_key(version), sort_key(wanted)
     if any_more:
         return mine[: len(limit) - 1] == limit[:-1]
     return {
@@ -53,11 +53,11 @@ def _meets(condition: str, version: str) -> bool:
     }.get(sign or "=", mine == limit)  # fmt: skip
 
 
-def is_unfinished(version: str) -> bool:
+def is_prerelease(version: str) -> bool:
     """True for a version, or a constraint that names one, which its makers still try out: 2.0-beta1."""
-    return any(place in UNFINISHED for place, _ in order(version))
+    return any(place in PRERELEASE_RANKS for place, _ in sort_key(version))
 
 
-def allowed(versions: Iterable[str], constraint: str) -> list[str]:
+def select_allowed(versions: Iterable[str], constraint: str) -> list[str]:
     """Given versions, return those that the constraint allows, the newest last."""
-    return sorted((version for version in versions if allows(constraint, version)), key=order)
+    return sorted((version for version in versions if allows(constraint, version)), key=sort_key)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from thems_jobs.lab.api.cluster import Cluster
 from thems_jobs.lab.api.control import Control, ControlSocket
-from thems_jobs.lab.api.dispatch import RequestCounts, answer
+from thems_jobs.lab.api.dispatch import RequestCounts, handle_request
 from thems_jobs.lab.api.http import HttpsListener
 from thems_jobs.lab.api.settings import Image, Latencies, NodeSpec, Settings, StorageSpec
 from thems_jobs.lab.hypervisor import Hypervisor
@@ -61,7 +61,7 @@ def create_api_server(
     doors = [*(("", listening) for listening in sockets), *(of_nodes or {}).items()]
     listener = HttpsListener(
         doors, certificate, key,
-        lambda request: answer(cluster, counts, request), lambda node: cluster.faults.lacks(node, "api"),
+        lambda request: handle_request(cluster, counts, request), lambda node: cluster.faults.has_lost(node, "api"),
     )  # fmt: skip
     control_socket = ControlSocket(
         control or state_dir.parent / "control", Control(cluster, counts, listener.read_certificate)

@@ -47,7 +47,7 @@ class Access:
         return path.read_text().strip()
 
     @contextmanager
-    def changed(self) -> Iterator[dict[str, Any]]:
+    def edit(self) -> Iterator[dict[str, Any]]:
         """Yield a copy of the entries to change; it replaces them if the block ends without an error."""
         with self._lock:
             entries = copy.deepcopy(self.entries)
@@ -57,7 +57,7 @@ class Access:
 
     # Who is calling?
 
-    def who_has_token(self, header: str) -> str:
+    def authenticate_token(self, header: str) -> str:
         """Given `user@realm!id=secret`, return the token's id. Raise the bare 401 if it is not valid."""
         token_id, _, value = header.strip().partition("=")
         token = self.entries["tokens"].get(token_id)
@@ -71,7 +71,7 @@ class Access:
             raise ApiError(401, "Authentication failed!", bare=True)
         return token_id
 
-    def who_has_ticket(self, ticket: str) -> str:
+    def authenticate_ticket(self, ticket: str) -> str:
         """Given a ticket, return its user. Raise the bare 401 if it is not valid."""
         user = self._ticket_user(ticket)
         if user is None:
@@ -100,7 +100,7 @@ class Access:
             "cap": {},
         }
 
-    def new_token(self, privsep: int, expire: int, comment: str | None) -> dict[str, Any]:
+    def create_token(self, privsep: int, expire: int, comment: str | None) -> dict[str, Any]:
         """Return the entry of a new token; its value is shown this once."""
         token = {"value": str(uuid.uuid4()), "privsep": privsep, "expire": expire}
         return {**token, "comment": comment} if comment else token
@@ -136,7 +136,7 @@ class Access:
 
     # What may they do?
 
-    def privileges(self, who: str, path: str) -> dict[str, int]:
+    def get_privileges(self, who: str, path: str) -> dict[str, int]:
         """Given a user or token and a path, return its privileges there, each with 1 if it is inherited below."""
         path = "/" + path.strip("/")
         if who == ROOT:
@@ -144,7 +144,7 @@ class Access:
         user, is_token, _ = who.partition("!")
         if not is_token:
             return self._granted(who, path)
-        of_user = self.privileges(user, path)
+        of_user = self.get_privileges(user, path)
         if not self.entries["tokens"].get(who, {}).get("privsep", 1):
             return of_user
         of_token = self._granted(who, path)
@@ -170,11 +170,11 @@ class Access:
             return {}
         granted: dict[str, int] = {}
         for role, propagated in found.items():
-            for name in self.role(role) or ():
+            for name in self.find_role(role) or ():
                 granted[name] = max(granted.get(name, 0), propagated)
         return granted
 
-    def role(self, name: str) -> frozenset[str] | None:
+    def find_role(self, name: str) -> frozenset[str] | None:
         """Return the privileges of a role, or None if there is no such role."""
         if name in BUILT_IN:
             return BUILT_IN[name]
@@ -188,19 +188,19 @@ class Access:
             return []
         return [pool for pool, entry in self.entries["pools"].items() if name in map(str, entry[member])]
 
-    def pool_of(self, vmid: int) -> str | None:
+    def find_pool(self, vmid: int) -> str | None:
         """Return the pool a VM is in, or None."""
         return next(iter(self._pools_of(f"/vms/{vmid}")), None)
 
-    def forget_vm(self, vmid: int) -> None:
+    def remove_vm(self, vmid: int) -> None:
         """Remove a destroyed VM from pools and access control lists."""
-        with self.changed() as entries:
+        with self.edit() as entries:
             entries["acl"].pop(f"/vms/{vmid}", None)
             for pool in entries["pools"].values():
                 pool["vms"] = [other for other in pool["vms"] if other != vmid]
 
     def add_to_pool(self, pool: str, vmid: int) -> None:
         """Put a new VM into a pool, if the pool still exists."""
-        with self.changed() as entries:
+        with self.edit() as entries:
             if pool in entries["pools"]:
                 entries["pools"][pool]["vms"].append(vmid)

@@ -3,7 +3,7 @@
 import re
 from typing import Any
 
-from thems_jobs.lab.api.errors import bad_parameters
+from thems_jobs.lab.api.errors import make_parameter_error
 from thems_jobs.lab.api.facts import Endpoint, Shape
 from thems_jobs.lab.api.formats import CHECKS, DEFAULT_KEYS, PROPERTY_STRINGS, split_list
 
@@ -15,12 +15,12 @@ TRUE_WORDS = ("1", "on", "yes", "true")
 FALSE_WORDS = ("0", "off", "no", "false")
 
 
-def checked(endpoint: Endpoint, given: dict[str, Any]) -> dict[str, Any]:
+def validate_parameters(endpoint: Endpoint, given: dict[str, Any]) -> dict[str, Any]:
     """Given the parameters of a request, return them typed. Raise 400 with a text for each wrong one."""
     errors: Errors = {}
     typed: dict[str, Any] = {}
     for name, value in given.items():
-        shape = endpoint.shape(name)
+        shape = endpoint.find_schema(name)
         if shape is None:
             errors[name] = UNKNOWN
         else:
@@ -31,7 +31,7 @@ def checked(endpoint: Endpoint, given: dict[str, Any]) -> dict[str, Any]:
             continue
         errors[name] = MISSING
     if errors:
-        raise bad_parameters(errors)
+        raise make_parameter_error(errors)
     return typed
 
 

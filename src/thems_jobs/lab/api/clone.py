@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from thems_jobs.lab.api.cluster import Call, Cluster
 from thems_jobs.lab.api.configs import Values, Vm
 from thems_jobs.lab.api.drives import make_cloudinit_volume, make_volume
-from thems_jobs.lab.api.errors import denied, failed
+from thems_jobs.lab.api.errors import make_permission_error, make_server_error
 from thems_jobs.lab.api.locks import hold
 from thems_jobs.lab.api.options import check_bridges
 from thems_jobs.lab.api.tasks import Task, TaskStopped, WorkerDied
-from thems_jobs.lab.api.values import drives_of, is_disk, print_drive, with_new_mac
+from thems_jobs.lab.api.values import format_drive, is_disk, parse_drives, replace_mac
 from thems_jobs.lab.api.vm_create import destroy_volumes
 from thems_jobs.lab.api.volumes import Volume, format_size
 
@@ -18,7 +18,7 @@ NOT_COPIED = ("template", "lock", "parent", "snaptime", "vmgenid", "meta", "smbi
 
 
 @dataclass(frozen=True)
-class Wish:
+class CloneRequest:
     """What a clone request asks for."""
 
     source: int
@@ -36,7 +36,7 @@ class Wish:
 def clone_vm(call: Call) -> str:
     """POST clone."""
     params, source = call.params, call.vm
-    wish = Wish(
+    wish = CloneRequest(
         source=call.vmid,
         newid=params["newid"],
         node=call.node,
@@ -48,7 +48,7 @@ def clone_vm(call: Call) -> str:
         storage=params.get("storage"),
         suffix=params.get("format"),
     )
-    _check_wish(call, wish)
+    _check_request(call, wish)
     _check_source(call, wish)
 
     def work(task: Task) -> None:
@@ -57,55 +57,55 @@ def clone_vm(call: Call) -> str:
     return call.fork("qmclone", wish.source, work)
 
 
-def _check_wish(call: Call, wish: Wish) -> None:
+def _check_request(call: Call, wish: CloneRequest) -> None:
     cluster = call.cluster
     if wish.pool is not None and wish.pool not in cluster.access.entries["pools"]:
-        raise denied(f"pool '{wish.pool}' does not exist")
-    if cluster.settings.node(wish.target) is None:
-        raise failed(f"no such cluster node '{wish.target}'")
+        raise make_permission_error(f"pool '{wish.pool}' does not exist")
+    if cluster.settings.find_node(wish.target) is None:
+        raise make_server_error(f"no such cluster node '{wish.target}'")
     if wish.storage is not None:
-        spec = cluster.volumes.spec(wish.storage)
+        spec = cluster.volumes.get_spec(wish.storage)
         if wish.target != wish.node and not spec.shared:
-            raise failed(f"can't clone to non-shared storage '{wish.storage}'")
+            raise make_server_error(f"can't clone to non-shared storage '{wish.storage}'")
     if snapshot := call.params.get("snapname"):
-        raise failed(f"snapshot '{snapshot}' does not exist")
+        raise make_server_error(f"snapshot '{snapshot}' does not exist")
     if not wish.full:
         for name in ("storage", "format"):
             if name in call.params:
-                raise failed(f"parameter '{name}' not allowed for linked clones")
+                raise make_server_error(f"parameter '{name}' not allowed for linked clones")
 
 
-def _check_source(call: Call, wish: Wish) -> Vm:
+def _check_source(call: Call, wish: CloneRequest) -> Vm:
     """Checked twice: before the task starts, and by the worker while it holds the locks."""
     cluster = call.cluster
     vm = cluster.configs.get(wish.source, wish.node)
     vm.check_lock()
-    for option, drive in drives_of(vm.values).items():
+    for option, drive in parse_drives(vm.values).items():
         storage = drive["file"].partition(":")[0]
         if ":" not in drive["file"]:
             continue
-        if wish.target != wish.node and not cluster.volumes.spec(storage).shared:
-            raise failed(f"can't clone VM to node '{wish.target}' (VM uses local storage)")
-        call.demand(f"/storage/{wish.storage or storage}", "Datastore.AllocateSpace")
+        if wish.target != wish.node and not cluster.volumes.get_spec(storage).shared:
+            raise make_server_error(f"can't clone VM to node '{wish.target}' (VM uses local storage)")
+        call.require(f"/storage/{wish.storage or storage}", "Datastore.AllocateSpace")
         if not wish.full and is_disk(drive) and not vm.is_template:
-            raise failed(f"Linked clone feature is not supported for '{drive['file']}' ({option})")
+            raise make_server_error(f"Linked clone feature is not supported for '{drive['file']}' ({option})")
     check_bridges(call, vm.values)
     existing = cluster.configs.find(wish.newid)
     if existing and existing.node == wish.node:
-        raise failed(f"unable to create VM {wish.newid}: config file already exists")
+        raise make_server_error(f"unable to create VM {wish.newid}: config file already exists")
     return vm
 
 
-def _work(call: Call, wish: Wish, task: Task) -> None:
+def _work(call: Call, wish: CloneRequest, task: Task) -> None:
     cluster, wait_s = call.cluster, call.cluster.settings.new_id_wait_s
-    shared = not cluster.guests.running(wish.source)
+    shared = not cluster.guests.is_running(wish.source)
     with (
-        cluster.vm_locked(wish.source, timeout_s=wait_s, shared=shared, log=task.log),
-        cluster.vm_locked(wish.newid, timeout_s=wait_s, log=task.log),
+        cluster.lock_vm(wish.source, timeout_s=wait_s, shared=shared, log=task.log),
+        cluster.lock_vm(wish.newid, timeout_s=wait_s, log=task.log),
     ):
         source = _check_source(call, wish)
         cluster.configs.create(wish.newid, wish.node, {"lock": "clone", "description": " qmclone temporary file"})
-        others = {volume.volid for volume in cluster.volumes.all()}
+        others = {volume.volid for volume in cluster.volumes.list_all()}
         try:
             values = _copy_drives(call, source, wish, _copied_values(source, wish), task)
             cluster.configs.save(Vm(wish.newid, wish.target, values))
@@ -113,20 +113,20 @@ def _work(call: Call, wish: Wish, task: Task) -> None:
             destroy_volumes(cluster, wish.newid, kept=others)
             cluster.configs.remove(wish.newid)
             text = "copy failed: interrupted by signal" if isinstance(error, TaskStopped) else str(error)
-            raise failed("clone failed: " + text.removeprefix("clone failed: ")) from error
+            raise make_server_error("clone failed: " + text.removeprefix("clone failed: ")) from error
         if wish.pool:
             cluster.access.add_to_pool(wish.pool, wish.newid)
 
 
-def _copied_values(source: Vm, wish: Wish) -> Values:
+def _copied_values(source: Vm, wish: CloneRequest) -> Values:
     values = {
         key: value
         for key, value in source.values.items()
-        if key not in NOT_COPIED and not key.startswith("unused") and key not in drives_of(source.values)
+        if key not in NOT_COPIED and not key.startswith("unused") and key not in parse_drives(source.values)
     }
     for key in values:
         if key.startswith("net") and key[3:].isdigit():
-            values[key] = with_new_mac(values[key])
+            values[key] = replace_mac(values[key])
     values["name"] = wish.name or f"Copy-of-VM-{source.values.get('name', source.vmid)}"
     if wish.description is not None:
         values["description"] = wish.description
@@ -138,22 +138,22 @@ def _copied_values(source: Vm, wish: Wish) -> Values:
     }
 
 
-def _copy_drives(call: Call, source: Vm, wish: Wish, values: Values, task: Task) -> Values:
+def _copy_drives(call: Call, source: Vm, wish: CloneRequest, values: Values, task: Task) -> Values:
     """Wait for a free slot on the storage, take as long as a real cluster does, then copy.
 
     The new VM's config has the values of the request, such as the name, once its first drive is finished.
     """
     cluster = call.cluster
-    drives = dict(sorted(drives_of(source.values).items()))
+    drives = dict(sorted(parse_drives(source.values).items()))
     volumes = [drive["file"] for drive in drives.values() if ":" in drive["file"]]
     queue = wish.storage or (volumes[0].partition(":")[0] if volumes else "")
     fault = cluster.faults.take_clone()
-    with cluster.clone_slots.taken(queue, lambda: cluster.latencies.clone_slots_per_storage, task.check):
+    with cluster.clone_slots.hold(queue, lambda: cluster.latencies.clone_slots_per_storage, task.check):
         task.sleep(cluster.latencies.clone_s + (fault.seconds if fault else 0))
         if fault and fault.kind == "hang":
             task.sleep(None)
         if fault and fault.kind == "fail":
-            raise failed(fault.text)
+            raise make_server_error(fault.text)
         for option, drive in drives.items():
             kind = "full" if wish.full or not is_disk(drive) else "linked"
             task.log(f"create {kind} clone of drive {option} ({drive['file']})")
@@ -168,13 +168,13 @@ def _copy_drives(call: Call, source: Vm, wish: Wish, values: Values, task: Task)
 
 def _die(cluster: Cluster, storage: str) -> None:
     """End like a killed worker: clean nothing up, and leave the storage locked until the cluster drops the lock."""
-    hold(cluster.storage_locked(storage), cluster.latencies.dead_lock_s)
+    hold(cluster.lock_storage(storage), cluster.latencies.dead_lock_s)
     raise WorkerDied
 
 
-def _copied_drive(call: Call, wish: Wish, drive: dict[str, str]) -> str:
+def _copied_drive(call: Call, wish: CloneRequest, drive: dict[str, str]) -> str:
     if ":" not in drive["file"]:
-        return print_drive(drive)
+        return format_drive(drive)
     volumes = call.cluster.volumes
     original = volumes.get(drive["file"], wish.node)
     storage = wish.storage or original.storage
@@ -190,14 +190,14 @@ def _copied_drive(call: Call, wish: Wish, drive: dict[str, str]) -> str:
             wish.newid,
             size=original.size,
             suffix="qcow2",
-            source=volumes.path(original),
+            source=volumes.get_path(original),
             base=original,
         )
-    return print_drive({**drive, "file": made.volid, "size": format_size(made.size)})
+    return format_drive({**drive, "file": made.volid, "size": format_size(made.size)})
 
 
-def _full_copy(call: Call, wish: Wish, original: Volume, storage: str) -> Volume:
-    path = None if original.blank else call.cluster.volumes.path(original)
+def _full_copy(call: Call, wish: CloneRequest, original: Volume, storage: str) -> Volume:
+    path = None if original.blank else call.cluster.volumes.get_path(original)
     return make_volume(
         call.cluster,
         storage,

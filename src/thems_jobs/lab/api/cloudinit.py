@@ -5,8 +5,8 @@ from urllib.parse import unquote
 
 from thems_jobs.lab.api.cluster import Call
 from thems_jobs.lab.api.configs import Values
-from thems_jobs.lab.api.power import guest_spec
-from thems_jobs.lab.api.values import CLOUD_INIT, addresses_of, nics_of
+from thems_jobs.lab.api.power import build_guest_spec
+from thems_jobs.lab.api.values import CLOUD_INIT, parse_addresses, parse_nics
 
 
 def list_cloudinit(call: Call) -> list[Values]:
@@ -36,7 +36,7 @@ def _user_data(call: Call, values: Values) -> str:
     if "ciuser" in values:
         lines.append(f"user: {values['ciuser']}")
     if "cipassword" in values:
-        seen = call.may(f"/vms/{call.vmid}", "VM.Config.Cloudinit")
+        seen = call.has_privileges(f"/vms/{call.vmid}", "VM.Config.Cloudinit")
         lines.append(f"password: {values['cipassword'] if seen else '**********'}")
     if "sshkeys" in values:
         keys = unquote(values["sshkeys"]).splitlines()
@@ -46,9 +46,9 @@ def _user_data(call: Call, values: Values) -> str:
 
 
 def _network_data(_call: Call, values: Values) -> str:
-    addresses, gateway = addresses_of(values)
+    addresses, gateway = parse_addresses(values)
     lines = ["version: 1", "config:"]
-    for number, (nic, address) in enumerate(zip(nics_of(values).values(), addresses, strict=False)):
+    for number, (nic, address) in enumerate(zip(parse_nics(values).values(), addresses, strict=False)):
         lines += [
             "    - type: physical",
             f"      name: eth{number}",
@@ -63,4 +63,4 @@ def _network_data(_call: Call, values: Values) -> str:
 
 
 def _meta_data(call: Call, _values: Values) -> str:
-    return f"instance-id: {guest_spec(call.vm).instance_id}\n"
+    return f"instance-id: {build_guest_spec(call.vm).instance_id}\n"

@@ -10,7 +10,7 @@ from typing import Any
 
 from thems_jobs.lab.api.access import ROOT, Access
 from thems_jobs.lab.api.configs import Configs, Vm
-from thems_jobs.lab.api.errors import bad_parameters, denied
+from thems_jobs.lab.api.errors import make_parameter_error, make_permission_error
 from thems_jobs.lab.api.files import read_json, write_json
 from thems_jobs.lab.api.guests import Guests
 from thems_jobs.lab.api.locks import Locks, Slots
@@ -58,20 +58,20 @@ class Cluster:
     def local_node(self) -> str:
         """The node that answers what is sent to none in particular: the first that is well, if there is one."""
         names = [node.name for node in self.settings.nodes]
-        return next((name for name in names if not self.faults.lacks(name, "api", "cluster")), names[0])
+        return next((name for name in names if not self.faults.has_lost(name, "api", "cluster")), names[0])
 
-    def members(self, node: str) -> set[str]:
+    def list_members(self, node: str) -> set[str]:
         """Given a node, return those that it is in touch with, itself included. Some may have left the cluster."""
-        if self.faults.lacks(node, "cluster"):
+        if self.faults.has_lost(node, "cluster"):
             return {node}
-        return {other.name for other in self.settings.nodes if not self.faults.lacks(other.name, "cluster")}
+        return {other.name for other in self.settings.nodes if not self.faults.has_lost(other.name, "cluster")}
 
-    def quorate(self, node: str) -> bool:
+    def is_quorate(self, node: str) -> bool:
         """Tell whether a node may write to the cluster's file system. Those that stay together have quorum."""
-        return not self.faults.quorum_lost and not self.faults.lacks(node, "cluster")
+        return not self.faults.quorum_lost and not self.faults.has_lost(node, "cluster")
 
     @contextmanager
-    def vm_locked(
+    def lock_vm(
         self,
         vmid: int,
         *,
@@ -82,18 +82,18 @@ class Cluster:
         """Hold the lock of a VM's config file. Raise 500 if others hold it for too long."""
         wait_s = self.settings.lock_wait_s if timeout_s is None else timeout_s
         name = f"/var/lock/qemu-server/lock-{vmid}.conf"
-        with self.locks.held(name, wait_s, shared=shared, log=log):
+        with self.locks.hold(name, wait_s, shared=shared, log=log):
             yield
 
     @contextmanager
-    def storage_locked(self, storage: str) -> Iterator[None]:
+    def lock_storage(self, storage: str) -> Iterator[None]:
         """Hold the lock under which a storage allocates. Raise 500 if others hold it for too long."""
-        if self.volumes.spec(storage).shared:
+        if self.volumes.get_spec(storage).shared:
             text: str | None = f"cfs-lock 'storage-{storage}' error: got lock request timeout"
         else:
             text = None
         name = f"/var/lock/pve-manager/pve-storage-{storage}"
-        with self.locks.held(name, self.settings.lock_wait_s, text=text):
+        with self.locks.hold(name, self.settings.lock_wait_s, text=text):
             yield
 
 
@@ -129,26 +129,26 @@ class Call:
         """Start a task of the caller on the call's node and return its UPID."""
         return self.cluster.tasks.fork(self.node, kind, subject, self.who, work)
 
-    def may(self, path: str, *names: str, any_of: bool = False) -> bool:
+    def has_privileges(self, path: str, *names: str, any_of: bool = False) -> bool:
         """Tell whether the caller has all (or any) of the privileges at that path."""
-        granted = self.cluster.access.privileges(self.who, path)
+        granted = self.cluster.access.get_privileges(self.who, path)
         return any(name in granted for name in names) if any_of else all(name in granted for name in names)
 
-    def demand(self, path: str, *names: str, any_of: bool = False) -> None:
+    def require(self, path: str, *names: str, any_of: bool = False) -> None:
         """Raise 403 unless the caller has all (or any) of the privileges at that path."""
-        if not self.may(path, *names, any_of=any_of):
-            granted = self.cluster.access.privileges(self.who, path)
+        if not self.has_privileges(path, *names, any_of=any_of):
+            granted = self.cluster.access.get_privileges(self.who, path)
             missing = "|".join(names) if any_of else next(name for name in names if name not in granted)
-            raise denied(f"{path}, {missing}")
+            raise make_permission_error(f"{path}, {missing}")
 
-    def demand_vm(self, vmid: int, pool: str | None, *names: str, any_of: bool = False) -> None:
+    def require_vm(self, vmid: int, pool: str | None, *names: str, any_of: bool = False) -> None:
         """Like demand, for a VM that is in a pool or will be."""
-        if not (pool and self.may(f"/pool/{pool}", *names, any_of=any_of)):
-            self.demand(f"/vms/{vmid}", *names, any_of=any_of)
+        if not (pool and self.has_privileges(f"/pool/{pool}", *names, any_of=any_of)):
+            self.require(f"/vms/{vmid}", *names, any_of=any_of)
 
     def check_skiplock(self) -> bool:
         """Return whether to ignore config locks. Raise 400 for options that only root@pam with a password may use."""
         for name in ROOT_PARAMETERS:
             if self.params.get(name) and self.who != ROOT:
-                raise bad_parameters({name: "Only root may use this option."})
+                raise make_parameter_error({name: "Only root may use this option."})
         return bool(self.params.get("skiplock"))

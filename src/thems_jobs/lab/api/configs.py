@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from thems_jobs.lab.api.errors import failed, not_found
+from thems_jobs.lab.api.errors import make_not_found_error, make_server_error
 from thems_jobs.lab.api.files import read_json, write_json
 
 Values = dict[str, Any]
@@ -41,18 +41,18 @@ class Vm:
         return bool(self.values.get("template"))
 
     @property
-    def shown_at_once(self) -> Values:
+    def uncached_fields(self) -> Values:
         """The fields that lists show at once, without pvestatd: lock and tags."""
         return {key: self.values[key] for key in ("lock", "tags") if key in self.values}
 
-    def applied(self) -> "Vm":
+    def apply_pending(self) -> "Vm":
         """Return the config with its pending changes applied."""
         return replace(self, values=self.merged, pending={}, pending_delete=())
 
     def check_lock(self) -> None:
         """Raise `VM is locked (...)` if it is."""
         if lock := self.values.get("lock"):
-            raise failed(f"VM is locked ({lock})")
+            raise make_server_error(f"VM is locked ({lock})")
 
 
 class Configs:
@@ -73,7 +73,7 @@ class Configs:
             )
             self._vms[vm.vmid] = vm
 
-    def all(self) -> list[Vm]:
+    def list_all(self) -> list[Vm]:
         """Return all VMs by VMID."""
         with self._lock:
             return [self._vms[vmid] for vmid in sorted(self._vms)]
@@ -86,7 +86,7 @@ class Configs:
         """Return the VM of that node. Raise the 500 that says there is none."""
         vm = self._vms.get(vmid)
         if vm is None or vm.node != node:
-            raise not_found(vmid, node)
+            raise make_not_found_error(vmid, node)
         return vm
 
     def create(self, vmid: int, node: str, values: Values) -> Vm:
@@ -94,7 +94,7 @@ class Configs:
         with self._lock:
             if vmid in self._vms:
                 path = f"/etc/pve/nodes/{node}/qemu-server/{vmid}.conf"
-                raise failed(f"close (rename) atomic file '{path}' failed: File exists")
+                raise make_server_error(f"close (rename) atomic file '{path}' failed: File exists")
             return self.save(Vm(vmid, node, values))
 
     def save(self, vm: Vm) -> Vm:

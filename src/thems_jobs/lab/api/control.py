@@ -43,7 +43,7 @@ class Control:
         cluster = self._cluster
         return {
             "latencies": asdict(cluster.latencies),
-            "faults": cluster.faults.armed(),
+            "faults": cluster.faults.list_armed(),
             "full_storages": sorted(cluster.volumes.full),
             "refused_tokens": sorted(cluster.access.refused_tokens),
         }
@@ -101,13 +101,13 @@ class Control:
 
     def storage(self, storage: str, *, full: bool) -> Reply:
         """Fill a storage, or empty it again."""
-        self._cluster.volumes.spec(storage)
+        self._cluster.volumes.get_spec(storage)
         _put(self._cluster.volumes.full, storage, full)
         return {}
 
     def node(self, node: str, *, offline: bool) -> Reply:
         """Cut a node's power, or restore it. Its guests are off until then, its tasks are lost, and HA fences it."""
-        if self._cluster.settings.node(node) is None:
+        if self._cluster.settings.find_node(node) is None:
             raise ValueError(f"no node {node!r}")
         returns = not offline and node in self._cluster.faults.offline_nodes
         _put(self._cluster.faults.offline_nodes, node, offline)
@@ -115,10 +115,10 @@ class Control:
             self._cluster.booted_at[node] = time.time()
             start_after_boot(self._cluster, node)
         if offline:
-            for task in self._cluster.tasks.active():
+            for task in self._cluster.tasks.list_active():
                 if task.node == node:
                     task.stop(died=True)
-            for vm in self._cluster.configs.all():
+            for vm in self._cluster.configs.list_all():
                 if vm.node == node:
                     self._cluster.guests.power_off(vm.vmid)
             fence_later(self._cluster, node)
@@ -129,7 +129,7 @@ class Control:
 
         What the cluster forgets after five minutes without statistics, it forgets at once.
         """
-        if self._cluster.settings.node(node) is None or lost not in get_args(Lost):
+        if self._cluster.settings.find_node(node) is None or lost not in get_args(Lost):
             known = ", ".join(spec.name for spec in self._cluster.settings.nodes)
             raise ValueError(f"{lost!r} of {node!r}: expected one of {', '.join(get_args(Lost))}, of {known}")
         _put(self._cluster.faults.half_there.setdefault(node, set()), lost, not back)
@@ -138,8 +138,8 @@ class Control:
 
     def forget(self, node: str) -> Reply:
         """Let the cluster forget a node's statistics, as after five minutes without any, until there are new ones."""
-        self._cluster.stats.forget_node(node)
-        self._cluster.stats.look()
+        self._cluster.stats.drop_node(node)
+        self._cluster.stats.collect()
         return {}
 
     def agent(self, vm: int | str, *, silent: bool) -> Reply:
@@ -182,11 +182,11 @@ class Control:
 
     def flock(self, vm: int | str, seconds: float) -> Reply:
         """Hold the lock of a VM's config file for that many seconds."""
-        return {"held": hold(self._cluster.vm_locked(self._vm(vm).vmid), seconds)}
+        return {"held": hold(self._cluster.lock_vm(self._vm(vm).vmid), seconds)}
 
     def storage_lock(self, storage: str, seconds: float) -> Reply:
         """Hold a storage's allocation lock for that many seconds."""
-        return {"held": hold(self._cluster.storage_locked(storage), seconds)}
+        return {"held": hold(self._cluster.lock_storage(storage), seconds)}
 
     def foreign_vm(
         self,
@@ -202,7 +202,7 @@ class Control:
         given = {key: value for key, value in values.items() if value is not None}
         self._cluster.configs.create(vmid, node or self._cluster.local_node, given)
         if pool:
-            with self._cluster.access.changed() as entries:
+            with self._cluster.access.edit() as entries:
                 entries["pools"].setdefault(pool, {"comment": None, "vms": [], "storage": []})["vms"].append(vmid)
         return {}
 
@@ -223,7 +223,9 @@ class Control:
 
     def _vm(self, vm: int | str) -> Vm:
         found = [
-            other for other in self._cluster.configs.all() if str(vm) in (str(other.vmid), other.values.get("name"))
+            other
+            for other in self._cluster.configs.list_all()
+            if str(vm) in (str(other.vmid), other.values.get("name"))
         ]
         if len(found) != 1:
             raise ValueError(f"vm={vm!r}: {len(found)} VMs have that id or name")

@@ -11,9 +11,9 @@ from http.cookies import CookieError, SimpleCookie
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
-from thems_jobs.lab.api.checks import checked
+from thems_jobs.lab.api.checks import validate_parameters
 from thems_jobs.lab.api.cluster import Call, Cluster
-from thems_jobs.lab.api.errors import ApiError, bad_parameters, failed, gateway
+from thems_jobs.lab.api.errors import ApiError, make_gateway_error, make_parameter_error, make_server_error
 from thems_jobs.lab.api.facts import Endpoint, find
 from thems_jobs.lab.api.permissions import check_permissions
 from thems_jobs.lab.api.routes import ROUTES
@@ -22,7 +22,7 @@ from thems_jobs.lab.hypervisor import GuestError
 log = logging.getLogger(__name__)
 
 PREFIX = "/api2/json"
-OPEN_TO_WORLD = {("GET", "/access/ticket"), ("POST", "/access/ticket")}
+PUBLIC_ENDPOINTS = {("GET", "/access/ticket"), ("POST", "/access/ticket")}
 STORAGES = "/nodes/{node}/storage"  # what asks a node's storages themselves
 # Besides reading, a cluster without quorum allows only calls that do not write to its file system.
 NO_CLUSTER_WRITE = re.compile(r"/status/|/agent|/tasks/|/access/ticket")
@@ -40,7 +40,7 @@ class Request:
 
 
 @dataclass(frozen=True)
-class Answer:
+class Response:
     """An HTTP response."""
 
     status: int
@@ -70,44 +70,44 @@ class RequestCounts:
             return counts
 
 
-def answer(cluster: Cluster, counts: RequestCounts, request: Request) -> Answer:
+def handle_request(cluster: Cluster, counts: RequestCounts, request: Request) -> Response:
     """Given a request, carry it out and return the answer, whatever happens."""
     if cluster.latencies.api_s > 0:
         time.sleep(cluster.latencies.api_s)
     at = request.at or cluster.local_node
     try:
-        data, call = _carry_out(cluster, counts, request, at)
+        data, call = _dispatch(cluster, counts, request, at)
     except ApiError as error:
         if error.status == 401:
             time.sleep(cluster.settings.auth_delay_s)
-        return _error_answer(error)
+        return _error_response(error)
     except GuestError as error:
-        return _error_answer(failed(str(error)))
+        return _error_response(make_server_error(str(error)))
     except Exception as error:
         log.exception("%s %s", request.method, request.target)
-        return _error_answer(failed(f"the lab's API has a bug: {type(error).__name__}"))
-    return Answer(200, "OK", json.dumps({"data": data, **call.extra}).encode(), call.proxied)
+        return _error_response(make_server_error(f"the lab's API has a bug: {type(error).__name__}"))
+    return Response(200, "OK", json.dumps({"data": data, **call.extra}).encode(), call.proxied)
 
 
-def _error_answer(error: ApiError) -> Answer:
+def _error_response(error: ApiError) -> Response:
     if error.bare:
-        return Answer(error.status, error.text, b"")
+        return Response(error.status, error.text, b"")
     if not error.text.isascii():
-        return Answer(596, "Broken pipe", b"")  # such a text kills the connection between the daemons
+        return Response(596, "Broken pipe", b"")  # such a text kills the connection between the daemons
     content: dict[str, Any] = {"data": None, "message": error.text.rstrip("\n") + "\n"}
     if error.errors:
         content["errors"] = error.errors
-    return Answer(error.status, error.text.split("\n")[0], json.dumps(content).encode())
+    return Response(error.status, error.text.split("\n")[0], json.dumps(content).encode())
 
 
-def _carry_out(cluster: Cluster, counts: RequestCounts, request: Request, at: str) -> tuple[Any, Call]:
+def _dispatch(cluster: Cluster, counts: RequestCounts, request: Request, at: str) -> tuple[Any, Call]:
     raw_path, _, query = request.target.partition("?")
     path = unquote(raw_path).removeprefix(PREFIX).rstrip("/")
     found = find(request.method, path)
     counts.add(f"{request.method} {found[0].path if found else path}")
     if not raw_path.startswith(PREFIX + "/"):
         raise ApiError(404, f"no such file '{raw_path}'", bare=True)
-    who = "" if (request.method, path) in OPEN_TO_WORLD else _authenticate(cluster, request)
+    who = "" if (request.method, path) in PUBLIC_ENDPOINTS else _authenticate(cluster, request)
     if request.method == "DELETE" and request.body:
         raise ApiError(501, "Unexpected content for method 'DELETE'", bare=True)
     if found is None:
@@ -121,10 +121,10 @@ def _carry_out(cluster: Cluster, counts: RequestCounts, request: Request, at: st
     if fault and fault.delay_s:
         time.sleep(fault.delay_s)
     if fault and not fault.executed and fault.status:
-        raise gateway(fault.status, fault.text)
+        raise make_gateway_error(fault.status, fault.text)
     data = _execute(cluster, endpoint, call)
     if fault and fault.status:
-        raise gateway(fault.status, fault.text)
+        raise make_gateway_error(fault.status, fault.text)
     return data, call
 
 
@@ -135,43 +135,43 @@ def _execute(cluster: Cluster, endpoint: Endpoint, call: Call) -> Any:
         return _run(cluster, endpoint, call, node)
     daemons = cluster.daemons[node]
     if not daemons.acquire(timeout=cluster.settings.proxy_wait_s):
-        raise gateway(596, "Connection timed out")
+        raise make_gateway_error(596, "Connection timed out")
     try:
-        if endpoint.path.startswith(STORAGES) and cluster.faults.lacks(node, "storage"):
+        if endpoint.path.startswith(STORAGES) and cluster.faults.has_lost(node, "storage"):
             time.sleep(cluster.settings.proxy_wait_s)
-            raise gateway(596, "Connection timed out")
+            raise make_gateway_error(596, "Connection timed out")
         return _run(cluster, endpoint, call, node)
     finally:
         daemons.release()
 
 
 def _run(cluster: Cluster, endpoint: Endpoint, call: Call, node: str) -> Any:
-    call.params = checked(endpoint, call.params)
+    call.params = validate_parameters(endpoint, call.params)
     writes = endpoint.method != "GET" and not NO_CLUSTER_WRITE.search(endpoint.path)
-    if writes and not cluster.quorate(node):
-        raise failed("cluster not ready - no quorum?")
+    if writes and not cluster.is_quorate(node):
+        raise make_server_error("cluster not ready - no quorum?")
     return ROUTES[endpoint.method, endpoint.path](call)
 
 
 def _reach_node(cluster: Cluster, call: Call) -> str:
     name = str(call.params["node"])
     node = call.at if name == "localhost" else name
-    if cluster.settings.node(node) is None:
+    if cluster.settings.find_node(node) is None:
         why = "Name or service not known"
-        raise failed(f"hostname lookup '{name}' failed - failed to get address info for: {name}: {why}")
+        raise make_server_error(f"hostname lookup '{name}' failed - failed to get address info for: {name}: {why}")
     if node in cluster.faults.offline_nodes:
         time.sleep(cluster.settings.unreachable_s)
-        raise gateway(595, "No route to host")
-    if cluster.faults.lacks(node, "api"):
+        raise make_gateway_error(595, "No route to host")
+    if cluster.faults.has_lost(node, "api"):
         time.sleep(cluster.settings.proxy_wait_s)
-        raise gateway(596, "Connection timed out")
+        raise make_gateway_error(596, "Connection timed out")
     return node
 
 
 def _authenticate(cluster: Cluster, request: Request) -> str:
     header = request.headers.get("authorization", "")
     if match := re.match(r"PVEAPIToken[= ](.*)", header):
-        return cluster.access.who_has_token(match[1])
+        return cluster.access.authenticate_token(match[1])
     cookies: SimpleCookie = SimpleCookie()
     try:
         cookies.load(request.headers.get("cookie", ""))
@@ -179,7 +179,7 @@ def _authenticate(cluster: Cluster, request: Request) -> str:
         raise ApiError(401, "No ticket", bare=True) from error
     if "PVEAuthCookie" not in cookies:
         raise ApiError(401, "No ticket", bare=True)
-    who = cluster.access.who_has_ticket(unquote(cookies["PVEAuthCookie"].value))
+    who = cluster.access.authenticate_ticket(unquote(cookies["PVEAuthCookie"].value))
     if request.method != "GET":
         cluster.access.check_csrf(who, request.headers.get("csrfpreventiontoken"))
     return who
@@ -220,4 +220,4 @@ def _check_conflicts(given: dict[str, Any], in_path: dict[str, str]) -> None:
     text = "duplicate parameter (already defined in URI) with conflicting values!"
     errors = {key: text for key, value in in_path.items() if key in given and str(given[key]) != value}
     if errors:
-        raise bad_parameters(errors)
+        raise make_parameter_error(errors)

@@ -5,9 +5,9 @@ from pathlib import Path
 
 from thems_jobs.lab.api.cluster import Call, Cluster
 from thems_jobs.lab.api.configs import Values
-from thems_jobs.lab.api.errors import failed
+from thems_jobs.lab.api.errors import make_server_error
 from thems_jobs.lab.api.settings import GIB, MIB, Image
-from thems_jobs.lab.api.values import drives_of, parse_drive, print_drive
+from thems_jobs.lab.api.values import format_drive, parse_drive, parse_drives
 from thems_jobs.lab.api.volumes import Volume, format_size
 from thems_jobs.lab.hypervisor import GuestError
 
@@ -27,11 +27,11 @@ def make_volume(
     base: Volume | None = None,
 ) -> Volume:
     """Allocate a disk: empty, a copy of the directory source, or a linked clone of base. Raise 500 if it fails."""
-    with cluster.storage_locked(storage):
+    with cluster.lock_storage(storage):
         volume = cluster.volumes.allocate(
             storage, node, vmid, size=size, suffix=suffix, blank=base.blank if base else source is None, base=base
         )
-    path = cluster.volumes.path(volume)
+    path = cluster.volumes.get_path(volume)
     if path is None:
         raise AssertionError("a disk has a directory")
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -39,13 +39,13 @@ def make_volume(
         cluster.hypervisor.create_disk(path, source, linked=base is not None)
     except GuestError as error:
         cluster.volumes.free(volume.volid, cluster.hypervisor.delete_disk)
-        raise failed(f"unable to create image: {error}") from error
+        raise make_server_error(f"unable to create image: {error}") from error
     return volume
 
 
 def make_cloudinit_volume(cluster: Cluster, storage: str, node: str, vmid: int) -> Volume:
     """Allocate a cloud-init drive."""
-    with cluster.storage_locked(storage):
+    with cluster.lock_storage(storage):
         return cluster.volumes.allocate(
             storage, node, vmid, size=CLOUDINIT_SIZE, suffix="qcow2", blank=False, cloudinit=True
         )
@@ -58,14 +58,14 @@ def check_storages(call: Call, options: Values) -> None:
         storage = keys["file"].partition(":")[0]
         if ":" not in keys["file"]:
             continue
-        spec = call.cluster.volumes.spec(storage)
-        call.demand(f"/storage/{storage}", "Datastore.AllocateSpace")
+        spec = call.cluster.volumes.get_spec(storage)
+        call.require(f"/storage/{storage}", "Datastore.AllocateSpace")
         if "images" not in spec.content.split(","):
-            raise failed(f"storage '{storage}' does not support content-type 'images'")
+            raise make_server_error(f"storage '{storage}' does not support content-type 'images'")
         if "import-from" in keys:
             origin = keys["import-from"].partition(":")[0]
-            call.cluster.volumes.spec(origin)
-            call.demand(f"/storage/{origin}", "Datastore.AllocateSpace", "Datastore.Audit", any_of=True)
+            call.cluster.volumes.get_spec(origin)
+            call.require(f"/storage/{origin}", "Datastore.AllocateSpace", "Datastore.Audit", any_of=True)
 
 
 def attach(cluster: Cluster, node: str, vmid: int, option: str, text: str, values: Values) -> str:
@@ -74,11 +74,11 @@ def attach(cluster: Cluster, node: str, vmid: int, option: str, text: str, value
     storage, _, name = keys["file"].partition(":")
     suffix = keys.pop("format", "raw")
     if name == "cloudinit":
-        for other, drive in drives_of(values).items():
+        for other, drive in parse_drives(values).items():
             if "cloudinit" in drive["file"] and other != option:
-                raise failed(f"{option} - cloud-init drive is already attached at '{other}'")
+                raise make_server_error(f"{option} - cloud-init drive is already attached at '{other}'")
         volume = make_cloudinit_volume(cluster, storage, node, vmid)
-        return print_drive({**keys, "file": volume.volid, "media": "cdrom"})  # it has a size once it was written
+        return format_drive({**keys, "file": volume.volid, "media": "cdrom"})  # it has a size once it was written
     if "import-from" in keys:
         volume = _import(cluster, storage, node, vmid, keys.pop("import-from"), suffix)
     elif re.fullmatch(r"\d+(?:\.\d+)?", name):
@@ -86,8 +86,8 @@ def attach(cluster: Cluster, node: str, vmid: int, option: str, text: str, value
     elif name:
         volume = cluster.volumes.get(keys["file"], node)
     else:
-        return print_drive(keys)
-    return print_drive({**keys, "file": volume.volid, "size": format_size(volume.size)})
+        return format_drive(keys)
+    return format_drive({**keys, "file": volume.volid, "size": format_size(volume.size)})
 
 
 def _import(cluster: Cluster, storage: str, node: str, vmid: int, origin: str, suffix: str) -> Volume:
@@ -100,19 +100,19 @@ def _origin(cluster: Cluster, node: str, origin: str) -> tuple[Path | None, int]
         image = find_image(cluster, node, origin)
         return image.source, image.size_mib * MIB
     volume = cluster.volumes.get(origin, node)
-    return cluster.volumes.path(volume), volume.size
+    return cluster.volumes.get_path(volume), volume.size
 
 
 def find_image(cluster: Cluster, node: str, volid: str) -> Image:
     """Return the image offered under that volume id on a node. Raise 500 if there is none."""
     name = volid.removeprefix(IMPORTABLE)
-    image = images_on(cluster, node).get(name)
+    image = list_images(cluster, node).get(name)
     if image is None:
-        raise failed(f"failed to stat '/var/lib/vz/import/{name}'")
+        raise make_server_error(f"failed to stat '/var/lib/vz/import/{name}'")
     return image
 
 
-def images_on(cluster: Cluster, node: str) -> dict[str, Image]:
+def list_images(cluster: Cluster, node: str) -> dict[str, Image]:
     """Return by name the images that the node's own `local` has."""
     images = cluster.settings.images.items()
     return {name: image for name, image in images if image.node in (None, node) and image.source.exists()}

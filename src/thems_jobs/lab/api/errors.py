@@ -12,26 +12,26 @@ class ApiError(Exception):
         self.bare = bare
 
 
-def failed(text: str) -> ApiError:
+def make_server_error(text: str) -> ApiError:
     """Given the text of a semantic error, return the error: Proxmox answers all of them with 500."""
     return ApiError(500, text)
 
 
-def bad_parameters(errors: dict[str, str]) -> ApiError:
+def make_parameter_error(errors: dict[str, str]) -> ApiError:
     """Given a text per parameter, return the 400."""
     return ApiError(400, "Parameter verification failed.", errors)
 
 
-def denied(what: str = "") -> ApiError:
+def make_permission_error(what: str = "") -> ApiError:
     """Given `path, PRIVILEGE` or nothing, return the 403."""
     return ApiError(403, "Permission check failed" + (f" ({what})" if what else ""))
 
 
-def not_found(vmid: int, node: str) -> ApiError:
+def make_not_found_error(vmid: int, node: str) -> ApiError:
     """Return the only 'not found' there is: a 500 about the configuration file."""
-    return failed(f"Configuration file 'nodes/{node}/qemu-server/{vmid}.conf' does not exist")
+    return make_server_error(f"Configuration file 'nodes/{node}/qemu-server/{vmid}.conf' does not exist")
 
 
-def gateway(status: int, text: str) -> ApiError:
+def make_gateway_error(status: int, text: str) -> ApiError:
     """Given 595 or 596, return the error: it has no body, and the operation may have been carried out."""
     return ApiError(status, text, bare=True)

@@ -28,7 +28,7 @@ class Endpoint:
     by_node: bool  # is proxied to the node in its path
     for_tokens: bool
 
-    def shape(self, name: str) -> Shape | None:
+    def find_schema(self, name: str) -> Shape | None:
         """Return the schema of a parameter, numbered ones included, or None if the call does not know it."""
         if name in self.parameters:
             return self.parameters[name]
@@ -39,7 +39,7 @@ class Endpoint:
 
 
 @cache
-def endpoints() -> tuple[tuple[re.Pattern[str], dict[str, Endpoint]], ...]:
+def load_endpoints() -> tuple[tuple[re.Pattern[str], dict[str, Endpoint]], ...]:
     """Return a pattern per served path with its methods."""
     facts = json.loads(files(__package__).joinpath("facts.json").read_text())
     served = []
@@ -65,7 +65,7 @@ def endpoints() -> tuple[tuple[re.Pattern[str], dict[str, Endpoint]], ...]:
 
 def find(method: str, path: str) -> tuple[Endpoint, dict[str, str]] | None:
     """Given a method and a path below /api2/json, return the call and the values in its path, or None."""
-    for pattern, methods in endpoints():
+    for pattern, methods in load_endpoints():
         match = pattern.fullmatch(path)
         if match and method in methods:
             return methods[method], match.groupdict()

@@ -28,7 +28,7 @@ class Guests:
         with self._lock:
             self._since[vm.vmid] = time.time()
             self._booting[vm.vmid] = cut
-        if spec is None or disk is None or self._faults.takes_boot(vm.vmid, vm.values.get("name", "")):
+        if spec is None or disk is None or self._faults.take_boot_fault(vm.vmid, vm.values.get("name", "")):
             return
         if self._latencies.boot_s > 0:
             threading.Thread(target=self._boot_slowly, args=(spec, disk, cut), daemon=True).start()
@@ -36,7 +36,7 @@ class Guests:
         try:
             self._boot(spec, disk, cut)
         except GuestError:
-            self._forget_boot(vm.vmid)
+            self._cancel_boot(vm.vmid)
             raise
 
     def _boot_slowly(self, spec: GuestSpec, disk: Path, cut: threading.Event) -> None:
@@ -54,36 +54,36 @@ class Guests:
 
     def power_off(self, vmid: int) -> None:
         """Cut the power."""
-        self._forget_boot(vmid)
+        self._cancel_boot(vmid)
         self._hypervisor.kill(vmid)
 
-    def ask_to_shut_down(self, vmid: int) -> None:
+    def request_shutdown(self, vmid: int) -> None:
         """Press the power button. A guest that has not booted ignores it."""
         if vmid not in self._booting:
             self._hypervisor.shutdown(vmid)
 
-    def running(self, vmid: int) -> bool:
+    def is_running(self, vmid: int) -> bool:
         """Tell whether the guest has power."""
-        return vmid in self._booting or self._hypervisor.running(vmid)
+        return vmid in self._booting or self._hypervisor.is_running(vmid)
 
-    def uptime_s(self, vmid: int) -> int:
+    def get_uptime_s(self, vmid: int) -> int:
         """Return seconds since power on (or since the API saw it run first); 0 when off."""
-        if not self.running(vmid):
+        if not self.is_running(vmid):
             self._since.pop(vmid, None)
             return 0
         return int(time.time() - self._since.setdefault(vmid, time.time()))
 
-    def memory_used(self, vmid: int) -> int:
+    def get_memory_used(self, vmid: int) -> int:
         """Return bytes the guest uses."""
-        return 0 if vmid in self._booting else self._hypervisor.memory_used(vmid)
+        return 0 if vmid in self._booting else self._hypervisor.get_memory_used(vmid)
 
-    def agent_answers(self, vm: Vm) -> bool:
+    def is_agent_up(self, vm: Vm) -> bool:
         """Tell whether a guest-ping is answered."""
         if vm.vmid in self._booting or self._faults.is_silent(vm.vmid, vm.values.get("name", "")):
             return False
-        return self._hypervisor.agent_ping(vm.vmid)
+        return self._hypervisor.ping_agent(vm.vmid)
 
-    def _forget_boot(self, vmid: int) -> None:
+    def _cancel_boot(self, vmid: int) -> None:
         with self._lock:
             cut = self._booting.pop(vmid, None)
             if cut:

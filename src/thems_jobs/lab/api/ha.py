@@ -8,7 +8,7 @@ from dataclasses import replace
 from thems_jobs.lab.api.access import ROOT
 from thems_jobs.lab.api.cluster import Call, Cluster
 from thems_jobs.lab.api.configs import Values, Vm
-from thems_jobs.lab.api.errors import failed
+from thems_jobs.lab.api.errors import make_server_error
 from thems_jobs.lab.api.power import start_vm
 
 RECOVERED = ("started", "enabled", "stopped")  # in any other state a resource stays where it is
@@ -22,10 +22,10 @@ def list_resources(call: Call) -> list[Values]:
     return [{"sid": sid, "type": sid.partition(":")[0], "digest": digest, **entry} for sid, entry in resources.items()]
 
 
-def current(call: Call) -> list[Values]:
+def get_current_status(call: Call) -> list[Values]:
     """GET cluster/ha/status/current: quorum, master, each node's manager, and what they look after."""
     cluster, nodes = call.cluster, [node.name for node in call.cluster.settings.nodes]
-    quorate = int(cluster.quorate(call.at))
+    quorate = int(cluster.is_quorate(call.at))
     rows: list[Values] = [
         {"id": "quorum", "type": "quorum", "node": call.at, "status": "OK" if quorate else "No quorum!",
          "quorate": quorate},
@@ -45,7 +45,7 @@ def read_resource(call: Call) -> Values:
     """GET cluster/ha/resources/{sid}."""
     sid = _sid(call)
     if sid not in call.cluster.ha:
-        raise failed(f"no such resource '{sid}'")
+        raise make_server_error(f"no such resource '{sid}'")
     return {"sid": sid, "type": sid.partition(":")[0], **call.cluster.ha[sid]}
 
 
@@ -53,9 +53,9 @@ def add_resource(call: Call) -> None:
     """POST cluster/ha/resources: the VM must be there."""
     sid = _sid(call)
     if sid in call.cluster.ha:
-        raise failed(f"resource ID '{sid}' already defined")
+        raise make_server_error(f"resource ID '{sid}' already defined")
     if call.cluster.configs.find(int(sid.partition(":")[2])) is None:
-        raise failed(f"unable to add HA resource '{sid}': no such VM")
+        raise make_server_error(f"unable to add HA resource '{sid}': no such VM")
     call.cluster.change_ha(sid, {"state": call.params.get("state", "started")})
 
 

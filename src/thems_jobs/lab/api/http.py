@@ -9,13 +9,13 @@ import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from thems_jobs.lab.api.dispatch import Answer, Request
+from thems_jobs.lab.api.dispatch import Request, Response
 
 IDLE_S = 5  # keep-alive
 SILENCE_S = 60  # longer than any client waits
 REQUESTS_PER_CONNECTION = 100
 BODY_BYTES = 512 * 1024
-READ_AWAY_BYTES = 4 * 1024 * 1024  # so that a client that sends its whole body first can still read the answer
+DISCARD_BYTES = 4 * 1024 * 1024  # so that a client that sends its whole body first can still read the answer
 HEADER_LINES = 64
 
 log = logging.getLogger(__name__)
@@ -29,7 +29,7 @@ class HttpsListener:
         sockets: Sequence[tuple[str, socket.socket]],
         certificate: Path,
         key: Path,
-        answer: Callable[[Request], Answer],
+        answer: Callable[[Request], Response],
         hangs: Callable[[str], bool],
     ) -> None:
         """`hangs` tells whether a node's endpoint takes connections, or seems to, and never says a word."""
@@ -86,14 +86,14 @@ class HttpsListener:
             connection.settimeout(IDLE_S)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             with self._tls.wrap_socket(connection, server_side=True) as encrypted:
-                Conversation(encrypted, self._answer, node)
+                RequestHandler(encrypted, self._answer, node)
         except (OSError, ssl.SSLError) as error:
             log.debug("connection ended: %s", error)
         finally:
             connection.close()
 
 
-class Conversation(http.server.BaseHTTPRequestHandler):
+class RequestHandler(http.server.BaseHTTPRequestHandler):
     """The requests of one connection."""
 
     protocol_version = "HTTP/1.1"
@@ -101,7 +101,7 @@ class Conversation(http.server.BaseHTTPRequestHandler):
     sys_version = ""
     timeout = IDLE_S
 
-    def __init__(self, connection: ssl.SSLSocket, answer: Callable[[Request], Answer], node: str) -> None:
+    def __init__(self, connection: ssl.SSLSocket, answer: Callable[[Request], Response], node: str) -> None:
         self._answer, self._node = answer, node
         self._served = 0
         super().__init__(connection, ("", 0), None)  # type: ignore[arg-type]
@@ -109,12 +109,12 @@ class Conversation(http.server.BaseHTTPRequestHandler):
     def _serve_one(self) -> None:
         self._served += 1
         if len(self.headers) > HEADER_LINES:
-            self._send(Answer(501, f"too many http header lines (> {HEADER_LINES})", b""))
+            self._send(Response(501, f"too many http header lines (> {HEADER_LINES})", b""))
             return
         length = self.headers.get("Content-Length", "0")
         if not length.isdigit() or int(length) > BODY_BYTES:
-            self.rfile.read(min(int(length), READ_AWAY_BYTES) if length.isdigit() else 0)
-            self._send(Answer(501, "for data too large", b""))
+            self.rfile.read(min(int(length), DISCARD_BYTES) if length.isdigit() else 0)
+            self._send(Response(501, "for data too large", b""))
             return
         headers = {name.lower(): value for name, value in self.headers.items()}
         self._send(self._answer(Request(self.command, self.path, headers, self.rfile.read(int(length)), self._node)))
@@ -126,9 +126,9 @@ class Conversation(http.server.BaseHTTPRequestHandler):
         del explain
         if code == 501:
             message = f"method '{self.command}' not available"
-        self._send(Answer(code, message or "bad request", b""))
+        self._send(Response(code, message or "bad request", b""))
 
-    def _send(self, answer: Answer) -> None:
+    def _send(self, answer: Response) -> None:
         if answer.status >= 400 or self._served >= REQUESTS_PER_CONNECTION:
             self.close_connection = True
         self.send_response(answer.status, answer.reason)

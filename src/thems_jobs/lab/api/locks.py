@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 
-from thems_jobs.lab.api.errors import ApiError, failed
+from thems_jobs.lab.api.errors import ApiError, make_server_error
 
 READY_S = 15.0  # longer than anybody waits for a lock
 
@@ -18,7 +18,7 @@ class Locks:
         self._holders: dict[str, int] = {}  # number of shared holders, or -1 for an exclusive one
 
     @contextmanager
-    def held(
+    def hold(
         self,
         name: str,
         timeout_s: float,
@@ -44,7 +44,7 @@ class Locks:
                 waited = True
                 left = deadline - time.monotonic()
                 if left <= 0 or not self._changed.wait(left):
-                    raise failed(text)
+                    raise make_server_error(text)
             if waited and log:
                 log(" OK")
             self._holders[name] = self._holders.get(name, 0) + 1 if shared else -1
@@ -71,7 +71,7 @@ class Slots:
         self._taken: dict[str, int] = {}
 
     @contextmanager
-    def taken(self, name: str, limit: Callable[[], int], stopped: Callable[[], None]) -> Iterator[None]:
+    def hold(self, name: str, limit: Callable[[], int], stopped: Callable[[], None]) -> Iterator[None]:
         """Hold a slot, waiting for a free one until stopped() raises."""
         with self._changed:
             while (places := limit()) and self._taken.get(name, 0) >= places:

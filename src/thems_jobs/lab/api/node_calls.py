@@ -5,8 +5,8 @@ import time
 from typing import Any
 
 from thems_jobs.lab.api.cluster import Call
-from thems_jobs.lab.api.errors import bad_parameters
-from thems_jobs.lab.api.options import allowed_tags
+from thems_jobs.lab.api.errors import make_parameter_error
+from thems_jobs.lab.api.options import list_allowed_tags
 from thems_jobs.lab.api.settings import CLUSTER_NAME, GIB, NodeSpec
 
 VERSION = {"version": "9.1.3", "release": "9.1", "repoid": "5d1a7a1c24c8e0ff"}
@@ -17,15 +17,15 @@ VNETS = ("vnet", "any_bridge", "include_sdn")
 FIRST_VMID, LAST_VMID = 100, 999_999
 
 
-def version(_call: Call) -> dict[str, str]:
+def get_version(_call: Call) -> dict[str, str]:
     """GET version."""
     return VERSION
 
 
-def cluster_status(call: Call) -> list[dict[str, Any]]:
+def get_cluster_status(call: Call) -> list[dict[str, Any]]:
     """GET cluster/status: quorum and nodes, as the node sees them that was asked."""
-    nodes, members = call.cluster.settings.nodes, call.cluster.members(call.at)
-    quorate = int(call.cluster.quorate(call.at))
+    nodes, members = call.cluster.settings.nodes, call.cluster.list_members(call.at)
+    quorate = int(call.cluster.is_quorate(call.at))
     entries: list[dict[str, Any]] = [
         {"type": "cluster", "id": "cluster", "name": CLUSTER_NAME, "version": 2, "nodes": len(nodes),
          "quorate": quorate}
@@ -39,18 +39,18 @@ def cluster_status(call: Call) -> list[dict[str, Any]]:
     return entries
 
 
-def next_id(call: Call) -> str:
+def get_next_id(call: Call) -> str:
     """GET cluster/nextid: the lowest free id. It is not reserved."""
     find = call.cluster.configs.find
     if "vmid" in call.params:
         vmid = call.params["vmid"]
         if find(vmid):
-            raise bad_parameters({"vmid": f"VM {vmid} already exists"})
+            raise make_parameter_error({"vmid": f"VM {vmid} already exists"})
         return str(vmid)
     return str(next(vmid for vmid in range(FIRST_VMID, LAST_VMID + 1) if not find(vmid)))
 
 
-def resources(call: Call) -> list[dict[str, Any]]:
+def list_resources(call: Call) -> list[dict[str, Any]]:
     """GET cluster/resources: VMs, nodes, storages and pools the caller may see. Status lags behind."""
     makers = {"vm": _vms, "node": _nodes, "storage": _storages, "sdn": _zones}
     wanted = call.params.get("type")
@@ -61,16 +61,16 @@ def resources(call: Call) -> list[dict[str, Any]]:
 
 def _vms(call: Call) -> list[dict[str, Any]]:
     entries = []
-    for vm in call.cluster.configs.all():
-        if not call.may(f"/vms/{vm.vmid}", "VM.Audit"):
+    for vm in call.cluster.configs.list_all():
+        if not call.has_privileges(f"/vms/{vm.vmid}", "VM.Audit"):
             continue
         entry: dict[str, Any] = {"id": f"qemu/{vm.vmid}", "type": "qemu", "vmid": vm.vmid, "node": vm.node}
-        pool = call.cluster.access.pool_of(vm.vmid)
+        pool = call.cluster.access.find_pool(vm.vmid)
         if pool:
             entry["pool"] = pool
         if managed := call.cluster.ha.get(f"vm:{vm.vmid}"):
             entry["hastate"] = managed["state"]
-        entries.append({**entry, **call.cluster.stats.of_vm(vm, call.at), **vm.shown_at_once})
+        entries.append({**entry, **call.cluster.stats.get_vm_stats(vm, call.at), **vm.uncached_fields})
     return entries
 
 
@@ -82,7 +82,9 @@ def _storages(call: Call) -> list[dict[str, Any]]:
     cluster = call.cluster
     entries = []
     for spec in cluster.settings.storages:
-        if not call.may(f"/storage/{spec.name}", "Datastore.Audit"):  # for this list, Proxmox requires exactly this
+        if not call.has_privileges(
+            f"/storage/{spec.name}", "Datastore.Audit"
+        ):  # for this list, Proxmox requires exactly this
             continue
         for node in cluster.settings.nodes:
             entry = {
@@ -94,17 +96,17 @@ def _storages(call: Call) -> list[dict[str, Any]]:
                 "plugintype": spec.kind,
                 "content": spec.content,
             }
-            if not cluster.stats.of_node(node.name, call.at):
+            if not cluster.stats.has_node_stats(node.name, call.at):
                 entries.append({**entry, "status": "unknown"})
             else:
-                used = cluster.volumes.used(spec.name, node.name)
+                used = cluster.volumes.count_used_bytes(spec.name, node.name)
                 entries.append({**entry, "status": "available", "disk": used, "maxdisk": spec.size_gib * GIB})
     return entries
 
 
 def _pools(call: Call) -> list[dict[str, Any]]:
     pools = sorted(call.cluster.access.entries["pools"])
-    seen = [pool for pool in pools if call.may(f"/pool/{pool}", "Pool.Audit")]
+    seen = [pool for pool in pools if call.has_privileges(f"/pool/{pool}", "Pool.Audit")]
     running = [vm for vm in _vms(call) if vm["status"] == "running"]
     return [
         {
@@ -126,7 +128,7 @@ def _sum_usage(vms: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def _zones(call: Call) -> list[dict[str, Any]]:
-    if not call.may("/sdn/zones/localnetwork", "SDN.Audit", "SDN.Use", any_of=True):
+    if not call.has_privileges("/sdn/zones/localnetwork", "SDN.Audit", "SDN.Use", any_of=True):
         return []
     return [
         {"id": f"network/{node.name}/zone/localnetwork", "type": "network", "network": "localnetwork",
@@ -145,12 +147,12 @@ def list_nodes(call: Call) -> list[dict[str, Any]]:
 
 def _describe_nodes(call: Call) -> list[dict[str, Any]]:
     """Return the nodes: sizes and usage only for callers with Sys.Audit, and only while there are statistics."""
-    entries, members = [], call.cluster.members(call.at)
+    entries, members = [], call.cluster.list_members(call.at)
     for node in call.cluster.settings.nodes:
-        heard = call.cluster.stats.of_node(node.name, call.at)
+        heard = call.cluster.stats.has_node_stats(node.name, call.at)
         status = "offline" if node.name not in members else "online" if heard else "unknown"
         entry: dict[str, Any] = {"id": f"node/{node.name}", "type": "node", "node": node.name, "status": status}
-        if heard and call.may(f"/nodes/{node.name}", "Sys.Audit"):
+        if heard and call.has_privileges(f"/nodes/{node.name}", "Sys.Audit"):
             use = _use(call, node)
             entry.update({key: use[key] for key in use if status == "online" or key.startswith("max")}, level="")
         entries.append(entry)
@@ -162,19 +164,19 @@ def _use(call: Call, node: NodeSpec) -> dict[str, Any]:
         "maxcpu": node.cores,
         "cpu": 0.02,
         "maxmem": node.memory_gib * GIB,
-        "mem": call.cluster.stats.node_memory_used(node.name),
+        "mem": call.cluster.stats.get_node_memory_used(node.name),
         "maxdisk": ROOT_FS,
         "disk": ROOT_FS // 4,
         "uptime": int(time.time() - call.cluster.booted_at[node.name]),
     }
 
 
-def node_index(_call: Call) -> list[dict[str, str]]:
+def get_node_index(_call: Call) -> list[dict[str, str]]:
     """GET nodes/{node}: what is below it."""
     return [{"name": name} for name in ("network", "qemu", "status", "storage", "tasks", "version")]
 
 
-def node_status(call: Call) -> dict[str, Any]:
+def get_node_status(call: Call) -> dict[str, Any]:
     """GET nodes/{node}/status."""
     node = next(node for node in call.cluster.settings.nodes if node.name == call.node)
     use = _use(call, node)
@@ -202,7 +204,7 @@ def node_status(call: Call) -> dict[str, Any]:
     }
 
 
-def node_network(call: Call) -> list[dict[str, Any]]:
+def list_networks(call: Call) -> list[dict[str, Any]]:
     """GET nodes/{node}/network: the bridges, and the vnets of the SDN."""
     settings, wanted = call.cluster.settings, call.params.get("type", "bridge")
     bridges = next(node for node in settings.nodes if node.name == call.node).bridges
@@ -217,12 +219,12 @@ def node_network(call: Call) -> list[dict[str, Any]]:
         {"iface": name, "type": kind, "active": 1, "autostart": 1, "method": "static", "families": ["inet"]}
         | (of_bridge if kind == "bridge" else {})
         for zone, name, kind in found
-        if call.may(f"/sdn/zones/{zone}/{name}", "SDN.Audit", "SDN.Use", any_of=True)
-        or call.may(f"/nodes/{call.node}", "Sys.Audit")
+        if call.has_privileges(f"/sdn/zones/{zone}/{name}", "SDN.Audit", "SDN.Use", any_of=True)
+        or call.has_privileges(f"/nodes/{call.node}", "Sys.Audit")
     ]
 
 
-def cluster_options(call: Call) -> dict[str, Any]:
+def get_cluster_options(call: Call) -> dict[str, Any]:
     """GET cluster/options: only who may set tags can differ from the default."""
     access = {} if call.cluster.access.free_tags else {"user-tag-access": {"user-allow": "none"}}
-    return {**access, "allowed-tags": allowed_tags(call), "description": "", "mac_prefix": "BC:24:11"}
+    return {**access, "allowed-tags": list_allowed_tags(call), "description": "", "mac_prefix": "BC:24:11"}

@@ -7,8 +7,8 @@ from urllib.parse import unquote
 from thems_jobs.lab.api.access import ROOT
 from thems_jobs.lab.api.cluster import Call
 from thems_jobs.lab.api.configs import Values
-from thems_jobs.lab.api.errors import denied, failed
-from thems_jobs.lab.api.values import CLOUD_INIT, DRIVE, normal_tags, parse_drive, parse_nic
+from thems_jobs.lab.api.errors import make_permission_error, make_server_error
+from thems_jobs.lab.api.values import CLOUD_INIT, DRIVE, normalize_tags, parse_drive, parse_nic
 
 CPU = {"cores", "sockets", "cpu", "cpulimit", "cpuunits", "numa", "vcpus", "affinity", "smp"}
 MEMORY = {"memory", "balloon", "shares", "hugepages", "keephugepages", "allow-ksm"}
@@ -18,7 +18,7 @@ GENERAL = {
     "autostart", "freeze", "hotplug", "keyboard", "localtime", "migrate_downtime", "migrate_speed", "smbios1",
     "startdate", "template", "tdf", "reboot", "kvm", "spice_enhancements", "tablet", "vmgenid", "vmstatestorage",
 }  # fmt: skip
-AT_ONCE = {
+HOTPLUGGABLE = {
     "name", "description", "tags", "onboot", "startup", "protection", "shares", "hotplug", "lock", "hookscript",
     "template", "vmstatestorage", "autostart", "migrate_downtime", "migrate_speed",
 }  # fmt: skip
@@ -34,11 +34,11 @@ def check_option_rights(call: Call, vmid: int, pool: str | None, options: Values
         if call.who == ROOT:
             return
         if option in ROOT_ONLY:
-            raise failed(f"only root can set '{option}' config")
+            raise make_server_error(f"only root can set '{option}' config")
         if CLOUD_INIT.fullmatch(option):
-            call.demand_vm(vmid, pool, "VM.Config.Cloudinit", "VM.Config.Network", any_of=True)
+            call.require_vm(vmid, pool, "VM.Config.Cloudinit", "VM.Config.Network", any_of=True)
         else:
-            call.demand_vm(vmid, pool, _privilege(option, value))
+            call.require_vm(vmid, pool, _privilege(option, value))
         if option.startswith("net") and value is not None:
             _check_bridge(call, value)
 
@@ -48,25 +48,25 @@ def check_ssh_keys(options: Values) -> None:
     if keys := options.get("sshkeys"):
         command = ["ssh-keygen", "-l", "-f", "-"]
         if subprocess.run(command, input=unquote(keys).encode(), capture_output=True, check=False).returncode:
-            raise failed("SSH public key validation error")
+            raise make_server_error("SSH public key validation error")
 
 
 def check_tags(call: Call, vmid: int, old: str, new: str) -> None:
     """Raise 403 unless the caller may change these tags. A new VM's pool does not count yet."""
-    changed = sorted({*normal_tags(old).split(";")} ^ {*normal_tags(new).split(";")})
+    changed = sorted({*normalize_tags(old).split(";")} ^ {*normalize_tags(new).split(";")})
     changed = [tag for tag in changed if tag.strip()]
-    if not changed or call.may("/", "Sys.Modify"):
+    if not changed or call.has_privileges("/", "Sys.Modify"):
         return
-    call.demand(f"/vms/{vmid}", "VM.Config.Options")
+    call.require(f"/vms/{vmid}", "VM.Config.Options")
     if not call.cluster.access.free_tags:
-        raise denied(f"Sys.Modify for modifying tag '{changed[0]}'")
+        raise make_permission_error(f"Sys.Modify for modifying tag '{changed[0]}'")
 
 
-def allowed_tags(call: Call) -> list[str]:
+def list_allowed_tags(call: Call) -> list[str]:
     """Return the tags that the caller may set for sure: those in use that it sees, unless tags are administrators'."""
-    if not (call.cluster.access.free_tags or call.may("/", "Sys.Modify")):
+    if not (call.cluster.access.free_tags or call.has_privileges("/", "Sys.Modify")):
         return []
-    seen = [vm for vm in call.cluster.configs.all() if call.may(f"/vms/{vm.vmid}", "VM.Audit")]
+    seen = [vm for vm in call.cluster.configs.list_all() if call.has_privileges(f"/vms/{vm.vmid}", "VM.Audit")]
     return sorted({tag for vm in seen for tag in str(vm.values.get("tags", "")).split(";") if tag.strip()})
 
 
@@ -81,7 +81,7 @@ def _check_bridge(call: Call, value: str) -> None:
     bridge = parse_nic(value).get("bridge")
     if bridge:
         zone = call.cluster.settings.vnets.get(bridge, "localnetwork")
-        call.demand(f"/sdn/zones/{zone}/{bridge}", "SDN.Use")
+        call.require(f"/sdn/zones/{zone}/{bridge}", "SDN.Use")
 
 
 def _privilege(option: str, value: str | None) -> str:
@@ -97,8 +97,8 @@ def _privilege(option: str, value: str | None) -> str:
     return "VM.Config.Options" if option in GENERAL else "VM.Config.HWType"
 
 
-def taken_at_once(option: str) -> bool:
+def is_hotpluggable(option: str) -> bool:
     """Tell whether this option can change in a running VM without a cold start (hotplug=network,disk,usb)."""
-    if option in AT_ONCE or CLOUD_INIT.fullmatch(option):
+    if option in HOTPLUGGABLE or CLOUD_INIT.fullmatch(option):
         return True
     return bool(re.fullmatch(r"(?:net|scsi|virtio|unused|usb)\d+", option))

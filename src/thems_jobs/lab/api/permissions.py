@@ -5,7 +5,7 @@ from typing import Any
 
 from thems_jobs.lab.api.access import ROOT
 from thems_jobs.lab.api.cluster import Call
-from thems_jobs.lab.api.errors import ApiError, denied
+from thems_jobs.lab.api.errors import ApiError, make_permission_error
 from thems_jobs.lab.api.facts import Endpoint
 
 
@@ -25,7 +25,7 @@ def _check(rule: list[Any], call: Call) -> None:
                 _check(part, call)
         case "or":
             if not any(_holds(part, call) for part in rule[1:]):
-                raise denied()
+                raise make_permission_error()
         case "perm":
             _check_privileges(rule, call)
         case "perm-modify":
@@ -33,7 +33,7 @@ def _check(rule: list[Any], call: Call) -> None:
         case "userid-param":
             _check_user(rule[1], call)
         case "userid-group":
-            call.demand("/access/groups", *rule[1], any_of=True)
+            call.require("/access/groups", *rule[1], any_of=True)
         case _:
             raise AssertionError(f"the facts state a permission rule nobody reads: {rule[0]}")
 
@@ -51,8 +51,8 @@ def _check_privileges(rule: list[Any], call: Call) -> None:
     options = dict(zip(rule[3::2], rule[4::2], strict=True))
     needed = options.get("require_param")
     if needed and needed not in call.params:
-        raise denied()
-    call.demand(_filled(path, call), *names, any_of=bool(options.get("any")))
+        raise make_permission_error()
+    call.require(_filled(path, call), *names, any_of=bool(options.get("any")))
 
 
 def _filled(path: str, call: Call) -> str:
@@ -62,14 +62,14 @@ def _filled(path: str, call: Call) -> str:
 def _check_modify(path: str, call: Call) -> None:
     owner = {"storage": "Datastore.Allocate", "vms": "VM.Allocate", "pool": "Pool.Allocate"}
     own = owner.get(path.strip("/").partition("/")[0])
-    if not (own and call.may(path, own)):
-        call.demand(path, "Permissions.Modify")
+    if not (own and call.has_privileges(path, own)):
+        call.require(path, "Permissions.Modify")
 
 
 def _check_user(what: str, call: Call) -> None:
     user = str(call.params.get("userid", ""))
     if what == "self":
         if user != call.who:
-            raise denied()
+            raise make_permission_error()
     else:
-        call.demand(f"/access/realm/{user.rpartition('@')[2]}", what)
+        call.require(f"/access/realm/{user.rpartition('@')[2]}", what)

@@ -12,18 +12,18 @@ from functools import partial
 from thems_jobs.lab.api.access import ROOT
 from thems_jobs.lab.api.cluster import Call, Cluster
 from thems_jobs.lab.api.configs import Values, Vm
-from thems_jobs.lab.api.errors import ApiError, failed
+from thems_jobs.lab.api.errors import ApiError, make_server_error
 from thems_jobs.lab.api.tasks import Task
 from thems_jobs.lab.api.values import (
-    addresses_of,
-    boot_disk_of,
-    cores_of,
-    drives_of,
+    count_cores,
+    find_boot_disk,
+    format_drive,
+    get_memory_mib,
     has_cloudinit_drive,
-    memory_mib_of,
-    nics_of,
-    print_drive,
-    ssh_keys_of,
+    parse_addresses,
+    parse_drives,
+    parse_nics,
+    parse_ssh_keys,
 )
 from thems_jobs.lab.hypervisor import GuestError, GuestSpec
 
@@ -31,7 +31,7 @@ SHUTDOWN_S = 60
 POLL_S = 0.25
 
 
-def current_status(call: Call) -> Values:
+def get_current_status(call: Call) -> Values:
     """GET status/current: the actual state, which lists show later."""
     vm = call.vm
     status = call.cluster.stats.describe_on_node(vm)
@@ -42,12 +42,12 @@ def current_status(call: Call) -> Values:
             "running-qemu": "10.1.2", "running-machine": "pc-i440fx-10.1+pve0", "proxmox-support": {},
             "balloon": memory, "ballooninfo": {"actual": memory, "max_mem": memory}, "diskread": 0, "diskwrite": 0,
         }  # fmt: skip
-    if agent_enabled(vm.values):
+    if is_agent_enabled(vm.values):
         status["agent"] = 1
     return status
 
 
-def agent_enabled(values: Values) -> bool:
+def is_agent_enabled(values: Values) -> bool:
     """Tell whether the guest agent's device is there."""
     return bool(re.match(r"(?:enabled=)?(?:1|on|yes|true)\b", str(values.get("agent", "0"))))
 
@@ -59,20 +59,20 @@ def start(call: Call) -> str:
     def work(task: Task) -> None:
         start_vm(cluster, vmid, node, task, skiplock=skiplock)
 
-    return _ask_ha(call, "hastart", "started", work) if _under_ha(call) else call.fork("qmstart", vmid, work)
+    return _request_ha_state(call, "hastart", "started", work) if _under_ha(call) else call.fork("qmstart", vmid, work)
 
 
 def start_vm(cluster: Cluster, vmid: int, node: str, task: Task, *, skiplock: bool = False) -> None:
     """Apply pending changes and switch the VM on. Raise 500 with the reason if that is impossible."""
-    with cluster.vm_locked(vmid, log=task.log):
+    with cluster.lock_vm(vmid, log=task.log):
         vm = cluster.configs.get(vmid, node)
         if vm.is_template:
-            raise failed("you can't start a vm if it's a template")
+            raise make_server_error("you can't start a vm if it's a template")
         if not skiplock:
             vm.check_lock()
-        if cluster.guests.running(vmid):
-            raise failed(f"VM {vmid} already running")
-        vm = cluster.configs.save(vm.applied())
+        if cluster.guests.is_running(vmid):
+            raise make_server_error(f"VM {vmid} already running")
+        vm = cluster.configs.save(vm.apply_pending())
         vm = _with_cloudinit_written(cluster, vm)
         _check_hardware(cluster, vm, task)
         switch_on(cluster, vm, task)
@@ -80,8 +80,8 @@ def start_vm(cluster: Cluster, vmid: int, node: str, task: Task, *, skiplock: bo
 
 def _with_cloudinit_written(cluster: Cluster, vm: Vm) -> Vm:
     """Given a VM that starts, return it with the size of its cloud-init drive, which is written now."""
-    drives = {option: drive for option, drive in drives_of(vm.values).items() if "cloudinit" in drive["file"]}
-    sizes = {option: print_drive({**drive, "size": "4M"}) for option, drive in drives.items() if "size" not in drive}
+    drives = {option: drive for option, drive in parse_drives(vm.values).items() if "cloudinit" in drive["file"]}
+    sizes = {option: format_drive({**drive, "size": "4M"}) for option, drive in drives.items() if "size" not in drive}
     return cluster.configs.change(vm, **sizes) if sizes else vm
 
 
@@ -89,7 +89,7 @@ def _under_ha(call: Call) -> bool:
     return f"vm:{call.vmid}" in call.cluster.ha
 
 
-def _ask_ha(call: Call, kind: str, state: str, do: Callable[[Task], None]) -> str:
+def _request_ha_state(call: Call, kind: str, state: str, do: Callable[[Task], None]) -> str:
     """Start a task that only asks high availability to start or stop a VM, which does so some time later."""
     cluster, vmid, node, sid = call.cluster, call.vmid, call.node, f"vm:{call.vmid}"
 
@@ -107,38 +107,38 @@ def _ask_ha(call: Call, kind: str, state: str, do: Callable[[Task], None]) -> st
 
 def start_after_boot(cluster: Cluster, node: str) -> None:
     """Start what a node starts once it has booted: its VMs with `onboot`, but not those that HA looks after."""
-    for vm in cluster.configs.all():
+    for vm in cluster.configs.list_all():
         if vm.node == node and int(vm.values.get("onboot", 0)) and f"vm:{vm.vmid}" not in cluster.ha:
             cluster.tasks.fork(node, "qmstart", vm.vmid, ROOT, partial(start_vm, cluster, vm.vmid, node))
 
 
 def _check_hardware(cluster: Cluster, vm: Vm, task: Task) -> None:
-    node = cluster.settings.node(vm.node)
-    for nic in nics_of(vm.values).values():
+    node = cluster.settings.find_node(vm.node)
+    for nic in parse_nics(vm.values).values():
         bridge = nic.get("bridge")
         if node and bridge and bridge not in (*node.bridges, *cluster.settings.vnets):
-            raise failed(f"bridge '{bridge}' does not exist")
-    for drive in drives_of(vm.values).values():
+            raise make_server_error(f"bridge '{bridge}' does not exist")
+    for drive in parse_drives(vm.values).values():
         if ":" in drive["file"]:
             cluster.volumes.get(drive["file"], vm.node)
-    if node and memory_mib_of(vm.values) > node.memory_gib * 1024:
+    if node and get_memory_mib(vm.values) > node.memory_gib * 1024:
         task.log("kvm: cannot set up guest memory 'pc.ram': Cannot allocate memory")
-        raise failed("start failed: QEMU exited with code 1")
+        raise make_server_error("start failed: QEMU exited with code 1")
 
 
 def switch_on(cluster: Cluster, vm: Vm, task: Task) -> None:
     """Start the guest with the hardware and cloud-init data of its config."""
-    volid = boot_disk_of(vm.values)
+    volid = find_boot_disk(vm.values)
     volume = cluster.volumes.find(volid, vm.node) if volid else None
     boots = volume is not None and not volume.blank
     if has_cloudinit_drive(vm.values):
         task.log("generating cloud-init ISO")
-    disk = cluster.volumes.path(volume) if boots and volume else None
+    disk = cluster.volumes.get_path(volume) if boots and volume else None
     try:
-        cluster.guests.power_on(vm, replace(guest_spec(vm), upgrade_s=_upgrade_s(cluster, vm)), disk)
+        cluster.guests.power_on(vm, replace(build_guest_spec(vm), upgrade_s=_upgrade_s(cluster, vm)), disk)
     except GuestError as error:
         task.log(str(error))
-        raise failed("start failed: QEMU exited with code 1") from error
+        raise make_server_error("start failed: QEMU exited with code 1") from error
 
 
 def _upgrade_s(cluster: Cluster, vm: Vm) -> float | None:
@@ -147,21 +147,21 @@ def _upgrade_s(cluster: Cluster, vm: Vm) -> float | None:
     return cluster.latencies.upgrade_s if upgrades else None
 
 
-def guest_spec(vm: Vm) -> GuestSpec:
+def build_guest_spec(vm: Vm) -> GuestSpec:
     """Given a config, return the guest. Without a cloud-init drive it gets no address, user or key."""
     values = vm.values
-    nic = next(iter(nics_of(values).values()), {})
+    nic = next(iter(parse_nics(values).values()), {})
     name = values.get("name", f"VM{vm.vmid}")
     initialised = has_cloudinit_drive(values)
-    addresses, gateway = addresses_of(values) if initialised else ((), None)
-    keys = ssh_keys_of(values) if initialised else ()
+    addresses, gateway = parse_addresses(values) if initialised else ((), None)
+    keys = parse_ssh_keys(values) if initialised else ()
     user = str(values.get("ciuser", "root")) if initialised else ""
     data = [name, addresses, gateway, keys, user, values.get("cipassword"), values.get("searchdomain")]
     return GuestSpec(
         vmid=vm.vmid,
         name=name,
-        cores=cores_of(values),
-        memory_mib=memory_mib_of(values),
+        cores=count_cores(values),
+        memory_mib=get_memory_mib(values),
         addresses=addresses,
         gateway=gateway,
         mac=nic.get("macaddr", ""),
@@ -174,8 +174,8 @@ def guest_spec(vm: Vm) -> GuestSpec:
 def _running_or_gone(cluster: Cluster, vmid: int, node: str) -> bool:
     vm = cluster.configs.find(vmid)
     if vm is None or vm.node != node:
-        raise failed(f"unable to find configuration file for VM {vmid} on node '{node}'")
-    return cluster.guests.running(vmid)
+        raise make_server_error(f"unable to find configuration file for VM {vmid} on node '{node}'")
+    return cluster.guests.is_running(vmid)
 
 
 def stop(call: Call) -> str:
@@ -185,10 +185,10 @@ def stop(call: Call) -> str:
 
     def work(task: Task) -> None:
         if overrule:
-            for other in cluster.tasks.active():
+            for other in cluster.tasks.list_active():
                 if other.kind == "qmshutdown" and other.subject == str(vmid):
                     other.stop()
-        with cluster.vm_locked(vmid, log=task.log):
+        with cluster.lock_vm(vmid, log=task.log):
             if not _running_or_gone(cluster, vmid, node):
                 return
             if not skiplock:
@@ -196,7 +196,7 @@ def stop(call: Call) -> str:
             cluster.guests.power_off(vmid)
         _clean_up_later(cluster, vmid, node)
 
-    return _ask_ha(call, "hastop", "stopped", work) if _under_ha(call) else call.fork("qmstop", vmid, work)
+    return _request_ha_state(call, "hastop", "stopped", work) if _under_ha(call) else call.fork("qmstop", vmid, work)
 
 
 def shutdown(call: Call) -> str:
@@ -205,7 +205,7 @@ def shutdown(call: Call) -> str:
     timeout_s, force = call.params.get("timeout", SHUTDOWN_S), bool(call.params.get("forceStop"))
 
     def work(task: Task) -> None:
-        with cluster.vm_locked(vmid, log=task.log):
+        with cluster.lock_vm(vmid, log=task.log):
             if not _running_or_gone(cluster, vmid, node):
                 return
             if not skiplock:
@@ -213,30 +213,32 @@ def shutdown(call: Call) -> str:
             _wait_until_off(cluster, vmid, task, timeout_s, force=force)
         _clean_up_later(cluster, vmid, node)
 
-    return _ask_ha(call, "hastop", "stopped", work) if _under_ha(call) else call.fork("qmshutdown", vmid, work)
+    return (
+        _request_ha_state(call, "hastop", "stopped", work) if _under_ha(call) else call.fork("qmshutdown", vmid, work)
+    )
 
 
 def _wait_until_off(cluster: Cluster, vmid: int, task: Task, timeout_s: float, *, force: bool) -> None:
     vm = cluster.configs.find(vmid)
-    if vm and agent_enabled(vm.values):
-        agent_answers_in_time(cluster, vm)
-    cluster.guests.ask_to_shut_down(vmid)
+    if vm and is_agent_enabled(vm.values):
+        ping_agent(cluster, vm)
+    cluster.guests.request_shutdown(vmid)
     deadline = time.monotonic() + timeout_s
-    while cluster.guests.running(vmid):
+    while cluster.guests.is_running(vmid):
         if time.monotonic() > deadline:
             if not force:
-                raise failed("VM quit/powerdown failed - got timeout")
+                raise make_server_error("VM quit/powerdown failed - got timeout")
             task.log("VM quit/powerdown failed - terminating now with SIGTERM")
             cluster.guests.power_off(vmid)
             return
         task.sleep(POLL_S)
 
 
-def agent_answers_in_time(cluster: Cluster, vm: Vm) -> bool:
+def ping_agent(cluster: Cluster, vm: Vm) -> bool:
     """Tell whether the agent answers a ping. An answer comes at once; silence takes the whole timeout."""
     deadline = time.monotonic() + cluster.settings.agent_wait_s
-    while not cluster.guests.agent_answers(vm):
-        if time.monotonic() > deadline or not cluster.guests.running(vm.vmid):
+    while not cluster.guests.is_agent_up(vm):
+        if time.monotonic() > deadline or not cluster.guests.is_running(vm.vmid):
             return False
         time.sleep(POLL_S)
     return True
@@ -249,7 +251,7 @@ def reboot(call: Call) -> str:
     timeout_s = call.params.get("timeout", SHUTDOWN_S)
 
     def work(task: Task) -> None:
-        with cluster.vm_locked(vmid, log=task.log):
+        with cluster.lock_vm(vmid, log=task.log):
             cluster.configs.get(vmid, node).check_lock()
             _wait_until_off(cluster, vmid, task, timeout_s, force=False)
         _clean_up_later(cluster, vmid, node, start_again=True)
@@ -263,7 +265,7 @@ def reset(call: Call) -> str:
     _check_running(call)
 
     def work(task: Task) -> None:
-        with cluster.vm_locked(vmid, log=task.log):
+        with cluster.lock_vm(vmid, log=task.log):
             vm = cluster.configs.get(vmid, node)
             if not skiplock:
                 vm.check_lock()
@@ -275,8 +277,8 @@ def reset(call: Call) -> str:
 
 def _check_running(call: Call) -> None:
     vm = call.vm
-    if not call.cluster.guests.running(vm.vmid):
-        raise failed(f"VM {vm.vmid} not running")
+    if not call.cluster.guests.is_running(vm.vmid):
+        raise make_server_error(f"VM {vm.vmid} not running")
 
 
 def _clean_up_later(cluster: Cluster, vmid: int, node: str, *, start_again: bool = False) -> None:
@@ -286,9 +288,9 @@ def _clean_up_later(cluster: Cluster, vmid: int, node: str, *, start_again: bool
     def clean_up() -> None:
         time.sleep(cluster.settings.cleanup_delay_s)
         try:
-            with cluster.vm_locked(vmid):
+            with cluster.lock_vm(vmid):
                 deadline = time.monotonic() + cluster.settings.cleanup_hold_s
-                while cluster.guests.running(vmid) and time.monotonic() < deadline:
+                while cluster.guests.is_running(vmid) and time.monotonic() < deadline:
                     time.sleep(POLL_S)
         except ApiError:
             return  # like the real hook, which only writes this to the system log

@@ -78,10 +78,10 @@ class Settings:
     cleanup_hold_s: float = 30.0  # `qm cleanup` holding the lock of a guest that was started again
     daemon_workers: int = 3  # pvedaemon, per node
 
-    def node(self, name: str) -> NodeSpec | None:
+    def find_node(self, name: str) -> NodeSpec | None:
         """Return the node of that name, or None."""
         return next((node for node in self.nodes if node.name == name), None)
 
-    def storage(self, name: str) -> StorageSpec | None:
+    def find_storage(self, name: str) -> StorageSpec | None:
         """Return the storage of that name, or None."""
         return next((storage for storage in self.storages if storage.name == name), None)

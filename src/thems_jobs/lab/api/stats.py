@@ -7,7 +7,7 @@ from typing import Any
 from thems_jobs.lab.api.configs import Configs, Vm
 from thems_jobs.lab.api.guests import Guests
 from thems_jobs.lab.api.settings import MIB, Settings
-from thems_jobs.lab.api.values import cores_of, disk_size_of, memory_mib_of
+from thems_jobs.lab.api.values import count_cores, get_disk_size, get_memory_mib
 from thems_jobs.lab.faults import Faults
 
 SYSTEM_MEMORY = 2048 * MIB  # what a node's own system uses
@@ -31,76 +31,76 @@ class Stats:
 
     def start(self) -> None:
         """Make the first round now and the others in the background."""
-        self.look()
+        self.collect()
         self._thread.start()
 
     def close(self) -> None:
         """Stop."""
         self._closed.set()
 
-    def of_vm(self, vm: Vm, at: str) -> dict[str, Any]:
+    def get_vm_stats(self, vm: Vm, at: str) -> dict[str, Any]:
         """Return a VM's fields as the node `at` has them: only status `unknown` until a round has seen it, or once the
         node's are forgotten."""
-        seen = self.now(vm) if self._is_own(vm.node, at) else self._vms.get(vm.vmid)
-        return {"status": "unknown"} if seen is None or not self.of_node(vm.node, at) else dict(seen)
+        seen = self.sample_vm(vm) if self._is_own(vm.node, at) else self._vms.get(vm.vmid)
+        return {"status": "unknown"} if seen is None or not self.has_node_stats(vm.node, at) else dict(seen)
 
-    def of_node(self, node: str, at: str) -> bool:
+    def has_node_stats(self, node: str, at: str) -> bool:
         """Tell whether the node `at` has statistics of a node."""
         return self._is_own(node, at) or self._is_remembered(node)
 
     def _is_own(self, node: str, at: str) -> bool:
         """True if a node is asked about itself after it has left the cluster."""
-        return node == at and self._faults.lacks(node, "cluster") and not self._faults.lacks(node, "statistics")
+        return node == at and self._faults.has_lost(node, "cluster") and not self._faults.has_lost(node, "statistics")
 
     def _is_remembered(self, node: str) -> bool:
         return time.monotonic() - self._heard_at.get(node, float("-inf")) < self._settings.forget_s
 
-    def node_memory_used(self, node: str) -> int:
+    def get_node_memory_used(self, node: str) -> int:
         """Return the bytes in use on a node."""
         return SYSTEM_MEMORY + self._memory.get(node, 0)
 
-    def forget(self, vmid: int) -> None:
+    def drop_vm(self, vmid: int) -> None:
         """Drop a destroyed VM from the lists at once; a new VM with its id starts as unknown."""
         self._vms.pop(vmid, None)
 
-    def forget_node(self, node: str) -> None:
+    def drop_node(self, node: str) -> None:
         """Drop what is known of a node, as after minutes without a round there."""
         with self._lock:
             self._heard_at.pop(node, None)
 
-    def look(self) -> None:
+    def collect(self) -> None:
         """Make a round on every node that can."""
         with self._lock:
-            self._look()
+            self._collect()
 
-    def _look(self) -> None:
-        vms = self._configs.all()
+    def _collect(self) -> None:
+        vms = self._configs.list_all()
         sending = [
             node.name for node in self._settings.nodes
-            if not self._faults.lacks(node.name, "statistics", "storage", "cluster")
+            if not self._faults.has_lost(node.name, "statistics", "storage", "cluster")
         ]  # fmt: skip
-        seen = {vm.vmid: self.now(vm) for vm in vms if vm.node in sending}
+        seen = {vm.vmid: self.sample_vm(vm) for vm in vms if vm.node in sending}
         memory = {node: sum(seen[vm.vmid]["mem"] for vm in vms if vm.node == node) for node in sending}
         self._memory = {**self._memory, **memory}
         old = {vm.vmid: self._vms[vm.vmid] for vm in vms if vm.node not in sending and vm.vmid in self._vms}
         self._vms = {**old, **seen}
         self._heard_at.update(dict.fromkeys(sending, time.monotonic()))
 
-    def now(self, vm: Vm) -> dict[str, Any]:
+    def sample_vm(self, vm: Vm) -> dict[str, Any]:
         """Return a VM's current fields."""
-        running = self._guests.running(vm.vmid)
+        running = self._guests.is_running(vm.vmid)
         return {
             "status": "running" if running else "stopped",
             "name": vm.values.get("name", f"VM {vm.vmid}"),
             "template": int(vm.is_template),
-            "maxcpu": cores_of(vm.values),
+            "maxcpu": count_cores(vm.values),
             "cpu": 0.01 if running else 0,
-            "maxmem": memory_mib_of(vm.values) * MIB,
-            "mem": self._guests.memory_used(vm.vmid),
-            "memhost": self._guests.memory_used(vm.vmid),
-            "maxdisk": disk_size_of(vm.values),
+            "maxmem": get_memory_mib(vm.values) * MIB,
+            "mem": self._guests.get_memory_used(vm.vmid),
+            "memhost": self._guests.get_memory_used(vm.vmid),
+            "maxdisk": get_disk_size(vm.values),
             "disk": 0,
-            "uptime": self._guests.uptime_s(vm.vmid),
+            "uptime": self._guests.get_uptime_s(vm.vmid),
             "netin": 0,
             "netout": 0,
             "diskread": 0,
@@ -109,7 +109,7 @@ class Stats:
 
     def describe_on_node(self, vm: Vm) -> dict[str, Any]:
         """Return a VM's current fields as its own node lists them, which differ from those of the cluster's list."""
-        seen = {"vmid": vm.vmid, **self.now(vm), **vm.shown_at_once}
+        seen = {"vmid": vm.vmid, **self.sample_vm(vm), **vm.uncached_fields}
         seen["cpus"] = seen.pop("maxcpu")
         del seen["diskread"], seen["diskwrite"]
         if not vm.is_template:
@@ -122,4 +122,4 @@ class Stats:
 
     def _rounds(self) -> None:
         while not self._closed.wait(self._settings.stats_period_s):
-            self.look()
+            self.collect()

@@ -4,14 +4,14 @@ import time
 from typing import Any
 
 from thems_jobs.lab.api.cluster import Call
-from thems_jobs.lab.api.drives import IMPORTABLE, find_image, images_on
-from thems_jobs.lab.api.errors import denied, failed
+from thems_jobs.lab.api.drives import IMPORTABLE, find_image, list_images
+from thems_jobs.lab.api.errors import make_permission_error, make_server_error
 from thems_jobs.lab.api.formats import split_list
 from thems_jobs.lab.api.settings import GIB, MIB, StorageSpec
 from thems_jobs.lab.api.tasks import Task
 
 HISTORY_POINTS, HISTORY_STEP_S = 70, 43200  # of a month
-SEEING = ("Datastore.Audit", "Datastore.AllocateSpace")
+VIEW_PRIVILEGES = ("Datastore.Audit", "Datastore.AllocateSpace")
 
 
 def list_storage_configs(call: Call) -> list[dict[str, Any]]:
@@ -20,13 +20,13 @@ def list_storage_configs(call: Call) -> list[dict[str, Any]]:
     return [
         _config(spec)
         for spec in call.cluster.settings.storages
-        if call.may(f"/storage/{spec.name}", *SEEING, any_of=True) and kind in (None, spec.kind)
+        if call.has_privileges(f"/storage/{spec.name}", *VIEW_PRIVILEGES, any_of=True) and kind in (None, spec.kind)
     ]
 
 
-def storage_config(call: Call) -> dict[str, Any]:
+def get_storage_config(call: Call) -> dict[str, Any]:
     """GET storage/{storage}."""
-    return _config(call.cluster.volumes.spec(call.params["storage"]))
+    return _config(call.cluster.volumes.get_spec(call.params["storage"]))
 
 
 def _config(spec: StorageSpec) -> dict[str, Any]:
@@ -42,7 +42,7 @@ def list_storages(call: Call) -> list[dict[str, Any]]:
     content = set(split_list(call.params.get("content", "")))
     target = call.params.get("target")
     for spec in call.cluster.settings.storages:
-        if not call.may(f"/storage/{spec.name}", *SEEING, any_of=True):
+        if not call.has_privileges(f"/storage/{spec.name}", *VIEW_PRIVILEGES, any_of=True):
             continue
         if call.params.get("storage") not in (None, spec.name) or (target not in (None, call.node) and not spec.shared):
             continue
@@ -53,20 +53,20 @@ def list_storages(call: Call) -> list[dict[str, Any]]:
     return entries
 
 
-def storage_status(call: Call) -> dict[str, Any]:
+def get_storage_status(call: Call) -> dict[str, Any]:
     """GET nodes/{node}/storage/{storage}/status."""
-    return _status(call, call.cluster.volumes.spec(call.params["storage"]))
+    return _status(call, call.cluster.volumes.get_spec(call.params["storage"]))
 
 
-def storage_history(call: Call) -> list[dict[str, Any]]:
+def get_storage_history(call: Call) -> list[dict[str, Any]]:
     """GET nodes/{node}/storage/{storage}/rrddata: a lab is young, so only the last point has values."""
-    status, now = storage_status(call), int(time.time())
+    status, now = get_storage_status(call), int(time.time())
     points = [{"time": now - HISTORY_STEP_S * number} for number in range(HISTORY_POINTS - 1, -1, -1)]
     return [*points[:-1], {**points[-1], "total": float(status["total"]), "used": float(status["used"])}]
 
 
 def _status(call: Call, spec: StorageSpec) -> dict[str, Any]:
-    used, total = call.cluster.volumes.used(spec.name, call.node), spec.size_gib * GIB
+    used, total = call.cluster.volumes.count_used_bytes(spec.name, call.node), spec.size_gib * GIB
     return {
         "type": spec.kind,
         "content": spec.content,
@@ -82,7 +82,7 @@ def _status(call: Call, spec: StorageSpec) -> dict[str, Any]:
 def list_content(call: Call) -> list[dict[str, Any]]:
     """GET nodes/{node}/storage/{storage}/content: images of VMs the caller may see, and what can be imported."""
     name, kind = call.params["storage"], call.params.get("content")
-    spec = call.cluster.volumes.spec(name)
+    spec = call.cluster.volumes.get_spec(name)
     entries: list[dict[str, Any]] = []
     if kind in (None, "images"):
         entries += [entry for volid in _visible_volids(call, name) for entry in [_image_entry(call, volid)]]
@@ -91,18 +91,18 @@ def list_content(call: Call) -> list[dict[str, Any]]:
         entries += [
             {"volid": IMPORTABLE + image, "content": "import", "format": image.rpartition(".")[2],
              "size": offered.size_mib * MIB, "ctime": int(offered.source.stat().st_mtime)}
-            for image, offered in images_on(call.cluster, call.node).items()
+            for image, offered in list_images(call.cluster, call.node).items()
         ]  # fmt: skip
     return entries
 
 
 def _visible_volids(call: Call, storage: str) -> list[str]:
-    sees_all = call.may(f"/storage/{storage}", "Datastore.Allocate")
+    sees_all = call.has_privileges(f"/storage/{storage}", "Datastore.Allocate")
     wanted = call.params.get("vmid")
     return [
         volume.volid
-        for volume in call.cluster.volumes.on(storage, call.node)
-        if wanted in (None, volume.vmid) and (sees_all or call.may(f"/vms/{volume.vmid}", "VM.Audit"))
+        for volume in call.cluster.volumes.list_on_storage(storage, call.node)
+        if wanted in (None, volume.vmid) and (sees_all or call.has_privileges(f"/vms/{volume.vmid}", "VM.Audit"))
     ]
 
 
@@ -118,10 +118,10 @@ def _volid(call: Call) -> str:
     return volume if ":" in volume else f"{storage}:{volume}"
 
 
-def volume_info(call: Call) -> dict[str, Any]:
+def get_volume_info(call: Call) -> dict[str, Any]:
     """GET content/{volume}."""
     volid = _volid(call)
-    call.demand(f"/storage/{volid.partition(':')[0]}", *SEEING, any_of=True)
+    call.require(f"/storage/{volid.partition(':')[0]}", *VIEW_PRIVILEGES, any_of=True)
     if volid.startswith(IMPORTABLE):
         image = find_image(call.cluster, call.node, volid)
         return {
@@ -140,11 +140,11 @@ def remove_volume(call: Call) -> str:
     volid, cluster, node = _volid(call), call.cluster, call.node
     storage = volid.partition(":")[0]
     volume = cluster.volumes.get(volid, node)
-    if not call.may(f"/storage/{storage}", "Datastore.Allocate"):
-        raise denied(f"/storage/{storage}, Datastore.Allocate")
+    if not call.has_privileges(f"/storage/{storage}", "Datastore.Allocate"):
+        raise make_permission_error(f"/storage/{storage}, Datastore.Allocate")
     owner = cluster.configs.find(volume.vmid)
     if owner and any(str(value).startswith(volid) for value in owner.values.values()):
-        raise failed(f"cannot remove image, a guest with VMID '{volume.vmid}' exists!")
+        raise make_server_error(f"cannot remove image, a guest with VMID '{volume.vmid}' exists!")
 
     def work(_task: Task) -> None:
         cluster.volumes.free(volid, cluster.hypervisor.delete_disk)

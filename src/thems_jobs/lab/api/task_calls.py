@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from thems_jobs.lab.api.cluster import Call
-from thems_jobs.lab.api.errors import bad_parameters
+from thems_jobs.lab.api.errors import make_parameter_error
 from thems_jobs.lab.api.formats import split_list
 from thems_jobs.lab.api.tasks import UPID, Task, describe
 
@@ -20,23 +20,23 @@ def _task(call: Call) -> Task:
     upid = call.params["upid"]
     parts = UPID.fullmatch(upid)
     if parts is None:
-        raise bad_parameters({"upid": "unable to parse worker upid"})
+        raise make_parameter_error({"upid": "unable to parse worker upid"})
     task = call.cluster.tasks.find(upid)
     if not _is_of(parts["user"], call.who):
-        call.demand(f"/nodes/{call.node}", "Sys.Audit")
+        call.require(f"/nodes/{call.node}", "Sys.Audit")
     if task is None or task.node != call.node:
-        raise bad_parameters({"upid": "no such task"})
+        raise make_parameter_error({"upid": "no such task"})
     return task
 
 
-def task_index(call: Call) -> list[dict[str, str]]:
+def get_task_index(call: Call) -> list[dict[str, str]]:
     """GET tasks/{upid}: what is below it."""
     if UPID.fullmatch(call.params["upid"]) is None:
-        raise bad_parameters({"upid": "unable to parse worker upid"})
+        raise make_parameter_error({"upid": "unable to parse worker upid"})
     return [{"name": "log"}, {"name": "status"}]
 
 
-def task_status(call: Call) -> dict[str, Any]:
+def get_task_status(call: Call) -> dict[str, Any]:
     """GET tasks/{upid}/status."""
     task = _task(call)
     if task.status is None:
@@ -44,7 +44,7 @@ def task_status(call: Call) -> dict[str, Any]:
     return {**describe(task), "status": "stopped", "exitstatus": task.status}
 
 
-def task_log(call: Call) -> list[dict[str, Any]]:
+def get_task_log(call: Call) -> list[dict[str, Any]]:
     """GET tasks/{upid}/log: numbered lines."""
     task = _task(call)
     lines = task.log_file.read_text(errors="replace").splitlines() if task.log_file.exists() else []
@@ -59,7 +59,7 @@ def stop_task(call: Call) -> None:
     """DELETE tasks/{upid}: stop the worker, if it still runs."""
     task = _task(call)
     if not _is_of(task.user, call.who):
-        call.demand(f"/nodes/{call.node}", "Sys.Modify")
+        call.require(f"/nodes/{call.node}", "Sys.Modify")
     if task.status is None:
         task.stop()
         if not task.ended.wait(TERM_WAIT_S):
@@ -70,9 +70,9 @@ def list_tasks(call: Call) -> list[dict[str, Any]]:
     """GET tasks of a node: newest first; unless asked for, only finished ones."""
     params = call.params
     source = params.get("source", "archive")
-    tasks = call.cluster.tasks.active() if source in ("active", "all") else []
-    tasks += call.cluster.tasks.archive() if source in ("archive", "all") else []
-    sees_all = call.may(f"/nodes/{call.node}", "Sys.Audit")
+    tasks = call.cluster.tasks.list_active() if source in ("active", "all") else []
+    tasks += call.cluster.tasks.list_finished() if source in ("archive", "all") else []
+    sees_all = call.has_privileges(f"/nodes/{call.node}", "Sys.Audit")
     wanted = _filter(params)
     listed = [
         task for task in tasks if task.node == call.node and (sees_all or _is_of(task.user, call.who)) and wanted(task)
@@ -117,8 +117,8 @@ def list_recent_tasks(call: Call) -> list[dict[str, Any]]:
     """GET cluster/tasks: the last ones of every node."""
     recent = []
     for node in call.cluster.settings.nodes:
-        sees_all = call.may(f"/nodes/{node.name}", "Sys.Audit")
-        tasks = [*call.cluster.tasks.active(), *call.cluster.tasks.archive()]
+        sees_all = call.has_privileges(f"/nodes/{node.name}", "Sys.Audit")
+        tasks = [*call.cluster.tasks.list_active(), *call.cluster.tasks.list_finished()]
         of_node = [task for task in tasks if task.node == node.name][:RECENT_TASKS]
         recent += [
             _describe_recent(task, is_newest=task is of_node[0])

@@ -106,12 +106,12 @@ class Tasks:
         with self._lock:
             return self._active.get(upid) or next((t for t in self._archive if t.upid == upid), None)
 
-    def active(self) -> list[Task]:
+    def list_active(self) -> list[Task]:
         """Return the running tasks, newest first."""
         with self._lock:
             return sorted(self._active.values(), key=lambda task: -task.started_at)
 
-    def archive(self) -> list[Task]:
+    def list_finished(self) -> list[Task]:
         """Return the finished tasks, last finished first."""
         with self._lock:
             return list(reversed(self._archive))

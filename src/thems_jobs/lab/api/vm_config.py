@@ -10,19 +10,19 @@ from thems_jobs.lab.api.access import ROOT
 from thems_jobs.lab.api.cluster import Call
 from thems_jobs.lab.api.configs import Values, Vm
 from thems_jobs.lab.api.drives import attach, check_storages, detach
-from thems_jobs.lab.api.errors import bad_parameters, failed
+from thems_jobs.lab.api.errors import make_parameter_error, make_server_error
 from thems_jobs.lab.api.facts import find
 from thems_jobs.lab.api.formats import split_list
-from thems_jobs.lab.api.options import NOT_OPTIONS, check_option_rights, check_ssh_keys, check_tags, taken_at_once
+from thems_jobs.lab.api.options import NOT_OPTIONS, check_option_rights, check_ssh_keys, check_tags, is_hotpluggable
 from thems_jobs.lab.api.tasks import Task
-from thems_jobs.lab.api.values import DRIVE, normal_tags, parse_drive, with_mac
+from thems_jobs.lab.api.values import DRIVE, ensure_mac, normalize_tags, parse_drive
 
 
 def get_config(call: Call) -> Values:
     """GET config: pending values merged in, unless current=1."""
     vm = call.vm
     if snapshot := call.params.get("snapshot"):
-        raise failed(f"snapshot '{snapshot}' does not exist")
+        raise make_server_error(f"snapshot '{snapshot}' does not exist")
     values = dict(vm.values if call.params.get("current") else vm.merged)
     if "cipassword" in values:
         values["cipassword"] = "**********"
@@ -63,27 +63,27 @@ def post_config(call: Call) -> str:
     return call.fork("qmconfig", call.vmid, work)
 
 
-def options_of(params: dict[str, Any]) -> Values:
+def extract_options(params: dict[str, Any]) -> Values:
     """Return the config options among the parameters of a call."""
     return {key: value for key, value in params.items() if key not in NOT_OPTIONS}
 
 
 def _check(call: Call) -> None:
     """Check what can be checked before the lock is taken."""
-    options, deleted = options_of(call.params), split_list(call.params.get("delete", ""))
+    options, deleted = extract_options(call.params), split_list(call.params.get("delete", ""))
     reverted = split_list(call.params.get("revert", ""))
     skiplock = call.check_skiplock()
     check_ssh_keys(options)
     if not (options or deleted or reverted):
-        raise failed("no options specified")
+        raise make_server_error("no options specified")
     for name, listed in (("delete", deleted), ("revert", reverted)):
         for key in listed:
             if not _is_option(key):
-                raise bad_parameters({name: f"unknown option '{key}'"})
+                raise make_parameter_error({name: f"unknown option '{key}'"})
             if key in options:
-                raise bad_parameters({name: f"Cannot use '-{key}' and '-{name} {key}' at the same time"})
+                raise make_parameter_error({name: f"Cannot use '-{key}' and '-{name} {key}' at the same time"})
     if "lock" in [*options, *deleted] and call.who != ROOT:
-        raise failed("only root can set 'lock' config")
+        raise make_server_error("only root can set 'lock' config")
     vm = call.vm
     check_option_rights(call, call.vmid, None, {**options, **dict.fromkeys([*deleted, *reverted])})
     if "tags" in [*options, *deleted]:
@@ -95,26 +95,26 @@ def _check(call: Call) -> None:
 
 def _is_option(key: str) -> bool:
     found = find("PUT", "/nodes/n/qemu/100/config")
-    return key not in NOT_OPTIONS and found is not None and found[0].shape(key) is not None
+    return key not in NOT_OPTIONS and found is not None and found[0].find_schema(key) is not None
 
 
 def _change(call: Call, task: Task | None = None) -> None:
-    with call.cluster.vm_locked(call.vmid, log=task.log if task else None):
+    with call.cluster.lock_vm(call.vmid, log=task.log if task else None):
         vm = call.vm
         if not call.params.get("skiplock"):
             vm.check_lock()
         digest = call.params.get("digest")
         if digest is not None and digest != vm.digest:
-            raise failed("checksum mismatch (file change by other user?)")
-        running = call.cluster.guests.running(vm.vmid)
+            raise make_server_error("checksum mismatch (file change by other user?)")
+        running = call.cluster.guests.is_running(vm.vmid)
         if not running:
-            vm = vm.applied()
+            vm = vm.apply_pending()
         vm = _reverted(vm, split_list(call.params.get("revert", "")))
         for key in split_list(call.params.get("delete", "")):
-            vm = _without(call, vm, key, later=running and not taken_at_once(key))
-        for key, value in options_of(call.params).items():
-            stored = stored_value(call, vm, key, value)
-            vm = _with(call, vm, key, stored, later=running and not taken_at_once(key))
+            vm = _without(call, vm, key, later=running and not is_hotpluggable(key))
+        for key, value in extract_options(call.params).items():
+            stored = prepare_value(call, vm, key, value)
+            vm = _with(call, vm, key, stored, later=running and not is_hotpluggable(key))
         call.cluster.configs.save(vm)
 
 
@@ -152,14 +152,14 @@ def _with(call: Call, vm: Vm, key: str, value: Any, *, later: bool) -> Vm:
     return replace(vm, values={**values, key: value})
 
 
-def stored_value(call: Call, vm: Vm, key: str, value: Any) -> Any:
+def prepare_value(call: Call, vm: Vm, key: str, value: Any) -> Any:
     """Given a requested option, return the value to store; this may create a drive."""
     if key == "tags":
-        return normal_tags(value)
+        return normalize_tags(value)
     if key == "cipassword":
         return _hashed(value)
     if key.startswith("net") and key[3:].isdigit():
-        return with_mac(value)
+        return ensure_mac(value)
     if DRIVE.fullmatch(key):
         return attach(call.cluster, vm.node, vm.vmid, key, value, vm.values)
     return value

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from thems_jobs.lab.api.errors import failed
+from thems_jobs.lab.api.errors import make_server_error
 from thems_jobs.lab.api.files import read_json, write_json
 from thems_jobs.lab.api.settings import GIB, MIB, Settings, StorageSpec
 
@@ -62,14 +62,14 @@ class Volumes:
         self._volumes = {entry["volid"]: Volume(**entry) for entry in read_json(self._file, [])}
         self.full: set[str] = set()
 
-    def spec(self, name: str) -> StorageSpec:
+    def get_spec(self, name: str) -> StorageSpec:
         """Return the storage. Raise 500 if there is none."""
-        spec = self._settings.storage(name)
+        spec = self._settings.find_storage(name)
         if spec is None:
-            raise failed(f"storage '{name}' does not exist")
+            raise make_server_error(f"storage '{name}' does not exist")
         return spec
 
-    def all(self) -> list[Volume]:
+    def list_all(self) -> list[Volume]:
         """Return all volumes."""
         with self._lock:
             return list(self._volumes.values())
@@ -83,19 +83,19 @@ class Volumes:
         """Return the volume. Raise 500 if the node does not have it."""
         volume = self.find(volid, node)
         if volume is None:
-            raise failed(f"volume '{volid}' does not exist")
+            raise make_server_error(f"volume '{volid}' does not exist")
         return volume
 
-    def on(self, storage: str, node: str) -> list[Volume]:
+    def list_on_storage(self, storage: str, node: str) -> list[Volume]:
         """Return the volumes of a storage as that node sees it."""
-        return [v for v in self.all() if v.storage == storage and v.node in (None, node)]
+        return [v for v in self.list_all() if v.storage == storage and v.node in (None, node)]
 
-    def used(self, storage: str, node: str) -> int:
+    def count_used_bytes(self, storage: str, node: str) -> int:
         """Return the bytes in use."""
-        spec = self.spec(storage)
+        spec = self.get_spec(storage)
         if storage in self.full:
             return spec.size_gib * GIB
-        return min(spec.size_gib * GIB, BASE_USE + sum(v.used for v in self.on(storage, node)))
+        return min(spec.size_gib * GIB, BASE_USE + sum(v.used for v in self.list_on_storage(storage, node)))
 
     def allocate(
         self,
@@ -110,18 +110,18 @@ class Volumes:
         cloudinit: bool = False,
     ) -> Volume:
         """Register a new volume and its space; with a base, it is a linked clone. Raise 500 if the storage is full."""
-        spec = self.spec(storage)
+        spec = self.get_spec(storage)
         with self._lock:
             kind = "cloudinit" if cloudinit else f"disk-{self._free_number(storage, node, vmid)}"
             name = f"vm-{vmid}-{kind}.{suffix}"
             parent = f"{base.volid.partition(':')[2]}/" if base else ""
             volid = f"{storage}:{parent}{vmid}/{name}"
             if volid in self._volumes:
-                raise failed(f"disk image '/mnt/pve/{storage}/images/{vmid}/{name}' already exists")
+                raise make_server_error(f"disk image '/mnt/pve/{storage}/images/{vmid}/{name}' already exists")
             used = 4 * MIB if cloudinit else LINKED_USE if base else size
-            if self.used(storage, node) + used > spec.size_gib * GIB:
+            if self.count_used_bytes(storage, node) + used > spec.size_gib * GIB:
                 path = f"/mnt/pve/{storage}/images/{vmid}/{name}"
-                raise failed(f"unable to create image: qemu-img: {path}: No space left on device")
+                raise make_server_error(f"unable to create image: qemu-img: {path}: No space left on device")
             where = storage if spec.shared else f"{storage}@{node}"
             now = time.time()
             directory = None if cloudinit else f"{where}/{vmid}/{int(now * 1e6):x}"
@@ -138,13 +138,13 @@ class Volumes:
             if volume is None:
                 return
             if any(other.parent == volid for other in self._volumes.values()):
-                raise failed(f"base volume '{volid}' is still in use by linked cloned")
-        if path := self.path(volume):
+                raise make_server_error(f"base volume '{volid}' is still in use by linked cloned")
+        if path := self.get_path(volume):
             delete(path)
         with self._lock:
             self._save({key: other for key, other in self._volumes.items() if key != volid})
 
-    def to_base(self, volid: str) -> str:
+    def convert_to_base(self, volid: str) -> str:
         """Rename vm-N-disk-M to base-N-disk-M; return the new volume id."""
         with self._lock:
             volume = self._volumes[volid]
@@ -163,12 +163,12 @@ class Volumes:
         with self._lock:
             self._save({**self._volumes, volid: replace(self._volumes[volid], **values)})  # type: ignore[arg-type]
 
-    def path(self, volume: Volume) -> Path | None:
+    def get_path(self, volume: Volume) -> Path | None:
         """Return the directory for the hypervisor, or None for a volume that has none."""
         return self._disks / volume.directory if volume.directory else None
 
     def _free_number(self, storage: str, node: str, vmid: int) -> int:
-        names = {v.name.partition(".")[0] for v in self.on(storage, node)}
+        names = {v.name.partition(".")[0] for v in self.list_on_storage(storage, node)}
         number = 0
         while {f"vm-{vmid}-disk-{number}", f"base-{vmid}-disk-{number}"} & names:
             number += 1
@@ -183,7 +183,7 @@ def parse_size(text: str) -> int:
     """Given `10G`, return bytes."""
     match = re.fullmatch(r"(\d+(?:\.\d+)?)([KMGT]?)", text)
     if match is None:
-        raise failed(f"unable to parse size '{text}'")
+        raise make_server_error(f"unable to parse size '{text}'")
     return int(float(match[1]) * UNITS[match[2]])
 
 

@@ -15,30 +15,30 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
-from thems_jobs.lab import authority, faults, mailbox, monitor, network, shoppers
-from thems_jobs.lab import visitors as shop_visitors
-from thems_jobs.lab.archive import Archive, publish_news
-from thems_jobs.lab.cli import trying
-from thems_jobs.lab.cli.asking import (
+from thems_jobs.lab import acme_server, faults, mailbox, monitor, network, shoppers
+from thems_jobs.lab import load_generator as shop_visitors
+from thems_jobs.lab.apt_repository import AptRepository, publish_update
+from thems_jobs.lab.cli import suggestions
+from thems_jobs.lab.cli.common import (  # fmt: skip
     DEGRADED,
     HALTED,
     REFUSED,
     DirOption,
-    ask,
-    layout_of,
-    machines_of,
-    named,
-    path_of,
-    running,
-    running_lab,
-    saying_errors,
-)  # fmt: skip
+    exit_on_error,
+    find_machine,
+    find_running_lab,
+    format_vm_path,
+    get_layout,
+    list_machines,
+    require_running_lab,
+    run_control_command,
+)
 from thems_jobs.lab.cli.fault import fault
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
-from thems_jobs.lab.layout import DEFAULT_DIRECTORY, LabLayout, shipped
-from thems_jobs.lab.lifecycle import Wishes, bring_up, endpoint_of, take_down
+from thems_jobs.lab.layout import DEFAULT_DIRECTORY, LabLayout, find_resource
+from thems_jobs.lab.lifecycle import LabOptions, find_endpoint, start_lab, stop_lab
 from thems_jobs.lab.site import write_site
 
 SHOPPERS_PAUSE_S = 2.0  # between two orders of one shopper
@@ -57,9 +57,9 @@ def lab(context: typer.Context) -> None:
     Without a command: what to try on the lab that is up.
     """
     if context.invoked_subcommand is None:
-        with saying_errors(REFUSED):
-            layout, _ = running(Path(os.environ.get("THEMS_LAB_DIR", DEFAULT_DIRECTORY)))
-        print("\n".join(trying.in_words(layout)))
+        with exit_on_error(REFUSED):
+            layout, _ = find_running_lab(Path(os.environ.get("THEMS_LAB_DIR", DEFAULT_DIRECTORY)))
+        print("\n".join(suggestions.format_suggestions(layout)))
 
 
 @app.command()
@@ -87,7 +87,7 @@ def up(
 
     Example: thems-jobs lab up && export THEMS_PLATFORM=/var/lib/thems-lab/platform.yaml
     """
-    layout = layout_of(directory, pretended)
+    layout = get_layout(directory, pretended)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # what is half up is taken down
     began = time.monotonic()
 
@@ -95,12 +95,12 @@ def up(
         print(f"{time.monotonic() - began:6.1f} s  {line}", file=sys.stderr, flush=True)
 
     images = ("debian", "debian-previous") if previous else ("debian",)
-    platform = shipped("platforms", "pretended.yaml" if pretended else "lab.yaml")
-    wishes = Wishes((cache or layout.cache).absolute(), node_memory, images, platform, pretended, templates)
-    with saying_errors(REFUSED):
-        fresh = bring_up(layout, wishes, report)
+    platform = find_resource("platforms", "pretended.yaml" if pretended else "lab.yaml")
+    wishes = LabOptions((cache or layout.cache).absolute(), node_memory, images, platform, pretended, templates)
+    with exit_on_error(REFUSED):
+        fresh = start_lab(layout, wishes, report)
     state = f"is up after {time.monotonic() - began:.1f} s" if fresh else "was up already; nothing was changed"
-    print(f"The lab in {layout.directory} {state}. API for this host: {endpoint_of(layout)} (CA: {layout.authority})")
+    print(f"The lab in {layout.directory} {state}. API for this host: {find_endpoint(layout)} (CA: {layout.api_ca})")
     print(f"Next: export THEMS_PLATFORM={layout.platform}")
 
 
@@ -113,9 +113,9 @@ def down(
 
     Example: thems-jobs lab down --purge
     """
-    layout = layout_of(directory)
-    with saying_errors(HALTED):
-        existed = take_down(layout, purge=purge)
+    layout = get_layout(directory)
+    with exit_on_error(HALTED):
+        existed = stop_lab(layout, purge=purge)
     if not existed:
         print(f"There is no lab in {layout.directory}; nothing was changed.")
         return
@@ -134,8 +134,8 @@ def site(
 
     Example: thems-jobs lab site && thems-jobs wordpress-update
     """
-    with saying_errors(REFUSED):
-        layout, _ = running(directory)
+    with exit_on_error(REFUSED):
+        layout, _ = find_running_lab(directory)
         said = write_site(layout.site, parts.absolute() if parts else None)
     print(f"{layout.site}/site.yaml {said}.")
 
@@ -146,7 +146,7 @@ def pages(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 
     Example: thems-jobs lab pages && thems-jobs provision
     """
-    _switch_on("pages", running_lab(directory))
+    _enable_feature("pages", require_running_lab(directory))
 
 
 @app.command()
@@ -155,7 +155,7 @@ def store(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 
     Example: thems-jobs lab store && thems-jobs template build store && thems-jobs provision
     """
-    _switch_on("store", running_lab(directory))
+    _enable_feature("store", require_running_lab(directory))
 
 
 @app.command()
@@ -164,16 +164,18 @@ def https(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 
     Example: thems-jobs lab https && thems-jobs provision; thems-jobs certificate
     """
-    layout = running_lab(directory)
-    with saying_errors(REFUSED):
-        authority.start(layout)
-    _switch_on("https", layout)
-    print(f"Then the shop is at {layout.shop}. Browsers trust it once they know {authority.root_of(layout)}")
+    layout = require_running_lab(directory)
+    with exit_on_error(REFUSED):
+        acme_server.start(layout)
+    _enable_feature("https", layout)
+    print(
+        f"Then the shop is at {layout.shop}. Browsers trust it once they know {acme_server.get_root_certificate_path(layout)}"
+    )
 
 
-def _switch_on(what: str, layout: LabLayout) -> None:
-    with saying_errors(REFUSED):
-        changed = trying.switch_on(layout.platform, what)
+def _enable_feature(what: str, layout: LabLayout) -> None:
+    with exit_on_error(REFUSED):
+        changed = suggestions.enable_feature(layout.platform, what)
     print(f"{layout.platform} {'now says so' if changed else 'said so already'}. Next: thems-jobs provision")
 
 
@@ -188,9 +190,9 @@ def keep_logs(
 
     Example: thems-jobs lab monitor && thems-jobs template build monitor --yes && thems-jobs provision
     """
-    with saying_errors(REFUSED):
-        layout, _ = running(directory)
-        changed = monitor.add(layout, (cache or layout.cache).absolute())
+    with exit_on_error(REFUSED):
+        layout, _ = find_running_lab(directory)
+        changed = monitor.add_log_server(layout, (cache or layout.cache).absolute())
     print(f"{layout.platform} {'now has one' if changed else 'had one already'}.")
     print("Next: thems-jobs template build monitor --yes && thems-jobs provision")
 
@@ -206,11 +208,11 @@ def watch(
 
     Example: thems-jobs lab zabbix && thems-jobs template build --yes && thems-jobs provision
     """
-    with saying_errors(REFUSED):
-        layout, _ = running(directory)
+    with exit_on_error(REFUSED):
+        layout, _ = find_running_lab(directory)
         folder = (cache or layout.cache).absolute()
-        monitor.add(layout, folder)
-        changed = monitor.watch(layout, folder)
+        monitor.add_log_server(layout, folder)
+        changed = monitor.enable_zabbix(layout, folder)
     print(f"{layout.platform} {'now has it' if changed else 'had it already'}.")
     print("Next: thems-jobs template build --yes && thems-jobs provision")
 
@@ -221,20 +223,20 @@ def updates(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 
     Example: thems-jobs lab updates && thems-jobs os-upgrade balancer
     """
-    with saying_errors(REFUSED):
-        layout, _ = running(directory)
-        if not layout.archive.is_dir():
+    with exit_on_error(REFUSED):
+        layout, _ = find_running_lab(directory)
+        if not layout.apt_repository.is_dir():
             raise LabError("the machines of this lab are pretended, or older than this command: start a new lab")
-        package = publish_news(Archive(layout.archive))
+        package = publish_update(AptRepository(layout.apt_repository))
     print(f"{package.stem} is out. Next: thems-jobs os-upgrade balancer")
 
 
 @app.command()
 def mail(directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Show the mails that the shop has sent: none of them leaves the lab."""
-    with saying_errors(REFUSED):
-        layout, _ = running(directory)
-    found = [mailbox.in_words(each) for each in mailbox.mails(layout.mail)]
+    with exit_on_error(REFUSED):
+        layout, _ = find_running_lab(directory)
+    found = [mailbox.format_email(each) for each in mailbox.read_emails(layout.mail)]
     print("\n---\n\n".join(found) if found else "The shop has sent no mail yet.")
 
 
@@ -247,11 +249,11 @@ def status(
 
     Example: thems-jobs lab status --json
     """
-    with saying_errors(REFUSED):
-        layout, endpoint = running(directory)
+    with exit_on_error(REFUSED):
+        layout, endpoint = find_running_lab(directory)
         client = RootClient(layout, endpoint)
-        machines = [_machine_row(client, vm, config) for vm, config in machines_of(client)]
-        wrong = faults.ask(layout.control, {"do": "show"})
+        machines = [_machine_row(client, vm, config) for vm, config in list_machines(client)]
+        wrong = faults.send_control_command(layout.control, {"do": "show"})
     if as_json:
         print(json.dumps({"endpoint": endpoint, "machines": machines, **wrong}, indent=2))
         return
@@ -259,12 +261,12 @@ def status(
     for row in machines:
         table.add_row(*(str(value) for value in row.values()))
     Console().print(table)
-    print(f"API: {endpoint} (CA: {layout.authority})")
+    print(f"API: {endpoint} (CA: {layout.api_ca})")
     print(f"Next: export THEMS_PLATFORM={layout.platform}")
 
 
 def _machine_row(client: RootClient, vm: dict[str, Any], config: dict[str, Any]) -> dict[str, Any]:
-    now = client.call("GET", f"{path_of(vm)}/status/current")
+    now = client.call("GET", f"{format_vm_path(vm)}/status/current")
     state = "template" if config.get("template") else now["status"]
     if lock := now.get("lock"):
         state += f" (lock: {lock})"
@@ -296,11 +298,11 @@ def ssh(
 
     Example: thems-jobs lab ssh shop-web-1 sudo journalctl -n 20
     """
-    with saying_errors(REFUSED):
-        layout, endpoint = running(directory)
+    with exit_on_error(REFUSED):
+        layout, endpoint = find_running_lab(directory)
         client = RootClient(layout, endpoint)
-        vm, config = named(client, name)
-        key = client.call("GET", f"{path_of(vm)}/agent/file-read", file=HOST_KEY_PATH)["content"]
+        vm, config = find_machine(client, name)
+        key = client.call("GET", f"{format_vm_path(vm)}/agent/file-read", file=HOST_KEY_PATH)["content"]
     address = _address(config)
     with tempfile.NamedTemporaryFile("w", dir=layout.state) as known_hosts:
         known_hosts.write(f"{address} {' '.join(key.split()[:2])}\n")
@@ -322,8 +324,8 @@ def enter(
 
     Example: thems-jobs lab enter curl -s http://10.77.0.10/
     """
-    with saying_errors(REFUSED):
-        layout, _ = running(directory)
+    with exit_on_error(REFUSED):
+        layout, _ = find_running_lab(directory)
     argv = command or [os.environ.get("SHELL", "/bin/sh")]
     raise typer.Exit(subprocess.run(_inside(layout, argv), check=False).returncode)
 
@@ -351,7 +353,9 @@ def latencies(
         "clone_s": clone, "boot_s": boot, "clone_slots_per_storage": clone_slots, "api_s": api, "upgrade_s": upgrade,
         "fence_s": fence, "dead_lock_s": dead_lock,
     }  # fmt: skip
-    ask(directory, {"do": "latencies", **{name: value for name, value in wanted.items() if value is not None}})
+    run_control_command(
+        directory, {"do": "latencies", **{name: value for name, value in wanted.items() if value is not None}}
+    )
 
 
 @app.command()
@@ -371,31 +375,32 @@ def visitors(
 
     Example: thems-jobs lab visitors --count 30 --seconds 60 --report visitors.json
     """
-    with saying_errors(REFUSED):
-        layout, _ = running(directory)
+    with exit_on_error(REFUSED):
+        layout, _ = find_running_lab(directory)
         network.enter_namespace(layout.netns)
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())
     threading.Thread(target=_set_when_over, args=(stop, seconds, stop_file), daemon=True).start()
-    trusted = authority.root_of(layout)
-    crowds = [shop_visitors.Crowd(count, url or f"{layout.shop}/", pause, 15.0, trusted)]
+    trusted = acme_server.get_root_certificate_path(layout)
+    crowds = [shop_visitors.LoadProfile(count, url or f"{layout.shop}/", pause, 15.0, trusted)]
     if slow_count > 0:
         slow = slow_url or f"{layout.shop}/slow.php?seconds=10"
-        crowds.append(shop_visitors.Crowd(slow_count, slow, pause, 60.0, trusted))
+        crowds.append(shop_visitors.LoadProfile(slow_count, slow, pause, 60.0, trusted))
     orders = shoppers.Orders()
     threads = [
-        threading.Thread(target=shoppers.shop, args=(layout, stop, orders, SHOPPERS_PAUSE_S)) for _ in range(buyers)
+        threading.Thread(target=shoppers.run_shopper, args=(layout, stop, orders, SHOPPERS_PAUSE_S))
+        for _ in range(buyers)
     ]
     for thread in threads:
         thread.start()
-    summary = shop_visitors.let_in(crowds, stop, report.absolute() if report else None)
+    summary = shop_visitors.generate_load(crowds, stop, report.absolute() if report else None)
     for thread in threads:
         thread.join()
-    print("\n".join(shop_visitors.in_words(summary)))
-    lost = orders.lost(layout) if buyers else set()
+    print("\n".join(shop_visitors.format_load_summary(summary)))
+    lost = orders.find_lost(layout) if buyers else set()
     if buyers:
-        print("\n".join(orders.in_words(lost)))
+        print("\n".join(orders.format_summary(lost)))
     if summary["failed"] or lost or orders.failures:
         raise typer.Exit(DEGRADED)
 

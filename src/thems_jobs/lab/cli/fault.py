@@ -5,7 +5,15 @@ from typing import Annotated, Any
 import typer
 
 from thems_jobs.lab import faults
-from thems_jobs.lab.cli.asking import REFUSED, DirOption, ask, named, path_of, running, saying_errors
+from thems_jobs.lab.cli.common import (
+    REFUSED,
+    DirOption,
+    exit_on_error,
+    find_machine,
+    find_running_lab,
+    format_vm_path,
+    run_control_command,
+)
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.layout import DEFAULT_DIRECTORY
 
@@ -24,7 +32,7 @@ def slow_clones(
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
     """Make the next clones take longer. Example: thems-jobs lab fault slow-clones 60 --times 4"""
-    ask(directory, {"do": "clone", "kind": "slow", "seconds": seconds, "times": times})
+    run_control_command(directory, {"do": "clone", "kind": "slow", "seconds": seconds, "times": times})
 
 
 @fault.command("fail-clone")
@@ -34,19 +42,19 @@ def fail_clone(
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
     """Make the next clones fail. Example: thems-jobs lab fault fail-clone --times 2"""
-    ask(directory, {"do": "clone", "kind": "fail", "text": text, "times": times})
+    run_control_command(directory, {"do": "clone", "kind": "fail", "text": text, "times": times})
 
 
 @fault.command("hang-clone")
 def hang_clone(times: TimesOption = 1, directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Make the next clones hang for ever. Example: thems-jobs lab fault hang-clone"""
-    ask(directory, {"do": "clone", "kind": "hang", "times": times})
+    run_control_command(directory, {"do": "clone", "kind": "hang", "times": times})
 
 
 @fault.command("lost-task")
 def lost_task(times: TimesOption = 1, directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Kill the workers of the next clones (`unexpected status`). Example: thems-jobs lab fault lost-task"""
-    ask(directory, {"do": "clone", "kind": "lost", "times": times})
+    run_control_command(directory, {"do": "clone", "kind": "lost", "times": times})
 
 
 @fault.command("lost-answer")
@@ -58,7 +66,7 @@ def lost_answer(
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
     """Lose some of the API's answers. Example: thems-jobs lab fault lost-answer /clone --method POST"""
-    ask(
+    run_control_command(
         directory,
         {"do": "answer", "path": path, "method": method, "status": code, "executed": code == 596, "times": times},
     )
@@ -71,7 +79,9 @@ def api_down(
 ) -> None:
     """Make the API unreachable until `fault clear`. Example: thems-jobs lab fault api-down"""
     text = "No route to host"
-    ask(directory, {"do": "answer", "path": ".*", "status": 595, "text": text, "executed": False, "times": requests})
+    run_control_command(
+        directory, {"do": "answer", "path": ".*", "status": 595, "text": text, "executed": False, "times": requests}
+    )
 
 
 @fault.command("never-boots")
@@ -82,44 +92,44 @@ def never_boots(
 ) -> None:
     """Let a machine start, but never boot. Example: thems-jobs lab fault never-boots shop-web-3"""
     target: dict[str, Any] = {"times": 1} if name is None else {"vm": name, "never": not off}
-    ask(directory, {"do": "boot", **target})
+    run_control_command(directory, {"do": "boot", **target})
 
 
 @fault.command("dead-machine")
 def dead_machine(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Cut a machine's power; with --off, switch it on again. Example: thems-jobs lab fault dead-machine shop-web-2"""
     if not off:
-        ask(directory, {"do": "kill", "vm": name})
+        run_control_command(directory, {"do": "kill", "vm": name})
         return
-    with saying_errors(REFUSED):
-        layout, endpoint = running(directory)
+    with exit_on_error(REFUSED):
+        layout, endpoint = find_running_lab(directory)
         client = RootClient(layout, endpoint)
-        vm, _ = named(client, name)
-        client.finish(client.call("POST", f"{path_of(vm)}/status/start"))
+        vm, _ = find_machine(client, name)
+        client.await_task(client.call("POST", f"{format_vm_path(vm)}/status/start"))
 
 
 @fault.command("frozen-machine")
 def frozen_machine(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Freeze a machine. Example: thems-jobs lab fault frozen-machine shop-web-2"""
-    ask(directory, {"do": "freeze", "vm": name, "frozen": not off})
+    run_control_command(directory, {"do": "freeze", "vm": name, "frozen": not off})
 
 
 @fault.command("backup")
 def backup(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Lock a machine, as a backup by Proxmox does. Example: thems-jobs lab fault backup shop-web-2"""
-    ask(directory, {"do": "lock", "vm": name, "lock": None if off else "backup"})
+    run_control_command(directory, {"do": "lock", "vm": name, "lock": None if off else "backup"})
 
 
 @fault.command("cut")
 def cut(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Pull a machine's network cable. Example: thems-jobs lab fault cut shop-balancer-1"""
-    ask(directory, {"do": "cut", "vm": name, "cut": not off})
+    run_control_command(directory, {"do": "cut", "vm": name, "cut": not off})
 
 
 @fault.command("agent-silent")
 def agent_silent(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Silence a machine's guest agent. Example: thems-jobs lab fault agent-silent shop-web-1"""
-    ask(directory, {"do": "agent", "vm": name, "silent": not off})
+    run_control_command(directory, {"do": "agent", "vm": name, "silent": not off})
 
 
 @fault.command("full-storage")
@@ -129,7 +139,7 @@ def full_storage(
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
     """Fill a storage. Example: thems-jobs lab fault full-storage shared"""
-    ask(directory, {"do": "storage", "storage": storage, "full": not off})
+    run_control_command(directory, {"do": "storage", "storage": storage, "full": not off})
 
 
 @fault.command("node-down")
@@ -139,7 +149,7 @@ def node_down(
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
     """Cut the power of a node and all its machines. Example: thems-jobs lab fault node-down pve2"""
-    ask(directory, {"do": "node", "node": node, "offline": not off})
+    run_control_command(directory, {"do": "node", "node": node, "offline": not off})
 
 
 @fault.command("half-node")
@@ -161,16 +171,16 @@ def half_node(
 
     Example: thems-jobs lab fault half-node --lost api
     """
-    ask(directory, {"do": "half-node", "node": node, "lost": lost, "back": off})
+    run_control_command(directory, {"do": "half-node", "node": node, "lost": lost, "back": off})
 
 
 @fault.command("list")
 def list_faults(directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Show the active faults and the latencies. Example: thems-jobs lab fault list"""
-    ask(directory, {"do": "show"})
+    run_control_command(directory, {"do": "show"})
 
 
 @fault.command("clear")
 def clear(directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """End all faults, except cut, dead and frozen machines. Example: thems-jobs lab fault clear"""
-    ask(directory, {"do": "clear"})
+    run_control_command(directory, {"do": "clear"})

@@ -4,14 +4,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from thems_jobs.core.facts import Unknown
-from thems_jobs.core.jenkins.definitions import Definition, Definitions, LiveJobs, Sync, mark, plan_sync
+from thems_jobs.core.jenkins.definitions import Definition, Definitions, LiveJobs, SyncPlan, format_marker, plan_sync
 from thems_jobs.core.plan import Action, Step
 
 NAMES = ("a", "b", "c", "left", "stopped", "theirs")
 
 
 def xml(name: str, text: str = "as declared", disabled: bool = False, marked: bool = True) -> str:
-    said = f"{text} {mark(name)}" if marked else text
+    said = f"{text} {format_marker(name)}" if marked else text
     fields = f"<description>{said}</description><disabled>{str(disabled).lower()}</disabled>"
     return f"<flow-definition>{fields}</flow-definition>"
 
@@ -70,16 +70,16 @@ def test_after_any_of_the_steps_the_rest_remains(
     assert plan_sync(wanted, after(wanted, live, sync.plan.steps), disable_left).plan.steps == ()
 
 
-def check(sync: Sync, wanted: Definitions, live: LiveJobs) -> None:
+def check(sync: SyncPlan, wanted: Definitions, live: LiveJobs) -> None:
     """What is planned is about our own jobs, and what cannot be done is said."""
     ours = {job.name for job in wanted.jobs}
     for step in sync.plan.steps:
-        assert step.target in ours | {"shop"} or (step.action is Action.DISABLE_JOB and step.target in sync.left)
+        assert step.target in ours | {"shop"} or (step.action is Action.DISABLE_JOB and step.target in sync.orphans)
     assert {refusal.subject for refusal in sync.plan.refusals} >= {f"jobs/{name}.yaml" for name in wanted.broken}
     for name, text in live.jobs.items():
         undefined = name not in ours and name.rpartition("/")[2] not in wanted.broken
         if undefined and (isinstance(text, Unknown) or "Defined in git" not in text):
-            assert name not in sync.left, "what is not marked as ours is not ours"
+            assert name not in sync.orphans, "what is not marked as ours is not ours"
 
 
 def test_an_approval_is_of_what_is_lost_as_much_as_of_what_comes() -> None:

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from thems_jobs.core.jenkins.job_xml import differences, field, meaning
+from thems_jobs.core.jenkins.job_xml import format_diff, get_field, normalize
 
 CONCURRENT = "org.jenkinsci.plugins.workflow.job.properties.DisableConcurrentBuildsJobProperty"
 TRIGGERS = "org.jenkinsci.plugins.workflow.job.properties.PipelineTriggersJobProperty"
@@ -56,7 +56,9 @@ def shuffled(element: Xml.Element, chance: random.Random) -> None:
 def test_order_versions_and_whitespace_mean_nothing(chance: random.Random) -> None:
     other = root()
     shuffled(other, chance)
-    assert meaning("<?xml version='1.1' encoding='UTF-8'?>\n" + Xml.tostring(other, encoding="unicode")) == meaning(JOB)
+    assert normalize("<?xml version='1.1' encoding='UTF-8'?>\n" + Xml.tostring(other, encoding="unicode")) == normalize(
+        JOB
+    )
 
 
 @given(st.randoms(use_true_random=False))
@@ -65,7 +67,7 @@ def test_any_text_that_changes_is_seen(chance: random.Random) -> None:
     parents = {child: parent for parent in other.iter() for child in parent}
     leaf = chance.choice([e for e in other.iter() if e.text and e.text.strip() and not len(e) and e.tag != "sandbox"])
     leaf.text = f"{leaf.text}x"
-    assert meaning(Xml.tostring(other, encoding="unicode")) != meaning(JOB), (leaf.tag, parents[leaf].tag)
+    assert normalize(Xml.tostring(other, encoding="unicode")) != normalize(JOB), (leaf.tag, parents[leaf].tag)
 
 
 @pytest.mark.parametrize(
@@ -83,7 +85,7 @@ def test_any_text_that_changes_is_seen(chance: random.Random) -> None:
 )
 def test_what_jenkins_adds_by_itself_means_nothing(old: str, new: str) -> None:
     assert old in JOB
-    assert meaning(JOB.replace(old, new)) == meaning(JOB)
+    assert normalize(JOB.replace(old, new)) == normalize(JOB)
 
 
 @pytest.mark.parametrize(
@@ -99,7 +101,7 @@ def test_what_jenkins_adds_by_itself_means_nothing(old: str, new: str) -> None:
 )
 def test_what_people_change_means_something(old: str, new: str) -> None:
     assert old in JOB
-    assert meaning(JOB.replace(old, new)) != meaning(JOB)
+    assert normalize(JOB.replace(old, new)) != normalize(JOB)
 
 
 @pytest.mark.parametrize(
@@ -108,12 +110,12 @@ def test_what_people_change_means_something(old: str, new: str) -> None:
 )
 def test_what_is_no_config_xml_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="it "):
-        meaning(text)
+        normalize(text)
 
 
 def test_control_characters_of_xml_1_1_are_read() -> None:
     text = "<?xml version='1.1' encoding='UTF-8'?><x><description>bell &#x7; and &#27;[0m</description></x>"
-    assert field(text, "description") == "bell \N{REPLACEMENT CHARACTER} and \N{REPLACEMENT CHARACTER}[0m"
+    assert get_field(text, "description") == "bell \N{REPLACEMENT CHARACTER} and \N{REPLACEMENT CHARACTER}[0m"
 
 
 @pytest.mark.parametrize(
@@ -127,12 +129,12 @@ def test_control_characters_of_xml_1_1_are_read() -> None:
     ],
 )
 def test_secrets_are_not_shown(secret: str) -> None:
-    shown = differences(meaning(JOB.replace("<actions/>", secret)), meaning(JOB))
+    shown = format_diff(normalize(JOB.replace("<actions/>", secret)), normalize(JOB))
     assert "s3cr3t" not in shown
     assert "********" in shown
 
 
 def test_a_difference_in_a_secret_alone_is_said() -> None:
-    before, after = (meaning(JOB.replace("<actions/>", f"<authToken>{token}</authToken>")) for token in ("a", "b"))
-    assert differences(before, after) == "(a secret differs, which is not shown)"
-    assert differences(before, before) == ""
+    before, after = (normalize(JOB.replace("<actions/>", f"<authToken>{token}</authToken>")) for token in ("a", "b"))
+    assert format_diff(before, after) == "(a secret differs, which is not shown)"
+    assert format_diff(before, before) == ""

@@ -7,21 +7,21 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from platforms import make_platform, serving, sound_facts
 
-from thems_jobs.core.facts import Phase, Stamp, Stranger
+from tests.support.sample_platforms import make_platform, serving, sound_facts
+from thems_jobs.core.facts import Phase, Stamp, UnmanagedVm
 from thems_jobs.core.machines.identity import (
-    address_of,
+    build_tags,
     choose_vmids,
-    doubts,
-    free_names,
+    find_free_names,
+    find_tier,
+    get_address,
+    ownership_problem,
     read_stamp,
-    resembles,
-    tags_of,
-    tier_of,
+    resembles_managed_vm,
     write_stamp,
 )
-from thems_jobs.core.platform import Tier, addresses_of, vmids_of
+from thems_jobs.core.schema.platform import Tier, get_vmid_range, list_addresses
 
 PLATFORM = make_platform()
 STAMP = Stamp("shop", "shop-web-3", 1102, "web", Phase.SERVING, "debian@1", "digest", 5.0, "ssh-ed25519 AAAA")
@@ -37,30 +37,30 @@ OURS: dict[str, Any] = {"vmid": 1102, "name": "shop-web-3", "pool": "shop", "sta
     ],
 )  # fmt: skip
 def test_a_name_tells_the_tier(name: str, tier: str | None) -> None:
-    assert tier_of(PLATFORM, name) == tier
+    assert find_tier(PLATFORM, name) == tier
 
 
 def test_addresses_follow_the_number() -> None:
-    assert address_of(PLATFORM, "shop-web-1") == "10.77.1.11"
-    assert address_of(PLATFORM, "shop-web-50") == "10.77.1.60"
+    assert get_address(PLATFORM, "shop-web-1") == "10.77.1.11"
+    assert get_address(PLATFORM, "shop-web-50") == "10.77.1.60"
     for name in ("shop-web-51", "shop-web-99999999999999999999", "somebody"):
         with pytest.raises(IndexError):
-            address_of(PLATFORM, name)
+            get_address(PLATFORM, name)
 
 
 def test_names_are_free_when_nobody_has_the_name_or_the_address() -> None:
     facts = sound_facts(PLATFORM, taken_addresses={"10.77.1.13": "a machine answers there"})
-    facts = replace(facts, strangers=(Stranger(5, "shop-web-5", "", "no pool"),))
-    assert free_names(PLATFORM, "web", facts, 2, frozenset({"shop-web-6"})) == ["shop-web-4", "shop-web-7"]
+    facts = replace(facts, unmanaged_vms=(UnmanagedVm(5, "shop-web-5", "", "no pool"),))
+    assert find_free_names(PLATFORM, "web", facts, 2, frozenset({"shop-web-6"})) == ["shop-web-4", "shop-web-7"]
 
 
 @given(st.frozensets(st.integers(1090, 1210)), st.integers(0, 120))
 def test_ids_are_free_different_and_of_the_tier(taken: frozenset[int], count: int) -> None:
     tier = PLATFORM.tiers["web"]
     chosen = choose_vmids(tier, taken, count)
-    assert len(set(chosen)) == len(chosen) == min(count, len(set(vmids_of(tier)) - taken))
+    assert len(set(chosen)) == len(chosen) == min(count, len(set(get_vmid_range(tier)) - taken))
     assert not set(chosen) & taken
-    assert set(chosen) <= set(vmids_of(tier))
+    assert set(chosen) <= set(get_vmid_range(tier))
 
 
 @given(st.builds(Stamp, st.text(), st.text(), st.integers(), st.text(), st.sampled_from(Phase), st.text(), st.text(),
@@ -89,7 +89,7 @@ def test_what_is_no_stamp_is_none(text: str) -> None:
 
 
 def test_our_own_machine_raises_no_doubt() -> None:
-    assert doubts(PLATFORM, **OURS) == ""
+    assert ownership_problem(PLATFORM, **OURS) == ""
 
 
 @pytest.mark.parametrize(
@@ -108,31 +108,31 @@ def test_our_own_machine_raises_no_doubt() -> None:
     ],
 )
 def test_copies_namesakes_and_strangers_are_not_ours(changes: dict[str, Any], reason: str) -> None:
-    assert reason in doubts(PLATFORM, **OURS | changes)
+    assert reason in ownership_problem(PLATFORM, **OURS | changes)
 
 
 def test_what_stands_in_our_way_is_seen() -> None:
-    assert resembles(PLATFORM, 1150, "postgres", "", ())
-    assert resembles(PLATFORM, 5000, "shop-web-7", "", ())
-    assert resembles(PLATFORM, 5000, "postgres", "shop", ("thems",))
-    assert not resembles(PLATFORM, 5000, "postgres", "shop", ("db",))
-    assert not resembles(PLATFORM, 5000, "postgres", "lab", ("thems",))
+    assert resembles_managed_vm(PLATFORM, 1150, "postgres", "", ())
+    assert resembles_managed_vm(PLATFORM, 5000, "shop-web-7", "", ())
+    assert resembles_managed_vm(PLATFORM, 5000, "postgres", "shop", ("thems",))
+    assert not resembles_managed_vm(PLATFORM, 5000, "postgres", "shop", ("db",))
+    assert not resembles_managed_vm(PLATFORM, 5000, "postgres", "lab", ("thems",))
 
 
 def test_tags_are_in_proxmox_order() -> None:
-    assert tags_of(STAMP) == ("phase-serving", "thems", "tier-web")
+    assert build_tags(STAMP) == ("phase-serving", "thems", "tier-web")
 
 
 def test_a_slip_of_the_pen_in_a_range_costs_no_memory() -> None:
     tier = PLATFORM.tiers["web"]
     with pytest.raises(ValueError, match="more than"):
-        addresses_of(replace(tier.network, addresses="1.0.0.0-200.0.0.0"))
+        list_addresses(replace(tier.network, addresses="1.0.0.0-200.0.0.0"))
     for vmids in ("100-999999999", "100-" + "9" * 30):
         with pytest.raises(ValueError, match="more than"):
-            vmids_of(replace(tier, vmids=vmids))
+            get_vmid_range(replace(tier, vmids=vmids))
 
 
 def test_numbers_and_ids_of_a_machine_are_its_own() -> None:
     tier: Tier = PLATFORM.tiers["web"]
     machine = serving(PLATFORM, "web", 3)
-    assert (machine.vmid, machine.address) == (vmids_of(tier).start + 2, addresses_of(tier.network)[2])
+    assert (machine.vmid, machine.address) == (get_vmid_range(tier).start + 2, list_addresses(tier.network)[2])

@@ -5,22 +5,22 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from platforms import AT, ROLE, make_platform
 
-from thems_jobs.core.facts import Facts, ImageStamp, Machine, Making, Node, Promotion, Storage, TemplateImage
+from tests.support.sample_platforms import AT, ROLE, make_platform
+from thems_jobs.core.facts import Facts, ImageStamp, Machine, Node, Promotion, Storage, TemplateImage, TemplateStage
 from thems_jobs.core.machines.image import (
-    build_address,
     choose_image_vmid,
-    fresh_since,
+    compute_fresh_since,
+    get_build_address,
     is_image,
-    of_no_use,
+    needs_rebuild,
     read_image_stamp,
     write_image_stamp,
 )
 from thems_jobs.core.machines.template import plan_build
 from thems_jobs.core.plan import Action, Plan, Step
-from thems_jobs.core.platform import Platform
 from thems_jobs.core.record import Record
+from thems_jobs.core.schema.platform import Platform
 
 NAME, COPY = "debian", "debian-copy"
 IMAGE = "local:import/debian.qcow2"
@@ -33,7 +33,7 @@ def platform() -> Platform:
     return replace(platform, tiers=tiers)
 
 
-def stamp(making: Making = Making.MADE, **changes: Any) -> ImageStamp:
+def stamp(making: TemplateStage = TemplateStage.MADE, **changes: Any) -> ImageStamp:
     return replace(ImageStamp("shop", NAME, 900, "web", making), **changes)
 
 
@@ -52,7 +52,7 @@ def with_machine(machine: Machine) -> Facts:
     return nothing(machines={**nothing().machines, machine.name: machine})
 
 
-def made(making: Making = Making.MADE, **changes: Any) -> Machine:
+def made(making: TemplateStage = TemplateStage.MADE, **changes: Any) -> Machine:
     values: dict[str, Any] = {"exists": True, "node": "pve1", "disk_gib": 8, "image": stamp(making, roles=ROLE)}
     return Machine(NAME, "web", 900, "10.77.1.60", **{**values, **changes})
 
@@ -70,14 +70,14 @@ def after(facts: Facts, step: Step) -> Facts:
         Action.CREATE: {"power": "creating", "vmid": 900, "node": step.node},
         Action.AWAIT_CREATE: {"power": "", "exists": True, "image": stamp(), "disk_gib": 2},
         Action.COPY: {"power": "copying", "vmid": 901, "node": step.node},
-        Action.AWAIT_COPY: {"power": "", "exists": True, "image": stamp(Making.SEALED, roles=ROLE, built_at=AT)},
+        Action.AWAIT_COPY: {"power": "", "exists": True, "image": stamp(TemplateStage.SEALED, roles=ROLE, built_at=AT)},
         Action.GROW: {"power": "growing"},
         Action.AWAIT_GROW: {"power": "", "disk_gib": 8},
         Action.START: {"power": "starting"},
         Action.AWAIT_BOOT: up,
         Action.AWAIT_UPGRADE: {"first_boot": ""},
-        Action.BAKE: {"image": stamp(Making.BAKED, roles=ROLE)},
-        Action.SEAL: {"image": stamp(Making.SEALED, roles=ROLE, built_at=AT)},
+        Action.BAKE: {"image": stamp(TemplateStage.BAKED, roles=ROLE)},
+        Action.SEAL: {"image": stamp(TemplateStage.SEALED, roles=ROLE, built_at=AT)},
         Action.STOP: {"power": "stopping"},
         Action.AWAIT_STOP: {"power": "", "running": False, "ssh_open": False},
         Action.DESTROY: {"power": "destroying"},
@@ -130,7 +130,7 @@ def test_a_run_that_finds_what_a_dead_one_left_ends_with_a_template_and_its_copy
     for _, facts in played(platform, nothing()):
         if any(machine.power in ("creating", "copying", "converting") for machine in facts.machines.values()):
             continue  # seen by its task, or by being a template
-        machines = {name: machine.learning(power="", task="") for name, machine in facts.machines.items()}
+        machines = {name: machine.updated(power="", task="") for name, machine in facts.machines.items()}
         end = list(played(platform, replace(facts, machines=machines)))
         templates = (end[-1][1] if end else facts).templates["web"]
         assert [(template.node, template.roles) for template in templates] == [("pve1", ROLE), ("pve2", ROLE)]
@@ -181,7 +181,7 @@ def test_a_machine_without_a_guest_agent_is_waited_for_by_that_name(platform: Pl
 
 
 def test_what_cannot_be_finished_is_gone_before_the_next_one_takes_its_address(platform: Platform) -> None:
-    left = replace(made(Making.SEALING, running=True), name="debian-900")
+    left = replace(made(TemplateStage.SEALING, running=True), name="debian-900")
     facts = nothing(machines={**nothing().machines, left.name: left})
     steps = {step.key: step for step in plan_build(platform, "web", AT - 1, facts).steps}
     assert list(steps)[:5] == [
@@ -191,38 +191,44 @@ def test_what_cannot_be_finished_is_gone_before_the_next_one_takes_its_address(p
 
 
 def test_a_sealing_of_our_own_is_gone_on_with(platform: Platform) -> None:
-    own = made(Making.SEALING, running=True, ssh_open=True, host_key="known")
+    own = made(TemplateStage.SEALING, running=True, ssh_open=True, host_key="known")
     assert plan_build(platform, "web", AT - 1, with_machine(own)).steps[0].action is Action.SEAL
 
 
 @pytest.mark.parametrize(
     ("left", "useless"),
     [
-        (stamp(Making.MADE), False),
-        (stamp(Making.BAKED, roles="old"), False),
-        (stamp(Making.SEALING, roles=ROLE), True),
-        (stamp(Making.SEALED, roles=ROLE, built_at=AT), False),
-        (stamp(Making.SEALED, roles=ROLE, built_at=AT - 99), True),
-        (stamp(Making.SEALED, roles="old", built_at=AT), True),
-        (stamp(Making.MADE, promotion=Promotion.PENDING, built_at=AT), False),
-        (stamp(Making.MADE, promotion=Promotion.PENDING, built_at=AT - 99), True),  # there are newer packages
-        (stamp(Making.MADE, source="local:import/debian.qcow2"), False),
-        (stamp(Making.MADE, source="local:import/debian-previous.qcow2"), True),
+        (stamp(TemplateStage.MADE), False),
+        (stamp(TemplateStage.BAKED, roles="old"), False),
+        (stamp(TemplateStage.SEALING, roles=ROLE), True),
+        (stamp(TemplateStage.SEALED, roles=ROLE, built_at=AT), False),
+        (stamp(TemplateStage.SEALED, roles=ROLE, built_at=AT - 99), True),
+        (stamp(TemplateStage.SEALED, roles="old", built_at=AT), True),
+        (stamp(TemplateStage.MADE, promotion=Promotion.PENDING, built_at=AT), False),
+        (stamp(TemplateStage.MADE, promotion=Promotion.PENDING, built_at=AT - 99), True),  # there are newer packages
+        (stamp(TemplateStage.MADE, source="local:import/debian.qcow2"), False),
+        (stamp(TemplateStage.MADE, source="local:import/debian-previous.qcow2"), True),
     ],
 )
 def test_what_cannot_be_finished_is_known(platform: Platform, left: ImageStamp, useless: bool) -> None:
-    assert of_no_use(left, platform.tiers["web"], ROLE, AT - 1) is useless
+    assert needs_rebuild(left, platform.tiers["web"], ROLE, AT - 1) is useless
 
 
 @pytest.mark.parametrize(
     ("machine", "first"),
     [
-        (made(Making.BAKED, running=True, ssh_open=True, host_key="known"), Action.SEAL),
+        (made(TemplateStage.BAKED, running=True, ssh_open=True, host_key="known"), Action.SEAL),
         (
-            made(Making.BAKED, running=True, ssh_open=True, host_key="known", image=stamp(Making.BAKED, roles="old")),
+            made(
+                TemplateStage.BAKED,
+                running=True,
+                ssh_open=True,
+                host_key="known",
+                image=stamp(TemplateStage.BAKED, roles="old"),
+            ),
             Action.BAKE,
         ),
-        (made(Making.SEALED, image=stamp(Making.SEALED, roles=ROLE, built_at=AT)), Action.CONVERT),
+        (made(TemplateStage.SEALED, image=stamp(TemplateStage.SEALED, roles=ROLE, built_at=AT)), Action.CONVERT),
         (made(locked="create"), Action.AWAIT_CREATE),
     ],
     ids=["baked", "roles-changed", "sealed", "being-created"],
@@ -232,7 +238,7 @@ def test_what_is_half_made_is_finished(platform: Platform, machine: Machine, fir
 
 
 def test_a_fresh_template_of_todays_roles_needs_no_other(platform: Platform) -> None:
-    since = fresh_since(platform.tiers["web"], AT)
+    since = compute_fresh_since(platform.tiers["web"], AT)
     for built_at, roles, needed in [(AT, ROLE, False), (since - 1, ROLE, True), (AT, "old", True), (AT, "", True)]:
         facts = nothing(templates=standing("pve1", "pve2", built_at=built_at, roles=roles))
         assert bool(plan_build(platform, "web", since, facts).steps) is needed
@@ -272,7 +278,7 @@ def test_the_first_template_has_the_declared_id_and_later_ones_the_highest_free_
     assert choose_image_vmid(tier, set()) == 900
     assert choose_image_vmid(tier, {900, 1199, 1100}) == 1198
     assert choose_image_vmid(tier, {900, *range(1100, 1200)}) is None
-    assert build_address(tier) == "10.77.1.60"
+    assert get_build_address(tier) == "10.77.1.60"
 
 
 @pytest.mark.parametrize(
@@ -296,7 +302,7 @@ def test_without_a_declared_image_a_build_is_refused() -> None:
 
 
 def test_a_stamp_is_read_as_it_was_written_and_known_from_a_copy(platform: Platform) -> None:
-    mine = stamp(Making.SEALED, roles=ROLE, built_at=AT, promotion=Promotion.PENDING)
+    mine = stamp(TemplateStage.SEALED, roles=ROLE, built_at=AT, promotion=Promotion.PENDING)
     text = write_image_stamp(mine)
     assert '"trial": "on trial"' in text, "versions before this one read and write it so"
     assert read_image_stamp(text + "\n") == mine
@@ -311,9 +317,9 @@ def test_a_stamp_is_read_as_it_was_written_and_known_from_a_copy(platform: Platf
 
 
 def old(vmid: int, days: int, **changes: Any) -> Machine:
-    image = stamp(Making.SEALED, roles=ROLE, vmid=vmid, built_at=AT - days * 86400)
+    image = stamp(TemplateStage.SEALED, roles=ROLE, vmid=vmid, built_at=AT - days * 86400)
     values: dict[str, Any] = {"exists": True, "node": "pve1", "image": image, "template": True, **changes}
-    return Machine(f"{NAME}-{vmid}", "web", vmid, "").learning(**values)
+    return Machine(f"{NAME}-{vmid}", "web", vmid, "").updated(**values)
 
 
 def with_templates(*templates: Machine, fresh: bool) -> Facts:
@@ -327,7 +333,7 @@ def removed(plan: Plan) -> list[str]:
 
 def test_old_templates_go_but_those_that_machines_rest_on_and_the_newest_that_stay(platform: Platform) -> None:
     """The facts hold those beyond the one place that a new template cannot take."""
-    templates = old(901, 30), old(902, 60), old(903, 90, rests=("shop-web-1",)), old(904, 120)
+    templates = old(901, 30), old(902, 60), old(903, 90, linked_clones=("shop-web-1",)), old(904, 120)
     plan = plan_build(platform, "web", AT - 1, with_templates(*templates, fresh=True))
     assert removed(plan) == ["debian-902", "debian-904"]
     assert [change.kind for change in plan.changes] == ["remove", "remove"]

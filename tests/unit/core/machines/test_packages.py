@@ -3,7 +3,7 @@
 import pytest
 
 from thems_jobs.core.facts import Unknown
-from thems_jobs.core.machines.packages import Packages, TemplateList, Update, differences, security_updates
+from thems_jobs.core.machines.packages import Packages, TemplatePackages, Update, diff_packages, find_security_updates
 
 NOW = 1_800_000_000.0
 HAS = Packages("trixie", {"apache2": "2.4.65", "openssl": "3.5.1"})
@@ -23,8 +23,8 @@ def test_a_digest_is_that_of_packages_and_versions(other: Packages, same: bool) 
 
 
 def test_what_only_the_machine_has_is_no_difference() -> None:
-    template = TemplateList("trixie", {"apache2": "2.4.66", "libnew": "1"}, "")
-    assert differences(template, HAS) == {"apache2": ("2.4.66", "2.4.65"), "libnew": ("1", "")}
+    template = TemplatePackages("trixie", {"apache2": "2.4.66", "libnew": "1"}, "")
+    assert diff_packages(template, HAS) == {"apache2": ("2.4.66", "2.4.65"), "libnew": ("1", "")}
 
 
 def machine(since: float = 0, security: bool = True, refreshed_at: float = NOW - 3600) -> Packages:
@@ -33,11 +33,11 @@ def machine(since: float = 0, security: bool = True, refreshed_at: float = NOW -
 
 
 def test_a_security_update_is_pending_since_the_first_machine_knew_of_it() -> None:
-    assert security_updates([machine(200), machine(100), machine(50, security=False)], NOW) == {"openssl": 100}
-    assert security_updates([machine(50, security=False), machine()], NOW) == {}
+    assert find_security_updates([machine(200), machine(100), machine(50, security=False)], NOW) == {"openssl": 100}
+    assert find_security_updates([machine(50, security=False), machine()], NOW) == {}
 
 
 def test_a_tier_that_has_not_asked_lately_knows_nothing() -> None:
     old = machine(100, refreshed_at=NOW - 3 * 86400)
-    assert isinstance(security_updates([old, Unknown("it does not answer")], NOW), Unknown)
-    assert security_updates([old, machine()], NOW) == {}
+    assert isinstance(find_security_updates([old, Unknown("it does not answer")], NOW), Unknown)
+    assert find_security_updates([old, machine()], NOW) == {}

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from platform_files import whole_example
-from thems_jobs.core.logs import Queue, Wanted, held_up, in_words, once, query_of
+from tests.support.platform_files import whole_example
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.logs import LogBacklog, LogQuery, backlog_warning, build_filter, deduplicate, format_entry
 from thems_jobs.errors import UsageError
-from thems_jobs.files.platform_file import read_platform
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ def test_a_mistake_is_named(tmp_path: Path, right: str, wrong: str, path: str) -
 
 
 def test_what_people_write_is_no_query() -> None:
-    asked = query_of(Wanted('he said "x" | delete', ("shop-web-1",), 0.0, errors=True))
+    asked = build_filter(LogQuery('he said "x" | delete', ("shop-web-1",), 0.0, errors=True))
     assert asked == (
         '_time:>=1970-01-01T00:00:00.000Z {machine in ("shop-web-1")} (level:in(err,crit,alert,emerg) or status:>=500) '
         r'i("he") i("said") i("\"x\"") i("|") i("delete")'
@@ -43,7 +43,7 @@ def test_what_people_write_is_no_query() -> None:
 def test_a_line_that_came_twice_is_shown_once_and_cannot_disturb_a_terminal() -> None:
     late = {"_time": "2026-12-23T22:00:01.5Z", "machine": "shop-web-1", "app": "php", "_msg": "\x1b[2J late\nword"}
     early = {**late, "_time": "2026-12-23T22:00:01Z", "_msg": "early"}
-    told = [in_words(line, "Europe/Warsaw") for line in once([late, early, dict(late)])]
+    told = [format_entry(line, "Europe/Warsaw") for line in deduplicate([late, early, dict(late)])]
     assert told == [
         "2026-12-23 23:00:01 shop-web-1 php: early",
         "2026-12-23 23:00:01 shop-web-1 php: [2J late word",
@@ -53,13 +53,13 @@ def test_a_line_that_came_twice_is_shown_once_and_cannot_disturb_a_terminal() ->
 @pytest.mark.parametrize(
     ("queue", "said"),
     [
-        (Queue(3600, 0, 1000), ""),
-        (Queue(7000, 100, 1000), ""),  # for less than half an hour
-        (Queue(3600, 100, 900), "has sent no logs since 1970-01-01 01:00 UTC. It has room for 9 h more"),
-        (Queue(3600, 100, 0, gone=5), "and the oldest lines are lost already."),
+        (LogBacklog(3600, 0, 1000), ""),
+        (LogBacklog(7000, 100, 1000), ""),  # for less than half an hour
+        (LogBacklog(3600, 100, 900), "has sent no logs since 1970-01-01 01:00 UTC. It has room for 9 h more"),
+        (LogBacklog(3600, 100, 0, gone=5), "and the oldest lines are lost already."),
     ],
 )
-def test_people_hear_long_before_lines_are_lost(queue: Queue, said: str) -> None:
-    told = held_up("shop-web-1", queue, 7200.0, "UTC")
+def test_people_hear_long_before_lines_are_lost(queue: LogBacklog, said: str) -> None:
+    told = backlog_warning("shop-web-1", queue, 7200.0, "UTC")
     assert said in told
     assert bool(said) == bool(told)

@@ -4,27 +4,27 @@ import random
 from dataclasses import replace
 
 import pytest
-from database_tier import follow, order
-from platforms import make_platform, serving, sound_facts
 
-from seeing import seeing
+from tests.support.fact_builders import seeing
+from tests.support.sample_database_tier import follow, order
+from tests.support.sample_platforms import make_platform, serving, sound_facts
 from thems_jobs.core.facts import Facts, Unknown
-from thems_jobs.core.machines.fleet import plan_tiers, settled
 from thems_jobs.core.plan import Action, Plan
-from thems_jobs.core.platform import (
+from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
+from thems_jobs.core.roles.store import StoreNode, get_store_nodes, plan_metadata_backup
+from thems_jobs.core.schema.platform import (  # fmt: skip
     Administrator,
     Health,
     Network,
     Platform,
-    Shop,
+    ShopConfig,
     Store,
     StoreCluster,
     Template,
     Tier,
     Uploads,
-)  # fmt: skip
-from thems_jobs.core.platform_rules import mistakes
-from thems_jobs.core.roles.store import Holder, answers, plan_names
+)
+from thems_jobs.core.validation import validate
 
 STORE = Tier("store", Template("debian", 900, "shared"), 3, 3, 4, 1, 512, 4, "1500-1509",
              Network("vmbr0", "10.77.5.11-10.77.5.19", 16), Health(8333))  # fmt: skip
@@ -46,16 +46,17 @@ def with_store(count: int = 3) -> Facts:
     listed = frozenset(machine.address for machine in fleet)
     held = {m.name: {str(n): 2, str((n + 1) % count): 2} for n, m in enumerate(fleet)}
     seen = {
-        name: Holder(joined=True, ready=True, members=listed, copies=copies, data=True) for name, copies in held.items()
+        name: StoreNode(joined=True, ready=True, members=listed, copies=copies, data=True)
+        for name, copies in held.items()
     }
     machines = {**facts.machines, **{machine.name: machine for machine in fleet}}
     vmids = frozenset(machine.vmid for machine in machines.values())
-    return seeing(facts, machines=machines, taken_vmids=vmids, answers=seen)
+    return seeing(facts, machines=machines, taken_vmids=vmids, store_nodes=seen)
 
 
-def answering(facts: Facts, **changed: Holder | Unknown) -> Facts:
-    seen = {**answers(facts), **{name.replace("_", "-"): answer for name, answer in changed.items()}}
-    return seeing(facts, answers=seen)
+def answering(facts: Facts, **changed: StoreNode | Unknown) -> Facts:
+    seen = {**get_store_nodes(facts), **{name.replace("_", "-"): answer for name, answer in changed.items()}}
+    return seeing(facts, store_nodes=seen)
 
 
 def plan(facts: Facts, target: int = 3, *replaced: str) -> Plan:
@@ -77,7 +78,7 @@ def test_it_is_made_from_nothing_one_machine_after_the_other(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(20))
 def test_it_grows_and_shrinks_and_the_leaving_machine_is_emptied_first(seed: int) -> None:
     grown, _ = follow(PLATFORM, with_store(), lambda facts: plan(facts, 4), random.Random(seed))
-    assert len(grown.of_tier("store")) == 4
+    assert len(grown.list_machines("store")) == 4
     _, done = follow(PLATFORM, grown, lambda facts: plan(facts, 3), random.Random(seed))
     gone = next(key.removeprefix("destroy ") for key in done if key.startswith("destroy "))
     assert order(done, f"withdraw {gone}", f"copy {gone}", f"await-copy {gone}", f"leave {gone}", f"stop {gone}")
@@ -109,31 +110,31 @@ def test_no_machine_leaves_while_another_is_away_or_objects_lack_a_copy() -> Non
         ("store-machine-away", "shop-store-1"),
         ("store-copies-missing", "tier store"),
     }
-    assert refused(seeing(sound, answers={}), 4) == set(), "a machine more never harms"
-    one = Holder(joined=True, ready=True, copies={"9": 2}, data=True)
+    assert refused(seeing(sound, store_nodes={}), 4) == set(), "a machine more never harms"
+    one = StoreNode(joined=True, ready=True, copies={"9": 2}, data=True)
     assert refused(answering(sound, shop_store_3=one), 3, "shop-store-2") >= {("store-copies-missing", "tier store")}
 
 
 def test_the_platform_file_names_the_tier_and_has_three_machines() -> None:
     own = {name: replace(t, template=replace(t.template, name=f"debian-{name}")) for name, t in PLATFORM.tiers.items()}
     platform = replace(PLATFORM, tiers=own)
-    assert mistakes(platform) == []
+    assert validate(platform) == []
     small = replace(platform, tiers={**platform.tiers, "store": replace(STORE, minimum=2)})
-    assert [mistake.path for mistake in mistakes(small)] == ["tiers.store.minimum"]
-    assert [mistake.path for mistake in mistakes(replace(platform, store=None))] == ["tiers.store.role"]
+    assert [mistake.path for mistake in validate(small)] == ["tiers.store.minimum"]
+    assert [mistake.path for mistake in validate(replace(platform, store=None))] == ["tiers.store.role"]
 
 
 def test_the_names_of_all_objects_are_copied_from_a_machine_that_works() -> None:
     cluster = replace(CLUSTER, names_folder="/srv/names")
     platform = replace(PLATFORM, store=Store("store-key", cluster=cluster))
     facts = answering(with_store(), shop_store_1=Unknown("no route to host"))
-    assert [step.key for step in plan_names(platform, facts, facts.at - 60).steps] == ["backup shop-store-2"]
-    copied = seeing(facts, names_copied_at=facts.at - 59)
-    assert not plan_names(platform, copied, facts.at - 60).steps
-    assert "names_folder" in plan_names(PLATFORM, facts, facts.at).notes[0]
+    assert [step.key for step in plan_metadata_backup(platform, facts, facts.at - 60).steps] == ["backup shop-store-2"]
+    copied = seeing(facts, metadata_backed_up_at=facts.at - 59)
+    assert not plan_metadata_backup(platform, copied, facts.at - 60).steps
+    assert "names_folder" in plan_metadata_backup(PLATFORM, facts, facts.at).notes[0]
 
 
-SHOP = Shop("http://shop.example.com", "site", "key", Administrator("admin", "a@example.com", "password"), "releases",
+SHOP = ShopConfig("http://shop.example.com", "site", "key", Administrator("admin", "a@example.com", "password"), "releases",
             uploads=Uploads("uploads", "files", "shop"))  # fmt: skip
 
 
@@ -168,5 +169,5 @@ def test_another_key_goes_to_all_or_to_none(targets: dict[str, int]) -> None:
     platform, facts = with_another_key()
     references = {refusal.reference for refusal in plan_tiers(platform, facts, targets).refusals}
     assert references == (set() if "web" in targets else {"store-keys-differ"})
-    before_a_show = plan_tiers(platform, settled(facts), {"store": 4}).refusals
+    before_a_show = plan_tiers(platform, ignore_config_drift(facts), {"store": 4}).refusals
     assert {refusal.reference for refusal in before_a_show} == {"store-keys-differ"}

@@ -2,23 +2,23 @@
 
 from collections.abc import Sequence
 
-from thems_jobs.core.facts import Facts, Phase, Unknown, number_of
+from thems_jobs.core.facts import Facts, Phase, Unknown, parse_machine_number
 from thems_jobs.core.machines import gates
-from thems_jobs.core.machines.identity import tier_of
-from thems_jobs.core.plan import Action, Change, Order, Part, Plan, Refusal, Step
-from thems_jobs.core.platform import BackupPlace, Platform
+from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.plan import Action, Change, Dependency, Plan, PlanFragment, Refusal, Step
 from thems_jobs.core.roles.database import cluster_gates
-from thems_jobs.core.roles.database.facts import Backup, Databases
-from thems_jobs.core.roles.database.keeping import CLOCKS_DIFFER_S
+from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts
 from thems_jobs.core.roles.database.members import (
-    beside_the_writer,
+    find_writers,
+    get_cluster_config,
+    has_joined,
     is_database,
-    joined,
-    machines_of,
-    settings_of,
-    told,
-    writers,
+    list_database_machines,
+    member_status,
+    select_in_writer_view,
 )
+from thems_jobs.core.roles.database.retention import MAX_CLOCK_SKEW_S
+from thems_jobs.core.schema.platform import BackupConfig, Platform
 
 NO_FOLDER = (
     "No backup is made before {what}: the platform file names no database.cluster.backup (docs/database-machines.md)."
@@ -27,24 +27,24 @@ NO_FOLDER = (
 
 def plan(platform: Platform, facts: Facts, since: float) -> Plan:
     """Given a moment, return the backup to make, unless there is one from after it."""
-    settings = settings_of(platform)
+    settings = get_cluster_config(platform)
     if settings is None or settings.backup is None:
         raise ValueError("a backup on a platform that has no place for it")
-    newest = facts.of(Databases).backup
-    if isinstance(newest, Backup) and since <= newest.at <= facts.at + CLOCKS_DIFFER_S:
+    newest = facts.get(DatabaseFacts).backup
+    if isinstance(newest, Backup) and since <= newest.at <= facts.at + MAX_CLOCK_SKEW_S:
         return Plan(finding=f"Nothing to do: {newest.path} is new enough.")
     source = _source(platform, facts, ())
-    refusals = gates.readable_record(platform, facts)
+    refusals = gates.check_record(platform, facts)
     if not source:
-        down = cluster_gates.nobody_left(platform, facts, settings) or _split(platform, facts)
+        down = cluster_gates.check_any_member(platform, facts, settings) or _check_split_brain(platform, facts)
         return Plan(refusals=(*refusals, *down), finding="There is no database yet that could be copied.")
-    copied = _copied_first(settings.backup, facts, Step(Action.BACKUP, source), ())
+    copied = _plan_backup_first(settings.backup, facts, Step(Action.BACKUP, source), ())
     return Plan(copied.steps, (*refusals, *copied.refusals), copied.changes)
 
 
-def _split(platform: Platform, facts: Facts) -> list[Refusal]:
+def _check_split_brain(platform: Platform, facts: Facts) -> list[Refusal]:
     """There are members, but nobody can tell which half of the cluster has the shop's data."""
-    names = [machine.name for machine in machines_of(platform, facts) if joined(facts, machine.name)]
+    names = [machine.name for machine in list_database_machines(platform, facts) if has_joined(facts, machine.name)]
     if not names:
         return []
     return [
@@ -55,65 +55,65 @@ def _split(platform: Platform, facts: Facts) -> list[Refusal]:
     ]  # fmt: skip
 
 
-def before_leaving(platform: Platform, facts: Facts, steps: Sequence[Step]) -> Part:
+def plan_backup_before_removal(platform: Platform, facts: Facts, steps: Sequence[Step]) -> PlanFragment:
     """Given a plan's steps, let serving members leave for good only after a fresh backup of a remaining member.
 
     Members that are already leaving continue, because their backup came first. Steps that add machines do not wait.
     """
-    settings = settings_of(platform)
+    settings = get_cluster_config(platform)
     leaving = [step for step in steps if step.action is Action.WITHDRAW and _serves_as_member(platform, facts, step)]
     if settings is None or not leaving:
-        return Part()
+        return PlanFragment()
     if settings.backup is None:
-        return Part(warnings=(NO_FOLDER.format(what="database members leave"),))
+        return PlanFragment(warnings=(NO_FOLDER.format(what="database members leave"),))
     source = _source(platform, facts, steps)
     if is_fresh(settings.backup, facts) or not source:  # if no member is left, the cluster's gates are closed
-        return Part()
+        return PlanFragment()
     going = {step.target for step in leaving}  # some of them come back
     coming = [s for s in steps if s.action in (Action.SERVE, Action.RESTORE) and s.target not in going]
     up = [step for step in coming if _of_tier(platform, step, settings.tier)]
     copy = Step(Action.BACKUP, source, frozenset(step.key for step in up))
-    return _copied_first(settings.backup, facts, copy, leaving)
+    return _plan_backup_first(settings.backup, facts, copy, leaving)
 
 
-def before_bootstrap(platform: Platform, facts: Facts, made: Step) -> Part:
+def plan_backup_before_bootstrap(platform: Platform, facts: Facts, made: Step) -> PlanFragment:
     """Given the step that starts a cluster from a stopped machine's data, make it wait for a backup of that data.
 
     A backup's age does not matter here, only whether it has the very last transaction.
     """
-    settings = settings_of(platform)
+    settings = get_cluster_config(platform)
     folder = settings.backup if settings else None
     if folder is None:
-        return Part(warnings=(NO_FOLDER.format(what="the cluster is restarted"),))
-    newest = facts.of(Databases).backup
+        return PlanFragment(warnings=(NO_FOLDER.format(what="the cluster is restarted"),))
+    newest = facts.get(DatabaseFacts).backup
     if isinstance(newest, Backup) and f"{newest.uuid}:{newest.seqno}" == made.note:
-        return Part()
-    return _copied_first(folder, facts, Step(Action.BACKUP, made.target, made.after), [made])
+        return PlanFragment()
+    return _plan_backup_first(folder, facts, Step(Action.BACKUP, made.target, made.after), [made])
 
 
-def _copied_first(folder: BackupPlace, facts: Facts, copy: Step, waiting: Sequence[Step]) -> Part:
-    order = Order(frozenset(step.key for step in waiting), frozenset({copy.key}), "all data is copied first")
+def _plan_backup_first(folder: BackupConfig, facts: Facts, copy: Step, waiting: Sequence[Step]) -> PlanFragment:
+    order = Dependency(frozenset(step.key for step in waiting), frozenset({copy.key}), "all data is copied first")
     source = facts.machines.get(copy.target)  # or one that the same plan creates first
     change = Change("backup", copy.target, source.node if source else "", "all data is copied from it")
-    return Part((copy,), (order,), (change,), unusable(folder, facts, copy.target))
+    return PlanFragment((copy,), (order,), (change,), check_backup_storage(folder, facts, copy.target))
 
 
-def is_fresh(folder: BackupPlace, facts: Facts) -> bool:
+def is_fresh(folder: BackupConfig, facts: Facts) -> bool:
     """True if the newest backup is good enough before a change now: of the members' cluster, and recent.
 
     One from the future does not count: it was made with a wrong clock, and may be of any age.
     """
-    newest = facts.of(Databases).backup
+    newest = facts.get(DatabaseFacts).backup
     if not isinstance(newest, Backup):
         return False
-    answers = [told(facts, name) for name in facts.machines if joined(facts, name)]
+    answers = [member_status(facts, name) for name in facts.machines if has_joined(facts, name)]
     age_s = facts.at - newest.at
-    return {newest.uuid} == {m.uuid for m in answers if m} and -CLOCKS_DIFFER_S <= age_s <= folder.fresh_s
+    return {newest.uuid} == {m.uuid for m in answers if m} and -MAX_CLOCK_SKEW_S <= age_s <= folder.fresh_s
 
 
-def unusable(place: BackupPlace, facts: Facts, machine: str) -> tuple[Refusal, ...]:
+def check_backup_storage(place: BackupConfig, facts: Facts, machine: str) -> tuple[Refusal, ...]:
     """Given the machine to back up, return why no copy can be kept. Steps that do not wait for this may go on."""
-    newest = facts.of(Databases).backup
+    newest = facts.get(DatabaseFacts).backup
     if not isinstance(newest, Unknown):
         return ()
     reference, required = "backup-folder", "a folder that this account can write to"
@@ -126,7 +126,7 @@ def unusable(place: BackupPlace, facts: Facts, machine: str) -> tuple[Refusal, .
 
 
 def _of_tier(platform: Platform, step: Step, tier: str) -> bool:
-    return tier_of(platform, step.target) == tier
+    return find_tier(platform, step.target) == tier
 
 
 def _serves_as_member(platform: Platform, facts: Facts, step: Step) -> bool:
@@ -137,13 +137,15 @@ def _serves_as_member(platform: Platform, facts: Facts, step: Step) -> bool:
 def _source(platform: Platform, facts: Facts, steps: Sequence[Step]) -> str:
     """Return the machine to back up, or "": the last remaining one that serves by then and is not the writer, because
     the first ones in the proxies' lists are the next writers."""
-    settings = settings_of(platform)
+    settings = get_cluster_config(platform)
     if settings is None:
         return ""
     going = {Action.WITHDRAW, Action.RETIRE, Action.LEAVE, Action.STOP, Action.DESTROY, Action.AWAIT_DESTROY}
     leaving = {step.target for step in steps if step.action in going}
     coming = {s.target for s in steps if s.action is Action.SERVE and _of_tier(platform, s, settings.tier)}
-    there = {m.name for m in facts.of_tier(settings.tier) if m.phase is Phase.SERVING and joined(facts, m.name)}
-    writing = writers(facts)
-    staying = (beside_the_writer(facts, there) | coming) - leaving
-    return max(staying, key=lambda name: (name not in writing, number_of(name)), default="")
+    there = {
+        m.name for m in facts.list_machines(settings.tier) if m.phase is Phase.SERVING and has_joined(facts, m.name)
+    }
+    writing = find_writers(facts)
+    staying = (select_in_writer_view(facts, there) | coming) - leaving
+    return max(staying, key=lambda name: (name not in writing, parse_machine_number(name)), default="")

@@ -38,7 +38,7 @@ class Member:
 
 
 @dataclass(frozen=True)
-class Standing:
+class MemberState:
     """The state of one member, even if it is stopped. `seqno` is its last transaction, or -1 if unknown."""
 
     running: bool
@@ -95,18 +95,18 @@ class Cluster:
 
     members: Mapping[str, Member | Unknown]
     proxies: Mapping[str, Proxy | Unknown]
-    holders: tuple[str, ...]  # proxies that have the VRRP address
+    vip_holders: tuple[str, ...]  # proxies that have the VRRP address
     hosts: Mapping[str, str]  # Proxmox node by machine, including one that is to be added
     nodes: tuple[str, ...]  # Proxmox nodes that could take a member
     expected: int  # how many members the cluster should have now
     moving: tuple[str, ...] = ()  # joining or leaving: the cluster may already, or still, count them
     arriving: Mapping[str, Member | Unknown] = field(default_factory=dict)  # the answers of those that are running
-    copied: frozenset[str] = frozenset()  # members that this run is backing up right now
-    aside: Mapping[str, Proxy | Unknown] = field(default_factory=dict)  # proxies that do not serve (yet)
+    being_backed_up: frozenset[str] = frozenset()  # members that this run is backing up right now
+    proxies_not_serving: Mapping[str, Proxy | Unknown] = field(default_factory=dict)  # proxies that do not serve (yet)
 
 
 @dataclass(frozen=True)
-class Logins:
+class PasswordState:
     """How far the members' accounts are behind the platform's passwords, by the accounts' names."""
 
     refused: frozenset[str] = frozenset()  # they do not accept their present password yet
@@ -114,7 +114,7 @@ class Logins:
 
 
 @dataclass(frozen=True)
-class Databases:
+class DatabaseFacts:
     """What was seen of the databases, and of the copies of their data.
 
     `all_standings` and `copies` are there if the job asks for them: whoever goes back to a copy needs them all.
@@ -122,8 +122,8 @@ class Databases:
 
     cluster: Cluster | None = None  # None: not asked, or none that is ours
     seen_at: float = 0.0  # when the cluster was asked
-    standings: Mapping[str, Standing | Unknown] = field(default_factory=dict)  # of those that do not answer SQL
-    logins: Logins = Logins()
+    member_states: Mapping[str, MemberState | Unknown] = field(default_factory=dict)  # of those that do not answer SQL
+    passwords: PasswordState = PasswordState()
     backup: Backup | Unknown | None = None  # the newest complete copy; Unknown: its place cannot be used
-    all_standings: Mapping[str, Standing | Unknown] = field(default_factory=dict)
-    copies: tuple[Backup, ...] = ()  # newest first
+    all_member_states: Mapping[str, MemberState | Unknown] = field(default_factory=dict)
+    backups: tuple[Backup, ...] = ()  # newest first

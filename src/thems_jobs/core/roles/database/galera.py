@@ -10,9 +10,9 @@ from typing import Literal
 
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.plan import Condition, Refusal
-from thems_jobs.core.platform import DatabaseCluster
 from thems_jobs.core.roles.database.facts import Cluster, Member, Proxy
-from thems_jobs.core.roles.database.rejoin import forecast
+from thems_jobs.core.roles.database.rejoin import predict_rejoin
+from thems_jobs.core.schema.platform import DatabaseCluster
 
 # In the order shown to people: what affects everything comes first.
 CONDITIONS: Mapping[str, str] = {
@@ -38,10 +38,10 @@ CONDITIONS: Mapping[str, str] = {
 SYNCED, JOINED, DONOR = 4, 3, 2
 STATES = {0: "Undefined", 1: "Joining", 2: "Donor/Desynced", 3: "Joined", 4: "Synced", 5: "Error"}
 UPGRADE_S = 600.0  # how long a member is away for new packages and a restart, at most
-LEAST = 3  # members; with two, neither is a majority without the other
-NOT_TOLD = "not reported"
-UNASKED = "–"
-APART = "apart"  # an exception: the proxies may send this member no sessions, as while it is a donor
+MIN_MEMBERS = 3  # members; with two, neither is a majority without the other
+NOT_REPORTED = "not reported"
+NOT_CHECKED = "–"
+OUT_OF_ROTATION = "apart"  # an exception: the proxies may send this member no sessions, as while it is a donor
 
 # Switches that can take a member out of service, with the value at which it is in service.
 NOT_DRAINED = {"wsrep_reject_queries": "NONE", "pxc_maint_mode": "DISABLED"}
@@ -55,7 +55,7 @@ Allowed = Collection[tuple[str, str]]
 
 
 @dataclass(frozen=True)
-class Asked:
+class PlannedOperation:
     """What is to be done to which member. `none` checks whether the cluster is healthy as it is.
 
     `target` is the number of members at the end of the whole plan; None means that this action is the whole plan.
@@ -67,7 +67,7 @@ class Asked:
     target: int | None = None
 
 
-def half_way(*names: str) -> frozenset[tuple[str, str]]:
+def allow_in_transition(*names: str) -> frozenset[tuple[str, str]]:
     """Given members that a plan is working on, return the exceptions for them.
 
     They may be out of service, donors, behind, busy, or missing from the proxies. A member that is stopped or has not
@@ -77,7 +77,7 @@ def half_way(*names: str) -> frozenset[tuple[str, str]]:
     return frozenset((reference, name) for name in names for reference in working)
 
 
-def with_place(cluster: Cluster, name: str) -> Cluster:
+def place_member(cluster: Cluster, name: str) -> Cluster:
     """Given a member that is to be added, return the cluster with it on the emptiest node, unless it has a node."""
     if name in cluster.hosts or not cluster.nodes:
         return cluster
@@ -86,17 +86,17 @@ def with_place(cluster: Cluster, name: str) -> Cluster:
     return replace(cluster, hosts={**cluster.hosts, name: emptiest})
 
 
-def verdict(
-    settings: DatabaseCluster, cluster: Cluster, asked: Asked, allow: Allowed = frozenset()
+def check_operation(
+    settings: DatabaseCluster, cluster: Cluster, asked: PlannedOperation, allow: Allowed = frozenset()
 ) -> tuple[Refusal, ...]:
     """Given the cluster and what is to be done to it, return every reason not to; () means that it is safe.
 
     `allow` has pairs of reference and member (or proxy, or address) that are accepted by explicit choice.
     """
-    return refusals(conditions(settings, cluster, asked, allow))
+    return collect_refusals(evaluate_conditions(settings, cluster, asked, allow))
 
 
-def refusals(checks: Collection[Condition]) -> tuple[Refusal, ...]:
+def collect_refusals(checks: Collection[Condition]) -> tuple[Refusal, ...]:
     """Given checks, return a refusal for each that failed."""
     return tuple(
         Refusal(check.reference, check.subject, check.measured, check.required, check.remedy)
@@ -105,22 +105,22 @@ def refusals(checks: Collection[Condition]) -> tuple[Refusal, ...]:
     )
 
 
-def conditions(
-    settings: DatabaseCluster, cluster: Cluster, asked: Asked, allow: Allowed = frozenset()
+def evaluate_conditions(
+    settings: DatabaseCluster, cluster: Cluster, asked: PlannedOperation, allow: Allowed = frozenset()
 ) -> tuple[Condition, ...]:
     """Given the cluster and what is to be done to it, return every condition for every member, proxy and the whole."""
     checks = [
-        *_answers(settings, cluster, asked),
+        *_check_reachable(settings, cluster, asked),
         *_views(cluster),
         *_membership(cluster, allow),
-        *_work(settings, cluster),
+        *_check_load(settings, cluster),
         *_proxies(cluster, allow),
         *_settings(cluster),
         *_writer(cluster, asked),
         _majority(settings, cluster, asked),
         *_placement(cluster, asked),
         *_outage(cluster, asked),
-        _holder(settings, cluster),
+        _check_vip_holder(settings, cluster),
     ]
     order = list(CONDITIONS)
     allowed = (_accepted(check) if (check.reference, check.subject) in allow else check for check in checks)
@@ -134,7 +134,7 @@ def _accepted(check: Condition) -> Condition:
     return Condition(check.reference, check.subject, f"{check.measured} (accepted)", check.required, True)
 
 
-def _answers(settings: DatabaseCluster, cluster: Cluster, asked: Asked) -> Iterator[Condition]:
+def _check_reachable(settings: DatabaseCluster, cluster: Cluster, asked: PlannedOperation) -> Iterator[Condition]:
     """Every member and every proxy must answer, and there must be some of each."""
     members: dict[str, Member | Unknown] = dict(cluster.members)
     if not members:
@@ -158,12 +158,12 @@ def _answers(settings: DatabaseCluster, cluster: Cluster, asked: Asked) -> Itera
         )  # fmt: skip
 
 
-def known(cluster: Cluster) -> dict[str, Member]:
+def select_reachable_members(cluster: Cluster) -> dict[str, Member]:
     """Given the cluster, return the members that answer."""
     return {name: member for name, member in cluster.members.items() if isinstance(member, Member)}
 
 
-def _each(
+def _check_each_member(
     reference: str,
     required: str,
     remedy: str,
@@ -173,7 +173,7 @@ def _each(
     """Check one condition for every member; for silent ones it stays unchecked."""
     for name, member in cluster.members.items():
         if isinstance(member, Unknown):
-            yield Condition(reference, name, UNASKED, required, None)
+            yield Condition(reference, name, NOT_CHECKED, required, None)
         else:
             measured, ok = look(name, member)
             yield Condition(reference, name, measured, required, ok, remedy)
@@ -181,15 +181,15 @@ def _each(
 
 def _views(cluster: Cluster) -> Iterator[Condition]:
     """All members must share one view of one cluster. This reveals partitions that each look healthy."""
-    views = {name: (member.uuid, member.view) for name, member in known(cluster).items()}
+    views = {name: (member.uuid, member.view) for name, member in select_reachable_members(cluster).items()}
     counted = Counter(views.values()).most_common()
     alone = len(counted) == 1 or (counted and counted[0][1] > counted[1][1])
     common = counted[0][0] if alone else None  # with two halves of the same size, nobody knows which is right
-    indexes = Counter(member.index for member in known(cluster).values())
+    indexes = Counter(member.index for member in select_reachable_members(cluster).values())
 
     def look(_: str, member: Member) -> tuple[str, bool]:
         if member.uuid is None or member.view is None or member.index is None:
-            return NOT_TOLD, False
+            return NOT_REPORTED, False
         measured = f"view {member.view} of {member.uuid[:8]}"
         if indexes[member.index] > 1:
             return f"{measured}, index {member.index} like another member", False
@@ -197,7 +197,7 @@ def _views(cluster: Cluster) -> Iterator[Condition]:
 
     required = f"view {common[1]} of {str(common[0])[:8]}, like the others" if common else "all members in one view"
     remedy = "Members that see different clusters must not be touched: find out which one has the newest data."
-    yield from _each("galera-views-differ", required, remedy, cluster, look)
+    yield from _check_each_member("galera-views-differ", required, remedy, cluster, look)
 
 
 def _membership(cluster: Cluster, allow: Allowed) -> Iterator[Condition]:
@@ -205,66 +205,70 @@ def _membership(cluster: Cluster, allow: Allowed) -> Iterator[Condition]:
     most = cluster.expected + len(cluster.moving)
 
     def primary(_: str, member: Member) -> tuple[str, bool]:
-        return _told(member.status), member.status == "Primary"
+        return _format_value(member.status), member.status == "Primary"
 
     def size(_: str, member: Member) -> tuple[str, bool]:
-        return _told(member.size), member.size is not None and cluster.expected <= member.size <= most
+        return _format_value(member.size), member.size is not None and cluster.expected <= member.size <= most
 
     def synced(name: str, member: Member) -> tuple[str, bool]:
         if member.state is None:
-            return NOT_TOLD, False
+            return NOT_REPORTED, False
         chosen = member.state == DONOR and ("galera-not-synced", name) in allow
         words = f"{STATES.get(member.state, 'unknown')} ({member.state})"
         return f"{words} (accepted)" if chosen else words, chosen or member.state == SYNCED
 
     def ready(_: str, member: Member) -> tuple[str, bool]:
         told = {"wsrep_connected": member.connected, "wsrep_ready": member.ready}
-        wrong = [f"{key} {_on(value)}" for key, value in told.items() if value is not True]
+        wrong = [f"{key} {_format_switch(value)}" for key, value in told.items() if value is not True]
         return ", ".join(wrong) or "connected, ready", not wrong
 
     remedy = "It has lost the majority: fix the network, or see the runbook. Never bootstrap a member on a guess."
-    yield from _each("galera-not-primary", "Primary", remedy, cluster, primary)
+    yield from _check_each_member("galera-not-primary", "Primary", remedy, cluster, primary)
     required = f"{cluster.expected}" if most == cluster.expected else f"{cluster.expected} to {most}"
     remedy = "Find out which member is missing, or which one is not ours (wsrep_incoming_addresses)."
-    yield from _each("galera-size", required, remedy, cluster, size)
-    yield from _each("galera-not-synced", "Synced (4)", "Wait until it is, or check its log.", cluster, synced)
-    yield from _each("galera-not-ready", "connected, ready", "Check its log (journalctl -u mariadb).", cluster, ready)
+    yield from _check_each_member("galera-size", required, remedy, cluster, size)
+    yield from _check_each_member(
+        "galera-not-synced", "Synced (4)", "Wait until it is, or check its log.", cluster, synced
+    )
+    yield from _check_each_member(
+        "galera-not-ready", "connected, ready", "Check its log (journalctl -u mariadb).", cluster, ready
+    )
 
 
-def _work(settings: DatabaseCluster, cluster: Cluster) -> Iterator[Condition]:
+def _check_load(settings: DatabaseCluster, cluster: Cluster) -> Iterator[Condition]:
     """Each member's load and what it is doing."""
     wanted = PERCONA_IN_SERVICE if settings.flavour == "percona" else IN_SERVICE
     longest, most = settings.receive_queue_limit, settings.flow_control_limit_ratio
 
     def in_service(_: str, member: Member) -> tuple[str, bool]:
-        told = {key: member.switches.get(key, NOT_TOLD) for key in wanted}
+        told = {key: member.switches.get(key, NOT_REPORTED) for key in wanted}
         wrong = [f"{key} {value}" for key, value in told.items() if value != wanted[key]]
         return ", ".join(wrong) or "in service", not wrong
 
     def keeps_up(_: str, member: Member) -> tuple[str, bool]:
         queue, stopped = member.receive_queue, member.flow_control_ratio
         if queue is None or stopped is None:
-            return f"queue {_told(queue)}, writers stopped {_told(stopped)}", False
+            return f"queue {_format_value(queue)}, writers stopped {_format_value(stopped)}", False
         measured = f"queue {queue:.1f}, writers stopped {stopped:.1%} of {member.window_s:.2g} s"
         return measured, queue <= longest and stopped <= most
 
     def idle(_: str, member: Member) -> tuple[str, bool]:
-        return NOT_TOLD if member.busy is None else ", ".join(member.busy) or "nothing runs", member.busy == ()
+        return NOT_REPORTED if member.busy is None else ", ".join(member.busy) or "nothing runs", member.busy == ()
 
     remedy = "Somebody is working on it: find out who, or put it back into service."
-    yield from _each("galera-maintenance", "in service", remedy, cluster, in_service)
+    yield from _check_each_member("galera-maintenance", "in service", remedy, cluster, in_service)
     required = f"queue at most {longest:g}, writers stopped at most {most:.0%}"
     remedy = "Wait for the load to fall, or find the slowest member (wsrep_flow_control_sent)."
-    yield from _each("galera-lagging", required, remedy, cluster, keeps_up)
-    yield from _each("galera-busy", "nothing runs", "Wait until it has finished.", cluster, idle)
+    yield from _check_each_member("galera-lagging", required, remedy, cluster, keeps_up)
+    yield from _check_each_member("galera-busy", "nothing runs", "Wait until it has finished.", cluster, idle)
 
 
-def _told(value: object) -> str:
-    return NOT_TOLD if value is None else str(value)
+def _format_value(value: object) -> str:
+    return NOT_REPORTED if value is None else str(value)
 
 
-def _on(value: bool | None) -> str:
-    return NOT_TOLD if value is None else "ON" if value else "OFF"
+def _format_switch(value: bool | None) -> str:
+    return NOT_REPORTED if value is None else "ON" if value else "OFF"
 
 
 def _proxies(cluster: Cluster, allow: Allowed) -> Iterator[Condition]:
@@ -273,7 +277,7 @@ def _proxies(cluster: Cluster, allow: Allowed) -> Iterator[Condition]:
     allowed = {name for reference, name in allow if reference == "proxies-disagree"}
     excused = allowed | {*cluster.moving}
     able = {*cluster.members} | (allowed & {*cluster.moving})  # who joins or leaves with all data may be up
-    apart = {name for reference, name in allow if reference == APART}
+    apart = {name for reference, name in allow if reference == OUT_OF_ROTATION}
     writers = sorted({proxy.writer for proxy in answering if proxy.writer} - excused)
     wanted = [name for name in cluster.members if name not in excused]
     # The only member may be giving its data to the second one, and then there is none to write to.
@@ -281,7 +285,7 @@ def _proxies(cluster: Cluster, allow: Allowed) -> Iterator[Condition]:
     required = f"one writer and {len(wanted)} members up, the same on every proxy"
     for name, proxy in cluster.proxies.items():
         if isinstance(proxy, Unknown):
-            yield Condition("proxies-disagree", name, UNASKED, required, None)
+            yield Condition("proxies-disagree", name, NOT_CHECKED, required, None)
             continue
         seen = {member: _status(proxy, member) for member in wanted}
         aside = [member for member in wanted if member in apart and seen[member] == "down"]
@@ -304,7 +308,7 @@ def _settings(cluster: Cluster) -> Iterator[Condition]:
     """Every proxy must have the right settings, also after a restart."""
     for name, proxy in cluster.proxies.items():
         wrong = None if isinstance(proxy, Unknown) else proxy.wrong
-        measured = UNASKED if wrong is None else wrong or "as set up"
+        measured = NOT_CHECKED if wrong is None else wrong or "as set up"
         remedy = "Set it up again: thems-jobs provision."
         yield Condition("proxy-settings", name, measured, "as set up", None if wrong is None else not wrong, remedy)
 
@@ -313,7 +317,7 @@ def _status(proxy: Proxy, member: str) -> str:
     return proxy.backends[member].status if member in proxy.backends else "not in its list"
 
 
-def _writer(cluster: Cluster, asked: Asked) -> Iterator[Condition]:
+def _writer(cluster: Cluster, asked: PlannedOperation) -> Iterator[Condition]:
     """A member that is to leave must not be any proxy's writer."""
     if asked.action not in LEAVING:
         return
@@ -322,34 +326,34 @@ def _writer(cluster: Cluster, asked: Asked) -> Iterator[Condition]:
     )
     silent = not all(isinstance(proxy, Proxy) for proxy in cluster.proxies.values())
     ok = False if writes else None if silent else True
-    measured = f"the writer of {', '.join(writes)}" if writes else UNASKED if silent else "standing by"
+    measured = f"the writer of {', '.join(writes)}" if writes else NOT_CHECKED if silent else "standing by"
     remedy = "Hand the writes over to another member first: the writer goes last."
     yield Condition("galera-writer", asked.name, measured, "not the writer", ok, remedy)
 
 
-def majority(members: int) -> int:
+def compute_majority(members: int) -> int:
     """Given how many members a cluster has, return how many must stay while others are away. One alone is too few."""
     return max(2, members // 2 + 1)
 
 
-def _majority(settings: DatabaseCluster, cluster: Cluster, asked: Asked) -> Condition:
+def _majority(settings: DatabaseCluster, cluster: Cluster, asked: PlannedOperation) -> Condition:
     """The final number of members must be odd and at least three; on the way, those that stay must be a majority."""
     now = cluster.expected
     after = now + (asked.action == "add") - (asked.action == "remove")
     end = after if asked.target is None else asked.target
     survivors = now - (asked.action in LEAVING)
-    right = end >= LEAST and end % 2 == 1
-    ok = right and (survivors == now or survivors >= majority(now))
+    right = end >= MIN_MEMBERS and end % 2 == 1
+    ok = right and (survivors == now or survivors >= compute_majority(now))
     first = f"{survivors} without it, " if survivors != now else ""
     return Condition(
         "galera-majority", f"tier {settings.tier}", f"{first}{end} in the end",
-        f"an odd number in the end, at least {LEAST}, and a majority of {now} at all times", ok,
+        f"an odd number in the end, at least {MIN_MEMBERS}, and a majority of {now} at all times", ok,
         "Bring back the missing member first: thems-jobs provision." if right
         else "Add or remove two members, one at a time.",
     )  # fmt: skip
 
 
-def _placement(cluster: Cluster, asked: Asked) -> Iterator[Condition]:
+def _placement(cluster: Cluster, asked: PlannedOperation) -> Iterator[Condition]:
     """After the action, no Proxmox node may have two members while another has none."""
     names = {*cluster.members} | ({asked.name} if asked.action == "add" else set())
     names -= {asked.name} if asked.action == "remove" else set()
@@ -358,7 +362,7 @@ def _placement(cluster: Cluster, asked: Asked) -> Iterator[Condition]:
     free = sorted(node for node in cluster.nodes if not number[node])
     for name, host in hosts.items():
         crowded = number[host] > 1
-        measured = f"{host}, with {number[host] - 1} other" if host and crowded else host or NOT_TOLD
+        measured = f"{host}, with {number[host] - 1} other" if host and crowded else host or NOT_REPORTED
         yield Condition(
             "galera-placement", name, measured,
             f"a node of its own while one is free ({', '.join(free)})" if free else "a Proxmox node",
@@ -366,14 +370,14 @@ def _placement(cluster: Cluster, asked: Asked) -> Iterator[Condition]:
         )  # fmt: skip
 
 
-def _outage(cluster: Cluster, asked: Asked) -> Iterator[Condition]:
+def _outage(cluster: Cluster, asked: PlannedOperation) -> Iterator[Condition]:
     """A member that comes back must find what it missed in a donor's gcache; otherwise everything has to be copied."""
     if asked.action not in ("restart", "upgrade"):
         return
     if isinstance(cluster.members.get(asked.name, Unknown("")), Unknown):
-        yield Condition("galera-outage-needs-sst", asked.name, UNASKED, "IST", None)
+        yield Condition("galera-outage-needs-sst", asked.name, NOT_CHECKED, "IST", None)
         return
-    rejoin = forecast(cluster, asked.name, asked.outage_s)
+    rejoin = predict_rejoin(cluster, asked.name, asked.outage_s)
     yield Condition(
         "galera-outage-needs-sst", asked.name, f"{rejoin.by}: {rejoin.why}",
         f"IST after {asked.outage_s:g} s", rejoin.by == "IST",
@@ -381,12 +385,12 @@ def _outage(cluster: Cluster, asked: Asked) -> Iterator[Condition]:
     )  # fmt: skip
 
 
-def _holder(settings: DatabaseCluster, cluster: Cluster) -> Condition:
+def _check_vip_holder(settings: DatabaseCluster, cluster: Cluster) -> Condition:
     """Exactly one proxy must have the VRRP address."""
     silent = not all(isinstance(proxy, Proxy) for proxy in cluster.proxies.values()) or not cluster.proxies
-    ok = len(cluster.holders) == 1
+    ok = len(cluster.vip_holders) == 1
     return Condition(
-        "vrrp-holder", settings.address, f"held by {' and '.join(cluster.holders) or 'nobody'}", "exactly one holder",
-        None if silent and not cluster.holders else ok,
+        "vrrp-holder", settings.address, f"held by {' and '.join(cluster.vip_holders) or 'nobody'}", "exactly one holder",
+        None if silent and not cluster.vip_holders else ok,
         "Check keepalived on the proxies (journalctl -u keepalived) and the network between them.",
     )  # fmt: skip

@@ -4,7 +4,9 @@ import random
 from dataclasses import replace
 
 import pytest
-from database_tier import (
+
+from tests.support.fact_builders import cluster_in, seeing
+from tests.support.sample_database_tier import (
     BARE,
     DOWN,
     PLATFORM,
@@ -21,19 +23,17 @@ from database_tier import (
     with_writer,
     without,
 )
-from platforms import AT
-
-from seeing import cluster_in, seeing
+from tests.support.sample_platforms import AT
 from thems_jobs.core.facts import Facts, Phase, Unknown
-from thems_jobs.core.machines import model
-from thems_jobs.core.machines.fleet import plan_tiers
-from thems_jobs.core.plan import Action, Plan, heads
-from thems_jobs.core.platform import Platform
+from thems_jobs.core.plan import Action, Plan, find_ready_steps
+from thems_jobs.core.planners import predict
+from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.roles.database import backups, recovery
 from thems_jobs.core.roles.database import members as databases
-from thems_jobs.core.roles.database.facts import Backup, Databases, Member, Proxy
-from thems_jobs.core.roles.database.members import NEW
+from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts, Member, Proxy
+from thems_jobs.core.roles.database.members import NIL_UUID
 from thems_jobs.core.runs import approval
+from thems_jobs.core.schema.platform import Platform
 
 
 def in_phase(facts: Facts, name: str, phase: Phase) -> Facts:
@@ -48,7 +48,7 @@ def in_phase(facts: Facts, name: str, phase: Phase) -> Facts:
         if isinstance(proxy, Proxy)
     }
     facts = replace(facts, machines=machines)
-    return seeing(facts, cluster=databases.regrouped(PLATFORM, facts, cluster.members, proxies))
+    return seeing(facts, cluster=databases.build_cluster(PLATFORM, facts, cluster.members, proxies))
 
 
 def copies(plan: Plan) -> list[str]:
@@ -64,7 +64,7 @@ def test_a_reader_that_stays_is_copied_before_any_member_leaves(seed: int) -> No
     leaves = [key for key in done if key.startswith(("withdraw shop-db", "leave", "destroy shop-db"))]
     assert leaves
     assert done.index("backup shop-db-3") < min(map(done.index, leaves))
-    assert isinstance(facts.of(Databases).backup, Backup)
+    assert isinstance(facts.get(DatabaseFacts).backup, Backup)
 
 
 @pytest.mark.parametrize(
@@ -211,7 +211,7 @@ def test_our_own_copy_closes_no_gate_and_anybody_elses_does() -> None:
     closed = {refusal.reference for refusal in plan_tiers(PLATFORM, theirs, DOWN).refusals}
     assert closed == {"galera-busy", "galera-not-synced", "galera-lagging", "proxies-disagree"}
     for copied, refused in ((frozenset({"shop-db-3"}), False), (frozenset({"shop-db-2"}), True)):
-        ours = seeing(facts, cluster=replace(cluster, copied=copied))
+        ours = seeing(facts, cluster=replace(cluster, being_backed_up=copied))
         assert bool(plan_tiers(PLATFORM, ours, DOWN).refusals) is refused
 
 
@@ -223,10 +223,10 @@ def test_killed_anywhere_and_run_again_every_leave_has_a_copy_before_it(seed: in
         plan = plan_tiers(PLATFORM, facts, DOWN)
         if not plan.steps:
             break
-        step = chance.choice(heads(plan, frozenset()))
+        step = chance.choice(find_ready_steps(plan, frozenset()))
         if step.action is Action.WITHDRAW and step.target.startswith("shop-db"):
-            assert isinstance(facts.of(Databases).backup, Backup)
-        facts = model.after(PLATFORM, facts, plan, step)
+            assert isinstance(facts.get(DatabaseFacts).backup, Backup)
+        facts = predict.predict_step(PLATFORM, facts, plan, step)
         if chance.random() < 0.2:
             facts = replace(facts, at=facts.at + 4000)  # long enough that the copy is too old
             facts = replace(facts, quiet_since={})
@@ -275,7 +275,7 @@ def test_a_recovery_with_a_copy_leads_to_its_rest(seed: int) -> None:
 
 def test_after_a_restore_by_hand_the_others_join_empty_as_they_are() -> None:
     """The way back that docs/database-machines.md shows: one has the copy and made the cluster, two were emptied."""
-    facts = with_member(crashed(stopped(9), stopped(-1, NEW), stopped(-1, NEW)), "shop-db-1", seqno=41)
+    facts = with_member(crashed(stopped(9), stopped(-1, NIL_UUID), stopped(-1, NIL_UUID)), "shop-db-1", seqno=41)
     plan = recovery.plan(PLATFORM, facts, "shop-db-1")
     assert not plan.refusals, [str(refusal) for refusal in plan.refusals]
     assert [step.key for step in plan.steps] == [

@@ -5,7 +5,10 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from clusters import (
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.support.sample_clusters import (
     MIB,
     PERCONA,
     PROXIES,
@@ -20,25 +23,29 @@ from clusters import (
     with_proxy,
     with_switch,
 )
-from hypothesis import given
-from hypothesis import strategies as st
-
 from thems_jobs.core.facts import Unknown
-from thems_jobs.core.platform import DatabaseCluster
 from thems_jobs.core.roles.database.facts import Backend, Cluster
-from thems_jobs.core.roles.database.galera import CONDITIONS, Asked, conditions, half_way, refusals, verdict
-from thems_jobs.core.roles.database.rejoin import forecast
+from thems_jobs.core.roles.database.galera import (
+    CONDITIONS,
+    PlannedOperation,
+    allow_in_transition,
+    check_operation,
+    collect_refusals,
+    evaluate_conditions,
+)
+from thems_jobs.core.roles.database.rejoin import predict_rejoin
+from thems_jobs.core.schema.platform import DatabaseCluster
 
-NONE = Asked()
+NONE = PlannedOperation()
 HOUR_S = 3600.0
 Breaking = Callable[[Cluster], Cluster]
 OTHER = "0b1dfeed-c9e1-11f0-8000-0242ac110003"
 
 
 def references(
-    cluster: Cluster, asked: Asked = NONE, allow: Any = frozenset(), of: DatabaseCluster = SETTINGS
+    cluster: Cluster, asked: PlannedOperation = NONE, allow: Any = frozenset(), of: DatabaseCluster = SETTINGS
 ) -> list[str]:
-    return sorted({refusal.reference for refusal in verdict(of, cluster, asked, allow)})
+    return sorted({refusal.reference for refusal in check_operation(of, cluster, asked, allow)})
 
 
 def member(**changes: Any) -> Breaking:
@@ -81,8 +88,8 @@ def unlisted(cluster: Cluster) -> Cluster:
 BROKEN: list[tuple[str, str, Breaking]] = [
     ("a member is silent", "database-unreachable", silent_member),
     ("a proxy is silent", "proxy-unreachable", silent_proxy),
-    ("no proxy is known", "proxy-unreachable", cluster_(proxies={}, holders=())),
-    ("the silent proxy holds the address", "proxy-unreachable", lambda c: replace(silent_proxy(c), holders=())),
+    ("no proxy is known", "proxy-unreachable", cluster_(proxies={}, vip_holders=())),
+    ("the silent proxy holds the address", "proxy-unreachable", lambda c: replace(silent_proxy(c), vip_holders=())),
     ("non-Primary", "galera-not-primary", member(status="non-Primary")),
     ("status not told", "galera-not-primary", member(status=None)),
     ("another uuid", "galera-views-differ", member(uuid=OTHER)),
@@ -126,14 +133,14 @@ BROKEN: list[tuple[str, str, Breaking]] = [
     ("two on one node", "galera-placement", cluster_(hosts={"shop-db-1": "pve0", "shop-db-2": "pve0",
                                                             "shop-db-3": "pve2"})),
     ("a node not told", "galera-placement", cluster_(hosts={"shop-db-1": "pve0", "shop-db-2": "pve1"})),
-    ("nobody holds the address", "vrrp-holder", cluster_(holders=())),
-    ("two hold the address", "vrrp-holder", cluster_(holders=PROXIES)),
+    ("nobody holds the address", "vrrp-holder", cluster_(vip_holders=())),
+    ("two hold the address", "vrrp-holder", cluster_(vip_holders=PROXIES)),
 ]  # fmt: skip
 
 
 def test_a_sound_cluster_is_refused_nothing() -> None:
     for count in (3, 5, 9):
-        assert verdict(SETTINGS, make_cluster(count), NONE) == ()
+        assert check_operation(SETTINGS, make_cluster(count), NONE) == ()
 
 
 @pytest.mark.parametrize(("reference", "breaking"), [row[1:] for row in BROKEN], ids=[row[0] for row in BROKEN])
@@ -164,14 +171,14 @@ def test_all_refusals_are_told_whatever_else_is_wrong(rows: list[tuple[str, str,
 
 def test_the_verdict_is_the_table() -> None:
     for _, _, breaking in BROKEN:
-        checks = conditions(SETTINGS, breaking(make_cluster()), NONE)
-        assert refusals(checks) == verdict(SETTINGS, breaking(make_cluster()), NONE)
+        checks = evaluate_conditions(SETTINGS, breaking(make_cluster()), NONE)
+        assert collect_refusals(checks) == check_operation(SETTINGS, breaking(make_cluster()), NONE)
         assert all(check.measured and check.required for check in checks)
         assert all(check.remedy for check in checks if check.ok is False)
 
 
 def test_the_table_has_every_condition_for_every_member_and_proxy() -> None:
-    checks = conditions(SETTINGS, make_cluster(9), Asked("restart", "shop-db-9", 60))
+    checks = evaluate_conditions(SETTINGS, make_cluster(9), PlannedOperation("restart", "shop-db-9", 60))
     per_member = [ref for ref in CONDITIONS if ref.startswith(("galera", "database"))]
     whole = {"galera-writer", "galera-majority", "galera-outage-needs-sst"}
     for reference in per_member:
@@ -181,7 +188,7 @@ def test_the_table_has_every_condition_for_every_member_and_proxy() -> None:
 
 
 def test_of_a_silent_member_nothing_else_is_said() -> None:
-    checks = conditions(SETTINGS, silent_member(make_cluster()), NONE)
+    checks = evaluate_conditions(SETTINGS, silent_member(make_cluster()), NONE)
     silent = [check for check in checks if check.subject == "shop-db-2" and check.reference != "galera-placement"]
     assert [check.reference for check in silent if check.ok is False] == ["database-unreachable"]
     assert all(check.ok is None for check in silent if check.reference != "database-unreachable")
@@ -192,7 +199,7 @@ def test_two_partitions_that_both_look_well_are_refused() -> None:
     left = {name: make_member(3, index, view=12) for index, name in enumerate(names(3))}
     right = {f"shop-db-{4 + index}": make_member(2, index, view=9) for index in range(2)}
     proxies = {PROXIES[0]: make_proxy(5, "shop-db-1"), PROXIES[1]: make_proxy(5, "shop-db-4")}
-    split = replace(make_cluster(5), members={**left, **right}, proxies=proxies, holders=PROXIES)
+    split = replace(make_cluster(5), members={**left, **right}, proxies=proxies, vip_holders=PROXIES)
     assert references(split) == ["galera-size", "galera-views-differ", "proxies-disagree", "vrrp-holder"]
 
 
@@ -210,7 +217,7 @@ def test_two_clusters_are_refused_even_if_each_counts_as_many_as_expected() -> N
 
 def test_when_halves_disagree_neither_is_taken_for_right() -> None:
     members = {name: make_member(4, index, view=7 + index // 2) for index, name in enumerate(names(4))}
-    checks = conditions(SETTINGS, replace(make_cluster(4), members=members), NONE)
+    checks = evaluate_conditions(SETTINGS, replace(make_cluster(4), members=members), NONE)
     assert [check.ok for check in checks if check.reference == "galera-views-differ"] == [False] * 4
 
 
@@ -233,34 +240,34 @@ def test_percona_has_a_switch_of_its_own() -> None:
 @pytest.mark.parametrize(
     ("count", "asked", "found"),
     [
-        (3, Asked("restart", "shop-db-3", 60), []),
-        (3, Asked("upgrade", "shop-db-3", 60), []),
-        (5, Asked("remove", "shop-db-5"), ["galera-majority"]),  # four
-        (5, Asked("remove", "shop-db-5", target=3), []),
-        (4, Asked("remove", "shop-db-4", target=3), []),
-        (4, Asked("remove", "shop-db-4"), []),
-        (3, Asked("remove", "shop-db-3"), ["galera-majority"]),
-        (3, Asked("remove", "shop-db-3", target=1), ["galera-majority"]),
-        (3, Asked("add", "shop-db-4"), ["galera-majority"]),
-        (3, Asked("add", "shop-db-4", target=5), []),
-        (3, Asked("add", "shop-db-4", target=4), ["galera-majority"]),
-        (4, Asked("add", "shop-db-5"), []),
-        (2, Asked("restart", "shop-db-2", 60, target=3), ["galera-majority"]),  # a lone survivor
-        (2, Asked("remove", "shop-db-2", target=3), ["galera-majority"]),
-        (1, Asked("add", "shop-db-2", target=3), []),  # a cluster that is being made
-        (2, Asked("none"), ["galera-majority"]),
-        (4, Asked("none"), ["galera-majority"]),
-        (4, Asked("none", target=5), []),
-        (3, Asked("restart", "shop-db-1", 60), ["galera-writer"]),
-        (3, Asked("upgrade", "shop-db-1", 60), ["galera-writer"]),
-        (5, Asked("remove", "shop-db-1", target=3), ["galera-writer"]),
-        (3, Asked("restart", "shop-db-9", 60), ["database-unreachable"]),
-        (3, Asked("restart", "shop-db-3", 1e6), ["galera-outage-needs-sst"]),
-        (3, Asked("upgrade", "shop-db-3", 1e6), ["galera-outage-needs-sst"]),
+        (3, PlannedOperation("restart", "shop-db-3", 60), []),
+        (3, PlannedOperation("upgrade", "shop-db-3", 60), []),
+        (5, PlannedOperation("remove", "shop-db-5"), ["galera-majority"]),  # four
+        (5, PlannedOperation("remove", "shop-db-5", target=3), []),
+        (4, PlannedOperation("remove", "shop-db-4", target=3), []),
+        (4, PlannedOperation("remove", "shop-db-4"), []),
+        (3, PlannedOperation("remove", "shop-db-3"), ["galera-majority"]),
+        (3, PlannedOperation("remove", "shop-db-3", target=1), ["galera-majority"]),
+        (3, PlannedOperation("add", "shop-db-4"), ["galera-majority"]),
+        (3, PlannedOperation("add", "shop-db-4", target=5), []),
+        (3, PlannedOperation("add", "shop-db-4", target=4), ["galera-majority"]),
+        (4, PlannedOperation("add", "shop-db-5"), []),
+        (2, PlannedOperation("restart", "shop-db-2", 60, target=3), ["galera-majority"]),  # a lone survivor
+        (2, PlannedOperation("remove", "shop-db-2", target=3), ["galera-majority"]),
+        (1, PlannedOperation("add", "shop-db-2", target=3), []),  # a cluster that is being made
+        (2, PlannedOperation("none"), ["galera-majority"]),
+        (4, PlannedOperation("none"), ["galera-majority"]),
+        (4, PlannedOperation("none", target=5), []),
+        (3, PlannedOperation("restart", "shop-db-1", 60), ["galera-writer"]),
+        (3, PlannedOperation("upgrade", "shop-db-1", 60), ["galera-writer"]),
+        (5, PlannedOperation("remove", "shop-db-1", target=3), ["galera-writer"]),
+        (3, PlannedOperation("restart", "shop-db-9", 60), ["database-unreachable"]),
+        (3, PlannedOperation("restart", "shop-db-3", 1e6), ["galera-outage-needs-sst"]),
+        (3, PlannedOperation("upgrade", "shop-db-3", 1e6), ["galera-outage-needs-sst"]),
     ],
     ids=str,
 )
-def test_what_is_asked_decides(count: int, asked: Asked, found: list[str]) -> None:
+def test_what_is_asked_decides(count: int, asked: PlannedOperation, found: list[str]) -> None:
     new = {asked.name: "pve9"} if asked.action == "add" else {}
     cluster = make_cluster(count)
     cluster = replace(cluster, hosts={**cluster.hosts, **new})
@@ -268,12 +275,14 @@ def test_what_is_asked_decides(count: int, asked: Asked, found: list[str]) -> No
 
 
 def test_a_cluster_that_has_lost_a_member_gets_it_back_before_the_next_one_is_restarted() -> None:
-    (refusal,) = refusals(conditions(SETTINGS, make_cluster(2), Asked("restart", "shop-db-2", 60, target=3)))
+    (refusal,) = collect_refusals(
+        evaluate_conditions(SETTINGS, make_cluster(2), PlannedOperation("restart", "shop-db-2", 60, target=3))
+    )
     assert "thems-jobs provision" in refusal.remedy
 
 
 def test_a_new_member_goes_to_a_free_node_while_there_is_one() -> None:
-    asked = Asked("add", "shop-db-4", target=5)
+    asked = PlannedOperation("add", "shop-db-4", target=5)
     cluster = replace(make_cluster(), nodes=("pve0", "pve1", "pve2", "pve3"))
 
     def placed(node: str, cluster: Cluster = cluster) -> list[str]:
@@ -289,7 +298,7 @@ def test_removing_one_that_shares_a_node_mends_it() -> None:
     hosts = {"shop-db-1": "pve0", "shop-db-2": "pve1", "shop-db-3": "pve2", "shop-db-4": "pve3", "shop-db-5": "pve3"}
     cluster = replace(make_cluster(5), hosts=hosts)
     assert references(cluster) == ["galera-placement"]
-    assert references(cluster, Asked("remove", "shop-db-5", target=3)) == []
+    assert references(cluster, PlannedOperation("remove", "shop-db-5", target=3)) == []
 
 
 # What is accepted
@@ -302,14 +311,14 @@ def test_a_member_that_a_plan_works_on_may_be_half_way() -> None:
         cluster = with_backend(cluster, name, "shop-db-3", status="drained")
     working = ["galera-busy", "galera-lagging", "galera-maintenance", "galera-not-synced", "proxies-disagree"]
     assert references(cluster) == working
-    assert references(cluster, allow=half_way("shop-db-2")) == working
-    assert references(cluster, allow=half_way("shop-db-3")) == []
+    assert references(cluster, allow=allow_in_transition("shop-db-2")) == working
+    assert references(cluster, allow=allow_in_transition("shop-db-3")) == []
 
 
 @pytest.mark.parametrize("reference", ["galera-not-primary", "galera-views-differ", "galera-size", "galera-not-ready"])
 def test_half_way_is_not_outside_of_the_cluster(reference: str) -> None:
     breaking = next(row[2] for row in BROKEN if row[1] == reference)
-    assert references(breaking(make_cluster()), allow=half_way("shop-db-2")) == [reference]
+    assert references(breaking(make_cluster()), allow=allow_in_transition("shop-db-2")) == [reference]
 
 
 def test_of_states_only_the_donor_can_be_accepted() -> None:
@@ -324,7 +333,7 @@ def test_of_states_only_the_donor_can_be_accepted() -> None:
 
 
 def test_any_other_outcome_can_be_accepted_by_name() -> None:
-    asked = Asked("upgrade", "shop-db-3", 1e6)
+    asked = PlannedOperation("upgrade", "shop-db-3", 1e6)
     assert references(make_cluster(), asked, {("galera-outage-needs-sst", "shop-db-3")}) == []
     assert references(make_cluster(), asked, {("galera-outage-needs-sst", "shop-db-2")}) == ["galera-outage-needs-sst"]
 
@@ -335,7 +344,7 @@ def test_members_on_their_way_may_be_counted_or_not() -> None:
         backends = {**make_proxy().backends, "shop-db-4": Backend("10.77.3.14", "down", 0)}
         proxies = {name: make_proxy(backends=backends) for name in PROXIES}
         moving = replace(make_cluster(), members=members, proxies=proxies, moving=("shop-db-4",))
-        assert references(moving, Asked(target=5)) == []
+        assert references(moving, PlannedOperation(target=5)) == []
     members = {name: make_member(5, index) for index, name in enumerate(names(3))}
     assert references(replace(make_cluster(), members=members, moving=("shop-db-4",))) == ["galera-size"]
 
@@ -344,7 +353,7 @@ def test_members_on_their_way_may_be_counted_or_not() -> None:
 
 
 def test_a_short_outage_is_an_ist_and_a_long_one_an_sst() -> None:
-    short, long = (forecast(make_cluster(), "shop-db-3", seconds) for seconds in (600, 1200))
+    short, long = (predict_rejoin(make_cluster(), "shop-db-3", seconds) for seconds in (600, 1200))
     assert (short.by, short.bytes) == ("IST", 60_000_000)
     assert "57.2 MiB written in 600 s fit in the 102 MiB kept by shop-db-1" in short.why
     assert (long.by, long.bytes) == ("SST", 2_000 * MIB)
@@ -354,26 +363,26 @@ def test_a_short_outage_is_an_ist_and_a_long_one_an_sst() -> None:
 
 def test_the_donor_that_keeps_most_is_taken() -> None:
     cluster = with_member(make_cluster(), "shop-db-2", gcache_bytes=1024 * MIB)
-    assert forecast(cluster, "shop-db-3", HOUR_S).by == "IST"
-    assert "kept by shop-db-2" in forecast(cluster, "shop-db-3", HOUR_S).why
+    assert predict_rejoin(cluster, "shop-db-3", HOUR_S).by == "IST"
+    assert "kept by shop-db-2" in predict_rejoin(cluster, "shop-db-3", HOUR_S).why
     only_itself = with_member(make_cluster(), "shop-db-3", gcache_bytes=1024 * MIB)
-    assert forecast(only_itself, "shop-db-3", HOUR_S).by == "SST", "nobody is its own donor"
+    assert predict_rejoin(only_itself, "shop-db-3", HOUR_S).by == "SST", "nobody is its own donor"
 
 
 def test_the_fastest_write_rate_that_anybody_sees_counts() -> None:
     cluster = with_member(make_cluster(), "shop-db-2", write_bytes_s=1e7)
-    assert forecast(cluster, "shop-db-3", 60).by == "SST"
+    assert predict_rejoin(cluster, "shop-db-3", 60).by == "SST"
 
 
 def test_a_donor_that_has_forgotten_what_is_missing_is_none() -> None:
     cluster = make_cluster()
     for name in ("shop-db-1", "shop-db-2"):
         cluster = with_member(cluster, name, gcache_downto=90_002)
-    assert forecast(cluster, "shop-db-3", 1).by == "SST"
+    assert predict_rejoin(cluster, "shop-db-3", 1).by == "SST"
     cluster = with_member(cluster, "shop-db-2", gcache_downto=90_001)
-    assert forecast(cluster, "shop-db-3", 1).by == "IST"
+    assert predict_rejoin(cluster, "shop-db-3", 1).by == "IST"
     cluster = with_member(cluster, "shop-db-2", gcache_downto=None)
-    assert forecast(cluster, "shop-db-3", 1).by == "IST", "an empty cache keeps what is written from now on"
+    assert predict_rejoin(cluster, "shop-db-3", 1).by == "IST", "an empty cache keeps what is written from now on"
 
 
 @pytest.mark.parametrize("fact", ["seqno", "write_bytes_s", "gcache_bytes"])
@@ -381,21 +390,21 @@ def test_what_is_not_known_is_taken_for_the_worse(fact: str) -> None:
     cluster = make_cluster()
     for name in names(3):
         cluster = with_member(cluster, name, **{fact: None})
-    assert forecast(cluster, "shop-db-3", 1).by == "SST"
-    assert references(cluster, Asked("restart", "shop-db-3", 1)) == ["galera-outage-needs-sst"]
+    assert predict_rejoin(cluster, "shop-db-3", 1).by == "SST"
+    assert references(cluster, PlannedOperation("restart", "shop-db-3", 1)) == ["galera-outage-needs-sst"]
 
 
 def test_a_new_member_copies_everything() -> None:
-    rejoin = forecast(make_cluster(), "shop-db-4", 0)
+    rejoin = predict_rejoin(make_cluster(), "shop-db-4", 0)
     assert (rejoin.by, rejoin.bytes) == ("SST", 2_000 * MIB)
     bare = make_cluster()
     for name in names(3):
         bare = with_member(bare, name, data_bytes=None)
-    assert (forecast(bare, "shop-db-4", 0).seconds, forecast(bare, "shop-db-4", 0).bytes) == (None, None)
+    assert (predict_rejoin(bare, "shop-db-4", 0).seconds, predict_rejoin(bare, "shop-db-4", 0).bytes) == (None, None)
 
 
 @given(st.floats(0, 1e5), st.floats(0, 1e5), st.floats(0, 1e9))
 def test_a_longer_outage_is_never_better(one: float, other: float, rate: float) -> None:
     cluster = with_member(make_cluster(), "shop-db-1", write_bytes_s=rate)
-    short, long = (forecast(cluster, "shop-db-3", seconds) for seconds in sorted((one, other)))
+    short, long = (predict_rejoin(cluster, "shop-db-3", seconds) for seconds in sorted((one, other)))
     assert (short.by, long.by) != ("SST", "IST")

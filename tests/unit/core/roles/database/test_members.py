@@ -5,8 +5,10 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
-from clusters import make_member
-from database_tier import (
+
+from tests.support.fact_builders import cluster_in, seeing
+from tests.support.sample_clusters import make_member
+from tests.support.sample_database_tier import (
     facts_with_databases,
     follow,
     members,
@@ -16,14 +18,12 @@ from database_tier import (
     with_writer,
     without,
 )
-from platforms import AT, ROLE
-
-from seeing import cluster_in, seeing
-from thems_jobs.core.facts import Facts, Phase, Stranger
-from thems_jobs.core.machines.fleet import plan_tiers
+from tests.support.sample_platforms import AT, ROLE
+from thems_jobs.core.facts import Facts, Phase, UnmanagedVm
 from thems_jobs.core.plan import Action
+from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.roles.database.facts import Member
-from thems_jobs.core.roles.database.members import needed
+from thems_jobs.core.roles.database.members import describe_stop_blocker
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -61,7 +61,7 @@ def test_an_event_takes_database_and_web_in_one_plan_and_gives_both_back(seed: i
 
 def crowded(facts: Facts) -> set[str]:
     """Nodes with more than one database machine, if another node has none."""
-    hosts = Counter(machine.node for machine in facts.of_tier("db"))
+    hosts = Counter(machine.node for machine in facts.list_machines("db"))
     return {node for node, count in hosts.items() if count > 1} if hosts.keys() < facts.nodes.keys() else set()
 
 
@@ -128,7 +128,8 @@ def test_gates_of_the_cluster_close_what_touches_it_and_nothing_else() -> None:
 def test_a_database_machine_on_a_node_that_is_down_stops_the_database_s_plans_alone() -> None:
     """It may be a member still, or have data that no other has."""
     facts = replace(
-        facts_with_databases(platform_with_databases()), cut_off=(Stranger(1303, "shop-db-4", "shop", "offline"),)
+        facts_with_databases(platform_with_databases()),
+        unreachable_vms=(UnmanagedVm(1303, "shop-db-4", "shop", "offline"),),
     )
     assert "node-offline" in refusals(facts, {"db": 5})
     assert "node-offline" not in refusals(facts, {"web": 4})
@@ -154,8 +155,10 @@ def test_halves_that_differ_in_nothing_but_size_and_index_lose_no_member(half: i
     split = {f"shop-db-{n + 1}": make_member(half, n % half, connections=0) for n in range(2 * half)}
     whole = {f"shop-db-{n + 1}": make_member(2 * half, n, connections=0) for n in range(2 * half)}
     for name in split:
-        assert "in one view" in needed(split[name], {other: split[other] for other in split if other != name})
-        assert needed(whole[name], {other: whole[other] for other in whole if other != name}) == ""
+        assert "in one view" in describe_stop_blocker(
+            split[name], {other: split[other] for other in split if other != name}
+        )
+        assert describe_stop_blocker(whole[name], {other: whole[other] for other in whole if other != name}) == ""
 
 
 def test_the_facts_of_these_tests_are_sound() -> None:

@@ -5,17 +5,25 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 import pytest
-from database_tier import BARE as PLATFORM
-from database_tier import UUID, crashed, facts_with_databases, follow_recovery, members, stopped, with_member
 
-from seeing import cluster_in, seeing
-from thems_jobs.core.facts import Facts, Phase, Stranger, Unknown
+from tests.support.fact_builders import cluster_in, seeing
+from tests.support.sample_database_tier import BARE as PLATFORM
+from tests.support.sample_database_tier import (
+    UUID,
+    crashed,
+    facts_with_databases,
+    follow_recovery,
+    members,
+    stopped,
+    with_member,
+)
+from thems_jobs.core.facts import Facts, Phase, Unknown, UnmanagedVm
 from thems_jobs.core.plan import Action
 from thems_jobs.core.record import Record
 from thems_jobs.core.roles.database import recovery
-from thems_jobs.core.roles.database.facts import Standing
+from thems_jobs.core.roles.database.facts import MemberState
 from thems_jobs.core.roles.database.galera import DONOR
-from thems_jobs.core.roles.database.members import NEW
+from thems_jobs.core.roles.database.members import NIL_UUID
 
 OTHER = "99999999-2222-3333-4444-555555555555"
 NAMES = ("shop-db-1", "shop-db-2", "shop-db-3")
@@ -71,10 +79,10 @@ def test_no_other_machine_than_the_newest_can_be_named(confirmed: str) -> None:
     assert plan.steps, "what would be done is shown"
 
 
-WAITS = Standing(running=True, uuid=UUID, seqno=-1, view="none")
+WAITS = MemberState(running=True, uuid=UUID, seqno=-1, view="none")
 BROKEN: Mapping[str, tuple[Facts, set[tuple[str, str]]]] = {
     "one that nothing was told of": (
-        seeing(crashed(stopped(9), stopped(8), stopped(7)), standings={name: stopped(9) for name in NAMES[:2]}),
+        seeing(crashed(stopped(9), stopped(8), stopped(7)), member_states={name: stopped(9) for name in NAMES[:2]}),
         {("recovery-unreadable", "shop-db-3")},
     ),
     "one that cannot be asked": (
@@ -82,7 +90,7 @@ BROKEN: Mapping[str, tuple[Facts, set[tuple[str, str]]]] = {
     ),
     "one whose database starts": (crashed(stopped(9), stopped(8), WAITS), {("recovery-unreadable", "shop-db-3")}),
     "one that serves and says that it is empty": (
-        crashed(stopped(9), stopped(-1, NEW), stopped(7)), {("recovery-unreadable", "shop-db-2")}
+        crashed(stopped(9), stopped(-1, NIL_UUID), stopped(7)), {("recovery-unreadable", "shop-db-2")}
     ),
     "one whose log tells nothing": (
         crashed(stopped(9), stopped(-1), stopped(7)), {("recovery-unreadable", "shop-db-2")}
@@ -93,7 +101,7 @@ BROKEN: Mapping[str, tuple[Facts, set[tuple[str, str]]]] = {
     ),
     "two clusters": (crashed(stopped(9), stopped(8, OTHER), stopped(7)), {("recovery-uuids-differ", "cluster")}),
     "nobody was ever a member": (
-        with_machine(crashed(stopped(-1, NEW)), "shop-db-1",
+        with_machine(crashed(stopped(-1, NIL_UUID)), "shop-db-1",
                      stamp=replace(crashed(stopped(1)).machines["shop-db-1"].stamp, phase=Phase.BUILDING)),  # type: ignore[type-var]
         {("recovery-no-data", "tier db")},
     ),
@@ -111,7 +119,7 @@ BROKEN: Mapping[str, tuple[Facts, set[tuple[str, str]]]] = {
     "one is on a node that is down": (
         replace(
             crashed(stopped(9), stopped(8), stopped(7)),
-            cut_off=(Stranger(LOST_VMID, "", "shop", "node pve3 is offline"),),
+            unreachable_vms=(UnmanagedVm(LOST_VMID, "", "shop", "node pve3 is offline"),),
         ),
         {("node-offline", f"VM {LOST_VMID} (name unknown)")},
     ),
@@ -137,7 +145,7 @@ def test_what_is_not_certain_is_refused(what: str) -> None:
 
 
 def test_a_half_made_machine_without_data_stands_in_nobodys_way_and_joins() -> None:
-    facts = crashed(stopped(9), stopped(8), stopped(-1, NEW))
+    facts = crashed(stopped(9), stopped(8), stopped(-1, NIL_UUID))
     stamp = facts.machines["shop-db-3"].stamp
     assert stamp is not None
     facts = with_machine(facts, "shop-db-3", stamp=replace(stamp, phase=Phase.BUILDING))
@@ -147,7 +155,7 @@ def test_a_half_made_machine_without_data_stands_in_nobodys_way_and_joins() -> N
 
 
 def test_a_copy_that_was_broken_off_after_the_cluster_was_made_is_begun_anew() -> None:
-    facts = with_member(crashed(stopped(9), stopped(-1, NEW), stopped(7)), "shop-db-1", seqno=10)
+    facts = with_member(crashed(stopped(9), stopped(-1, NIL_UUID), stopped(7)), "shop-db-1", seqno=10)
     plan = recovery.plan(PLATFORM, facts, "shop-db-1")
     assert not plan.refusals
     assert [step.target for step in plan.steps if step.action is Action.JOIN] == ["shop-db-3", "shop-db-2"]
@@ -182,7 +190,7 @@ def test_killed_anywhere_and_run_again_it_finishes(seed: int) -> None:
     chance = random.Random(seed)
     facts = crashed(stopped(0), stopped(1), stopped(0))
     facts, _ = follow_recovery(facts, recovery.plan(PLATFORM, facts, "shop-db-2"), chance, limit=chance.randint(1, 6))
-    anew = {name: machine.learning(barred=False) for name, machine in facts.machines.items()}
+    anew = {name: machine.updated(barred=False) for name, machine in facts.machines.items()}
     facts = replace(facts, machines=anew, record=Record())
     facts, _ = follow_recovery(facts, recovery.plan(PLATFORM, facts, "shop-db-2"), chance)
     assert members(facts) == set(NAMES)

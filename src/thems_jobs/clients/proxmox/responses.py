@@ -1,0 +1,243 @@
+"""Proxmox' responses as plain values. Call these parsers inside `parsing_response`."""
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from thems_jobs.core.facts import Node, NodeDegradation, Storage
+from thems_jobs.core.machines.disk_usage import DiskSample
+from thems_jobs.errors import StepFailed, expect
+
+_STORAGE_LOCKED = re.compile(r"cfs-lock 'storage-[^']*' error|/pve-storage-[^']*' - got timeout")
+
+
+@dataclass(frozen=True)
+class VmRow:
+    """A VM or container in the list of the whole cluster, where name, size and status lag by up to 10 s."""
+
+    vmid: int
+    name: str
+    node: str
+    pool: str
+    tags: tuple[str, ...]
+    template: bool
+    status: str
+    lock: str
+    memory_mib: int
+    cores: int
+    kind: str  # qemu or lxc
+
+
+@dataclass(frozen=True)
+class Resources:
+    """Everything in the cluster, from one answer."""
+
+    vms: tuple[VmRow, ...]
+    nodes: dict[str, Node]
+    storages: tuple[Storage, ...]
+
+    def mark_unreachable(self, nodes: Iterable[str]) -> "Resources":
+        """Given nodes that did not answer when they were asked themselves, return the same with them marked."""
+        silent = {name: replace(self.nodes[name], online=False, degradation=NodeDegradation.SILENT) for name in nodes}
+        return replace(self, nodes={**self.nodes, **silent})
+
+
+@dataclass(frozen=True)
+class VmConfig:
+    """A VM's configuration. `created_at` is 0 if Proxmox does not know it; `options` has all keys, with text values."""
+
+    name: str
+    description: str
+    digest: str
+    tags: tuple[str, ...]
+    lock: str
+    protection: bool
+    created_at: float
+    options: dict[str, str]
+
+    @property
+    def is_template(self) -> bool:
+        """True if it can be cloned. The configuration shows this at once, the list of all VMs up to 10 s late."""
+        return self.options.get("template", "0") == "1"
+
+    @property
+    def is_half_cloned(self) -> bool:
+        """True if a clone has not finished its first disk: until then it has no name, no pool and this description."""
+        return self.lock == "clone" and self.description.strip() == "qmclone temporary file"
+
+    @property
+    def memory_mib(self) -> int:
+        """Its memory, which Proxmox gives as a number or as current=NUMBER; the default of 512 is Proxmox's own."""
+        return int(self.options.get("memory", "512").removeprefix("current=").partition(",")[0])
+
+    @property
+    def storage(self) -> str:
+        """The storage of its first disk, or "" if it has none."""
+        disks = (self.options.get(f"{bus}0", "") for bus in ("scsi", "virtio", "sata", "ide"))
+        return next((disk.partition(":")[0] for disk in disks if ":" in disk and "media=cdrom" not in disk), "")
+
+    @property
+    def cores(self) -> int:
+        return int(self.options.get("cores", "1")) * int(self.options.get("sockets", "1"))
+
+
+@dataclass(frozen=True)
+class Token:
+    """Our API token. `separated`: it has only privileges that it and its user were both given, which is the default."""
+
+    separated: bool
+    ends_at: float  # unix time at which it or its user expires, or 0 if neither does
+
+
+@dataclass(frozen=True)
+class Task:
+    """A Proxmox task. `ended_at` is None while it runs; `error` is "" while it runs and if it succeeded."""
+
+    upid: str
+    node: str
+    kind: str
+    vmid: int | None
+    user: str
+    started_at: float
+    ended_at: float | None
+    error: str
+
+    @property
+    def has_storage_lock_error(self) -> bool:
+        """True if it failed because somebody else had the lock under which its storage allocates."""
+        return _STORAGE_LOCKED.search(self.error) is not None
+
+
+def parse_vm_row(row: Mapping[str, Any]) -> VmRow:
+    return VmRow(
+        vmid=int(row["vmid"]),
+        # pvestatd lists a VM that it saw before it had a name as "VM 105", and for 10 s on
+        name=str(row.get("name") or "").removeprefix(f"VM {row['vmid']}"),
+        node=expect(row["node"], str),
+        pool=str(row.get("pool") or ""),
+        tags=parse_tags(str(row.get("tags") or "")),
+        template=bool(row.get("template", 0)),
+        status=expect(row.get("status", "unknown"), str),
+        lock=expect(row.get("lock") or "", str),
+        memory_mib=int(row.get("maxmem", 0)) >> 20,
+        cores=int(row.get("maxcpu", row.get("cpus", 0))),
+        kind=row["type"],
+    )
+
+
+def find_token(users: Iterable[Mapping[str, Any]], token_id: str) -> Token | None:
+    """Given the users with their tokens, return the token with this id, or None if it is not among them."""
+    userid, _, name = token_id.partition("!")
+    for user in users:
+        for row in user.get("tokens") or ():  # null for a user without tokens
+            if (user["userid"], row["tokenid"]) == (userid, name):
+                ends = [float(entry.get("expire") or 0) for entry in (user, row)]
+                return Token(bool(int(row.get("privsep", 1))), min(filter(None, ends), default=0.0))
+    return None
+
+
+def parse_tags(text: str) -> tuple[str, ...]:
+    return tuple(tag for tag in re.split(r"[;, ]+", text) if tag)
+
+
+def find_restricted_tags(options: Mapping[str, Any], wanted: Iterable[str]) -> frozenset[str]:
+    """Given the cluster's options and some tags, return the tags that only administrators may set.
+
+    `allowed-tags` has all that we may set, besides new ones where tags are free; for an administrator's token, that
+    includes the registered ones. Before Proxmox VE 9 it was not there.
+    """
+
+    def listed(value: Any) -> tuple[str, ...]:
+        return parse_tags(value if isinstance(value, str) else ";".join(value))
+
+    access = options.get("user-tag-access", {})
+    free = access.get("user-allow", "free") == "free"
+    kept = listed(options.get("registered-tags", ""))
+    listed_by_hand = [tag for tag in listed(access.get("user-allow-list", "")) if tag not in kept]
+    allowed = listed(options.get("allowed-tags", listed_by_hand))
+    return frozenset(tag for tag in wanted if tag not in allowed and (tag in kept or not free))
+
+
+def parse_node(row: Mapping[str, Any], vms: Iterable[VmRow], *, answers: bool) -> Node:
+    """Given a node's row and the VMs that count, return the node with the cores and memory allocated on it.
+
+    `answers` says whether a node that is not online has answered when it was asked itself.
+    """
+    state = row.get("status")
+    mine = [vm for vm in vms if vm.node == row["node"]]
+    return Node(
+        name=expect(row["node"], str),
+        online=state == "online" or (state == "unknown" and answers),
+        cores=int(row.get("maxcpu", 0)),
+        cores_used=sum(vm.cores for vm in mine),
+        memory_mib=int(row.get("maxmem", 0)) >> 20,
+        memory_used_mib=sum(vm.memory_mib for vm in mine),
+        up_s=int(row.get("uptime", 0)),
+        degradation={
+            ("unknown", True): NodeDegradation.GREY,
+            ("unknown", False): NodeDegradation.SILENT,
+            ("offline", True): NodeDegradation.CUT,
+        }.get((str(state), answers)),
+    )
+
+
+def parse_storage(row: Mapping[str, Any]) -> Storage:
+    free_bytes = int(row.get("maxdisk", 0)) - int(row.get("disk", 0))
+    return Storage(
+        name=expect(row["storage"], str),
+        node=expect(row["node"], str),
+        shared=bool(row.get("shared", 0)),
+        active=row.get("status") == "available",
+        free_mib=max(0, free_bytes) >> 20,
+        content=frozenset(str(row.get("content", "")).split(",")),
+    )
+
+
+def parse_disk_sample(storage: Storage, row: Mapping[str, Any]) -> DiskSample:
+    """Given a point in a storage's history, return how full it was."""
+    name = f"storage {storage.name}" if storage.shared else f"storage {storage.name} on {storage.node}"
+    used, total = float(row["used"]), float(row["total"])
+    return DiskSample(float(row["time"]), name, int(used) >> 20, int(total - used) >> 20)
+
+
+def parse_vm_config(row: Mapping[str, Any]) -> VmConfig:
+    created = re.search(r"\bctime=(\d+)", str(row.get("meta", "")))
+    config = VmConfig(
+        name=str(row.get("name") or ""),
+        description=str(row.get("description") or ""),
+        digest=expect(row["digest"], str),
+        tags=parse_tags(str(row.get("tags") or "")),
+        lock=expect(row.get("lock") or "", str),
+        protection=bool(int(row.get("protection", 0))),
+        created_at=float(created.group(1)) if created else 0.0,
+        options={name: str(value) for name, value in row.items()},
+    )
+    _ = config.memory_mib, config.cores  # a size that is not a number must fail here, where the call is known
+    return config
+
+
+def parse_upid(upid: str) -> dict[str, Any]:
+    """Given a UPID, return its parts. Raise EffectFailed if it is not valid."""
+    match = re.fullmatch(r"UPID:([^:]+):[0-9A-F]{8}:[0-9A-F]{8,9}:([0-9A-F]{8}):([^:]+):([^:]*):([^:]+):", upid, re.I)
+    if not match:
+        raise StepFailed("task", f"{upid!r} is not a Proxmox task.")
+    node, started, kind, vmid, user = match.groups()
+    return {"upid": upid, "node": node, "starttime": int(started, 16), "type": kind, "id": vmid, "user": user}
+
+
+def parse_task(row: Mapping[str, Any]) -> Task:
+    """Given a row of a task list, return the task. Success is OK or WARNINGS; any other text is the error itself."""
+    ended, status = row.get("endtime"), str(row.get("status", ""))
+    vmid, token = str(row.get("id", "")), row.get("tokenid")
+    well = ended is None or status == "OK" or re.fullmatch(r"WARNINGS: \d+", status)
+    return Task(
+        upid=expect(row["upid"], str),
+        node=expect(row["node"], str),
+        kind=expect(row["type"], str),
+        vmid=int(vmid) if vmid.isdigit() else None,
+        user=f"{row['user']}!{token}" if token else expect(row["user"], str),
+        started_at=float(row["starttime"]),
+        ended_at=None if ended is None else float(ended),
+        error="" if well else status or "unexpected status",
+    )

@@ -1,0 +1,40 @@
+"""Reads visitors' certificate: as PEM, the certificate itself, its chain and, in the file, its private key."""
+
+import hashlib
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
+from thems_jobs.config.yaml_loader import build_config_error, read_text
+from thems_jobs.core.certificate import Certificate
+
+SIZE_LIMIT = 64 * 1024  # bytes; a certificate with its chain and an RSA key has about 8,000
+WHAT = "certificate"
+
+
+def read_certificate(path: Path) -> Certificate:
+    """Given a file, return what is public in it. Raise UsageError if a balancer could not use it."""
+    pem = read_text(path, WHAT, SIZE_LIMIT).encode()
+    try:
+        certificate, key = parse_certificate(pem), load_pem_private_key(pem, None)
+    except (ValueError, TypeError) as error:  # TypeError: the key needs a passphrase
+        expected = "a certificate with names, its chain, and its private key without a passphrase, all as PEM"
+        raise build_config_error(path, [f"expected {expected}: {error}."]) from error
+    if key.public_key() != x509.load_pem_x509_certificates(pem)[0].public_key():
+        raise build_config_error(path, ["the private key belongs to another certificate."])
+    return certificate
+
+
+def parse_certificate(pem: bytes) -> Certificate:
+    """Given a certificate and its chain, return what there is to know. Raise ValueError if this is something else."""
+    chain = x509.load_pem_x509_certificates(pem)
+    try:
+        names = chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound as error:
+        raise ValueError(str(error)) from error
+    digest = hashlib.sha256(b"".join(sorted(one.tbs_certificate_bytes for one in chain))).hexdigest()
+    return Certificate(
+        tuple(names.get_values_for_type(x509.DNSName)), chain[0].not_valid_after_utc.timestamp(), digest[:12],
+        chain[0].not_valid_before_utc.timestamp(),
+    )  # fmt: skip

@@ -1,0 +1,214 @@
+"""What the facts look like after a step has succeeded: the counterpart of every planner.
+
+`plan(model(facts, heads))` must be the rest of the plan. The simulation and the property tests rely on this.
+"""
+
+from dataclasses import replace
+
+from thems_jobs.core.facts import (
+    LOGS_SHIPPED,
+    PASSED,
+    Facts,
+    Machine,
+    Phase,
+    Promotion,
+    RunMemory,
+    Stamp,
+    parse_build_time,
+)
+from thems_jobs.core.machines.identity import choose_vmids, find_tier, get_address
+from thems_jobs.core.machines.idle import exclude_idle_vms
+from thems_jobs.core.machines.lifecycle import DRAIN_QUIET_S
+from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
+from thems_jobs.core.record import Intent
+from thems_jobs.core.roles.registry import RULES
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.shop import deploy
+
+NOT_ASKED = "not asked since it can be reached again"
+
+
+def predict_step(platform: Platform, facts: Facts, plan: Plan, step: Step) -> Facts:
+    """Given the facts before a step of the plan, return those after it has succeeded."""
+    if step.action is Action.RESERVE:
+        return _reserve(platform, facts, step)
+    if step.action is Action.SETTLE:
+        wanted = {s.target for s in plan.steps if s.action is Action.CLONE}
+        kept = {name: intent for name, intent in facts.known_record.intents.items() if name in wanted}
+        there = {k: v for k, v in facts.machines.items() if k in wanted or v.exists or v.clone == "cloning"}
+        return replace(facts, record=replace(facts.known_record, intents=kept), machines=there)
+    if step.action in (Action.TRY, Action.PUBLISH, Action.WATCH):
+        return deploy.predict_release_state(facts, step)
+    if step.action in (Action.PROMOTE, Action.REJECT):
+        return _predict_promotion(facts, step)
+    if step.action is Action.SET_ASIDE:
+        return _predict_template_revert(platform, facts, step)
+    before, tier = facts.machines.get(step.target), find_tier(platform, step.target) or ""
+    if before and before.idle and step.action is Action.AWAIT_DESTROY:
+        return exclude_idle_vms(platform, facts, {before.name})
+    if before:
+        facts = _predict_machine_facts(facts, before, step)
+    if step.action is Action.HOLD:  # for all others, it is gone
+        step = replace(step, action=Action.AWAIT_DESTROY)
+    return RULES[platform.tiers[tier].role].predict(platform, facts, step, before)
+
+
+def predict_plan(platform: Platform, facts: Facts, plan: Plan) -> Facts:
+    """Given a plan, return the facts when all its steps have gone well."""
+    remaining = plan
+    while remaining.steps:
+        ready = find_ready_steps(remaining, frozenset())
+        for step in ready:
+            facts = predict_step(platform, facts, plan, step)
+        remaining = replace(remaining, steps=tuple(step for step in remaining.steps if step not in ready))
+    return facts
+
+
+def _predict_machine_facts(facts: Facts, machine: Machine, step: Step) -> Facts:
+    """Given a machine before a step, return the facts with the machine as it is afterwards."""
+    rest = {name: other for name, other in facts.machines.items() if name != machine.name}
+    if step.action is Action.AWAIT_DESTROY:
+        return replace(facts, machines=rest)
+    facts = replace(facts, machines={**facts.machines, machine.name: _machine_after(facts, machine, step)})
+    if step.action is Action.WITHDRAW:
+        return replace(facts, quiet_since={k: since for k, since in facts.quiet_since.items() if k != machine.name})
+    if step.action is Action.AWAIT_DRAIN:
+        return replace(facts, quiet_since={**facts.quiet_since, machine.name: facts.at - DRAIN_QUIET_S})
+    return facts
+
+
+def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
+    match step.action:
+        case Action.CLONE:
+            return replace(machine, clone="cloning", node=step.node)
+        case Action.AWAIT_CLONE:
+            stamp = machine.stamp or _stamp(machine, facts)
+            return replace(machine, exists=True, configured=False, locked="", clone="", stamp=stamp)
+        case Action.AWAIT_UNLOCK:
+            return machine.updated(locked="" if machine.is_locked_by_proxmox else machine.locked, clone_after=0.0)
+        case Action.CONFIGURE:
+            return replace(machine, configured=True)
+        case Action.START:
+            return replace(machine, running=True, power="", ssh_open=False, joining=False)
+        case Action.FORBID_BOOTSTRAP:
+            return machine.updated(barred=True)
+        case Action.JOIN:
+            return replace(machine, joining=True)
+        case Action.AWAIT_SYNC | Action.LEAVE:
+            return replace(machine, joining=False)
+        case Action.AWAIT_BOOT:
+            # What we knew about the machine before it went down no longer counts.
+            served = machine.phase in (Phase.SERVING, Phase.DRAINING)
+            health = NOT_ASKED if served else machine.health
+            booted = replace(machine, running=True, power="", host_key="known", ssh_open=True)
+            return booted.updated(warm=False, renewed=False, health=health)
+        case Action.CONVERGE:
+            converged = facts.configurations.get(machine.tier, "as declared")
+            return machine.updated(renewed=True, warm=False, converged=converged, certified_until=0.0)
+        case Action.SWITCH:
+            return machine.updated(warm=False)
+        case Action.CHECK:
+            return machine.updated(warm=True, health="ok")
+        case Action.PREPARE:
+            return machine.updated(prepared=True)
+        case Action.UPGRADE:
+            return machine.updated(packages=_newest(facts, machine), warm=False)
+        case Action.REVERT:
+            return machine.updated(packages="", warm=False)
+        case Action.AWAIT_SUCCESSOR:
+            return replace(machine, stamp=replace(machine.stamp, since=0.0) if machine.stamp else None)
+        case Action.AWAIT_SOAK:
+            return machine.updated(soak=PASSED)
+        case Action.SERVE | Action.RESTORE:
+            stamp = machine.stamp or _stamp(machine, facts)
+            image = machine.build or stamp.image
+            stamp = replace(stamp, phase=Phase.SERVING, converged=machine.converged, image=image, data="")
+            return machine.updated(stamp=stamp, renewed=False)
+        case Action.WITHDRAW:
+            stamp = machine.stamp or _stamp(machine, facts)
+            since = stamp.since if stamp.phase is Phase.DRAINING else facts.at
+            return replace(machine, stamp=replace(stamp, phase=Phase.DRAINING, since=since))
+        case Action.SIGN_OFF:
+            return machine.updated(last_words=("bye",), signed_off_at=facts.at)
+        case Action.AWAIT_LINES:
+            return machine.updated(lines=LOGS_SHIPPED)
+        case Action.HOLD:
+            held = replace(machine.stamp or _stamp(machine, facts), phase=Phase.SENDING, since=facts.at)
+            return replace(machine, stamp=held)
+        case Action.STOP | Action.SWITCH_OFF:
+            return replace(machine, power="stopping")
+        case Action.AWAIT_STOP:
+            return replace(machine, running=False, power="")
+        case Action.DESTROY | Action.DISCARD:
+            return replace(machine, locked="destroyed")
+        case Action.KEEP | Action.STAND_BY:
+            phase = Phase.KEPT if step.action is Action.KEEP else Phase.READY
+            stamp = replace(machine.stamp or _stamp(machine, facts), phase=phase, since=facts.at, data=machine.run.data)
+            return machine.updated(stamp=stamp, renewed=False, data="")
+        case Action.RECALL:
+            stamp = replace(machine.stamp or _stamp(machine, facts), phase=Phase.BUILDING)
+            return machine.updated(stamp=stamp, data="")
+    return machine
+
+
+def _stamp(machine: Machine, facts: Facts) -> Stamp:
+    image = _newest(facts, machine)
+    return Stamp("", machine.name, machine.vmid, machine.tier, Phase.BUILDING, image=image, since=facts.at)
+
+
+def _newest(facts: Facts, machine: Machine) -> str:
+    template = facts.get_template(machine.tier)
+    return template.build if template else ""
+
+
+def _predict_promotion(facts: Facts, step: Step) -> Facts:
+    """Given that a template was promoted or rejected, return the facts with its new state."""
+    promotion = Promotion.DONE if step.action is Action.PROMOTE else Promotion.REJECTED
+    templates = {
+        tier: tuple(
+            replace(t, promotion=promotion) if t.name == step.target and t.promotion is Promotion.PENDING else t
+            for t in known
+        )
+        for tier, known in facts.templates.items()
+    }
+    failed = {t.build for known in facts.templates.values() for t in known if t.name == step.target}
+    untried = facts.unpromoted_builds | failed if promotion is Promotion.REJECTED else facts.unpromoted_builds
+    return replace(facts, templates=templates, unpromoted_builds=untried)
+
+
+def _predict_template_revert(platform: Platform, facts: Facts, step: Step) -> Facts:
+    """Given that all builds of a template since the time in the step's note were set aside, return the facts.
+
+    New machines are then cloned from the newest earlier one: that of the other machines, whose disks depend on it.
+    """
+    since, templates = int(step.note), dict(facts.templates)
+    mine = [m for m in facts.machines.values() if platform.tiers[m.tier].template.name == step.target]
+    gone = {m.build for m in mine if parse_build_time(m.build) >= since}
+    gone |= {t.build for known in templates.values() for t in known if t.name == step.target and t.built_at >= since}
+    older = [m for m in mine if m.exists and m.build not in gone]
+    for tier in [tier for tier, known in templates.items() if known[0].build in gone]:
+        at = max((parse_build_time(m.build) for m in older), default=0) or templates[tier][0].built_at - 1
+        nodes = sorted({machine.node for machine in older})
+        templates[tier] = tuple(replace(templates[tier][0], node=node, built_at=at) for node in nodes)
+    templates = {tier: known for tier, known in templates.items() if known}
+    return replace(
+        facts,
+        templates=templates,
+        unpromoted_builds=facts.unpromoted_builds | gone,
+        rolled_back_builds=facts.rolled_back_builds | gone,
+    )
+
+
+def _reserve(platform: Platform, facts: Facts, step: Step) -> Facts:
+    """Given the step, return the facts with an id for every machine that it names."""
+    intents, machines, taken = dict(facts.known_record.intents), dict(facts.machines), set(facts.taken_vmids)
+    for name in step.note.split(", "):
+        known, tier = machines.get(name), find_tier(platform, name) or ""
+        vmid = choose_vmids(platform.tiers[tier], taken, 1)[0]
+        taken.add(vmid)
+        attempt = known.run.clone_attempt + 1 if known and known.clone else 1
+        intents[name] = Intent(vmid, attempt, facts.at)
+        machines[name] = Machine(name, tier, vmid, get_address(platform, name), run=RunMemory(clone_attempt=attempt))
+    return replace(
+        facts, record=replace(facts.known_record, intents=intents), machines=machines, taken_vmids=frozenset(taken)
+    )

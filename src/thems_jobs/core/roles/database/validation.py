@@ -1,0 +1,105 @@
+"""The rules for the database section of a platform file."""
+
+import math
+import re
+
+from thems_jobs.core.schema.platform import BackupConfig, ConfigError, DatabaseCluster, Platform, is_address
+
+ACCOUNT = re.compile(r"^[A-Za-z_][A-Za-z0-9_]{0,31}$")  # MySQL's limit is 32; the allowed characters are our choice
+SCHEMA = re.compile(r"^[A-Za-z_][A-Za-z0-9_]{0,63}$")
+
+
+def validate(platform: Platform) -> list[ConfigError]:
+    """Given a platform, return all mistakes in its `database` section."""
+    database, found = platform.database, list[ConfigError]()
+    cluster = database.cluster if database else None
+    named = {cluster.tier: "database", cluster.proxy_tier: "proxy"} if cluster else {}
+    for name, tier in platform.tiers.items():
+        if tier.role in ("database", "proxy") and named.get(name) != tier.role:
+            key = {"database": "tier", "proxy": "proxy_tier"}[tier.role]
+            found.append(
+                ConfigError(f"tiers.{name}.role", repr(tier.role), f"database.cluster.{key} to name this tier")
+            )
+    if database:
+        most, kept = database.max_connections, database.reserved_connections
+        if most < 1:
+            found.append(ConfigError("database.max_connections", repr(most), "at least 1"))
+        if not 0 <= kept < max(1, most):
+            path = "database.reserved_connections"
+            found.append(ConfigError(path, repr(kept), "0 or more, and less than max_connections"))
+    return found + (_validate_cluster(platform, cluster) if cluster else [])
+
+
+def _validate_cluster(platform: Platform, cluster: DatabaseCluster) -> list[ConfigError]:
+    found: list[ConfigError] = []
+
+    def expect(ok: bool, key: str, value: object, expected: str) -> None:
+        if not ok:
+            found.append(ConfigError(f"database.cluster.{key}", repr(value), expected))
+
+    for key, role in (("tier", "database"), ("proxy_tier", "proxy")):
+        name = getattr(cluster, key)
+        tier = platform.tiers.get(name)
+        expect(tier is not None, key, name, f"one of the tiers {', '.join(platform.tiers)}")
+        expect(tier is None or tier.role == role, key, name, f"a tier with role {role}")
+    if (tier := platform.tiers.get(cluster.tier)) is not None:
+        path = f"tiers.{cluster.tier}"
+        if tier.minimum < 3:  # with two members, neither is a majority without the other
+            found.append(ConfigError(f"{path}.minimum", repr(tier.minimum), "at least 3 machines in a database tier"))
+        if tier.baseline % 2 == 0:
+            found.append(
+                ConfigError(
+                    f"{path}.baseline",
+                    repr(tier.baseline),
+                    "an odd number: if an even cluster splits in half, it stops",
+                )
+            )
+    expect(is_address(cluster.address), "address", cluster.address, "an IPv4 address")
+    expect(1 <= cluster.router_id <= 255, "router_id", cluster.router_id, "a VRRP router id from 1 to 255")
+    same = cluster.router_id == platform.balancing.router_id
+    expect(not same, "router_id", cluster.router_id, "a different VRRP router id from balancing.router_id")
+    expect(1 <= cluster.port <= 65535, "port", cluster.port, "a port from 1 to 65535")
+    for key, account in (("user", cluster.user), ("application.user", cluster.application.user)):
+        expect(
+            bool(ACCOUNT.match(account)), key, account, "at most 32 letters, digits and _, not starting with a digit"
+        )
+    expect(
+        cluster.application.user != cluster.user, "application.user", cluster.user, "a different account from the jobs'"
+    )
+    schema = cluster.application.database
+    expect(bool(SCHEMA.match(schema)), "application.database", schema, "at most 64 letters, digits and _")
+    expect(
+        cluster.proxy != "proxysql" or bool(cluster.proxysql_password_file),
+        "proxysql_password_file", cluster.proxysql_password_file, "a file with ProxySQL's admin password",
+    )  # fmt: skip
+    expect(cluster.gcache_mib >= 1, "gcache_mib", cluster.gcache_mib, "at least 1")
+    expect(0.1 <= cluster.sample_s <= 60, "sample_s", cluster.sample_s, "0.1 to 60 seconds")
+    limit, ratio = cluster.receive_queue_limit, cluster.flow_control_limit_ratio
+    expect(0 < limit < math.inf, "receive_queue_limit", limit, "a number above 0")
+    expect(0 < ratio <= 1, "flow_control_limit_ratio", ratio, "a share of the time, above 0 and at most 1")
+    return found + (_validate_backup(platform, cluster.backup) if cluster.backup else [])
+
+
+def _validate_backup(platform: Platform, backup: BackupConfig) -> list[ConfigError]:
+    buckets, own = platform.store.buckets if platform.store else {}, ("keep_daily", "keep_weekly", "keep_monthly")
+    both = backup.keep is not None and any(getattr(backup, name) != getattr(BackupConfig, name) for name in own)
+    if backup.bucket:
+        place = [
+            (backup.bucket in buckets, "bucket", "one of store.buckets"),
+            (bool(backup.key_file), "key_file", "a file with the key to seal copies with"),
+            (not backup.folder, "folder", "no folder beside a bucket"),
+        ]
+    else:
+        place = [(bool(backup.folder.strip()), "folder", "a folder, for example /srv/backups/shop, or a bucket")]
+    rules = [
+        *place,
+        (60 <= backup.fresh_s < math.inf, "fresh_s", "at least 60 seconds"),
+        (backup.keep is None or backup.keep >= 1, "keep", "at least 1"),
+        (not both, "keep", "no number beside keep_daily, keep_weekly and keep_monthly"),
+        *((getattr(backup, name) >= 0, name, "0 or more") for name in own),
+    ]
+    return [
+        ConfigError(f"database.cluster.backup.{name}", repr(getattr(backup, name)), expected)
+        for right, name, expected in rules
+        if not right
+    ]

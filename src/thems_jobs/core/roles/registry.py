@@ -1,0 +1,32 @@
+"""What is special about each kind of machine. This is the only list of roles."""
+
+from collections.abc import Mapping, Sequence
+
+from thems_jobs.core.facts import Facts
+from thems_jobs.core.plan import PlanFragment, Step
+from thems_jobs.core.roles import balancer, monitor, proxy, store, web
+from thems_jobs.core.roles.database import rules as database
+from thems_jobs.core.rules import RoleRules, TierUsages
+from thems_jobs.core.schema.platform import Platform
+
+RULES: dict[str, RoleRules] = {
+    "balancer": balancer.RULES,
+    "web": web.RULES,
+    "proxy": proxy.RULES,
+    "database": database.RULES,
+    "store": store.RULES,
+    "monitor": monitor.RULES,
+}
+
+
+def compute_tier_usages(platform: Platform, facts: Facts) -> TierUsages:
+    """Given the facts, return how each tier is used now, according to its role. Called once after each look."""
+    return {name: RULES[tier.role].compute_usage(platform, facts, name) for name, tier in platform.tiers.items()}
+
+
+def collect_role_additions(
+    platform: Platform, facts: Facts, steps: Sequence[Step], targets: Mapping[str, int]
+) -> list[PlanFragment]:
+    """Given a plan's steps and the tiers' targets, return what each of the platform's roles adds to the plan."""
+    there = dict.fromkeys(tier.role for tier in platform.tiers.values())
+    return [RULES[role].plan_additions(platform, facts, steps, targets) for role in there]

@@ -1,0 +1,18 @@
+"""make-ready: make the machines that wait, switched off, until an event or a failure needs them."""
+
+from collections.abc import Sequence
+from functools import partial
+
+from thems_jobs.core.job import Job
+from thems_jobs.core.planners.warm_pool import plan_warm_pool
+from thems_jobs.core.runs.events import Event
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.inventory.observe import observe
+from thems_jobs.ops.perform import perform
+
+
+def job(platform: Platform, events: Sequence[Event], clients: Clients) -> Job:
+    """Given a platform, the events of its calendar and its clients, return the job for the runner."""
+    plan = partial(plan_warm_pool, platform, events=events, at=clients.clock.now())
+    return build_job("make-ready", platform, clients, observe, plan, perform)

@@ -1,0 +1,80 @@
+"""The authority that issues the lab's shop a certificate: Pebble, the test server of Let's Encrypt, from Debian."""
+
+import json
+import ssl
+import subprocess
+import time
+import urllib.request
+from pathlib import Path
+
+from thems_jobs.lab.errors import LabError
+from thems_jobs.lab.layout import BALANCERS, ROUTER_ADDRESS, SHOP_NAME, LabLayout
+from thems_jobs.lab.network import enter_namespace
+from thems_jobs.lab.process import read_process
+from thems_jobs.lab.secrets import make_certificate
+
+PORT, MANAGEMENT = 14000, 15000  # lab.yaml has the first, too
+START_S = 20.0
+# It visits at once, and refuses no request for fun.
+SETTINGS = ("PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0")
+DOWNLOAD = "apt-get -q -o APT::Sandbox::User=root download pebble && dpkg-deb -x pebble_*.deb . && rm pebble_*.deb"
+# Among the lab's processes, it ends with them. Only for it, the shop's name leads to the balancers.
+RUN = 'mount --bind hosts /etc/hosts && { env "$@" usr/bin/pebble -config pebble.json >pebble.log 2>&1 & }'
+
+
+def get_root_certificate_path(layout: LabLayout) -> Path:
+    """Return the file with the certificate that browsers have to trust."""
+    return layout.acme_folder / "shop-root.pem"
+
+
+def start(layout: LabLayout) -> None:
+    """Start the authority, unless it runs; this process is in the lab's network then. Raise LabError if that fails."""
+    folder = layout.acme_folder
+    if not get_root_certificate_path(layout).exists():
+        folder.mkdir(mode=0o700, exist_ok=True)
+        _run(folder, "sh", "-c", DOWNLOAD)
+        _write_settings(folder)
+        _run_inside(layout)
+        enter_namespace(layout.netns)
+        get_root_certificate_path(layout).write_bytes(_root(folder))
+
+
+def _write_settings(folder: Path) -> None:
+    """Write its settings, its own certificate, and the key of our account."""
+    make_certificate("visitors' authority", folder / "ca.key", folder / "ca.pem", f"IP:{ROUTER_ADDRESS}")
+    _run(folder, "openssl", "ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", "account.key")
+    (folder / "account.key").chmod(0o600)
+    (folder / "hosts").write_text(f"127.0.0.1 localhost\n{BALANCERS[0]} {SHOP_NAME}\n")
+    (folder / "pebble.json").write_text(json.dumps({"pebble": {
+        "listenAddress": f"{ROUTER_ADDRESS}:{PORT}", "managementListenAddress": f"{ROUTER_ADDRESS}:{MANAGEMENT}",
+        "certificate": "ca.pem", "privateKey": "ca.key", "httpPort": BALANCERS[1], "tlsPort": 9,
+    }}))  # fmt: skip
+
+
+def _run_inside(layout: LabLayout) -> None:
+    process = read_process(layout.process)
+    assert process is not None  # noqa: S101 (for the type checker: the lab is up)
+    inside = ["nsenter", f"--net={layout.netns}", f"--pid=/proc/{process.pid}/ns/pid_for_children"]
+    _run(layout.acme_folder, *inside, "unshare", "--mount", "sh", "-ec", RUN, "sh", *SETTINGS)
+
+
+def _root(folder: Path) -> bytes:
+    """Return the certificate of the authority that signs visitors' certificates, once it answers."""
+    trusting = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=str(folder / "ca.pem")))
+    ask = urllib.request.build_opener(urllib.request.ProxyHandler({}), trusting)
+    began = time.monotonic()
+    while True:
+        try:
+            with ask.open(f"https://{ROUTER_ADDRESS}:{MANAGEMENT}/roots/0", timeout=5) as answer:
+                return bytes(answer.read())
+        except OSError as error:
+            if time.monotonic() - began > START_S:
+                log = (folder / "pebble.log").read_text()[-500:]
+                raise LabError(f"the authority does not start: {error}. Its log ends with: {log}") from error
+            time.sleep(0.1)
+
+
+def _run(folder: Path, *command: str) -> None:
+    done = subprocess.run(command, cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise LabError(f"the authority cannot be started: {command[0]}: {done.stderr.strip()[-300:]}")

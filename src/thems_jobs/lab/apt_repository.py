@@ -1,0 +1,178 @@
+"""A small Debian archive over HTTP: the lab's, for OS updates without internet, and those of tests.
+
+As in Debian's, its lists name the newest version alone, and the files of older ones stay for a while.
+"""
+
+import hashlib
+import shutil
+import subprocess
+import tempfile
+import threading
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+SUITES = {"stable": "Debian", "stable-security": "Debian-Security"}  # with the label by which apt knows each
+BACKPORTS = "stable-backports"  # packages as Debian has made them, which `lab monitor` brings
+UPDATE_PACKAGE = "lab-news"  # an empty package that all machines of a lab have, so that there can be updates
+
+
+@dataclass(frozen=True)
+class Package:
+    """A package: its files by path (`settings` are its configuration files), and what it runs when it is installed."""
+
+    name: str
+    version: str
+    files: Mapping[str, str] = field(default_factory=dict)
+    settings: Mapping[str, str] = field(default_factory=dict)
+    postinst: str = ""
+    fields: Mapping[str, str] = field(default_factory=dict)  # more of them, such as Depends
+
+    def build(self, folder: Path) -> Path:
+        """Build it into the folder; return its file."""
+        with tempfile.TemporaryDirectory() as scratch:
+            tree, control = Path(scratch, "tree"), Path(scratch, "tree", "DEBIAN")
+            control.mkdir(parents=True)
+            tree.chmod(0o755)
+            for path, text in {**self.files, **self.settings}.items():
+                (tree / path.lstrip("/")).parent.mkdir(parents=True, exist_ok=True)
+                (tree / path.lstrip("/")).write_text(text)
+            fields = {
+                "Package": self.name, "Version": self.version, "Architecture": "all", "Section": "misc",
+                "Priority": "optional", "Maintainer": "Lab <lab@example.com>", "Description": "made by the lab",
+                **self.fields,
+            }  # fmt: skip
+            (control / "control").write_text("".join(f"{key}: {value}\n" for key, value in fields.items()))
+            if self.settings:
+                (control / "conffiles").write_text("".join(f"{path}\n" for path in self.settings))
+            if self.postinst:
+                (control / "postinst").write_text(f"#!/bin/sh\nset -e\n{self.postinst}\n")
+                (control / "postinst").chmod(0o755)
+            file = folder / f"{self.name}_{self.version}_all.deb"
+            command = ["dpkg-deb", "--root-owner-group", "-Znone", "--build", str(tree), str(file)]
+            subprocess.run(command, check=True, capture_output=True)
+        return file
+
+
+class AptRepository:
+    """An archive in a folder. `url` is where it is served."""
+
+    def __init__(self, folder: Path, url: str = "") -> None:
+        """Given a folder, make an archive that lists no packages; files of earlier ones stay."""
+        self.folder, self.url = folder, url
+        self._listed: dict[str, dict[str, str]] = {suite: {} for suite in SUITES}  # stanza by package
+        (folder / "pool").mkdir(parents=True, exist_ok=True)
+        for suite in SUITES:
+            self._write(suite)
+        if not (folder / "dists" / BACKPORTS).is_dir():
+            _write_lists(folder, BACKPORTS, "Debian Backports", ())
+
+    @property
+    def sources(self) -> str:
+        """The lines of a sources.list for it."""
+        return "".join(f"deb [trusted=yes] {self.url}/ {suite} main\n" for suite in (*SUITES, BACKPORTS))
+
+    def publish(self, *packages: Package, security: bool = False, percentage: int | None = None) -> None:
+        """List these versions and no others of these packages; `percentage` of all machines shall take them now."""
+        suite = "stable-security" if security else "stable"
+        for package in packages:
+            stanza = _stanza(self.folder, package.build(self.folder / "pool"))
+            if percentage is not None:
+                stanza += f"Phased-Update-Percentage: {percentage}\n"
+            self._listed[suite][package.name] = stanza
+        self._write(suite)
+
+    def remove(self, name: str, version: str) -> None:
+        """Remove the file of a version, as Debian does a day or two after there is a newer one."""
+        (self.folder / "pool" / f"{name}_{version}_all.deb").unlink()
+
+    def _write(self, suite: str) -> None:
+        _write_lists(self.folder, suite, SUITES[suite], self._listed[suite].values())
+
+
+def publish_backports(folder: Path, packages: Iterable[Path]) -> None:
+    """Given an archive's folder and Debian's own packages, list these and no others among its backports."""
+    place = folder / "pool" / "backports"
+    place.mkdir(exist_ok=True)
+    # apt asks for files by addresses, in which %3a means a colon.
+    files = [Path(shutil.copy(package, place / package.name.replace("%3a", "-"))) for package in packages]
+    _write_lists(folder, BACKPORTS, "Debian Backports", [_stanza(folder, file) for file in files])
+
+
+def _stanza(folder: Path, file: Path) -> str:
+    """Given a package in an archive's folder, return what the archive's list says of it."""
+    control = subprocess.run(["dpkg-deb", "--field", str(file)], check=True, capture_output=True, text=True).stdout
+    content = file.read_bytes()
+    size, digest = len(content), hashlib.sha256(content).hexdigest()
+    return f"{control}Filename: {file.relative_to(folder)}\nSize: {size}\nSHA256: {digest}\n"
+
+
+def _write_lists(folder: Path, suite: str, label: str, stanzas: Iterable[str]) -> None:
+    machine = subprocess.run(["dpkg", "--print-architecture"], check=True, capture_output=True, text=True)
+    architecture = machine.stdout.strip()
+    top, name = folder / "dists" / suite, f"main/binary-{architecture}/Packages"
+    (top / name).parent.mkdir(parents=True, exist_ok=True)
+    (top / name).write_text("\n".join(stanzas))
+    content = (top / name).read_bytes()
+    date = datetime.now(UTC).strftime("%a, %d %b %Y %H:%M:%S UTC")
+    (top / "Release").write_text(
+        f"Origin: Debian\nLabel: {label}\nSuite: {suite}\nCodename: {suite}\nDate: {date}\n"
+        f"Architectures: {architecture}\nComponents: main\n"
+        f"SHA256:\n {hashlib.sha256(content).hexdigest()} {len(content)} {name}\n"
+    )
+
+
+class _Quiet(SimpleHTTPRequestHandler):
+    def do_GET(self) -> None:
+        """Give the whole file: it may have changed twice in the second that its time tells."""
+        del self.headers["If-Modified-Since"]
+        super().do_GET()
+
+    def log_message(self, *_: object) -> None:
+        """Say nothing: what is asked for is no news."""
+
+
+@contextmanager
+def serve_repository(folder: Path, address: str = "127.0.0.1") -> Iterator[AptRepository]:
+    """Make an archive in a folder and serve it at an address of this machine (of this thread's network) meanwhile."""
+    server = serve(folder, address)
+    try:
+        yield AptRepository(folder, f"http://{address}:{server.server_address[1]}")
+    finally:
+        server.shutdown()
+        server.server_close()
+
+
+def serve(folder: Path, address: str, port: int = 0) -> ThreadingHTTPServer:
+    """Serve a folder from now on, at any free port if none is given."""
+    server = ThreadingHTTPServer((address, port), partial(_Quiet, directory=str(folder)))
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return server
+
+
+def publish_update(archive: AptRepository) -> Path:
+    """Publish the next version of the package that all machines of the lab have; return its file."""
+    version = str(len([*archive.folder.glob("pool/*.deb")]) + 1)
+    archive.publish(Package(UPDATE_PACKAGE, version), security=True)
+    return archive.folder / "pool" / f"{UPDATE_PACKAGE}_{version}_all.deb"
+
+
+def configure_image(archive: AptRepository, package: Path, disk: Path, root: Path) -> None:
+    """Given an image made from this root filesystem: it asks this archive alone, and has this (empty) package."""
+    sources, dpkg = Path("etc/apt/sources.list.d/0000sources.list"), Path("var/lib/dpkg")
+    layer = disk / "upper"
+    for folder in (layer, disk / "work"):
+        folder.mkdir()
+        folder.chmod(0o755)
+    # With the folders above them: the rights of a layer's folders hide those below.
+    copy = ["cp", "-a", "--parents", str(sources), str(dpkg / "status"), str(dpkg / "info/dpkg.list"), str(layer)]
+    subprocess.run(copy, cwd=root, check=True)
+    (layer / sources).write_text(archive.sources)
+    control = subprocess.run(["dpkg-deb", "--field", str(package)], check=True, capture_output=True, text=True).stdout
+    with (layer / dpkg / "status").open("a") as status:
+        status.write(f"{control}Status: install ok installed\n\n")
+    (layer / dpkg / "info" / f"{UPDATE_PACKAGE}.list").write_text("/.\n")

@@ -1,0 +1,112 @@
+"""Creates the clients for a platform."""
+
+from pathlib import Path
+
+from thems_jobs.clients.ansible import Ansible
+from thems_jobs.clients.backups import Backups, Bucket, Folder
+from thems_jobs.clients.galera_machines import GaleraMachines
+from thems_jobs.clients.haproxy import Balancers
+from thems_jobs.clients.http_check import WebCheck
+from thems_jobs.clients.mysql import Databases, ProxySql
+from thems_jobs.clients.packages import MachinePackages
+from thems_jobs.clients.proxmox import Proxmox
+from thems_jobs.clients.releases import Archives
+from thems_jobs.clients.s3 import Objects
+from thems_jobs.clients.ssh import Ssh
+from thems_jobs.clock import Clock
+from thems_jobs.config.platform_file import read_ca_expiries
+from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.database.retention import RetentionPolicy, retention_policy
+from thems_jobs.core.roles.store import get_store_cluster, list_endpoints
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.ops.ansible_vars import compute_config_digest
+from thems_jobs.ops.clients import Clients, DatabaseClients
+from thems_jobs.ops.fake_clients import FakeAnsible, FakeMachines, FakePages, FakeSsh
+
+
+def open_clients(platform: Platform, base: Path, run_dir: Path, clock: Clock, logs: Path | None = None) -> Clients:
+    """Given the platform, its file's folder and a private folder for this run, return the clients, not yet connected.
+
+    `logs` is the report's folder, for Ansible's logs and for pictures, or None to keep none.
+
+    Raise UsageError if a secret that the platform file names cannot be read.
+    """
+    proxmox = Proxmox(platform.proxmox, platform.name, base, platform.timeouts.api_s)
+    ssh, ansible, pages = _machines(platform, base, run_dir, logs)
+    return Clients(
+        proxmox=proxmox,
+        ssh=ssh,
+        balancers=Balancers(ssh),
+        ansible=ansible,
+        pages=pages,
+        packages=MachinePackages(ssh),
+        clock=clock,
+        configurations={name: compute_config_digest(platform, name) for name in platform.tiers},
+        databases=_databases(platform, base, ssh),
+        authorities=read_ca_expiries(platform),
+        names=_metadata_backups(platform, base),
+        log_copies=_log_backups(platform, base),
+        archives=open_archives(platform),
+        report=logs,
+    )
+
+
+def _machines(platform: Platform, base: Path, run_dir: Path, logs: Path | None) -> tuple[Ssh, Ansible, WebCheck]:
+    """Return what speaks to machines, or pretends to."""
+    user, key_file = platform.ssh.user, base / platform.ssh.key_file
+    if platform.reach.pretended:
+        notes = FakeMachines(base / platform.reach.pretended, platform.balancing.address)
+        pretended = FakeSsh(user, key_file, run_dir, notes)
+        return pretended, FakeAnsible(pretended, notes), FakePages(notes, platform.balancing.address)
+    old = platform.ssh.old_key_file
+    ssh = Ssh(user, key_file, run_dir, base / old if old else None)
+    return ssh, Ansible(ssh, logs, platform.timeouts.converge_s), WebCheck()
+
+
+def open_archives(platform: Platform) -> Archives | None:
+    """Return where the shop's releases are kept, or None if there is no shop."""
+    shop, store = platform.shop, platform.store
+    if shop is None:
+        return None
+    return Archives(
+        Path(shop.folder), Objects(store, shop.bucket, list_endpoints(platform)) if shop.bucket and store else None
+    )
+
+
+def _backups(platform: Platform, base: Path) -> Backups | None:
+    settings = get_cluster_config(platform)
+    kept = settings.backup if settings else None
+    if settings is None or kept is None:
+        return None
+    prefix = f"{platform.name}-{settings.tier}-"
+    if kept.bucket and platform.store:
+        objects = Objects(platform.store, kept.bucket, list_endpoints(platform))
+        return Backups(Bucket(objects, prefix, base / kept.key_file), prefix, retention_policy(kept))
+    return Backups(Folder(base / kept.folder), prefix, retention_policy(kept))
+
+
+def _metadata_backups(platform: Platform, base: Path) -> Backups | None:
+    cluster = get_store_cluster(platform)
+    if cluster is None or not cluster.names_folder:
+        return None
+    return Backups(Folder(base / cluster.names_folder), f"{platform.name}-{cluster.tier}-", RetentionPolicy())
+
+
+def _log_backups(platform: Platform, base: Path) -> Backups | None:
+    logs = platform.logs
+    if logs is None or not logs.backup_folder:
+        return None
+    # Each has the lines of the last weeks, so the latest two suffice.
+    keep = RetentionPolicy(latest=2, daily=0, weekly=0, monthly=0)
+    return Backups(Folder(base / logs.backup_folder), f"{platform.name}-{logs.tier}-", keep)
+
+
+def _databases(platform: Platform, base: Path, ssh: Ssh) -> DatabaseClients | None:
+    settings = get_cluster_config(platform)
+    if platform.database is None or settings is None:
+        return None
+    room = platform.database.max_connections - platform.database.reserved_connections
+    proxysql = ProxySql(settings, base, room, ssh.open_tunnel) if settings.proxy == "proxysql" else None
+    machines = GaleraMachines(ssh)
+    members = Databases(settings, base, machines.read_passwords, ssh.open_tunnel)
+    return DatabaseClients(members, machines, proxysql, _backups(platform, base))

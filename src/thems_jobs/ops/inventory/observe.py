@@ -1,0 +1,489 @@
+"""Looks at a platform: at everything once, then only at what was touched or is under way.
+
+Requests are not free for the cluster, so tasks are read for all machines at once, and only when they may have finished.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
+from typing import Any
+
+from thems_jobs.clients.proxmox import Resources, Task, VmConfig, VmRow
+from thems_jobs.clients.ssh import PROBE_TIMEOUT_S
+from thems_jobs.core.facts import Facts, Machine, NodeDegradation, Phase, Promotion, RunMemory, Unknown, UnmanagedVm
+from thems_jobs.core.job import RefreshScope
+from thems_jobs.core.machines.identity import build_tags, is_declared, mark_running
+from thems_jobs.core.machines.idle import exclude_idle_vms
+from thems_jobs.core.machines.lifecycle import LOCK_ATTEMPTS, LOCK_PAUSE_S
+from thems_jobs.core.plan import Action
+from thems_jobs.core.record import Record
+from thems_jobs.core.roles import registry
+from thems_jobs.core.schema.platform import Platform, list_addresses
+from thems_jobs.errors import ThemsError
+from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.inventory.certificates import add_certificate_expiries, fetch_certificate_expiries
+from thems_jobs.ops.inventory.ownership import (
+    CLONE_LOST,
+    FAILED_CLONE,
+    OLD_DUPLICATE,
+    build_reserved_machine,
+    classify_vms,
+    compute_other_usage,
+    drop_unreachable,
+    select_candidate_rows,
+    split_duplicates,
+)
+from thems_jobs.ops.inventory.task_durations import TASKS_IDLE_POLL_S, is_task_poll_due, measure_task_durations
+from thems_jobs.ops.inventory.templates import collect_template_facts
+from thems_jobs.ops.roles.registry import EFFECTS
+
+CLONE_VISIBLE_S = 10.0  # by then, a requested clone is among the cluster's tasks, or never will be
+
+
+def observe(
+    platform: Platform,
+    clients: Clients,
+    previous: Facts | None,
+    look: RefreshScope,
+    promoted: Collection[Promotion] = (Promotion.DONE,),
+    asked: Collection[str] | None = None,
+) -> Facts:
+    """Given the previous facts and what to look at again, return the current facts. Without previous ones, look at
+    everything. Machines may be cloned from templates that are `promoted` so far.
+
+    A job that makes no machines and changes only those of some roles is faster if it has only those `asked`. It still
+    sees all machines, but not how the others are, nor which addresses are free.
+
+    Raise Unreachable if the cluster does not answer, because nothing can be decided then.
+    """
+    if previous is None or look.full:
+        return _observe_all(platform, clients, previous, promoted, asked)
+    facts = replace(previous, at=clients.clock.now())
+    if look.record or any(name not in facts.machines for name in look.touched):
+        facts = _follow_record(platform, facts, look.record or clients.read_record())
+    facts = _follow_tasks(platform, clients, facts, look)
+    facts = _follow_boots(clients, facts, look)
+    facts = _follow_starts(platform, clients, facts, look)
+    facts = _follow_locks(clients, facts, look)
+    if {template.name for known in facts.templates.values() for template in known} & look.touched:  # judged
+        facts = replace(
+            facts, **collect_template_facts(platform, clients.proxmox.fetch_resources(), clients.proxmox, promoted)
+        )
+    return _observe_roles(platform, clients, facts, look, asked)
+
+
+# Everything
+
+
+def _observe_all(
+    platform: Platform,
+    clients: Clients,
+    before: Facts | None,
+    promoted: Collection[Promotion],
+    asked: Collection[str] | None,
+    cut: Collection[str] = (),
+) -> Facts:
+    """Read everything, in parallel where possible. `cut` are nodes that the others say are offline, but that answer.
+
+    If `before` is only a moment old, read again only the VMs that the list of all VMs shows as changed, and no unused
+    addresses. Writing the lease has meanwhile proved that there is quorum.
+    """
+    proxmox, at_once = clients.proxmox, clients.clock.map_parallel
+    cut = cut or [
+        node.name for node in (before.nodes.values() if before else ()) if node.degradation is NodeDegradation.CUT
+    ]
+    resources = proxmox.fetch_resources(cut)  # also finds the record
+    if before is None:
+        resources = _query_nodes_directly(platform, clients, resources)
+    token_ends_at = before.token_expires_at if before else _read_token_expiry(clients)
+    if before is None or not before.quorate:
+        quorate, known = at_once(lambda question: question(), (proxmox.is_quorate, clients.read_record))
+    else:
+        quorate, known = True, before.record
+    rows, cut_off = select_candidate_rows(platform, resources, known)
+    same = _unchanged(platform, before, rows) if before else {}
+    rows = [row for row in rows if row.vmid not in same]
+    configs = dict(zip(rows, at_once(lambda row: _config(clients, row), rows), strict=True))
+    templates = _templates(platform, clients, resources, before, promoted)
+    machines, strangers, remains = classify_vms(platform, drop_unreachable(known, cut_off), configs)
+    if remains:  # these may be clones that are still running, or have only just finished
+        cloning = proxmox.is_cloning()
+        remains = [left for left in remains if left.kept or (not cloning and _stays_locked(clients, left))]
+    read = [machine for machine in machines.values() if machine.vmid not in same]  # not only promised any more
+    machines, seconds, old = split_duplicates(platform, [*same.values(), *read])
+    strangers += seconds
+    facts = Facts(
+        at=clients.clock.now(),
+        record=known,
+        machines=machines,
+        unmanaged_vms=tuple(strangers),
+        unreachable_vms=mark_running(platform, cut_off, before.taken_addresses if before else ()),
+        orphaned_vms=(*remains, *old),
+        nodes=compute_other_usage(resources, machines.values()),
+        storages=resources.storages,
+        **templates,
+        taken_vmids=_taken_vmids(resources, known),
+        taken_addresses=before.taken_addresses if before else {},
+        quorate=quorate,
+        token_expires_at=token_ends_at,
+        record_node=next((row.node for row in resources.vms if row.vmid == platform.proxmox.record_vmid), ""),
+        configurations=clients.configurations,
+        ca_expiries=clients.authorities,
+        **(
+            {"history": before.history, "task_durations": before.task_durations}
+            if before
+            else _read_task_history(clients)
+        ),
+    )
+    if before or (asked is not None and not cut_off):
+        return _observe_guests(platform, clients, facts, asked)
+    now: Facts
+    now, taken = at_once(
+        lambda question: question(),
+        (
+            lambda: _observe_guests(platform, clients, facts, asked),
+            lambda: _find_taken_addresses(platform, clients, machines.values()),
+        ),
+    )
+    now = replace(now, taken_addresses=taken, unreachable_vms=mark_running(platform, cut_off, taken))
+    if not cut and (found := _find_partitioned_nodes(clients, now)):
+        return _observe_all(platform, clients, None, promoted, asked, found)
+    return now
+
+
+def _read_token_expiry(clients: Clients) -> float:
+    """Return when the API token expires (unix time); 0 if never, or unknown. It only feeds a warning."""
+    try:
+        token = clients.proxmox.fetch_token()
+    except ThemsError:  # doctor reports it
+        return 0.0
+    return token.ends_at if token else 0.0
+
+
+def _read_task_history(clients: Clients) -> dict[str, Any]:
+    """Return how long recent tasks took; see `history`. It only tunes estimates and polling, so it may be empty."""
+    try:
+        return measure_task_durations(clients.proxmox.list_tasks())
+    except ThemsError:
+        return measure_task_durations(())
+
+
+def _query_nodes_directly(platform: Platform, clients: Clients, resources: Resources) -> Resources:
+    """Return the cluster's resources with those of our nodes marked that are online, but do not answer."""
+    ours = sorted({vm.node for vm in resources.vms if vm.pool == platform.proxmox.pool})
+    online = [name for name in ours if name in resources.nodes and resources.nodes[name].online]
+    answers = zip(online, clients.clock.map_parallel(clients.proxmox.is_node_reachable, online), strict=True)
+    return resources.mark_unreachable(name for name, well in answers if not well)
+
+
+def _find_partitioned_nodes(clients: Clients, facts: Facts) -> list[str]:
+    """Return the offline nodes that answer all the same. Only those with a machine that runs are worth the time."""
+    offline = [node.name for node in facts.nodes.values() if not node.online and node.degradation is None]
+    half = [name for name in offline if any(vm.runs and vm.node == name for vm in facts.unreachable_vms)]
+    return [name for name in half if clients.proxmox.is_node_reachable(name)]
+
+
+def _observe_guests(platform: Platform, clients: Clients, facts: Facts, asked: Collection[str] | None) -> Facts:
+    """Given the facts from Proxmox, add those from the running machines."""
+    known = list(facts.machines.values())
+    knocks = clients.clock.map_parallel(
+        lambda machine: _may_run(machine) and clients.ssh.is_reachable(machine.address), known
+    )
+    machines = {m.name: _apply_ssh_probe(clients, m, ssh_open) for m, ssh_open in zip(known, knocks, strict=True)}
+    clients.ssh.trust_host_keys(
+        {machine.address: machine.host_key for machine in machines.values() if machine.host_key}
+    )
+    serving = [machine.address for machine in machines.values() if machine.reachable and machine.phase is Phase.SERVING]
+    clients.ssh.log_in(serving)
+    facts = replace(facts, machines=machines)
+    seen, ends = clients.clock.map_parallel(
+        lambda question: question(),
+        (
+            lambda: _observe_roles(platform, clients, facts, None, asked),
+            lambda: fetch_certificate_expiries(platform, clients, facts) if asked is None else {},
+        ),
+    )
+    return add_certificate_expiries(seen, ends)
+
+
+def _find_taken_addresses(platform: Platform, clients: Clients, machines: Iterable[Machine]) -> dict[str, str]:
+    """Return which addresses in our ranges answer although no machine of ours that runs has them.
+
+    An address that does not answer takes two seconds.
+    """
+    ranges = {address for tier in platform.tiers.values() for address in list_addresses(tier.network)}
+    free = sorted(ranges - {machine.address for machine in machines if _may_run(machine)})
+    found = clients.clock.map_parallel(clients.ssh.is_reachable_after_arp, free)
+    return {address: "a machine answers there" for address, taken in zip(free, found, strict=True) if taken}
+
+
+def _config(clients: Clients, row: VmRow) -> VmConfig | None:
+    """Given a row, return the VM's configuration, or None if it is a container or no longer exists."""
+    return clients.proxmox.fetch_config(row.node, row.vmid) if row.kind == "qemu" else None
+
+
+def _stays_locked(clients: Clients, left: UnmanagedVm) -> bool:
+    """Given a VM that a failed clone seems to have left, return whether it is still unchanged."""
+    config = clients.proxmox.fetch_config(left.node, left.vmid)
+    return config is not None and (config.lock == "clone" or left.why == OLD_DUPLICATE)
+
+
+def _unchanged(platform: Platform, before: Facts, rows: Iterable[VmRow]) -> dict[int, Machine]:
+    """Given facts from a moment ago, return by id the machines that the list of all VMs shows as unchanged."""
+    known = {machine.vmid: machine for machine in before.machines.values() if machine.configured}
+    return {
+        row.vmid: machine
+        for row in rows
+        if (machine := known.get(row.vmid))
+        and machine.stamp
+        and (row.name, row.node, row.pool, row.lock) == (machine.name, machine.node, platform.proxmox.pool, "")
+        and not machine.locked
+        and set(build_tags(machine.stamp)) <= set(row.tags)
+    }
+
+
+def _templates(
+    platform: Platform, clients: Clients, resources: Resources, before: Facts | None, promoted: Collection[Promotion]
+) -> dict[str, Any]:
+    """Return what there is to know about templates; see `templates_of_tiers`."""
+    online = {node.name for node in resources.nodes.values() if node.online}
+    listed = {(row.vmid, row.node, row.name) for row in resources.vms if row.template and row.node in online}
+    known = [template for templates in before.templates.values() for template in templates] if before else []
+    if before and all((template.vmid, template.node, template.name) in listed for template in known):
+        return {
+            "templates": before.templates,
+            "unpromoted_builds": before.unpromoted_builds,
+            "rolled_back_builds": before.rolled_back_builds,
+        }
+    return collect_template_facts(platform, resources, clients.proxmox, promoted)
+
+
+def _may_run(machine: Machine) -> bool:
+    """False if the machine is switched off on purpose: an address that does not answer takes two seconds."""
+    return not machine.idle or machine.running
+
+
+def _apply_ssh_probe(clients: Clients, machine: Machine, ssh_open: bool) -> Machine:
+    """Given whether its SSH port answers, return the machine with its power state, which is read only if in doubt.
+
+    The list of all VMs lags by up to ten seconds; an open port does not.
+    """
+    if not machine.complete:
+        return machine
+    running = ssh_open or clients.proxmox.is_running(machine.node, machine.vmid)
+    machine = replace(machine, running=running, ssh_open=ssh_open, was_locked=machine.is_locked_by_proxmox)
+    return _with_host_key(clients, machine) if ssh_open else machine
+
+
+def _with_host_key(clients: Clients, machine: Machine) -> Machine:
+    """Given a machine that answers, return it with its host key, read through the guest agent if necessary."""
+    if machine.host_key:
+        return machine
+    return replace(machine, host_key=clients.read_host_key(machine.node, machine.vmid))
+
+
+# What is under way
+
+
+def _follow_record(platform: Platform, facts: Facts, record: Record | Unknown) -> Facts:
+    """Given the current record, add it to the facts, with any machines to which it has given a new id."""
+    there = drop_unreachable(record, facts.unreachable_vms)
+    intents = {} if isinstance(there, Unknown) else there.intents
+    machines = dict(facts.machines)
+    for name, intent in intents.items():
+        known = machines.get(name)
+        if is_declared(platform, name) and (known is None or (not known.exists and known.vmid != intent.vmid)):
+            attempt = known.run.clone_attempt + 1 if known else 1
+            after = known.run.clone_after if known else 0.0
+            fresh = build_reserved_machine(platform, name, intent.vmid)
+            machines[name] = fresh.updated(clone_attempt=attempt, clone_after=after)
+    machines = {name: m for name, m in machines.items() if m.exists or m.run.task or name in intents}
+    promised = frozenset(intent.vmid for intent in intents.values())
+    return replace(facts, record=record, machines=machines, taken_vmids=facts.taken_vmids | promised)
+
+
+def _taken_vmids(resources: Resources, record: Record | Unknown) -> frozenset[int]:
+    """Return all ids in use on the cluster, and those that are reserved for machines of ours."""
+    intents = {} if isinstance(record, Unknown) else record.intents
+    return frozenset((*(row.vmid for row in resources.vms), *(intent.vmid for intent in intents.values())))
+
+
+def _follow_tasks(platform: Platform, clients: Clients, facts: Facts, look: RefreshScope) -> Facts:
+    """Look at machines that are being cloned, stopped or removed."""
+    waited = {
+        step.target: step.action
+        for step in look.waits
+        if step.action in (Action.AWAIT_CLONE, Action.AWAIT_STOP, Action.AWAIT_DESTROY)
+    }
+    names = [name for name in waited if name in facts.machines]
+    unclear = [
+        name
+        for name in look.touched
+        if (machine := facts.machines.get(name)) and not machine.exists and not machine.run.task
+    ]
+    if not unclear and not is_task_poll_due(facts, waited):
+        return facts
+    facts = replace(facts, polled_at=facts.at)
+    tasks = {task.upid: task for task in clients.proxmox.list_tasks()} if names else {}
+    resources: Resources | None = None
+    machines, remains = dict(facts.machines), list(facts.orphaned_vms)
+    for name in sorted({*names, *unclear}):
+        machine = machines[name]
+        task = _task_of(clients, tasks, machine)
+        if task and task.ended_at is None:
+            continue
+        resources = resources or clients.proxmox.fetch_resources()
+        error = task.error if task else _explain_lost_clone(platform, facts, machine, tasks.values())
+        after = _after_task(platform, clients, facts, machine, error, resources)
+        if after and not after.exists and task and task.has_storage_lock_error:
+            after = _defer_clone(facts, after)
+        if after and after.locked == "clone" and not after.exists:
+            remains.append(UnmanagedVm(after.vmid, name, "", FAILED_CLONE.format(error), after.node))
+            after = replace(after, locked="")
+        if after:
+            machines[name] = after
+        else:
+            del machines[name]
+    facts = exclude_idle_vms(platform, facts, facts.machines.keys() - machines.keys())
+    taken = _taken_vmids(resources, facts.record) if resources else facts.taken_vmids
+    return replace(facts, machines=machines, orphaned_vms=tuple(remains), taken_vmids=taken)
+
+
+def _defer_clone(facts: Facts, machine: Machine) -> Machine:
+    """Given a machine whose clone met a locked storage, return it so that the same clone is tried after a pause."""
+    if machine.run.clone_attempt >= LOCK_ATTEMPTS:
+        return machine
+    return machine.updated(clone="", clone_attempt=machine.run.clone_attempt + 1, clone_after=facts.at + LOCK_PAUSE_S)
+
+
+def _explain_lost_clone(platform: Platform, facts: Facts, machine: Machine, tasks: Iterable[Task]) -> str:
+    """Given a clone that another run started, return why it will never finish, or "" while one may be under way."""
+    intent = facts.known_record.intents.get(machine.name)
+    if machine.locked != "clone" or intent is None or facts.at - intent.at < CLONE_VISIBLE_S:
+        return ""
+    ours = [task for task in tasks if task.kind == "qmclone" and task.user == platform.proxmox.token_id]
+    return "" if any(task.ended_at is None for task in ours) else CLONE_LOST
+
+
+def _task_of(clients: Clients, tasks: Mapping[str, Task], machine: Machine) -> Task | None:
+    if not machine.run.task:
+        return None
+    return tasks.get(machine.run.task) or clients.proxmox.fetch_task(machine.run.task)
+
+
+def _after_task(
+    platform: Platform, clients: Clients, facts: Facts, machine: Machine, error: str, resources: Resources
+) -> Machine | None:
+    """Given a machine whose task has ended (or is an earlier run's), return its current state, or None if it is gone.
+
+    If a clone's task was lost, the VM stays locked, and only root can remove it; so another one is created.
+    """
+    row = next((row for row in resources.vms if row.vmid == machine.vmid), None)
+    config = clients.proxmox.fetch_config(row.node, row.vmid) if row else None
+    if row is None or config is None:
+        if machine.name in facts.known_record.intents and machine.power != "destroying":
+            return machine.updated(exists=False, clone=error, task="", locked="", running=False)
+        return None
+    if config.lock == "clone":
+        cloning = replace(machine, exists=True, locked="clone", clone="", node=row.node)
+        return cloning.updated(exists=False, task="", clone=error) if error else cloning
+    record = Record(intents={machine.name: facts.known_record.intents[machine.name]}) if not machine.stamp else Record()
+    seen = classify_vms(platform, record, {row: config})[0].get(machine.name)
+    if seen is None:
+        return None
+    if not seen.exists:
+        return seen.updated(clone_attempt=machine.run.clone_attempt)
+    if error and seen.locked == "clone":  # lost before it joined our pool
+        return seen.updated(exists=False, clone=error, clone_attempt=machine.run.clone_attempt)
+    running = clients.proxmox.is_running(row.node, row.vmid) if machine.power else seen.running
+    remembered = RunMemory(
+        clone_attempt=machine.run.clone_attempt, power_attempt=machine.run.power_attempt + (1 if error else 0),
+        renewed=machine.run.renewed, warm=machine.run.warm, packages=machine.run.packages, data=machine.run.data,
+    )  # fmt: skip
+    return replace(
+        seen, running=running, power=error if machine.power else "", clone="", run=remembered,
+        host_key=seen.host_key or machine.host_key, was_locked=machine.was_locked, ssh_open=running and machine.ssh_open,
+        converged=machine.converged, health=machine.health,
+    )  # fmt: skip
+
+
+def _follow_boots(clients: Clients, facts: Facts, look: RefreshScope) -> Facts:
+    """Try the SSH port of booting machines; read the host key of those that answer."""
+    booting = [
+        facts.machines[step.target]
+        for step in look.waits
+        if step.action is Action.AWAIT_BOOT and step.target in facts.machines
+    ]
+    if not booting:
+        return facts
+    seen = clients.clock.map_parallel(lambda machine: _probe_ssh(clients, machine), booting)
+    clients.ssh.trust_host_keys({machine.address: machine.host_key for machine in seen if machine.host_key})
+    return replace(facts, machines={**facts.machines, **{machine.name: machine for machine in seen}})
+
+
+def _follow_starts(platform: Platform, clients: Clients, facts: Facts, look: RefreshScope) -> Facts:
+    """Find booting machines that are not running: they failed to start, or have died."""
+    waited = [step.target for step in look.waits if step.action is Action.AWAIT_BOOT]
+    booting = [machine for name in waited if (machine := facts.machines.get(name)) and not machine.ssh_open]
+    due = [m for m in booting if facts.at - max(m.run.task_at, facts.listed_at) >= TASKS_IDLE_POLL_S]
+    if not due:
+        return facts
+    resources = clients.proxmox.fetch_resources()
+    listed = {row.vmid for row in resources.vms if row.status == "running"}
+    machines = dict(facts.machines)
+    for machine in due:
+        if machine.vmid in listed:
+            continue
+        task = _task_of(clients, {}, machine)
+        if task and task.error:
+            if after := _after_task(platform, clients, facts, machine, task.error, resources):
+                machines[machine.name] = after
+            else:
+                del machines[machine.name]
+        elif (
+            not task or task.ended_at is not None
+        ):  # the list lags: believe that a VM is running, but verify that it is not
+            running = clients.proxmox.is_running(machine.node, machine.vmid)
+            machines[machine.name] = machine.updated(power="", task="", running=running)
+    return replace(facts, machines=machines, listed_at=facts.at)
+
+
+def _follow_locks(clients: Clients, facts: Facts, look: RefreshScope) -> Facts:
+    """Check whether Proxmox has unlocked the machines that wait for it; the list of all VMs shows locks at once."""
+    waited = [step.target for step in look.waits if step.action is Action.AWAIT_UNLOCK]
+    occupied = [machine for name in waited if (machine := facts.machines.get(name)) and machine.is_locked_by_proxmox]
+    if not occupied or facts.at - facts.locks_at < TASKS_IDLE_POLL_S:
+        return facts
+    locks = {row.vmid: row.lock for row in clients.proxmox.fetch_resources().vms}
+    now = {machine.name: replace(machine, locked=locks.get(machine.vmid, "")) for machine in occupied}
+    return replace(facts, machines={**facts.machines, **now}, locks_at=facts.at)
+
+
+def _probe_ssh(clients: Clients, machine: Machine) -> Machine:
+    if not clients.ssh.is_reachable(machine.address, PROBE_TIMEOUT_S):
+        return replace(machine, ssh_open=False)
+    try:
+        return _with_host_key(clients, machine.updated(ssh_open=True, running=True, power="", task=""))
+    except ThemsError:
+        return machine  # no agent yet, or no VM any more; the wait has a deadline
+
+
+# How machines are used
+
+
+def _observe_roles(
+    platform: Platform, clients: Clients, facts: Facts, again: RefreshScope | None, asked: Collection[str] | None
+) -> Facts:
+    """Let these roles look at their machines, then note which are healthy, and since when they have no connections."""
+    seen, there = facts, {tier.role for tier in platform.tiers.values()}
+    for role, effects in EFFECTS.items():
+        if role in there and (asked is None or role in asked):
+            seen = effects.look(platform, clients, seen, again)
+    if seen is facts and again and not any(step.action.about.polls_peers for step in again.waits):
+        return facts
+    tiers = registry.compute_tier_usages(platform, seen)
+    uses = {name: tiers[machine.tier].get(name) for name, machine in seen.machines.items()}
+    serving = {name: uses[name].health for name, machine in seen.machines.items() if machine.phase is Phase.SERVING}
+    leaving = [name for name, machine in seen.machines.items() if machine.phase is Phase.DRAINING]
+    machines = {name: replace(m, health=serving.get(name) or m.health) for name, m in seen.machines.items()}
+    quiet_since = {name: seen.quiet_since.get(name, seen.at) for name in leaving if uses[name].quiet}
+    return replace(seen, machines=machines, quiet_since=quiet_since)

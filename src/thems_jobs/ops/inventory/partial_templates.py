@@ -1,0 +1,103 @@
+"""Finds the VMs that are becoming templates, whichever run began them, and sees how far along they are."""
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+
+from thems_jobs.clients.proxmox import Resources, VmConfig
+from thems_jobs.clients.ssh import PROBE_TIMEOUT_S
+from thems_jobs.core.facts import ImageStamp, Machine, Promotion, TemplateImage, TemplateStage, Unknown
+from thems_jobs.core.machines.image import COPIES, format_copy_name, get_build_address, list_image_vmids, needs_rebuild
+from thems_jobs.core.record import Record
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import Unreachable
+from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.inventory.templates import TemplateCandidate
+
+GIB_IN = {"K": 1024**-2, "M": 1024**-1, "G": 1.0, "T": 1024.0}
+
+
+def find_partial_templates(
+    platform: Platform, tier_name: str, for_upgrade: bool, clients: Clients, images: Sequence[TemplateCandidate],
+    templates: Sequence[TemplateImage], since: float, roles: str,
+) -> dict[str, Machine]:  # fmt: skip
+    """Given the current templates, return the VMs that are becoming one, and an empty entry for each yet to come.
+
+    A useful one gets the name of the template, or of its copy if there is a template already.
+    """
+    tier, address = platform.tiers[tier_name], get_build_address(platform.tiers[tier_name])
+    homes = {template.node for template in templates}
+    name, copy = tier.template.name, format_copy_name(tier)
+    machines = {key: Machine(key, tier_name, 0, address) for key in (name, copy)}
+    next_one = copy if templates else name
+    for found in sorted(images, key=lambda found: found.row.vmid):
+        stamp, config = found.stamp, found.config
+        if not stamp or stamp.tier != tier_name or config.is_template or config.lock == "clone":
+            continue
+        useless = machines[next_one].exists or found.row.node in homes or len(homes) >= COPIES
+        useless = useless or needs_rebuild(stamp, tier, roles, since)
+        useless = useless or (stamp.promotion is Promotion.PENDING) is not for_upgrade
+        key = f"{name}-{found.row.vmid}" if useless else next_one
+        blank = Machine(key, tier_name, found.row.vmid, address, node=found.row.node)
+        machines[key] = observe_partial_template(clients, blank, config, stamp)
+    return machines
+
+
+def find_running_build(
+    platform: Platform, tier_name: str, clients: Clients, templates: Sequence[TemplateImage],
+    resources: Resources, record: Record | Unknown,
+) -> dict[str, Machine]:  # fmt: skip
+    """Return the machine with the create or copy task of an earlier run, if there is one.
+
+    Until Proxmox has finished, the VM is in no pool and may have no name, so only the task shows that it is ours. A
+    copy's task names the template. So do the tasks of new machines, but their ids are in the record.
+    """
+    tier = platform.tiers[tier_name]
+    ids, sources = {*list_image_vmids(tier)}, {template.vmid for template in templates}
+    blank = Machine(format_copy_name(tier) if templates else tier.template.name, tier_name, 0, get_build_address(tier))
+    promised = set() if isinstance(record, Unknown) else {intent.vmid for intent in record.intents.values()}
+    locked = [row for row in resources.vms if row.lock == "clone" and row.vmid in ids - promised]
+    for task in clients.proxmox.list_tasks():
+        if task.ended_at is not None or task.user != platform.proxmox.token_id:
+            continue
+        begun = blank.updated(node=task.node, task=task.upid, task_at=task.started_at)
+        if task.kind == "qmcreate" and task.vmid in ids:
+            return {blank.name: replace(begun, vmid=task.vmid or 0, power="creating")}
+        if task.kind == "qmclone" and task.vmid in sources and locked:
+            return {blank.name: replace(begun, vmid=locked[0].vmid, power="copying")}
+    return {}
+
+
+def observe_partial_template(clients: Clients, machine: Machine, config: VmConfig, stamp: ImageStamp | None) -> Machine:
+    """Given a VM that is becoming a template, return it as a machine, with its host key if available."""
+    running = clients.proxmox.is_running(machine.node, machine.vmid)
+    ssh_open = running and clients.ssh.is_reachable(machine.address, PROBE_TIMEOUT_S)
+    host_key = clients.read_host_key(machine.node, machine.vmid) if ssh_open else ""
+    first_boot = ""
+    if host_key:
+        clients.ssh.trust_host_keys({machine.address: host_key})
+        first_boot = _first_boot(clients, machine) if stamp and stamp.making is TemplateStage.MADE else ""
+    return replace(
+        machine, exists=True, image=stamp, digest=config.digest, locked=config.lock, running=running,
+        ssh_open=ssh_open, host_key=host_key, disk_gib=_disk_gib(config), first_boot=first_boot,
+    )  # fmt: skip
+
+
+def _first_boot(clients: Clients, machine: Machine) -> str:
+    """Return what a machine's first boot is still doing, or "" if it has finished or there is no cloud-init.
+
+    SSH answers long before the end. The last thing to run is the package upgrade, during which nothing else can be
+    installed.
+    """
+    try:
+        said = clients.ssh.run(machine.address, ["cloud-init", "status"])
+    except Unreachable as error:
+        return f"it refuses our login: {error.detail.rstrip('.')}"
+    busy = re.search(r"^status: (running|not run|not started)", said.output, re.MULTILINE)
+    return "cloud-init is upgrading its packages" if busy else ""
+
+
+def _disk_gib(config: VmConfig) -> int:
+    """Given a configuration, return the size of its disk, or 0 if unknown."""
+    size = config.options.get("scsi0", "").rpartition("size=")[2].partition(",")[0]
+    return int(float(size[:-1]) * GIB_IN[size[-1]]) if size[-1:] in GIB_IN else 0

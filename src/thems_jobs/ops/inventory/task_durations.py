@@ -1,0 +1,52 @@
+"""How long the tasks of Proxmox take, and so when it is worth asking whether one has ended."""
+
+from collections.abc import Collection, Iterable, Mapping
+from statistics import fmean
+from typing import Any
+
+from thems_jobs.clients.proxmox import Task
+from thems_jobs.core.facts import Facts
+from thems_jobs.core.plan import Action
+
+# Between two reads of the cluster's tasks, if one may have finished: shortest at an age at which earlier ones ended,
+# otherwise a share of its age. An average would fit neither linked clones nor full ones.
+TASKS_POLL_S, TASKS_SOONEST_S, TASKS_LATE = 2.0, 0.4, 0.25
+TASKS_NEAR_S = 1.0  # Proxmox tells whole seconds
+TASKS_IDLE_POLL_S = 10.0  # and if none can have finished yet
+TASKS = {  # the wait for each kind of Proxmox task
+    "qmclone": Action.AWAIT_CLONE, "qmshutdown": Action.AWAIT_STOP, "qmdestroy": Action.AWAIT_DESTROY,
+}  # fmt: skip
+
+
+def measure_task_durations(tasks: Iterable[Task]) -> dict[str, Any]:
+    """Given the cluster's latest tasks, return how many seconds the kinds that we wait for took: on average, and
+    each."""
+    seconds: dict[str, list[float]] = {}
+    for task in tasks:
+        if task.kind in TASKS and task.ended_at is not None and not task.error:
+            seconds.setdefault(TASKS[task.kind], []).append(task.ended_at - task.started_at)
+    return {
+        "history": {action: fmean(values) for action, values in seconds.items()},
+        "task_durations": {action: frozenset(values) for action, values in seconds.items()},
+    }
+
+
+def is_task_poll_due(facts: Facts, waited: Mapping[str, Action]) -> bool:
+    """True if a task that we wait for may have finished, judging by how long earlier ones took."""
+    since = facts.at - facts.polled_at
+    for name, action in waited.items():
+        machine = facts.machines.get(name)
+        if machine is None:
+            continue
+        if since >= compute_poll_interval(facts.at - machine.run.task_at, facts.task_durations.get(action, ())):
+            return True
+    return False
+
+
+def compute_poll_interval(runs_s: float, took_s: Collection[float]) -> float:
+    """Given a task's age, and how long earlier ones of its kind took, return how often to ask for it now."""
+    if any(abs(runs_s - seconds) <= TASKS_NEAR_S for seconds in took_s):
+        return TASKS_SOONEST_S
+    if runs_s < 0.9 * min(took_s, default=0.0):
+        return TASKS_IDLE_POLL_S
+    return min(TASKS_POLL_S, max(TASKS_SOONEST_S, TASKS_LATE * runs_s))

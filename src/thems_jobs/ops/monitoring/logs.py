@@ -1,0 +1,135 @@
+"""What runs have to do with the logs of all machines. They go on if the machine that keeps them is away."""
+
+import logging
+from collections.abc import Iterable
+from dataclasses import replace
+from functools import partial
+
+from thems_jobs.clients.victorialogs import Logs
+from thems_jobs.core import humanize
+from thems_jobs.core.daily_report import build_event_entries
+from thems_jobs.core.facts import Facts, Machine, Phase
+from thems_jobs.core.logs import (
+    BY_TIMER,
+    QUIET,
+    LogBacklog,
+    backlog_warning,
+    build_context_query,
+    build_errors_query,
+    build_page_times_query,
+    deduplicate,
+    format_entry,
+    parse_backlog,
+)
+from thems_jobs.core.machines.identity import find_tier, get_address
+from thems_jobs.core.outcome import ExitCode, Outcome, format_outcome
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import ThemsError, Unreachable, parsing_response
+from thems_jobs.ops.clients import Clients
+
+log = logging.getLogger(__name__)
+
+MAX_ENTRIES = 8  # lines that explain why a run halted
+ARRIVED_S, POLL_S = 8.0, 2.0  # by then, a machine's last lines have arrived
+TIMEOUT_S = 5.0  # whoever takes longer counts as away
+BACKLOG_PROGRAM = "/usr/local/sbin/thems-unsent"  # machines of an earlier version have none
+RUN_LOG_FIELDS = {"machine": "jobs", "app": "thems-jobs"}
+
+
+def find_reachable(platform: Platform, clients: Clients, tier: str) -> dict[str, str]:
+    """Given a tier, return the addresses of its machines that run, by name, once their host keys are known."""
+    found = dict[str, str]()
+    for row in clients.proxmox.fetch_resources().vms:
+        ours = row.pool == platform.proxmox.pool and not row.template and row.status == "running"
+        if ours and find_tier(platform, row.name) == tier and (key := clients.read_host_key(row.node, row.vmid)):
+            found[row.name] = get_address(platform, row.name)
+            clients.ssh.trust_host_keys({found[row.name]: key})
+    return found
+
+
+def open_logs(platform: Platform, clients: Clients) -> Logs:
+    """Return the logs of all machines. Raise Unreachable if no machine of the tier runs."""
+    tier = platform.logs.tier if platform.logs else ""
+    for name, address in find_reachable(platform, clients, tier).items():
+        return Logs(clients.ssh, name, address)
+    raise Unreachable(f"tier {tier}", "the machine that keeps all logs does not run.")
+
+
+def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outcome:
+    """Given how a run ended, keep a line about it. If it halted, return it with the last lines that explain why."""
+    try:
+        logs = open_logs(platform, clients)
+        logs.write(build_log_entry(outcome))
+        for line in build_event_entries(outcome):
+            logs.write({**RUN_LOG_FIELDS, "_time": humanize.format_iso(outcome.ended_at), **line})
+        if outcome.exit is ExitCode.HALTED:
+            with parsing_response("VictoriaLogs", "the query for recent errors"):
+                return replace(outcome, lines=_fetch_last_errors(platform, clients, logs, outcome))
+    except ThemsError as error:
+        log.warning("This run is not in the logs of all machines: %s", error)
+    return outcome
+
+
+def build_log_entry(outcome: Outcome) -> dict[str, str]:
+    """Given how a run ended, return the line that is kept of it."""
+    took = humanize.format_seconds(outcome.ended_at - outcome.started_at)
+    word = format_outcome(outcome)
+    quiet = outcome.exit is ExitCode.OK and not outcome.steps and outcome.started_by.startswith(BY_TIMER)
+    return {
+        **RUN_LOG_FIELDS, **({QUIET: "yes"} if quiet else {}),
+        "_time": humanize.format_iso(outcome.ended_at), "outcome": word, "command": outcome.command,
+        "steps": str(len(outcome.steps)),
+        "level": "err" if outcome.exit in (ExitCode.HALTED, ExitCode.CRASHED) else "info",
+        "_msg": f"{outcome.command} (by {outcome.started_by}) ended after {took}, {word}: {outcome.message}",
+    }  # fmt: skip
+
+
+def find_shipping_problems(platform: Platform, clients: Clients, facts: Facts) -> list[str]:
+    """Return a sentence for each serving machine whose logs do not arrive, and when the oldest lines will be lost."""
+    if platform.logs is None:
+        return []
+    machines = [m for m in facts.machines.values() if m.reachable and m.phase is Phase.SERVING]
+    queues = zip(machines, clients.clock.map_parallel(partial(fetch_log_queue, clients), machines), strict=True)
+    said = [backlog_warning(machine.name, queue, facts.at, platform.time_zone) for machine, queue in queues if queue]
+    try:
+        open_logs(platform, clients).find("_time:1m | limit 1", answer_s=TIMEOUT_S)
+    except ThemsError as error:
+        said.insert(0, f"{error.subject}: {error.detail} Until it is back, all machines keep their logs.")
+    return [sentence for sentence in said if sentence]
+
+
+def fetch_page_latencies(
+    platform: Platform, clients: Clients, machines: Iterable[str], since: float
+) -> dict[str, tuple[float, float]]:
+    """Return within how many ms half of each machine's pages came, and 95 %; {} if nobody can tell."""
+    if platform.logs is None:
+        return {}
+    try:
+        lines = open_logs(platform, clients).find(build_page_times_query(machines, since), answer_s=2 * TIMEOUT_S)
+        with parsing_response("VictoriaLogs", "the query for response times"):
+            return {line["server"]: (float(line["half"]), float(line["most"])) for line in lines}
+    except ThemsError:
+        return {}
+
+
+def fetch_log_queue(clients: Clients, machine: Machine) -> LogBacklog | None:
+    """Return how many of a machine's log lines wait to be sent; None if it does not say."""
+    try:
+        return parse_backlog(clients.ssh.run(machine.address, ["sudo", BACKLOG_PROGRAM], "", TIMEOUT_S).output)
+    except ThemsError:
+        return None
+
+
+def _fetch_last_errors(platform: Platform, clients: Clients, logs: Logs, outcome: Outcome) -> tuple[str, ...]:
+    """Return the last error of the machines at which the run halted, with what led to it; () if they noted none."""
+    named = dict.fromkeys(refusal.subject for refusal in outcome.refusals)
+    machines = [name for name in named if find_tier(platform, name)]
+    query, until = build_errors_query(machines, outcome.started_at), clients.clock.now() + ARRIVED_S
+    while machines:
+        if errors := deduplicate(logs.find(query, MAX_ENTRIES)):
+            found = deduplicate(logs.find(build_context_query(errors[-1]), 2 * MAX_ENTRIES))
+            return tuple(format_entry(line, platform.time_zone) for line in found[-MAX_ENTRIES:])
+        if clients.clock.now() >= until:
+            break
+        clients.clock.wait([], POLL_S)
+    return ()

@@ -1,0 +1,121 @@
+"""What runs have to do with Zabbix. They go on without it: what they could not tell it, the next comparison does."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from http.client import HTTPConnection, HTTPSConnection
+from pathlib import Path
+from socket import socket
+from urllib.parse import urlsplit
+
+from thems_jobs.clients.proxmox import VmRow
+from thems_jobs.clients.ssh import Ssh
+from thems_jobs.clients.zabbix import UI_PORT, Zabbix
+from thems_jobs.config.platform_file import SECRET_LIMIT
+from thems_jobs.config.yaml_loader import read_text
+from thems_jobs.core.facts import Phase
+from thems_jobs.core.monitoring import templates
+from thems_jobs.core.monitoring.hosts import Changes, Vm, compare
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.zabbix import derive_secret
+from thems_jobs.errors import Unreachable, UsageError
+from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.monitoring.logs import find_reachable
+from thems_jobs.tls import create_context
+
+TIMEOUT_S = 60.0  # to import all templates is a lot of work
+PASSWORD_LENGTH = 20
+
+
+def open_zabbix(platform: Platform, clients: Clients) -> Zabbix:
+    """Return the Zabbix that watches a platform. Raise Unreachable if it is ours, and its machine does not run."""
+    settings = platform.zabbix
+    assert settings  # noqa: S101 - who asks knows that there is one
+    if settings.address:
+        url, token = urlsplit(settings.address), read_text(Path(settings.token_file or ""), "token", SECRET_LIMIT)
+        trusted = create_context(settings.ca_file)
+        connect = partial(HTTPSConnection, url.hostname or "", url.port, timeout=TIMEOUT_S, context=trusted)
+        return Zabbix(settings.address, connect, token.strip(), url.path)
+    name, address = _machine_of(platform, clients)
+    return Zabbix(
+        name, partial(_connect_via_ssh, clients.ssh, address), derive_secret(read_master_key(platform), "jobs")
+    )
+
+
+def open_ui_tunnel(platform: Platform, clients: Clients) -> tuple[str, Callable[[socket], None]]:
+    """Return the password of the account `operator` of our Zabbix, and what lets a browser's connection speak with it.
+
+    Raise UsageError if it is not ours, and Unreachable if its machine does not run.
+    """
+    if platform.zabbix and platform.zabbix.address:
+        raise UsageError("usage", "--page", [f"your Zabbix has its pages at {platform.zabbix.address}."])
+    _, address = _machine_of(platform, clients)
+
+    def pass_on(connection: socket) -> None:
+        with connection:
+            clients.ssh.forward(address, UI_PORT, connection)
+
+    return derive_secret(read_master_key(platform), "operator")[:PASSWORD_LENGTH], pass_on
+
+
+def _machine_of(platform: Platform, clients: Clients) -> tuple[str, str]:
+    """Return name and address of the machine that has our Zabbix."""
+    tier = platform.logs.tier if platform.logs else ""
+    for name, address in find_reachable(platform, clients, tier).items():
+        return name, address
+    raise Unreachable(f"tier {tier}", "the machine that has Zabbix does not run.")
+
+
+def read_master_key(platform: Platform) -> str:
+    """Return the text from which the secrets of all agents are made."""
+    return read_text(Path(platform.zabbix.key_file), "key", SECRET_LIMIT).strip() if platform.zabbix else ""
+
+
+def _connect_via_ssh(ssh: Ssh, address: str) -> HTTPConnection:
+    """Return a connection to the pages of our Zabbix, which only their own machine can reach."""
+    connection = HTTPConnection("127.0.0.1")
+    connection.sock = ssh.open_tunnel(address, UI_PORT)
+    connection.sock.settimeout(TIMEOUT_S)
+    return connection
+
+
+def sync_hosts(platform: Platform, clients: Clients, zabbix: Zabbix) -> Changes:
+    """Have Zabbix know exactly the machines that there are; return what was changed. Raise ThemsError if that fails."""
+    sync_templates(zabbix)
+    vms = _vms(platform, clients)
+    changes = compare(
+        platform, vms, zabbix.list_hosts(platform.name, [vm.name for vm in vms if vm.name]), read_master_key(platform)
+    )
+    if changes:
+        zabbix.apply_changes(platform.name, changes)
+    zabbix.delete_expired_maintenances(platform.name, clients.clock.now())
+    return changes
+
+
+def sync_templates(zabbix: Zabbix) -> None:
+    """Have Zabbix know our templates as they are now. Raise ThemsError if that fails."""
+    there = zabbix.fetch_template_versions([*templates.STOCK_TEMPLATES, templates.MACHINE])
+    document = templates.build_export(there)
+    if there.get(templates.MACHINE) != templates.compute_version(document):
+        zabbix.import_templates(document)
+        for template in templates.KINDS:
+            zabbix.disable_triggers(template, templates.MUTED_TRIGGERS)
+
+
+def _vms(platform: Platform, clients: Clients) -> list[Vm]:
+    """Return the cluster's VMs that may be ours. Its list has the names of new ones only after seconds."""
+    seen, found = clients.proxmox.fetch_resources(), list[Vm]()
+    for row in seen.vms:
+        if not row.template and (row.pool == platform.proxmox.pool or not row.name):
+            vm = convert_vm_row(row)
+            if not vm.name and vm.phase and seen.nodes[row.node].online:
+                config = clients.proxmox.fetch_config(row.node, row.vmid)
+                vm = replace(vm, name=config.name if config else "")
+            found.append(vm)
+    return found
+
+
+def convert_vm_row(row: VmRow) -> Vm:
+    """Given a VM as the cluster lists it, return what counts here. On a node that is down, it may run."""
+    phases = [phase for phase in Phase if f"phase-{phase}" in row.tags]
+    return Vm(row.vmid, row.name, phases[0] if phases else None, row.status != "stopped")

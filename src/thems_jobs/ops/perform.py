@@ -1,0 +1,444 @@
+"""Carries out the steps of a plan. Before anything irreversible, the machine's identity is checked again."""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+from urllib.parse import quote
+
+from thems_jobs.clients.proxmox import VmConfig
+from thems_jobs.core.config_digest import get_roles_digest
+from thems_jobs.core.facts import IDLE, INCOMPLETE_LOCKS, SWITCHED_OFF, Facts, Machine, Phase, Stamp
+from thems_jobs.core.job import StepResult
+from thems_jobs.core.machines.identity import (
+    build_tags,
+    choose_vmids,
+    find_tier,
+    ownership_problem,
+    read_stamp,
+    write_stamp,
+)
+from thems_jobs.core.plan import Action, Step
+from thems_jobs.core.record import Intent, Record
+from thems_jobs.core.roles import registry
+from thems_jobs.core.rules import FULL_WEIGHT
+from thems_jobs.core.schema.platform import Platform, build_hardware_options
+from thems_jobs.errors import IdentityMismatch, LeaseLost, StepFailed, ThemsError, Transient, Unreachable
+from thems_jobs.ops import packages
+from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
+from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.effects import Effect, Effects
+from thems_jobs.ops.roles.registry import get_effects
+
+HELD_FOR_LOGS = (
+    "{} has log lines that nobody takes now: it stays on, without visitors, until a later run finds them sent."
+)
+
+
+def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> dict[str, StepResult]:
+    """Given a batch of steps with the same action, carry them out and return the result of each."""
+    action = steps[0].action
+    try:
+        if action in _RECORDED:
+            return {step.key: StepResult(record=_RECORDED[action](platform, clients, facts, step)) for step in steps}
+        if action in _BATCHED:
+            return _BATCHED[action](platform, clients, facts, steps)
+        if action in _TELLING:
+            return {step.key: _TELLING[action](platform, clients, facts, step) for step in steps}
+        return {
+            step.key: StepResult(learned=_SINGLE.get(action, _perform_role_step)(platform, clients, facts, step))
+            for step in steps
+        }
+    except ThemsError as error:
+        return {step.key: _failed(error) for step in steps}
+
+
+class VmLocked(Transient):
+    """Proxmox is working on the VM, as for a backup, and refuses to change it; the plan waits until that is over."""
+
+    def __init__(self, machine: str, lock: str) -> None:
+        super().__init__(machine, f"Proxmox is working on it ({lock}).", "The run waits until that is over.")
+        self.lock = lock
+
+
+def _failed(error: ThemsError) -> StepResult:
+    return StepResult(error, {"locked": error.lock} if isinstance(error, VmLocked) else {})
+
+
+def guard_by_lease(facts: Facts, change: Callable[[Record], Record]) -> Callable[[Record], Record]:
+    """Given a change to the record, make it fail if the lease is no longer the same as in the facts."""
+    ours = facts.known_record.lease
+
+    def checked(record: Record) -> Record:
+        if ours is None or record.lease is None or record.lease.token != ours.token:
+            holder = record.lease.holder if record.lease else "nobody"
+            raise LeaseLost(
+                "lease", f"it is held by {holder} now.", "Wait for that run to end, then run this command again."
+            )
+        return change(record)
+
+    return checked
+
+
+# The record
+
+
+def _reserve(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Record:
+    """Record which machines are about to be created, with their ids, before any of them is.
+
+    If somebody else takes an id in the meantime, Proxmox refuses the clone, and another id is reserved.
+    """
+    names = [name.strip() for name in step.note.split(",")]
+
+    def change(record: Record) -> Record:
+        intents = dict(record.intents)
+        used = set(facts.taken_vmids) | {intent.vmid for intent in intents.values()}
+        for name in names:
+            tier = platform.tiers[find_tier(platform, name) or ""]
+            attempt = intents[name].attempt + 1 if name in intents else 1
+            free = choose_vmids(tier, used, 1)
+            if not free:
+                raise StepFailed(
+                    name, f"there is no free id in {tier.vmids}.", "Widen the tier's vmids.", "vmids-used-up"
+                )
+            intents[name] = Intent(free[0], attempt, facts.at)
+            used.add(free[0])
+        return replace(record, intents=intents)
+
+    return clients.proxmox.change_record(guard_by_lease(facts, change))
+
+
+def _clear_reservations(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Record:
+    """Remove from the record what is no longer needed."""
+    del platform, step
+    return clients.proxmox.change_record(guard_by_lease(facts, lambda record: replace(record, intents={})))
+
+
+# Proxmox
+
+
+def _clone(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    machine = facts.machines[step.target]
+    templates = sorted(facts.templates[machine.tier], key=lambda template: template.node != step.node)
+    template = templates[0]  # the one on the same node if possible
+    stamp = Stamp(
+        platform.name, machine.name, machine.vmid, machine.tier, Phase.BUILDING, image=template.build, since=facts.at
+    )
+    try:
+        task = clients.proxmox.clone(
+            template, vmid=machine.vmid, name=machine.name, pool=platform.proxmox.pool,
+            description=write_stamp(stamp), target_node=step.node,
+        )  # fmt: skip
+    except StepFailed as error:
+        if error.reference != "vmid-taken":
+            raise
+        return {"clone": str(error), "clone_attempt": machine.run.clone_attempt}  # the next plan reserves another id
+    return {"clone": "cloning", "task": task, "task_at": clients.clock.now(), "node": step.node}
+
+
+def _configure(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    """Set a new clone's size, network, access and tags.
+
+    The digest is that of the configuration we have just identified, so that nothing else can be changed.
+    """
+    machine = facts.machines[step.target]
+    tier, stamp = platform.tiers[machine.tier], machine.stamp
+    gateway = f",gw={tier.network.gateway}" if tier.network.gateway else ""
+    options: dict[str, str | int] = {
+        **build_hardware_options(tier),
+        "agent": "enabled=1",
+        "onboot": 1,
+        "ipconfig0": f"ip={machine.address}/{tier.network.prefix}{gateway}",
+        "ciuser": platform.ssh.user,
+        "ciupgrade": 0,  # packages come from the template, not from the first boot
+        "sshkeys": quote(clients.ssh.public_key, safe=""),
+        "tags": ";".join(build_tags(stamp)) if stamp else "thems",
+    }
+    try:
+        clients.proxmox.configure(machine.node, machine.vmid, machine.digest, options)
+    except Transient:  # it has changed since, or no answer came: check it and try once more
+        digest = _verify_unlocked(platform, clients, machine).digest
+        clients.proxmox.configure(machine.node, machine.vmid, digest, options)
+    return {"configured": True, "digest": ""}
+
+
+def _start(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    del platform
+    machine = facts.machines[step.target]
+    task = clients.proxmox.start(machine.node, machine.vmid)
+    return {"power": "starting", "task": task, "task_at": clients.clock.now(), "running": True}
+
+
+def _flush_logs(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    """Have a machine that leaves write its last log lines. An earlier run may have stopped it a moment ago."""
+    machine = facts.machines[step.target]
+    try:
+        said = [get_effects(platform, tier).sign_off(platform, clients, facts, machine) for tier in platform.tiers]
+    except Unreachable:
+        return {"ssh_open": False}
+    return {"last_words": tuple(word for words in said for word in words), "signed_off_at": clients.clock.now()}
+
+
+def _hold_for_logs(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
+    """Leave a machine on that has log lines which nobody takes now. It takes no address from those that serve."""
+    machine = facts.machines[step.target]
+    with suppress(Unreachable):  # then it has none
+        clients.ssh.run(machine.address, ["sudo", "systemctl", "mask", "--now", "keepalived.service"])
+    learned = _enter_phase(platform, clients, facts, machine, Phase.SENDING)
+    return StepResult(learned=learned, message=HELD_FOR_LOGS.format(machine.name))
+
+
+def _stop(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
+    machine = facts.machines[step.target]
+    _verify_unlocked(platform, clients, machine)
+    lost = [get_effects(platform, tier).lost_with(platform, clients, facts, machine) for tier in platform.tiers]
+    task = clients.proxmox.shutdown(machine.node, machine.vmid, platform.timeouts.stop_s / 2)
+    learned = {"power": "stopping", "task": task, "task_at": clients.clock.now()}
+    return StepResult(learned=learned, message=" ".join(filter(None, lost)))
+
+
+def _destroy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    """Destroy a machine that serves nobody. A serving one is protected in Proxmox, and we never remove that here."""
+    machine = facts.machines[step.target]
+    dying = {"power": "destroying", "locked": "destroyed", "task_at": clients.clock.now()}
+    try:
+        config = _verify_unlocked(platform, clients, machine)
+    except VmLocked:
+        raise
+    except Transient:  # it no longer exists: the answer to an earlier attempt was lost
+        return dying
+    stamp = read_stamp(config.description)
+    if stamp is None or stamp.phase is Phase.SERVING or config.protection:
+        raise IdentityMismatch(
+            machine.name, "it serves visitors again, so it was not destroyed.", "Find out who changed that."
+        )
+    return {**dying, "task": clients.proxmox.destroy(machine.node, machine.vmid)}
+
+
+# A machine that is called back is to be finished, like any other that does not serve yet.
+_PHASES = {Action.KEEP: Phase.KEPT, Action.STAND_BY: Phase.READY, Action.RECALL: Phase.BUILDING}
+
+
+def _mark(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    marked = _enter_phase(platform, clients, facts, facts.machines[step.target], _PHASES[step.action])
+    return {**marked, "data": ""}
+
+
+def _destroy_idle(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    """Destroy a machine that was idle, unless it has been brought back or started since."""
+    machine = facts.machines[step.target]
+    config = clients.proxmox.fetch_config(machine.node, machine.vmid)
+    stamp = read_stamp(config.description) if config else None
+    if stamp and (stamp.phase not in IDLE or clients.proxmox.is_running(machine.node, machine.vmid)):
+        raise IdentityMismatch(machine.name, "it is in use again, so it was not removed.", "Find out who started it.")
+    return _destroy(platform, clients, facts, step)
+
+
+def _verify_identity(platform: Platform, clients: Clients, machine: Machine) -> VmConfig:
+    """Given a machine, return its current configuration. Raise IdentityMismatch if it is a different machine."""
+    config = clients.proxmox.fetch_config(machine.node, machine.vmid)
+    if config is None:
+        raise Transient(machine.name, f"VM {machine.vmid} does not exist.")
+    why = ownership_problem(platform, machine.vmid, config.name, platform.proxmox.pool, read_stamp(config.description))
+    if why or config.name != machine.name:
+        raise IdentityMismatch(
+            machine.name,
+            f"VM {machine.vmid} is not this machine: {why or f'its name is {config.name}'}.",
+            "It was left alone.",
+        )
+    return config
+
+
+def _verify_unlocked(platform: Platform, clients: Clients, machine: Machine) -> VmConfig:
+    """Like _identified, before changes that Proxmox refuses while it works on the VM; raise Occupied in that case."""
+    config = _verify_identity(platform, clients, machine)
+    _check_unlocked(machine, config)
+    return config
+
+
+def _check_unlocked(machine: Machine, config: VmConfig) -> None:
+    if config.lock and config.lock not in INCOMPLETE_LOCKS:
+        raise VmLocked(machine.name, config.lock)
+
+
+def _enter_phase(
+    platform: Platform, clients: Clients, facts: Facts, machine: Machine, phase: Phase
+) -> Mapping[str, Any]:
+    """Write a machine's new phase to its stamp and tags; a serving machine is also protected against removal, and one
+    that is switched off on purpose does not start with its node.
+
+    If the phase is already written, do nothing, so that a machine that is being backed up can get its visitors back.
+    """
+    config = _verify_identity(platform, clients, machine)
+    old = read_stamp(config.description)
+    assert old is not None  # noqa: S101 - _identified found no doubt, so there is a stamp
+    stamp = replace(
+        old, phase=phase, host_key=machine.host_key or old.host_key, converged=machine.converged or old.converged,
+        image=machine.build if phase is Phase.SERVING else old.image,
+        since=old.since if old.phase is phase else facts.at,
+        data=machine.run.data if phase is Phase.READY else "" if phase is Phase.SERVING else old.data,
+    )  # fmt: skip
+    protected = phase is Phase.SERVING
+    if (stamp, set(build_tags(stamp)), protected) != (old, set(config.tags), config.protection):
+        options: dict[str, str | int] = {
+            "description": write_stamp(stamp), "tags": ";".join(build_tags(stamp)), "protection": int(protected),
+        }  # fmt: skip
+        if phase in SWITCHED_OFF or old.phase in SWITCHED_OFF:
+            options["onboot"] = int(phase not in SWITCHED_OFF)
+        _check_unlocked(machine, config)
+        clients.proxmox.configure(machine.node, machine.vmid, config.digest, options)
+    return {"stamp": stamp, "digest": "", "renewed": False}
+
+
+# Several machines at once
+
+
+def _each(facts: Facts, steps: Sequence[Step], effect: Callable[[Machine], Mapping[str, Any]]) -> dict[str, StepResult]:
+    """Given steps and what to do to each machine, return the result of each; a failure does not stop the others."""
+    results = {}
+    for step in steps:
+        try:
+            results[step.key] = StepResult(learned=effect(facts.machines[step.target]))
+        except ThemsError as error:
+            results[step.key] = _failed(error)
+    return results
+
+
+def _converge(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
+    """Configure machines of one tier with Ansible, all at once."""
+    machines = [facts.machines[step.target] for step in steps]
+    tier = machines[0].tier
+    variables = {
+        **collect_variables(platform, tier), **collect_secrets(platform, tier),
+        "thems_roles_digest": get_roles_digest(facts.configurations.get(tier, "")),
+    }  # fmt: skip
+    if old := clients.ssh.old_public_key:
+        new = clients.ssh.public_key
+        variables["thems_ssh_keys"] = {"old": old.split()[1], "known": new.split()[1], "new": new}
+    template = facts.get_template(tier)
+    baked_from = {get_roles_digest(machine.converged) or (template.roles if template else "") for machine in machines}
+    anew = bool(baked_from - {variables["thems_roles_digest"]})
+    errors = clients.ansible.converge({m.name: (m.address, m.host_key) for m in machines}, variables, anew)
+    converged = facts.configurations.get(tier, "")
+    learned = {"renewed": True, "warm": False, "converged": converged, "health": "", "certified_until": 0.0}
+    return {
+        step.key: StepResult(StepFailed(step.target, error, clients.ansible.log_hint, "converge-failed"))
+        if (error := errors.get(step.target, ""))
+        else StepResult(learned=learned)
+        for step in steps
+    }
+
+
+def _check(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    """Check a machine directly before anybody uses it."""
+    machine = facts.machines[step.target]
+    health = platform.tiers[machine.tier].health
+    clients.pages.check(machine.name, machine.address, health.port, health.path, health.status)
+    get_effects(platform, machine.tier).check(platform, clients, facts, machine)
+    return {"warm": True, "health": "ok"}
+
+
+def _perform_role_step(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    """Carry out a step that only this role has."""
+    return get_effects(platform, facts.machines[step.target].tier).steps[step.action](platform, clients, facts, step)
+
+
+# Each machine's share of the traffic
+
+
+def _effects(platform: Platform, steps: Sequence[Step]) -> Effects:
+    """Given a batch, return the actions of its tier's role. A step's machine may no longer exist."""
+    return get_effects(platform, find_tier(platform, steps[0].target) or "")
+
+
+def _add_backend(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
+    use = registry.compute_tier_usages(platform, facts)[find_tier(platform, steps[0].target) or ""]
+    _effects(platform, steps).share(platform, clients, facts, steps, use.first_weight or FULL_WEIGHT)
+    return {step.key: StepResult() for step in steps}
+
+
+def _raise_weight(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
+    """Give canaries a full share before they count as serving: with fewer visitors, they would look faster."""
+    _effects(platform, steps).share(platform, clients, facts, steps, FULL_WEIGHT)
+    return {step.key: StepResult() for step in steps}
+
+
+def _serve(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
+    """Give machines their full share, then mark them as serving."""
+    effects, machines = _effects(platform, steps), [facts.machines[step.target] for step in steps]
+    effects.share(platform, clients, facts, steps, FULL_WEIGHT)
+    effects.begin(platform, clients, facts, machines)
+    return _each(facts, steps, lambda machine: _enter_phase(platform, clients, facts, machine, Phase.SERVING))
+
+
+def _drain(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
+    """Drain machines, except those that Proxmox is working on: they keep their visitors until they can go."""
+
+    def look(machine: Machine) -> Mapping[str, Any]:
+        _verify_unlocked(platform, clients, machine)
+        return {}
+
+    seen = _each(facts, steps, look)
+    free = [step for step in steps if not seen[step.key].error]
+    return {**seen, **(_start_draining(platform, clients, facts, free) if free else {})}
+
+
+def _start_draining(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
+    """Send new visitors elsewhere, then mark the machines as draining.
+
+    If they are drained with a switch that anybody may set, mark them first, to show that it was us.
+    """
+    effects = _effects(platform, steps)
+
+    def enter() -> dict[str, StepResult]:
+        return _each(facts, steps, lambda machine: _enter_phase(platform, clients, facts, machine, Phase.DRAINING))
+
+    entered = enter() if effects.drained_by_switch(platform) else {}
+    if any(done.error for done in entered.values()):
+        return entered
+    try:
+        told = effects.share(platform, clients, facts, steps, 0)
+        for step in steps:
+            effects.hand_over(platform, clients, facts, facts.machines[step.target])
+    except ThemsError as error:
+        return {step.key: StepResult(error, entered[step.key].learned if entered else {}) for step in steps}
+    return {key: replace(done, message=told) for key, done in (entered or enter()).items()}
+
+
+def _remove_backend(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
+    _effects(platform, steps).share(platform, clients, facts, steps, None)
+    return {step.key: StepResult() for step in steps}
+
+
+_RECORDED: Mapping[Action, Callable[[Platform, Clients, Facts, Step], Record]] = {
+    Action.RESERVE: _reserve,
+    Action.SETTLE: _clear_reservations,
+}
+# Those that may have something to tell.
+_TELLING: Mapping[Action, Callable[[Platform, Clients, Facts, Step], StepResult]] = {
+    Action.HOLD: _hold_for_logs,
+    Action.STOP: _stop,
+    Action.SWITCH_OFF: _stop,
+    Action.PREPARE: packages.download_packages,
+    Action.UPGRADE: packages.upgrade,
+    Action.REVERT: packages.revert,
+}
+_SINGLE: Mapping[Action, Effect] = {
+    Action.CLONE: _clone,
+    Action.CONFIGURE: _configure,
+    Action.START: _start,
+    Action.CHECK: _check,
+    Action.SIGN_OFF: _flush_logs,
+    Action.DESTROY: _destroy,
+    **dict.fromkeys(_PHASES, _mark),
+    Action.DISCARD: _destroy_idle,
+}
+_BATCHED: Mapping[Action, Callable[[Platform, Clients, Facts, Sequence[Step]], dict[str, StepResult]]] = {
+    Action.CONVERGE: _converge,
+    Action.ADMIT: _add_backend,
+    Action.WIDEN: _raise_weight,
+    Action.SERVE: _serve,
+    Action.RESTORE: _serve,
+    Action.WITHDRAW: _drain,
+    Action.RETIRE: _remove_backend,
+}

@@ -1,0 +1,284 @@
+"""Report of a run: report.json for programs, gates.xml for Jenkins' history, report.html and .css for people.
+
+Pipelines cannot read JSON, so for them there are also plan.txt, message.txt, digest.txt and question.txt.
+"""
+
+import json
+import os
+import tempfile
+import threading
+from collections.abc import Callable, Sequence
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree as Xml
+
+from jinja2 import Environment, FileSystemLoader, StrictUndefined
+
+from thems_jobs import __version__, resources
+from thems_jobs.core import humanize
+from thems_jobs.core.facts import Phase
+from thems_jobs.core.jenkins.definitions import GATES as JOB_GATES
+from thems_jobs.core.jenkins.definitions import list_job_gate_states
+from thems_jobs.core.outcome import ExitCode, MachineRow, Outcome, StepRun, format_outcome
+from thems_jobs.core.plan import Action, Plan, Refusal, estimate_step_s
+from thems_jobs.core.planners.gate_registry import CONDITIONS, KNOWN, GateState, list_gate_states
+from thems_jobs.core.runs import forecast
+from thems_jobs.core.runs.timeline import simulate_timeline
+from thems_jobs.output import report_canary
+from thems_jobs.output.approval_prompt import format_approval_prompt
+from thems_jobs.output.report_timeline import build_timeline
+
+NAMED_GATES = KNOWN | JOB_GATES.keys()  # gates, as opposed to changes that failed
+SCHEMA = 1  # of report.json; changes when a key changes its meaning
+WRITE_LOCK = threading.Lock()  # held while writing a report
+
+
+def write_report(outcome: Outcome, folder: Path, outdated: Callable[[], bool] = lambda: False) -> None:
+    """Given an outcome, write its whole report into a folder; readers never see half a file.
+
+    Reports are written one after the other, except for those that are `outdated` by the time it is their turn.
+    """
+    with WRITE_LOCK:
+        if outdated():
+            return
+        folder.mkdir(parents=True, exist_ok=True)
+        write_atomically(folder / "report.json", json.dumps(build_report_json(outcome), indent=2) + "\n")
+        write_atomically(folder / "gates.xml", render_junit(outcome))
+        write_atomically(folder / "report.css", resources.find_resource("report", "report.css").read_text())
+        write_atomically(folder / "report.html", render_html(outcome))
+        write_message(
+            outcome.message, folder, render_text(outcome), outcome.plan.digest, format_approval_prompt(outcome)
+        )
+
+
+def write_message(message: str, folder: Path, plan: str = "", digest: str = "", asked: str = "") -> None:
+    """Given the most important line, write the files with what a pipeline shows and asks; `plan` may be empty.
+
+    The message is written last: if it is there, the others are too.
+    """
+    folder.mkdir(parents=True, exist_ok=True)
+    write_atomically(folder / "plan.txt", plan)
+    write_atomically(folder / "digest.txt", digest + "\n")
+    write_atomically(folder / "question.txt", asked + "\n")
+    lines = [" ".join(line.split()) for line in humanize.strip_control_chars(message).splitlines()]
+    write_atomically(folder / "message.txt", "\n".join(lines) + "\n")
+
+
+def write_atomically(path: Path, text: str) -> None:
+    """Given a file's new text, replace the old one atomically; a crash leaves the old text."""
+    handle, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
+    try:
+        with os.fdopen(handle, "w", encoding="utf-8") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(file.fileno())
+        Path(name).chmod(0o644)
+        Path(name).replace(path)
+    except BaseException:
+        Path(name).unlink(missing_ok=True)
+        raise
+
+
+def build_report_json(outcome: Outcome) -> dict[str, Any]:
+    """Given an outcome, return report.json as plain values."""
+    return {
+        "schema": SCHEMA,
+        "outcome": format_outcome(outcome),
+        "exit": None if outcome.running else int(outcome.exit),
+        "message": outcome.message,
+        "next": outcome.next,
+        "command": outcome.command,
+        "platform": outcome.platform,
+        "started_by": outcome.started_by,
+        "approved_by": outcome.approved_by,
+        "reason": outcome.reason,
+        "started_at": humanize.format_iso(outcome.started_at),
+        "ended_at": humanize.format_iso(outcome.ended_at),
+        "seconds": round(outcome.ended_at - outcome.started_at, 3),
+        "plan": build_plan_json(outcome.plan, outcome),
+        "steps": [_step_as_json(run) for run in outcome.steps],
+        "refusals": [asdict(refusal) for refusal in outcome.refusals],
+        "warnings": list(outcome.warnings),
+        "lines": list(outcome.lines),
+        "differences": dict(outcome.differences),
+        "gates": [
+            {"reference": gate.reference, "title": gate.title, "state": _state(gate)} for gate in _gates(outcome)
+        ],
+        "before": [asdict(row) for row in outcome.before],
+        "after": [asdict(row) for row in outcome.after],
+        "served": asdict(outcome.served) if outcome.served else None,
+        "turned_away": dict(outcome.turned_away),
+        "canary": report_canary.build_canary_json(outcome.canary) if outcome.canary else None,
+    }
+
+
+def build_plan_json(plan: Plan, outcome: Outcome) -> dict[str, Any]:
+    """Given a plan, return it as plain values; `begins_s` is when a step should begin, in seconds from the start."""
+    whole, spans = forecast.estimate_plan(plan, outcome.measured), simulate_timeline(plan, outcome.measured)
+    steps = []
+    for step in plan.steps:
+        seconds, assumed = estimate_step_s(step, outcome.measured)
+        steps.append(
+            {
+                "key": step.key, "action": str(step.action), "target": step.target, "node": step.node,
+                "after": sorted(step.after), "note": step.note, "expected_s": seconds, "assumed": assumed,
+                "begins_s": round(spans[step.key][0], 1) if step.key in spans else None,
+            }
+        )  # fmt: skip
+    return {
+        "digest": plan.digest,
+        "expected_s": round(whole.seconds, 1),
+        "assumed": whole.assumed,
+        "changes": [asdict(change) for change in plan.changes],
+        "notes": list(plan.notes),
+        "steps": steps,
+        **_checks_as_json(plan),
+    }
+
+
+def render_text(outcome: Outcome) -> str:
+    """Given an outcome, return its plan in plain lines: changes, claims, refusals, warnings, and the total last."""
+    plan, lines = outcome.plan, list[str]()
+    for change in plan.changes:
+        where = f" on {change.node or 'no node yet'}" if outcome.about == "machine" else ""
+        lines.append(f"{change.machine}: {change.kind}{where}, {change.reason}")
+    lines += [f"{step.target}: {step.note}" for step in plan.steps if step.action is Action.CLAIM]
+    lines += plan.notes
+    lines += [f"Closed: {refusal}" for refusal in outcome.refusals]
+    lines += [f"Warning: {warning}" for warning in outcome.warnings]
+    if plan.steps:
+        whole = forecast.estimate_plan(plan, outcome.measured)
+        assumed = ", partly assumed" if whole.assumed else ""
+        number = humanize.format_count(len(plan.steps), "step")
+        lines.append(f"{number}, {humanize.format_seconds(whole.seconds)} in all{assumed}. Plan {plan.digest}")
+    return "".join(" ".join(humanize.strip_control_chars(line).split()) + "\n" for line in lines)
+
+
+def _checks_as_json(plan: Plan) -> dict[str, Any]:
+    rejoin = asdict(plan.rejoin) if plan.rejoin else None
+    return {"checks": [asdict(check) for check in plan.checks], "rejoin": rejoin}
+
+
+def build_health_json(plan: Plan, at: float) -> dict[str, Any]:
+    """Given a plan without steps, and its time, return what it found as plain values."""
+    refusals = [asdict(refusal) for refusal in plan.refusals]
+    return {"at": humanize.format_iso(at), "safe": not refusals, "refusals": refusals, **_checks_as_json(plan)}
+
+
+def _step_as_json(run: StepRun) -> dict[str, Any]:
+    ended = run.ended_at
+    return {
+        **asdict(run),
+        "started_at": humanize.format_iso(run.started_at),
+        "ended_at": humanize.format_iso(ended) if ended is not None else None,
+        "seconds": round(ended - run.started_at, 3) if ended is not None else None,
+    }
+
+
+def _gates(outcome: Outcome) -> list[GateState]:
+    if outcome.about == "job":
+        return list_job_gate_states(outcome.refusals, looked=outcome.exit is not ExitCode.REFUSED)
+    return list_gate_states(outcome.plan, outcome.refusals)
+
+
+def _state(gate: GateState) -> str:
+    return "closed" if gate.refusals else "open" if gate.checked else "not asked"
+
+
+def render_junit(outcome: Outcome) -> str:
+    """Given an outcome, return each gate as a test case: failed if closed, skipped if not checked."""
+    gates = _gates(outcome)
+    suite = Xml.Element(
+        "testsuite",
+        name=f"gates of {outcome.platform}",
+        tests=str(len(gates)),
+        failures=str(sum(bool(gate.refusals) for gate in gates)),
+        skipped=str(sum(not gate.checked for gate in gates)),
+        errors="0",
+        time="0",
+        timestamp=humanize.format_iso(outcome.started_at).rstrip("Z"),
+    )
+    for gate in gates:
+        kind = "gates" if gate.reference in NAMED_GATES else "effects"  # a failed change blocks the run like a gate
+        case = Xml.SubElement(suite, "testcase", classname=kind, name=gate.reference, time="0")
+        if gate.refusals:
+            failure = Xml.SubElement(
+                case, "failure", type="closed", message=humanize.strip_control_chars(str(gate.refusals[0]))
+            )
+            failure.text = humanize.strip_control_chars("\n".join(_in_full(refusal) for refusal in gate.refusals))
+        elif not gate.checked:
+            Xml.SubElement(case, "skipped", message="nothing in the plan needs this gate")
+    Xml.indent(suite)
+    return '<?xml version="1.0" encoding="UTF-8"?>\n' + Xml.tostring(suite, encoding="unicode") + "\n"
+
+
+def _in_full(refusal: Refusal) -> str:
+    lines = [refusal.subject, f"measured: {refusal.measured}", f"required: {refusal.required}"]
+    return "\n".join([*lines, f"remedy:   {refusal.remedy}", f"runbook:  docs/runbooks/{refusal.reference}.md", ""])
+
+
+def render_html(outcome: Outcome) -> str:
+    """Given an outcome, return the page for people. It can be sent on its own; Jenkins also needs report.css."""
+    templates = Environment(
+        loader=FileSystemLoader(resources.find_resource("report")),
+        autoescape=True,
+        undefined=StrictUndefined,
+        finalize=lambda value: humanize.strip_control_chars(value) if isinstance(value, str) else value,
+        trim_blocks=True,
+        lstrip_blocks=True,
+    )
+    templates.filters |= {
+        "duration": humanize.format_seconds,
+        "moment": humanize.format_utc,
+        "grouped": lambda n: f"{n:,}",
+    }
+    whole = forecast.estimate_plan(outcome.plan, outcome.measured)
+    return templates.get_template("report.html.j2").render(
+        outcome=outcome,
+        word=format_outcome(outcome),
+        seconds=outcome.ended_at - outcome.started_at,
+        whole=whole,
+        machines=forecast.estimate_machines(outcome.plan, outcome.measured),
+        picture=build_timeline(outcome),
+        turned_away=humanize.rate_limit_summary(outcome.turned_away),
+        shown=[page for step in outcome.steps for page in step.shown],
+        canary=outcome.canary,
+        canary_words=report_canary.RESULT_TEXTS,
+        charts=report_canary.build_charts(outcome.canary) if outcome.canary else (),
+        gates=[(gate, _state(gate)) for gate in _gates(outcome) if gate.reference in NAMED_GATES],
+        rows=compare_machines(outcome.before, outcome.after),
+        tiers=count_serving_by_tier(outcome.before, outcome.after),
+        version=__version__,
+        titles=CONDITIONS,
+    )
+
+
+def compare_machines(
+    before: Sequence[MachineRow], after: Sequence[MachineRow]
+) -> list[tuple[str, MachineRow | None, MachineRow | None, str]]:
+    """Given the machines before and after, return a row for each: name, before, after, and whether it changed."""
+    first, last = {row.name: row for row in before}, {row.name: row for row in after}
+    names = list(dict.fromkeys([*[row.name for row in after], *first]))
+    order = {name: ((last.get(name) or first[name]).tier, _number(name)) for name in names}
+    rows = []
+    for name in sorted(names, key=order.__getitem__):
+        old, new = first.get(name), last.get(name)
+        changed = (old and (old.phase, old.weight, old.node)) != (new and (new.phase, new.weight, new.node))
+        rows.append((name, old, new, "gone" if new is None else "new" if old is None else "changed" if changed else ""))
+    return rows
+
+
+def _number(name: str) -> int:
+    tail = name.rpartition("-")[2]
+    return int(tail) if tail.isdigit() else 0
+
+
+def count_serving_by_tier(before: Sequence[MachineRow], after: Sequence[MachineRow]) -> dict[str, tuple[int, int]]:
+    """Given the machines before and after, return how many of each tier were serving then and are now."""
+    tiers = sorted({row.tier for row in (*before, *after)})
+
+    def serving(rows: Sequence[MachineRow], tier: str) -> int:
+        return sum(row.tier == tier and row.phase == Phase.SERVING for row in rows)
+
+    return {tier: (serving(before, tier), serving(after, tier)) for tier in tiers}

@@ -1,0 +1,436 @@
+"""The platform's current state, for people and programs: machines, balancers, claims, and who started what."""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from typing import Any
+
+from rich.console import Group, RenderableType
+from rich.text import Text
+
+from thems_jobs.core import humanize
+from thems_jobs.core.certificate import EXPIRY_CRITICAL_S, EXPIRY_WARNING_S, find_first_expiring
+from thems_jobs.core.config_digest import has_old_secrets
+from thems_jobs.core.edges.edges import EdgeFacts, describe_edge_state
+from thems_jobs.core.facts import BackendList, Facts, Machine, Unknown
+from thems_jobs.core.machines.capacity import compute_targets, count_serving, describe_problem
+from thems_jobs.core.machines.expiry import expiry_warnings
+from thems_jobs.core.machines.identity import describe_orphaned_vm, describe_unreachable_vm, format_destroy_command
+from thems_jobs.core.machines.idle import compute_retention_end
+from thems_jobs.core.outcome import MachineRow, build_machine_rows
+from thems_jobs.core.plan import Plan
+from thems_jobs.core.planners.health import list_unhealthy_nodes
+from thems_jobs.core.planners.warm_pool import compute_max_standby_s, is_usable
+from thems_jobs.core.record import Claim
+from thems_jobs.core.replication import SyncMarker
+from thems_jobs.core.roles.balancer import NO_CERTIFICATE, BalancerFacts
+from thems_jobs.core.roles.database.facts import DatabaseFacts
+from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.runs import queue
+from thems_jobs.core.runs.claims import is_expired
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.shop.backlog import EMPTY_BACKLOG, Backlog, QueuedEmails, StuckPayments
+from thems_jobs.core.shop.deploy import InstalledReleases, get_all_installed, warn_slow_machines
+from thems_jobs.core.times import format_duration, format_time
+from thems_jobs.output.terminal import make_table, make_text
+
+REPLICA_MAX_AGE_S = 30 * 3600.0  # everything in the store's copy is compared once a night
+Updates = Mapping[str, Mapping[str, float] | Unknown]  # by tier and package: pending security updates, and since when
+
+
+def build_status_json(
+    platform: Platform,
+    facts: Facts,
+    plan: Plan,
+    updates: Updates,
+    holes: Sequence[str] = (),
+    waiting: Backlog = EMPTY_BACKLOG,
+    soon: Sequence[str] = (),
+    copy: SyncMarker | str | None = None,
+) -> dict[str, Any]:
+    """Given the facts and the plan to reach the declared state, return both as plain values."""
+    record, there = facts.known_record, {name: count_serving(platform, facts, name) for name in platform.tiers}
+    return {
+        "platform": platform.name,
+        "at": humanize.format_iso(facts.at),
+        "tiers": {
+            name: {
+                "serving": there[name],
+                "target": target,
+                "baseline": platform.tiers[name].baseline,
+            }
+            for name, target in compute_targets(platform, facts).items()
+        },
+        "machines": [_machine_json(facts, row) for row in build_machine_rows(facts)],
+        "kept": [_retained_json(platform, machine) for tier in platform.tiers for machine in facts.list_retained(tier)],
+        "ready": {
+            name: [machine.name for machine in facts.list_standby(name) if is_usable(platform, facts, machine)]
+            for name, tier in platform.tiers.items()
+            if tier.ready
+        },
+        "balancers": {
+            name: {"unknown": view.reason}
+            if isinstance(view, Unknown)
+            else {"holds": list(view.holds), "turned_away": dict(view.rate_limited)}
+            for name, view in facts.get(BalancerFacts).serving.items()
+        },
+        "edges": {name: describe_edge_state(edge)[0] for name, edge in facts.get(EdgeFacts).machines.items()},
+        "record": facts.record.reason if isinstance(facts.record, Unknown) else "ok",
+        "run": {"holder": record.lease.holder, "until": humanize.format_iso(record.lease.until)}
+        if record.lease
+        else None,
+        "waiting": [
+            {"holder": ask.holder, "since": humanize.format_iso(ask.since)}
+            for ask in record.asks
+            if ask.until > facts.at
+        ],
+        "certificate": _certificate_json(facts),
+        "backup": _backup_json(facts),
+        "copy": {"unknown": copy}
+        if isinstance(copy, str)
+        else {**asdict(copy), "at": humanize.format_iso(copy.at)}
+        if copy
+        else None,
+        "release": _release_json(facts),
+        "known_holes": list(holes),
+        "mails": _since_json(waiting.mails),
+        "payments": _since_json(waiting.payments),
+        "security_updates": {tier: _updates_json(pending) for tier, pending in updates.items()},
+        "claims": [_claim_json(claim) for claim in record.claims],
+        "strangers": [asdict(stranger) for stranger in facts.unmanaged_vms],
+        "ending_soon": expiry_warnings(platform, facts),
+        "soon": list(soon),
+        "nodes": {node.name: node.problem for node in list_unhealthy_nodes(platform, facts)},
+        "cut_off": [asdict(vm) for vm in facts.unreachable_vms],
+        "remains": [asdict(vm) for vm in facts.orphaned_vms],
+        "steps_to_be_as_declared": len(plan.steps),
+        "refusals": [asdict(refusal) for refusal in plan.refusals],
+    }
+
+
+def _machine_json(facts: Facts, row: MachineRow) -> dict[str, Any]:
+    machine = facts.machines[row.name]
+    return {
+        **asdict(row),
+        "vmid": machine.vmid,
+        "health": _health(facts, row),
+        "certified_until": humanize.format_iso(machine.certified_until) if machine.certified_until else None,
+    }
+
+
+def _retained_json(platform: Platform, machine: Machine) -> dict[str, Any]:
+    return {
+        "name": machine.name,
+        "tier": machine.tier,
+        "vmid": machine.vmid,
+        "node": machine.node,
+        "until": humanize.format_iso(compute_retention_end(platform, machine)),
+    }
+
+
+def _since_json(what: QueuedEmails | StuckPayments | None) -> dict[str, Any] | None:
+    return {**asdict(what), "since": humanize.format_iso(what.since)} if what else None
+
+
+def _claim_json(claim: Claim) -> dict[str, Any]:
+    event_until = humanize.format_iso(claim.event_until) if claim.event else None
+    return {**asdict(claim), "until": humanize.format_iso(claim.until), "event_until": event_until}
+
+
+def _updates_json(pending: Mapping[str, float] | Unknown) -> dict[str, Any]:
+    if isinstance(pending, Unknown):
+        return {"unknown": pending.reason}
+    return {"pending": {package: humanize.format_iso(since) for package, since in pending.items()}}
+
+
+def _certificate_json(facts: Facts) -> dict[str, Any] | None:
+    first = find_first_expiring(facts.get(BalancerFacts).certificates)
+    return {"names": list(first.names), "ends_at": humanize.format_iso(first.ends_at)} if first else None
+
+
+def _backup_json(facts: Facts) -> dict[str, Any] | None:
+    newest = facts.get(DatabaseFacts).backup
+    if isinstance(newest, Unknown):
+        return {"unknown": newest.reason}
+    return {**asdict(newest), "at": humanize.format_iso(newest.at)} if newest else None
+
+
+def _release_json(facts: Facts) -> dict[str, Any] | None:
+    """Return the shop's release, and the one that each web machine has, or null if the platform has no shop yet."""
+    if not (release := facts.known_record.delivered.release):
+        return None
+    machines = {
+        name: told.current if isinstance(told, InstalledReleases) else None
+        for name, told in get_all_installed(facts).items()
+    }
+    return {"name": release, "machines": machines, "slow": list(warn_slow_machines(facts))}
+
+
+def _health(facts: Facts, row: MachineRow) -> str:
+    machine = facts.machines[row.name]
+    old = ", has an old password or key" if has_old_secrets(facts, machine) else ""
+    if machine.clone and machine.clone != "cloning":
+        return f"its clone failed: {machine.clone}"
+    if not machine.exists:
+        return "does not exist yet"
+    return describe_problem(machine) or f"{machine.health or 'answers'}{old}"
+
+
+def render_status(
+    platform: Platform,
+    facts: Facts,
+    plan: Plan,
+    updates: Updates,
+    holes: Sequence[str] = (),
+    waiting: Backlog = EMPTY_BACKLOG,
+    soon: Sequence[str] = (),
+    copy: SyncMarker | str | None = None,
+) -> RenderableType:
+    """Given the facts and the plan to reach the declared state, return both for the terminal, the summary last."""
+    table = make_table(
+        "machine", "id", "node", "address", "phase", "share", "now", "state", right=["id", "share", "now"]
+    )
+    for row in build_machine_rows(facts):
+        health = _health(facts, row)
+        table.add_row(
+            make_text(row.name, "bold"), str(facts.machines[row.name].vmid or "–"), make_text(row.node or "–"),
+            make_text(row.address), make_text(row.phase, "" if row.phase == "serving" else "yellow"),
+            "–" if row.weight is None else f"{row.weight} %", "–" if row.connections is None else str(row.connections),
+            make_text(health, "green" if health in ("ok", "answers") else "red"),
+        )  # fmt: skip
+    parts: list[RenderableType] = [table, Text()]
+    parts += _balancer_lines(platform, facts)
+    parts += _certificate_lines(platform, facts) + _mtls_certificate_lines(platform, facts)
+    for name, edge in facts.get(EdgeFacts).machines.items():
+        said, well = describe_edge_state(edge)
+        parts.append(make_text(f"{name} {said}", "" if well else "bold red"))
+    parts += _release_lines(facts)
+    parts += [make_text(f"known hole: {hole}. Close it: thems-jobs wordpress-update", "bold red") for hole in holes]
+    parts += [make_text(text, "bold red") for text in _backlog_lines(waiting, platform)]
+    parts += _backup_lines(platform, facts) + _replica_lines(facts, copy)
+    parts += _update_lines(facts, updates)
+    parts += _retained_lines(platform, facts) + _warm_pool_lines(platform, facts)
+    parts += _record_lines(platform, facts)
+    parts += [make_text(f"VM {s.vmid} ({s.name}) is in the way: {s.why}", "yellow") for s in facts.unmanaged_vms]
+    parts += [make_text(text, "yellow") for text in expiry_warnings(platform, facts)]
+    parts += [make_text(text, "bold yellow") for text in soon]
+    parts += [
+        make_text(f"node {node.name} {node.problem}", "bold red") for node in list_unhealthy_nodes(platform, facts)
+    ]
+    parts += [make_text(describe_unreachable_vm(vm), "bold red") for vm in facts.unreachable_vms]
+    parts += [
+        make_text(f"{describe_orphaned_vm(vm)}. Remove it as root: {format_destroy_command(vm.vmid)}", "yellow")
+        for vm in facts.orphaned_vms
+    ]
+    parts += [Text(), _summary(platform, facts, plan)]
+    return Group(*parts)
+
+
+def _backlog_lines(waiting: Backlog, platform: Platform) -> list[str]:
+    lines = []
+    if mails := waiting.mails:
+        count = f"{mails.waiting} mails wait" if mails.waiting > 1 else "a mail waits"
+        since = format_time(mails.since, platform.time_zone)
+        lines.append(f"{count} for the relay since {since}, and will be tried again: {mails.why}")
+    if payments := waiting.payments:
+        count = (
+            f"{payments.hanging} payments through PayU hang" if payments.hanging > 1 else "a payment through PayU hangs"
+        )
+        since = format_time(payments.since, platform.time_zone)
+        lines.append(f"{count} since {since}: open the shop's admin area, which says what to do")
+    return lines
+
+
+def _balancer_lines(platform: Platform, facts: Facts) -> list[Text]:
+    lines = []
+    for name, view in facts.get(BalancerFacts).serving.items():
+        if isinstance(view, BackendList):
+            holds = f"; holds {platform.balancing.address}" if platform.balancing.address in view.holds else ""
+            requests = humanize.format_count(view.counters.requests, "request")
+            failed = f"{view.counters.failed:,} failed"
+            lines.append(make_text(f"{name}: {requests} since it started, {failed}{holds}"))
+            lines += [make_text(f"{name}: {line}", "yellow") for line in humanize.rate_limit_summary(view.rate_limited)]
+        else:
+            lines.append(make_text(f"{name}: {view.reason}", "bold red"))
+    return lines
+
+
+def _certificate_lines(platform: Platform, facts: Facts) -> list[Text]:
+    """Return when visitors' certificate ends, if the balancers speak HTTPS; in red if that needs somebody at once."""
+    if platform.balancing.https is None:
+        return []
+    first = find_first_expiring(facts.get(BalancerFacts).certificates)
+    if first is None:
+        return [make_text(NO_CERTIFICATE, "bold red")]
+    left_s = first.ends_at - facts.at
+    style = "bold red" if left_s < EXPIRY_CRITICAL_S else "yellow" if left_s < EXPIRY_WARNING_S else ""
+    return [
+        make_text(
+            f"the certificate for {', '.join(first.names)} ends on {format_time(first.ends_at, platform.time_zone)}",
+            style,
+        )
+    ]
+
+
+def _mtls_certificate_lines(platform: Platform, facts: Facts) -> list[Text]:
+    """Return when the first certificate ends that machines show one another, if they have any."""
+    known = [machine for machine in facts.machines.values() if machine.certified_until]
+    if not known:
+        return []
+    first = min(known, key=lambda machine: machine.certified_until)
+    end = format_time(first.certified_until, platform.time_zone)
+    return [
+        make_text(f"the first certificate of a machine ends on {end} ({first.name}); it is renewed nine months before")
+    ]
+
+
+def _release_lines(facts: Facts) -> list[Text]:
+    """Return the shop's release, and a line for each web machine that does not have it."""
+    if not (release := facts.known_record.delivered.release):
+        return []
+    lines = [make_text(f"the shop's release: {release[:12]}")]
+    for name, told in get_all_installed(facts).items():
+        if isinstance(told, Unknown):
+            lines.append(make_text(f"{name}: its release is unknown: {told.reason}", "bold red"))
+        elif told.current != release:
+            lines.append(make_text(f"{name}: has release {told.current[:12]}, not the shop's", "yellow"))
+    return lines + [make_text(line, "yellow") for line in warn_slow_machines(facts)]
+
+
+def _backup_lines(platform: Platform, facts: Facts) -> list[Text]:
+    """Given the facts, return the age of the newest database backup, if backups are made."""
+    settings = get_cluster_config(platform)
+    if settings is None or settings.backup is None:
+        return []
+    newest = facts.get(DatabaseFacts).backup
+    if isinstance(newest, Unknown):
+        return [make_text(f"backups in {settings.backup}: {newest.reason}", "bold red")]
+    if newest is None:
+        return [make_text(f"no database backup in {settings.backup}", "yellow")]
+    age = humanize.format_seconds(max(0.0, facts.at - newest.at))
+    return [make_text(f"newest database backup: {age} old, from {newest.member}: {newest.path}")]
+
+
+def _replica_lines(facts: Facts, copy: SyncMarker | str | None) -> list[Text]:
+    """Given what the store's copy says of itself, return it in words; in red if it may not be whole."""
+    if copy is None:
+        return []
+    if isinstance(copy, str):
+        return [make_text(f"the store's copy: {copy}", "bold red")]
+    well = copy.whole and facts.at - copy.at < REPLICA_MAX_AGE_S
+    age = humanize.format_seconds(max(0.0, facts.at - copy.at))
+    return [
+        make_text(f"the store's copy was {copy}, when everything was compared {age} ago", "" if well else "bold red")
+    ]
+
+
+def _update_lines(facts: Facts, updates: Updates) -> list[Text]:
+    """Return a line for each tier with pending security updates, and one for all tiers where they are unknown."""
+    lines, unknown, reason = [], [], ""
+    for tier, pending in updates.items():
+        if isinstance(pending, Unknown):
+            unknown.append(tier)
+            reason = pending.reason
+        elif pending:
+            number = humanize.format_count(len(pending), "security update")
+            age = format_duration(max(60.0, facts.at - min(pending.values())))
+            lines.append(
+                make_text(f"{tier}: {number} pending, the oldest for {age}: {', '.join(sorted(pending))}", "yellow")
+            )
+    if unknown:
+        lines.append(make_text(f"security updates unknown for {', '.join(unknown)}: {reason}"))
+    return lines
+
+
+def _retained_lines(platform: Platform, facts: Facts) -> list[Text]:
+    """Return a line for each tier whose old machines are kept since an OS upgrade, and one for each that runs."""
+    lines = []
+    for tier in platform.tiers:
+        if kept := facts.list_retained(tier):
+            names = ", ".join(machine.name for machine in kept)
+            until = format_time(max(compute_retention_end(platform, machine) for machine in kept), platform.time_zone)
+            lines.append(make_text(f"{tier}: {names} kept until {until}, to go back: thems-jobs os-rollback {tier}"))
+        lines += [
+            make_text(
+                f"{machine.name} is only kept, but somebody has started it: stop it, or it stays for good", "yellow"
+            )
+            for machine in kept
+            if machine.running
+        ]
+    return lines
+
+
+def _warm_pool_lines(platform: Platform, facts: Facts) -> list[Text]:
+    """Return a line for each tier that should have machines ready, and one for each of these that runs."""
+    lines = []
+    for name, tier in platform.tiers.items():
+        ready = facts.list_standby(name)
+        good = [machine for machine in ready if is_usable(platform, facts, machine)]
+        if tier.ready:
+            more = "" if len(good) >= tier.ready else "; to make the others: thems-jobs make-ready"
+            lines.append(make_text(f"{name}: {len(good)} of {tier.ready} machines wait, ready and switched off{more}"))
+        for machine in good:
+            if (left_s := compute_max_standby_s(platform, facts, machine)) < math.inf:
+                kept = (
+                    f"is kept for {format_duration(left_s)} more" if left_s else "is gone, so it would need a full copy"
+                )
+                lines.append(make_text(f"{machine.name} waits; what it misses {kept}", "" if left_s else "yellow"))
+        lines += [
+            make_text(f"{machine.name} should wait, switched off, but somebody has started it: stop it", "yellow")
+            for machine in ready
+            if machine.running
+        ]
+    return lines
+
+
+def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
+    """Given the facts, return the claims, who is at work or waiting, and any approved plan that is not finished."""
+    if isinstance(facts.record, Unknown):
+        return [make_text(f"record VM {platform.proxmox.record_vmid}: {facts.record.reason}", "bold red")]
+    lines, record, zone = [], facts.record, platform.time_zone
+    for claim in record.claims:
+        tiers = " ".join(f"{tier}={number}" for tier, number in sorted(claim.tiers.items()))
+        over = (
+            ", which is over; to release its machines: thems-jobs scale --expire" if is_expired(claim, facts.at) else ""
+        )
+        if claim.until <= facts.at < claim.event_until:
+            over = f", ended early: the calendar's event lasts until {format_time(claim.event_until, zone)}"
+        reason = f" ({claim.reason})" if claim.reason else ""
+        lines.append(
+            make_text(
+                f"claim {claim.name}: {tiers} until {format_time(claim.until, zone)}{over}, by {claim.by}{reason}"
+            )
+        )
+    if record.lease and record.lease.until > facts.at:
+        lines.append(
+            make_text(
+                f"a run by {record.lease.holder} is under way: {queue.describe_lease(record.lease, zone)}", "cyan"
+            )
+        )
+    lines += [
+        make_text(f"a run by {ask.holder} waits for its turn: {queue.describe_lease(ask, zone)}", "cyan")
+        for ask in record.asks
+        if ask.until > facts.at
+    ]
+    if record.approved:
+        approved = record.approved
+        text = f"plan {approved.digest}, approved by {approved.by} on {format_time(approved.at, zone)}, is not finished"
+        lines.append(make_text(text, "yellow"))
+    return lines
+
+
+def _summary(platform: Platform, facts: Facts, plan: Plan) -> Text:
+    wanted, there = (
+        compute_targets(platform, facts),
+        {name: count_serving(platform, facts, name) for name in platform.tiers},
+    )
+    tiers = [f"{name} {there[name]} of {target} serving" for name, target in wanted.items()]
+    text = f"{platform.name}: {', '.join(tiers)}"
+    if plan.refusals:
+        return make_text(
+            f"{text}; {humanize.format_count(len(plan.refusals), 'gate is', 'gates are')} closed.", "bold yellow"
+        )
+    if plan.steps:
+        number = humanize.format_count(len(plan.steps), "step")
+        return make_text(f"{text}; {number} away from its declared state: thems-jobs provision --plan", "bold yellow")
+    return make_text(f"{text}; everything is as declared.", "bold green")

@@ -1,0 +1,280 @@
+"""What the terminal shows, as rich renderables; only cli prints them. Text from outside is cleaned first."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from rich import box
+from rich.columns import Columns
+from rich.console import Group, RenderableType
+from rich.padding import Padding
+from rich.table import Table
+from rich.text import Text
+
+from thems_jobs.core import humanize
+from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.plan import Action, Condition, Plan, Refusal
+from thems_jobs.core.planners.gate_registry import CONDITIONS, GateState, list_gate_states
+from thems_jobs.core.runs import forecast
+
+if TYPE_CHECKING:
+    from thems_jobs.jobs.doctor import Check
+
+EXIT_STYLES = {
+    ExitCode.OK: "bold green", ExitCode.CHANGES: "bold yellow", ExitCode.REFUSED: "bold yellow", ExitCode.DEGRADED: "bold yellow",
+    ExitCode.ABORTED: "bold yellow",
+}  # fmt: skip
+WIDE = 5  # most columns with full details; with more, only failures are spelled out
+CHANGE_STYLES = {
+    "make": "green",
+    "finish": "green",
+    "restore": "green",
+    "repair": "cyan",
+    "upgrade": "cyan",
+    "revert": "yellow",
+    "backup": "cyan",
+    "remove": "yellow",
+    "discard": "yellow",
+}
+
+
+def make_text(text: str, style: str = "") -> Text:
+    """Given any text, return it for display exactly as it is: without markup or control characters."""
+    return Text(humanize.strip_control_chars(text), style)
+
+
+def make_table(*columns: str, right: Iterable[str] = ()) -> Table:
+    """Given column headings, return a plain table; columns in `right` are right-aligned."""
+    table = Table(box=box.SIMPLE_HEAD, pad_edge=False, show_edge=False, header_style="dim")
+    for column in columns:
+        table.add_column(column, justify="right" if column in right else "left", overflow="fold")
+    return table
+
+
+def render_plan(plan: Plan, measured: Mapping[str, float], refusals: Sequence[Refusal] = ()) -> RenderableType:
+    """Given a plan, return what a person needs to decide on it: changes, gates, seconds, digest."""
+    parts: list[RenderableType] = []
+    takes = forecast.estimate_machines(plan, measured)
+    if plan.changes:
+        table = make_table("machine", "change", "node", "why", "expected", right=["expected"])
+        for change in plan.changes:
+            style = CHANGE_STYLES.get(change.kind, "")
+            expected = takes.get(change.machine)
+            table.add_row(
+                make_text(change.machine, "bold"), make_text(change.kind, style), make_text(change.node or "–"),
+                make_text(change.reason), _expectation(expected),
+            )  # fmt: skip
+        parts.append(table)
+    parts += [make_text(f"{step.target}: {step.note}") for step in plan.steps if step.action is Action.CLAIM]
+    parts += [make_text(note) for note in plan.notes]
+    changed = {change.machine for change in plan.changes}
+    parts += [
+        make_text(f"{step.action} {step.target}")
+        for step in plan.steps
+        if step.target not in changed and step.target != "record" and step.action is not Action.CLAIM
+    ]
+    parts += [make_text(warning, "yellow") for warning in plan.warnings]
+    if plan.checks and (not plan.steps or any(check.ok is False for check in plan.checks)):  # else the gates show it
+        parts.append(render_conditions(plan.checks))
+    if plan.steps or refusals:
+        parts.append(render_gates(list_gate_states(plan, refusals)))
+    if refusals:
+        parts.append(render_refusals(refusals))
+    if plan.steps:
+        whole = forecast.estimate_plan(plan, measured)
+        assumed = ", partly assumed" if whole.assumed else ""
+        number = humanize.format_count(len(plan.steps), "step")
+        parts.append(
+            Text(f"{number}, {humanize.format_seconds(whole.seconds)} in all{assumed}. Plan {plan.digest}", "bold")
+        )
+    return _stack(parts)
+
+
+def render_jobs(plan: Plan, differences: Mapping[str, str]) -> RenderableType:
+    """Given a plan for Jenkins' jobs, return what a person needs to decide on it: changes, differences, digest."""
+    parts = list[RenderableType]()
+    if plan.changes:
+        table = make_table("job", "change", "why")
+        for change in plan.changes:
+            table.add_row(make_text(change.machine, "bold"), change.kind, make_text(change.why))
+        parts.append(table)
+    if differences:
+        parts.append(render_differences(differences))
+    parts += [make_text(warning, "yellow") for warning in plan.warnings]
+    if plan.refusals:
+        parts.append(render_refusals(plan.refusals))
+    if plan.steps:
+        parts.append(Text(f"{humanize.format_count(len(plan.steps), 'step')}. Plan {plan.digest}", "bold"))
+    return _stack(parts)
+
+
+def render_differences(differences: Mapping[str, str]) -> RenderableType:
+    """Given a diff for each name, return them in colour."""
+    styles = {"+": "green", "-": "red", "@": "dim"}
+    parts: list[RenderableType] = []
+    for name, text in differences.items():
+        lines = [make_text(line, styles.get(line[:1], "")) for line in text.splitlines()]
+        parts.append(Group(make_text(name, "bold"), *lines))
+    return _stack(parts)
+
+
+def _expectation(expected: forecast.Estimate | None) -> Text:
+    if not expected:
+        return Text("–")
+    text = Text(humanize.format_seconds(expected.seconds))
+    return text.append(" assumed", "dim") if expected.assumed else text
+
+
+def _stack(parts: Sequence[RenderableType]) -> Group:
+    """Given parts, return them one below the other, with an empty line around those longer than one line."""
+    spaced: list[RenderableType] = []
+    for part in parts:
+        if spaced and not (isinstance(part, Text) and isinstance(spaced[-1], Text)):
+            spaced.append(Text())
+        spaced.append(part)
+    return Group(*spaced)
+
+
+def render_gates(gates: Sequence[GateState]) -> RenderableType:
+    """Given gates, return those that were checked, each with a tick or a cross."""
+    lines = [
+        make_text(f"✗ {gate.title}", "bold red")
+        if gate.refusals
+        else Text.assemble(("✓ ", "green"), make_text(gate.title))
+        for gate in gates
+        if gate.checked
+    ]
+    for line in lines:
+        line.no_wrap = True
+    return Columns(lines, padding=(0, 3), column_first=True) if lines else Text("no gate was checked", "dim")
+
+
+def render_conditions(checks: Sequence[Condition]) -> RenderableType:
+    """Given checks, return tables of condition × subject with the requirements; similar subjects share a table."""
+    tables: dict[tuple[str, ...], dict[str, dict[str, Condition]]] = {}
+    rows: dict[str, dict[str, Condition]] = {}
+    for check in checks:
+        rows.setdefault(check.reference, {})[check.subject] = check
+    several = {subjects for row in rows.values() if len(subjects := tuple(row)) > 1}
+    for reference, row in rows.items():
+        fitting = next((subjects for subjects in several if len(row) > 1 and set(row) <= set(subjects)), ())
+        tables.setdefault(fitting, {})[reference] = row
+    return _stack([_conditions_table(subjects, found) for subjects, found in tables.items()])
+
+
+def render_health(plan: Plan, at: float) -> RenderableType:
+    """Given a plan without steps, and its time, return what it found, with the verdict last."""
+    closed = humanize.format_count(len(plan.refusals), "condition is", "conditions are")
+    verdict = (
+        Text(f"Not safe: {closed} not met.", "bold yellow") if plan.refusals else make_text(plan.finding, "bold green")
+    )
+    seen = Text(humanize.format_utc(at), "dim")
+    return _stack([render_conditions(plan.checks), render_refusals(plan.refusals), Text.assemble(verdict, "  ", seen)])
+
+
+def _conditions_table(subjects: Sequence[str], rows: Mapping[str, Mapping[str, Condition]]) -> Table:
+    """Given subjects and rows by condition, return the table. Without subjects, each row names its own."""
+    wide = len(subjects) > WIDE
+    headings = [
+        "-".join(name.split("-")[-2:]) if wide else name for name in subjects
+    ]  # if there is little room, shop-db-7 is shown as db-7
+    table = make_table("condition", *map(humanize.strip_control_chars, headings or ["measured"]), "required")
+    for column in table.columns[: -1 if wide else 1]:
+        column.no_wrap = True
+    for reference, row in rows.items():
+        first = next(iter(row.values()))
+        title = make_text(CONDITIONS.get(reference, reference))
+        if subjects:
+            cells = [_cell(row.get(name), wide) for name in subjects]
+        else:
+            cells = [Text.assemble(_cell(first, False), (f"  {humanize.strip_control_chars(first.subject)}", "dim"))]
+        table.add_row(title, *cells, make_text(first.required, "dim"))
+    return table
+
+
+def _cell(check: Condition | None, wide: bool) -> Text:
+    """Given a check, return its mark and what was measured; if the table is `wide`, details only for failures."""
+    if check is None or check.ok is None:
+        return Text("–", "dim")
+    if check.ok:
+        return Text.assemble(("✓", "green"), "" if wide else f" {humanize.strip_control_chars(check.measured)}")
+    return make_text(f"✗ {check.measured}", "bold red")
+
+
+def render_refusals(refusals: Sequence[Refusal]) -> RenderableType:
+    """Given refusals, return for each what was found, what is required and what to do."""
+    parts: list[RenderableType] = []
+    for refusal in refusals:
+        table = Table.grid(padding=(0, 1))
+        table.add_column(width=8, style="dim")
+        table.add_column(overflow="fold")
+        table.add_row("found", make_text(refusal.measured))
+        table.add_row("required", make_text(refusal.required))
+        if refusal.remedy:
+            table.add_row("to do", make_text(refusal.remedy, "bold"))
+        heading = Text.assemble(make_text(refusal.subject, "bold yellow"), (f"  {refusal.reference}", "dim"))
+        parts.append(Group(heading, Padding(table, (0, 0, 0, 2))))
+    return _stack(parts)
+
+
+def render_command(line: str) -> Text:
+    """Given a command, return it for copying: the terminal may wrap it, but we do not."""
+    text = make_text(f"  {line}", "bold")
+    text.no_wrap, text.overflow = True, "ignore"
+    return text
+
+
+def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType:
+    """Given an outcome, return what is worth reading, with the most important line last."""
+    parts: list[RenderableType] = []
+    if outcome.plan.checks and not plan_shown and not outcome.plan.steps:
+        parts += [render_conditions(outcome.plan.checks), Text()]
+    if outcome.refusals and not plan_shown:
+        parts += [render_refusals(outcome.refusals), Text()]
+    if not plan_shown:
+        parts += [make_text(warning, "yellow") for warning in outcome.warnings if warning not in outcome.message]
+    if outcome.steps and outcome.served:
+        failed = outcome.served.failed
+        served = humanize.format_count(outcome.served.requests - failed, "request")
+        parts.append(Text(f"{served} served meanwhile, {failed:,} failed.", "bold red" if failed else ""))
+    if outcome.lines:
+        parts += [
+            Text("What the machines noted meanwhile:"),
+            *(make_text(f"  {line}", "dim") for line in outcome.lines),
+        ]
+    if outcome.next:
+        parts += [Text("To continue, run:"), render_command(outcome.next)]
+    took = f" ({humanize.format_seconds(outcome.ended_at - outcome.started_at)})" if outcome.steps else ""
+    parts.append(make_text(outcome.message + took, EXIT_STYLES.get(outcome.exit, "bold red")))
+    return Group(*parts)
+
+
+def render_validation_errors(subject: str, mistakes: Sequence[str], remedy: str = "") -> RenderableType:
+    """Given the mistakes in some input, return one line for each."""
+    lines = [make_text(mistake if mistake.startswith(subject) else f"{subject}: {mistake}") for mistake in mistakes]
+    return Group(*(Text.assemble(("✗ ", "bold red"), line) for line in lines), *([make_text(remedy)] if remedy else []))
+
+
+def render_checks(checks: "Sequence[Check]") -> RenderableType:
+    """Given doctor's checks, return them, with a remedy for each failure and the result last."""
+    table = Table.grid(padding=(0, 2))
+    table.add_column(no_wrap=True)
+    table.add_column(overflow="fold")
+    for check in checks:
+        sign = ("✓ ", "green") if check.ok else ("✗ ", "bold red") if check.needed else ("! ", "yellow")
+        table.add_row(
+            Text.assemble(sign, make_text(check.name)),
+            make_text(check.measured, "" if check.ok else "red" if check.needed else "yellow"),
+        )
+        if not check.ok:
+            wanted = "required: " if check.needed else "recommended: "
+            table.add_row("", Text.assemble((wanted, "dim"), make_text(check.required)))
+            table.add_row("", Text.assemble(("to do: ", "dim"), make_text(check.remedy, "bold")))
+    wrong, advice = (sum(not check.ok for check in checks if check.needed is needed) for needed in (True, False))
+    last = Text(f"All {humanize.format_count(len(checks), 'check')} passed.", "bold green")
+    if wrong:
+        last = Text(f"{wrong} of {humanize.format_count(len(checks), 'check')} failed.", "bold yellow")
+    elif advice:
+        last = Text(
+            f"All required checks passed; {humanize.format_count(advice, 'recommendation')} above.", "bold green"
+        )
+    return Group(table, Text(), last)

@@ -1,0 +1,186 @@
+"""How a run ends: it lets unfinished steps end, releases the lease, and reports what happened."""
+
+import logging
+from dataclasses import dataclass, replace
+from statistics import fmean
+
+from thems_jobs.core.facts import Facts, Phase
+from thems_jobs.core.outcome import ExitCode, Outcome, build_machine_rows, count_rate_limited, count_served
+from thems_jobs.core.plan import Action, Plan, Refusal, Step
+from thems_jobs.core.planners.soak import Soak
+from thems_jobs.errors import ThemsError
+from thems_jobs.run.run_state import Run
+
+log = logging.getLogger(__name__)
+
+# The time from SIGTERM to the end: 10 s, 2 s, 3 s for a report, and what cli.leave waits. Jenkins kills after 20 s.
+STOP_S = 10.0  # for steps that are still under way
+RELEASE_TIMEOUT_S = 2.0  # for releasing the lease in the platform's record
+POLL_S = 0.2  # how often to check whether something has ended
+
+
+@dataclass(frozen=True)
+class RunResult:
+    """How a run ended: the exit code, the most important line, and why."""
+
+    exit: ExitCode
+    message: str
+    refusals: tuple[Refusal, ...] = ()
+    again: bool = True  # run the command again to continue
+
+    @property
+    def is_success(self) -> bool:
+        return self.exit in (ExitCode.OK, ExitCode.DEGRADED)
+
+
+# The words
+
+
+def build_failed_result(run: Run, error: ThemsError) -> RunResult:
+    """Given an error that stops a run, return how the run ends."""
+    if run.has_begun:
+        return RunResult(ExitCode.HALTED, f"Halted: {error}", (_as_refusal(error),))
+    return RunResult(ExitCode.REFUSED, f"Refused, nothing was changed: {error}", (_as_refusal(error),))
+
+
+def build_aborted_result(run: Run, ending: RunResult | None) -> RunResult:
+    """Given how a run ended by itself, or None if it did not, return its ending after a request to stop."""
+    if ending and ending.is_success:
+        return replace(ending, exit=ExitCode.ABORTED, message=f"{ending.message} Then it was aborted on request.")
+    text = "Aborted on request. Run the same command again to continue."
+    text = text if run.has_begun else "Aborted on request, nothing was changed."
+    return RunResult(ExitCode.ABORTED, text, ending.refusals if ending else ())
+
+
+def build_refused_result(run: Run, plan: Plan) -> RunResult:
+    """Given a plan whose gates stayed closed, return how the run ends."""
+    first = plan.refusals[0]
+    if not run.has_begun:
+        return RunResult(ExitCode.REFUSED, f"Refused, nothing was changed: {first}", plan.refusals)
+    return RunResult(ExitCode.HALTED, f"Halted because a gate closed: {first}", plan.refusals)
+
+
+def build_finished_result(run: Run, plan: Plan) -> RunResult:
+    """Given that nothing is under way and no step can begin, return how the run ended."""
+    if run.yielding_to:
+        run.failed = {key: error for key, error in run.failed.items() if not key.startswith(Action.BACKUP)}  # cut short
+    refusals = (*plan.refusals, *(_as_refusal(error) for error in run.failed.values()))
+    if run.failed or plan.refusals or plan.steps:
+        first = next(iter(run.failed.values()), None) or (plan.refusals[0] if plan.refusals else "")
+        return RunResult(ExitCode.HALTED, f"Halted: {first}", refusals)
+    if run.yielding_to:
+        message = f"Gave way to {run.yielding_to.holder} ({run.yielding_to.work}). Everything serves; the next run does the rest."
+        return RunResult(ExitCode.OK, message, (), False)
+    text = _describe_tier_sizes(run.before, run.facts) or "everything is as declared"
+    exit_code = ExitCode.DEGRADED if plan.warnings else ExitCode.OK
+    return RunResult(exit_code, " ".join([f"Done: {text}.", *filter(None, [plan.later]), *plan.warnings]), (), False)
+
+
+def _describe_tier_sizes(before: Facts | None, after: Facts | None) -> str:
+    """Given the facts before and after, return how many machines serve now in each tier that changed."""
+    if before is None or after is None:
+        return ""
+    parts = []
+    for tier in sorted({machine.tier for machine in (*before.machines.values(), *after.machines.values())}):
+        first, last = (
+            {m.name for m in facts.list_machines(tier) if m.phase is Phase.SERVING} for facts in (before, after)
+        )
+        if first != last:
+            count = (
+                f"{len(first)} → {len(last)}" if len(first) != len(last) else f"{len(last)}, {len(last - first)} new"
+            )
+            parts.append(f"{tier} {count} serving")
+        elif upgraded := [name for name in last if after.machines[name].build != before.machines[name].build]:
+            parts.append(f"{tier} {len(upgraded)} upgraded")
+    return ", ".join(parts)
+
+
+def _as_refusal(error: ThemsError) -> Refusal:
+    return Refusal(error.reference, error.subject, error.detail, "success", error.remedy)
+
+
+# The end itself
+
+
+def wait_for_steps(run: Run, cancel: bool = False) -> None:
+    """Start nothing new; keep the lease and wait until everything under way has ended.
+
+    If a stop is requested or the lease is lost, cancel what takes long and give the rest STOP_S. Whatever has not ended
+    by then is noted as aborted, and stays in `calls`.
+    """
+    for call in [call for call in run.calls if call.cancel()]:  # it had not begun
+        _mark_aborted(run, run.calls.pop(call))
+    deadline, hurried = run.clock.now() + run.job.platform.timeouts.converge_s, False
+    while has_pending_changes(run) and run.clock.now() < deadline:
+        if not hurried and (cancel or run.clock.is_stopping() or run.lease.lost):
+            run.job.cancel()
+            deadline, hurried = min(deadline, run.clock.now() + STOP_S), True
+        run.clock.wait(list(run.calls), POLL_S)
+        run.collect_finished()
+        run.lease.keep_alive()
+    for steps in run.calls.values():
+        _mark_aborted(run, steps)
+    _mark_aborted(run, tuple(Step(wait.action, wait.target) for wait in run.runs.values()))
+
+
+def has_pending_changes(run: Run) -> bool:
+    """True while a change of ours may still take effect."""
+    return bool(run.calls) or run.lease.being_taken
+
+
+def _mark_aborted(run: Run, steps: tuple[Step, ...]) -> None:
+    for step in steps:
+        run.end(step, None, "aborted")
+
+
+def release_lease(run: Run, done: bool) -> None:
+    """Given whether the run converged, release the lease, unless a change of ours may still take effect."""
+    if has_pending_changes(run):
+        log.warning("Something we started may still take effect, so the lease is not released; it will expire.")
+        return
+    answer, stopped_at = run.clock.detach(lambda: run.lease.release(done, _measured(run))), 0.0
+    while not answer.done():
+        if run.clock.is_stopping():
+            stopped_at = stopped_at or run.clock.now()
+            if run.clock.now() - stopped_at > RELEASE_TIMEOUT_S:
+                log.warning("The platform's record does not answer, so the lease is not released; it will expire.")
+                return
+        run.clock.wait([answer], POLL_S)
+    answer.result()
+
+
+def _measured(run: Run) -> dict[str, float]:
+    """Return how many seconds each action took in this run, on average."""
+    seconds: dict[str, list[float]] = {}
+    for step in run.ended:
+        if step.outcome == "ok" and step.ended_at is not None and step.action != Action.AWAIT_TURN:
+            seconds.setdefault(step.action, []).append(step.ended_at - step.started_at)
+    return {action: fmean(values) for action, values in seconds.items()}
+
+
+# The outcome
+
+
+def build_outcome(run: Run, started_at: float, plan: Plan, after: Facts | None, ending: RunResult) -> Outcome:
+    """Given the plan that was shown, the facts at the end and how the run ended, return its outcome."""
+    before = run.before
+    return Outcome(
+        command=run.options.command,
+        platform=run.job.platform.name,
+        started_by=run.options.started_by,
+        started_at=started_at,
+        ended_at=run.clock.now(),
+        exit=ending.exit,
+        message=ending.message,
+        next=run.options.command if ending.again else "",
+        plan=plan,
+        measured=run.measured,
+        steps=tuple(run.ended),
+        refusals=ending.refusals,
+        warnings=plan.warnings,
+        before=build_machine_rows(before) if before else (),
+        after=build_machine_rows(after) if after else (),
+        served=count_served(before, after) if before and after else None,
+        turned_away=count_rate_limited(after) if after else {},
+        canary=after.get(Soak).verdict if after else None,
+    )

@@ -1,0 +1,77 @@
+"""How a run waits for its turn, and how a scheduled run gives way. The rules are in `core/runs/turns.py`."""
+
+import logging
+import math
+
+from thems_jobs.clock import Stopped
+from thems_jobs.core.facts import Facts
+from thems_jobs.core.machines import gates
+from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.plan import Action, Plan, Step, Wait
+from thems_jobs.core.planners.undrain import plan_undrain
+from thems_jobs.core.record import Approval, Lease
+from thems_jobs.core.runs import queue
+from thems_jobs.errors import Transient, Unreachable
+from thems_jobs.run.finish import RunResult
+from thems_jobs.run.run_state import Run
+
+log = logging.getLogger(__name__)
+
+POLL_S = 3.0  # how often a waiting run checks whether it is its turn
+
+
+def should_yield(state: Run, plan: Plan) -> bool:
+    """True if people come before this run: it is scheduled, and not for an event."""
+    return state.options.scheduled and not plan.for_event
+
+
+def wait_for_lease(state: Run, approved: Approval) -> Lease | None:
+    """Wait for our turn and take the lease; return None, or, if we gave up waiting, whose turn it is.
+
+    Each run that we wait for is shown as a step. A scheduled run does not wait at all.
+    """
+    skips, other, platform = should_yield(state, state.plan), None, state.job.platform
+    end = state.clock.now() + (0.0 if skips else platform.timeouts.turn_s)
+    while True:
+        try:
+            other = state.call_interruptibly(lambda: state.lease.acquire(approved, skips))
+        except (Transient, Unreachable) as error:
+            if other is None:
+                raise
+            log.warning("While waiting for it: %s", error)
+        if other is None or state.clock.now() >= end:
+            state.end_waits(Plan())
+            return other
+        if state.clock.is_stopping():  # asked for while we looked whose turn it is
+            raise Stopped
+        step = Step(
+            Action.AWAIT_TURN,
+            other.holder,
+            wait=Wait(queue.describe_lease(other, platform.time_zone), POLL_S, math.inf),
+        )
+        state.end_waits(Plan((step,)))
+        state.start_waits([step])
+        state.clock.wait([], min(POLL_S, end - state.clock.now()))
+
+
+def build_missed_result(state: Run, lease: Lease) -> RunResult:
+    """Given whose turn it is, return how this run ends."""
+    refusal = gates.refuse_held_lease(lease, state.clock.now(), state.job.platform.time_zone)
+    if should_yield(state, state.plan):
+        return RunResult(ExitCode.OK, f"Skipped: the platform is {refusal.measured}.", (), False)
+    message = f"Refused, nothing was changed: the platform is {refusal.measured}."
+    return RunResult(ExitCode.REFUSED, message, (refusal, *state.plan.refusals))
+
+
+def plan_remaining(state: Run, facts: Facts) -> Plan:
+    """Given the facts, return the remaining plan. If we are giving way, that is only what restores capacity."""
+    in_flight = [step for steps in state.calls.values() for step in steps]
+    if not state.yielding_to:
+        plan = state.job.plan(facts)
+        if not (state.lease.first_waiter and plan.steps and should_yield(state, plan)):
+            return plan
+        state.yielding_to = state.lease.first_waiter
+        state.end_waits(Plan(), "aborted")
+    if in_flight and all(step.action is Action.BACKUP for step in in_flight):
+        state.job.cancel()  # a backup may take an hour; the next run makes a new one
+    return plan_undrain(state.job.platform, facts, frozenset(step.target for step in in_flight))

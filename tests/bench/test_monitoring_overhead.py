@@ -1,0 +1,66 @@
+"""What Zabbix takes: on the machine that has it, and on each that it watches."""
+
+import json
+import os
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.bench.bench_lab import Tell
+from tests.lab.monitored_shop import WatchedShop, watched
+from tests.lab.real_lab import CACHE, Lab, connect, run_lab
+from tests.lab.shop import Vm
+from thems_jobs.lab.layout import LabLayout
+
+QUIET_S = 300
+MIB = 1024  # of KiB
+PARTS = ("zabbix-server", "mariadb", "thems-zabbix-php", "thems-zabbix-page", "thems-alerts", "victoria-logs")
+# Of each unit: memory, with its share of what processes have in common, and the CPU time of all that it has started.
+MEASURE = """
+import json, os, subprocess
+found, tick = {}, os.sysconf("SC_CLK_TCK")
+listed = subprocess.run(["ps", "-e", "-o", "pid=,unit="], capture_output=True, text=True).stdout
+for pid, unit in (line.split() for line in listed.splitlines()):
+    try:
+        share = next(line for line in open(f"/proc/{pid}/smaps_rollup") if line.startswith("Pss:")).split()[1]
+        times = open(f"/proc/{pid}/stat").read().rpartition(")")[2].split()[11:15]
+    except (OSError, StopIteration):
+        continue
+    memory, cpu = found.get(unit, (0, 0))
+    found[unit] = memory + int(share), cpu + sum(map(int, times)) / tick
+print(json.dumps(found))
+"""
+
+
+def measure(shop: WatchedShop, vm: Vm) -> dict[str, tuple[int, float]]:
+    program = shop.folder / "measure.py"
+    program.write_text(MEASURE)
+    found: dict[str, tuple[int, float]] = json.loads(shop.ssh(vm, "sudo", "python3", "-", given=program))
+    return {unit.removesuffix(".service"): seen for unit, seen in found.items()}
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.skipif(os.geteuid() != 0, reason="lab machines need root")
+def test_what_watching_takes(tmp_path: Path, tell: Tell) -> None:
+    layout = LabLayout(tmp_path / "lab")
+    up = run_lab("up", "--dir", layout.directory, "--cache", CACHE)
+    assert up.returncode == 0, up.stderr
+    try:
+        with watched(Lab(layout, connect(layout)), tmp_path) as shop:
+            shop.run("zabbix-sync")
+            machines = [shop.monitor, *(shop.tier(tier)[0] for tier in ("web", "db", "balancer"))]
+            before = [measure(shop, vm) for vm in machines]
+            time.sleep(QUIET_S)
+            after = [measure(shop, vm) for vm in machines]
+    finally:
+        run_lab("down", "--dir", layout.directory)
+
+    def part(number: int, name: str) -> str:
+        memory, cpu = after[number][name]
+        return f"{memory / MIB:.0f} MiB, {100 * (cpu - before[number][name][1]) / QUIET_S:.1f} %"
+
+    tell(f"watching {len(after)} kinds of machines takes memory and of a core: "
+         + "; ".join(f"{name} {part(0, name)}" for name in PARTS if name in after[0]))  # fmt: skip
+    for number, vm in enumerate(machines[1:], 1):
+        tell(f"watching: the agent on {vm.name} {part(number, 'zabbix-agent2')}")

@@ -1,0 +1,167 @@
+"""What machines that are ready save: side by side with the version before them, on the same lab, in one run.
+
+    EARLIER=CHECKOUT pytest -s tests/bench/test_ready.py
+
+Without EARLIER, they are compared with the present version that has none ready.
+"""
+
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.bench.bench_lab import AFTER, BEFORE, SHORT, Bench, Scaled, Tell
+from tests.lab.database_shop import DatabaseShop, with_database
+from tests.lab.orders import writing
+from tests.lab.shop import Run, Shop, later
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(3000)]
+
+AIM, AIM_OF_DEAD, AIM_OF_DATABASE, AIM_WITHOUT = 0.45, 0.5, 0.4, 0.95
+NEW = AFTER - BEFORE
+LISTED_S = 10.0  # so long Proxmox lists machines as running that are not any more; an event comes later
+
+
+@dataclass(frozen=True)
+class Before:
+    """Seconds that the version before takes."""
+
+    event_s: float
+    dead_s: float
+
+
+def clones(run: Run) -> list[str]:
+    return [step["target"] for step in run.report["steps"] if step["action"] == "clone"]
+
+
+def scaled_by(shop: Shop, platform: Path | None = None) -> tuple[float, Run]:
+    """Scale the web tier for an event; return the seconds from the command to its end, when all serve."""
+    began = time.monotonic()
+    run = shop.scale_to(AFTER, platform=platform)
+    return time.monotonic() - began, run
+
+
+def replaced_s(shop: Shop, tier: str, platform: Path | None = None) -> float:
+    """Remove a machine, as if its disk had died with it; return how long it takes until another serves."""
+    vm = shop.tier(tier)[-1]
+    path = f"/nodes/{vm.node}/qemu/{vm.vmid}"
+    shop.client.call("PUT", f"{path}/config", protection=0)
+    shop.client.await_task(shop.client.call("POST", f"{path}/status/stop"))
+    shop.client.await_task(shop.client.call("DELETE", f"{path}?purge=1"))
+    began = time.monotonic()
+    shop.run("scale", "--expire", "--yes", platform=platform)  # as the clock does; it changes no other machine
+    return time.monotonic() - began
+
+
+@pytest.fixture(scope="module")
+def before(bench: Bench) -> Before:
+    """How long the version before takes for the same event, and for a dead web machine."""
+    bench.shop.scale_to(BEFORE)  # `scaled` may have come first
+    with bench.in_earlier_hands("web") as earlier:
+        event_s, _ = scaled_by(earlier)
+        bench.expect_serving(AFTER)
+        bench.shop.scale_to(BEFORE)
+        dead_s = replaced_s(earlier, "web")
+        bench.expect_serving(BEFORE)
+    return Before(event_s, dead_s)
+
+
+def test_an_event(bench: Bench, before: Before, scaled: Scaled, tell: Tell) -> None:
+    bench.shop.scale_to(BEFORE)
+    platform = bench.shop.with_ready(web=NEW)
+    bench.shop.run("make-ready", "--yes", platform=platform)
+    seconds, run = scaled_by(bench.shop, platform)
+    assert not clones(run)
+    bench.expect_serving(AFTER)
+    bench.shop.scale_to(BEFORE)
+    ratio, without = seconds / before.event_s, scaled.seconds / before.event_s
+    tell(
+        f"event {BEFORE} → {AFTER}: before {before.event_s:.0f} s; {NEW} ready {seconds:.0f} s = {ratio:.2f} ×, "
+        f"aim ≤ {AIM:g}; none ready {scaled.seconds:.0f} s = {without:.2f} ×, aim ≤ {AIM_WITHOUT:g}"
+    )
+    assert SHORT or ratio <= AIM
+    assert SHORT or without <= AIM_WITHOUT
+
+
+def test_a_dead_web_machine(bench: Bench, before: Before, tell: Tell) -> None:
+    platform = bench.shop.with_ready(web=1)
+    bench.shop.run("make-ready", "--yes", platform=platform)
+    seconds = replaced_s(bench.shop, "web", platform)
+    bench.expect_serving(BEFORE)
+    ratio = seconds / before.dead_s
+    tell(
+        f"a dead web machine is replaced after {seconds:.0f} s, before {before.dead_s:.0f} s: {ratio:.2f} ×; "
+        f"aim ≤ {AIM_OF_DEAD:g}"
+    )
+    assert SHORT or ratio <= AIM_OF_DEAD
+
+
+@dataclass(frozen=True)
+class Grown:
+    """A cluster from three to five: seconds until all serve, and the longest time without an acknowledged order."""
+
+    seconds: float
+    gap_s: float
+    clones: list[str]
+
+
+def grown(shop: Shop, platform: Path | None = None) -> Grown:
+    """Scale the database for an event while orders are written; none may be refused or lost."""
+    time.sleep(LISTED_S)
+    with writing(shop.layout) as orders:
+        began = time.monotonic()
+        run = shop.run("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes", platform=platform)
+        seconds = time.monotonic() - began
+    assert not orders.refused
+    for vm in shop.tier("db"):
+        orders.expect_all_at(vm)
+    shop.run("scale", "--end", "test", "--yes")
+    return Grown(seconds, orders.longest_gap_s, clones(run))
+
+
+@pytest.fixture(scope="module")
+def grown_before(bench: Bench) -> Grown:
+    """The version before, with a cluster of its own: how fast one joins also depends on the members that are there."""
+    with bench.in_earlier_hands("proxy", "db") as earlier:
+        try:
+            earlier.run("provision", "proxy", "db", "--yes")
+            return grown(earlier)
+        finally:
+            DatabaseShop(earlier.layout, earlier.client, earlier.folder).remove_database()
+
+
+@pytest.fixture(scope="module")
+def database(bench: Bench) -> Iterator[DatabaseShop]:
+    """The platform with a cluster of three behind two proxies."""
+    with with_database(bench.shop, bench.shop.folder) as shop:
+        yield shop
+
+
+def test_a_database_from_three_to_five_under_writers(grown_before: Grown, database: DatabaseShop, tell: Tell) -> None:
+    platform = database.with_ready(db=2)
+    database.run("make-ready", "--yes", platform=platform)
+    before, after = grown_before, grown(database, platform)
+    assert before.clones
+    assert not after.clones
+    ratio = after.seconds / before.seconds
+    tell(
+        f"database 3 → 5 under writers: {after.seconds:.0f} s with two ready, before {before.seconds:.0f} s: "
+        f"{ratio:.2f} ×, aim ≤ {AIM_OF_DATABASE:g}; no order was refused, and they waited for {after.gap_s:.1f} s "
+        f"at most, before {before.gap_s:.1f} s"
+    )
+    assert SHORT or ratio <= AIM_OF_DATABASE
+
+
+def test_a_dead_database(database: DatabaseShop, tell: Tell) -> None:
+    """The version before left it to a person."""
+    platform = database.with_ready(db=1)
+    database.run("make-ready", "--yes", platform=platform)
+    with writing(database.layout) as orders:
+        seconds = replaced_s(database, "db", platform)
+    members = database.tier("db")
+    assert len(members) == 3
+    for vm in members:
+        orders.expect_all_at(vm)
+    tell(f"a dead database is replaced after {seconds:.0f} s; {len(orders.refused)} orders refused")

@@ -1,0 +1,60 @@
+"""Certificates from an authority: Pebble, the test server of Let's Encrypt, visits a real haproxy."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.balancer_lab import BalancerLab
+from tests.support.pebble import ELSEWHERE, account_key, pebble
+from tests.support.ports import free_port
+from thems_jobs.clients.acme import compute_thumbprint, request_certificate
+from thems_jobs.config.certificate_file import read_certificate
+from thems_jobs.core.schema.platform import AcmeConfig
+from thems_jobs.errors import StepFailed, Unreachable, UsageError
+
+pytestmark = [pytest.mark.python313, pytest.mark.timeout(600)]  # without Debian's package, Pebble is compiled first
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AcmeConfig]:
+    """An authority that visits a balancer which knows our account."""
+    folder = tmp_path_factory.mktemp("authority")
+    key_file = account_key(folder)
+    (folder / "certificates").mkdir()  # without one, nobody can visit by HTTPS, but the authority comes by HTTP
+    balancer = BalancerLab(
+        folder, balancer_https_port=free_port(), balancer_certificates=str(folder / "certificates"),
+        balancer_authority_account=compute_thumbprint(AcmeConfig(str(key_file))),
+    )  # fmt: skip
+    balancer.start()
+    with pebble(folder, key_file, "127.0.0.1", balancer.address, balancer.port) as authority:
+        yield authority
+    balancer.stop()
+
+
+def test_a_certificate_for_all_names(authority: AcmeConfig, tmp_path: Path) -> None:
+    names = ("shop.example", "www.shop.example")
+    for _ in range(2):  # the second time, the authority knows us
+        (tmp_path / "shop.pem").write_text(request_certificate(authority, names))
+        certificate = read_certificate(tmp_path / "shop.pem")
+        assert set(certificate.names) == set(names)
+        assert certificate.began_at < certificate.ends_at
+
+
+def test_a_name_that_leads_elsewhere_is_named(authority: AcmeConfig) -> None:
+    with pytest.raises(StepFailed, match=r"elsewhere\.example: .*Each name must lead to this platform") as caught:
+        request_certificate(authority, ["shop.example", ELSEWHERE])
+    assert caught.value.reference == "authority-refused"
+
+
+def test_an_authority_that_is_away_or_has_another_certificate(authority: AcmeConfig) -> None:
+    with pytest.raises(Unreachable, match="no useful answer"):
+        request_certificate(AcmeConfig(authority.key_file, f"https://127.0.0.1:{free_port()}/dir"), ["shop.example"])
+    with pytest.raises(Unreachable, match="certificate verify failed"):
+        request_certificate(AcmeConfig(authority.key_file, authority.url), ["shop.example"])
+
+
+def test_a_file_without_a_key(tmp_path: Path) -> None:
+    (tmp_path / "key").write_text("no key")
+    with pytest.raises(UsageError, match="expected a private key as PEM"):
+        compute_thumbprint(AcmeConfig(str(tmp_path / "key")))

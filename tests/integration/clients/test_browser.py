@@ -1,0 +1,106 @@
+"""A real browser looks at a small shop on this machine, which believes that it has the address that visitors know."""
+
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import cycle
+from urllib.parse import parse_qs
+
+import pytest
+
+from thems_jobs.clients import browser
+
+SITE = "https://shop.example.com"
+PAGES = {
+    "/": """<h1>New in</h1><img src="/wp-content/uploads/hat.png"><script src="https://elsewhere.example/ad.js"></script>
+            <form method="post"><button class="add_to_cart_button" name="add" value="hat">Add</button></form>""",
+    "/cart/": """<h1>Your cart</h1><form method="post" class="thems-order">
+                 <input name="name" autocomplete="billing name"><input name="email" type="email" autocomplete="email">
+                 <button name="thems" value="order">Order</button></form>""",
+    "/red/": "<body style='background: red'>",
+    "/broken/": "<script>nobodyWroteThis()</script><img src='/gone.png'>",
+    "/old/": "", "/shy/": "",
+    "/sale/": """<style>div { height: 300px }</style><div style="background: {colour}"></div>Hats""",
+}  # fmt: skip
+
+
+class Shop(BaseHTTPRequestHandler):
+    """Sells hats to whoever comes as through a balancer."""
+
+    sells, was_asked = True, False
+    colours = cycle(["red", "lime", "blue", "black"])
+
+    def do_GET(self) -> None:
+        path = self.path.partition("?")[0]
+        assert (self.headers["Host"], self.headers["X-Forwarded-Proto"]) == ("shop.example.com", "https")
+        if path == "/old/":
+            return self.lead_to("/cart/")
+        if path == "/cut/" or (path == "/shy/" and not Shop.was_asked):
+            Shop.was_asked = path == "/shy/"
+            return self.connection.close()
+        self.send_response(200 if path in PAGES else 404)
+        self.send_header("Content-Type", "text/html")
+        self.end_headers()
+        self.wfile.write(PAGES.get(path, "").replace("{colour}", next(self.colours)).encode())
+        return None
+
+    def do_POST(self) -> None:
+        form = parse_qs(self.rfile.read(int(self.headers["Content-Length"])).decode())
+        if "add" in form:
+            return self.lead_to("/cart/", "cart=hat; path=/; secure")
+        whole = (
+            "cart=hat" in self.headers.get("Cookie", "") and form["name"] == ["Ada Trial"] and "@" in form["email"][0]
+        )
+        return self.lead_to("/cart/?order=7" if whole and self.sells else "/cart/?sorry=busy")
+
+    def lead_to(self, path: str, cookie: str = "a=b") -> None:
+        self.send_response(303)
+        self.send_header("Location", f"{SITE}{path}")
+        self.send_header("Set-Cookie", cookie)
+        self.end_headers()
+
+    def log_message(self, *_: object) -> None:
+        """Keep the test's output readable."""
+
+
+@pytest.fixture(scope="module")
+def visitor() -> Iterator[browser.BrowserSession]:
+    with ThreadingHTTPServer(("127.0.0.1", 0), Shop) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        here = f"http://127.0.0.1:{server.server_address[1]}"
+        with browser.open_browser(SITE, here, here) as visitor:
+            yield visitor
+        server.shutdown()
+
+
+def test_what_cannot_be_loaded_or_stops_is_a_fault_but_not_what_others_serve(visitor: browser.BrowserSession) -> None:
+    assert visitor.capture("/").faults == {"/wp-content/uploads/hat.png answers 404"}
+    faults = sorted(visitor.capture("/broken/").faults)
+    assert faults == ["/broken/: nobodyWroteThis is not defined", "/gone.png answers 404"]
+    cut = visitor.capture("/cut/")
+    assert "/cut/ does not answer" in cut.faults
+    assert visitor.compute_diff_ratio(cut, cut) == 0
+    assert not visitor.capture("/shy/").faults, "a connection that was closed as it was used is no fault"
+
+
+def test_a_page_that_leads_on_is_followed(visitor: browser.BrowserSession) -> None:
+    old, cart, red = (visitor.capture(path) for path in ("/old/", "/cart/", "/red/"))
+    assert visitor.compute_diff_ratio(old, cart) == 0
+    assert visitor.compute_diff_ratio(red, cart) > 0.9
+
+
+def test_what_looks_different_each_time_does_not_count(visitor: browser.BrowserSession) -> None:
+    once, twice, later = visitor.capture("/sale/"), visitor.capture("/sale/", twice=True), visitor.capture("/sale/")
+    assert visitor.compute_diff_ratio(once, later) > 0.2
+    assert visitor.compute_diff_ratio(twice, later) == 0
+    assert visitor.compute_diff_ratio(twice, visitor.capture("/red/")) > 0.9, "the rest does"
+
+
+def test_an_order_is_made_or_a_fault_says_how_far_it_went(
+    visitor: browser.BrowserSession, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert not visitor.place_order().faults - {"/wp-content/uploads/hat.png answers 404"}
+    monkeypatch.setattr(Shop, "sells", False)
+    monkeypatch.setattr(browser, "STEP_MS", 3000.0)
+    (fault,) = (fault for fault in visitor.place_order().faults if "order" in fault)
+    assert fault.startswith("no order can be made: at /cart/")

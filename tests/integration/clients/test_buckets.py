@@ -1,0 +1,119 @@
+"""Buckets as the platform file declares them, on a real SeaweedFS, and what each user may and may not do there."""
+
+import io
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+import requests
+from minio import Minio
+from minio.commonconfig import ENABLED
+from minio.error import S3Error
+from minio.versioningconfig import SUSPENDED, VersioningConfig
+
+from tests.support.s3_server import login, s3_server, store_in
+from thems_jobs.clients.releases import Archives
+from thems_jobs.clients.releases.archives import RETAINED, RETAINED_IN_BUCKET
+from thems_jobs.clients.s3 import Buckets, Objects
+from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.errors import Transient
+
+pytestmark = pytest.mark.python313
+
+DECLARED = {
+    "uploads": BucketConfig(public=True, old_versions_days=30), "releases": BucketConfig(), "backups": BucketConfig(locked_days=14),
+}  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with s3_server(tmp_path_factory.mktemp("s3")) as endpoint:
+        Buckets(store_in(tmp_path_factory.mktemp("key")), f"http://{endpoint}").ensure(DECLARED)
+        yield endpoint
+
+
+def put(client: Minio, bucket: str, name: str, text: bytes = b"picture") -> str | None:
+    return client.put_object(bucket, name, io.BytesIO(text), len(text)).version_id
+
+
+def refused(effect: Callable[[], object]) -> bool:
+    with pytest.raises(S3Error) as refusal:
+        effect()
+    return refusal.value.code == "AccessDenied"
+
+
+def test_arranging_again_changes_nothing_and_follows_the_platform_file(endpoint: str, tmp_path: Path) -> None:
+    jobs, own = Buckets(store_in(tmp_path), f"http://{endpoint}"), login(endpoint, "thems")
+    for _ in range(2):
+        jobs.ensure(DECLARED)
+    assert {bucket.name for bucket in own.list_buckets()} >= DECLARED.keys()
+    assert own.get_bucket_versioning("uploads").status == ENABLED
+    jobs.ensure({"drafts": BucketConfig(public=True, old_versions_days=3)})
+    rules = own.get_bucket_lifecycle("drafts")
+    assert rules is not None
+    assert [rule.noncurrent_version_expiration.noncurrent_days for rule in rules.rules] == [3]  # type: ignore[union-attr]
+    jobs.ensure({"drafts": BucketConfig()})
+    assert own.get_bucket_lifecycle("drafts") is None
+    assert own.get_bucket_versioning("drafts").status == SUSPENDED
+    put(own, "drafts", "secret")
+    assert requests.get(f"http://{endpoint}/drafts/secret", timeout=5).status_code == 403
+
+
+def test_visitors_read_uploads_by_name_and_nothing_else(endpoint: str) -> None:
+    put(login(endpoint, "thems"), "releases", "1.zip")
+    put(login(endpoint, "shop"), "uploads", "2026/a.jpg")
+    url = f"http://{endpoint}/uploads"
+    assert requests.get(f"{url}/2026/a.jpg", timeout=5).content == b"picture"
+    assert requests.get(f"http://{endpoint}/releases/1.zip", timeout=5).status_code == 403
+    for method, path in (("GET", "/"), ("GET", "?versions"), ("PUT", "/b.jpg"), ("DELETE", "/2026/a.jpg")):
+        assert requests.request(method, url + path, timeout=5).status_code == 403, (method, path)
+
+
+def test_a_stolen_key_of_the_shop_reaches_no_other_bucket_and_destroys_no_old_version(endpoint: str) -> None:
+    thief = login(endpoint, "shop")
+    first = put(thief, "uploads", "logo.png", b"the shop's")
+    put(thief, "uploads", "logo.png", b"the thief's")
+    thief.remove_object("uploads", "logo.png")
+    for forbidden in (
+        lambda: thief.remove_object("uploads", "logo.png", first),
+        lambda: thief.set_bucket_versioning("uploads", VersioningConfig(SUSPENDED)),
+        lambda: thief.delete_bucket_policy("uploads"),
+        lambda: thief.delete_bucket_lifecycle("uploads"),
+        lambda: list(thief.list_objects("backups")),
+        lambda: thief.get_object("releases", "1.zip"),
+        lambda: put(thief, "releases", "2.zip"),
+        lambda: thief.make_bucket("mine"),
+    ):
+        assert refused(forbidden)
+    assert login(endpoint, "thems").get_object("uploads", "logo.png", version_id=first).data == b"the shop's"
+
+
+def test_not_even_the_jobs_delete_a_backup_before_its_time(endpoint: str) -> None:
+    jobs = login(endpoint, "thems")
+    version = put(jobs, "backups", "night.tar")
+    assert refused(lambda: jobs.remove_object("backups", "night.tar", version))
+    assert jobs.get_object("backups", "night.tar", version_id=version).data == b"picture"
+
+
+def test_a_store_that_refuses_us_is_named(endpoint: str, tmp_path: Path) -> None:
+    with pytest.raises(Transient, match=endpoint):
+        Buckets(store_in(tmp_path, "wrong"), f"http://{endpoint}").ensure(DECLARED)
+
+
+def test_a_hundred_releases_leave_the_newest_and_those_that_the_platform_needs(endpoint: str, tmp_path: Path) -> None:
+    store, own = store_in(tmp_path, shop=BucketConfig()), login(endpoint, "thems")
+    archives = Archives(tmp_path / "releases", Objects(store, "shop", [f"http://{endpoint}"]))
+    made = list[str]()
+    for number in range(RETAINED_IN_BUCKET + 10):
+        made.append(archives.build([("index.php", str(number).encode())]))
+        archives.upload(made[-1], needed=made[:2])
+        if number == 0:
+            put(own, "shop", "notes.txt")
+            put(own, "shop", "by-hand.tar.gz")
+    left = {str(found.object_name) for found in own.list_objects("shop")} - {"notes.txt", "by-hand.tar.gz"}
+    assert len(left) <= RETAINED_IN_BUCKET + 2
+    assert {f"{name}.tar.gz" for name in [*made[:2], *made[-5:]]} <= left
+    assert len(list((tmp_path / "releases").glob("*.tar.gz"))) == RETAINED
+    with archives.open(made[0]) or io.BytesIO() as first:  # somebody goes back to it
+        assert first.read()
+    assert {"notes.txt", "by-hand.tar.gz"} <= {str(found.object_name) for found in own.list_objects("shop")}

@@ -1,0 +1,100 @@
+"""What we rely on at an S3 endpoint, tried at two servers that have nothing in common but the protocol."""
+
+import os
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from minio import Minio
+
+from tests.support.go_programs import built
+from tests.support.ports import free_port
+from tests.support.s3_server import KEY, login, s3_server, store_in
+from tests.support.sample_platforms import make_platform
+from tests.support.sampling import WHOLE
+from tests.support.waiting import eventually
+from thems_jobs.clients.s3.contract import ALL_CHECKS, QUICK_CHECKS, ConformanceCheck, run_checks
+from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.jobs.doctor import check_store
+
+pytestmark = [pytest.mark.timeout(900)]  # the second server is compiled first
+VERSITY = "github.com/versity/versitygw/cmd/versitygw@v1.8.0"  # S3 over a folder; Apache-2.0
+
+
+@contextmanager
+def versity(folder: Path) -> Iterator[str]:
+    """Run the Versity S3 gateway over a folder; give HOST:PORT."""
+    for name in ("objects", "versions"):
+        (folder / name).mkdir()
+    endpoint = f"127.0.0.1:{free_port()}"
+    command = [
+        built(VERSITY),
+        "--port",
+        endpoint,
+        "--quiet",
+        "posix",
+        "--versioning-dir",
+        folder / "versions",
+        folder / "objects",
+    ]
+    keys = {"ROOT_ACCESS_KEY": "thems", "ROOT_SECRET_KEY": KEY}
+    with subprocess.Popen(command, env={**os.environ, **keys}) as server:
+        try:
+            eventually(lambda: login(endpoint, "thems").list_buckets() == [], "it does not start", 20)
+            yield endpoint
+        finally:
+            server.kill()
+
+
+def lacks(found: dict[ConformanceCheck, str]) -> dict[str, str]:
+    return {promise.name: seen for promise, seen in found.items() if seen}
+
+
+def buckets(client: Minio) -> list[str]:
+    return [bucket.name for bucket in client.list_buckets()]
+
+
+BROUGHT_BACK = "what is replaced or deleted can be brought back"  # Versity's list of versions is not as S3 writes it
+
+
+# To compile the second one takes minutes of a processor, so only the rehearsals have it.
+SERVERS = [(s3_server, set()), (versity, {"old versions are removed by a rule", BROUGHT_BACK})]
+
+
+@pytest.mark.parametrize(("server", "lacking"), SERVERS if WHOLE else SERVERS[:1])
+def test_a_server_is_told_what_it_lacks(
+    server: Callable[[Path], AbstractContextManager[str]], lacking: set[str], tmp_path: Path
+) -> None:
+    with server(tmp_path) as endpoint:
+        found = run_checks(store_in(tmp_path), f"http://{endpoint}")
+        assert set(found) == set(ALL_CHECKS)
+        assert set(lacks(found)) == lacking, lacks(found)
+        jobs = login(endpoint, "thems")
+        assert BROUGHT_BACK in lacking or buckets(jobs) == [], "something was left behind"
+        jobs.make_bucket("uploads")
+        assert lacks(run_checks(store_in(tmp_path), f"http://{endpoint}", "uploads")) == {}
+        assert [*jobs.list_objects("uploads", recursive=True, include_version=True)] == []
+        wrong = run_checks(store_in(tmp_path, "wrong"), f"http://{endpoint}", "uploads")
+        assert len(lacks(wrong)) >= len(QUICK_CHECKS) - 1, wrong
+
+
+def test_doctor_says_how_the_store_is(tmp_path: Path) -> None:
+    def checks(endpoint: str, key: str = KEY) -> list[tuple[bool, bool, str]]:
+        store = replace(
+            store_in(tmp_path, key, uploads=BucketConfig(), backups=BucketConfig(locked_days=3)), endpoint=endpoint
+        )
+        return [(c.ok, c.needed, c.measured) for c in check_store(replace(make_platform(), store=store))]
+
+    with s3_server(tmp_path) as server:
+        endpoint = f"http://{server}"
+        assert checks(endpoint) == [(False, False, f"{endpoint} has no bucket 'uploads'")]
+        login(server, "thems").make_bucket("uploads")
+        assert checks(endpoint) == [(True, True, f"{endpoint} does what we rely on")]
+        ((ok, needed, measured),) = checks(endpoint, key="wrong")
+        assert (ok, needed) == (False, True)
+        assert "uploads" in measured
+    ((ok, needed, measured),) = checks(endpoint)
+    assert (ok, needed, measured) == (False, True, f"the object store: nothing answers at {endpoint}.")

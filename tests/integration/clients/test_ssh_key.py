@@ -1,0 +1,67 @@
+"""The operators' key as Jenkins binds it: a private key in a file, and nothing beside it."""
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from thems_jobs.clients.ssh import Ssh
+from thems_jobs.errors import Refused, UsageError
+
+
+def test_the_private_key_says_its_public_half(tmp_path: Path) -> None:
+    key = tmp_path / "key"
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "shop", "-f", key], check=True)
+    beside = tmp_path / "key.pub"
+    known = beside.read_text().strip()
+    beside.unlink()
+    assert Ssh("thems", key, tmp_path).public_key == known
+
+
+@pytest.mark.parametrize("text", ["", "no key\n"])
+def test_what_is_no_key_is_said(text: str, tmp_path: Path) -> None:
+    key = tmp_path / "key"
+    key.write_text(text)
+    key.chmod(0o600)
+    with pytest.raises(UsageError) as error:
+        _ = Ssh("thems", key, tmp_path).public_key
+    assert error.value.reference == "ssh-key-unreadable"
+    assert str(key) in str(error.value)
+
+
+# Instead of a connection: only this machine knows the key, and each attempt is noted.
+PICKY = """#!/bin/sh
+echo "$*" >> "$HERE/tried"
+case "$*" in *thems@192.0.2.4*) exit 0;; *192.0.2.9*) exec sh -c 'echo no route to host >&2; exit 255';; esac
+echo "thems@192.0.2.1: Permission denied (publickey)." >&2; exit 255
+"""
+
+
+@pytest.fixture
+def picky(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ssh:
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin" / "ssh").write_text(PICKY)
+    (tmp_path / "bin" / "ssh").chmod(0o755)
+    (tmp_path / "key").write_text("a key")
+    monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
+    monkeypatch.setenv("HERE", str(tmp_path))
+    ssh = Ssh("thems", tmp_path / "key", tmp_path, tmp_path / "old")
+    ssh.trust_host_keys({f"192.0.2.{number}": "ssh-ed25519 AAAA" for number in range(1, 10)})
+    return ssh
+
+
+def test_a_wrong_key_is_not_tried_until_sshd_locks_us_out(picky: Ssh, tmp_path: Path) -> None:
+    with pytest.raises(Refused) as error:
+        picky.log_in([f"192.0.2.{number}" for number in (1, 2, 3, 5, 6, 7, 8)])
+    assert error.value.reference == "ssh-key-refused"
+    tried = [line for line in (tmp_path / "tried").read_text().splitlines() if "-O exit" not in line]
+    assert len(tried) == 3
+    new, old = (tried[0].index(f'IdentityFile="{tmp_path / name}"') for name in ("key", "old"))
+    assert new < old, "the old key is offered first"
+
+
+def test_one_machine_that_refuses_us_or_is_silent_is_no_wrong_key(picky: Ssh) -> None:
+    assert picky.log_in(["192.0.2.1", "192.0.2.4"]) == "192.0.2.4"
+    assert picky.log_in(["192.0.2.9"]) == ""
+    assert picky.log_in([]) == ""

@@ -1,0 +1,50 @@
+"""What `doctor` says of a Telegram bot and its chat; nobody in the chat notices."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.support.fake_telegram import CHAT, TOKEN, Telegram
+from thems_jobs.clients.telegram import check
+from thems_jobs.errors import Unreachable
+
+pytestmark = pytest.mark.python313
+
+
+@pytest.fixture
+def telegram() -> Iterator[Telegram]:
+    telegram = Telegram()
+    yield telegram
+    telegram.close()
+
+
+def test_a_bot_that_may_write_is_named(telegram: Telegram) -> None:
+    assert check(telegram.url, CHAT, TOKEN) == "@watch_bot writes to On call"
+    telegram.grow()
+    assert "The chat's id is -1001234567890 now" in check(telegram.url, CHAT, TOKEN)
+    assert telegram.messages == []
+
+
+@pytest.mark.parametrize(
+    ("token", "chat", "status", "said"),
+    [
+        ("123456:AAF-wrong", CHAT, "administrator", "it does not know the bot's token"),
+        ("AAF-wrong", CHAT, "administrator", "it has no bot with such a token"),
+        (TOKEN, -7, "administrator", "does not let the bot write to chat -7"),
+        (TOKEN, CHAT, "kicked", "bot was kicked from the group chat"),
+    ],
+)
+def test_what_is_wrong_is_a_sentence_without_secrets(
+    telegram: Telegram, token: str, chat: int, status: str, said: str
+) -> None:
+    telegram.status = status
+    with pytest.raises(Unreachable) as caught:
+        check(telegram.url, chat, token)
+    assert said in caught.value.detail
+    assert token not in str(caught.value)
+
+
+def test_a_telegram_that_is_away_is_said_too(telegram: Telegram) -> None:
+    telegram.away = 502
+    with pytest.raises(Unreachable, match="answers 502"):
+        check(telegram.url, CHAT, TOKEN)

@@ -1,0 +1,153 @@
+"""Passwords of a real MariaDB, changed as the jobs do it; instead of a connection, commands are run here."""
+
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+import pymysql
+import pytest
+import trustme
+
+from tests.support.mariadb_install import INSTALL_OPTIONS
+from tests.support.waiting import eventually
+from thems_jobs.clients.galera_machines import GaleraMachines
+from thems_jobs.clients.mysql import Databases
+from thems_jobs.clients.ssh import Ssh
+from thems_jobs.core.roles.database.facts import Member, PasswordState
+from thems_jobs.core.schema.platform import Application, DatabaseCluster
+
+SSH = """#!/bin/sh
+case "$*" in *" -W 127.0.0.1:"*) to="${*#* -W }"; exec socat - "TCP:${to%% *}";; esac
+while [ "$1" != -- ]; do shift; done; exec sh -c "$(echo "$2" | sed "s#/etc/mysql/thems#$HERE#g")"
+"""
+MARIADB = """#!/bin/sh
+exec /usr/bin/mariadb --no-defaults --user=root --socket="$HERE/socket" "$@"
+"""
+# What the role writes on each member, with passwords that are hard to quote.
+ACCOUNTS = Path(__file__).parents[1] / "golden" / "mariadb" / "accounts.sql"
+OLD = {"thems": "it's a \\secret", "shop": "another"}
+NEW = {"thems": "the jobs' n\\ew one", "shop": "the shop's new one"}
+
+
+class Server:
+    """A database of its own with TLS, whose accounts are those of a cluster."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder, authority = folder, trustme.CA()
+        certificate = authority.issue_cert("127.0.0.1")
+        authority.cert_pem.write_to_path(str(folder / "ca.pem"))
+        certificate.private_key_and_cert_chain_pem.write_to_path(str(folder / "server.pem"))
+        (folder / "accounts.sql").write_text(ACCOUNTS.read_text())
+        (folder / "bin").mkdir()
+        for name, text in {"ssh": SSH, "mariadb": MARIADB, "sudo": '#!/bin/sh\nexec "$@"\n'}.items():
+            (folder / "bin" / name).write_text(text)
+            (folder / "bin" / name).chmod(0o755)
+        (folder / "key").write_text("a key")
+        self.port = 0
+
+    def start(self) -> "subprocess.Popen[bytes]":
+        where = ["--no-defaults", f"--datadir={self.folder / 'data'}", "--user=root"]
+        make = ["mariadb-install-db", *where, *INSTALL_OPTIONS, "--skip-test-db"]
+        subprocess.run(make, check=True, capture_output=True)
+        tls = [f"--ssl-{name}={self.folder / 'server.pem'}" for name in ("cert", "key")]
+        log = (self.folder / "log").open("wb")
+        options = [
+            "--bind-address=127.0.0.1",
+            f"--port={self.port}",
+            f"--ssl-ca={self.folder / 'ca.pem'}",
+            "--skip-name-resolve",
+        ]
+        server = subprocess.Popen(
+            ["mariadbd", *where, *tls, *options, f"--socket={self.folder / 'socket'}"], stderr=log
+        )
+        eventually(lambda: self.ask("SELECT 1") == "1", "the database does not start", 60)
+        subprocess.run([self.folder / "bin" / "mariadb"], stdin=ACCOUNTS.open(), check=True, env=self.environment)
+        return server
+
+    @property
+    def environment(self) -> dict[str, str]:
+        return {**os.environ, "HERE": str(self.folder)}
+
+    def ask(self, statement: str) -> str:
+        command = [self.folder / "bin" / "mariadb", "--batch", "--skip-column-names", "-e", statement]
+        return subprocess.run(command, capture_output=True, text=True, env=self.environment).stdout.strip()
+
+    def lets_in(self, user: str, password: str, ssl: bool = True) -> bool:
+        with suppress(pymysql.OperationalError):
+            options = {"ssl": {"check_hostname": False}} if ssl else {"ssl_disabled": True}
+            pymysql.connect(host="127.0.0.1", port=self.port, user=user, password=password, **options).close()
+            return True
+        return False
+
+
+@pytest.fixture
+def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
+    import socket
+
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    made = Server(tmp_path)
+    made.port = port
+    monkeypatch.setenv("HERE", str(tmp_path))
+    monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
+    running = made.start()
+    try:
+        yield made
+    finally:
+        running.terminate()
+        running.wait(60)
+
+
+def clients(server: Server, passwords: dict[str, str]) -> tuple[Databases, GaleraMachines]:
+    """Return the jobs' clients, with a platform file that names these passwords."""
+    for user, password in passwords.items():
+        (server.folder / f"{user}-password").write_text(f"{password}\n")
+    shop = Application("shop", "shop", "shop-password")
+    settings = DatabaseCluster("db", "proxy", "10.77.0.20", 78, "ca.pem", "ca.key", "thems-password", shop)
+    ssh = Ssh("thems", server.folder / "key", server.folder)
+    ssh.trust_host_keys({"127.0.0.1": "ssh-ed25519 AAAA"})
+    machines = GaleraMachines(ssh)
+    settings = replace(settings, port=server.port, sample_s=0.1)
+    return Databases(settings, server.folder, machines.read_passwords, ssh.open_tunnel), machines
+
+
+def test_a_password_is_changed_while_both_are_accepted(server: Server) -> None:
+    members, machines = clients(server, NEW)
+    member = ("shop-db-1", "127.0.0.1")
+    assert members.check_passwords(*member) == PasswordState(refused=frozenset(NEW))
+    assert isinstance(members.fetch_members(dict([member]))["shop-db-1"], Member), (
+        "without the old password, nothing is seen"
+    )
+
+    for _ in range(2):  # it was killed, and is done again
+        machines.add_passwords(*member, NEW)
+    assert all(server.lets_in(user, each[user]) for user in NEW for each in (OLD, NEW))
+    assert not server.lets_in("thems", NEW["thems"], ssl=False)
+    assert members.check_passwords(*member) == PasswordState(old=frozenset(NEW))
+
+    machines.revoke_old_passwords(*member, members.passwords)
+    assert [server.lets_in(user, OLD[user]) for user in OLD] == [False, False]
+    assert all(server.lets_in(user, NEW[user]) for user in NEW)
+    assert not server.lets_in("thems", NEW["thems"], ssl=False)
+    assert members.check_passwords(*member) == PasswordState()
+
+
+def test_older_data_accepts_what_machines_have_and_what_they_will_get(server: Server) -> None:
+    """After a restore, the accounts have the passwords of back then; a change was under way when the power went."""
+    for user in OLD:
+        server.ask(f"ALTER USER '{user}'@'%' IDENTIFIED BY 'of long ago'")
+    _, machines = clients(server, NEW)
+    machines.add_passwords("shop-db-1", "127.0.0.1", NEW)
+    assert all(server.lets_in(user, each[user]) for user in NEW for each in (OLD, NEW))
+
+
+def test_a_member_with_a_certificate_of_another_authority_is_asked_through_ssh(server: Server) -> None:
+    """As after a change of the authority, or when all certificates have ended: or nobody could bring new ones."""
+    trustme.CA().cert_pem.write_to_path(str(server.folder / "ca.pem"))
+    members, _ = clients(server, OLD)
+    seen = members.fetch_members({"shop-db-1": "127.0.0.1"})["shop-db-1"]
+    assert isinstance(seen, Member), seen
+    assert members.check_passwords("shop-db-1", "127.0.0.1") == PasswordState()

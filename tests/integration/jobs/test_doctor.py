@@ -1,0 +1,310 @@
+"""doctor against the lab's API: with exactly the documented role a machine's whole life works, and no less will do."""
+
+import socket
+import threading
+import time
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+
+from tests.support.lab_api import Lab
+from tests.support.platform_files import without_database
+from tests.support.ports import free_port
+from tests.support.waiting import eventually
+from thems_jobs import resources
+from thems_jobs.clients import ssh
+from thems_jobs.clients.proxmox import Proxmox
+from thems_jobs.config import platform_file
+from thems_jobs.core.facts import TemplateImage
+from thems_jobs.core.machines import privileges as role
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import Refused, StepFailed, ThemsError, Unreachable
+from thems_jobs.jobs.doctor import Check, run_checks
+from thems_jobs.lab import operator_setup
+
+USER = "doctor@pve"
+STRANGER = 150
+MISSING = [(grant, privilege) for grant in role.ROLE for privilege in grant.privileges]
+
+
+@dataclass
+class Site:
+    """A cluster that has what an administrator made for us as the documentation says, and our platform on it."""
+
+    lab: Lab
+    platform: Platform
+    base: Path
+
+    def connect(self) -> Proxmox:
+        return Proxmox(self.platform.proxmox, self.platform.name, self.base, 5)
+
+    def checks(self) -> dict[str, Check]:
+        return {check.name: check for check in run_checks(self.platform, self.base, self.connect())}
+
+    def wrong(self) -> dict[str, Check]:
+        return {name: check for name, check in self.checks().items() if not check.ok}
+
+    def set_role(self, grant: role.Grant, privileges: set[str]) -> None:
+        self.lab.root.access.roles(grant.role).put(privs=",".join(sorted(privileges)))
+
+
+@pytest.fixture
+def site(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+    monkeypatch.setattr(ssh, "PORT", free_port())  # this host may have an sshd of its own, on every address
+    base = tmp_path / "site"
+    base.mkdir()
+    (base / "platform.yaml").write_text(without_database())
+    platform = platform_file.read_platform(base / "platform.yaml", {})
+    (base / "ca.pem").write_bytes((lab.directory / "ca.pem").read_bytes())
+    for name in ("token", "ssh_key", "ssh_key.pub"):
+        (base / name).write_text("a secret")
+        (base / name).chmod(0o600)
+    tiers = {
+        # 127.0.0.0/8 is this host's own: what answers there is known to the tests
+        name: replace(tier, network=replace(tier.network, addresses=f"127.77.{number}.11-127.77.{number}.30"))
+        for number, (name, tier) in enumerate(platform.tiers.items())
+    }
+    proxmox = replace(
+        platform.proxmox,
+        endpoints=(f"https://127.0.0.1:{lab.port}",),
+        token_id=f"{USER}!jobs",
+        nodes=("pve1", "pve2"),
+        record_vmid=8000,
+    )
+    platform = replace(platform, proxmox=proxmox, reach=replace(platform.reach, netns=None), tiers=tiers)
+    admin(lab, platform, base)
+    return Site(lab, platform, base)
+
+
+def admin(lab: Lab, platform: Platform, base: Path) -> None:
+    """Do through the API what the documented commands do."""
+    root = lab.root
+    for grant in role.ROLE:
+        root.access.roles.post(roleid=grant.role, privs=",".join(grant.privileges))
+    root.access.users.post(userid=USER)
+    for path, grant in role.list_granted_paths(platform):
+        root.access.acl.put(path=path, roles=grant.role, users=USER)
+    (base / "token").write_text(root.access.users(USER).token("jobs").post(privsep=0)["value"])
+    record = {"name": f"{platform.name}-record", "pool": platform.proxmox.pool, "memory": 16}
+    assert lab.ended(root.nodes("pve1").qemu.post(vmid=platform.proxmox.record_vmid, **record)) == "OK"
+    root.cluster.ha.resources.post(sid=f"vm:{platform.proxmox.record_vmid}", state="stopped")
+    assert lab.ended(root.nodes("pve2").qemu.post(vmid=STRANGER, name="mailserver", memory=16)) == "OK"
+
+
+def live(site: Site, number: int) -> None:
+    """Lead a template and a machine through their lives. Raise what the first call that fails raises."""
+    proxmox, tier, pool = site.connect(), site.platform.tiers["web"], site.platform.proxmox.pool
+    template, vmid = 200 + 2 * number, 201 + 2 * number
+
+    def end(upid: str) -> None:
+        error = eventually(
+            lambda: task if (task := proxmox.fetch_task(upid)).ended_at else None, f"{upid} ends", 20
+        ).error
+        if error:
+            raise StepFailed(upid, error)
+
+    storage = tier.template.storage
+    hardware: dict[str, str | int] = {
+        "scsi0": f"{storage}:0,import-from={tier.template.image}", "ide2": f"{storage}:cloudinit", "agent": 1,
+        "scsihw": "virtio-scsi-single", "serial0": "socket", "cores": 1, "memory": 256,
+        "net0": f"virtio,bridge={tier.network.bridge}",
+    }  # fmt: skip
+    assert proxmox.list_pools() == {pool}
+    assert proxmox.is_quorate()
+    end(proxmox.create("pve1", template, name="t", pool=pool, description="", options=hardware))
+    end(proxmox.resize("pve1", template, "scsi0", 4))
+    end(proxmox.convert_to_template("pve1", template))
+    image = TemplateImage("t", template, "pve1", 0)
+    end(proxmox.clone(image, vmid=vmid, name="m", pool=pool, description="", target_node="pve2"))
+    config = proxmox.fetch_config("pve2", vmid)
+    assert config
+    options = {"cores": 2, "memory": 512, "ipconfig0": "ip=10.77.1.11/16", "ciuser": "thems", "tags": "thems"}
+    proxmox.configure("pve2", vmid, config.digest, {**options, "net0": hardware["net0"]})
+    end(proxmox.start("pve2", vmid))
+    if not eventually(
+        lambda: proxmox.read_guest_file("pve2", vmid, "/etc/ssh/ssh_host_ed25519_key.pub"), "it boots", 5
+    ):
+        raise AssertionError
+    end(proxmox.shutdown("pve2", vmid, 5))
+    end(proxmox.destroy("pve2", vmid))
+    seen = proxmox.fetch_resources()
+    assert seen.nodes["pve1"].memory_mib
+    assert {storage.name for storage in seen.storages} >= {tier.template.storage}
+    assert proxmox.has_volume("pve1", tier.template.image or "")
+    if not any(vm.vmid == STRANGER for vm in seen.vms):
+        raise Refused("privilege-missing", "foreign VM", "it cannot be seen.")
+
+
+def test_a_site_made_as_documented_lacks_only_its_templates(site: Site) -> None:
+    wrong = site.wrong()
+    assert set(wrong) == {"template shop-balancer", "template shop-web"}
+    assert wrong["template shop-web"].remedy == "thems-jobs template build web"
+    assert site.checks()["image of shop-web"].ok
+
+
+def test_one_command_mends_a_token_that_was_made_with_privilege_separation(site: Site) -> None:
+    """It is the default of `pveum user token add`, and granting more to the user changes nothing."""
+    token, command = site.lab.root.access.users(USER).token("jobs"), f"pveum user token modify {USER} jobs --privsep 0"
+    token.put(privsep=1)
+    before = {name: check for name, check in site.wrong().items() if "privilege" in name or name == "token"}
+    assert set(before) == {"privileges"}
+    assert before["privileges"].remedy.startswith(command)
+    site.lab.root.access.acl.put(path="/", roles=role.AUDIT.role, tokens=f"{USER}!jobs")  # somebody began by hand
+    before = {name: check for name, check in site.wrong().items() if "privilege" in name or name == "token"}
+    assert {name: check.remedy for name, check in before.items()} == {"token": command}
+    token.put(privsep=0)  # what the command does
+    assert not {"privileges", "token"} & site.wrong().keys()
+
+
+def test_a_token_that_ends_soon_is_told_before_it_takes_all_jobs_with_it(site: Site) -> None:
+    token = site.lab.root.access.users(USER).token("jobs")
+    for days, told in ((3, True), (90, False)):
+        token.put(expire=int(time.time()) + days * 86400)
+        assert ("token expiry" in site.wrong()) is told
+    token.put(expire=1)
+    with pytest.raises(Unreachable, match="refuses the token") as refused:
+        site.connect().fetch_resources()
+    assert f"pveum user token modify {USER} jobs --expire 0" in refused.value.remedy
+
+
+def test_a_record_that_ha_does_not_keep_is_told_and_is_no_reason_to_wait(site: Site) -> None:
+    record, ha = site.platform.proxmox.record_vmid, site.lab.root.cluster.ha.resources
+    name = f"record {record} under HA"
+    assert site.checks()[name].ok
+    ha(f"vm:{record}").delete()
+    lacking = site.wrong()[name]
+    assert not lacking.needed
+    assert lacking.remedy.startswith(f"ha-manager add vm:{record} --state stopped")
+    ha.post(sid=f"vm:{record}", state="disabled")  # which HA leaves where it is when its node dies
+    assert site.wrong()[name].remedy.startswith(f"ha-manager set vm:{record} --state stopped")
+
+
+def test_a_network_that_a_node_lacks_is_named_and_a_vnet_has_its_zone(site: Site) -> None:
+    def with_network(**changes: object) -> Site:
+        tiers = {name: replace(t, network=replace(t.network, **changes)) for name, t in site.platform.tiers.items()}  # type: ignore[arg-type]
+        return replace(site, platform=replace(site.platform, tiers=tiers))
+
+    assert with_network(bridge="vmbr7").wrong()["network vmbr7"].measured == "not on pve1, pve2"
+    assert "network.zone" in with_network(bridge="shopnet").wrong()["network shopnet"].remedy
+    vnet = with_network(bridge="shopnet", zone="shops")
+    wrong = vnet.wrong()
+    assert "network shopnet" not in wrong
+    assert "pveum acl modify /sdn/zones/shops/shopnet" in wrong["privileges /sdn/zones/shops/shopnet"].remedy
+    with pytest.raises(Refused, match=r"/sdn/zones/shops/shopnet, SDN\.Use"):
+        live(vnet, 0)
+    site.lab.root.access.acl.put(path="/sdn/zones/shops/shopnet", roles=role.BRIDGES.role, users=USER)
+    live(vnet, 1)
+
+
+def test_what_a_killed_clone_left_is_no_stranger_and_is_named_with_what_removes_it(site: Site) -> None:
+    site.lab.template()
+    site.lab.fault("clone", kind="lost")
+    assert site.lab.clone(1101, "shop-web-2") == "unexpected status"
+    wrong = site.wrong()
+    assert "strangers" not in wrong
+    assert "qm unlock 1101 && qm destroy 1101 --destroy-unreferenced-disks 1" in wrong["lost clones"].remedy
+    assert not wrong["lost clones"].needed
+
+
+def test_tags_that_only_administrators_may_set_are_named(site: Site) -> None:
+    site.lab.fault("tags", free=False)
+    wrong = site.wrong()["tags"]
+    assert "phase-serving" in wrong.measured
+    assert "user-allow-list=" in wrong.remedy
+
+
+def test_with_exactly_the_documented_privileges_a_machine_lives_and_without_any_of_them_it_does_not(site: Site) -> None:
+    live(site, 0)
+    for number, (grant, privilege) in enumerate(MISSING, 1):
+        site.set_role(grant, set(grant.privileges) - {privilege})
+        try:
+            live(site, number)
+        except (ThemsError, AssertionError):
+            continue
+        finally:
+            site.set_role(grant, set(grant.privileges))
+        pytest.fail(f"{privilege} of {grant.role} is documented and not needed")
+
+
+def test_doctor_finds_every_privilege_that_is_left_out(site: Site) -> None:
+    for path, grant in role.list_granted_paths(site.platform):
+        for privilege in grant.privileges:
+            site.set_role(grant, set(grant.privileges) - {privilege})
+            found = site.wrong()[f"privileges {path}"]
+            assert found.measured == f"missing: {privilege}"
+            assert privilege in found.remedy
+        site.set_role(grant, set(grant.privileges))
+    assert not [name for name in site.wrong() if name.startswith("privileges")]
+
+
+def test_what_a_cluster_lacks_is_named_with_what_to_do(site: Site) -> None:
+    record = site.platform.proxmox.record_vmid
+    assert site.lab.ended(site.lab.root.nodes("pve1").qemu(record).delete(purge=1)) == "OK"
+    assert site.lab.ended(site.lab.root.nodes("pve1").qemu.post(vmid=1100, name="mine", memory=16)) == "OK"
+    proxmox = replace(site.platform.proxmox, nodes=("pve1", "pve7"))
+    site = replace(site, platform=replace(site.platform, proxmox=proxmox))
+    eventually(lambda: "1100 (mine" in site.wrong()["strangers"].measured, "the stranger has a name", 5)
+    wrong = site.wrong()
+    assert wrong[f"record {record}"].remedy.endswith(role.format_record_command(site.platform))
+    assert wrong["node pve7"].measured == "unknown; the cluster has pve1, pve2"
+    assert wrong["storage shared"].measured == "not active on pve7"
+
+
+def test_a_machine_that_the_platform_file_has_no_place_for_is_a_stranger(site: Site) -> None:
+    """Its tier has fewer addresses than it had when the machine was made."""
+    machine = {"name": "shop-web-21", "pool": site.platform.proxmox.pool, "memory": 16, "tags": "thems;tier-web"}
+    assert site.lab.ended(site.lab.root.nodes("pve1").qemu.post(vmid=1120, **machine)) == "OK"
+
+    def named() -> bool:
+        found = site.wrong().get("strangers")
+        return found is not None and "1120 (shop-web-21" in found.measured
+
+    eventually(named, "the machine is not found", 15)  # the list of all VMs knows no name of it for ten seconds
+
+
+def test_an_endpoint_that_is_down_is_found_though_another_answers(site: Site) -> None:
+    endpoints = ("https://127.0.0.1:1", *site.platform.proxmox.endpoints)
+    site = replace(site, platform=replace(site.platform, proxmox=replace(site.platform.proxmox, endpoints=endpoints)))
+    assert "refused" in site.wrong()["endpoint https://127.0.0.1:1"].measured
+    assert site.checks()["quorum"].ok
+
+
+def test_a_refused_token_is_a_check_that_fails_and_not_the_end_of_doctor(site: Site) -> None:
+    (site.base / "token").write_text("wrong")
+    wrong = site.wrong()
+    assert set(wrong) == {"token"}
+    assert str(site.base / "token") in wrong["token"].remedy
+    (site.base / "ssh_key").chmod(0o644)
+    assert "readable by others" in site.wrong()["ssh ssh_key"].measured
+
+
+def test_an_address_that_answers_is_found(site: Site) -> None:
+    with socket.create_server(("127.77.1.12", ssh.PORT)) as listening:
+        threading.Thread(target=_greet, args=(listening,), daemon=True).start()
+        assert site.wrong()["addresses"].measured == "SSH answers at 127.77.1.12"
+
+
+def _greet(listening: socket.socket) -> None:
+    connection, _ = listening.accept()
+    with connection:
+        connection.sendall(b"SSH-2.0-somebody\r\n")
+
+
+def test_the_lab_lets_its_platform_in_with_the_documented_roles() -> None:
+    assert {name: set(held) for name, held in operator_setup.ROLES.items()} == {
+        grant.role: set(grant.privileges) for grant in role.ROLE
+    }
+    platform = platform_file.read_platform(resources.find_resource("platforms", "lab.yaml"), {})
+    assert {path: grant.role for path, grant in role.list_granted_paths(platform)} == operator_setup.GRANTS
+
+
+def test_the_documentation_has_every_privilege_with_its_reason_and_every_command() -> None:
+    text = (Path(__file__).parents[3] / "docs" / "proxmox-role.md").read_text()
+    for grant in role.ROLE:
+        for privilege, why in grant.privileges.items():
+            assert f"| `{grant.role}` | {grant.where} | `{privilege}` | {why} |" in text
+    for command in role.build_setup_commands(
+        platform_file.read_platform(resources.find_resource("platforms", "example.yaml"), {})
+    ):
+        assert command in text

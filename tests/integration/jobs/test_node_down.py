@@ -1,0 +1,140 @@
+"""A node dies, with the record, the first templates and half of the machines: an event is scaled for all the same.
+
+One is only half there, and its machines serve. And an administrator reboots one.
+
+Everything is there but the machines. On real ones it is rehearsed by tests/lab/test_node_down.py.
+"""
+
+import json
+import os
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.simulated_platforms import World, running
+from tests.support.waiting import eventually
+
+pytestmark = [
+    pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root"),
+    pytest.mark.timeout(600),
+]
+PROGRAM = Path(__file__).parents[2] / "support" / "fake_world.py"
+FENCE_S = 1  # a real cluster takes two minutes
+
+
+class Running(World):
+    """The platform without machines, and thems-jobs on it."""
+
+    def run(self, *arguments: str, code: int = 0) -> dict[str, Any]:
+        """Run thems-jobs to its end, which must be of this code, and return its report."""
+        return self.ask(*arguments, "--yes", code=code)
+
+    def ask(self, *arguments: str, code: int = 0) -> dict[str, Any]:
+        """Do the same for a command that changes nothing."""
+        process = self.start(*arguments, "--json")
+        output, error = process.communicate()
+        assert process.returncode == code, f"{error[-6000:]} {output[-6000:]}"
+        report: dict[str, Any] = json.loads(output)
+        return report
+
+    def about(self, node: str, code: int) -> dict[str, Any]:
+        """Return what thems-jobs says about a node, with this exit code."""
+        return self.ask("node", node, code=code)
+
+    def follow(self, commands: list[str]) -> None:
+        """Run the commands that it gave."""
+        for command in commands:
+            program, *arguments = shlex.split(command)
+            assert program == "thems-jobs"
+            self.run(*arguments)
+
+    def balancer(self, node: str) -> str:
+        """Return the name of the balancer on a node; which of two it is differs."""
+        (name,) = [name for name in self.machines(node) if re.fullmatch(r"shop-balancer-\d+", name)]
+        return name
+
+    def machines(self, node: str) -> set[str]:
+        """Return the names of the VMs that the cluster's file system has for a node."""
+        files = (self.layout.state / "nodes" / node).glob("*.json")
+        return {json.loads(file.read_text())["values"]["name"] for file in files}
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
+    """A web machine and a balancer on each of two nodes, and a copy of the template. Each test leaves it so; the last
+    loses a node."""
+    with running(Running, PROGRAM, tmp_path_factory.mktemp("shop")) as shop:
+        shop.run("template", "build", "web")
+        assert all("shop-web" in shop.machines(node) for node in ("pve1", "pve2")), "the template has no copy"
+        shop.run("provision")
+        yield shop
+
+
+def test_what_serves_is_counted_whatever_is_said_of_its_node(shop: Running) -> None:
+    """Half of all machines are on pve2. Each state was seen on a real cluster, and in none has a machine stopped."""
+    event = ("scale", "--tier", "web=4", "--event", "show", "--until", "2099-01-01T00:00Z", "--plan")
+    for lost, said in (
+        ("storage", "sends no statistics"), ("api", "does not answer"), ("cluster", "has lost the cluster"),
+    ):  # fmt: skip
+        shop.control("half-node", node="pve2", lost=lost)
+        now = shop.ask("status")
+        assert now["tiers"]["web"]["serving"] == now["tiers"]["balancer"]["serving"] == 2, now
+        assert said in now["nodes"]["pve2"]
+        assert not now["strangers"]
+        about = shop.about("pve1", code=4)
+        assert said in json.dumps(about["missing"])
+        plan = shop.ask(*event, code=4 if lost == "api" else 0)
+        advice = json.dumps([now["refusals"], about, plan])
+        assert "nobody" not in advice
+        assert "remove the machine" not in advice
+        if lost == "api":  # nobody could tell the balancer there about new machines
+            assert f"({shop.balancer('pve2')})" in json.dumps(plan["refusals"])
+            assert "Leave it alone" in advice
+        else:
+            made = [change["node"] for change in plan["plan"]["changes"] if change["kind"] == "make"]
+            assert made == ["pve1", "pve1"], plan["plan"]
+        shop.control("half-node", node="pve2", lost=lost, back=True)
+
+
+def test_a_node_is_rebooted_as_the_command_says(shop: Running) -> None:
+    """Two web machines must always serve, and there is one on each node."""
+    before = shop.about("pve2", code=4)
+    assert [refusal["reference"] for refusal in before["refusals"]] == ["below-minimum"]
+    shop.follow(before["first"])
+    ready = shop.about("pve2", code=0)
+    assert [machine["name"] for machine in ready["machines"]] == [shop.balancer("pve2")]
+    shop.control("node", node="pve2", offline=True)
+    waiting = shop.start("node", "pve2", "--wait", "--json")
+    assert waiting.stderr is not None
+    assert "node pve2: it is offline" in waiting.stderr.readline()
+    shop.control("node", node="pve2", offline=False)
+    output, error = waiting.communicate()
+    assert waiting.returncode == 0, error
+    shop.follow(json.loads(output)["later"])
+    assert [name.rpartition("-")[0] for name in sorted(shop.machines("pve2")) if name[-1].isdigit()] == [
+        "shop-balancer", "shop-web",
+    ]  # fmt: skip
+    assert shop.about("pve2", code=4)["whole"]
+    unknown = shop.start("node", "pve9")
+    assert "found 'pve9', expected one of pve1, pve2" in unknown.communicate()[1]
+    assert unknown.returncode == 2
+
+
+def test_an_event_is_scaled_for_while_a_node_is_down(shop: Running) -> None:
+    lost = shop.machines("pve1")
+    tiers = {name.rpartition("-")[0] for name in lost}
+    assert "shop-record" in lost
+    assert {"shop-web", "shop-balancer"} <= tiers, f"no machine of each tier is there: {sorted(lost)}"
+    shop.control("latencies", fence_s=FENCE_S)
+    shop.control("node", node="pve1", offline=True)
+    eventually(lambda: "shop-record" in shop.machines("pve2"), "HA does not move the record", 20)
+    report = shop.run("scale", "--tier", "web=4", "--event", "show", "--until", "2099-01-01T00:00Z", code=5)
+    made = {change["machine"] for change in report["plan"]["changes"] if change["kind"] == "make"}
+    assert len(made) == 3, report["plan"]["changes"]
+    assert made <= shop.machines("pve2")
+    assert not made & lost, "a machine that comes back with its node would meet its double"
+    assert "is out of reach: node pve1 is offline" in json.dumps(report)

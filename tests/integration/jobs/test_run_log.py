@@ -1,0 +1,100 @@
+"""Runs in the logs of all machines: each leaves a line, and one that halted shows what explains it."""
+
+import json
+import time
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests.support import sample_outcomes
+from tests.support.platform_files import whole_example
+from tests.support.victorialogs_server import LogStore, clients_of, log_store
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.humanize import format_iso
+from thems_jobs.core.logs import LogQuery, build_filter
+from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.plan import Refusal
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.ops.monitoring.logs import fetch_page_latencies, log_outcome
+
+# What a web machine notes when somebody has broken Apache's settings: only systemd calls it an error. The first two
+# lines and the last explain nothing.
+BROKEN = (
+    ("info", "sshd-session", "Accepted publickey for thems"),
+    ("info", "ansible-ansible.legacy.command", "Invoked with _raw_params=systemctl start apache2"),
+    ("info", "apachectl", "AH00526: Syntax error on line 3 of /etc/apache2/conf-enabled/shop.conf:"),
+    ("info", "apachectl", "Invalid command 'ShopDemo', perhaps misspelled"),
+    ("warning", "systemd", "apache2.service: Failed with result 'exit-code'."),
+    ("err", "systemd", "Failed to start apache2.service - The Apache HTTP Server."),
+    ("info", "systemd", "Started thems-ship.service."),
+)
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> Iterator[LogStore]:
+    with log_store(tmp_path) as store:
+        yield store
+
+
+@pytest.fixture
+def platform(tmp_path: Path) -> Platform:
+    (tmp_path / "platform.yaml").write_text(whole_example())
+    return read_platform(tmp_path / "platform.yaml", {})
+
+
+def halted_at(machine: str) -> Outcome:
+    """A run that ended a moment ago."""
+    now = time.time()
+    why = Refusal("converge-failed", machine, "Ansible failed", "success", "")
+    return replace(sample_outcomes.halted(), started_at=now - 60, ended_at=now, refusals=(why,))
+
+
+def test_a_halted_run_shows_what_explains_it_and_can_be_found(
+    store: LogStore, platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clients, at = clients_of(store, platform, tmp_path, monkeypatch), time.time() - 20
+    for machine in ("shop-web-1", "shop-web-2"):
+        lines = [
+            {"_time": format_iso(at + n / 10), "level": level, "app": app, "_msg": f"{text} ({machine})"}
+            for n, (level, app, text) in enumerate(BROKEN)
+        ]
+        store.take(map(json.dumps, lines), machine)
+    outcome = log_outcome(platform, clients, halted_at("shop-web-1"))
+    told = [line.partition(": ")[2] for line in outcome.lines]
+    assert told == [f"{text} (shop-web-1)" for _, _, text in BROKEN[2:-1]]
+    assert log_outcome(platform, clients, halted_at("lease")).lines == (), "it halted at no machine"
+    store.take(())
+    found = store.find(build_filter(LogQuery("halted", ("jobs",), errors=True)))
+    assert len(found) == 2
+    assert {line["command"] for line in found} == {outcome.command}
+
+
+def test_what_happened_is_not_hidden_among_runs_of_timers_that_found_nothing_to_do(
+    store: LogStore, platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """There are hundreds of these a day. Whoever names one finds it."""
+    clients = clients_of(store, platform, tmp_path, monkeypatch)
+    busy = replace(halted_at("lease"), exit=ExitCode.OK, started_by="Started by timer")
+    idle = replace(busy, steps=())
+    for command, outcome in {
+        "thems-jobs zabbix-sync": idle,
+        "thems-jobs scale --expire": busy,
+        "thems-jobs os-upgrade": replace(idle, exit=ExitCode.HALTED),
+        "thems-jobs provision": replace(idle, started_by="anna"),
+    }.items():
+        log_outcome(platform, clients, replace(outcome, command=command))
+    store.take(())
+    told = {line["command"] for line in store.find(build_filter(LogQuery("", ("jobs",)))) if "command" in line}
+    assert told == {"thems-jobs scale --expire", "thems-jobs os-upgrade", "thems-jobs provision"}
+    assert len(store.find(build_filter(LogQuery("zabbix-sync", ("jobs",))))) == 1
+
+
+def test_nobody_needs_the_machine_that_keeps_them(
+    platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A run ends as it did, and a canary is judged without the times of its pages."""
+    clients, outcome = clients_of(LogStore(1, 0), platform, tmp_path, monkeypatch), halted_at("shop-web-1")
+    assert log_outcome(platform, clients, outcome) == outcome
+    assert fetch_page_latencies(platform, clients, ["shop-web-1"], 0.0) == {}

@@ -1,0 +1,252 @@
+"""The store's copy in another place: two real SeaweedFS, and the command as a timer runs it."""
+
+import gzip
+import io
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+import yaml
+from minio import Minio
+
+from tests.support.balancer_lab import log_in_to
+from tests.support.platform_files import whole_example, without_database
+from tests.support.s3_server import KEY, USERS, key_of, login, s3_server, store_in
+from tests.support.sampling import WHOLE
+from thems_jobs.clients.s3 import Buckets
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.core.shop.purge import PurgeResult
+from thems_jobs.jobs.purge import find_versions, purge_at, read
+
+pytestmark = pytest.mark.timeout(300)
+in_rehearsals = pytest.mark.skipif(not WHOLE, reason="takes a minute: the rehearsals play it")
+BUCKETS = {"uploads": BucketConfig(public=True, old_versions_days=9), "backups": BucketConfig(old_versions_days=9)}
+FILM = bytes(range(256)) * (9 << 12)  # 9 MiB
+
+
+@dataclass
+class Places:
+    """The store at home and its copy, whose key is that of the user `shop`: it cannot remove old versions."""
+
+    home: Minio
+    away: Minio
+    platform: Path
+
+    def run(self, *options: str, exit_code: int = 0) -> str:
+        """Run the command; return what it says."""
+        done = subprocess.run(self.command(*options), capture_output=True, text=True, check=False, timeout=200)
+        assert done.returncode == exit_code, done.stdout + done.stderr
+        return done.stdout
+
+    def command(self, *options: str) -> list[str]:
+        program = Path(sys.executable).with_name("thems-jobs")
+        return [str(program), "store-copy", "--platform", str(self.platform), *options]
+
+
+def put(
+    s3: Minio, bucket: str, name: str, content: bytes = b"a picture", kind: str = "image/jpeg", **more: str
+) -> None:
+    s3.put_object(bucket, name, io.BytesIO(content), len(content), kind, metadata=dict(more))
+
+
+def names(s3: Minio, bucket: str, prefix: str = "") -> set[str]:
+    found = {str(one.object_name) for one in s3.list_objects(bucket, prefix, recursive=True)}
+    return {name for name in found if not name.startswith("thems-copy/")}
+
+
+def content(s3: Minio, bucket: str, name: str, version: str | None = None) -> bytes:
+    answer = s3.get_object(bucket, name, version_id=version)
+    answer.decode_content = False
+    try:
+        return answer.read()
+    finally:
+        answer.close()
+
+
+@pytest.fixture(scope="module")
+def places(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Places]:
+    USERS["shop"].append("backups")
+    here, there = tmp_path_factory.mktemp("home"), tmp_path_factory.mktemp("away")
+    with s3_server(here) as home, s3_server(there) as away:
+        for folder, endpoint in ((here, home), (there, away)):
+            Buckets(store_in(folder), f"http://{endpoint}").ensure(BUCKETS)
+        (here / "copy-key").write_text(key_of("shop"))
+        yield Places(login(home, "thems"), login(away, "thems"), platform_with(here, home, away))
+    USERS["shop"].remove("backups")
+
+
+def platform_with(folder: Path, home: str, away: str) -> Path:
+    """Write a platform file with a store at home and its copy, and the secrets that it names."""
+    document = yaml.safe_load(without_database())
+    document.pop("reach", None)
+    document["proxmox"].pop("ca_file", None)
+    document["store"] = {
+        "key_file": "store-key", "endpoint": f"http://{home}",
+        "buckets": {"uploads": {"public": True, "old_versions_days": 9}, "backups": {"old_versions_days": 9}},
+        "copy": {"endpoint": f"http://{away}", "user": "shop", "key_file": "copy-key"},
+    }  # fmt: skip
+    for name in re.findall(r"_file: (\S+)", yaml.safe_dump(document)):
+        if not (folder / name).exists():
+            (folder / name).write_text(KEY)
+        (folder / name).chmod(0o600)
+    (folder / "platform.yaml").write_text(yaml.safe_dump(document))
+    return folder / "platform.yaml"
+
+
+def test_the_copy_follows_the_store_and_says_that_it_is_whole(places: Places) -> None:
+    month = time.strftime("%Y/%m", time.gmtime())
+    old = {f"2019/0{number % 9 + 1}/hat {number} é.jpg" for number in range(40)}
+    for name in old:
+        put(places.home, "uploads", name, name.encode())
+    put(places.home, "uploads", f"{month}/film.mp4", FILM, "video/mp4", **{"Cache-Control": "max-age=9"})
+    put(places.home, "uploads", f"{month}/page.css", gzip.compress(b"a {}"), "text/css", **{"Content-Encoding": "gzip"})
+    put(places.home, "backups", "shop-db-1-20261201T010000Z", b"sealed", "application/octet-stream", Member="shop-db-1")
+    assert "The copy is whole: 43 of 43; 43 copied now." in places.run()
+    assert "The copy is whole: 43 of 43.\n" in places.run(), "something was copied again"
+    assert names(places.away, "uploads") == names(places.home, "uploads")
+    film = places.away.stat_object("uploads", f"{month}/film.mp4")
+    assert (film.content_type, (film.metadata or {})["cache-control"]) == ("video/mp4", "max-age=9")
+    assert content(places.away, "uploads", f"{month}/film.mp4") == FILM
+    assert gzip.decompress(content(places.away, "uploads", f"{month}/page.css")) == b"a {}"
+    backup = places.away.stat_object("backups", "shop-db-1-20261201T010000Z").metadata or {}
+    assert {key.lower(): value for key, value in backup.items()}["x-amz-meta-member"] == "shop-db-1"
+
+    put(places.home, "uploads", f"{month}/page.css", b"b {}", "text/css")
+    replaced = min(old)
+    put(places.home, "uploads", replaced, replaced.encode()[::-1])
+    places.home.remove_object("uploads", f"{month}/film.mp4")
+    assert "has what is new: 42 of 42; 2 copied now; 1 deleted there." in places.run("--lately")
+    assert content(places.away, "uploads", replaced) == replaced.encode()[::-1]
+    kept = places.away.list_objects("uploads", f"{month}/film", include_version=True)
+    (version,) = [one.version_id for one in kept if not one.is_delete_marker]
+    assert content(places.away, "uploads", f"{month}/film.mp4", version) == FILM, "what was deleted is gone for ever"
+
+
+@in_rehearsals
+def test_home_is_away_and_back_and_no_upload_is_lost_in_either_place(places: Places, tmp_path: Path) -> None:
+    """As docs/second-place.md says it: the copy is where both meet."""
+    put(places.home, "uploads", "2026/11/old.jpg")
+    places.run()
+    put(places.home, "uploads", "2026/12/last-minute.jpg")  # home is cut off before this is copied
+    with s3_server(tmp_path) as endpoint:
+        Buckets(store_in(tmp_path), f"http://{endpoint}").ensure(BUCKETS)
+        (tmp_path / "copy-key").write_text(key_of("shop"))
+        copy = yaml.safe_load(places.platform.read_text())["store"]["copy"]["endpoint"]
+        platform = platform_with(tmp_path, endpoint, copy.removeprefix("http://"))
+        second = Places(login(endpoint, "thems"), places.away, platform)
+        second.run("--back")
+        assert "2026/11/old.jpg" in names(second.home, "uploads")
+        put(second.home, "uploads", "2026/12/from-there.jpg")
+        second.run()
+        places.run("--back")  # home is back, while people still upload in the second place
+        put(second.home, "uploads", "2026/12/from-there-too.jpg")
+        second.run()
+    places.run("--back")
+    assert "The copy is whole" in places.run()
+    uploaded = {"last-minute.jpg", "from-there.jpg", "from-there-too.jpg"}
+    for place in (places.home, places.away):
+        assert names(place, "uploads", "2026/12/") >= {f"2026/12/{name}" for name in uploaded}
+
+
+def test_a_store_that_was_lost_deletes_nothing_in_its_copy_and_is_filled_from_there(places: Places) -> None:
+    places.run(exit_code=places_are_whole(places))
+    before = {name: content(places.away, "uploads", name) for name in names(places.away, "uploads")}
+    for bucket in BUCKETS:
+        for name in names(places.home, bucket):
+            places.home.remove_object(bucket, name)
+    put(places.home, "uploads", "2026/12/new.jpg")  # the shop goes on
+    told = places.run(exit_code=5)
+    assert f"our store no longer has {len(before)} objects" in " ".join(told.split())
+    assert names(places.away, "uploads") == {*before, "2026/12/new.jpg"}
+    assert names(places.away, "backups")
+
+    put(places.away, "uploads", "2026/12/from-abroad.jpg")
+    told = places.run("--back")
+    assert "Our store has" in told
+    assert {name: content(places.home, "uploads", name) for name in before} == before
+    assert names(places.home, "uploads") == {*before, "2026/12/new.jpg", "2026/12/from-abroad.jpg"}
+    assert "copied" not in places.run(), "what came back is taken for something else"
+
+
+def places_are_whole(places: Places) -> int:
+    """Make sure that there is something to lose, whatever test came before."""
+    for number in range(10):
+        put(places.home, "uploads", f"2020/01/{number}.jpg")
+    put(places.home, "backups", "shop-db-1-20261202T010000Z")
+    put(places.home, "uploads", "2020/02/film.mp4", FILM * 8, "video/mp4")
+    return 0
+
+
+def test_what_must_be_gone_is_gone_in_the_copy_too(places: Places, tmp_path: Path) -> None:
+    for s3 in (places.home, places.away):
+        for name in ("2023/01/hat.jpg", "2023/01/hat-300x200.jpg", "2023/01/hatter.jpg"):
+            put(s3, "uploads", name)
+    (tmp_path / "platform.yaml").write_text(whole_example())
+    store, buckets = read_platform(places.platform, {}).store, {"uploads": BucketConfig(public=True, path="/pictures/")}
+    assert store
+    platform = replace(read_platform(tmp_path / "platform.yaml", {}), store=replace(store, buckets=buckets))
+    found = find_versions(platform, read(platform, ["/pictures/2023/01/hat.jpg"]))
+    assert purge_at(platform, log_in_to([], tmp_path), {}, found) == [PurgeResult("the copy", "", False)]
+    for s3 in (places.home, places.away):
+        assert names(s3, "uploads", "2023/01/") == {"2023/01/hatter.jpg"}
+
+
+def test_killed_anywhere_the_next_run_finishes(places: Places) -> None:
+    for number in range(150):
+        put(places.home, "uploads", f"2021/{number % 12 + 1:02}/{number}.jpg", os.urandom(20_000))
+    for after_s in (1.5, 2.5, 4):
+        with subprocess.Popen(places.command(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as run:
+            time.sleep(after_s)
+            run.send_signal(signal.SIGKILL)
+    assert "whole" in places.run()
+    for name in names(places.home, "uploads", "2021/"):
+        assert content(places.away, "uploads", name) == content(places.home, "uploads", name)
+
+
+def test_a_key_that_could_destroy_the_copy_is_told(places: Places) -> None:
+    document = yaml.safe_load(places.platform.read_text())
+    document["store"]["copy"] |= {"user": "thems", "key_file": "store-key"}
+    other = places.platform.with_name("unguarded.yaml")
+    other.write_text(yaml.safe_dump(document))
+    told = Places(places.home, places.away, other).run("--json", exit_code=5)
+    assert "may remove old versions in bucket uploads" in json.dumps(json.loads(told)["warnings"])
+
+
+def test_the_copy_s_machine_is_away(places: Places) -> None:
+    document = yaml.safe_load(places.platform.read_text())
+    document["store"]["copy"]["endpoint"] = "http://127.0.0.1:9"
+    other = places.platform.with_name("away.yaml")
+    other.write_text(yaml.safe_dump(document))
+    Places(places.home, places.away, other).run(exit_code=4)
+
+
+@in_rehearsals
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for a disk of its own")
+def test_while_the_copy_s_disk_is_full_it_says_what_is_missing_and_goes_on_when_there_is_room(
+    places: Places, tmp_path: Path
+) -> None:
+    for number in range(4):
+        put(places.home, "uploads", f"2020/01/{number}.mp4", os.urandom(12 << 20))
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=40m", "copy", tmp_path], check=True)
+    try:
+        with s3_server(tmp_path) as full:
+            Buckets(store_in(tmp_path), f"http://{full}").ensure(BUCKETS)
+            document = yaml.safe_load(places.platform.read_text())
+            document["store"]["copy"]["endpoint"] = f"http://{full}"
+            other = places.platform.with_name("full.yaml")
+            other.write_text(yaml.safe_dump(document))
+            copy = Places(places.home, login(full, "thems"), other)
+            assert "The copy is not whole" in copy.run(exit_code=6)
+            subprocess.run(["mount", "-o", "remount,size=400m", tmp_path], check=True)
+            assert "The copy is whole" in copy.run()
+    finally:
+        subprocess.run(["umount", "--lazy", tmp_path], check=True)

@@ -1,0 +1,50 @@
+"""The lab where no machines can be made: the same commands, with nothing behind the API but notes."""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.lab_suggestions import copy_all
+
+pytestmark = pytest.mark.timeout(600)
+
+# What a container without privileges has: whoever runs this, it may neither mount nor make namespaces.
+POWERLESS = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
+SCALE = ["scale", "--tier", "web=4", "--event", "show", "--until", "3 hours", "--yes"]
+
+
+def run(folder: Path, *arguments: str) -> str:
+    """Run thems-jobs on the lab in this folder; return what it printed."""
+    command = [*POWERLESS, sys.executable, "-c", "from thems_jobs.cli import main; main()", *arguments]
+    environment = {**os.environ, "THEMS_LAB_DIR": str(folder), "THEMS_PLATFORM": str(folder / "platform.yaml")}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=120)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Path]:
+    folder = tmp_path / "lab"
+    run(folder, "lab", "up", "--pretended")
+    yield folder
+    run(folder, "lab", "down")
+    assert not folder.exists()
+
+
+def test_an_event_is_planned_carried_out_and_reported_without_any_machine(lab: Path, tmp_path: Path) -> None:
+    run(lab, "template", "build", "--yes")
+    run(lab, "provision", "--yes")
+    run(lab, *SCALE, "--report-dir", str(tmp_path))
+    report = json.loads((tmp_path / "report.json").read_text())
+    assert report["message"] == "Done: web 2 → 4 serving."
+    assert {row["name"] for row in report["after"] if row["phase"] == "serving"} == {
+        "pretend-balancer-1", "pretend-balancer-2", *(f"pretend-web-{number}" for number in range(1, 5)),
+    }  # fmt: skip
+    assert "These machines are pretended." in (tmp_path / "report.html").read_text()
+    copy_all(run(lab, "lab"), POWERLESS)
+    assert "everything is as declared" in " ".join(run(lab, "status").split())

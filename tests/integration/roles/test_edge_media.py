@@ -1,0 +1,146 @@
+"""Pictures, films and files through an edge: a real nginx, before a real haproxy and a real SeaweedFS."""
+
+import io
+import os
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+import trustme
+from minio import Minio
+
+from tests.support.balancer_lab import BalancerLab, log_in_to
+from tests.support.edge_lab import GIVEN_UP_S, Edge, unplugged
+from tests.support.page_cache_lab import NEW_S, SHOP
+from tests.support.ports import free_port
+from tests.support.s3_server import login, s3_server, store_in
+from tests.support.waiting import eventually
+from thems_jobs.clients.s3 import Buckets
+from thems_jobs.core.schema.platform import BucketConfig
+
+PATH = "/wp-content/uploads/"
+pytestmark = pytest.mark.timeout(180)
+
+
+@dataclass
+class Pictures:
+    """The store, the balancer before it, and the edge before that."""
+
+    store: Minio
+    balancer: BalancerLab
+    edge: Edge
+
+    def put(self, name: str, content: bytes, kind: str = "image/jpeg") -> None:
+        self.store.put_object("uploads", name, io.BytesIO(content), len(content), kind)
+
+
+@pytest.fixture(scope="module")
+def pictures(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pictures]:
+    folder, authority = tmp_path_factory.mktemp("edge"), trustme.CA()
+    for name in ("store", "balancer", "certificates"):
+        (folder / name).mkdir()
+    authority.issue_cert(SHOP).private_key_and_cert_chain_pem.write_to_path(folder / "certificates" / "shop.pem")
+    with s3_server(folder / "store") as endpoint:
+        Buckets(store_in(folder), f"http://{endpoint}").ensure({"uploads": BucketConfig(public=True, path=PATH)})
+        balancer = BalancerLab(
+            folder / "balancer", balancer_https_port=(port := free_port()),
+            balancer_certificates=str(folder / "certificates"), balancer_in_front=["127.0.0.1"],
+            balancer_pictures={PATH: "uploads"}, balancer_pictures_from=[endpoint],
+            balancer_uploads_port=(uploads := free_port()), balancer_uploads_for=["127.0.0.1"],
+        )  # fmt: skip
+        balancer.start()
+        edge = Edge(folder / "us", f"127.0.0.1:{port}", authority, edge_pictures=[PATH])
+        try:
+            yield Pictures(login(f"127.0.0.1:{uploads}", "shop"), balancer, edge)
+        finally:
+            edge.stop()
+            balancer.stop()
+
+
+def test_a_picture_stays_at_the_edge_until_it_is_replaced_or_deleted(pictures: Pictures) -> None:
+    edge, hat = pictures.edge, f"{PATH}2026/12/a%20hat.jpg"
+    pictures.put("2026/12/a hat.jpg", b"red")
+    answer, content = edge.ask(hat, Cookie="thems_cart=1")
+    assert (answer.status, content, answer.headers["Cache-Control"]) == (200, "red", "public, max-age=604800")
+    assert answer.headers["X-Content-Type-Options"] == "nosniff"
+    pictures.put("2026/12/a hat.jpg", b"blue")
+    eventually(lambda: edge.ask(hat)[1] == "blue", "the old picture stays", 5 * NEW_S)
+    same, content = edge.ask(hat, **{"If-None-Match": edge.ask(hat)[0].headers["ETag"]})
+    assert (same.status, content) == (304, "")
+    pictures.store.remove_object("uploads", "2026/12/a hat.jpg")
+    eventually(lambda: edge.ask(hat)[0].status == 404, "a deleted picture stays", 5 * NEW_S)
+    assert edge.ask(hat, "PUT", "x")[0].status == 405
+
+
+def test_nobody_can_put_a_wrong_picture_in_its_place(pictures: Pictures) -> None:
+    """By an address that the edge takes for the same one, and home does not."""
+    edge = pictures.edge
+    pictures.put("2026/12/coat.jpg", b"coat")
+    for odd in ("/wp-content//uploads/2026/12/coat.jpg", "/wp-content/uploads/x/../2026/12/coat.jpg",
+                "/wp-content/uploads/2026/12/coat%2Ejpg", "/wp-content/uploads/2026/12/coat.jpg?x=1"):  # fmt: skip
+        edge.ask(odd)
+        assert edge.ask(f"{PATH}2026/12/coat.jpg")[1] == "coat", odd
+
+
+def test_part_of_a_long_film_comes_without_all_before_it(pictures: Pictures) -> None:
+    edge, film = pictures.edge, os.urandom(5 << 20)
+    pictures.put("2026/12/show.mp4", film, "video/mp4")
+    address = f"{PATH}2026/12/show.mp4"
+    browser = edge.connect()
+    for first, last in ((5_000_000, 5_000_099), (1_048_570, 1_048_585), (0, 9)):
+        browser.request("GET", address, headers={"Host": SHOP, "Range": f"bytes={first}-{last}"})
+        answer = browser.getresponse()
+        assert (answer.status, answer.read()) == (206, film[first : last + 1])
+        assert answer.headers["Content-Range"] == f"bytes {first}-{last}/{len(film)}"
+    kept = [path for path in (edge.folder / "cache" / "films").iterdir() if path.is_file()]
+    assert len(kept) == 3, "it has fetched more than was asked for"
+    browser.request("GET", address, headers={"Host": SHOP})
+    assert browser.getresponse().read() == film
+    browser.close()
+
+
+def test_pictures_go_on_while_home_is_away(pictures: Pictures) -> None:
+    edge, addresses = pictures.edge, [f"{PATH}2026/11/{number}.jpg" for number in range(5)]
+    for address in addresses:
+        pictures.put(address.removeprefix(PATH), address.encode())
+        assert edge.ask(address)[1] == address
+    assert pictures.balancer.process
+    with unplugged(pictures.balancer.process):
+        time.sleep(2 * NEW_S)  # all are old now
+        browser, slowest = edge.connect(), 0.0
+        for address in addresses * 10:
+            began = time.monotonic()
+            browser.request("GET", address, headers={"Host": SHOP, "Cookie": "thems_cart=1"})
+            answer = browser.getresponse()
+            assert (answer.status, answer.read().decode()) == (200, address)
+            slowest = max(slowest, time.monotonic() - began)
+        browser.close()
+        assert slowest < GIVEN_UP_S
+
+
+def test_a_designer_sees_what_she_has_changed(pictures: Pictures) -> None:
+    for color in ("red", "blue"):
+        pictures.put("elementor/css/post-5.css", color.encode(), "text/css")
+        assert pictures.edge.ask(f"{PATH}elementor/css/post-5.css?ver={color}")[1] == color
+
+
+def test_a_picture_that_must_be_gone_is_not_at_the_edge(
+    pictures: Pictures, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    edge, balancer = pictures.edge, pictures.balancer
+    names = ["2026/12/Größe 1.jpg", "2026/12/show-2.mp4", "elementor/old.css"]
+    addresses = [f"{PATH}2026/12/Gr%C3%B6%C3%9Fe%201.jpg", f"{PATH}2026/12/show-2.mp4", f"{PATH}elementor/old.css"]
+    for name, address in zip(names, addresses, strict=True):
+        pictures.put(name, b"x")
+        assert edge.ask(address)[0].status == 200
+        pictures.store.remove_object("uploads", name)
+    balancer.stop()  # nothing can be renewed, so all would be shown for a month
+    time.sleep(2 * NEW_S)
+    assert [edge.ask(address)[0].status for address in addresses] == [200] * 3
+    balancer.start()
+    hosts, objects = {"lb": balancer.address, "us": edge.address}, [f"uploads/{name}" for name in names]
+    told = log_in_to([balancer, edge], tmp_path).purge(hosts, SHOP, objects, addresses)
+    assert told["us"] == {address: [404] for address in addresses}

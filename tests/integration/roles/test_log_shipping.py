@@ -1,0 +1,302 @@
+"""Lines on their way from where they are written to whoever looks for them, through all programs that take part."""
+
+import http.client
+import json
+import os
+import shutil
+import signal
+import ssl
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.balancer_lab import WebMachine
+from tests.support.log_machines import KEEPER, LogMachines
+from tests.support.platform_files import whole_example
+from tests.support.waiting import eventually
+from thems_jobs.clock import SystemClock
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.facts import LOGS_SHIPPED, Facts, Machine, Phase, Stamp
+from thems_jobs.core.job import RefreshScope
+from thems_jobs.core.logs import Line, LogQuery, build_filter, deduplicate, format_entry
+from thems_jobs.core.plan import Action, Step
+from thems_jobs.core.record import Record
+from thems_jobs.core.roles.monitor import LogServerFacts
+from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.monitoring.logs import fetch_log_queue
+from thems_jobs.ops.roles.monitor import check_log_loss, flush_logs, observe_role
+
+pytestmark = [
+    pytest.mark.skipif(not shutil.which("rsyslogd"), reason="rsyslog is not installed"),
+    pytest.mark.timeout(600),  # VictoriaLogs is compiled first
+]
+ARRIVE_S = 40  # a few seconds, on a computer that has nothing else to do
+
+SLOW = """\
+# User@Host: shop[shop] @  [10.77.1.11]
+# Thread_id: 12  Schema: shop  QC_hit: No
+# Query_time: 3.000123  Lock_time: 0.000100  Rows_sent: 1  Rows_examined: 1000
+SET timestamp=1766527200;
+SELECT *
+ FROM wp_users WHERE user_email = 'SECRET';"""
+APACHE = "[Wed Dec 23 22:00:0{}.123456 2026] [proxy_fcgi:{}] "
+
+# How secrets come into log lines. The words after them are still there.
+TOLD = (
+    "GET /wp-json/wc/v3/orders?consumer_key=ck_SECRET&consumer_secret=cs_SECRET kept1",
+    "/?wc-api=WC_Gateway_Payu&token=SECRET kept2",
+    "/?download_file=7&order=wc_order_SECRET&email=anna%40SECRET.example&key=SECRET kept3",
+    "/wp-admin/admin-ajax.php?action=generate_wpo_wcpdf&order_ids=7&order_key=wc_order_SECRET kept4",
+    "/my-account/%3Faction=rp%26key=SECRET kept5",
+    "/newsletter/unsubscribe/8f14e45fceea167a5a36dedd4beaSECRET kept6",
+    "sent Basic SECRETSECRET== to https://shop:SECRET@api.example.com/v1 kept7",
+    "mail for <anna.SECRET@example.com>, anna+SECRET@example.com and b@SECRET.example.com kept8",
+    "the application password SECR ETab cdef ghij klmn SECR was refused kept9",
+    "Duplicate entry 'SECRET' for key 'user_email' kept10",
+    "array('user_pass' => 'SECRET', \"api_key\": \"SECRET\", 'Secret-Key': SECRET) kept11",
+    "PHPSESSID=SECRET; wordpress_logged_in_0123abcd=anna|SECRET|SECRET; kept12",
+    'kept13 {"Authorization":"Bearer SECRET.SECRET-SECRET"}',
+    "kept14 WordPress database error for query INSERT INTO wp_users (user_login) VALUES ('SECRET')",
+    "kept15 UPDATE wp_users SET user_activation_key = 'SECRET'",
+    "somebody at 203.0.113.231, [2001:db8:1:2:3:4:5ec:e7] or ::ffff:203.0.113.231 guesses passwords kept16",
+    "kept17 " + " ".join(f"key{n}=SECRET" for n in range(40)),
+    "kept18 \x01\x1b[2J" + "\x02" * 70_000 + " SECRET " + "x" * 1_000_000,
+)
+
+
+@pytest.fixture(scope="module")
+def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LogMachines]:
+    patch = pytest.MonkeyPatch()
+    machines = LogMachines(tmp_path_factory.mktemp("logs"))
+    patch.setenv("PATH", str(machines.folder / "bin"), prepend=":")
+    machines.start_store()
+    machines.start_monitor()
+    machines.start_sender()
+    yield machines
+    machines.end_all()
+    patch.undo()
+
+
+def found(machines: LogMachines, text: str, count: int = 1) -> list[Line]:
+    """Return the lines with these words, once there are so many."""
+    logs = machines.logs()
+
+    def look() -> list[Line]:
+        lines = deduplicate(logs.find(build_filter(LogQuery(text)), count + 1000))
+        assert len(lines) >= count, lines[-3:]
+        return lines
+
+    return eventually(look, f"{count} lines with {text!r} did not arrive", ARRIVE_S)
+
+
+def test_all_that_people_look_for_arrives_and_no_secret(machines: LogMachines, tmp_path: Path) -> None:
+    shop, balancer = WebMachine("web"), machines.balancer(tmp_path)
+    balancer.start()
+    balancer.put_up({"shop-web-1": (shop.address, 100)})
+    link = http.client.HTTPConnection("127.0.0.1", balancer.port)
+    browser = {"User-Agent": 'Mozilla/5.0 "}, <script>', "Referer": "https://shop.example/pay?key=SECRET"}
+    link.request("GET", "/checkout/order-received/12/?key=wc_order_SECRET", headers=browser)
+    assert link.getresponse().status == 200
+    machines.note("apache2/error.log", APACHE.format(1, "error") + "fatal, at GET /?action=rp&key=SECRET&login=anna")
+    machines.note("apache2/error.log", APACHE.format(2, "notice") + "all is well")
+    machines.note("php-shop-fpm.log", "[23-Dec-2026 22:00:00] WARNING: [pool shop] server reached pm.max_children (4)")
+    machines.note("mysql/slow.log", SLOW, SLOW.replace("wp_users", "wp_options"))
+    machines.journal("mariadbd", "2026-12-23 22:00:00 0 [Note] WSREP: Winning thread, SQL: UPDATE t SET a='SECRET'")
+    machines.journal("mariadbd", "UPDATE t SET a='SECRET'")
+    machines.journal("sshd", "Accepted publickey for thems")
+    words = ("received", "fatal", "well", "max_children", "wp_users", "WSREP")
+    request, fatal, well, busy, slow, winner = told = [found(machines, word)[0] for word in words]
+    assert {line["machine"] for line in told} == {"shop-web-1"}
+    assert (request["path"], request["status"], request["server"]) == (
+        "/checkout/order-received/12/",
+        "200",
+        "shop-web-1",
+    )
+    assert (request["ip"], request["agent"]) == ("127.0.0.0", browser["User-Agent"])
+    assert (fatal["level"], well["level"], busy["app"]) == ("err", "notice", "php")
+    assert "1000 rows examined: SELECT * FROM wp_users" in format_entry(slow, "UTC")
+    assert winner["_msg"].endswith("Winning thread, …")
+    everything = "".join(path.read_text() for path in (machines.folder / "thems").iterdir())
+    assert "Accepted" in everything
+    assert "SECRET" not in everything
+    assert [line["_msg"] for line in machines.logs().find(build_filter(LogQuery(errors=True)))] == [fatal["_msg"]]
+    balancer.stop()
+    shop.close()
+
+
+def test_no_secret_leaves_a_machine_whoever_writes_it_down(machines: LogMachines, tmp_path: Path) -> None:
+    shop, balancer = WebMachine("web"), machines.balancer(tmp_path)
+    balancer.start()
+    balancer.put_up({"shop-web-1": (shop.address, 100)})
+    machines.note("apache2/error.log", *(APACHE.format(1, "error") + line for line in TOLD))
+    for path in (
+        "/pay/%3Fkey=wc_order_SECRET",
+        "/a/8f14e45fceea167a5a36SECRET/",
+        "/b/anna.SECRET%40example.com",
+        "/c;SECRET",
+    ):
+        link = http.client.HTTPConnection("127.0.0.1", balancer.port)
+        told = {"User-Agent": "App/1 ck_SECRETSECRET", "Referer": f"https://shop.example{path}"}
+        link.request("GET", path, headers=told)
+        assert link.getresponse().status == 200
+    for number in range(1, len(TOLD) + 1):
+        assert found(machines, f"kept{number}")
+    eventually(lambda: machines.logs().find('app:request agent:"App/1"'), "requests did not arrive", ARRIVE_S)
+    everything = "".join(path.read_text() for path in (machines.folder / "thems").iterdir())
+    assert "App" in everything
+    for secret in ("SECRET", "SECR ET", "203.0.113.231", "4:5ec"):
+        assert secret not in everything, everything[everything.index(secret) - 300 :][:400]
+    balancer.stop()
+    shop.close()
+
+
+def test_a_machine_may_write_under_its_own_name_and_nothing_else(machines: LogMachines) -> None:
+    def ask(method: str, path: str, *certificate: Path, body: str = "") -> int:
+        context = ssl.create_default_context(cafile=str(machines.folder / "tls" / "ca.pem"))
+        context.check_hostname = False
+        if certificate:
+            context.load_cert_chain(*certificate)
+        link = http.client.HTTPSConnection("127.0.0.1", machines.port, context=context)
+        link.request(
+            method, path, body, {"Content-Type": "application/stream+json", "VL-Extra-Fields": "machine=forged"}
+        )
+        return link.getresponse().status
+
+    own = machines.folder / "tls" / "web.pem", machines.folder / "tls" / "web.pem.key"
+    line = json.dumps({"_time": f"{time.time():.0f}", "_msg": "I am another", "machine": "shop-db-1"})
+    assert ask("POST", "/insert/jsonline?extra_fields=machine=shop-db-2", *own, body=line) == 200
+    assert {each["machine"] for each in found(machines, "another")} == {"shop-web-1"}
+    assert ask("GET", "/select/logsql/query?query=*", *own) == 403
+    assert ask("POST", "/select/logsql/query?query=*", *own) == 403
+    with pytest.raises((ssl.SSLError, ConnectionError, http.client.HTTPException)):
+        ask("GET", "/select/logsql/query?query=*")
+
+
+def test_no_line_is_lost_and_none_counts_twice_while_programs_are_away(machines: LogMachines) -> None:
+    def write() -> None:
+        numbered = [{"_time": str(time.time_ns()), "app": "counted", "_msg": f"burst {n}"} for n in range(1000)]
+        machines.note("thems/lines.json", *map(json.dumps, numbered))
+
+    write()
+    machines.end("victoria-logs")
+    write()
+    machines.end("vlagent", signal.SIGTERM)
+    write()
+    machines.start_sender()
+    machines.start_store()
+    assert len(found(machines, "burst", 3000)) == 3000
+
+
+def test_another_authority_is_known_to_who_sends_without_a_restart(machines: LogMachines) -> None:
+    """Until the machine that keeps the lines shows its new certificate, too, they wait."""
+    machines.make_certificates()
+    machines.end("haproxy")
+    machines.start_monitor()
+    machines.journal("sshd", "signed anew")
+    assert found(machines, "anew")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small disk")
+def test_no_line_is_lost_while_the_disk_is_full(machines: LogMachines) -> None:
+    """To the last byte, which others may do to it."""
+    disk = machines.folder / "store"
+
+    def write(part: str) -> None:
+        numbered = [{"_time": str(time.time_ns()), "app": "counted", "_msg": f"{part} {n}"} for n in range(1000)]
+        machines.note("thems/lines.json", *map(json.dumps, numbered))
+
+    machines.end("victoria-logs")
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64M", "tmpfs", disk], check=True)
+    try:
+        machines.start_store()
+        write("before")
+        assert len(found(machines, "before", 1000)) == 1000
+        with suppress(OSError), (disk / "other").open("wb", buffering=0) as other:
+            while other.write(b"x" * 65536):
+                pass
+        write("meanwhile")
+        time.sleep(5)  # so that it has been refused
+        (disk / "other").unlink()
+        if machines.running["victoria-logs"].poll() is not None:  # then systemd restarts it, and machines hear of that
+            machines.start_store()
+            machines.send_again()
+        assert len(found(machines, "meanwhile", 1000)) == 1000
+        assert len(found(machines, "before", 1000)) == 1000
+    finally:
+        machines.end("victoria-logs")
+        subprocess.run(["umount", disk], check=True)
+        machines.start_store()
+
+
+def test_machines_send_again_what_a_hard_end_may_have_lost(machines: LogMachines) -> None:
+    """They ask for the time of the last one; the first time, there is nothing to compare it with."""
+    asked = machines.program("send-again.sh", {"/var/lib/thems-logs": "work", "/etc/thems-logs": "tls"})
+    asked.write_text(asked.read_text().replace("certificate.pem", "web.pem").replace("key.pem", "web.pem.key"))
+    systemctl = machines.folder / "bin" / "systemctl"
+    systemctl.write_text("#!/bin/sh\necho $*\n")
+    systemctl.chmod(0o755)
+
+    def ask() -> str:
+        done = subprocess.run([asked, f"127.0.0.1:{machines.port}", "logs"], capture_output=True, text=True)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    assert [ask(), ask()] == ["", ""]
+    machines.end("haproxy")
+    machines.start_monitor(ended_hard="1798000000")
+    assert "--signal=KILL thems-ship.service" in ask()
+    assert ask() == ""
+    (machines.folder / "work" / "ended-hard").unlink()
+    os.utime(machines.folder / "tls" / "web.pem", (0, 1799000000))
+    assert ask() == "", "it had no certificate yet when that happened"
+    (machines.folder / "work" / "ended-hard").unlink()
+    os.utime(machines.folder / "tls" / "web.pem", (0, 1797000000))
+    assert "--signal=KILL thems-ship.service" in ask(), "a new machine that has not asked before"
+
+
+def test_a_machine_leaves_when_its_last_lines_have_arrived_or_says_what_is_lost_with_it(
+    machines: LogMachines, tmp_path: Path
+) -> None:
+    (tmp_path / "platform.yaml").write_text(whole_example())
+    platform, logs = read_platform(tmp_path / "platform.yaml", {}), machines.logs()
+    nobody: Any = None
+    clients = Clients(nobody, logs.ssh, nobody, nobody, nobody, nobody, SystemClock(), {})
+    here = {"exists": True, "running": True, "ssh_open": True, "host_key": "known"}
+    keeper = Machine("shop-monitor-1", "monitor", 1, KEEPER, **here)  # type: ignore[arg-type]
+    stamp = Stamp("shop", "shop-web-1", 2, "web", Phase.DRAINING)
+    web = Machine("shop-web-1", "web", 2, "192.0.2.101", stamp=stamp, **here)  # type: ignore[arg-type]
+    facts = Facts(time.time(), Record(), machines={keeper.name: keeper}).updated(LogServerFacts({keeper.name: "ok"}))
+    machines.note("apache2/error.log", APACHE.format(3, "error") + "the very end")
+    burst = [{"_time": str(time.time_ns()), "app": "burst", "_msg": f"{n} {'x' * 60}"} for n in range(30_000)]
+    machines.note("thems/lines.json", *map(json.dumps, burst))
+    words = flush_logs(platform, clients, facts, web)
+    assert len(words) == 3, "by the journal, by files and by haproxy"
+    left = web.updated(last_words=words, signed_off_at=time.time())
+    facts = replace(facts, machines={**facts.machines, web.name: left})
+    asked = RefreshScope(waits=(Step(Action.AWAIT_LINES, web.name),))
+
+    def arrived() -> bool:
+        return observe_role(platform, clients, facts, asked).machines[web.name].run.lines == LOGS_SHIPPED
+
+    eventually(arrived, "its last words did not arrive", ARRIVE_S)
+    machines.end("vlagent", signal.SIGKILL)  # nothing leaves the machine any more; the store shows lines after a second
+    wanted = build_filter(LogQuery("very end", ("shop-web-1",)))
+    eventually(lambda: logs.find(wanted), "a line from before its last words is lost", ARRIVE_S)
+    assert logs.find("app:=burst | stats count() lines") == [{"lines": "30000"}]
+    machines.start_sender()
+    machines.end("victoria-logs")
+    machines.journal("apache", "nobody hears this")
+    eventually(lambda: (queue := fetch_log_queue(clients, web)) and queue.waiting, "nothing waits", ARRIVE_S)
+    assert "log lines that nobody took since" in check_log_loss(platform, clients, facts, web)
+    assert "does not answer" in observe_role(platform, clients, facts, asked).get(LogServerFacts).health[keeper.name]
+    machines.start_store()
+    eventually(
+        lambda: (queue := fetch_log_queue(clients, web)) and not queue.waiting, "something still waits", ARRIVE_S
+    )
+    assert check_log_loss(platform, clients, facts, web) == ""

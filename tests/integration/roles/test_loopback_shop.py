@@ -1,0 +1,286 @@
+"""WordPress behind the balancers and Apache as the roles configure them: what people, programs and plugins rely on."""
+
+import base64
+import json
+import os
+import re
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import trustme
+
+from tests.support.loopback_shop import ADMINISTRATOR, LoopbackShop, loopback_shop
+from tests.support.ports import free_port
+from tests.support.smtp_relay import Relay, mail_relay
+from tests.support.uploads_machines import machine_with_uploads, place, store_of_uploads, way_to
+
+pytestmark = pytest.mark.timeout(600)
+NEEDS_FUSE = pytest.mark.skipif(os.geteuid() != 0 or not Path("/dev/fuse").exists(), reason="needs root and /dev/fuse")
+REQUEST = re.compile(rb"^([A-Z]+) (\S+) HTTP/1\.1\r\n", re.MULTILINE)
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LoopbackShop]:
+    with loopback_shop(tmp_path_factory.mktemp("shop"), balancer_visitors_speak="https") as shop:
+        yield shop
+
+
+@pytest.fixture(scope="module")
+def key(shop: LoopbackShop) -> tuple[str, str]:
+    """An application password of the administrator."""
+    made = "echo WP_Application_Passwords::create_new_application_password(1, ['name' => 'accounting'])[0];"
+    return ADMINISTRATOR["name"], shop.php(made)
+
+
+def test_a_program_with_a_key_brings_a_thousand_customers(shop: LoopbackShop, key: tuple[str, str]) -> None:
+    for number in range(30):  # a login is asked for 20 times
+        customer = {"username": f"ann{number}", "password": "x" * 20, "email": f"ann{number}@example.com"}
+        answer = shop.ask("/wp-json/wp/v2/users", "POST", "192.0.2.1", auth=key, json=customer)
+        assert answer.status_code == 201, answer.text
+    guesses = [shop.ask("/wp-json/wp/v2/users/me", visitor="192.0.2.2", auth=("admin", str(n))) for n in range(25)]
+    assert [guess.status_code for guess in guesses] == [401] * 21 + [429] * 4
+    assert guesses[-1].json()["code"] == "too_often"
+
+
+CALL = """<methodCall><methodName>wp.getPosts</methodName><params><param><value><int>{}</int></value></param>
+<param><value>{}</value></param><param><value>{}</value></param></params></methodCall>"""
+
+
+def test_staff_may_use_the_old_interface_as_much_as_they_like(shop: LoopbackShop, key: tuple[str, str]) -> None:
+    anna = [shop.ask("/xmlrpc.php", "POST", "192.0.2.3", data=CALL.format(number, *key)) for number in range(24)]
+    assert {answer.status_code for answer in anna} == {200}
+    assert "faultCode" not in anna[-1].text
+    assert "X-Known" not in anna[0].headers
+    guesses = [shop.ask("/xmlrpc.php", "POST", "192.0.2.3", data=CALL.format(0, key[0], n)) for n in range(24)]
+    assert guesses[-1].status_code == 429, "also behind the same address"
+
+
+def test_plugins_write_files_without_an_ftp_password(shop: LoopbackShop) -> None:
+    assert shop.php("echo WP_Filesystem() ? 'may' : 'asks';") == "may"
+
+
+def test_buyers_get_their_files_whichever_way_woocommerce_is_set_to(shop: LoopbackShop) -> None:
+    """What they have bought has no address that is open to visitors; a file on another host has one."""
+    ask = "echo apply_filters('woocommerce_file_download_method', 'redirect', 1, 'https://{}');"
+    assert shop.php(ask.format("shop.example/wp-content/uploads/woocommerce_uploads/2026/12/book.pdf")) == "force"
+    assert shop.php(ask.format("files.example/book.pdf")) == "redirect"
+
+
+def test_sessions_of_plugins_are_the_same_on_all_machines(shop: LoopbackShop) -> None:
+    begin = "ini_set('session.save_path', '/nowhere'); session_id('one'); session_start();"
+    shop.php(f"{begin} $_SESSION['points'] = 7;")
+    assert shop.php(f"{begin} echo $_SESSION['points'];") == "7"
+
+
+def test_a_moved_page_leads_to_the_same_address_from_memory(shop: LoopbackShop) -> None:
+    for path in (
+        "/cart",
+        "/cart?gclid=1",
+        "/CART/?utm_source=mail&gad_source=1",
+        "/?p=1",
+        "/nothing-here/",
+        "/wp-admin",
+    ):
+        own = {"Cookie": "wp_woocommerce_session_1=x"}  # goes by the memory
+        first, again, plain = shop.ask(path), shop.ask(path), shop.ask(path, headers=own)
+        for answer in (first, again):
+            assert answer.status_code == plain.status_code, path
+            assert answer.headers.get("Location") == plain.headers.get("Location"), path
+
+
+def test_mails_leave_encrypted_or_wait(shop: LoopbackShop) -> None:
+    port, relay = free_port(), Relay()
+    shop.configure(mail_relay=f"127.0.0.1:{port}")
+    send = """
+        file_put_contents($file = sys_get_temp_dir() . '/invoice-' . getmypid() . '.pdf', 'an invoice');
+        echo wp_mail(['ann@example.com', 'bob@example.com'], '%s', 'Dziękujemy', '', [$file]) ? 'sent' : 'lost';
+        unlink($file);
+    """
+    with mail_relay(port, relay):
+        assert shop.php(send % "Order 1") == "sent"
+        ((_, people, encrypted),) = relay.mails
+        assert encrypted
+        assert people == ["ann@example.com", "bob@example.com"]
+        relay.refuses = {"bob@example.com"}
+        assert shop.php(send % "Order 2") == "sent"
+        assert relay.mails.pop()[1] == ["ann@example.com"]
+    relay.refuses = set()
+    with mail_relay(port, relay, can_encrypt=False):
+        assert shop.php(send % "Order 0") == "sent"
+        assert not relay.mails.pop()[2]
+    assert shop.php(send % "Order 3") == "sent"
+    told = shop.run("mails")
+    assert told["waiting"] == 2
+    assert told["why"]
+
+    due = (
+        "UPDATE wp_options SET option_name = CONCAT('thems_mail_1_', option_id) WHERE option_name LIKE 'thems_mail_1%'"
+    )
+    shop.php(f'$wpdb->query("{due}");')
+    relay.mails = []
+    with mail_relay(port, relay):
+        assert shop.run("events") == {"ours": True}
+    assert {(mail["Subject"], *people) for mail, people, _ in relay.mails} == {
+        ("Order 2", "bob@example.com"), ("Order 3", "ann@example.com", "bob@example.com")
+    }  # fmt: skip
+    assert [part.get_payload(decode=True) for part in relay.mails[0][0].walk()][-1] == b"an invoice"
+    assert shop.run("mails")["waiting"] == 0
+    assert shop.run("payments")["orders"] == 0
+
+
+def test_a_relay_that_knows_the_shop_by_its_password(
+    shop: LoopbackShop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    port, relay, authority = free_port(), Relay(), trustme.CA()
+    authority.cert_pem.write_to_path(str(tmp_path / "ca.pem"))
+    shop.configure(mail_relay=f"localhost:{port}", mail_login={"user": "shop", "password": "secret"})
+    send = "echo wp_mail('ann@example.com', 'Order', 'x') ? 'sent' : 'lost'; delete_transient('thems_mail_trouble');"
+    with mail_relay(port, relay, authority=authority):
+        assert shop.php(send) == "sent"
+        assert relay.mails == [], "the password is for nobody whom no authority knows"
+        monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+        assert shop.php(send) == "sent"
+        assert [encrypted for _, _, encrypted in relay.mails] == [True]
+    shop.configure(mail_relay="", mail_login=None)
+
+
+PICTURE = base64.b64decode(
+    "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg=="
+)
+
+
+PHOTO = """
+foreach (range(1, 4) as $n) add_image_size("size-$n", 100 + 90 * $n, 200, true);
+$photo = imagecreatetruecolor(2600, 1800);
+for ($n = 0; $n < 2000; $n++) {
+    imagefilledellipse($photo, rand(0, 2600), rand(0, 1800), rand(5, 60), rand(5, 60), rand(0, 0xffffff));
+}
+imagejpeg($photo, $file = tempnam('/var/tmp', 'photo'), 92);
+$given = ['name' => 'hat.jpg', 'type' => 'image/jpeg', 'tmp_name' => $file, 'error' => 0, 'size' => filesize($file)];
+$id = media_handle_sideload($given, 0);
+echo json_encode([basename(wp_get_original_image_path($id)), count(wp_get_attachment_metadata($id)['sizes'])]);
+"""
+
+
+@NEEDS_FUSE
+def test_a_photo_with_ten_sizes_is_sent_once_and_never_read_back(shop: LoopbackShop, tmp_path: Path) -> None:
+    asked = list[str]()
+
+    def goes_on(_passed: int, data: bytes, _client: socket.socket) -> bool:
+        asked.extend(f"{method.decode()} {path.decode()}" for method, path in REQUEST.findall(data))
+        return True
+
+    with (
+        store_of_uploads(tmp_path / "s3") as store,
+        way_to(store, goes_on) as way,
+        machine_with_uploads(tmp_path / "web", f"http://{way}") as machine,
+    ):
+        shop.configure(uploads={**place(f"http://{store}"), "folder": str(machine.folder)})
+        shop.php("wp_upload_dir();")  # makes the month's folder
+        asked.clear()
+        original, sizes = json.loads(shop.php(PHOTO))
+    shop.configure(uploads=None)
+    assert sizes >= 10
+    assert len(asked) <= 17, asked
+    assert [one for one in asked if one.startswith("GET") and one.endswith(original)] == []
+
+
+@NEEDS_FUSE
+def test_uploads_of_an_earlier_version_are_taken_over_while_the_shop_serves(
+    shop: LoopbackShop, key: tuple[str, str], tmp_path: Path
+) -> None:
+    """Until `provision` has run, machines have no folder: PHP speaks with the store, under names like uploads://…"""
+
+    def upload(name: str) -> int:
+        headers = {"Content-Type": "image/png", "Content-Disposition": f"attachment; filename={name}"}
+        answer = shop.ask("/wp-json/wp/v2/media", "POST", "192.0.2.4", auth=key, data=PICTURE, headers=headers)
+        assert answer.status_code == 201, answer.text
+        return int(answer.json()["id"])
+
+    with (
+        store_of_uploads(tmp_path / "s3") as store,
+        machine_with_uploads(tmp_path / "web", f"http://{store}") as machine,
+    ):
+        before = place(f"http://{store}")
+        shop.configure(uploads=before)
+        hat = upload("hat.png")
+        written = shop.php(f"echo get_attached_file({hat});")
+        assert written.startswith("uploads://")
+        shop.configure(uploads={**before, "folder": str(machine.folder)})
+        coat = upload("coat.png")
+        names = [written, written.replace("://all/", "://"), f"{machine.folder}/{written.partition('all/')[2]}"]
+        size = "echo is_file('{0}') ? filesize('{0}') : 'missing';"
+        assert [shop.php(size.format(name)) for name in names] == [str(len(PICTURE))] * 3
+        assert shop.php(f"echo get_attached_file({hat});") == names[2]
+        assert machine.php(f"return scandir('{Path(names[2]).parent}');")[2:] == sorted(
+            Path(shop.php(f"echo get_attached_file({number});")).name for number in (hat, coat)
+        )
+        shop.php(f"wp_delete_file('{names[1]}');")
+        assert shop.php(size.format(names[2])) == "missing"
+    shop.configure(uploads=None)
+
+
+def test_better_indexes_are_no_fault_but_missing_columns_are(shop: LoopbackShop) -> None:
+    def change(sql: str) -> None:
+        assert shop.php(f"echo $wpdb->query('{sql}') === false ? $wpdb->last_error : 'done';") == "done"
+
+    change("ALTER TABLE wp_postmeta DROP KEY meta_key, ADD KEY meta_key (meta_key(100), post_id)")
+    change("ALTER TABLE wp_postmeta ADD UNIQUE KEY one (meta_id), DROP PRIMARY KEY, ADD PRIMARY KEY (post_id, meta_id)")
+    change("ALTER TABLE wp_comments DROP KEY comment_author_email")
+    assert "error" not in (told := shop.run("schema")), told
+    change("ALTER TABLE wp_links DROP COLUMN link_notes")
+    assert "wp_links.link_notes" in shop.run("schema")["error"]
+    change("ALTER TABLE wp_links ADD COLUMN link_notes mediumtext NOT NULL")
+
+
+def test_all_tables_are_of_the_kind_that_the_cluster_keeps(shop: LoopbackShop) -> None:
+    engine = "echo $wpdb->get_var(\"SELECT engine FROM information_schema.tables WHERE table_name = '%s'\");"
+    for kind in ("MyISAM ROW_FORMAT=FIXED", "'Aria' TRANSACTIONAL=1 PAGE_CHECKSUM=1 ROW_FORMAT=PAGE"):
+        text = f"/* statistics */\n-- of hats\nCREATE TABLE wp_hats (id INT PRIMARY KEY) ENGINE = {kind}"
+        shop.php(f'$wpdb->query("DROP TABLE IF EXISTS wp_hats"); $wpdb->query("{text}");')
+        assert shop.php(engine % "wp_hats") == "InnoDB", kind
+    shop.php(
+        "mysqli_query($wpdb->dbh, 'CREATE TABLE wp_coats (id INT PRIMARY KEY) ENGINE=MyISAM');"
+    )  # came from another host
+    shop.run("plugins")
+    assert shop.php(engine % "wp_coats") == "InnoDB"
+
+
+def test_a_new_theme_takes_over_menus_and_widgets(shop: LoopbackShop) -> None:
+    """As a switch by hand does, and as the way back does."""
+    before = (shop.release / ".release.json").read_text()
+    for theme in ("red", "blue"):
+        folder = shop.release / "wp-content" / "themes" / theme
+        folder.mkdir()
+        (folder / "style.css").write_text(f"/*\nTheme Name: {theme}\n*/")
+        (folder / "index.php").write_text("<?php")
+        (folder / "functions.php").write_text(
+            "<?php register_nav_menus(['primary' => 'Main']);"
+            f"add_action('widgets_init', fn() => register_sidebar(['id' => '{theme}-side', 'name' => 'Side']));"
+            f"add_action('after_switch_theme', fn() => update_option('is_ready', '{theme}'));"
+        )
+    shop.wear("red")
+    shop.run("plugins")
+    menu = "$menu = wp_create_nav_menu('Menu'); set_theme_mod('nav_menu_locations', ['primary' => $menu]);"
+    shop.php(f"{menu} update_option('sidebars_widgets', ['red-side' => ['search-2'], 'array_version' => 3]);")
+    menu = "echo get_option('is_ready'), ' ', get_nav_menu_locations()['primary'] ? 'menu' : 'pages', ' ', "
+    menu += "json_encode(get_option('sidebars_widgets')[get_stylesheet() . '-side'] ?? []);"
+    for theme in ("blue", "red"):
+        shop.wear(theme)
+        shop.run("plugins")
+        assert shop.php(menu).startswith(f"{theme} menu"), theme
+    (shop.release / ".release.json").write_text(before)
+
+
+def test_staff_are_told_where_plugins_come_from(shop: LoopbackShop) -> None:
+    form = {"log": ADMINISTRATOR["name"], "pwd": ADMINISTRATOR["password"], "testcookie": "1"}
+    answer = shop.ask(
+        "/wp-login.php", "POST", data=form, headers={"Cookie": "wordpress_test_cookie=WP%20Cookie%20check"}
+    )
+    assert answer.status_code == 302
+    page = shop.ask(
+        "/wp-admin/plugins.php", headers={"Cookie": "; ".join(f"{one.name}={one.value}" for one in answer.cookies)}
+    )
+    assert "on its list in git" in page.text

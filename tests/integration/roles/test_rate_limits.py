@@ -1,0 +1,325 @@
+"""Who is turned away by the balancers, and who has to wait in a rush, with a real haproxy."""
+
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from itertools import count
+
+import pytest
+import requests
+from requests.adapters import HTTPAdapter
+
+from tests.support.balancer_lab import ANNAS_COOKIE, ANNAS_KEY, BalancerLab, WebMachine
+from tests.support.waiting import eventually
+
+LIMITS = {"password": 3, "login": 5, "xmlrpc": 0, "checkout": 5, "cart": 5, "search": 5, "page": 12}
+PART = '--x\r\nContent-Disposition: form-data; name="{}"\r\n\r\n1\r\n--x--'
+AT_ONCE = 2  # pages that the web machine builds at once
+BROWSER = {"Accept": "text/html,*/*"}
+# As Java's own client sends it, if nobody tells it what to accept.
+REPORTS = {"Content-Type": "application/json", "Accept": "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2"}
+PAID = "/index.php?rest_route=/thems-payu/v1/notifications/300746"
+pytestmark = pytest.mark.timeout(120)
+
+
+class Visitor(requests.Session):
+    """Somebody with an address that nobody else has, or the given one."""
+
+    numbers = count(1)
+
+    def __init__(self, balancer: BalancerLab, address: str = "") -> None:
+        super().__init__()
+        self.address = address or f"127.0.1.{next(self.numbers)}"
+        self.url = f"http://{balancer.address}:{balancer.port}"
+        self.mount("http://", _From(self.address))
+
+    def ask(self, path: str, data: str | None = None, **headers: str) -> requests.Response:
+        return self.request("GET" if data is None else "POST", self.url + path, data=data, headers=headers, timeout=40)
+
+    def statuses(self, times: int, path: str, data: str | None = None, **headers: str) -> list[int]:
+        return [self.ask(path, data, **headers).status_code for _ in range(times)]
+
+
+class _From(HTTPAdapter):
+    def __init__(self, address: str) -> None:
+        self._address = address
+        super().__init__()
+
+    def init_poolmanager(self, *args: object, **more: object) -> None:
+        super().init_poolmanager(*args, **{**more, "source_address": (self._address, 0)})
+
+
+@pytest.fixture(scope="module")
+def balancer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BalancerLab]:
+    """A balancer with limits, which leaves 127.0.0.9 alone and believes what 127.0.0.8 says of its visitors."""
+    web = WebMachine("web-1")
+    balancer = BalancerLab(
+        tmp_path_factory.mktemp("balancer"), f"check inter 1s fall 3 rise 2 maxconn {AT_ONCE}",
+        balancer_server_pages=AT_ONCE, balancer_limits=LIMITS,
+        balancer_unlimited=["127.0.0.9", "10.0.0.0/8"], balancer_in_front=["127.0.0.8"],
+    )  # fmt: skip
+    balancer.start()
+    balancer.put_up({"web-1": (web.address, 100)})
+    yield balancer
+    balancer.stop()
+    web.close()
+
+
+def test_guessing_passwords_ends_after_a_few(balancer: BalancerLab) -> None:
+    robot, person = Visitor(balancer), Visitor(balancer)
+    assert robot.statuses(7, "/wp-login.php", "log=anna&pwd=x") == [200] * 5 + [429] * 2
+    for path, form in (
+        ("//wp%2Dlogin.php", "log=anna"), ("/WP-login.php/x", "a=b"), ("/account/", "a=b&woocommerce%2dlogin-nonce=1"),
+        ("/account/", "--x\r\nContent-Disposition: form-data; name=\"woocommerce-login-nonce\"\r\n\r\n1\r\n--x--"),
+    ):  # fmt: skip
+        assert robot.ask(path, form).status_code == 429, path
+    assert "in ten minutes" in robot.ask("/wp-login.php", "log=anna").text
+    assert robot.ask("/").status_code == 200
+    assert person.ask("/wp-login.php", "log=anna").status_code == 200
+    assert balancer.show()["turned_away"][f"login/{robot.address}"] == 7
+
+
+@pytest.mark.parametrize(
+    ("path", "form", "allowed"),
+    [
+        ("/wp-login.php?action=lostpassword", "user_login=anna", 3),
+        ("/xmlrpc.php", "<methodCall/>", 0),
+        ("/?wc-ajax=checkout", "billing_email=x", 5),
+        ("/wp-json/wc/store/v1/checkout", "{}", 5),
+        ("/hats/?add-to-cart=7", None, 5),
+        ("/?rest_route=%2Fwc%2Fstore%2Fv1%2Fcart%2Fadd-item", "{}", 5),
+        ("/?s=red+hat", None, 5),
+        ("/hats/?s=", None, 9),
+        ("/wp-admin/edit.php?s=red", None, 9),
+        ("/?wc-ajax=get_refreshed_fragments", "time=1", 9),
+        ("/?wc-ajax=update_order_review", "post_data=woocommerce-process-checkout-nonce%3D1", 9),
+        ("/wp-comments-post.php", "comment=hi", 9),
+        ("/wp-json/wc/store/v1/checkout", None, 9),
+        # The same in other words, which WordPress and WooCommerce understand.
+        ("/wp-login.php?%", "log=anna", 5),
+        ("/my-account/", "login=1&username=anna&password=x&_wpnonce=1&x=%", 5),
+        ("/my-account/", "wc.reset.password=1&user_login=anna", 3),
+        ("/wp-admin/admin-ajax.php?action=woocommerce_checkout", "a=b", 5),
+        ("/checkout/", "woocommerce_checkout_place_order=1&_wpnonce=1", 5),
+        ("/checkout/?key=x", PART.format("woocommerce_pay"), 5),
+        ("/?wc-ajax=check%3Cb%3Eout", "a=b", 5),
+        ("/?wc-ajax=%20checkout", "a=b", 5),
+        ("/wp-json/wc/store/v1/checkout?_method=POST", None, 5),
+        ("/wp-json/batch/v1", r'{"requests": [{"path": "\/wc\/store\/v1\/checkout"}]}', 5),
+        ("/wp-json/batch/v1", r'{"requests": [{"path": "\u002fwc\u002fstore\u002fcheckout"}]}', 5),
+        ("/hats/", PART.format("add-to-cart"), 5),
+        ("/search/red/", None, 5),
+        ("/?a=%00&s=red", None, 5),
+        ("/?+s%5B%5D=red", None, 5),
+        ("/wp-admin/../?s=red", None, 5),
+    ],
+)
+def test_limits(balancer: BalancerLab, path: str, form: str | None, allowed: int) -> None:
+    statuses = Visitor(balancer).statuses(9, path, form)
+    assert statuses == [200] * allowed + [429] * (9 - allowed)
+
+
+@pytest.mark.parametrize(
+    ("path", "form", "headers"),
+    [
+        # The block checkout saves a draft at each change, and keeps the cart up to date meanwhile.
+        ("/wp-json/wc/store/v1/checkout?_locale=user", '{"payment_method": "cod"}', {"X-HTTP-Method-Override": "PUT"}),
+        ("/?rest_route=/wc/store/v1/checkout", "{}", {"X-HTTP-Method-Override": "patch"}),
+        ("/wp-json/wc/store/v1/batch", '{"requests": [{"path": "/wc/store/v1/cart/update-customer"}]}', {}),
+        # The classic one asks for totals, and payment providers for what they need, with the whole form.
+        ("/?wc-ajax=update_order_review", "woocommerce-process-checkout-nonce=1&payment_method=cod", {}),
+        ("/?wc-ajax=apply_coupon&x=1", "coupon=a&woocommerce-process-checkout-nonce=1", {}),
+        ("/?wc-ajax=wc_stripe_create_intent", "woocommerce-process-checkout-nonce=1&_wp_http_referer=/checkout/", {}),
+        ("/wp-admin/admin-ajax.php", "action=parcel_lockers&woocommerce-process-checkout-nonce=1", {}),
+    ],
+)
+def test_who_fills_in_the_checkout_is_no_robot(
+    balancer: BalancerLab, path: str, form: str, headers: dict[str, str]
+) -> None:
+    assert Visitor(balancer).statuses(12, path, form, **headers) == [200] * 12
+
+
+@pytest.mark.parametrize(
+    ("path", "form"),
+    [
+        ("/wp-json/wc/store/v1/checkout?_method=POST", "{}"),
+        ("/?wc-ajax=checkout", "a=b"),
+        ("/wp-login.php", "log=anna"),
+        ("/?wc-ajax=apply_coupon", "woocommerce_checkout_place_order=1&woocommerce-process-checkout-nonce=1"),
+        ("/?wc-ajax=apply_coupon&wc-ajax=checkout", "a=b"),
+    ],
+)
+def test_robots_do_not_pass_for_somebody_who_fills_it_in(balancer: BalancerLab, path: str, form: str) -> None:
+    headers = {"X-HTTP-Method-Override": "PUT"}
+    assert Visitor(balancer).statuses(9, path, form, **headers) == [200] * 5 + [429] * 4
+
+
+@pytest.mark.parametrize(
+    "login",
+    [
+        {"Authorization": ANNAS_KEY}, {"Cookie": f"_ga=1; {ANNAS_COOKIE}; wp-settings-1=a"},
+        {"Cookie": f"{ANNAS_COOKIE}; a=b", "X-HTTP-Method-Override": "PUT"},
+    ],
+)  # fmt: skip
+def test_staff_and_programs_with_keys_are_no_robots(balancer: BalancerLab, login: dict[str, str]) -> None:
+    one = Visitor(balancer)
+    assert "X-Known" not in one.ask("/", **login).headers
+    for path, form in (
+        ("/wp-json/wc-analytics/customers?search=ann", None),
+        ("/wp-json/wc/v3/customers", '{"username": 1, "password": 2}'),
+        ("/wp-json/wp/v2/pages/7", '{"content": "?add-to-cart=7 [woocommerce_checkout_place] username password"}'),
+        ("/wp-json/batch/v1", r'{"requests": ["\u002f"]}'),
+    ):  # fmt: skip
+        assert one.statuses(20, path, form, **login) == [200] * 20, path
+
+
+def test_who_only_looks_like_staff_is_counted(balancer: BalancerLab) -> None:
+    """Also behind the same address as somebody who is."""
+    anna = Visitor(balancer)
+    assert anna.statuses(9, "/?s=hat", Cookie=ANNAS_COOKIE) == [200] * 9
+    forged = ANNAS_COOKIE.replace("secret", "guess")
+    assert anna.statuses(9, "/?s=hat", Cookie=forged)[-3:] == [429] * 3
+    assert anna.statuses(3, "/?s=hat", Cookie=ANNAS_COOKIE) == [200] * 3
+    robot = Visitor(balancer)
+    assert set(robot.statuses(20, "/wp-json/wc/v3/orders", Authorization="Basic Z3Vlc3M6MQ==")[8:]) == {429}
+    assert robot.ask("/").status_code == 200
+    many = Visitor(balancer)
+    guesses = [many.ask("/wp-json/wc/v3/orders", Authorization=f"Basic {number}").status_code for number in range(12)]
+    assert guesses[8:] == [429] * 4
+
+
+def test_programs_are_answered_in_their_own_form(balancer: BalancerLab) -> None:
+    for path, headers in (
+        ("/wp-json/wc/store/v1/products?search=hat", {}), ("/?rest_route=/wc/store/v1/products&search=hat", {}),
+        ("/?s=hat", {"X-Requested-With": "XMLHttpRequest"}), ("/?s=hat", {"Accept": "application/json"}),
+    ):  # fmt: skip
+        robot = Visitor(balancer)
+        robot.statuses(5, path, **headers)
+        answer = robot.ask(path, **headers)
+        assert (answer.status_code, answer.json()["data"]["status"]) == (429, 429)
+        assert answer.headers["Retry-After"] == "600"
+    assert "<faultCode>" in Visitor(balancer).ask("/xmlrpc.php", "<methodCall/>").text.replace("<name>", "<").replace(
+        "</name>", ">"
+    )
+
+
+def test_forms_that_only_wordpress_recognizes_are_counted_by_what_it_says(balancer: BalancerLab) -> None:
+    robot, person = Visitor(balancer), Visitor(balancer)
+    guesses = robot.statuses(60, "/guess", "x" * 20_000 + "&username=anna&password=x")
+    assert guesses == [200] * 51 + [429] * 9
+    assert "X-Costly" not in person.ask("/guess", "a=b").headers
+    assert robot.ask("/").status_code == 200
+
+
+def test_nobody_keeps_buyers_waiting_by_the_cookie_of_one(balancer: BalancerLab) -> None:
+    robot = Visitor(balancer)
+    assert robot.statuses(20, "/hats/", Cookie="wp_x=1") == [200] * 12 + [429] * 8
+    assert robot.ask("/wp-content/style.css?x=1", Cookie="wp_x=1").status_code == 200
+    assert robot.ask("/hats/?x=.css", Cookie="wp_x=1").status_code == 429
+    assert robot.ask("/hats/").status_code == 200, "without it, it waits as all others do"
+
+
+def test_people_behind_one_address_are_no_robot(balancer: BalancerLab) -> None:
+    company = Visitor(balancer).address
+    for _ in range(20):
+        person = Visitor(balancer, company)
+        assert person.statuses(6, "/picture") == [200] * 6
+        assert person.ask("/hats/?add-to-cart=7").status_code == 200
+    greedy = [status for _ in range(40) for status in person.statuses(6, "/picture") + person.statuses(1, "/?s=a")]
+    assert 429 not in greedy
+    assert 429 in person.statuses(20, "/?s=a")
+
+
+def test_the_house_itself_and_who_stands_in_front(balancer: BalancerLab) -> None:
+    assert 429 not in Visitor(balancer, "127.0.0.9").statuses(20, "/?s=hat")
+    front = Visitor(balancer, "127.0.0.8")
+    assert front.statuses(7, "/?s=hat", **{"X-Forwarded-For": "10.1.2.3, 192.0.2.1"}) == [200] * 5 + [429] * 2
+    assert front.ask("/?s=hat", **{"X-Forwarded-For": "192.0.2.1, 2001:db8::1"}).status_code == 200
+    liar = Visitor(balancer)
+    assert liar.statuses(7, "/?s=hat", **{"X-Forwarded-For": "10.1.2.3"})[-1] == 429
+
+
+def test_payments_are_reported_as_often_as_there_are_any(balancer: BalancerLab) -> None:
+    provider, robot = Visitor(balancer), Visitor(balancer)
+    sold = '{"order": {"products": [{"name": "Cash register"}, {"name": "add-to-cart="}]}}'
+    assert provider.statuses(20, PAID, sold, **REPORTS) == [200] * 20
+    login, form = (
+        "woocommerce-login-nonce=1&username=a&password=b",
+        {"Content-Type": "application/x-www-form-urlencoded"},
+    )
+    assert robot.statuses(7, PAID, login, **form) == [200] * 5 + [429] * 2, "WordPress would read this as a login"
+    assert robot.ask(f"{PAID}&wc-ajax=login", sold, **REPORTS).status_code == 429
+
+
+def test_what_is_posted_arrives_whole(balancer: BalancerLab) -> None:
+    text = "x" * 300_000
+    assert Visitor(balancer).ask("/comment", text).text == text
+
+
+def test_no_header_of_a_visitor_tells_the_shop_another_address(balancer: BalancerLab) -> None:
+    names = ("X-Forwarded-Host", "X-Forwarded-Port", "X-Original-URL", "X-Rewrite-URL", "Forwarded", "Proxy")
+    odd = dict.fromkeys(names, "evil")
+    assert "evil" not in Visitor(balancer).ask("/headers", **odd).text
+
+
+def test_in_a_rush_people_with_carts_go_on_and_others_take_turns(balancer: BalancerLab) -> None:
+    crowd = [threading.Thread(target=Visitor(balancer).ask, args=("/slow?seconds=3",)) for _ in range(8)]
+    for one in crowd:
+        one.start()
+    time.sleep(1)
+    early, late, buyer = (Visitor(balancer) for _ in range(3))
+    paid = Visitor(balancer).ask(PAID, "{}", **REPORTS)
+    answer = early.ask("/hats/", **BROWSER)
+    assert (paid.status_code, answer.status_code) == (200, 429)
+    assert "You are in the queue" in answer.text
+    assert early.ask("/?wc-ajax=add_to_cart", "product_id=7", Referer="http://shop/hats/?x").json() == {
+        "error": True, "product_url": "http://shop/hats/?waited=1"
+    }  # fmt: skip
+    assert buyer.ask("/checkout/", **BROWSER, Cookie="woocommerce_items_in_cart=1").status_code == 200
+    assert buyer.ask("/?wc-api=paid", "order=7").status_code == 200
+    for one in crowd:
+        one.join()
+
+    def comes_in(visitor: Visitor) -> bool:
+        return visitor.ask("/hats/", **BROWSER).status_code == 200
+
+    early.cookies.set("shop_turn", str(int(time.time()) - 600), domain="127.0.0.1", path="/")
+    others = [Visitor(balancer) for _ in range(3)]
+    assert comes_in(early) or comes_in(early)
+    assert not comes_in(late)
+    assert comes_in(early), "who is inside stays inside"
+    eventually(lambda: comes_in(late), "nobody else comes in", within_s=10)
+    came = [comes_in(other) for other in others]
+    assert not all(came)
+    assert balancer.show()["turned_away"]["rush"] >= 3
+
+
+def test_slow_readers_keep_nobody_waiting(balancer: BalancerLab) -> None:
+    readers = [socket.socket() for _ in range(5 * AT_ONCE)]
+    for reader in readers:
+        reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
+        reader.connect((balancer.address, balancer.port))
+        reader.sendall(b"GET /long HTTP/1.1\r\nHost: shop\r\n\r\n")
+    time.sleep(1)
+    assert Visitor(balancer).ask("/").elapsed.total_seconds() < 5
+    for reader in readers:
+        reader.close()
+
+
+@pytest.mark.parametrize(
+    "request_of_two",
+    [
+        "Content-Length: 0\r\nContent-Length: 30\r\n\r\nGET /evil HTTP/1.1\r\nHost: shop\r\n\r\n",
+        "Transfer-Encoding: xchunked\r\n\r\n0\r\n\r\nGET /evil HTTP/1.1\r\nHost: shop\r\n\r\n",
+        "Transfer-Encoding : chunked\r\nContent-Length: 5\r\n\r\n0\r\n\r\nGET /evil HTTP/1.1\r\nHost: shop\r\n\r\n",
+        "X-Long: " + "x" * 40_000 + "\r\n\r\n",
+    ],
+)
+def test_a_request_that_servers_read_differently_gets_nowhere(balancer: BalancerLab, request_of_two: str) -> None:
+    """Otherwise a part of it could be taken as the beginning of the next visitor's request."""
+    with socket.create_connection((balancer.address, balancer.port), 5) as connection:
+        connection.sendall(f"POST /comment HTTP/1.1\r\nHost: shop\r\n{request_of_two}".encode())
+        answer = b"".join(iter(lambda: connection.recv(65536), b""))
+    assert answer.startswith(b"HTTP/1.1 400 ")
+    assert answer.count(b"HTTP/1.1") == 1

@@ -1,0 +1,314 @@
+"""Uploads as plugins use them, with the real PHP and a real store: an ordinary folder, the same on all web machines."""
+
+import os
+import re
+import socket
+import time
+from base64 import b64encode
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+from minio.error import S3Error
+
+from tests.support.balancer_lab import BalancerLab
+from tests.support.ports import free_port
+from tests.support.s3_server import login
+from tests.support.uploads_machines import BUCKETS, Machine, machine_with_uploads, store_of_uploads, way_to
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not Path("/dev/fuse").exists(), reason="needs root and /dev/fuse")
+
+
+@pytest.fixture(scope="module")
+def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with store_of_uploads(tmp_path_factory.mktemp("s3")) as endpoint:
+        yield endpoint
+
+
+@pytest.fixture(scope="module")
+def machines(endpoint: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Machine, Machine]]:
+    """Two web machines behind a balancer that passes uploads on: half of the store's addresses have no machine."""
+    balancer = BalancerLab(
+        tmp_path_factory.mktemp("balancer"), balancer_pictures={"/wp-content/uploads/": "uploads"},
+        balancer_pictures_from=[f"127.0.0.1:{free_port()}", endpoint],
+        balancer_uploads_port=free_port(), balancer_uploads_for=["127.0.0.1"],
+    )  # fmt: skip
+    balancer.start()
+    (port,) = re.findall(r"frontend uploads\n    bind 127\.0\.0\.1:(\d+)", balancer.config.read_text())
+    with ExitStack() as running:
+        running.callback(balancer.stop)
+        place = f"http://127.0.0.1:{port}"
+        one, other = (
+            running.enter_context(machine_with_uploads(tmp_path_factory.mktemp("web"), place)) for _ in range(2)
+        )
+        yield one, other
+
+
+def test_what_one_machine_writes_another_reads_changes_and_deletes(machines: tuple[Machine, Machine]) -> None:
+    one, other = machines
+    name = "UPLOADS . '/2026/12/ein Hut é 😀 %#+.svg'"
+    assert one.php(f"@mkdir(UPLOADS . '/2026/12', 0777, true); return file_put_contents({name}, 'hat');") == 3
+    assert other.php(f"return file_get_contents({name});") == "hat"
+    assert other.php(f"file_put_contents({name}, '!', FILE_APPEND); return filesize({name});") == 4
+    assert one.php(f"return [file_get_contents({name}), unlink({name})];") == ["hat!", True]
+    assert other.php(f"return file_exists({name});") is False
+
+
+def test_a_machine_that_has_a_new_secret_already_goes_on_with_the_one_before(endpoint: str, tmp_path: Path) -> None:
+    with machine_with_uploads(
+        tmp_path / "web", f"http://{endpoint}", "the store does not know this one yet"
+    ) as machine:
+        name = "UPLOADS . '/2026/12/secret.txt'"
+        assert machine.php(f"@mkdir(UPLOADS . '/2026/12', 0777, true); return file_put_contents({name}, 'hat');") == 3
+        assert machine.php(f"return [file_get_contents({name}), unlink({name})];") == ["hat", True]
+
+
+def test_a_file_is_kept_while_the_store_s_machines_know_different_secrets(endpoint: str, tmp_path: Path) -> None:
+    """The one that is asked with the new secret knows the old one, and the next the other way round."""
+    refused = list[bytes]()
+
+    def goes_on(_passed: int, data: bytes, client: socket.socket) -> bool:
+        if not data.startswith(b"PUT ") or len(refused) == 2:
+            return True
+        refused.append(data)
+        client.sendall(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+        return False
+
+    with (
+        way_to(endpoint, goes_on) as place,
+        machine_with_uploads(tmp_path / "web", f"http://{place}", "the store does not know this one yet") as machine,
+    ):
+        name = "UPLOADS . '/changing.txt'"
+        assert machine.php(f"file_put_contents({name}, 'hat'); return file_get_contents({name});") == "hat"
+    assert len(refused) == 2
+
+
+def test_plugins_find_an_ordinary_folder(machines: tuple[Machine, Machine]) -> None:
+    one, other = machines
+    told = one.php("""
+        $folder = UPLOADS . '/page-builder/v1.2';
+        mkdir("$folder/empty", 0777, true);
+        foreach (['b.css', 'a', 'more/c.csv'] as $name) { @mkdir(dirname("$folder/$name")); touch("$folder/$name"); }
+        rename("$folder/b.css", "$folder/d.css");
+        $temporary = tempnam($folder, 'x');
+        file_put_contents($temporary, 'local');
+        rename($temporary, "$folder/kept.txt");
+        $file = fopen("$folder/kept.txt", 'r+');
+        fseek($file, 2);
+        fwrite($file, 'GI');
+        fclose($file);
+        return [is_dir($folder), is_writable($folder), is_dir("$folder/a"), is_file("$folder/a"), scandir($folder),
+            array_map('basename', glob("$folder/*.css")), is_dir(UPLOADS . '/forms'),
+            realpath("$folder/../v1.2") === $folder,
+            file_get_contents("$folder/kept.txt"), @rmdir($folder), rmdir("$folder/empty"), @fopen("$folder/a", 'x')];
+    """)
+    names = [".", "..", "a", "d.css", "empty", "kept.txt", "more"]
+    assert told == [True, True, False, True, names, ["d.css"], False, True, "loGIl", False, True, False]
+    assert other.php("""
+        rename(UPLOADS . '/page-builder/v1.2', UPLOADS . '/page-builder/v1.3');
+        return array_map('basename', glob(UPLOADS . '/page-builder/v1.3/{*,more/*}', GLOB_BRACE));
+    """) == ["a", "d.css", "kept.txt", "more", "c.csv"]
+
+
+def test_nobody_needs_to_make_the_folders_of_a_month(machines: tuple[Machine, Machine]) -> None:
+    """If two people upload the first pictures of a month, WordPress refuses the one who makes its folder second."""
+    one, other = machines
+    assert one.php("return array_map(fn($name) => is_dir(UPLOADS . $name), ['/2031', '/2031/01', '/2031/1']);") == [
+        True, True, False,
+    ]  # fmt: skip
+    assert one.php("return file_put_contents(UPLOADS . '/2031/01/hat.png', 'hat');") == 3
+    assert other.php("return scandir(UPLOADS . '/2031/01');") == [".", "..", "hat.png"]
+
+
+def test_a_file_that_is_touched_is_new_on_all_machines(machines: tuple[Machine, Machine]) -> None:
+    """Plugins tell so whether somebody is still at work."""
+    before = machines[0].php("file_put_contents(UPLOADS . '/at-work', 'x'); return filemtime(UPLOADS . '/at-work');")
+    machines[0].php("sleep(3); return touch(UPLOADS . '/at-work');")
+    told = machines[1].php("return [filemtime(UPLOADS . '/at-work'), file_get_contents(UPLOADS . '/at-work')];")
+    assert (told[0] > before, told[1]) == (True, "x")
+
+
+def test_a_large_file_arrives_whole(machines: tuple[Machine, Machine], tmp_path: Path) -> None:
+    picture = tmp_path / "large.zip"
+    picture.write_bytes(bytes(range(256)) * 40_000)
+    machines[0].php(f"return copy('{picture}', UPLOADS . '/2026/12/large.zip');")
+    told = machines[1].php(f"return [md5_file(UPLOADS . '/2026/12/large.zip'), md5_file('{picture}')];")
+    assert told[0] == told[1]
+
+
+def test_plugins_that_lock_a_file_lose_nothing(machines: tuple[Machine, Machine]) -> None:
+    count = """
+        $file = fopen(UPLOADS . '/count.txt', 'c+');
+        flock($file, LOCK_EX);
+        $number = (int) fgets($file);
+        usleep(50000);
+        ftruncate($file, 0);
+        rewind($file);
+        fwrite($file, $number + 1);
+        return fclose($file);
+    """
+    with ThreadPoolExecutor(4) as pool:
+        assert all(pool.map(machines[0].php, [count] * 4))
+    assert machines[1].php("return file_get_contents(UPLOADS . '/count.txt');") == "4"
+
+
+def test_pages_need_pictures_styles_and_fonts_and_the_rest_is_not_for_everybody(
+    machines: tuple[Machine, Machine], endpoint: str
+) -> None:
+    shown = ["2026/12/hat.svg", "logo.svg", "list.pdf", "elementor/css/post-5.css", "fonts/a.woff2"]
+    shown += ["woo-feed/google/xml/hats.xml", "wppfm-feeds/hats.csv"]
+    kept = ["woocommerce_uploads/2026/book.png", "wc-product-export.csv", "invoices/1.pdf", "wpforms/cache/x.json"]
+    kept += ["feedback/ann.csv"]
+    machines[0].php(
+        f"""
+        foreach ({shown + kept} as $name) {{
+            @mkdir(dirname(UPLOADS . "/$name"), 0777, true);
+            file_put_contents(UPLOADS . "/$name", $name);
+        }}
+    """.replace("'", '"')
+    )
+    store = login(endpoint, "thems")
+    assert [store.stat_object("uploads", name).size for name in shown] == [len(name) for name in shown]
+    assert store.stat_object("uploads", shown[3]).content_type == "text/css"
+    assert [store.stat_object("shop-files", name).size for name in kept] == [len(name) for name in kept]
+    for name in kept:
+        with pytest.raises(S3Error):
+            store.stat_object("uploads", name)
+
+
+def test_what_a_plugin_keeps_from_visitors_is_kept_from_them_here(
+    machines: tuple[Machine, Machine], endpoint: str
+) -> None:
+    """Elsewhere, Apache reads these rules."""
+    all_but_pictures = "deny from all\n<FilesMatch '\\.(jpg|png)$'>\nOrder Allow,Deny\nAllow from all\n</FilesMatch>"
+    rules = {
+        "forms": "<IfModule authz_core_module>\n  Require all denied\n</IfModule>", "downloads": all_but_pictures,
+        "guarded": "Options -Indexes\n<Files *.php>\n  deny from all\n</Files>", "late": "",
+    }  # fmt: skip
+    names = ["forms/passport.jpg", "forms/2026/passport.jpg", "downloads/film.mp4", "late/passport.jpg"]
+    names += ["downloads/hat.jpg", "guarded/hat.jpg"]
+    for folder, text in rules.items():
+        path, encoded = f"UPLOADS . '/{folder}'", b64encode(text.encode()).decode()
+        machines[0].php(f"mkdir({path}); return file_put_contents({path} . '/.htaccess', base64_decode('{encoded}'));")
+    for name in names:
+        path = f"UPLOADS . '/{name}'"
+        machines[0].php(f"@mkdir(dirname({path}), 0777, true); return file_put_contents({path}, 'x');")
+    machines[0].php("""
+        file_put_contents(UPLOADS . '/late/.htaccess', 'Deny from all');
+        return file_get_contents(UPLOADS . '/late/passport.jpg');
+    """)
+    store = login(endpoint, "thems")
+    found = {
+        bucket: {one.object_name for one in store.list_objects(bucket, recursive=True)} for bucket in BUCKETS.values()
+    }
+    assert set(names) - found["uploads"] == set(names[:4])
+    assert set(names) - found["shop-files"] == set(names[4:])
+
+
+def test_nothing_uploaded_is_run_and_all_of_it_can_be_read(machines: tuple[Machine, Machine]) -> None:
+    ran, read = machines[0].php("""
+        foreach (['page.php', 'hat.jpg', 'backup.zip', 'shop.sql', 'words.txt', 'no-ending'] as $name) {
+            $file = UPLOADS . "/$name";
+            file_put_contents($file, '<?php return 42;');
+            $read[] = file_get_contents($file);
+            foreach (['%s', 'compress.zlib://%s', 'php://filter/resource=%s', 'phar://%s/page.php'] as $way) {
+                $path = sprintf($way, $file);
+                $ran[$path] = [@include $path, @include_once $path];
+            }
+        }
+        return [$ran, $read];
+    """)
+    assert len(ran) == 6 * 4
+    assert [path for path, told in ran.items() if 42 in told] == []
+    assert read == ["<?php return 42;"] * 6
+
+
+def test_php_runs_nothing_that_others_than_root_have_made_or_could_change(
+    machines: tuple[Machine, Machine], tmp_path: Path
+) -> None:
+    assert machines[0].php(f"""
+        $folder = '{tmp_path}/folder';
+        mkdir("$folder/copied", 0777, true);
+        file_put_contents("$folder/copied/page.php", '<?php return 42;');
+        foreach ([$folder, "$folder/copied", "$folder/copied/page.php"] as $theirs) {{
+            chown($theirs, 'nobody');
+            $ran[] = @include "$folder/copied/page.php";
+            chown($theirs, 'root');
+        }}
+        return [...$ran, include "$folder/copied/page.php"];
+    """) == [False, False, False, 42]
+
+
+def test_what_an_earlier_version_put_elsewhere_is_found_and_shown(
+    machines: tuple[Machine, Machine], endpoint: str, tmp_path: Path
+) -> None:
+    store = login(endpoint, "thems")
+    (tmp_path / "old.css").write_text("a {}")
+    store.fput_object("shop-files", "elementor/css/old.css", str(tmp_path / "old.css"))
+    assert machines[0].php("return file_get_contents(UPLOADS . '/elementor/css/old.css');") == "a {}"
+    assert store.stat_object("uploads", "elementor/css/old.css").content_type == "text/css"
+
+
+@contextmanager
+def dying_machine(endpoint: str, after: int, deaths: list[int], silently: bool) -> Iterator[str]:
+    """A way to the store that breaks off once, in the middle of the first write of more than so many bytes.
+
+    A program that dies closes its connections; a machine without power says nothing more.
+    """
+
+    def goes_on(passed: int, _data: bytes, client: socket.socket) -> bool:
+        if passed <= after or deaths:
+            return True
+        deaths.append(passed)
+        while silently and client.recv(65536):
+            pass
+        return False
+
+    with way_to(endpoint, goes_on) as place:
+        yield place
+
+
+@pytest.mark.parametrize("silently", [False, True])
+def test_a_machine_of_the_store_dies_in_the_middle_of_a_write(endpoint: str, tmp_path: Path, silently: bool) -> None:
+    deaths = list[int]()
+    with (
+        dying_machine(endpoint, 1_000_000, deaths, silently) as place,
+        machine_with_uploads(tmp_path / "web", f"http://{place}") as machine,
+    ):
+        told = machine.php("""
+            $film = str_repeat('0123456789', 400000);
+            file_put_contents(UPLOADS . '/film.mp4', $film);
+            return md5_file(UPLOADS . '/film.mp4') === md5($film);
+        """)
+        assert (told, len(deaths)) == (True, 1)
+    assert login(endpoint, "thems").stat_object("uploads", "film.mp4").size == 4_000_000
+
+
+def test_a_write_that_arrives_late_replaces_no_later_one(endpoint: str, tmp_path: Path) -> None:
+    held = list[float]()
+
+    def goes_on(_passed: int, data: bytes, _client: socket.socket) -> bool:
+        if data.startswith(b"PUT ") and not held:
+            held.append(time.monotonic())
+            time.sleep(8)  # by then, another machine has been asked
+        return True
+
+    with way_to(endpoint, goes_on) as place, machine_with_uploads(tmp_path / "web", f"http://{place}") as machine:
+        for content in ("one", "two"):
+            machine.php(f"return file_put_contents(UPLOADS . '/steps.txt', '{content}');")
+        time.sleep(max(0.0, held[0] + 10 - time.monotonic()))
+        assert machine.php("return file_get_contents(UPLOADS . '/steps.txt');") == "two"
+
+
+def test_no_page_hangs_while_the_store_is_away(tmp_path: Path) -> None:
+    with machine_with_uploads(tmp_path, f"http://127.0.0.1:{free_port()}") as machine:
+        began = time.monotonic()
+        assert (
+            machine.php(
+                'foreach (range(1, 300) as $n) $found[] = file_exists(UPLOADS . "/$n"); return array_sum($found);'
+            )
+            == 0
+        )
+        assert time.monotonic() - began < 15, "each of them waited"

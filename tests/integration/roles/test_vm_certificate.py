@@ -1,0 +1,144 @@
+"""The certificate that a machine of any role gets from an authority of the platform."""
+
+import json
+import os
+import shutil
+import ssl
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+import yaml
+
+from thems_jobs import resources
+from thems_jobs.clients.certificates import fetch_earliest_expiry
+from thems_jobs.clients.ssh import Ssh
+
+DAY_S = 86400
+SSH = """#!/bin/sh
+while [ "$1" != -- ]; do shift; done; exec sh -c "$(echo "$2" | sed "s#/var/lib/thems/certificates#LINKS#g")"
+"""
+PLAYBOOK = Path(__file__).parents[1] / "playbooks" / "certify.yml"
+ADDRESS = "192.0.2.161"
+NEW_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="gives the key to root's group")
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    """The machine's folder, with the authority beside."""
+    own = ["openssl", "req", "-x509", *NEW_KEY, "-days", "2", "-subj", "/CN=ours"]
+    subprocess.run([*own, "-keyout", "authority.key", "-out", "authority.pem"], cwd=tmp_path, check=True)
+    return tmp_path
+
+
+def certify(folder: Path, **variables: object) -> None:
+    host = f"ansible_connection=local ansible_host={ADDRESS} ansible_python_interpreter={sys.executable}"
+    (folder / "inventory").write_text(f"shop-proxy-1 {host}\n")
+    done = subprocess.run(
+        [
+            Path(sys.executable).with_name("ansible-playbook"), "--inventory", folder / "inventory", PLAYBOOK,
+            "--extra-vars", json.dumps({"target": str(folder), **variables}),
+        ],
+        capture_output=True, text=True, check=False,
+        env={
+            **os.environ, "ANSIBLE_CONFIG": str(resources.find_resource("ansible", "ansible.cfg")),
+            "ANSIBLE_ROLES_PATH": str(resources.find_resource("ansible", "roles")), "ANSIBLE_HOME": str(folder / "ansible"),
+            "ANSIBLE_REMOTE_TMP": str(folder / "remote"),
+        },
+    )  # fmt: skip
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def serves(folder: Path, certificate: str, key: str) -> bool:
+    """True if a TLS server can use the files, and our authority has signed them for the machine's address."""
+    verify = ["openssl", "verify", "-CAfile", "authority.pem", "-verify_ip", ADDRESS, certificate]
+    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(folder / certificate, folder / key)
+    return subprocess.run(verify, cwd=folder, capture_output=True, check=False).returncode == 0
+
+
+def test_a_machine_gets_a_certificate_and_keeps_it_until_its_time_is_nearly_over(folder: Path) -> None:
+    certify(folder)
+    assert serves(folder, "certificate.pem", "key.pem")
+    assert (folder / "ca.pem").read_text() == (folder / "authority.pem").read_text()
+    assert (folder / "key.pem").stat().st_mode & 0o777 == 0o640
+    first = (folder / "certificate.pem").read_text()
+    certify(folder)
+    assert (folder / "certificate.pem").read_text() == first
+    certify(folder, base_certificate_left_days=900)
+    assert (folder / "certificate.pem").read_text() != first
+    assert serves(folder, "certificate.pem", "key.pem")
+
+
+def test_no_machine_gets_a_certificate_for_the_name_of_another(folder: Path) -> None:
+    """The name on each line of its logs comes from there."""
+    asks = ["openssl", "req", "-new", *NEW_KEY, "-subj", "/CN=shop-db-1", "-keyout", "key.pem.new"]
+    request = subprocess.run(asks, cwd=folder, check=True, capture_output=True, text=True).stdout
+    shutil.copy(folder / "authority.pem", folder / "ca.pem")
+    files = {"authority": "ca.pem", "certificate": "certificate.pem", "key": "key.pem"}
+    certify(folder, part="sign", base_request={"stdout": request}, base_certificate_files=files)
+    says = ["openssl", "x509", "-in", "certificate.pem", "-noout", "-subject", "-nameopt", "RFC2253"]
+    assert subprocess.check_output(says, cwd=folder, text=True) == "subject=CN=shop-proxy-1\n"
+
+
+def test_a_new_authority_is_trusted_beside_the_old_one_until_the_next_time(folder: Path) -> None:
+    certify(folder)
+    old = (folder / "authority.pem").read_text()
+    own = ["openssl", "req", "-x509", *NEW_KEY, "-days", "2", "-subj", "/CN=ours"]
+    subprocess.run([*own, "-keyout", "authority.key", "-out", "authority.pem"], cwd=folder, check=True)
+    new = (folder / "authority.pem").read_text()
+    (folder / "loaded").mkdir()
+    first = (folder / "certificate.pem").read_text()
+    certify(folder, base_certificate_load=f"cp {folder}/ca.pem {folder}/certificate.pem {folder}/loaded/")
+    assert serves(folder, "certificate.pem", "key.pem")
+    assert (folder / "ca.pem").read_text() == new + old
+    assert (folder / "loaded" / "ca.pem").read_text() == new + old
+    assert (folder / "loaded" / "certificate.pem").read_text() == first, "it showed its new certificate too early"
+    certify(folder)
+    assert (folder / "ca.pem").read_text() == new
+
+
+def test_the_trust_in_the_old_authority_ends_with_the_change(folder: Path) -> None:
+    """Also where nothing has to be told of it."""
+    certify(folder)
+    own = ["openssl", "req", "-x509", *NEW_KEY, "-days", "2", "-subj", "/CN=ours"]
+    subprocess.run([*own, "-keyout", "authority.key", "-out", "authority.pem"], cwd=folder, check=True)
+    certify(folder)
+    assert (folder / "ca.pem").read_text() != (folder / "authority.pem").read_text()
+    files = {"authority": "ca.pem", "certificate": "certificate.pem", "key": "key.pem"}
+    certify(folder, part="one-authority", base_certificate_files=files, base_request={"stdout_lines": ["both"]})
+    assert (folder / "ca.pem").read_text() == (folder / "authority.pem").read_text()
+
+
+def test_a_certificate_that_proxysql_made_for_itself_is_replaced(folder: Path) -> None:
+    tasks = yaml.safe_load(
+        resources.find_resource("ansible", "roles", "proxy", "tasks", "proxysql-converge.yml").read_text()
+    )
+    (files,) = [task["vars"]["base_certificate_files"] for task in tasks if "certificate" in task["name"]]
+    own = ["openssl", "req", "-x509", *NEW_KEY, "-subj", "/CN=ProxySQL"]
+    subprocess.run([*own, "-keyout", "proxysql-key.pem", "-out", "proxysql-cert.pem"], cwd=folder, check=True)
+    certify(folder, base_certificate_files=files)
+    assert serves(folder, "proxysql-cert.pem", "proxysql-key.pem")
+
+
+def test_the_jobs_see_when_the_first_certificate_of_a_machine_ends(
+    folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All that an authority of the platform has signed counts, whichever role it is for."""
+    (tmp_path / "bin").mkdir()
+    for name, text in {"ssh": SSH.replace("LINKS", str(folder / "links")), "sudo": '#!/bin/sh\nexec "$@"\n'}.items():
+        (tmp_path / "bin" / name).write_text(text)
+        (tmp_path / "bin" / name).chmod(0o755)
+    (tmp_path / "key").write_text("a key")
+    monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
+    ssh = Ssh("thems", tmp_path / "key", tmp_path)
+    ssh.trust_host_keys({ADDRESS: "ssh-ed25519 AAAA"})
+    assert fetch_earliest_expiry(ssh, ADDRESS) == 0, "it has none yet"
+    certify(folder)
+    years = fetch_earliest_expiry(ssh, ADDRESS) - time.time()
+    assert 824 * DAY_S < years < 826 * DAY_S
+    (folder / "links" / "logs").symlink_to(folder / "authority.pem")
+    assert 0 < fetch_earliest_expiry(ssh, ADDRESS) - time.time() < 3 * DAY_S

@@ -1,0 +1,53 @@
+"""The balancers' look at whoever watches everything else, and the mails that they write."""
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.watchdog_world import Machine, Post, start_watch
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Iterator[Machine]:
+    machine = Machine(tmp_path)
+    yield machine
+    machine.stop()
+    machine.pages.shutdown()
+
+
+@pytest.fixture
+def post(machine: Machine, tmp_path: Path) -> Iterator[Post]:
+    post = Post()
+    watch = start_watch(tmp_path, machine, post)
+    yield post
+    watch.kill()
+    watch.wait(10)
+    post.relay.stop()
+
+
+def test_a_mail_says_which_part_is_dead_and_another_that_it_is_back(machine: Machine, post: Post) -> None:
+    time.sleep(2)
+    assert not post.mails
+    machine.store = (500, "")
+    assert post.said(0) == "shop: nobody watches it: The store of logs does not answer."
+    machine.store = (200, "")
+    assert post.said(1) == "shop: it is watched again: All parts answer again."
+    machine.sender = (503, {"troubles": ["Telegram does not know the bot's token"], "away_until": 0})
+    assert post.said(2) == "shop: nobody watches it: Telegram does not know the bot's token"
+    machine.sender = (200, {"troubles": [], "away_until": 0})
+    post.said(3)
+    machine.stop()
+    assert post.said(4).startswith("shop: nobody watches it: The monitoring machine does not answer")
+    time.sleep(1)
+    assert len(post.mails) == 5
+
+
+def test_it_waits_while_the_machine_is_upgraded(machine: Machine, post: Post) -> None:
+    machine.sender = (200, {"troubles": [], "away_until": time.time() + 8})
+    time.sleep(2)
+    machine.stop()
+    time.sleep(3)
+    assert not post.mails
+    post.said(0)

@@ -1,0 +1,137 @@
+"""What PHP gets on a web machine, with a real Apache and PHP: all that WordPress' own .htaccess would bring."""
+
+import re
+from collections.abc import Iterator
+
+import pytest
+import requests
+
+from tests.support.balancer_lab import WebMachine
+from tests.support.ports import free_port
+from tests.support.web_lab import WebLab
+
+PAGE = """<?php
+header('Content-Type: application/json');
+echo json_encode([
+    'asked' => $_SERVER['REQUEST_URI'], 'more' => $_SERVER['PATH_INFO'] ?? '', 'fields' => count($_POST),
+    'user' => $_SERVER['PHP_AUTH_USER'] ?? '', 'secret' => $_SERVER['PHP_AUTH_PW'] ?? '',
+    'authorization' => $_SERVER['HTTP_AUTHORIZATION'] ?? '', 'temporary' => sys_get_temp_dir(),
+]);
+"""
+
+
+@pytest.fixture(scope="module")
+def web(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WebLab]:
+    home = tmp_path_factory.mktemp("web")
+    release = home / "release"
+    for path, text in {
+        "index.php": PAGE, ".release.json": "{}", "wp-content/plugins/hats/hats.css": "a {}",
+        "wp-content/plugins/hats/.git/config": "secret",
+    }.items():  # fmt: skip
+        (release / path).parent.mkdir(parents=True, exist_ok=True)
+        (release / path).write_text(text)
+    balancers = WebMachine("balancers")
+    own = {"host": "shop.localhost", "address": "127.0.0.1", "port": free_port(), "balancers": balancers.address}
+    web = WebLab(home, release, web_own_address=own, agent_server="10.0.0.1", web_figures_port=free_port())
+    web.start()
+    yield web
+    web.stop()
+    balancers.close()
+
+
+def test_programs_log_in_with_keys(web: WebLab) -> None:
+    told = requests.get(f"{web.url}/wp-json/wc/v3/orders", auth=("ck_1", "cs_2"), timeout=9).json()
+    assert (told["user"], told["secret"]) == ("ck_1", "cs_2")
+    told = requests.get(f"{web.url}/wp-json/", headers={"Authorization": "Bearer x.y.z"}, timeout=9).json()
+    assert told["authorization"] == "Bearer x.y.z"
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/hats/red/",
+        "/.well-known/apple-developer-merchantid-domain-association",
+        "/.well-known/",
+        "/a.b/c.txt",
+        "/old.php",
+        "/old/shop.php/x",
+        "/sitemap.xml",
+        "/wp-json",
+        "/%C5%82/",
+        "/a%20b/",
+    ],
+)
+def test_what_is_no_file_is_asked_of_wordpress(web: WebLab, path: str) -> None:
+    assert requests.get(web.url + path, timeout=9).json()["asked"] == path
+
+
+def test_addresses_may_go_on_behind_index_php(web: WebLab) -> None:
+    assert requests.get(f"{web.url}/index.php/hats/", timeout=9).json()["more"] == "/hats/"
+    assert requests.get(f"{web.url}/wp-content/plugins/hats/hats.css/x", timeout=9).status_code == 404
+
+
+def test_hidden_files_stay_hidden_but_those_that_are_for_all(web: WebLab) -> None:
+    for path in ("/.release.json", "/.env", "/wp-content/plugins/hats/.git/config", "/.well-known/.htpasswd"):
+        assert requests.get(web.url + path, timeout=9).status_code == 403, path
+    folder = web.home / "release" / ".well-known"
+    folder.mkdir()
+    (folder / "security.txt").write_text("Contact: us")
+    assert requests.get(f"{web.url}/.well-known/security.txt", timeout=9).text == "Contact: us"
+    (folder / "security.txt").unlink()
+    folder.rmdir()
+
+
+def test_what_a_plugin_keeps_from_visitors_is_kept_from_them_here(web: WebLab) -> None:
+    uploads = web.home / "srv" / "shared" / "uploads"
+    rules = {
+        "forms": "Order deny,allow\nDeny from all",
+        "new": "Require all denied",
+        "all": "<Files *.php>\nDeny from all\n</Files>",
+    }
+    for folder, text in rules.items():
+        (uploads / folder).mkdir()
+        (uploads / folder / ".htaccess").write_text(f"php_flag engine off\nOptions -Indexes\n{text}\n")
+        (uploads / folder / "passport.jpg").write_text("x")
+    asked = {folder: requests.get(f"{web.url}/wp-content/uploads/{folder}/passport.jpg", timeout=9) for folder in rules}
+    assert {folder: answer.status_code for folder, answer in asked.items()} == {"forms": 403, "new": 403, "all": 200}
+
+
+def test_long_forms_arrive_whole(web: WebLab) -> None:
+    """A large menu or a product with many variations is one form of thousands of fields."""
+    form = {f"menu-item-{number}": "1" for number in range(5000)}
+    assert requests.post(web.url, form, timeout=9).json()["fields"] == 5000
+
+
+def test_large_uploads_and_exports_do_not_fill_the_memory(web: WebLab) -> None:
+    """On Debian 13, /tmp is in memory."""
+    assert requests.get(web.url, timeout=9).json()["temporary"] == "/var/tmp"  # noqa: S108 - nothing is written there
+
+
+def test_the_shop_reaches_its_own_address_where_that_leads_elsewhere_outside(web: WebLab) -> None:
+    own = web.variables["web_own_address"]
+    told = requests.get(f"http://127.0.0.1:{own['port']}/headers", headers={"Host": "shop:8077"}, timeout=9).text
+    assert "Host: shop:8077" in told
+
+
+def test_a_machine_whose_php_would_run_uploads_gets_no_visitors(web: WebLab) -> None:
+    told = requests.get(f"{web.url}/healthz", timeout=9)
+    assert (told.status_code, told.json()["missing"]) == (200, [])
+    settings = web.home / "php.d" / "90-shop.ini"
+    guarded = settings.read_text()
+    settings.write_text(re.sub(r"^extension = .*", "extension = missing", guarded, flags=re.MULTILINE))
+    try:
+        web.restart_php()
+        assert requests.get(f"{web.url}/healthz", timeout=9).json()["missing"] == ["PHP would run what was uploaded"]
+    finally:
+        settings.write_text(guarded)
+        web.restart_php()
+
+
+def test_zabbix_reads_how_busy_the_machine_is_and_visitors_do_not(web: WebLab) -> None:
+    figures = f"http://127.0.0.1:{web.variables['web_figures_port']}"
+    assert "BusyWorkers: " in requests.get(f"{figures}/apache?auto", timeout=9).text
+    assert requests.get(f"{figures}/apache", timeout=9).status_code == 403, "it says who asks for what"
+    assert requests.get(f"{figures}/php?json", timeout=9).json()["pool"] == "shop"
+    assert requests.get(f"{figures}/php-ping", timeout=9).text == "pong"
+    for path in ("/apache?auto", "/php?json", "/php-ping", "/server-status?auto"):
+        assert requests.get(web.url + path, timeout=9).json()["asked"] == path, "it is the shop's"

@@ -1,0 +1,40 @@
+"""The release's own wp-config.php, with the real PHP, before a proxy that knows one password at a time."""
+
+import json
+import os
+import subprocess
+from pathlib import Path
+
+from tests.support.mysql_wire import NONE, Wires
+from thems_jobs import resources
+
+CONFIG = resources.find_resource("wordpress", "release", "wp-config.php")
+
+
+def page(folder: Path) -> str:
+    """Load WordPress' settings as each page does; return the password that it uses."""
+    done = subprocess.run(
+        ["php", "-r", f"define('ABSPATH', '{folder}/'); require '{CONFIG}';"],
+        capture_output=True, text=True, check=False,
+        env={**os.environ, "THEMS_SITE": str(folder / "settings.json"), "TMPDIR": str(folder)},
+    )  # fmt: skip
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_a_page_uses_the_password_before_until_the_proxy_takes_the_new_one(tmp_path: Path) -> None:
+    wires, known = Wires(tmp_path), {"shop": "old"}
+    try:
+        address = wires.serve_openly(lambda _: NONE, known).address
+        (tmp_path / "wp-settings.php").write_text("<?php echo DB_PASSWORD;")
+        for name, password in {"settings.json.before": "old", "settings.json": "new"}.items():
+            database = {"address": address, "name": "shop", "user": "shop", "password": password}
+            site = {"address": "http://shop.example.com", "key": "long", "database": database}
+            (tmp_path / name).write_text(json.dumps(site))
+        assert page(tmp_path) == "old"
+        known["shop"] = "new"
+        assert page(tmp_path) == "new"
+        known["shop"] = "old"
+        assert page(tmp_path) == "new", "it asks for ever"
+    finally:
+        wires.close()

@@ -1,0 +1,119 @@
+"""Small programs of machines that run every second, or instead of somebody else's."""
+
+import hashlib
+import os
+import re
+import subprocess
+import tarfile
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+import yaml
+
+from thems_jobs import resources
+
+ANSWERS = resources.find_resource("ansible", "roles", "vrrp", "files", "http-200.sh")
+BUSY = resources.find_resource("ansible", "roles", "logs", "files", "busy.sh")
+DONOR = resources.find_resource("ansible", "roles", "database", "files", "donor.sh")
+ORIGINAL = Path("/usr/bin/wsrep_sst_mariabackup")
+
+# In place of `sleep`, on a machine with two processors: one works in each minute, and both for a while in the seventh.
+# For six seconds, everything waits for the disk. After the tenth, the program ends.
+A_MINUTE = """
+echo >> minutes
+number=$(wc -l < minutes)
+[ "$number" -le 10 ] || kill $PPID
+[ "$number" -eq 7 ] && used=78000000 || used=60000000
+echo "usage_usec $(($(cut -d ' ' -f 2 cpu.stat) + used))" > cpu.stat
+echo "full avg10=0.00 avg60=0.00 avg300=0.00 total=$((number * 6000000))" > io.pressure
+"""
+
+
+class Status(BaseHTTPRequestHandler):
+    """Answers with the status that the path names."""
+
+    def do_GET(self) -> None:
+        self.send_response(int(self.path[1:]))
+        self.end_headers()
+
+    def log_message(self, *_: object) -> None:
+        """Say nothing."""
+
+
+@pytest.fixture
+def port() -> Iterator[int]:
+    with HTTPServer(("127.0.0.1", 0), Status) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield server.server_port
+        server.shutdown()
+
+
+def test_a_balancer_may_have_the_address_only_while_its_service_says_200(port: int) -> None:
+    def holds(at: int, path: str) -> bool:
+        return subprocess.run(["bash", ANSWERS, str(at), path], capture_output=True, check=False).returncode == 0
+
+    assert holds(port, "/200")
+    assert not holds(port, "/503")
+    assert not holds(1, "/200")
+
+
+def test_a_donor_runs_mariadb_s_own_script_without_its_wait(tmp_path: Path) -> None:
+    shown = tmp_path / "bash"  # what it would have bash run
+    shown.write_text("#!/bin/sh\nprintf '%s\\n' \"$@\"\n")
+    shown.chmod(0o755)
+    found = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    done = subprocess.run(["sh", DONOR, "--role", "donor"], env=found, capture_output=True, text=True, check=True)
+    own, ran = ORIGINAL.read_text().splitlines(), done.stdout.splitlines()
+    assert ran[0] == "-c"
+    assert ran[-3:] == [str(ORIGINAL), "--role", "donor"]
+    changed = [(before.strip(), after.strip()) for before, after in zip(own, ran[1:-3], strict=True) if before != after]
+    assert changed == [("sleep 10", 'wsrep_log_info "Trying until it listens"')]
+
+
+def test_a_machine_notes_how_busy_it_was_in_its_busiest_minute(tmp_path: Path) -> None:
+    (tmp_path / "nproc").write_text("#!/bin/sh\necho 2\n")
+    (tmp_path / "sleep").write_text(f"#!/bin/sh\ncd {tmp_path}\n{A_MINUTE}")
+    for name in ("nproc", "sleep"):
+        (tmp_path / name).chmod(0o755)
+    (tmp_path / "cpu.stat").write_text("usage_usec 9000000000000\n")
+    program = BUSY.read_text().replace("/sys/fs/cgroup", str(tmp_path))
+    found = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    done = subprocess.run(["sh", "-c", program], env=found, capture_output=True, text=True, check=False)
+    assert done.stdout == "75 % busy in the busiest minute of ten\n", done.stderr
+
+
+def test_log_programs_come_from_the_makers_archives_if_their_digests_are_right(tmp_path: Path) -> None:
+    def ask(*archives: str) -> int:
+        command = ["sh", resources.find_resource("bootstrap", "victoria-logs.sh"), tmp_path / "programs", *archives]
+        return subprocess.run(command, cwd=tmp_path, capture_output=True, check=False).returncode
+
+    asked = list[str]()
+    for name in ("victoria-logs", "vlagent"):
+        (tmp_path / f"{name}-prod").write_text(name)
+        with tarfile.open(tmp_path / f"{name}.tar.gz", "w:gz") as archive:
+            archive.add(tmp_path / f"{name}-prod", f"{name}-prod")
+        asked += [f"{name}.tar.gz", hashlib.sha256((tmp_path / f"{name}.tar.gz").read_bytes()).hexdigest()]
+    assert ask(*asked[:3], "0" * 64) != 0
+    assert list((tmp_path / "programs").iterdir()) == []
+    assert ask(*asked) == 0
+    assert {path.name: path.read_text() for path in (tmp_path / "programs").iterdir()} == {
+        "victoria-logs": "victoria-logs",
+        "vlagent": "vlagent",
+    }
+
+
+def test_a_template_forgets_whose_logs_it_gathered(tmp_path: Path) -> None:
+    """Neither lines that wait, nor how far they were sent, nor a certificate reach its clones."""
+    left = ("var/lib/thems-logs/journal", "var/lib/thems-ship/persistent-queue/1", "var/log/thems-left.log",
+            "etc/thems-logs/certificate.pem", "etc/thems-logs/key.pem")  # fmt: skip
+    kept = "etc/thems-logs/lines.conf"
+    for name in (*left, kept):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+    tasks = yaml.safe_load(resources.find_resource("ansible", "roles", "logs", "tasks", "main.yml").read_text())
+    (forget,) = [task["vars"]["base_forget"] for task in tasks if "base_forget" in task.get("vars", {})]
+    subprocess.run(["sh", "-ec", re.sub(r"(?<= )/", f"{tmp_path}/", forget)], check=True)
+    assert [str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file()] == [kept]

@@ -1,0 +1,146 @@
+"""docs/second-place.md on real machines: everything at home is lost, and the shop lives on from its copy."""
+
+import re
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+import yaml
+from minio import Minio
+
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.inside import network_of
+from tests.lab.orders import connect
+from tests.lab.real_lab import run_lab
+from tests.lab.shop import RECORD
+from tests.lab.store_shop import KEY, platform_with_uploads
+from tests.lab.wordpress_shop import Browser, picture, shopping, upload
+from tests.support.s3_server import key_of, s3_server
+from tests.support.waiting import eventually
+from thems_jobs.clients.s3 import Buckets
+from thems_jobs.core.schema.platform import BucketConfig, Store
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
+PAGE = Path(__file__).parents[3] / "docs" / "second-place.md"
+BUCKETS = ("uploads", "shop-files", "releases", "backups")
+
+
+@pytest.fixture
+def copy(database_shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
+    """An S3 store somewhere else, with empty buckets; its endpoint. Only the lab's network leads there."""
+    with ExitStack() as running:
+        with network_of(database_shop.layout.netns):
+            endpoint = running.enter_context(s3_server(tmp_path))
+            (tmp_path / "copier-key").write_text(key_of("copier"))
+            (tmp_path / "key").write_text(key_of("thems"))
+            store = Store(str(tmp_path / "key"), {})
+            Buckets(store, f"http://{endpoint}").ensure(dict.fromkeys(BUCKETS, BucketConfig(old_versions_days=9)))
+        yield endpoint
+
+
+def platform_with_copy(shop: DatabaseShop, endpoint: str, key: Path) -> Path:
+    """Write a platform file whose uploads, releases and backups are in a store that has a copy."""
+    path = platform_with_uploads(shop)
+    document = yaml.safe_load(path.read_text())
+    document["store"]["copy"] = {"endpoint": f"http://{endpoint}", "user": "copier", "key_file": str(key)}
+    sealed = shop.folder / "backup-key"
+    subprocess.run(["age-keygen", "--output", sealed], check=True, capture_output=True)
+    document["database"]["cluster"]["backup"] = {"bucket": "backups", "key_file": str(sealed)}
+    document["timeouts"]["converge_s"] = 900  # a busy computer configures ten machines at once
+    path.write_text(yaml.safe_dump(document))
+    return path
+
+
+def lose_everything(shop: DatabaseShop) -> None:
+    """The fire: no machine is left, no record of the jobs, no list of names. The next cluster is new."""
+    shop.remove("web", "balancer", "proxy", "db", "store")
+    (record,) = (vm for vm in shop.vms() if vm.vmid == RECORD)
+    shop.client.call("PUT", f"/nodes/{record.node}/qemu/{RECORD}/config", description="")
+    for file in (shop.folder / "names").glob("*"):
+        file.unlink()
+
+
+def orders_of(shop: DatabaseShop) -> int:
+    """Return how many orders the shop has."""
+    with connect(shop.layout) as connection, connection.cursor() as cursor:
+        cursor.execute("SELECT COUNT(*) FROM wp_thems_orders")
+        return int(cursor.fetchone()[0])
+
+
+def follow(shop: DatabaseShop, platform: Path, title: str) -> None:
+    """Run the commands of a section of the page, in their order."""
+    section = PAGE.read_text().split(f"## {title}\n")[1].split("\n## ")[0]
+    commands = re.findall(r"`thems-jobs ([^`…]+)`", section)
+    assert commands, title
+    for command in commands:
+        print(f"$ thems-jobs {command}")
+        if command == "doctor":
+            assert "record" in shop.run(command, platform=platform).said
+            continue
+        if command == "restore":
+            assert backups(shop, platform)
+            continue
+        words = command.replace("NAME", backups(shop, platform)[-1] if "NAME" in command else "").split()
+        shop.run(*words, *([] if words[0] == "store-copy" else ["--yes"]), platform=platform)
+
+
+def backups(shop: DatabaseShop, platform: Path) -> list[str]:
+    """Return the names of all backups, the newest last, as `restore` lists them."""
+    listed = shop.run("restore", exit_code=4, platform=platform).said
+    return sorted(re.findall(r"\S+-db-\d+-\d{8}T\d{6}Z", listed), key=lambda name: name[-16:])
+
+
+def test_a_shop_that_lost_everything_comes_back_from_its_copy_and_goes_home(
+    database_shop: DatabaseShop, copy: str, tmp_path: Path
+) -> None:
+    """Its pictures, orders and people are there, and the commands are those of the page, in their order."""
+    shop, platform = database_shop, platform_with_copy(database_shop, copy, tmp_path / "copier-key")
+    written = run_lab("site", "--dir", shop.layout.directory)
+    assert written.returncode == 0, written.stderr
+    for command in (("template", "build", "store"), ("provision",), ("wordpress-update",)):
+        shop.run(*command, "--yes", platform=platform)
+    with shopping(shop):
+        hat = add_picture(shop, "hat.png")
+    orders = orders_of(shop)
+    assert orders
+    shop.run("backup", "--yes", platform=platform)
+    print(shop.run("store-copy", platform=platform).output)
+
+    lose_everything(shop)
+    follow(shop, platform, "If everything at home is lost")
+    assert orders_of(shop) == orders
+    expect_picture(shop, hat)
+
+    coat = add_picture(shop, "coat.png")
+    with shopping(shop):
+        pass
+    orders = orders_of(shop)
+    shop.run("backup", "--yes", platform=platform)
+    assert "The copy is whole" in shop.run("store-copy", platform=platform).output
+    with shopping(shop):  # the first home has other orders, and no coat
+        pass
+    address = f"{shop.tier('store')[0].address}:8333"
+    with network_of(shop.layout.netns):
+        home = Minio(address, "thems", (shop.folder / KEY).read_text(), secure=False, region="us-east-1")
+        for one in home.list_objects("uploads", recursive=True):
+            if "coat" in str(one.object_name):
+                home.remove_object("uploads", str(one.object_name))
+    follow(shop, platform, "Home again")
+    assert orders_of(shop) == orders
+    expect_picture(shop, hat)
+    expect_picture(shop, coat)
+
+
+def add_picture(shop: DatabaseShop, name: str) -> str:
+    """Upload a picture as an editor does, and return its path."""
+    editor = Browser(shop)
+    editor.log_in(shop)
+    return urlsplit(str(upload(editor, name, picture()).json()["source_url"])).path
+
+
+def expect_picture(shop: DatabaseShop, path: str) -> None:
+    """Wait until visitors get it; balancers remember for a moment that it was missing."""
+    eventually(lambda: Browser(shop).visit("GET", path).content == picture(), f"{path} is not there", 30)

@@ -1,0 +1,176 @@
+"""A year of secrets on one platform: all change, and all certificates end, under visitors, buyers and uploads.
+
+After each, the power goes, and everything comes back.
+"""
+
+import json
+import secrets
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+
+import pytest
+import yaml
+
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.real_lab import run_lab
+from tests.lab.shop import Run, Vm, kill_when
+from tests.lab.store_shop import store_is_whole
+from tests.lab.wordpress_shop import shop_of_site, shopping, uploading
+from tests.support.waiting import eventually
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1800)]
+
+OLD = "has an old password or key"
+AUTHORITY = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 7300"
+
+
+@pytest.fixture(scope="module")
+def house(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
+    """A shop that keeps its uploads in an object store, as `lab store` sets it up."""
+    shop, text = database_shop, database_shop.layout.platform.read_text()
+    try:
+        assert run_lab("store", "--dir", shop.layout.directory).returncode == 0
+        shop.do("template", "build", "store", "--yes")
+        shop.do("provision", "--yes")
+        with shop_of_site(shop):
+            yield shop
+    finally:
+        shop.end_runs()
+        shop.remove("store")
+        shop.layout.platform.write_text(text)
+
+
+@contextmanager
+def busy(shop: DatabaseShop) -> Iterator[None]:
+    """People look, order and upload pictures meanwhile: nobody is refused, and nothing is lost."""
+    with shopping(shop), uploading(shop):
+        yield
+
+
+def behind(shop: DatabaseShop) -> set[str]:
+    """Return the tiers of the machines of which status says that they have an old password or key."""
+    machines = json.loads(shop.do("status", "--json").output)["machines"]
+    return {machine["tier"] for machine in machines if OLD in machine["health"]}
+
+
+def started(shop: DatabaseShop) -> list[str]:
+    """Return since when the databases and the store's programs run."""
+    asked = ("systemctl", "show", "--property=ExecMainStartTimestampMonotonic")
+    units = {"db": ["mariadb"], "store": ["store@volume", "store@filer", "store@s3"]}
+    return [shop.ssh(vm, *asked, *names) for tier, names in units.items() for vm in shop.tier(tier)]
+
+
+def half_way(run: Run) -> bool:
+    """True once the first machines have the new secrets."""
+    return run.steps[-1][0] == "converge"
+
+
+def test_all_secrets_change_at_once_and_nobody_notices(house: DatabaseShop) -> None:
+    shop, before = house, started(house)
+    with busy(shop):
+        with another_ssh_key(shop):
+            for path in (*shop.layout.database_passwords, shop.layout.store_key):
+                path.write_text(f"{secrets.token_urlsafe(24)}\n")
+            assert behind(shop) == {"balancer", "db", "proxy", "store", "web"}
+            killed = shop.start("provision", "--yes", on_step=kill_when(half_way)).wait()
+            assert killed.code != 0, killed
+            run = shop.do("provision", "--yes")
+            assert "revoke" in [step[0] for step in run.steps], run.said
+        assert "lets us in" in " ".join(shop.start("doctor").wait().said.split())
+        assert behind(shop) == set()
+        assert "Nothing to do" in shop.do("provision", "--yes").said
+    assert started(shop) == before, "a database or the store was restarted"
+    shop.health()
+
+
+@contextmanager
+def another_ssh_key(shop: DatabaseShop) -> Iterator[None]:
+    """Have the jobs log in with a new key. They say that they need the old one, too; so they have it in this block."""
+    key, platform = shop.layout.ssh_key, shop.layout.platform
+    old, text = key.rename(key.with_name("old_key")), platform.read_text()
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
+    assert "ssh.old_key_file" in shop.do("provision", "--yes", exit_code=4).said
+    assert "refused this SSH key" in " ".join(shop.do("doctor", exit_code=4).said.split())
+    document = yaml.safe_load(text)
+    document["ssh"]["old_key_file"] = old.name
+    platform.write_text(yaml.safe_dump(document, sort_keys=False))
+    yield
+    platform.write_text(text)
+    old.unlink()
+
+
+def test_after_a_power_cut_half_way_the_cluster_comes_back_with_all_passwords(house: DatabaseShop) -> None:
+    shop = house
+    for path in shop.layout.database_passwords:
+        path.write_text(f"{secrets.token_urlsafe(24)}\n")
+    shop.start("provision", "--yes", on_step=kill_when(half_way)).wait()
+    cut_the_power(shop)
+    with busy(shop):
+        shop.do("provision", "--yes")
+    assert behind(shop) == set()
+
+
+def cut_the_power(shop: DatabaseShop) -> None:
+    """Let all databases and the store lose power at once, and start the cluster from the newest as a person does."""
+    vms = [*shop.tier("db"), *shop.tier("store")]
+    for vm in vms:
+        shop.fault(do="kill", vm=vm.vmid)
+    for vm in vms:
+        shop.client.await_task(shop.client.call("POST", f"/nodes/{vm.node}/qemu/{vm.vmid}/status/start"))
+
+    def newest() -> str:
+        found = json.loads(shop.start("galera-recover", "--json").wait().output)
+        assert {refusal["reference"] for refusal in found["refusals"]} == {"recovery-not-confirmed"}
+        return str(found["plan"]["changes"][0]["machine"])
+
+    shop.do("galera-recover", "--bootstrap", eventually(newest, "the databases cannot be read", 120), "--yes")
+    eventually(lambda: store_is_whole(shop), "the store does not come back by itself", 120)
+
+
+def test_certificates_and_authorities_are_renewed_before_they_end(house: DatabaseShop) -> None:
+    shop, before = house, started(house)
+    for vm in shop.tier("db"):
+        give_short_certificate(shop, vm)
+    assert min(certified_days(shop, "db")) < 31
+    with busy(shop):
+        shop.do("certificate", "--nightly", "--yes")
+        assert min(certified_days(shop, "db", "store")) > 800
+        authorities = {
+            "database": (shop.layout.database_ca, shop.layout.database_ca_key),
+            "store": (shop.layout.store_ca, shop.layout.store_ca_key),
+        }
+        for name, (authority, key) in authorities.items():
+            command = [*AUTHORITY.split(), "-subj", f"/CN={name}", "-keyout", key, "-out", authority]
+            subprocess.run(command, check=True, capture_output=True)
+        shop.do("provision", "--yes")
+    places = {"db": "/etc/mysql/thems/ca.pem", "store": "/etc/thems-store/ca.pem"}
+    for (tier, place), (authority, _) in zip(places.items(), authorities.values(), strict=True):
+        assert {shop.ssh(vm, "sudo", "cat", place) for vm in shop.tier(tier)} == {authority.read_text()}
+    assert started(shop) == before, "a database or the store was restarted"
+    cut_the_power(shop)
+    assert "Nothing to do" in shop.do("provision", "--yes").said
+    shop.health()
+
+
+def give_short_certificate(shop: DatabaseShop, vm: Vm) -> None:
+    """Let a member show a certificate that ends in a month, as if two years had passed."""
+    folder = "cd /etc/mysql/thems"
+    request = shop.ssh(vm, f"sudo sh -ec '{folder}; openssl req -new -key key.pem -subj /CN={vm.name}'")
+    authority = ["-CA", shop.layout.database_ca, "-CAkey", shop.layout.database_ca_key]
+    (names := shop.folder / "names").write_text(f"subjectAltName=IP:{vm.address}\n")
+    signed = subprocess.run(
+        ["openssl", "x509", "-req", *authority, "-days", "30", "-extfile", names],
+        input=request, capture_output=True, text=True, check=True,
+    ).stdout  # fmt: skip
+    (shop.folder / "short.pem").write_text(signed)
+    install = f"{folder}; cat > certificate.pem; thems-galera take-certificate"
+    shop.ssh(vm, f"sudo sh -ec '{install}'", given=shop.folder / "short.pem")
+
+
+def certified_days(shop: DatabaseShop, *tiers: str) -> list[float]:
+    """Return for how many days the certificates of these tiers' machines are good, as status says."""
+    machines = json.loads(shop.do("status", "--json").output)["machines"]
+    ends = [datetime.fromisoformat(machine["certified_until"]) for machine in machines if machine["tier"] in tiers]
+    return [(end - datetime.now(UTC)).total_seconds() / 86400 for end in ends]

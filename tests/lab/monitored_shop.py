@@ -1,0 +1,104 @@
+"""A shop that a Zabbix on the lab's machines watches, and a chat that hears of it."""
+
+import json
+import re
+import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from tests.lab.inside import network_of
+from tests.lab.real_lab import CACHE, Lab, run_lab
+from tests.lab.shop import Shop, Vm
+from tests.support.fake_telegram import CHAT, TOKEN, Telegram
+from thems_jobs.core.schema.zabbix import derive_secret
+from thems_jobs.lab import mailbox
+from thems_jobs.lab.layout import ROUTER_ADDRESS
+
+API = "http://127.0.0.1:8480/api_jsonrpc.php"
+POST = "people@shop.example"
+GRAVE = "🔴🔥"
+
+
+class WatchedShop(Shop):
+    """A shop with a Zabbix. `telegram` is what people read."""
+
+    telegram: Telegram
+
+    def ask(self, method: str, **parameters: Any) -> Any:
+        """Ask Zabbix, on its machine, as the jobs do."""
+        body = self.folder / f"asked-{uuid.uuid4().hex}"
+        body.write_text(json.dumps({"jsonrpc": "2.0", "method": method, "params": parameters, "id": 1}))
+        token = derive_secret(self.layout.zabbix_key.read_text().strip(), "jobs")
+        headers = f"-H 'Content-Type: application/json-rpc' -H 'Authorization: Bearer {token}'"
+        said = json.loads(self.ssh(self.monitor, f"curl --silent --data-binary @- {headers} {API}", given=body))
+        assert "error" not in said, said["error"]
+        return said["result"]
+
+    @property
+    def monitor(self) -> Vm:
+        return self.tier("monitor")[0]
+
+    def items(self, host: str) -> list[dict[str, Any]]:
+        """Return all that is measured on a machine, and how that is going."""
+        found: list[dict[str, Any]] = self.ask(
+            "item.get", host=host, output=["key_", "state", "error", "lastclock", "delay", "type"],
+            filter={"status": 0, "flags": [0, 4]},
+        )  # fmt: skip
+        return found
+
+    def values_since(self, host: str, moment: float) -> list[str]:
+        """Return the keys of what was measured on a machine after a moment."""
+        return [item["key_"] for item in self.items(host) if int(item["lastclock"]) > moment]
+
+    def has_value(self, host: str, key: str) -> bool:
+        return key in self.values_since(host, 0)
+
+    def on(self, vm: Vm, command: str) -> str:
+        """Run a shell's commands as root on a machine."""
+        return self.ssh(vm, f"sudo sh -c '{command}'")
+
+    def alarms(self, host: str) -> dict[str, float]:
+        """Return what people were told of a machine that has to be mended at once, and when."""
+        return {
+            line: message.at
+            for message in reversed(self.telegram.messages)
+            for line in message.text.split("\n\n")
+            if line[:1] in GRAVE and re.search(f"{host}[,:]", line)
+        }
+
+    def heard(self, text: str) -> list[str]:
+        """Return the messages that have this text."""
+        return [message.text for message in self.telegram.messages if text in message.text]
+
+    @property
+    def mails(self) -> list[str]:
+        """The subjects of the mails to those who hear it when nobody watches."""
+        return [str(mail["Subject"]) for mail in mailbox.read_emails(self.layout.mail) if mail["To"] == POST]
+
+
+@contextmanager
+def watched(lab: Lab, folder: Path, *tiers: str) -> Iterator[WatchedShop]:
+    """Provision tiers (none: all) of a lab's platform, with a Zabbix that tells a chat and a mailbox."""
+    added = run_lab("zabbix", "--dir", lab.layout.directory, "--cache", CACHE)
+    assert added.returncode == 0, added.stderr
+    shop = WatchedShop(lab.layout, lab.client, folder)
+    with network_of(lab.layout.netns):
+        shop.telegram = Telegram(host=ROUTER_ADDRESS)
+    token = lab.layout.directory / "telegram-token"
+    token.write_text(TOKEN)
+    token.chmod(0o600)
+    telegram = {"token_file": token.name, "chat": CHAT, "address": shop.telegram.url}
+    settings = {"key_file": lab.layout.zabbix_key.name, "mail_to": POST, "telegram": telegram}
+    text = lab.layout.platform.read_text()
+    before, _, after = text.partition("\nzabbix: ")
+    lab.layout.platform.write_text(f"{before}\nzabbix: {json.dumps(settings)}\n{after.partition(chr(10))[2]}")
+    try:
+        shop.run("template", "build", *tiers, "--yes")
+        shop.run("provision", *tiers, "--yes")
+        yield shop
+    finally:
+        shop.end_runs()
+        shop.telegram.close()
+        token.unlink()

@@ -1,0 +1,104 @@
+"""Who waits for whom: runs of people and of the clock at once on one platform."""
+
+import os
+import random
+from concurrent.futures import ProcessPoolExecutor
+
+import pytest
+
+from tests.simulation.concurrent_runs import ClockOfRun, Stage, Together, all_of
+from tests.simulation.schedules import Wish, make_platform, provision_wish, scale_wish
+from tests.simulation.session import Faults
+from tests.simulation.simulate import SLICE
+from tests.support.sampling import WHOLE, seed
+from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.record import Claim
+from thems_jobs.jobs import scale
+
+SCHEDULES = int(os.environ.get("THEMS_SEEDS") or ("10000" if WHOLE else "75"))
+
+
+@pytest.mark.timeout(0)
+def test_whoever_meets_whom_people_come_first_and_all_converges(capsys: pytest.CaptureFixture[str]) -> None:
+    begin, end = seed(), seed() + SCHEDULES
+    slices = [range(first, min(first + SLICE, end)) for first in range(begin, end, SLICE)]
+    with ProcessPoolExecutor() as processes:
+        wrong = [text for found in processes.map(all_of, slices) for text in found]
+    with capsys.disabled():
+        print(f"\n{SCHEDULES} schedules of several runs from seed {begin}, {len(wrong)} broken")
+    assert not wrong, "\n".join(wrong[:10])
+
+
+class Meeting:
+    """A platform with an event that is over, and runs that begin there at moments of our choice."""
+
+    def __init__(self, web: int) -> None:
+        self.schedule = Together(make_platform(random.Random(2)), random.Random(0))
+        now = self.schedule.clock.now()
+        self.schedule.furnish(web, 2, (Claim("over", {"web": web}, now - 1, "anna"),))
+        self.stage = Stage(self.schedule.clock, self.schedule.chance)
+        self.machines = self.web()
+
+    def web(self) -> set[int]:
+        return {vm.vmid for vm in self.schedule.ours() if vm.name.startswith("shop-web")}
+
+    def enter(self, after_s: float, wish: Wish, faults: Faults | None = None, **how: bool) -> None:
+        def play(clock: ClockOfRun) -> None:
+            self.schedule.play(wish, faults or Faults(), clock, **{"any_plan": True, **how})
+
+        self.stage.enter(after_s, play)
+
+    def up(self, web: int, name: str = "show") -> Wish:
+        until = self.schedule.clock.now() + 10**6
+        return scale_wish(self.schedule.platform, scale.Parameters({"web": web}, until, name, by=name))
+
+    def play(self) -> list[Outcome]:
+        """Return how they ended, in the order in which they began."""
+        self.stage.play()
+        return [outcome for _, outcome in sorted(self.schedule.outcomes.items()) if outcome]
+
+
+def waits_of(outcome: Outcome) -> list[str]:
+    return [step.target for step in outcome.steps if step.action == "await-turn"]
+
+
+def test_a_run_of_the_clock_gives_back_what_it_drained_when_a_person_asks() -> None:
+    meeting = Meeting(web=4)
+    meeting.enter(0, scale_wish(meeting.schedule.platform, scale.Parameters()), scheduled=True)
+    meeting.enter(4, meeting.up(4))
+    clock, person = meeting.play()
+    assert (clock.exit, person.exit) == (ExitCode.OK, ExitCode.OK)
+    assert clock.message.startswith("Gave way to run-2 (scale)")
+    assert waits_of(person) == ["run-1"]
+    assert meeting.web() == meeting.machines, "nothing was removed, and nothing had to be made"
+
+
+def test_people_come_in_the_order_of_asking_and_the_clock_does_not_wait() -> None:
+    meeting = Meeting(web=2)
+    meeting.enter(0, meeting.up(3, "first"))
+    meeting.enter(5, meeting.up(4, "second"))
+    meeting.enter(10, meeting.up(4, "third"))
+    meeting.enter(15, scale_wish(meeting.schedule.platform, scale.Parameters()), scheduled=True)
+    first, second, third, clock = meeting.play()
+    assert waits_of(first) == []
+    assert waits_of(second) == ["run-1"]
+    assert waits_of(third) == ["run-1", "run-2"]
+    assert clock.message.startswith("Skipped: the platform is held by run-1 (scale since ")
+    assert len(meeting.web()) == 4
+
+
+@pytest.mark.parametrize("any_plan", [False, True], ids=["that plan", "whatever is needed"])
+def test_who_said_yes_to_a_plan_is_told_when_another_made_it_untrue(any_plan: bool) -> None:
+    """The first takes the name of the machine that the second would have made."""
+    meeting = Meeting(web=2)
+    meeting.enter(0, provision_wish(meeting.schedule.platform, "shop-web-1"))
+    meeting.enter(1, meeting.up(4), any_plan=any_plan)
+    _, second = meeting.play()
+    if any_plan:
+        assert second.exit is ExitCode.OK, second.message
+        return
+    assert second.exit is ExitCode.REFUSED
+    assert "nothing was changed" in second.message
+    (refusal,) = second.refusals
+    assert "new in this plan: shop-web-1 is added" in refusal.measured
+    assert second.plan.digest in refusal.measured

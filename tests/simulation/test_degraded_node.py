@@ -1,0 +1,49 @@
+"""A node is only half there: its machines serve on, so an event neither doubles them nor loses one."""
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from tests.simulation.schedules import Schedule, make_platform, scale_wish
+from thems_jobs.core.facts import NodeDegradation
+from thems_jobs.core.outcome import ExitCode
+from thems_jobs.jobs import scale
+
+
+def schedule_of_three_nodes() -> Schedule:
+    """Three web machines and two balancers serve; the first two nodes have one of each, and the third has the rest."""
+    platform = make_platform(random.Random(2))
+    proxmox = replace(platform.proxmox, nodes=("pve1", "pve2", "pve3"))
+    tiers = {**platform.tiers, "web": replace(platform.tiers["web"], baseline=3, maximum=5)}
+    schedule = Schedule(replace(platform, proxmox=proxmox, tiers=tiers), random.Random(0))
+    schedule.furnish(3, 2)
+    return schedule
+
+
+@pytest.mark.parametrize("half", NodeDegradation)
+@pytest.mark.parametrize("node", ["pve2", "pve3"])
+def test_an_event_takes_what_serves_into_account(half: NodeDegradation, node: str) -> None:
+    schedule = schedule_of_three_nodes()
+    world, platform = schedule.world, schedule.platform
+    there = {vm.vmid: vm.state() for vm in schedule.ours() if vm.node == node and vm.running}
+    assert there
+    has_balancer = any(vm.converged == "balancer" for vm in schedule.ours() if vm.node == node)
+    world.half[node] = half
+    wish = scale_wish(platform, scale.Parameters({"web": 5}, schedule.clock.now() + 10**6, "show"))
+    outcome = schedule.run(wish)
+    assert outcome is not None
+    web = [vm for vm in schedule.ours() if vm.converged == "web"]
+    if half is NodeDegradation.SILENT and has_balancer:  # its list could not be changed with the other's
+        assert outcome.exit is ExitCode.REFUSED
+        assert {refusal.reference for refusal in outcome.refusals} == {"node-offline"}
+        assert len(web) == 3
+    else:
+        assert outcome.exit in (ExitCode.OK, ExitCode.DEGRADED), (outcome.message, outcome.refusals)
+        assert sum(world.web_serves(vm) for vm in web) == len(web) == 5
+    assert {vmid: world.vms[vmid].state() for vmid in there} == there, "a machine there was touched"
+    world.half.clear()
+    after = schedule.run(wish)
+    assert after is not None
+    assert after.exit is ExitCode.OK
+    assert len([vm for vm in schedule.ours() if vm.converged == "web"]) == 5

@@ -1,0 +1,82 @@
+"""The sender of alerts, between a real Zabbix and a stand-in for Telegram."""
+
+import json
+import signal
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+from tests.support.fake_telegram import CHAT, TOKEN, Telegram
+from tests.support.ports import free_port
+from tests.support.waiting import eventually
+from tests.support.zabbix_server import Zabbix
+from thems_jobs import resources
+
+PROGRAM = resources.find_resource("ansible", "roles", "alerts", "files", "thems-alerts")
+MINUTE_S = 6.0  # of Telegram, and so of the sender
+FASTER = {
+    "LOOK_S": 1, "GATHER_S": 1.0, "LONGEST_GATHER_S": 3.0, "APART_S": 0.35, "RETRY_S": 1.0, "AGAIN_S": 3.0,
+    "PATIENCE_S": 3.0,
+}  # fmt: skip
+RUN = """\
+import sys
+from importlib.machinery import SourceFileLoader
+from types import ModuleType
+alerts = ModuleType("alerts")
+SourceFileLoader("alerts", sys.argv.pop(1)).exec_module(alerts)
+vars(alerts).update(%s)
+sys.exit(alerts.main())
+"""
+
+
+class Watch:
+    """The sender, between a Zabbix and a chat."""
+
+    def __init__(self, folder: Path, zabbix: Zabbix, token: str, *, hurries: bool = True) -> None:
+        self.folder, self.zabbix, self.telegram = folder, zabbix, Telegram(MINUTE_S if hurries else 60)
+        self.run = RUN % (FASTER if hurries else {})
+        self.settings: dict[str, Any] = {
+            "zabbix": zabbix.url, "telegram": self.telegram.url, "chat": str(CHAT), "zone": "Europe/Warsaw",
+            "book": str(folder / "book.json"), "port": free_port(),
+        }  # fmt: skip
+        (folder / "zabbix").write_text(f"{token}\n")
+        (folder / "telegram").write_text(f"{TOKEN}\n")
+        self.sender: subprocess.Popen[bytes] | None = None
+
+    def command(self, *options: str) -> list[str]:
+        (self.folder / "settings.json").write_text(json.dumps(self.settings))
+        return [sys.executable, "-c", self.run, str(PROGRAM), str(self.folder / "settings.json"), *options]
+
+    def start(self) -> None:
+        with (self.folder / "said").open("ab") as said:
+            self.sender = subprocess.Popen(self.command(), stdout=said, stderr=said)
+
+    def kill(self) -> None:
+        if self.sender:
+            self.sender.send_signal(signal.SIGKILL)
+            self.sender.wait(10)
+            self.sender = None
+
+    @property
+    def said(self) -> str:
+        """All that people have read."""
+        return "\n\n".join(message.text for message in self.telegram.messages)
+
+    def reads(self, text: str, within_s: float = 30) -> int:
+        """Wait for a message with a text, and return its number."""
+        return eventually(
+            lambda: next((message.number for message in self.telegram.messages if text in message.text), 0),
+            f"nobody was told {text!r}; the sender said: {(self.folder / 'said').read_text()[-500:]}", within_s,
+        )  # fmt: skip
+
+    def health(self) -> list[str]:
+        """Return what the sender says is wrong."""
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{self.settings['port']}/", timeout=5) as answer:
+                assert json.load(answer)["troubles"] == []
+                return []
+        except urllib.error.HTTPError as error:
+            return list(json.load(error)["troubles"])

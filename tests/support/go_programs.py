@@ -1,0 +1,23 @@
+"""Servers of others, written in Go, that the tests run against."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+FOLDER = Path(__file__).parents[2] / ".cache" / "go"
+
+
+def built(source: str) -> Path:
+    """Given MODULE/PATH@VERSION, return the program, compiled at the first time."""
+    program, go = FOLDER / source.partition("@")[0].rpartition("/")[2], shutil.which("go")
+    if not program.exists():
+        if not go:
+            pytest.skip(f"there is no Go compiler to build {program.name} with")
+        places = {"GOBIN": str(FOLDER), "GOPATH": str(FOLDER / "path"), "GOMODCACHE": str(FOLDER / "modules")}
+        done = subprocess.run([go, "install", "-modcacherw", source], env=os.environ | places, capture_output=True)
+        if done.returncode:
+            pytest.skip(f"{program.name} cannot be built here: {done.stderr.decode()[-300:]}")
+    return program

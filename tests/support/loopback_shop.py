@@ -1,0 +1,182 @@
+"""A whole shop on loopback: the roles' haproxy, nginx, Apache and PHP, with WordPress and a database of its own.
+
+WordPress is Debian's, with the small shop of the lab. With WOOCOMMERCE=FOLDER, which has `wordpress`, `woocommerce` and
+`storefront`, it is the released WooCommerce.
+"""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import requests
+
+from tests.support.balancer_lab import ROLES, BalancerLab, render, role_defaults, write_nginx_config
+from tests.support.mariadb_install import INSTALL_OPTIONS
+from tests.support.ports import free_port
+from tests.support.waiting import eventually
+from tests.support.web_lab import WebLab
+from thems_jobs import resources
+
+WOOCOMMERCE = os.environ.get("WOOCOMMERCE", "").partition(":")[0]
+RUNNER = ROLES / "web" / "files" / "wordpress.php"
+ADMINISTRATOR = {"name": "admin", "email": "admin@shop.example", "password": "a-long-one"}
+LIMITS = {"password": 10, "login": 20, "xmlrpc": 20, "checkout": 20, "cart": 60, "search": 60, "page": 3000}
+READY = (
+    "create database shop; create user shop@'127.0.0.1' identified by 'secret'; grant all on shop.* to shop@'127.0.0.1'"
+)
+
+
+@dataclass
+class LoopbackShop:
+    """Its address with and without pages from memory is the same page by page, or something is wrong."""
+
+    home: Path
+    port: int = field(default_factory=free_port)  # of the balancer
+    database_port: int = field(default_factory=free_port)
+    more: dict[str, Any] = field(default_factory=dict)  # settings for WordPress
+
+    @property
+    def address(self) -> str:
+        return f"http://shop.localhost:{self.port}"
+
+    @property
+    def release(self) -> Path:
+        return self.home / "release"
+
+    def ask(self, path: str, method: str = "GET", visitor: str = "127.0.0.1", **more: Any) -> requests.Response:
+        """Ask as a visitor with an address of his own; redirects are not followed."""
+        headers = {"Host": f"shop.localhost:{self.port}", "X-Forwarded-For": visitor, **more.pop("headers", {})}
+        url = f"http://127.0.0.1:{self.port}{path}"
+        return requests.request(method, url, headers=headers, timeout=60, allow_redirects=False, **more)
+
+    def php(self, code: str) -> str:
+        """Run code within WordPress, as its administrator; return what it prints."""
+        host = {
+            "HTTP_HOST": f"shop.localhost:{self.port}",
+            "REQUEST_URI": "/",
+            "REQUEST_METHOD": "GET",
+            "REMOTE_ADDR": "::1",
+        }
+        begin = f"<?php $_SERVER += json_decode('{json.dumps(host)}', true); require '{self.release}/wp-load.php';"
+        begin += "require_once ABSPATH . 'wp-admin/includes/admin.php'; wp_set_current_user(1);"
+        done = subprocess.run(
+            ["php"], input=begin + code, capture_output=True, text=True, env=self._environment, check=False
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def run(self, command: str, *more: str) -> dict[str, Any]:
+        """Run one of the steps that bring a release to the database."""
+        given = json.dumps({"title": "Shop", "language": "", "administrator": ADMINISTRATOR})
+        done = subprocess.run(
+            ["php", RUNNER, self.release, command, *more], input=given, capture_output=True, text=True, check=False,
+            env=self._environment,
+        )  # fmt: skip
+        told: dict[str, Any] = json.loads(done.stdout.splitlines()[-1])
+        return told
+
+    @property
+    def _environment(self) -> dict[str, str]:
+        return {**os.environ, "THEMS_SITE": str(self.home / "settings.json")}
+
+    def configure(self, **more: Any) -> None:
+        """Write WordPress' settings, as the role does."""
+        self.more |= more
+        database = {"address": f"127.0.0.1:{self.database_port}", "name": "shop", "user": "shop", "password": "secret"}
+        site = {"address": self.address, "key": "k" * 64, "database": database, "mail_relay": "", **self.more}
+        (self.home / "settings.json").write_text(json.dumps(site))
+
+    def make_release(self, theme: str = "") -> None:
+        """Put WordPress, the plugins and what belongs to every release into one folder."""
+        wordpress = Path(WOOCOMMERCE, "wordpress") if WOOCOMMERCE else _debians()
+        shutil.copytree(wordpress, self.release, ignore=shutil.ignore_patterns("plugins", "wp-config.php"))
+        plugins = self.release / "wp-content" / "plugins"
+        if WOOCOMMERCE:
+            shutil.copytree(Path(WOOCOMMERCE, "woocommerce"), plugins / "woocommerce")
+            shutil.copytree(Path(WOOCOMMERCE, "storefront"), self.release / "wp-content" / "themes" / "storefront")
+        else:
+            shutil.copytree(resources.find_resource("wordpress", "plugins", "thems-shop"), plugins / "thems-shop")
+        shutil.copytree(resources.find_resource("wordpress", "release"), self.release, dirs_exist_ok=True)
+        self.wear(theme or ("storefront" if WOOCOMMERCE else "twentytwentythree"))
+
+    def wear(self, theme: str) -> None:
+        """Write the manifest with another theme."""
+        plugins = ["woocommerce/woocommerce.php" if WOOCOMMERCE else "thems-shop/thems-shop.php"]
+        told = {"plugins": plugins, "stylesheet": theme, "template": theme, "pages": ["/"]}
+        (self.release / ".release.json").write_text(json.dumps(told))
+
+
+def _debians() -> Path:
+    """Return Debian's WordPress, which is kept for the next time."""
+    folder = Path(os.environ.get("THEMS_LAB_CACHE", ".cache/lab")).resolve() / "wordpress-of-this-debian"
+    subprocess.run(["sh", resources.find_resource("wordpress", "from-debian.sh"), folder], check=True)
+    return folder
+
+
+@contextmanager
+def loopback_shop(home: Path, **balancer: Any) -> Iterator[LoopbackShop]:
+    """Run one. `balancer`: variables of that role."""
+    shop = LoopbackShop(home)
+    with ExitStack() as running:
+        running.enter_context(_database(home / "database", shop.database_port))
+        shop.configure()
+        shop.make_release()
+        assert "error" not in (told := shop.run("schema") | shop.run("plugins")), told
+        web = WebLab(home, shop.release, web_trusted_proxies=["127.0.0.1"])
+        running.callback(web.stop)
+        web.start()
+        _front(running, shop, web, balancer)
+        yield shop
+
+
+def _front(running: ExitStack, shop: LoopbackShop, web: WebLab, more: dict[str, Any]) -> None:
+    """Run the balancer with its memory of pages. It believes what 127.0.0.1 says of its visitors."""
+    (folder := shop.home / "front").mkdir()
+    ports = {f"balancer_{name}_port": free_port() for name in ("pages", "peers", "web", "pages_for_peers", "for_peers")}
+    given = {
+        **ports, "balancer_peers": ["127.0.0.1"], "balancer_pages_host": f"shop.localhost:{shop.port}",
+        "balancer_pages_s": 60,
+        "balancer_pages_folder": str(folder / "pages"), "balancer_pages_run": str(folder), "balancer_limits": LIMITS,
+        "balancer_in_front": ["127.0.0.1"], "balancer_server_pages": 8, **more,
+    }  # fmt: skip
+    balancer = BalancerLab(folder, **given)
+    config = balancer.config.read_text()
+    balancer.config.write_text(re.sub(rf":{balancer.port}\b", f":{shop.port}", config))
+    nginx = render("balancer", "nginx.conf.j2", {**role_defaults("balancer"), **given})
+    write_nginx_config(folder / "nginx.conf", nginx)
+    process = subprocess.Popen(["nginx", "-c", folder / "nginx.conf", "-e", "stderr", "-g", "daemon off;"])
+    running.callback(process.wait, 10)
+    running.callback(process.terminate)
+    running.callback(balancer.stop)
+    balancer.start()
+    balancer.put_up({"shop-web-1": (web.url.removeprefix("http://"), 100)})
+    eventually(lambda: shop.ask("/").status_code == 200, "the shop does not answer", within_s=30)
+
+
+@contextmanager
+def _database(folder: Path, port: int) -> Iterator[None]:
+    root = ["--user=root"] if os.geteuid() == 0 else []
+    subprocess.run(
+        ["mariadb-install-db", "--no-defaults", *INSTALL_OPTIONS, f"--datadir={folder}", *root],
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
+    process = subprocess.Popen(
+        ["mariadbd", "--no-defaults", *root, f"--datadir={folder}", f"--socket={folder}/socket", f"--port={port}",
+         f"--pid-file={folder}/pid", "--bind-address=127.0.0.1", "--innodb-flush-log-at-trx-commit=0"],
+        stderr=subprocess.DEVNULL,
+    )  # fmt: skip
+    client = ["mariadb", "--no-defaults", "--user=root", f"--socket={folder}/socket", "--execute", READY]
+    try:
+        eventually(lambda: subprocess.run(client, capture_output=True, check=False).returncode == 0, "no database", 30)
+        yield
+    finally:
+        process.terminate()
+        process.wait(30)

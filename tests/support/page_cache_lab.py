@@ -1,0 +1,112 @@
+"""A balancer with its nginx, which keeps pages in memory, and a web machine behind it."""
+
+import subprocess
+import threading
+import time
+from dataclasses import dataclass
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import requests
+
+from tests.support.balancer_lab import BalancerLab, render, role_defaults, write_nginx_config
+from tests.support.ports import free_port
+
+SHOP = "shop.example.com"
+NEW_S = 1  # in the platform it is longer
+
+
+class Web:
+    """A web machine whose pages are numbered, and show what it was told of the visitor."""
+
+    def __init__(self) -> None:
+        self.asked, self.status, self.takes_s, self.headers = 0, 200, 0.05, dict[str, str]()
+        web = self
+
+        class Page(BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1"
+            wbufsize = -1  # an answer leaves in one piece, as that of a web machine
+
+            def do_GET(self) -> None:
+                if self.path == "/healthz":
+                    return self.answer(200, "well")
+                web.asked += 1
+                web.headers = {name.lower(): value for name, value in self.headers.items()}
+                time.sleep(web.takes_s)
+                if "/moved" in self.path:  # as WordPress does: with whatever was in the address
+                    return self.answer(301, "", self.path.replace("/moved", "/hats/"))
+                if "/home" in self.path:  # where the browser's language leads
+                    return self.answer(302, "", f"/{self.headers.get('Accept-Language', 'en')}/")
+                if self.path == "/" and self.headers.get("Accept-Language", "").startswith("pl"):
+                    return self.answer(302, "", "/pl/")  # all others see the page
+                return self.answer(web.status, f"{self.path} {web.asked} for {self.headers.get('Cookie', 'all')}")
+
+            def do_POST(self) -> None:
+                self.rfile.read(int(self.headers["Content-Length"]))
+                self.do_GET()
+
+            def answer(self, status: int, text: str, location: str = "") -> None:
+                self.send_response(status)
+                self.send_header("Content-Type", "text/html")
+                self.send_header("Content-Length", str(len(text)))
+                if location:
+                    self.send_header("Location", location)
+                if "/prices/" in self.path:
+                    self.send_header("Vary", "Accept-Encoding, Accept-Language")
+                if "/cart/" in self.path:
+                    self.send_header("Set-Cookie", f"thems_cart={web.asked}")
+                if "/private/" in self.path:
+                    self.send_header("Cache-Control", "no-cache, max-age=0")
+                self.end_headers()
+                self.wfile.write(text.encode())
+
+            def log_message(self, *args: object) -> None:
+                pass
+
+        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Page)
+        self.address = f"127.0.0.1:{self.server.server_port}"
+        threading.Thread(target=self.server.serve_forever, daemon=True).start()
+
+
+@dataclass
+class Front:
+    """A balancer with its nginx."""
+
+    balancer: BalancerLab
+    nginx: "subprocess.Popen[bytes]"
+    https_port: int = 0
+
+    @property
+    def url(self) -> str:
+        return f"http://{self.balancer.address}:{self.balancer.port}"
+
+    def ask(self, path: str = "/", host: str = SHOP, **headers: str) -> requests.Response:
+        return requests.get(self.url + path, headers={"Host": host, **headers}, timeout=10, allow_redirects=False)
+
+    def stop(self) -> None:
+        self.balancer.stop()
+        self.nginx.terminate()
+        self.nginx.wait(10)
+
+
+def start(folder: Path, address: str, for_peers: int, log: Path | None = None, **more: object) -> Front:
+    """Start a balancer whose pages are new for so long as NEW_S; `more` are variables of the role.
+
+    It writes down its requests where `log` listens.
+    """
+    ports = {f"balancer_{name}_port": free_port() for name in ("pages", "peers", "web", "pages_for_peers")}
+    given = {
+        **ports, "balancer_for_peers_port": for_peers, "balancer_peers": ["127.0.0.1", "127.0.0.2"],
+        "balancer_pages_host": SHOP, "balancer_pages_s": NEW_S,
+        "balancer_pages_folder": str(folder / "pages"), "balancer_pages_run": str(folder), **more,
+    }  # fmt: skip
+    balancer = BalancerLab(folder, address=address, **given)
+    if log:
+        noting = f"frontend shop\n    log {log} len 8192 local0\n"
+        balancer.config.write_text(balancer.config.read_text().replace("frontend shop\n", noting))
+    config = folder / "nginx.conf"
+    text = render("balancer", "nginx.conf.j2", {**role_defaults("balancer"), **given})
+    write_nginx_config(config, text)
+    nginx = subprocess.Popen(["nginx", "-c", config, "-e", "stderr", "-g", "daemon off;"])
+    balancer.start()
+    return Front(balancer, nginx, int(str(more.get("balancer_https_port", 0))))

@@ -1,0 +1,43 @@
+"""The platform files that come with the product, as tests of other houses need them."""
+
+import re
+from collections.abc import Iterator
+from dataclasses import is_dataclass
+from functools import cache
+from typing import Any, get_args, get_type_hints
+
+import yaml
+
+from thems_jobs import resources
+from thems_jobs.config.platform_file import get_path_fields
+from thems_jobs.core.schema.local_file import LocalFile
+from thems_jobs.core.schema.platform import Platform
+
+
+@cache
+def without_database() -> str:
+    """Return the lab's platform file as of a house whose database is run by others."""
+    document = yaml.safe_load(resources.find_resource("platforms", "lab.yaml").read_text())
+    del document["database"]["cluster"], document["tiers"]["db"], document["tiers"]["proxy"], document["shop"]
+    return yaml.safe_dump(document, sort_keys=False)
+
+
+def whole_example() -> str:
+    """Return the example with all its sections and tiers, the comment signs taken away."""
+    text = resources.find_resource("platforms", "example.yaml").read_text()
+    return re.sub(r"^( *)# \w+:\n(\1#   .*\n)+", _without_signs, text, flags=re.MULTILINE)
+
+
+def _without_signs(block: re.Match[str]) -> str:
+    return re.sub(rf"^{block[1]}# ", block[1], block[0], flags=re.MULTILINE)
+
+
+def fields(shape: Any = Platform, path: str = "") -> Iterator[tuple[str, LocalFile | None]]:
+    """Return every field that a platform file can have, and its mark if it is a path."""
+    for part in get_args(shape):
+        yield from fields(part, path)
+    if is_dataclass(shape) and isinstance(shape, type):
+        marks = get_path_fields(shape)
+        for name, hint in get_type_hints(shape).items():
+            yield f"{path}{name}", marks.get(name)
+            yield from fields(hint, f"{path}{name}.")

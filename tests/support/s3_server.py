@@ -1,0 +1,106 @@
+"""SeaweedFS itself as one process on this machine, with the users that the role `store` gives it."""
+
+import json
+import os
+import secrets
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import requests
+from minio import Minio
+
+from tests.support.waiting import eventually
+from thems_jobs import resources
+from thems_jobs.core.schema.platform import BucketConfig, Store
+
+KEY = secrets.token_hex(16)
+USERS = {
+    "shop": ["uploads"], "releaser": ["releases"],
+    "copier": ["uploads", "shop-files", "releases", "backups"],
+}  # fmt: skip
+
+
+def key_of(user: str) -> str:
+    """Return a user's secret, as the role derives it from the jobs' own."""
+    import hashlib
+
+    return KEY if user == "thems" else hashlib.sha256(f"s3 {user} {KEY}".encode()).hexdigest()
+
+
+def ports() -> list[int]:
+    """Return four free ports for its programs, which also take the ports 10000 higher.
+
+    All lie below the ports that connections are given, and start anywhere: tests beside this one look at the same time.
+    """
+    found = list[int]()
+    with ExitStack() as held:
+        for port in range(start := 11000 + secrets.randbelow(9000), start + 1000):
+            with ExitStack() as pair:
+                try:
+                    for number in (port, port + 10000):
+                        pair.enter_context(socket.socket()).bind(("127.0.0.1", number))
+                except OSError:
+                    continue
+                held.push(pair.pop_all())
+                found.append(port)
+            if len(found) == 4:
+                break
+    return found
+
+
+def write_users(target: Path) -> None:
+    """Write the file that the role would write, with Ansible's own template module."""
+    variables = {"store_key": KEY, "store_users": USERS, "ansible_python_interpreter": sys.executable}
+    source = resources.find_resource("ansible", "roles", "store", "templates", "s3.json.j2")
+    done = subprocess.run(
+        [
+            Path(sys.executable).with_name("ansible"), "localhost", "--connection", "local",
+            "--module-name", "ansible.builtin.template", "--args", f"src={source} dest={target}",
+            "--extra-vars", json.dumps(variables),
+        ],
+        capture_output=True, text=True, check=False,
+        env={**os.environ, "ANSIBLE_HOME": str(target.parent / "ansible"), "LC_ALL": "C.UTF-8",
+             "ANSIBLE_REMOTE_TMP": str(target.parent / "remote")},
+    )  # fmt: skip
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@contextmanager
+def s3_server(folder: Path) -> Iterator[str]:
+    """Run it in a folder; give its S3 endpoint, HOST:PORT."""
+    users = folder / "s3.json"
+    write_users(users)
+    master, volume, filer, s3 = ports()
+    command = [
+        str(Path(sys.executable).with_name("weed")), "-logtostderr", "server", f"-dir={folder}", "-ip=127.0.0.1",
+        f"-master.port={master}", f"-volume.port={volume}", "-volume.max=30", "-master.volumeSizeLimitMB=16",
+        "-filer", f"-filer.port={filer}", "-s3", f"-s3.port={s3}", f"-s3.config={users}", "-s3.port.iceberg=0",
+        "-s3.port.lance=0", "-s3.allowDeleteBucketNotEmpty=false", "-master.telemetry=false",
+    ]  # fmt: skip
+    with (folder / "log").open("w") as log, subprocess.Popen(command, stdout=log, stderr=log, cwd=folder) as process:
+        try:
+            eventually(lambda: answers(s3, process, folder / "log"), "SeaweedFS does not start", 40)
+            yield f"127.0.0.1:{s3}"
+        finally:
+            process.kill()
+
+
+def answers(port: int, process: "subprocess.Popen[bytes]", log: Path) -> bool:
+    if process.poll() is not None:
+        raise RuntimeError(f"SeaweedFS has ended; its log: {log.read_text()[-2000:]}")
+    return requests.get(f"http://127.0.0.1:{port}/healthz", timeout=2).status_code == 200
+
+
+def store_in(folder: Path, key: str = KEY, **buckets: BucketConfig) -> Store:
+    """Return the store as a platform file declares it, with its secret in a file."""
+    (folder / "store-key").write_text(f"{key}\n")
+    return Store(str(folder / "store-key"), buckets)
+
+
+def login(endpoint: str, user: str) -> Minio:
+    """Return a client that uses the store as this user."""
+    return Minio(endpoint, user, key_of(user), secure=False)

@@ -1,0 +1,93 @@
+"""VictoriaLogs alone, with the settings that the role `monitor` gives it, and whoever asks it."""
+
+import json
+import re
+import subprocess
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import islice
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import requests
+
+from tests.support.balancer_lab import render, role_defaults
+from tests.support.go_programs import built
+from tests.support.log_machines import MODULE, VERSION
+from tests.support.ports import free_port
+from tests.support.waiting import eventually
+from thems_jobs.clients.proxmox.responses import VmRow
+from thems_jobs.clients.ssh import Ssh
+from thems_jobs.clock import SystemClock
+from thems_jobs.core.logs import Line
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.ops.clients import Clients
+
+BATCH = 20_000  # lines
+# In place of the other machines. PHP on a web machine is WordPress with WooCommerce: it gets a program, and answers.
+SSH = """\
+#!/bin/sh
+for command; do :; done
+case "$*" in *" -O "*) exit 0;; esac
+case "$command" in *php*) cat > /dev/null; exec cat {folder}/answer;; esac
+exec sh -c "$(printf %s "$command" | sed 's/:9428/:{port}/; s#^sudo /usr/local/sbin#{folder}/bin#')"
+"""
+
+
+class LogStore:
+    """What keeps the logs, and answers as `clients.logs.Logs` does."""
+
+    def __init__(self, port: int, pid: int) -> None:
+        self.url, self.pid = f"http://127.0.0.1:{port}", pid
+
+    def find(self, query: str) -> list[Line]:
+        answer = requests.post(f"{self.url}/select/logsql/query", {"query": query}, timeout=60)
+        answer.raise_for_status()
+        return [json.loads(line) for line in answer.text.splitlines()]
+
+    def take(self, lines: Iterable[str], machine: str = "shop-balancer-1") -> None:
+        """Keep lines that a machine sends, each a JSON document."""
+        url, left = f"{self.url}/insert/jsonline?_stream_fields=machine,app&extra_fields=machine={machine}", iter(lines)
+        while some := "\n".join(islice(left, BATCH)):
+            headers = {"Content-Type": "application/stream+json"}
+            requests.post(url, some.encode(), headers=headers, timeout=60).raise_for_status()
+        requests.get(f"{self.url}/internal/force_flush", timeout=60).raise_for_status()  # from now on, they are found
+
+
+@contextmanager
+def log_store(folder: Path, **settings: Any) -> Iterator[LogStore]:
+    """Start it in a folder."""
+    port, folder = free_port(), folder / "store"
+    unit = render(
+        "monitor", "victoria-logs.service.j2", {**role_defaults("monitor"), "monitor_free_mib": 1, **settings}
+    )
+    (command,) = re.findall(r"^ExecStart=(.*)", unit.replace("\\\n", " "), re.MULTILINE)
+    words = command.replace("/var/lib/victoria-logs", str(folder)).replace("9428", str(port)).split()[1:]
+    with subprocess.Popen([built(f"{MODULE}/victoria-logs@{VERSION}"), *words]) as process:
+        store = LogStore(port, process.pid)
+        eventually(lambda: store.find("* | limit 1") == [], "VictoriaLogs does not start", 30)
+        try:
+            yield store
+        finally:
+            process.kill()
+
+
+def clients_of(store: LogStore, platform: Platform, folder: Path, monkeypatch: pytest.MonkeyPatch) -> Clients:
+    """Return those of jobs, with a machine that keeps logs and one of the web tier."""
+    (folder / "bin").mkdir(exist_ok=True)
+    (folder / "bin" / "ssh").write_text(SSH.format(folder=folder, port=store.url.rpartition(":")[2]))
+    (folder / "bin" / "ssh").chmod(0o755)
+    (folder / "key").touch()
+    monkeypatch.setenv("PATH", str(folder / "bin"), prepend=":")
+    rows = [
+        VmRow(number, name, "pve1", platform.proxmox.pool, (), False, "running", "", 1, 1, "qemu")
+        for number, name in enumerate(("shop-monitor-1", "shop-web-1"))
+    ]
+    proxmox: Any = SimpleNamespace(
+        fetch_resources=lambda: SimpleNamespace(vms=rows),
+        read_guest_file=lambda _node, _vmid, _path: "ssh-ed25519 AAAA",
+    )
+    nobody: Any = None
+    return Clients(proxmox, Ssh("thems", folder / "key", folder), nobody, nobody, nobody, nobody, SystemClock(), {})

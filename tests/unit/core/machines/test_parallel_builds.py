@@ -1,0 +1,125 @@
+"""Building the templates of several tiers in one run: at once, as far as there is room."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import pairwise
+from typing import Any
+
+from tests.support.sample_platforms import AT, ROLE, make_platform
+from thems_jobs.core.facts import Facts, ImageStamp, Machine, Node, Storage, TemplateImage, TemplateStage
+from thems_jobs.core.machines.image import format_copy_name
+from thems_jobs.core.machines.template import plan_builds
+from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
+from thems_jobs.core.record import Record
+from thems_jobs.core.schema.platform import Platform
+
+IMAGE = "local:import/debian.qcow2"
+TIERS = {"web": AT - 1, "lb": AT - 1}
+NODES = ("pve1", "pve2")
+
+
+def two_tiers() -> Platform:
+    """Each with a template of its own: 1024 MiB of memory and 8 GiB of disk, and 512 MiB and 4 GiB."""
+    platform = make_platform()
+    own = {
+        name: replace(tier, template=replace(tier.template, name=f"shop-{name}", vmid=900 + number, image=IMAGE))
+        for number, (name, tier) in enumerate(platform.tiers.items())
+    }
+    return replace(platform, tiers=own)
+
+
+def blank(platform: Platform, tier: str) -> dict[str, Machine]:
+    names = (platform.tiers[tier].template.name, format_copy_name(platform.tiers[tier]))
+    return {name: Machine(name, tier, 0, "10.77.1.60") for name in names}
+
+
+def nothing(platform: Platform, memory_mib: int = 65536, free_mib: int = 500_000) -> Facts:
+    return Facts(
+        at=AT, record=Record(), machines={**blank(platform, "web"), **blank(platform, "lb")},
+        nodes={name: Node(name, True, 16, 0, memory_mib, 0) for name in NODES},
+        storages=tuple(Storage("shared", node, True, True, free_mib) for node in NODES),
+        configurations=dict.fromkeys(TIERS, ROLE), image_nodes={IMAGE: frozenset(NODES)},
+    )  # fmt: skip
+
+
+def after(platform: Platform, facts: Facts, step: Step) -> Facts:
+    """What the world is like after one step."""
+    machine = facts.machines[step.target]
+    tier = machine.tier
+    if step.action is Action.AWAIT_CONVERT:
+        known = facts.templates.get(tier, ())
+        made = TemplateImage(platform.tiers[tier].template.name, machine.vmid, machine.node, AT, ROLE)
+        machines = {**facts.machines, **blank(platform, tier)}
+        return replace(facts, machines=machines, templates={**facts.templates, tier: (*known, made)})
+    stamp = machine.image or ImageStamp("shop", machine.name, 900, tier, TemplateStage.MADE)
+    changes: dict[Action, dict[str, Any]] = {
+        Action.CREATE: {"power": "creating", "node": step.node},
+        Action.COPY: {"power": "copying", "node": step.node},
+        Action.AWAIT_CREATE: {"power": "", "exists": True, "image": stamp, "disk_gib": 2},
+        Action.AWAIT_COPY: {
+            "power": "",
+            "exists": True,
+            "image": replace(stamp, making=TemplateStage.SEALED, roles=ROLE),
+        },
+        Action.GROW: {"power": "growing"},
+        Action.AWAIT_GROW: {"power": "", "disk_gib": 8},
+        Action.START: {"power": "starting"},
+        Action.AWAIT_BOOT: {"running": True, "ssh_open": True, "host_key": "known", "power": "", "first_boot": "busy"},
+        Action.AWAIT_UPGRADE: {"first_boot": ""},
+        Action.BAKE: {"image": replace(stamp, making=TemplateStage.BAKED, roles=ROLE)},
+        Action.SEAL: {"image": replace(stamp, making=TemplateStage.SEALED)},
+        Action.STOP: {"power": "stopping"},
+        Action.AWAIT_STOP: {"power": "", "running": False, "ssh_open": False},
+        Action.CONVERT: {"power": "converting"},
+    }
+    return replace(facts, machines={**facts.machines, step.target: replace(machine, **changes[step.action])})
+
+
+def played(platform: Platform, facts: Facts) -> Iterator[tuple[Plan, list[Step], Facts]]:
+    """Every plan until nothing remains, with its heads, all of which are then done, and the facts after them."""
+    for _ in range(60):
+        plan = plan_builds(platform, TIERS, facts)
+        assert not plan.refusals
+        if not plan.steps:
+            return
+        ready = find_ready_steps(plan, frozenset())
+        for step in ready:
+            facts = after(platform, facts, step)
+        yield plan, ready, facts
+    raise AssertionError("it does not end")
+
+
+def test_templates_are_built_at_once_and_every_plan_is_the_rest_of_the_one_before() -> None:
+    platform = two_tiers()
+    looks = list(played(platform, nothing(platform)))
+    assert {step.key for step in looks[0][1]} == {"create shop-web", "create shop-lb"}
+    for (plan, done, _), (following, _, _) in pairwise(looks):
+        assert {s.key for s in following.steps} == {s.key for s in plan.steps} - {s.key for s in done}
+    assert {tier: len(made) for tier, made in looks[-1][2].templates.items()} == {"web": 2, "lb": 2}
+
+
+def test_a_template_without_room_beside_the_others_comes_after_them_and_closes_no_gate_meanwhile() -> None:
+    """One node has room for either, the other for none."""
+    platform = two_tiers()
+    reserve = platform.proxmox.memory_reserve_mib
+    facts = nothing(platform, memory_mib=reserve + 1024)
+    facts = replace(facts, nodes={**facts.nodes, "pve2": Node("pve2", True, 16, 0, 0, 0)})
+    looks = list(played(platform, facts))
+    assert [step.key for step in looks[0][1]] == ["create shop-web"]
+    for _, _, later in looks:
+        there = [m for m in later.machines.values() if m.exists and m.running]
+        assert len(there) <= 1, "they are never there together"
+    assert {tier: len(made) for tier, made in looks[-1][2].templates.items()} == {"web": 2, "lb": 2}
+
+
+def test_a_storage_must_have_room_for_all_of_them() -> None:
+    platform = two_tiers()
+    refused = plan_builds(platform, TIERS, nothing(platform, free_mib=10 * 1024)).refusals
+    assert [refusal.reference for refusal in refused] == ["storage-full"]
+    assert "GiB for the template" in refused[0].required
+
+
+def test_what_closes_all_of_them_is_said_once() -> None:
+    platform = two_tiers()
+    refused = plan_builds(platform, TIERS, replace(nothing(platform), quorate=False)).refusals
+    assert [refusal.reference for refusal in refused] == ["no-quorum"]

@@ -1,0 +1,111 @@
+"""Which copies stay as months go by: daily ones for two weeks, weekly ones for two months, monthly ones for a year."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from itertools import pairwise
+
+from hypothesis import given
+from hypothesis import strategies as some
+
+from thems_jobs.core.roles.database.facts import Backup
+from thems_jobs.core.roles.database.retention import (
+    RetentionPolicy,
+    estimate_growth_bytes,
+    expired_backups,
+    retention_policy,
+)
+from thems_jobs.core.schema.platform import BackupConfig
+
+DAY = 86400.0
+BEGIN = datetime(2026, 1, 1, 1, tzinfo=UTC).timestamp()
+KEEP = RetentionPolicy()
+
+
+def copy(at: float, proved: bool = False) -> Backup:
+    return Backup(at, "shop-db-3", "uuid", int(at), f"/srv/{at}", at + 7200 if proved else None)
+
+
+def after(times: Sequence[float], keep: RetentionPolicy = KEEP, proved: Sequence[float] = ()) -> list[Backup]:
+    """Make a copy at each of these times, remove old ones each time, and return what is there in the end."""
+    there = list[Backup]()
+    for at in sorted(times):
+        there = [copy(at), *there]
+        gone = expired_backups(there, keep, at)
+        there = [replace(one, proved_at=at + 1) if one.at in proved else one for one in there if one not in gone]
+    return there
+
+
+def ages(copies: Sequence[Backup], now: float) -> list[int]:
+    return [round((now - one.at) / DAY) for one in copies]
+
+
+def test_after_two_years_of_nights_there_are_days_then_weeks_then_months() -> None:
+    nights = [BEGIN + night * DAY for night in range(730)]
+    left = ages(after(nights), nights[-1])
+    assert left[:14] == [*range(14)]
+    assert len(left) <= 14 + 9 + 12
+    gaps = [(older, older - newer) for newer, older in pairwise(left)]
+    assert all(gap <= 7 for age, gap in gaps if age <= 56), left
+    assert all(gap <= 31 for _, gap in gaps), left
+    assert 330 <= left[-1] <= 366, left
+
+
+def test_seven_copies_on_one_day_remove_no_older_day() -> None:
+    nights = [BEGIN + night * DAY for night in range(60)]
+    busy = [nights[-1] + hour * 3600 for hour in range(1, 8)]
+    quiet, hurried = after(nights), after([*nights, *busy])
+    assert {one.at for one in quiet} <= {one.at for one in hurried} | {nights[-1]}
+
+
+def test_a_number_of_an_earlier_version_means_so_many_days() -> None:
+    keep = retention_policy(BackupConfig("/srv", keep=7))
+    nights = [BEGIN + night * DAY for night in range(60)]
+    assert ages(after(nights, keep), nights[-1]) == [*range(7)]
+    busy = [nights[-1] + hour * 3600 for hour in range(1, 8)]
+    assert {*ages(after([*nights, *busy], keep), nights[-1])} == {*range(7)}
+    assert retention_policy(BackupConfig("/srv")) == KEEP
+
+
+def test_the_last_copy_that_was_good_outlives_all_that_nobody_could_start() -> None:
+    good = BEGIN + 3 * DAY
+    nights = [BEGIN + night * DAY for night in range(800)]
+    assert good in [one.at for one in after(nights, proved=[good])]
+
+
+def test_copies_with_a_date_that_has_not_come_yet_count_as_the_oldest() -> None:
+    nights = [copy(BEGIN + night * DAY) for night in range(20)]
+    wrong = copy(BEGIN + 70000 * DAY)
+    assert wrong in expired_backups([*nights, wrong], KEEP, nights[-1].at)
+    assert expired_backups([wrong], KEEP, nights[-1].at) == []
+
+
+def test_the_room_for_two_weeks_is_known_before() -> None:
+    nights = after([BEGIN + night * DAY for night in range(800)])
+    first, all_of_a_year = [replace(nights[0], size=100)], [replace(one, size=100) for one in nights]
+    assert estimate_growth_bytes(first, KEEP, nights[0].at) == 1400
+    assert 100 <= estimate_growth_bytes(all_of_a_year, KEEP, nights[0].at) <= 300, (
+        "each night one goes, but after the new one"
+    )
+    assert estimate_growth_bytes([], KEEP, BEGIN) == 0
+
+
+@given(
+    some.lists(some.floats(0, 900 * DAY), min_size=1, max_size=40, unique=True),
+    some.sets(some.integers(0, 39)),
+    some.builds(RetentionPolicy, *[some.integers(0, 5)] * 4),
+)
+def test_whatever_happened_the_newest_and_the_last_good_one_stay_and_there_is_an_end(
+    times: list[float], proved: set[int], keep: RetentionPolicy
+) -> None:
+    copies = [copy(BEGIN + at, n in proved) for n, at in enumerate(times)]
+    now = max(one.at for one in copies)
+    gone = expired_backups(copies, keep, now)
+    left = [one for one in copies if one not in gone]
+    assert max(left, key=lambda one: one.at).at == now
+    if good := [one for one in copies if one.proved_at]:
+        assert max(good, key=lambda one: one.at) in left
+    assert len(left) <= max(1, keep.latest) + keep.daily + keep.weekly + keep.monthly + 2
+    assert expired_backups(left, keep, now) == [], "the same rule later removes more"
+    days = sorted({datetime.fromtimestamp(one.at, UTC).date() for one in copies}, reverse=True)[: keep.daily]
+    assert {*days} <= {datetime.fromtimestamp(one.at, UTC).date() for one in left}

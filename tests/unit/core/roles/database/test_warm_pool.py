@@ -1,0 +1,216 @@
+"""Database machines that wait switched off: they have all data, and come back with what they missed."""
+
+import math
+import random
+from dataclasses import replace
+
+import pytest
+
+from tests.support.fact_builders import cluster_in, seeing
+from tests.support.sample_clusters import MIB, UUID, make_member
+from tests.support.sample_database_tier import PLATFORM, facts_with_databases, follow, members, order
+from tests.support.sample_platforms import AT
+from thems_jobs.core.facts import Facts
+from thems_jobs.core.plan import Action, find_ready_steps
+from thems_jobs.core.planners import predict
+from thems_jobs.core.planners.warm_pool import is_usable, plan_warm_pool, plan_with_warm_pool
+from thems_jobs.core.roles.database import recovery, restore
+from thems_jobs.core.roles.database.facts import Backup, Member, MemberState
+from thems_jobs.core.roles.database.members import NIL_UUID
+from thems_jobs.core.roles.database.rejoin import compute_ist_window_s
+from thems_jobs.core.schema.platform import Platform
+
+HOUR_S = 3600.0
+NOON, MIDNIGHT = AT - AT % 86400 + 12 * HOUR_S, AT - AT % 86400 + 86400
+
+
+def with_ready(count: int) -> Platform:
+    return replace(PLATFORM, tiers={**PLATFORM.tiers, "db": replace(PLATFORM.tiers["db"], ready=count)})
+
+
+def asleep(slept_h: float = 0.0, at: float = NOON, **changes: object) -> Facts:
+    """A cluster of three, and a machine that left it so many hours ago; `changes` are of what all members report."""
+    platform = with_ready(1)
+    facts = replace(facts_with_databases(platform), at=at - slept_h * HOUR_S)
+    facts = replace(predict.predict_plan(platform, facts, plan_warm_pool(platform, facts)), at=at)
+    assert [machine.name for machine in facts.list_standby("db")] == ["shop-db-4"]
+    cluster = cluster_in(facts)
+    there = {name: member for name, member in cluster.members.items() if isinstance(member, Member)}
+    told = {name: replace(member, **changes) for name, member in there.items()}  # type: ignore[arg-type]
+    return seeing(facts, cluster=replace(cluster, members=told))
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_any_heads_lead_to_machines_that_sleep_with_all_data_and_join_one_at_a_time(seed: int) -> None:
+    platform, chance = with_ready(2), random.Random(seed)
+    facts, done = follow(
+        platform, facts_with_databases(platform), lambda facts: plan_warm_pool(platform, facts), chance
+    )
+    assert order(done, "join shop-db-4", "await-sync shop-db-4", "leave shop-db-4", "join shop-db-5")
+    assert not any(key.startswith(("admit", "serve")) for key in done)
+    assert members(facts) == {"shop-db-1", "shop-db-2", "shop-db-3"}
+    assert [machine.stamp.data for machine in facts.list_standby("db") if machine.stamp] == [f"{uuid_of(facts)}:1"] * 2
+
+
+def uuid_of(facts: Facts) -> str | None:
+    member = cluster_in(facts).members["shop-db-1"]
+    assert isinstance(member, Member)
+    return member.uuid
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_an_event_starts_them_and_says_how_long_what_they_miss_is_kept(seed: int) -> None:
+    platform, facts = with_ready(2), facts_with_databases(with_ready(2))
+    facts = predict.predict_plan(platform, facts, plan_warm_pool(platform, facts))
+    plan = plan_with_warm_pool(platform, facts, {"db": 5})
+    assert [change.kind for change in plan.changes] == ["start", "start"]
+    assert Action.CLONE not in {step.action for step in plan.steps}
+    told = [check.measured for check in plan.checks if check.reference == "galera-outage-needs-sst"]
+    assert told == ["IST: what it misses is kept while nothing is written"] * 2
+    facts, _ = follow(
+        platform, facts, lambda facts: plan_with_warm_pool(platform, facts, {"db": 5}), random.Random(seed)
+    )
+    assert len(members(facts)) == 5
+    assert not any(machine.stamp.data for machine in facts.list_machines("db") if machine.stamp)
+
+
+def most_on_their_way(ready: int, target: int, **changes: object) -> int:
+    """Return how many machines may join at once for an event, if one member reports these changes."""
+    platform = with_ready(ready)
+    facts = facts_with_databases(platform)
+    facts = predict.predict_plan(platform, facts, plan_warm_pool(platform, facts))
+    cluster = cluster_in(facts)
+    third = replace(cluster.members["shop-db-3"], **changes)  # type: ignore[arg-type]
+    facts, most = seeing(facts, cluster=replace(cluster, members={**cluster.members, "shop-db-3": third})), 0
+    while (plan := plan_with_warm_pool(platform, facts, {"db": target})).steps:
+        step = min(
+            find_ready_steps(plan, frozenset()), key=lambda step: step.action is Action.AWAIT_SYNC
+        )  # data comes slowly
+        facts = predict.predict_step(platform, facts, plan, step)
+        most = max(most, sum(machine.joining for machine in facts.list_machines("db")))
+    assert len(members(facts)) == target
+    return most
+
+
+@pytest.mark.parametrize(
+    ("ready", "target", "changes", "most"),
+    [
+        (2, 5, {}, 2),
+        (4, 7, {}, 2),  # a third would get its data from the writer
+        (1, 5, {}, 1),  # the other needs a full copy
+        (2, 5, {"resend_s": 1.0}, 1),  # it has run since an earlier version
+        (2, 5, {"resend_s": None}, 1),
+        (2, 5, {"seqno": 9, "gcache_downto": 9}, 1),  # it no longer has what they missed
+        (2, 5, {"write_bytes_s": 1e7}, 1),  # ... or not for long
+        (2, 5, {"state": 2}, 1),  # it is giving its data to somebody
+    ],
+)
+def test_two_come_back_together_only_if_no_order_has_to_wait_for_it(
+    ready: int, target: int, changes: dict[str, object], most: int
+) -> None:
+    assert most_on_their_way(ready, target, **changes) == most
+
+
+@pytest.mark.parametrize(
+    ("left_at", "changes", "hours"),
+    [
+        (90_000, {}, 0.8 * 128 * MIB / 1e5 / HOUR_S),  # nothing was written since
+        (65_000, {}, 0.4 * 128 * MIB / 1e5 / HOUR_S),  # half of what is kept
+        (39_999, {}, 0.0),
+        (39_000, {}, 0.0),  # gone
+        (65_000, {"write_bytes_s": 0.0}, math.inf),
+        (65_000, {"write_bytes_s": None}, 0.0),
+        (65_000, {"gcache_downto": None}, 0.0),
+        (65_000, {"uuid": "another"}, 0.0),
+        (90_001, {}, -1 / HOUR_S),  # it has what they lack
+    ],
+)
+def test_how_long_a_database_can_sleep_on(left_at: int, changes: dict[str, object], hours: float) -> None:
+    there = [make_member(3, index, **changes) for index in range(3)]
+    assert compute_ist_window_s(there, f"{UUID}:{left_at}") == pytest.approx(hours * HOUR_S, rel=0.001)
+
+
+def test_the_longest_memory_counts_and_an_unknown_position_has_none() -> None:
+    forgetful = make_member(3, 0, gcache_downto=89_000)
+    assert compute_ist_window_s([forgetful, make_member(3, 1)], f"{UUID}:65000") > HOUR_S / 10
+    assert compute_ist_window_s([forgetful], f"{UUID}:65000") == 0
+    assert compute_ist_window_s([forgetful], "") == 0
+
+
+def rate(hours: float) -> float:
+    """Return at which rate of writes a gcache of the model keeps so many hours."""
+    return 0.8 * (1 << 27) / (hours * HOUR_S)
+
+
+@pytest.mark.parametrize(
+    ("facts", "woken"),
+    [
+        (asleep(10, write_bytes_s=rate(24)), False),
+        (asleep(25, write_bytes_s=rate(24)), True),  # half of the time is over
+        (asleep(25, write_bytes_s=0.0), False),
+        (asleep(13, MIDNIGHT, write_bytes_s=rate(24)), True),  # the next night would be too late
+        (asleep(2, MIDNIGHT, write_bytes_s=rate(24)), False),
+        (asleep(13, write_bytes_s=rate(24), seqno=9, gcache_downto=9), False),  # a full copy waits for the night
+        (asleep(13, MIDNIGHT, write_bytes_s=rate(24), seqno=9, gcache_downto=9), True),
+    ],
+)
+def test_it_is_woken_before_the_others_have_lost_what_it_misses(facts: Facts, woken: bool) -> None:
+    plan = plan_warm_pool(with_ready(1), facts)
+    assert [change.kind for change in plan.changes] == ["renew"] * woken
+    assert ("join shop-db-4" in {step.key for step in plan.steps}) is woken
+
+
+def test_one_with_data_that_the_cluster_lacks_never_comes_back() -> None:
+    """The cluster was started from older data while it slept."""
+    facts = asleep(seqno=0)
+    assert not is_usable(with_ready(1), facts, facts.machines["shop-db-4"])
+    assert "recall shop-db-4" not in {step.key for step in plan_with_warm_pool(with_ready(1), facts, {"db": 5}).steps}
+
+
+def test_a_return_to_a_backup_removes_those_that_sleep_with_the_old_data() -> None:
+    """After it, new transactions get old numbers again, so nobody could tell."""
+    facts, copy = asleep(), Backup(AT - 9e4, "shop-db-2", "cluster", 1, "/srv/shop-db-2.tar.gz")
+    standings = {name: MemberState(True, "cluster", 9, "member") for name in cluster_in(facts).members}
+    facts = seeing(facts, backups=(copy,), all_member_states=standings)
+    plan = restore.plan(with_ready(1), facts, copy.name, AT)
+    emptied = [step for step in plan.steps if step.action is Action.EMPTY]
+    assert len(emptied) == 3
+    assert all("await-destroy shop-db-4" in step.after for step in emptied)
+
+
+def test_a_recovery_from_older_data_than_one_that_sleeps_has_is_refused() -> None:
+    facts = asleep()
+    uuid = uuid_of(facts) or ""
+    silent = {name: MemberState(False, uuid, 0, "none") for name in cluster_in(facts).members}
+    down = seeing(facts, cluster=replace(cluster_in(facts), members={}, arriving={}), member_states=silent)
+    refused = recovery.plan(with_ready(1), down, "shop-db-1").refusals
+    assert [(refusal.reference, refusal.subject) for refusal in refused] == [("recovery-newer-data", "shop-db-4")]
+
+
+def begun(*keys: str) -> Facts:
+    """Facts of an event for two machines that were ready: both have booted, and then these steps were done."""
+    platform = with_ready(2)
+    facts = facts_with_databases(platform)
+    facts = predict.predict_plan(platform, facts, plan_warm_pool(platform, facts))
+    for key in (*(f"{action} shop-db-{n}" for action in ("recall", "start", "await-boot") for n in (4, 5)), *keys):
+        plan = plan_with_warm_pool(platform, facts, {"db": 5})
+        facts = predict.predict_step(
+            platform, facts, plan, next(step for step in find_ready_steps(plan, frozenset()) if step.key == key)
+        )
+    return facts
+
+
+@pytest.mark.parametrize("lost", ["", "shop-db-4", "shop-db-5"])
+def test_one_that_has_lost_its_data_since_its_sleep_joins_alone(lost: str) -> None:
+    facts = seeing(
+        begun("join shop-db-4"), member_states={lost: MemberState(lost == "shop-db-4", NIL_UUID, -1, "none")}
+    )
+    now = {step.key for step in find_ready_steps(plan_with_warm_pool(with_ready(2), facts, {"db": 5}), frozenset())}
+    assert ("join shop-db-5" in now) is (not lost)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_two_that_a_killed_event_has_left_on_their_way_go_back_to_sleep_one_at_a_time(seed: int) -> None:
+    platform, facts = with_ready(2), begun("join shop-db-4", "join shop-db-5")
+    _, done = follow(platform, facts, lambda facts: plan_warm_pool(platform, facts), random.Random(seed))
+    assert order(done, "await-sync shop-db-5", "leave shop-db-4", "leave shop-db-5")

@@ -1,0 +1,45 @@
+"""Events in the logs: when they had their machines."""
+
+from dataclasses import replace
+
+from tests.support import sample_outcomes
+from thems_jobs.core.daily_report import TimeRange, build_event_entries, find_event_range
+from thems_jobs.core.outcome import StepRun
+from thems_jobs.core.plan import Action, Step
+
+
+def test_a_run_notes_which_events_got_machines_and_which_are_over() -> None:
+    def run(action: Action, event: str) -> StepRun:
+        return StepRun(f"{action} {event}", action, event, "", 1, False, 0, 1, "ok")
+
+    steps = [
+        Step(Action.CLAIM, "gala", note="web=6 until 2026-12-24 23:00 UTC"),
+        Step(Action.CLAIM, "sale", note="ended, was web=4 until 2026-12-25 23:00 UTC by anna"),
+        Step(Action.FORGET, "fair"),
+    ]
+    outcome = sample_outcomes.done()
+    plan = replace(outcome.plan, steps=tuple(steps))
+    done = tuple(replace(run(step.action, step.target), key=step.key) for step in steps)
+    lines = build_event_entries(replace(outcome, plan=plan, steps=done))
+    assert [(line["event"], line["phase"]) for line in lines] == [
+        ("gala", "claimed"),
+        ("sale", "over"),
+        ("fair", "over"),
+    ]
+    assert not build_event_entries(
+        replace(outcome, plan=plan, steps=tuple(replace(step, outcome="failed") for step in done))
+    )
+
+
+def test_an_event_lasts_from_its_first_machines_to_its_end() -> None:
+    """Its name may come again, its claim may be changed meanwhile, and it may be forgotten long after it was ended."""
+
+    def line(minute: int, phase: str) -> dict[str, str]:
+        return {"_time": f"2026-12-24T12:{minute:02d}:00Z", "phase": phase}
+
+    noon = 1798113600.0
+    first = [line(0, "claimed"), line(5, "claimed"), line(20, "over"), line(30, "over")]
+    assert find_event_range(first, noon + 3600) == TimeRange(noon, noon + 1200)
+    assert find_event_range([*first, line(40, "claimed")], noon + 3600) == TimeRange(noon + 2400, noon + 3600)
+    assert find_event_range(first, noon + 600) == TimeRange(noon, noon + 600)
+    assert find_event_range([line(1, "over")], noon + 3600) is None

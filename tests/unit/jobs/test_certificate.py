@@ -1,0 +1,99 @@
+"""Visitors' certificate: what a person is told about its file, and before it ends."""
+
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+import trustme
+from rich.console import Group
+from rich.text import Text
+
+from tests.support.fact_builders import seeing
+from tests.support.sample_platforms import make_platform, sound_facts
+from thems_jobs.config.certificate_file import read_certificate
+from thems_jobs.core.certificate import Certificate, certificates_due
+from thems_jobs.core.plan import Plan
+from thems_jobs.core.planners.fleet import plan_tiers
+from thems_jobs.core.roles.balancer import NO_CERTIFICATE
+from thems_jobs.core.schema.platform import AcmeConfig, Https
+from thems_jobs.errors import UsageError
+from thems_jobs.output.status import render_status
+
+AUTHORITY = trustme.CA()
+END = datetime.now(UTC).replace(microsecond=0) + timedelta(days=60)
+ISSUED = AUTHORITY.issue_cert("shop.example.com", "*.example.org", not_after=END)
+CHAIN, KEY = b"".join(part.bytes() for part in ISSUED.cert_chain_pems), ISSUED.private_key_pem.bytes()
+
+
+def test_a_certificate_is_read_in_either_order(tmp_path: Path) -> None:
+    (tmp_path / "first.pem").write_bytes(CHAIN + KEY)
+    (tmp_path / "last.pem").write_bytes(KEY + CHAIN)
+    certificate = read_certificate(tmp_path / "first.pem")
+    assert certificate == read_certificate(tmp_path / "last.pem")
+    assert (certificate.names, certificate.ends_at) == (("shop.example.com", "*.example.org"), END.timestamp())
+    assert certificate.covers("www.example.org")
+    assert not certificate.covers("example.org")
+    assert not certificate.covers("a.b.example.org")
+
+
+@pytest.mark.parametrize(
+    ("content", "sentence"),
+    [
+        (CHAIN, "expected a certificate with names, its chain, and its private key"),
+        (KEY, "expected a certificate with names"),
+        (CHAIN + AUTHORITY.issue_cert("other").private_key_pem.bytes(), "the private key belongs to another"),
+    ],
+)
+def test_what_a_balancer_could_not_use_is_refused(tmp_path: Path, content: bytes, sentence: str) -> None:
+    (tmp_path / "shop.pem").write_bytes(content)
+    with pytest.raises(UsageError, match=sentence) as caught:
+        read_certificate(tmp_path / "shop.pem")
+    assert "PRIVATE KEY-" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("days", "words"), [(15, ""), (13, "ends in 13 days, on "), (-1, "browsers turn visitors away")]
+)
+def test_every_run_warns_before_it_ends(days: int, words: str) -> None:
+    platform = make_platform()
+    platform = replace(platform, balancing=replace(platform.balancing, https=Https("certificate.pem")))
+    facts = sound_facts(platform)
+    certificate = Certificate(("shop.example.com",), facts.at + days * 86400 + 60, "d")
+    plan = plan_tiers(platform, seeing(facts, certificates={"": certificate}), {})
+    assert len(plan.warnings) == bool(words)
+    assert words in "".join(plan.warnings)
+
+
+def test_before_the_first_certificate_every_run_says_how_to_get_it() -> None:
+    platform = make_platform()
+    platform = replace(platform, balancing=replace(platform.balancing, https=Https(authority=AcmeConfig("key"))))
+    facts = seeing(sound_facts(platform), certificates={"shop-balancer-1": None})
+    assert NO_CERTIFICATE in plan_tiers(platform, facts, {}).warnings
+
+
+def test_balancers_need_another_certificate_in_time_and_for_all_names() -> None:
+    day, names = 86400, ("shop.example.com", "www.example.com")
+    fresh = Certificate(names, 90 * day, "new", 0)
+    assert certificates_due({"a": fresh, "b": fresh}, names, 59 * day) == {}
+    assert certificates_due({"a": fresh}, names, 61 * day) == {"a": "its certificate ends in 29 days"}
+    old = Certificate(names, 80 * day, "old", -10 * day)
+    assert certificates_due({"a": fresh, "b": old, "c": None}, names, 0) == {
+        "b": "another balancer has a newer certificate", "c": "it has no certificate"
+    }  # fmt: skip
+    assert certificates_due({"a": fresh}, (*names, "m.example.com"), 0) == {
+        "a": "its certificate is not for m.example.com"
+    }
+
+
+@pytest.mark.parametrize(("days", "style"), [(20, ""), (10, "yellow"), (2, "bold red")])
+def test_status_says_when_it_ends(days: int, style: str) -> None:
+    platform = make_platform()
+    platform = replace(platform, balancing=replace(platform.balancing, https=Https("certificate.pem")))
+    facts = sound_facts(platform)
+    held = {"": Certificate(("shop.example.com",), facts.at + days * 86400, "d")}
+    view = render_status(platform, seeing(facts, certificates=held), Plan(), {})
+    assert isinstance(view, Group)
+    (line,) = [part for part in view.renderables if "the certificate for shop.example.com ends on" in str(part)]
+    assert isinstance(line, Text)
+    assert str(line.style) == style

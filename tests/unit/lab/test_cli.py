@@ -1,0 +1,107 @@
+"""The lab's command line without a lab."""
+
+import os
+from pathlib import Path
+
+import pytest
+from typer.testing import CliRunner
+
+from thems_jobs import resources
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.lab.cli import app, suggestions
+from thems_jobs.lab.layout import LabLayout
+
+COMMANDS = (
+    ["up"],
+    ["down"],
+    ["status"],
+    ["ssh", "web"],
+    ["enter"],
+    ["latencies"],
+    ["visitors"],
+    ["updates"],
+    ["store"],
+    ["https"],
+    ["fault", "list"],
+)
+
+
+@pytest.mark.parametrize("command", COMMANDS, ids=" ".join)
+def test_without_root_one_sentence_and_exit_code_2(
+    command: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 65534)
+    monkeypatch.setenv("THEMS_LAB_DIR", str(tmp_path))
+    result = CliRunner().invoke(app, command)
+    assert result.exit_code == 2
+    assert result.stderr == (
+        "thems-jobs lab: the lab needs root (mounts, network namespaces, control groups): run it with sudo, or try "
+        "`thems-jobs lab up --pretended`\n"
+    )
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("command", COMMANDS[2:], ids=" ".join)
+def test_without_a_lab_one_sentence_and_exit_code_4(
+    command: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setenv("THEMS_LAB_DIR", str(tmp_path))
+    result = CliRunner().invoke(app, command)
+    assert result.exit_code == 4
+    assert result.stderr == f"thems-jobs lab: no lab is up in {tmp_path}; start one with `thems-jobs lab up`\n"
+
+
+@pytest.mark.parametrize(
+    "command", [*(c[:1] for c in COMMANDS), ["fault", "cut"], ["fault", "half-node"]], ids=" ".join
+)
+def test_every_command_explains_itself_with_an_example(command: list[str]) -> None:
+    result = CliRunner().invoke(app, [*command, "--help"], env={"COLUMNS": "200"})
+    assert result.exit_code == 0
+    assert "thems-jobs lab" in result.stdout or command == ["fault"]
+
+
+@pytest.mark.parametrize("pretended", [True, False])
+def test_what_to_try_comes_with_the_settings_that_it_needs(tmp_path: Path, pretended: bool) -> None:
+    layout = LabLayout(tmp_path)
+    if pretended:
+        layout.fake_machines.mkdir()
+    settings, *lines = suggestions.format_suggestions(layout)
+    assert f"THEMS_PLATFORM={layout.platform} THEMS_LAB_DIR={tmp_path}" in settings
+    assert all(" # " in line for line in lines)
+    assert any("galera" in line for line in lines) is not pretended
+
+
+@pytest.mark.parametrize(
+    ("http", "https"), [(8077, 8078), (41001, 41002)]
+)  # the others are for a lab beside another one
+def test_what_is_asked_for_stands_in_the_platform_file_from_then_on(tmp_path: Path, http: int, https: int) -> None:
+    path = tmp_path / "platform.yaml"
+    path.write_text(
+        resources.find_resource("platforms", "lab.yaml")
+        .read_text()
+        .replace("8077", str(http))
+        .replace("8078", str(https))
+    )
+    assert LabLayout(tmp_path).shop == f"http://shop.localhost:{http}"
+    plain = read_platform(path, {})
+    assert (plain.balancing.page_memory_s, plain.balancing.https, plain.store) == (0, None, None)
+    (tmp_path / "authority").mkdir()
+    for name in ("authority/account.key", "authority/ca.pem", "store-key", "store-ca.pem", "store-ca.key"):
+        (tmp_path / name).write_text("secret")
+    for what in ("pages", "https", "store"):
+        assert suggestions.enable_feature(path, what)
+        assert not suggestions.enable_feature(path, what)
+    platform = read_platform(path, {})
+    assert platform.balancing.page_memory_s == 10
+    assert platform.shop
+    assert platform.shop.address == LabLayout(tmp_path).shop == f"https://shop.localhost:{https}"
+    assert platform.shop.uploads
+    assert platform.tiers["store"].baseline == 3
+
+
+def test_the_demo_s_machines_are_in_the_platform_file_that_lab_up_names() -> None:
+    """Or `status` would call its database machines strangers afterwards."""
+    demo = resources.find_resource("demo.sh").read_text()
+    assert f'THEMS_PLATFORM="{LabLayout(Path("$LAB")).platform}"' in demo
+    assert "run thems-jobs template build --yes" in demo, "of all tiers"

@@ -1,0 +1,154 @@
+"""Whose a VM is that an intent in the record speaks of, and what ours take of a node."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from thems_jobs import resources
+from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.facts import Facts, ImageStamp, Node, Phase, Stamp, TemplateStage
+from thems_jobs.core.machines.identity import (
+    build_tags,
+    describe_orphaned_vm,
+    find_free_names,
+    list_unreachable_vms,
+    write_stamp,
+)
+from thems_jobs.core.machines.image import write_image_stamp
+from thems_jobs.core.record import Intent, Record
+from thems_jobs.ops.inventory.ownership import (
+    classify_vms,
+    compute_other_usage,
+    drop_unreachable,
+    select_candidate_rows,
+)
+
+PLATFORM = read_platform(resources.find_resource("platforms", "lab.yaml"), {})
+
+
+def row(vmid: int, name: str, **changes: Any) -> VmRow:
+    values: dict[str, Any] = {"pool": "shop", "lock": "", "kind": "qemu"} | changes
+    return VmRow(vmid, name, "pve1", values["pool"], (), False, "stopped", values["lock"], 512, 1, values["kind"])
+
+
+def config(vmid: int, name: str, lock: str = "", phase: Phase = Phase.BUILDING) -> VmConfig:
+    stamp = Stamp("shop", name, vmid, name.split("-")[1], phase)
+    return VmConfig(name, write_stamp(stamp), "digest", build_tags(stamp), lock, False, 0.0, {})
+
+
+def test_an_id_that_a_container_took_is_given_up_for_another() -> None:
+    record = Record(intents={"shop-web-3": Intent(1102, 1, 0.0)})
+    container = row(1102, "cache", kind="lxc")
+    rows, _ = select_candidate_rows(PLATFORM, Resources((container,), {}, ()), record)
+    assert rows == [container]
+    machines, strangers, _ = classify_vms(PLATFORM, record, {container: None})
+    assert machines["shop-web-3"].clone == "VM 1102 is taken: it is a container"
+    assert not machines["shop-web-3"].exists
+    assert not strangers
+
+
+@pytest.mark.parametrize("name", ["shop-web-51", "shop-cache-1"])
+@pytest.mark.parametrize("lock", ["", "clone"])
+def test_what_was_begun_for_a_name_without_a_place_is_a_stranger(name: str, lock: str) -> None:
+    record = Record(intents={name: Intent(1102, 1, 0.0)})
+    assert classify_vms(PLATFORM, record, {}) == ({}, [], [])
+    machines, strangers, remains = classify_vms(PLATFORM, record, {row(1102, name): config(1102, name, lock)})
+    assert (machines, remains) == ({}, [])
+    assert [stranger.name for stranger in strangers] == [name]
+
+
+def test_what_a_killed_clone_left_in_our_ranges_is_no_stranger_though_it_has_no_name_and_no_pool() -> None:
+    """Any other VM there without a name is one, and so is what is locked for another reason."""
+    left = replace(config(1102, "shop-web-3", "clone"), name="", description=" qmclone temporary file")
+    _, strangers, remains = classify_vms(PLATFORM, Record(), {row(1102, "", pool="", lock="clone"): left})
+    assert ([vm.vmid for vm in remains], strangers) == ([1102], [])
+    for other in (replace(left, lock=""), replace(left, lock="backup"), replace(left, description="mine")):
+        _, strangers, remains = classify_vms(PLATFORM, Record(), {row(1102, "", pool="", lock="clone"): other})
+        assert ([vm.vmid for vm in strangers], remains) == ([1102], [])
+
+
+def test_a_machine_that_waits_switched_off_is_in_nobody_s_way_if_somebody_renames_it() -> None:
+    """But it still has the address of its name. One that serves, or that they have started, is a stranger."""
+    for phase, status, strange in (
+        (Phase.READY, "stopped", False),
+        (Phase.READY, "running", True),
+        (Phase.SERVING, "stopped", True),
+    ):
+        renamed = replace(config(1102, "shop-web-3", phase=phase), name="postgres")
+        seen = replace(row(1102, "postgres"), status=status)
+        machines, strangers, remains = classify_vms(PLATFORM, Record(), {seen: renamed})
+        assert (machines, bool(strangers), bool(remains)) == ({}, strange, not strange)
+    facts = Facts(0.0, Record(), orphaned_vms=tuple(classify_vms(PLATFORM, Record(), {row(1102, "postgres"): replace(
+        config(1102, "shop-web-3", phase=Phase.READY), name="postgres")})[2]))  # fmt: skip
+    assert find_free_names(PLATFORM, "web", facts, 3) == ["shop-web-1", "shop-web-2", "shop-web-4"]
+
+
+@pytest.mark.parametrize(
+    ("options", "memory_mib", "cores"),
+    [
+        ({"memory": "2048", "cores": "4"}, 2048, 4),
+        ({"memory": "current=2048", "cores": "2", "sockets": "2"}, 2048, 4),
+        ({}, 512, 1),
+    ],
+)
+def test_a_machine_s_size_is_that_of_its_configuration(options: dict[str, str], memory_mib: int, cores: int) -> None:
+    seen = replace(config(1102, "shop-web-3"), options=options)
+    machines, _, _ = classify_vms(PLATFORM, Record(), {row(1102, "shop-web-3"): seen})
+    assert (machines["shop-web-3"].memory_mib, machines["shop-web-3"].cores) == (memory_mib, cores)
+    machines, _, _ = classify_vms(PLATFORM, Record(), {row(1102, "shop-web-3"): replace(seen, tags=())})
+    assert (machines["shop-web-3"].memory_mib, machines["shop-web-3"].cores) == (0, 0)  # as the template left it
+
+
+def test_others_on_a_node_are_all_but_our_machines() -> None:
+    machines, _, _ = classify_vms(PLATFORM, Record(), {row(1102, "shop-web-3"): config(1102, "shop-web-3")})
+    rows = (row(1102, "shop-web-3"), row(5000, "postgres", pool=""))
+    seen = Resources(rows, {"pve1": Node("pve1", True, 8, 2, 4096, 1024)}, ())
+    assert compute_other_usage(seen, machines.values()) == {"pve1": Node("pve1", True, 8, 1, 4096, 512)}
+
+
+def test_what_is_being_created_is_judged_when_it_is_there() -> None:
+    """It has neither pool nor name yet: a template of ours that is being built looks like anybody's."""
+    nameless = VmConfig("", "", "digest", (), "create", False, 0.0, {})
+    assert classify_vms(PLATFORM, Record(), {row(1199, "", pool=""): nameless}) == ({}, [], [])
+
+
+def test_what_a_lost_copy_of_a_template_left_is_no_stranger() -> None:
+    stamp = ImageStamp("shop", "shop-web", 1198, "web", TemplateStage.SEALED, "roles", 1.0)
+    lost = VmConfig("shop-web", write_image_stamp(stamp), "digest", (), "clone", False, 0.0, {})
+    machines, strangers, remains = classify_vms(PLATFORM, Record(), {row(1198, "shop-web", pool=""): lost})
+    assert (machines, strangers) == ({}, [])
+    assert [left.vmid for left in remains] == [1198]
+
+
+def test_a_machine_on_an_offline_node_is_not_made_again() -> None:
+    """A run died while it made it: only the record tells which one it is, as Proxmox forgets names of such nodes."""
+    record = Record(intents={"shop-web-3": Intent(1102, 1, 0), "shop-web-4": Intent(1103, 1, 0)})
+    nodes = {"pve1": Node("pve1", False)}
+    _, cut_off = select_candidate_rows(PLATFORM, Resources((row(1102, ""),), nodes, ()), record)
+    assert [vm.name for vm in cut_off] == ["shop-web-3"]
+    left = drop_unreachable(record, cut_off)
+    assert isinstance(left, Record)
+    assert left.intents.keys() == {"shop-web-4"}
+
+
+def test_an_old_machine_whose_name_a_new_one_got_is_in_nobody_s_way() -> None:
+    """Its node was offline, and Proxmox had forgotten its name."""
+    old, new = row(1102, "shop-web-3"), row(1103, "shop-web-3")
+    seen = {old: config(1102, "shop-web-3", phase=Phase.KEPT), new: config(1103, "shop-web-3")}
+    machines, strangers, remains = classify_vms(PLATFORM, Record(), seen)
+    assert machines["shop-web-3"].vmid == 1103
+    assert not strangers
+    assert [describe_orphaned_vm(vm) for vm in remains] == [
+        "VM 1102 (shop-web-3) on pve1 was left by an OS upgrade, and there is a new machine of its name"
+    ]
+
+
+def test_of_an_old_machine_on_an_offline_node_only_the_name_counts() -> None:
+    kept = replace(row(1102, "shop-web-3"), tags=("phase-kept", "tier-web", "thems"))
+    seen = Resources((kept, row(1103, "shop-web-4")), {"pve1": Node("pve1", False)}, ())
+    _, cut_off = select_candidate_rows(PLATFORM, seen, Record())
+    facts = Facts(0.0, Record(), unreachable_vms=tuple(cut_off))
+    assert [vm.name for vm in list_unreachable_vms(PLATFORM, facts, "web")] == ["shop-web-4"]
+    assert find_free_names(PLATFORM, "web", facts, 4) == ["shop-web-1", "shop-web-2", "shop-web-5", "shop-web-6"]

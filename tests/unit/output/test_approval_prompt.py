@@ -1,0 +1,82 @@
+"""What a pipeline asks: everything for a yes, where only the question is shown."""
+
+from dataclasses import replace
+from pathlib import Path
+
+from tests.support import sample_outcomes
+from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.plan import Action, Change, Refusal
+from thems_jobs.output.approval_prompt import format_approval_prompt
+from thems_jobs.output.report import write_report
+
+NOTE = "The event ends in 6 h 10 min, on Tuesday"
+
+
+def planned(outcome: Outcome) -> Outcome:
+    return replace(outcome, exit=ExitCode.CHANGES, steps=(), plan=replace(outcome.plan, notes=(NOTE,)))
+
+
+def test_it_says_what_is_done_for_how_long_and_whether_it_is_safe() -> None:
+    text = format_approval_prompt(replace(planned(sample_outcomes.done()), reason="Autumn\ngala"))
+    assert text.startswith(
+        "Do this for anna@jenkins (Autumn gala)? Make shop-web-3, shop-web-4, shop-web-5 and shop-web-6. "
+        f"gala: web=6 until 2026-12-01 22:00 UTC. {NOTE}. It takes about 2 min, partly assumed. It is safe: all "
+    )
+    assert "\n" not in text, "Jenkins shows no line breaks there"
+
+
+def test_many_machines_stay_one_heading() -> None:
+    assert "Make 30 machines (shop-web-3, shop-web-4 … shop-web-32)." in format_approval_prompt(
+        planned(sample_outcomes.done(30))
+    )
+
+
+def test_it_says_how_many_machines_are_ready() -> None:
+    outcome = planned(sample_outcomes.done(3))
+    changes = (*outcome.plan.changes[:1], *(replace(change, kind="start") for change in outcome.plan.changes[1:]))
+    text = format_approval_prompt(replace(outcome, plan=replace(outcome.plan, changes=changes)))
+    assert "Make shop-web-3, start shop-web-4 and shop-web-5. 2 of 3 machines are ready: they serve in about " in text
+    changes = tuple(replace(change, kind="start") for change in outcome.plan.changes)
+    text = format_approval_prompt(replace(outcome, plan=replace(outcome.plan, changes=changes)))
+    assert "3 of 3 machines are ready: all serve in about " in text
+
+
+def test_what_goes_and_what_is_warned_of_is_not_left_out() -> None:
+    outcome = planned(sample_outcomes.done(1))
+    changes = (*outcome.plan.changes, Change("remove", "shop-web-1", "pve1", "it was asked for"))
+    outcome = replace(outcome, plan=replace(outcome.plan, changes=changes), warnings=("Nothing is copied.",))
+    assert format_approval_prompt(outcome).startswith("Do this for anna@jenkins? Make shop-web-3, remove shop-web-1. ")
+    assert format_approval_prompt(outcome).endswith(" Nothing is copied.")
+
+
+def test_a_gate_that_is_closed_just_now_is_named() -> None:
+    text = format_approval_prompt(planned(sample_outcomes.refused()))
+    assert "It is not safe yet" in text
+    assert "the storage has room" in text
+
+
+def test_a_plan_in_the_place_of_what_was_approved_is_asked_for_anew() -> None:
+    changed = Refusal("plan-changed", "plan", "its digest is another one", "what was approved", "")
+    outcome = replace(planned(sample_outcomes.done()), exit=ExitCode.REFUSED, refusals=(changed,))
+    assert format_approval_prompt(outcome).startswith(
+        "The platform has changed, so the approved plan is no longer right. Do this for anna@jenkins? Make shop-web-3"
+    )
+    assert "It is safe" in format_approval_prompt(outcome)
+    assert format_approval_prompt(replace(outcome, refusals=(changed, *sample_outcomes.REFUSALS))) == ""
+
+
+def test_only_a_plan_that_waits_for_a_yes_asks(tmp_path: Path) -> None:
+    for outcome, asks in (
+        (planned(sample_outcomes.done()), True),
+        (sample_outcomes.done(), False),
+        (sample_outcomes.drift(), False),
+    ):
+        write_report(outcome, tmp_path)
+        assert (tmp_path / "question.txt").read_text().startswith("Do this for") == asks
+
+
+def test_a_plan_that_takes_no_time_says_so() -> None:
+    outcome = planned(sample_outcomes.done())
+    claim = replace(outcome.plan.steps[0], action=Action.CLAIM)
+    only = replace(outcome, plan=replace(outcome.plan, steps=(claim,), changes=()), measured={"claim": 0.0})
+    assert f"{NOTE}. It takes a moment. It is safe" in format_approval_prompt(only)

@@ -1,0 +1,116 @@
+"""The words of the owner's page: it is read aloud, so they have to be right for every number."""
+
+from datetime import date
+from pathlib import Path
+
+import pytest
+
+from tests.support.platform_files import whole_example
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.daily_report import (
+    Day,
+    LoggedRun,
+    Page,
+    PeakLoad,
+    Sales,
+    ShopData,
+    TimeRange,
+    Traffic,
+    compute_day_range,
+    shift_days_back,
+)
+from thems_jobs.output.daily_report import build_context, describe_web_usage, format_comparison, format_summary
+
+ZONE = "Europe/Warsaw"
+TUESDAY = compute_day_range(date(2026, 12, 22), ZONE)
+
+
+@pytest.mark.parametrize(
+    ("now", "before", "said"),
+    [
+        (112, 100, "12 % more than on Monday"), (97, 100, "3 % fewer than on Monday"),
+        (100, 100, "as many as on Monday"),
+        (450, 100, "4 times as many as on Monday"), (5, 0, ""), (0, 10, "100 % fewer than on Monday"),
+    ],
+)  # fmt: skip
+def test_a_number_is_compared_in_words(now: int, before: int, said: str) -> None:
+    assert format_comparison(now, before, "on Monday") == said
+
+
+@pytest.mark.parametrize(
+    ("visitors", "orders", "turnover", "said"),
+    [
+        (1200, 31, 4100.4, "1,200 people visited the shop and placed 31 orders for 4,100 PLN."),
+        (1, 1, 50, "1 person visited the shop and placed 1 order for 50 PLN."),
+        (40, 0, 0, "40 people visited the shop; there were no orders."),
+        (0, 1, 50, "Nobody visited the shop; there was 1 order for 50 PLN."),
+        (0, 0, 0, "Nobody visited the shop; there were no orders."),
+    ],
+)
+def test_the_day_is_one_sentence(visitors: int, orders: int, turnover: float, said: str) -> None:
+    day = Day(TUESDAY, Traffic(visitors=visitors), ShopData({TUESDAY: Sales(orders, turnover, "PLN")}))
+    assert format_summary(day, ZONE) == f"Tuesday, 22 December 2026: {said}"
+
+
+def test_without_woocommerce_nobody_says_that_there_were_no_orders(tmp_path: Path) -> None:
+    (tmp_path / "platform.yaml").write_text(whole_example())
+    platform = read_platform(tmp_path / "platform.yaml", {})
+    for orders, said, names in (
+        (0, "2 people visited the shop.", 1),
+        (1, "2 people visited the shop and placed 1 order.", 2),
+    ):
+        shown = build_context(Day(TUESDAY, Traffic(visitors=2, orders=orders)), {}, platform)
+        assert (shown["said"], len(shown["numbers"])) == (said, names)
+
+
+def test_a_day_that_is_not_over_and_an_event_say_until_when() -> None:
+    noon = TimeRange(TUESDAY.start, TUESDAY.start + 43_200)
+    assert format_summary(Day(noon, Traffic()), ZONE).startswith("Tuesday, 22 December 2026, until 12:00: ")
+    night = TimeRange(TUESDAY.end - 7200, TUESDAY.end + 3600)
+    shown = format_summary(Day(night, Traffic(), event="gala"), ZONE)
+    assert shown.startswith("gala, Tuesday, 22 December 2026, 22:00 to 23 December, 01:00: ")
+
+
+def test_an_owner_reads_names_and_only_what_matters(tmp_path: Path) -> None:
+    (tmp_path / "platform.yaml").write_text(whole_example())
+    platform = read_platform(tmp_path / "platform.yaml", {})
+    pages = {"/produkt/p%C5%82aszcz/": Page("Płaszcz", True, 3), "/kasa/": Page("Kasa")}
+    monday, week = (shift_days_back(TUESDAY, days, ZONE) for days in (1, 7))
+    sales = {TUESDAY: Sales(10, 1000, "PLN"), monday: Sales(20, 4000, "PLN"), week: Sales(0, 0, "PLN")}
+    day = Day(
+        TUESDAY, Traffic(visitors=100, requests=1000), ShopData(sales, pages), "",
+        {"/": 90, "/produkt/p%C5%82aszcz/": 50, "/kasa/": 20},
+        {"/kasa/": 1530, "/": 40}, {}, tuple(PeakLoad(at, 40.0, 6) for at in TUESDAY.columns),
+        (LoggedRun(TUESDAY.start + 3600, "scale", "Done: web 2 → 6 serving."),
+         LoggedRun(TUESDAY.start, "backup", "Done: all."),
+         LoggedRun(TUESDAY.start, "restore-test", "Halted: no room", "halted")),
+    )  # fmt: skip
+    incomplete = Traffic(visitors=3, silent=(monday.start,))
+    shown = build_context(day, {1: (incomplete, sales[monday]), 7: (Traffic(visitors=50), sales[week])}, platform)
+    assert [(bar.name, bar.shown) for bar in shown["wanted"]] == [("Płaszcz", "50, 3 sold")]
+    assert [(bar.name, bar.shown) for bar in shown["slow"]] == [("Kasa", "1.5 s")]
+    visitors, orders, turnover, _ = shown["numbers"]
+    assert visitors.compared == ("100 % more than a week before",)  # that Monday is only known in part
+    assert (orders.compared, turnover.compared) == (("50 % fewer than on Monday",), ("75 % less than on Monday",))
+    assert shown["used"] == "When it was busiest, at 0:00, 3 of 6 web machines would have done."
+    assert [change[1:] for change in shown["changes"]] == [
+        ("Machines for an event", "web 2 → 6 serving."), ("restore-test", "Halted: no room"),
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("pages", "machines", "said"),
+    [
+        (70, 6, "5 of 6 web machines would have done."), (1, 6, "2 of 6 web machines would have done."),
+        (1, 2, "2 web machines had little to do."), (1, 1, "1 web machine had enough to do."),
+        (100, 6, "6 web machines had enough to do."),
+        (120, 6, "8 web machines would have been right, not 6: some people waited."),
+    ],
+)  # fmt: skip
+def test_the_next_event_is_planned_from_this(pages: int, machines: int, said: str, tmp_path: Path) -> None:
+    """There are 24 workers on a machine, of which 70 % may be at work, and never fewer than two machines."""
+    (tmp_path / "platform.yaml").write_text(whole_example())
+    platform = read_platform(tmp_path / "platform.yaml", {})
+    day = Day(TUESDAY, Traffic(), work=(PeakLoad(TUESDAY.start, pages, machines),))
+    assert describe_web_usage(day, platform) == f"When it was busiest, at 0:00, {said}"
+    assert describe_web_usage(Day(TUESDAY, Traffic()), platform) == "The web machines had nothing to do."

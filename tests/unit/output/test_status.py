@@ -1,0 +1,133 @@
+"""What `status` says of the database's newest copy, and of pending security updates."""
+
+import pytest
+from rich.console import Console
+
+from tests.support.fact_builders import seeing
+from tests.support.sample_database_tier import BARE, DOWN, PLATFORM, five, saved
+from thems_jobs.core.facts import BackendList, Unknown
+from thems_jobs.core.plan import Plan
+from thems_jobs.core.planners.fleet import plan_tiers
+from thems_jobs.core.record import Record, ReleaseState
+from thems_jobs.core.replication import SyncMarker
+from thems_jobs.core.roles.database.facts import Backup
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.shop.backlog import Backlog, QueuedEmails, StuckPayments
+from thems_jobs.core.shop.deploy import InstalledReleases
+from thems_jobs.output.status import build_status_json, render_status
+
+
+def printed(platform: Platform, backup: Backup | Unknown | None) -> str:
+    facts = five(backup=backup)
+    console = Console(width=160, record=True)
+    console.print(render_status(platform, facts, plan_tiers(platform, facts, DOWN), {}))
+    return console.export_text()
+
+
+@pytest.mark.parametrize(
+    ("backup", "words"),
+    [
+        (saved(7200), "2 h 00 min old, from shop-db-2: /srv/backups/shop-db-2.tar.gz"),
+        (None, "no database backup in /srv/backups"),
+        (Unknown("it cannot be written to"), "/srv/backups: it cannot be written to"),
+    ],
+)
+def test_the_age_of_the_newest_copy_is_said(backup: Backup | Unknown | None, words: str) -> None:
+    assert words in printed(PLATFORM, backup)
+    assert "backup" not in printed(BARE, None)
+
+
+def test_mails_that_wait_are_shown_with_the_reason_and_so_are_payments() -> None:
+    since = 1_800_000_000.0
+    facts, waiting = five(), Backlog(QueuedEmails(3, since, "connection refused"), StuckPayments(2, since))
+    plan, console = plan_tiers(PLATFORM, facts, DOWN), Console(width=160, record=True)
+    console.print(render_status(PLATFORM, facts, plan, {}, waiting=waiting))
+    said = console.export_text()
+    assert "3 mails wait for the relay since 2027-01-15 08:00 UTC" in said
+    assert "2 payments through PayU hang since 2027-01-15 08:00 UTC" in said
+    told = build_status_json(PLATFORM, facts, plan, {}, waiting=waiting)
+    assert told["mails"]["why"] == "connection refused"
+    assert told["payments"] == {"hanging": 2, "since": "2027-01-15T08:00:00.000Z"}
+
+
+def test_the_store_s_copy_is_shown_as_it_was_last_compared() -> None:
+    facts = five()
+    for copy, words in (
+        (
+            SyncMarker(facts.at - 7200, 7109, 7109),
+            "the store's copy was whole: 7,109 of 7,109, when everything was compared 2 h",
+        ),
+        ("no answer", "the store's copy: no answer"),
+    ):
+        console = Console(width=160, record=True)
+        console.print(render_status(PLATFORM, facts, Plan(), {}, copy=copy))
+        assert words in console.export_text()
+        assert build_status_json(PLATFORM, facts, Plan(), {}, copy=copy)["copy"]
+
+
+def test_what_will_be_full_is_shown() -> None:
+    facts, said = five(), ["shop-db-1: / has 1.0 GiB left: it is nearly full"]
+    plan, console = plan_tiers(PLATFORM, facts, DOWN), Console(width=160, record=True)
+    console.print(render_status(PLATFORM, facts, plan, {}, soon=said))
+    assert said[0] in console.export_text()
+    assert build_status_json(PLATFORM, facts, plan, {}, soon=said)["soon"] == said
+
+
+def test_programs_are_told_too() -> None:
+    facts = five(backup=saved(7200))
+    told = build_status_json(PLATFORM, facts, plan_tiers(PLATFORM, facts, DOWN), {})["backup"]
+    assert (told["member"], told["seqno"], told["at"]) == ("shop-db-2", 1, "2027-01-15T06:00:00.000Z")
+    assert build_status_json(PLATFORM, five(), plan_tiers(PLATFORM, five(), DOWN), {})["backup"] is None
+
+
+def test_pending_security_updates_take_a_line_for_each_tier() -> None:
+    facts, plan = five(), Plan()
+    silent = Unknown("no machine answers")
+    updates = {
+        "db": {"openssl": facts.at - 3 * 86400, "libssl3": facts.at - 60},
+        "lb": {},
+        "proxy": silent,
+        "web": silent,
+    }
+    console = Console(width=160, record=True)
+    console.print(render_status(PLATFORM, facts, plan, updates))
+    said = [line.rstrip() for line in console.export_text().splitlines()]
+    assert "db: 2 security updates pending, the oldest for 3 days: libssl3, openssl" in said
+    assert "security updates unknown for proxy, web: no machine answers" in said
+    assert not [line for line in said if line.startswith("lb:")]
+    told = build_status_json(PLATFORM, facts, plan, updates)["security_updates"]
+    assert told["db"]["pending"]["openssl"] == "2027-01-12T08:00:00.000Z"
+    assert told["web"] == {"unknown": "no machine answers"}
+
+
+def test_a_web_machine_with_another_release_is_named() -> None:
+    release, before = "a1b2" * 16, "0c0d" * 16
+    held = {
+        "shop-web-1": InstalledReleases(release, frozenset({release})),
+        "shop-web-2": InstalledReleases(before, frozenset({before}), "PHP has 9 files"),
+    }
+    facts = seeing(five(), record=Record(delivered=ReleaseState(release)), installed=held)
+    console = Console(width=160, record=True)
+    console.print(render_status(PLATFORM, facts, Plan(), {}))
+    said = [line.rstrip() for line in console.export_text().splitlines()]
+    assert [line for line in said if "release" in line] == [
+        "the shop's release: a1b2a1b2a1b2",
+        "shop-web-2: has release 0c0d0c0d0c0d, not the shop's",
+        "shop-web-2: PHP has 9 files, so its pages take longer. There: sudo thems-release renew",
+    ]
+    told = build_status_json(PLATFORM, facts, Plan(), {})["release"]
+    assert told == {"name": release, "machines": {"shop-web-1": release, "shop-web-2": before}, "slow": told["slow"]}
+    assert len(told["slow"]) == 1
+    assert build_status_json(PLATFORM, five(), Plan(), {})["release"] is None
+
+
+def test_who_was_turned_away_is_named_with_those_who_asked_most() -> None:
+    away = {f"login/192.0.2.{number}": number for number in range(1, 8)} | {"search/2001:db8::": 4000, "rush": 2500}
+    facts = seeing(five(), serving={"shop-balancer-1": BackendList({}, "", rate_limited=away)})
+    console = Console(width=200, record=True)
+    console.print(render_status(PLATFORM, facts, Plan(), {}))
+    text = console.export_text()
+    assert "too much login, turned away since yesterday: 192.0.2.7 (7), 192.0.2.6 (6)" in text
+    assert "192.0.2.3 (3) and 2 more" in text
+    assert "too much search, turned away since yesterday: 2001:db8:: (4,000)" in text
+    assert "a rush made people wait 2,500 times since yesterday" in text

@@ -1,0 +1,115 @@
+"""The rules of the test suite itself: where tests can write, what plain pytest runs, and what is retried."""
+
+import os
+import pwd
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support import sandbox
+from tests.support.sandbox import CHECKOUT
+
+PYTEST = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="other users cannot write there anyway")
+FAILS_ONCE = """
+import pytest
+calls = []
+{marker}
+def test_it():
+    calls.append(1)
+    assert len(calls) > 1
+"""
+
+
+def run(*command: str | Path, cwd: Path = CHECKOUT) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
+
+
+@pytest.fixture(params=["/etc", "/run", "/usr/local", "/var/lib", pwd.getpwuid(0).pw_dir])
+def outside(request: pytest.FixtureRequest) -> Iterator[Path]:
+    """A path that no test may create. It is removed if one did."""
+    path = Path(request.param, f"thems-sandbox-probe-{os.getpid()}")
+    yield path
+    if path.exists():
+        path.unlink()
+
+
+@needs_root
+def test_neither_a_test_nor_its_programs_can_write_to_the_system(outside: Path) -> None:
+    with pytest.raises(OSError, match=r"Read-only file system|Permission denied"):
+        outside.write_text("secret")
+    assert run("touch", outside).returncode != 0
+    assert not outside.exists()
+
+
+def test_home_is_a_temporary_directory() -> None:
+    assert Path.home().is_relative_to(tempfile.gettempdir())
+
+
+@pytest.mark.parametrize("may_mount", [True, False], ids=["mount namespace", "Landlock"])
+def test_a_command_in_the_sandbox_writes_only_where_it_may(tmp_path: Path, may_mount: bool) -> None:
+    """A tmpfs on /mnt stands in for the host: it is writable before the command enters its own sandbox."""
+    if os.geteuid() != 0 or run("unshare", "--mount", "true").returncode != 0:
+        pytest.skip("needs the right to mount")
+    host = 'mount -t tmpfs host /mnt && echo secret >/mnt/token && "$@"; cat /mnt/*'
+    drop = [] if may_mount else ["setpriv", "--bounding-set=-sys_admin", "--inh-caps=-sys_admin"]
+    damage = f"echo lost >/mnt/token; rm /mnt/token; echo new >/mnt/new; touch {tmp_path}/allowed"
+    command = [*drop, sys.executable, sandbox.__file__, "sh", "-c", damage]
+    done = run("unshare", "--mount", "sh", "-c", host, "sh", *command)
+    if not may_mount and sandbox.UNENFORCED in done.stderr:
+        pytest.skip("this kernel has no Landlock")
+    assert done.stdout == "secret\n", done.stderr
+    assert (tmp_path / "allowed").exists(), done.stderr
+
+
+def test_plain_pytest_collects_every_file() -> None:
+    done = run(*PYTEST, "--collect-only")
+    assert done.returncode == 0, done.stdout[-3000:]
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    """A checkout with our pytest settings and root conftest.py, but without tests."""
+    for file in (CHECKOUT / "pyproject.toml", CHECKOUT / "tests" / "conftest.py", Path(sandbox.__file__).resolve()):
+        copy = tmp_path / file.relative_to(CHECKOUT)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(file, copy)
+    for package in ("tests", "tests/support"):
+        (tmp_path / package / "__init__.py").touch()
+    return tmp_path
+
+
+def test_slow_and_external_tests_run_only_when_their_path_is_named(project: Path) -> None:
+    for folder in ("bench", "jenkins", "s3", "lab", "unit"):
+        marker = "@pytest.mark.nightly" if folder == "lab" else ""
+        (project / "tests" / folder).mkdir()
+        (project / "tests" / folder / "__init__.py").touch()
+        (project / "tests" / folder / "test_it.py").write_text(f"import pytest\n{marker}\ndef test_it(): pass\n")
+    assert "1 passed, 4 skipped" in run(*PYTEST, cwd=project).stdout
+    assert "2 passed in" in run(*PYTEST, "tests/bench", "tests/lab/test_it.py", cwd=project).stdout
+
+
+@pytest.mark.parametrize(
+    ("marker", "code", "output"),
+    [
+        ("", 1, "1 failed in"),
+        ('@pytest.mark.load_sensitive(reason="measures a rate")', 0, "1 passed, 1 rerun in"),
+        ("@pytest.mark.load_sensitive", 4, "a retry needs a reason"),
+        ("@pytest.mark.flaky", 4, "a retry needs a reason"),
+    ],
+)
+def test_only_a_test_with_a_reason_is_retried(project: Path, marker: str, code: int, output: str) -> None:
+    (project / "tests" / "test_it.py").write_text(FAILS_ONCE.format(marker=marker))
+    done = run(*PYTEST, cwd=project)
+    assert done.returncode == code, done.stdout + done.stderr
+    assert output in done.stdout + done.stderr
+
+
+def test_make_retries_nothing() -> None:
+    recipes = (CHECKOUT / "Makefile").read_text()
+    assert not [option for option in ("--last-failed", "--lf", "--reruns") if option in recipes]
