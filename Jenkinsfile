@@ -1,17 +1,17 @@
-// This repository's own pipeline, for a multibranch job: check, test, package; on main, bring Jenkins' jobs to git.
-// Every night, main is put through the rehearsals instead: faults, kills and upgrades that take hours.
+// This repository's multibranch pipeline: lint, test and package; on main, also sync the Jenkins jobs.
+// The scheduled build of main runs the nightly tests instead: faults, kills and upgrades that take hours.
 @Library('thems-jobs') _
 
 properties([pipelineTriggers(env.BRANCH_NAME == 'main' ? [cron('H 0 * * *')] : [])])
 String causes = currentBuild.getBuildCauses().collect { cause -> cause.get('_class') }.join(' ')
 boolean nightly = causes == 'hudson.triggers.TimerTrigger$TimerTriggerCause'
 
-node('thems-jobs-ci') { // Debian 12 or 13, root: the tests make real machines
+node('thems-jobs-ci') { // Debian 12 or 13, root: the tests start lab VMs
     checkout(scm)
     timeout(time: nightly ? 8 : 2, unit: 'HOURS') {
         try {
             if (nightly) {
-                stage('Rehearsals') { sh('make test-nightly') } // the build's page of tests says what fell
+                stage('Nightly tests') { sh('make test-nightly') }
             } else {
                 stage('Test') { sh('make test') }
                 stage('Package') { sh('make package') }

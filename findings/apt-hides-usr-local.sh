@@ -1,9 +1,9 @@
 #!/bin/sh
-# Packages' scripts do not find programs in /usr/local if apt-get starts them, but they do if dpkg starts them.
+# Maintainer scripts find programs in /usr/local when dpkg runs them directly, but not under apt-get.
 #
-# Whoever builds images puts a quick or quiet program in front of one that packages call: PATH begins with /usr/local/bin,
-# `command -v` finds it, and so does dpkg. But apt-get gives dpkg a PATH of its own (DPkg::Path), and says nothing, so the
-# one in front is never called. Needs root and mmdebstrap, and 300 MB in a temporary folder.
+# Image builds often shadow a program that packages call with a faster or quieter wrapper in /usr/local. `command -v`
+# and dpkg find it. But apt-get silently gives dpkg its own PATH (DPkg::Path), so the wrapper is never called.
+# Needs root, mmdebstrap and 300 MB of temporary space.
 set -eu
 package=cron version=3.0pl1-197
 root=$(mktemp -d)
@@ -21,7 +21,7 @@ WRAPPER
 chmod +x "$root/usr/local/sbin/update-rc.d"
 
 inside() { DEBIAN_FRONTEND=noninteractive PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin chroot "$root" "$@"; }
-calls_of() { # how often the one in front is called while this command runs
+calls_of() { # count the wrapper's calls during this command
     : >"$root/called"
     inside "$@" >"$root/said" 2>&1 || { cat "$root/said"; exit 1; }
     wc -l <"$root/called"
@@ -32,7 +32,7 @@ inside sh -c "cd /tmp && apt-get download -qq -oAPT::Sandbox::User=root $package
 by_apt=$(calls_of apt-get install -y --no-install-recommends "$package=$version")
 by_dpkg=$(calls_of sh -c "dpkg --install /tmp/$package*.deb")
 by_apt_told=$(calls_of apt-get -o DPkg::Path=/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin install -y --reinstall "/tmp/$(ls "$root/tmp")")
-echo "the one in front is called: by apt-get $by_apt times, by dpkg $by_dpkg, by apt-get with another DPkg::Path $by_apt_told"
+echo "wrapper calls: by apt-get $by_apt times, by dpkg $by_dpkg, by apt-get with another DPkg::Path $by_apt_told"
 if [ "$by_apt" -ne 0 ] || [ "$by_dpkg" -eq 0 ] || [ "$by_apt_told" -eq 0 ]; then
     echo "This has changed."
     exit 1

@@ -1,10 +1,10 @@
 #!/bin/sh
-# In a Galera cluster, CREATE DATABASE IF NOT EXISTS fails commits of others with a deadlock, though the database exists.
+# On Galera, CREATE DATABASE IF NOT EXISTS makes concurrent commits fail with a deadlock, even if the database exists.
 #
-# Scripts that may be run again and again begin with it, and look harmless: nothing is made, and there is one writer that
-# never waits for itself. But the statement is replicated in total order under the database's name, and each commit there
-# that meets it is refused (1213). ALTER USER and GRANT on the same database refuse none. Needs root and mmdebstrap, and
-# 600 MB in a temporary folder.
+# Idempotent scripts often start with it, and it looks harmless: nothing is created, and there is a single writer.
+# But the statement is replicated in total order, keyed by the database name, so every concurrent commit in that
+# database fails (error 1213). ALTER USER and GRANT on the same database cause no failures.
+# Needs root, mmdebstrap and 600 MB of temporary space.
 set -eu
 version=1:11.8.9+ds-0+deb13u1
 root=$(mktemp -d) server=
@@ -36,7 +36,7 @@ done
 ask -e "CREATE DATABASE shop; CREATE USER shop; CREATE TABLE shop.orders (id INT PRIMARY KEY, n INT);
     INSERT INTO shop.orders VALUES (1, 0), (2, 0), (3, 0), (4, 0)"
 
-failed_beside() { # how many of 1,200 commits fail, each on a row of its own session, while this is repeated
+failed_beside() { # count failures among 1,200 commits (one row per session) while this statement repeats
     for id in 1 2 3 4; do
         for _ in $(seq 300); do
             echo "BEGIN; UPDATE shop.orders SET n = n + 1 WHERE id = $id; DO SLEEP(0.003); COMMIT;"
@@ -52,7 +52,7 @@ failed_beside() { # how many of 1,200 commits fail, each on a row of its own ses
 echo "version: $(ask -e "SELECT VERSION()")"
 grants=$(failed_beside "GRANT ALL ON shop.* TO shop")
 creates=$(failed_beside "CREATE DATABASE IF NOT EXISTS shop")
-echo "commits refused beside GRANT: $grants, beside CREATE DATABASE IF NOT EXISTS: $creates"
+echo "failed commits during GRANT: $grants, during CREATE DATABASE IF NOT EXISTS: $creates"
 if [ "$grants" -ne 0 ] || [ "$creates" -eq 0 ]; then
     echo "This has changed."
     exit 1

@@ -1,9 +1,9 @@
 #!/bin/sh
-# A Galera node that only lacks the last writes takes them from any member if its named donor is busy, also from the writer.
+# If its named donor is busy, a Galera node takes an incremental state transfer (IST) from any member, even the writer.
 #
-# One expects wsrep_sst_donor without a trailing comma to mean these donors and no others: that is how a writer is spared, as
-# proxies take a donor out of service. It holds for a full copy, which waits. For an incremental one (IST) it is only a wish.
-# Needs root and mmdebstrap, 700 MB in a temporary folder, and about two minutes.
+# wsrep_sst_donor without a trailing comma should allow only the listed donors. That protects the writer, because
+# proxies take a donor out of service. An SST honors the list and waits. For an IST, it is only a preference.
+# Needs root, mmdebstrap, 700 MB of temporary space and about two minutes.
 set -eu
 version=1:11.8.9+ds-0+deb13u1
 root=$(mktemp -d)
@@ -20,7 +20,7 @@ mmdebstrap --quiet --variant=apt --include="mariadb-server=$version,galera-4,rsy
 mkdir -p "$root/proc" && mount -t proc proc "$root/proc"
 
 ask() { chroot "$root" mariadb --no-defaults --socket="/$1/socket" -BN -e "$2" 2>/dev/null || true; }
-start() { # number of the node, and perhaps its donor
+start() { # arguments: node number, optional donor
     chroot "$root" mariadbd --no-defaults --user=mysql --datadir="/$1" --socket="/$1/socket" --pid-file="/$1/pid" \
         --port="2510$1" --bind-address=127.0.0.1 --binlog-format=ROW --innodb-autoinc-lock-mode=2 --wsrep-on=ON \
         --innodb-buffer-pool-size=64M --wsrep-provider=/usr/lib/galera/libgalera_smm.so \
@@ -57,7 +57,7 @@ stop() {
 donor() { sed -n 's/.*Selected [0-9.]* (\([0-9]\)).*/\1/p' "$root/3.log"; }
 
 ask 1 "CREATE DATABASE shop; CREATE TABLE shop.orders (id INT PRIMARY KEY)"
-ask 2 "SET GLOBAL wsrep_desync = ON" # as while it is a donor, or is backed up
+ask 2 "SET GLOBAL wsrep_desync = ON" # as during a state transfer or a backup
 stop
 ask 1 "INSERT INTO shop.orders VALUES (1)"
 start 3 2
@@ -70,7 +70,7 @@ start 3 2
 sleep 15
 ask 2 "SET GLOBAL wsrep_desync = OFF"
 synced 3
-echo "named donor: 2, which is busy; the last writes came from $incremental, a full copy from $(donor)"
+echo "named donor: 2, which is busy; the IST came from $incremental, the SST from $(donor)"
 if [ "$incremental $(donor)" != "1 2" ]; then
     echo "This has changed."
     exit 1

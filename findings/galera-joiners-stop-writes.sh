@@ -1,11 +1,11 @@
 #!/bin/sh
-# Each node that joins a Galera cluster stops all writes for seconds, however little it lacks; two at once, for longer.
+# Each node that joins a Galera cluster stalls all writes for seconds, even if nearly in sync. Two at once stall longer.
 #
-# One expects that adding members costs those that serve next to nothing, above all if the new ones have almost all data. But
-# nobody writes while all agree on who is there; and while they agree on the first, they turn the second away, and wait for it
-# when it knocks again. Most of that time, they wait for their own timers: with evs.keepalive_period and
-# evs.join_retrans_period at 0.1 s from the start, even two at once mostly stop writes for half a second.
-# Needs root and mmdebstrap, 700 MB in a temporary folder, and about six minutes.
+# Adding members should hardly affect the others. But writes stop while the members agree on the new view. While they
+# admit the first joiner, they reject the second and then wait for it to retry. Most of the stall is spent on timers:
+# with evs.keepalive_period and evs.join_retrans_period at 0.1 s from the start, even two concurrent joins usually
+# stall writes for only half a second.
+# Needs root, mmdebstrap, 700 MB of temporary space and about six minutes.
 set -eu
 version=1:11.8.9+ds-0+deb13u1
 root=$(mktemp -d) timers=
@@ -22,7 +22,7 @@ mmdebstrap --quiet --variant=apt --include="mariadb-server=$version,galera-4,rsy
 mkdir -p "$root/proc" && mount -t proc proc "$root/proc"
 
 ask() { chroot "$root" mariadb --no-defaults --socket="/$1/socket" -BN -e "$2" 2>/dev/null || true; }
-start() { # number of the node
+start() { # argument: node number
     chroot "$root" mariadbd --no-defaults --user=mysql --datadir="/$1" --socket="/$1/socket" --pid-file="/$1/pid" \
         --port="2510$1" --bind-address=127.0.0.1 --binlog-format=ROW --innodb-autoinc-lock-mode=2 --wsrep-on=ON \
         --innodb-buffer-pool-size=64M --wsrep-provider=/usr/lib/galera/libgalera_smm.so \
@@ -41,7 +41,7 @@ synced() {
         sleep 0.2
     done
 }
-stop() { # cleanly, so that each comes back with what it missed
+stop() { # shut down cleanly, so that each node rejoins by IST
     for node in "$@"; do
         process=$(cat "$root/$node/pid")
         kill "$process"
@@ -54,12 +54,12 @@ leave() {
     ask 1 "TRUNCATE test.written"
     sleep 1
 }
-longest() { # seconds without a write
+longest() { # print the longest write stall, in seconds
     ask 1 "SELECT ROUND(MAX(gap) / 1e6, 1) FROM (SELECT TIMESTAMPDIFF(MICROSECOND, LAG(at) OVER (ORDER BY at), at) AS gap
            FROM test.written) AS gaps"
 }
 
-cluster() { # a new one, and somebody who writes to it
+cluster() { # create a new cluster and start a writer
     for node in 1 2 3 4 5; do
         rm -rf "${root:?}/$node"
         mkdir "$root/$node"
@@ -73,7 +73,7 @@ cluster() { # a new one, and somebody who writes to it
     yes "INSERT IGNORE INTO test.written VALUES (SYSDATE(6)); DO SLEEP(0.02);" |
         chroot "$root" mariadb --no-defaults --socket=/1/socket >/dev/null 2>&1 &
 }
-both() { # seconds between their starts
+both() { # start two joiners; argument: seconds between them
     leave
     start 4
     sleep "$1"
@@ -104,7 +104,7 @@ for apart in 0.3 0.6 0.9 1.2 1.5; do
     both $apart
     quick="$quick $(longest)"
 done
-echo "longest time without a write, in seconds: one after the other$alone; two at once$together; with quick timers$quick"
+echo "longest write stall, in seconds: one at a time$alone; two at once$together; with short timers$quick"
 whole() { echo "$1" | tr ' ' '\n' | sed '/^$/d' | sort -n | cut -d. -f1; }
 if [ "$(whole "$alone" | head -1)" -lt 1 ] || [ "$(whole "$together" | tail -1)" -lt 3 ] ||
     [ "$(whole "$quick" | sed -n 3p)" -ge 1 ]; then

@@ -1,10 +1,10 @@
 #!/bin/sh
-# A new member of a MariaDB Galera cluster gets a copy of all data ten seconds later than it could, if mariabackup makes it.
+# A MariaDB Galera state transfer (SST) with mariabackup starts ten seconds later than necessary.
 #
-# That is the recommended method, as the donor goes on answering. One expects the seconds to depend on the size of the data.
-# But the donor first sleeps for ten seconds, so that the new member surely listens: even an almost empty database takes
-# them, each time a member is added or replaced. With rsync there is no such pause. Needs root and mmdebstrap, and 700 MB
-# in a temporary folder.
+# mariabackup is the recommended method, because the donor keeps serving. Its duration should depend on the data size.
+# But the donor first sleeps ten seconds to be sure that the joiner is listening. So even a nearly empty database takes
+# that long for every added or replaced member. rsync has no such delay.
+# Needs root, mmdebstrap and 700 MB of temporary space.
 set -eu
 version=1:11.8.9+ds-0+deb13u1
 root=$(mktemp -d) servers=
@@ -22,7 +22,7 @@ mkdir -p "$root/proc" && mount -t proc proc "$root/proc"
 trap 'umount "$root/proc"; cleanup' EXIT
 
 ask() { chroot "$root" mariadb --no-defaults --socket="/$1/socket" -BN -e "$2" 2>/dev/null || true; }
-start() { # name, number, how data is copied, whom it joins
+start() { # arguments: name, number, SST method, address to join
     mkdir "$root/$1"
     chroot "$root" chown mysql "/$1"
     chroot "$root" mariadb-install-db --no-defaults --user=mysql --datadir="/$1" \

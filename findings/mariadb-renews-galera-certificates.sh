@@ -1,9 +1,9 @@
 #!/bin/sh
-# Since MariaDB 11.8, a Galera member refuses the documented reload of a renewed certificate; FLUSH SSL does it.
+# Since MariaDB 11.8, a Galera member rejects the documented way to reload a renewed certificate. FLUSH SSL works.
 #
 # `SET GLOBAL wsrep_provider_options = 'socket.ssl_reload=1'` worked up to 10.11. From 11.8 on the server loads its plugin
-# `wsrep_provider` by itself, although no setting asks for it, and refuses the statement (1210). Who renews certificates
-# by a timer notices months after the upgrade. Needs root, mmdebstrap and openssl, and 600 MB in a temporary folder.
+# `wsrep_provider` by default and rejects the statement (error 1210). With scheduled renewals, this surfaces months
+# after the upgrade. Needs root, mmdebstrap, openssl and 600 MB of temporary space.
 set -eu
 version=1:11.8.9+ds-0+deb13u1
 root=$(mktemp -d)
@@ -14,7 +14,7 @@ cleanup() {
 trap cleanup EXIT
 mmdebstrap --quiet --variant=apt --include="mariadb-server=$version,galera-4,openssl" trixie "$root"
 
-sign() { # a new certificate for the member, with this name
+sign() { # issue a new certificate with this common name
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 9 -subj "/CN=$1" \
         -keyout "$root/tls/key.pem" -out "$root/tls/new.pem" 2>/dev/null
     mv "$root/tls/new.pem" "$root/tls/certificate.pem"
@@ -47,7 +47,7 @@ refused=$(ask "SET GLOBAL wsrep_provider_options = 'socket.ssl_reload=1'")
 between=$(replicates_as)
 ask "FLUSH SSL"
 after=$(replicates_as)
-printf 'SET GLOBAL wsrep_provider_options: %s\nport of replication: %s, then %s, after FLUSH SSL %s\n' \
+printf 'SET GLOBAL wsrep_provider_options: %s\nreplication port: %s, then %s, after FLUSH SSL %s\n' \
     "$refused" "$before" "$between" "$after"
 case "$refused/$between/$after" in
 *1210*/*old/*new) ;;

@@ -1,10 +1,10 @@
 #!/bin/sh
-# A Galera member that has got a full copy by mariabackup wants mariadb-upgrade, although it has its donor's very version.
+# After an SST by mariabackup, a Galera member needs mariadb-upgrade although it runs the same version as its donor.
 #
-# One expects that Synced means done. But the copy removes the new member's mariadb_upgrade_info, and does not bring the
-# donor's. Debian's unit then checks all tables and rebuilds the system's in the background, after it has reported the start.
-# Whoever stops the member in those seconds has all of it again at the next start.
-# Needs root and mmdebstrap, and 700 MB in a temporary folder.
+# Synced should mean ready. But the SST deletes the joiner's mariadb_upgrade_info and does not transfer the donor's.
+# After reporting startup, Debian's unit then checks all tables and rebuilds the system tables in the background.
+# If the member is stopped during those seconds, all of it repeats at the next start.
+# Needs root, mmdebstrap and 700 MB of temporary space.
 set -eu
 version=1:11.8.9+ds-0+deb13u1
 root=$(mktemp -d) servers=
@@ -22,7 +22,7 @@ mkdir -p "$root/proc" && mount -t proc proc "$root/proc"
 trap 'umount "$root/proc"; cleanup' EXIT
 
 ask() { chroot "$root" mariadb --no-defaults --socket="/$1/socket" -BN -e "$2" 2>/dev/null || true; }
-start() { # name, number, how data is copied, whom it joins
+start() { # arguments: name, number, SST method, address to join
     mkdir "$root/$1"
     chroot "$root" chown mysql "/$1"
     chroot "$root" mariadb-install-db --no-defaults --user=mysql --datadir="/$1" \
@@ -53,7 +53,7 @@ wanted() {
     fi
 }
 seen="the donor $(wanted first), its copy $(wanted copied)"
-echo "wants an upgrade: $seen"
+echo "needs an upgrade: $seen"
 if [ "$seen" != "the donor no, its copy yes" ]; then
     echo "This has changed."
     exit 1

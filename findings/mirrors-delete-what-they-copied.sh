@@ -1,8 +1,8 @@
 #!/bin/sh
-# Two well-known tools that keep a bucket like a folder delete objects that the folder has, if the store is SeaweedFS and a file begins
-# with the name of a folder beside it: coat.jpg and coat/. Both walk through two lists that they believe to be sorted as Amazon's are;
-# SeaweedFS sorts folder by folder. `mc mirror --remove` leaves them out of every second copy; `aws s3 sync --delete` deletes and copies
-# them at the same moment, and which of the two comes last is chance (4 of 36 objects were gone after one run). rclone does it right.
+# Two common sync tools delete objects that still exist in the source, if the target is SeaweedFS and a file name starts
+# with the name of a sibling directory: coat.jpg and coat/. Both assume Amazon S3's sort order, but SeaweedFS sorts per
+# directory. `mc mirror --remove` drops these objects on every second run. `aws s3 sync --delete` deletes and uploads
+# them concurrently, which is a race (4 of 36 objects were missing after one run). rclone is correct.
 set -eu
 
 command -v micromamba >/dev/null || { echo "needs micromamba" >&2; exit 2; }
@@ -55,5 +55,5 @@ python/bin/weed version
 python/bin/aws --version
 tools/bin/mc --version | head -n 1
 tools/bin/rclone version | head -n 1
-echo "Objects of 4 files after the first copy and after the second, with nothing changed:$seen"
+echo "Objects after the first and second sync of 4 unchanged files:$seen"
 [ "$seen" = " mc 4, rclone 4; mc 2, rclone 4; aws would delete 2" ]

@@ -1,8 +1,8 @@
 #!/bin/sh
 # With mitogen, stderr of Ansible's `raw` is "Shared connection to HOST closed.", and the real error is in stdout.
 #
-# One expects that a strategy changes the speed, not the results. But mitogen acts as `ssh -tt` would, even where terminals are
-# switched off (usetty), and even without any SSH. Whoever reports a failed task's stderr sends people after a network fault.
+# A strategy plugin should change speed, not results. But mitogen behaves like `ssh -tt`, even with usetty off and
+# even without SSH. A report that shows a failed task's stderr therefore suggests a network fault.
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -1,6 +1,6 @@
 #!/bin/bash
-# nginx: a regular expression in a map is never tried with an empty value. "~^(mark=[^&]*&?)*$" fits an address without any question, as
-# grep finds, and yet such an address gets the default; a map of what may be cached then caches nothing of what matters most.
+# nginx never tests an empty value against the regular expressions of a map. "~^(mark=[^&]*&?)*$" matches an empty query
+# string, as grep confirms, yet the map returns its default. A map of cacheable URLs then misses the main pages.
 set -euo pipefail
 work=$(mktemp -d)
 trap 'kill "${server:-}" 2>/dev/null || true; wait; rm -rf "$work"' EXIT
@@ -27,4 +27,4 @@ ask() { curl --silent --retry 20 --retry-all-errors --retry-delay 1 --unix-socke
 marked=$(ask "/?mark=1") plain=$(ask /)
 echo "/?mark=1: $marked; /: $plain; grep: $(echo | grep -cE "$fits") line fits"
 [ "$marked" = fits ]
-[ "$plain" = default ] || { echo "It has changed: an empty value is tried, too."; exit 1; }
+[ "$plain" = default ] || { echo "This has changed: empty values are now tested."; exit 1; }

@@ -1,6 +1,6 @@
 #!/bin/bash
-# nginx, with proxy_cache and proxy_intercept_errors: a redirect that error_page handles is cached as its bare status. Whoever finds it
-# under the same cache key, such as the named location that error_page leads to, answers 301 without any Location.
+# With proxy_cache and proxy_intercept_errors, nginx caches only the status of a redirect that error_page handles. Any
+# location with the same cache key, such as error_page's named location, then returns 301 without a Location header.
 set -euo pipefail
 work=$(mktemp -d)
 trap 'kill "${server:-}" 2>/dev/null || true; wait; rm -rf "$work"' EXIT
@@ -31,9 +31,9 @@ CONF
 "$work/env/bin/nginx" -p "$work" -e stderr -c "$work/nginx.conf" &
 server=$!
 ask() { curl --silent --retry 20 --retry-all-errors --retry-delay 1 --head --unix-socket "$work/front" "http://shop$1" | tr -d '\r'; }
-own=$(ask "/old/?prefix=own") # @again has a cache key of its own
+own=$(ask "/old/?prefix=own") # @again uses a separate cache key
 same=$(ask /old/)             # ... or the same one
-echo "--- a cache key of its own:" "$own" "--- the same cache key:" "$same"
+echo "--- a separate cache key:" "$own" "--- the same cache key:" "$same"
 grep -q '^Location: http://shop/new/' <<<"$own"
 grep -q ' 301 ' <<<"$same"
-! grep -qi '^Location' <<<"$same" || { echo "It has changed: the redirect is whole."; exit 1; }
+! grep -qi '^Location' <<<"$same" || { echo "This has changed: the redirect has a Location header."; exit 1; }

@@ -1,11 +1,11 @@
 #!/bin/sh
-# PHP 8.2 that was warmed up with opcache_compile_file() fails where the same PHP without it works.
+# On PHP 8.2, code that normally works can fail after OPcache is warmed with opcache_compile_file().
 #
-# Usually, a class may be used above its declaration, as many WordPress plugins do in their main file. In code that
-# opcache_compile_file() has put into memory, such a class is declared only when PHP comes to that line: "Class not found",
-# in each request from then on. All other classes are declared anew by every page, which cost us a sixth more CPU. So
-# deployments that warm up PHP this way should ask for pages instead. PHP 8.4 finds the class.
-# Needs root and mmdebstrap, and 250 MB in a temporary folder.
+# A class may normally be used above its declaration, as in the main file of many WordPress plugins. In code cached by
+# opcache_compile_file(), it is declared only when execution reaches that line, so every later request fails with
+# "Class not found". All other classes are redeclared on every request, which cost a sixth more CPU in our measurement.
+# Deployments should warm OPcache by requesting pages instead. PHP 8.4 finds the class.
+# Needs root, mmdebstrap and 250 MB of temporary space.
 set -eu
 version=8.2.37-1~deb12u1
 root=$(mktemp -d)
@@ -41,5 +41,5 @@ sleep 2
 start
 ask warm-up.php
 with=$(ask plugin.php)
-echo "without it, the page says: $without; after it: $with"
+echo "response without warm-up: $without; after warm-up: $with"
 [ "$without" = "9 EUR" ] && [ "$with" != "9 EUR" ]

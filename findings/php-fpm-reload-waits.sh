@@ -1,10 +1,10 @@
 #!/bin/sh
-# A graceful reload of PHP-FPM lets nobody in until its slowest page has ended.
+# A graceful reload of PHP-FPM blocks new requests until the slowest running request has finished.
 #
-# With `process_control_timeout`, which is needed so that a reload does not cut pages off, the master first waits for all
-# workers, and only then starts new ones. Requests that come meanwhile wait, however quick they are. So each deployment
-# that ends with `systemctl reload php-fpm` stops the site for as long as somebody's longest import or export takes.
-# Needs root and mmdebstrap, and 250 MB in a temporary folder.
+# `process_control_timeout` is needed so that a reload does not abort requests. With it, the master waits for all
+# workers before it starts new ones, and new requests queue meanwhile. So a deployment that ends with
+# `systemctl reload php-fpm` stalls the site for as long as the longest running import or export.
+# Needs root, mmdebstrap and 250 MB of temporary space.
 set -eu
 version=8.4.27-1~deb13u1
 root=$(mktemp -d)
@@ -25,9 +25,9 @@ listen = /socket
 pm = static
 pm.max_children = 4
 CONF
-# Not sleep(): the signal would end that at once.
+# Not sleep(), which the signal would interrupt.
 echo '<?php for ($end = microtime(true) + $_GET["seconds"]; microtime(true) < $end;) usleep(1000); echo "done";' >"$root/page.php"
-ask() { # how many seconds a page takes that needs so many
+ask() { # request a page that runs for $1 seconds, and print the response time
     began=$(date +%s)
     chroot "$root" env SCRIPT_FILENAME=/page.php REQUEST_METHOD=GET QUERY_STRING="seconds=$1" \
         cgi-fcgi -bind -connect /socket | grep -q done

@@ -1,9 +1,9 @@
 #!/bin/sh
-# PowerDNS' pickclosest() sends visitors anywhere, without a word in its log, if the database of places has no `accuracy_radius`.
+# PowerDNS's pickclosest() picks a random server, and logs nothing, if the GeoIP database has no `accuracy_radius`.
 #
-# GeoLite2 has that field; free databases of cities in the same format, such as DB-IP's, have latitude and longitude alone. Whoever
-# changes from one to the other, years later, has half of all visitors served from the other side of the world.
-# Needs root, mmdebstrap and python3, and 300 MB in a temporary folder.
+# GeoLite2 has that field. Other free city databases in the same format, such as DB-IP's, have only latitude and
+# longitude. After switching to one of them, half of all clients are served from the other side of the world.
+# Needs root, mmdebstrap, python3 and 300 MB of temporary space.
 set -eu
 version=4.9.18-0+deb13u1 port=45353
 root=$(mktemp -d)
@@ -26,7 +26,7 @@ www.example.com. 0 IN LUA A "pickclosest({'192.0.2.1', '198.51.100.1'})"
 ZONE
 echo 'zone "example.com" { type master; file "/zone"; };' >"$root/named.conf"
 
-# Warsaw has a server (192.0.2.1) and a visitor (203.0.113.0/24), New York the other server. Prints how often each was named.
+# One server (192.0.2.1) and the client (203.0.113.0/24) are in Warsaw, the other server in New York. Count the answers.
 answers() {
     "$root/venv/bin/python" - "$root/places.mmdb" "$1" <<'PYTHON'
 import sys
@@ -63,7 +63,7 @@ PYTHON
 }
 with=$(answers with)
 without=$(answers without)
-printf 'A visitor in Warsaw asks 60 times. With accuracy_radius: %s\nWithout: %s\n' "$with" "$without"
+printf '60 queries from a client in Warsaw. With accuracy_radius: %s\nWithout: %s\n' "$with" "$without"
 [ "$with" = "192.0.2.1: 60" ] || { echo "This has changed."; exit 1; }
 case "$without" in
 "192.0.2.1: "*", 198.51.100.1: "*) ;;

@@ -1,13 +1,13 @@
 #!/bin/sh
-# rsyslog misses lines of the journal, although all are there, each time that one of the journal's files is full.
+# rsyslog loses journal entries whenever a journal file is rotated, although the journal has them all.
 #
-# By default, journald gives each person who logs in a file of his own, beside the system's. When one is full, what follows
-# goes into a new file. imjournal hears of that only when it has nothing left to read, and by then it has often read something
-# later from another file. It goes on from there: it never reads what came into the new file before, and nobody says so. With
-# `SplitMode=none` there is one file at a time, and nothing is missing. Needs root and mmdebstrap, and 250 MB in a temporary
-# folder.
+# By default, journald keeps one file per logged-in user in addition to the system's, and rotates each when it is full.
+# imjournal notices a new file only when it has nothing left to read. By then it has often read a later entry from
+# another file. It continues from there and silently skips the new file's earlier entries. With `SplitMode=none` there
+# is only one active file, and nothing is lost.
+# Needs root, mmdebstrap and 250 MB of temporary space.
 set -eu
-if [ $# -eq 0 ]; then # with mounts of its own, which end with it
+if [ $# -eq 0 ]; then # re-run in a private mount namespace, so that the mounts end with the script
     root=$(mktemp -d)
     trap 'rm -rf --one-file-system "$root"' EXIT
     unshare --mount --pid --fork --kill-child sh "$0" "$root"
@@ -26,12 +26,12 @@ CONF
 chroot "$root" rsyslogd -v | head -1
 chroot "$root" systemctl --version | head -1
 
-count() { # how the journal is split: how many of 60,000 lines rsyslog has in the end
+count() { # argument: SplitMode; counts how many of 60,000 entries reach rsyslog
     rm -rf "$root/seen" "$root/state" "$root/run/log/journal" "$root/run/systemd/journal"
     mkdir -p "$root/run/systemd/journal" "$root/run/log"
     rm -rf "$root/var/log/journal"
     mkdir "$root/var/log/journal"
-    touch "$root/run/systemd/journal/flushed" # as after a boot: lines go to the disk
+    touch "$root/run/systemd/journal/flushed" # as after boot: entries are written to disk
     printf '[Journal]\nSplitMode=%s\nSystemMaxFileSize=8M\nRateLimitIntervalSec=0\nReadKMsg=no\nAudit=\n' "$1" \
         >"$root/etc/systemd/journald.conf"
     chroot "$root" /usr/lib/systemd/systemd-journald 2>/dev/null &

@@ -1,7 +1,7 @@
 #!/bin/sh
-# SeaweedFS' master reads its keys again on SIGHUP (`systemctl reload`), as its documentation says. If it leads, it also steps down: for
-# 15 seconds nothing can be written to the whole store. The same signal to a follower is not noticed. So who changes keys, as one
-# does once a year, must expect a pause where "reload" promises none.
+# A SeaweedFS master reloads its keys on SIGHUP (`systemctl reload`), as documented. But the leader also steps down,
+# and the entire cluster accepts no writes for 15 seconds. Reloading a follower has no such effect.
+# So expect a write outage during key rotation, although "reload" suggests none.
 set -eu
 
 work=$(mktemp -d)

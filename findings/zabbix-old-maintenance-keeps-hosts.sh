@@ -1,9 +1,9 @@
 #!/bin/sh
-# In Zabbix 7.0, a maintenance that was over long ago still keeps its last host from being deleted.
+# In Zabbix 7.0, a long-expired maintenance still prevents its last host from being deleted.
 #
-# Whoever has programs announce their work and remove hosts meets this months later: nothing tidies up old maintenances, and
-# host.delete refuses all hosts that it was asked for because of one. A group without hosts in each maintenance avoids it.
-# Needs root, mmdebstrap, curl and python3, and 1.2 GB in a temporary folder.
+# Automation that creates maintenances and deletes hosts hits this months later. Expired maintenances are never cleaned
+# up, and one blocked host fails the entire host.delete call. Adding an empty host group to each maintenance avoids it.
+# Needs root, mmdebstrap, curl, python3 and 1.2 GB of temporary space.
 set -eu
 version=1:7.0.22+dfsg-1~deb13u1 port=45681
 root=$(mktemp -d)
@@ -38,7 +38,7 @@ chroot "$root" php -d mysqli.default_socket=/data/socket -S 127.0.0.1:$port -t /
 pages=$!
 
 session=
-ask() { # a method with its parameters
+ask() { # arguments: API method, parameters
     curl --silent --header "Content-Type: application/json-rpc" ${session:+--header "Authorization: Bearer $session"} \
         --data "{\"jsonrpc\": \"2.0\", \"method\": \"$1\", \"params\": $2, \"id\": 1}" http://127.0.0.1:$port/api_jsonrpc.php
 }

@@ -1,4 +1,4 @@
-// Backup: a copy of the database every night. The timer is in backup.yaml.
+// The job "Backup". See backup.yaml for its schedule.
 @Library('thems-jobs') _
 
 backup()

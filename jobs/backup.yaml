@@ -4,8 +4,8 @@
     jenkinsfile: backup.Jenkinsfile
     display-name: Backup
     description: >-
-      Every night, copies all data of the shop's database while the shop is open. If somebody else needs the platform, the
-      copy is given up, and made later in the night.
+      Backs up the database every night while the shop stays online. It yields to other runs and retries later that
+      night.
     triggers:
       - timed: H 0,1,5 * * *
     properties:

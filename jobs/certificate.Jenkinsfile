@@ -1,4 +1,4 @@
-// Certificate: renewed in time, every night. The timer is in certificate.yaml.
+// The job "Renew certificates". See certificate.yaml for its schedule.
 @Library('thems-jobs') _
 
 certificate()

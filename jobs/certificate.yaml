@@ -2,11 +2,11 @@
     name: "{jenkins-folder}/certificate"
     defaults: pipeline
     jenkinsfile: certificate.Jenkinsfile
-    display-name: Certificate
+    display-name: Renew certificates
     description: >-
-      Every night, renews the certificate for HTTPS if a third of its time is left or less, and brings it to all balancers. No
-      visitor is cut off. It fails if a certificate from a file ends within three days. Machines get new certificates long
-      before theirs end.
+      Runs every night. Renews the public TLS certificate once a third of its lifetime or less is left, and installs it
+      on all load balancers without dropping connections. Fails if a certificate from a file expires within three days.
+      Also renews the VMs' mTLS certificates well before they expire.
     triggers:
       - timed: H 4 * * *
     properties:

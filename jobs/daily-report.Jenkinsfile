@@ -1,4 +1,4 @@
-// Daily report: what yesterday was like for the shop. The timer is in daily-report.yaml.
+// The job "Daily report". See daily-report.yaml for its schedule and parameters.
 @Library('thems-jobs') _
 
 dailyReport()

@@ -4,8 +4,8 @@
     jenkinsfile: daily-report.Jenkinsfile
     display-name: Daily report
     description: >-
-      Every morning, a page for the shop's owner about the day before: visitors, orders, turnover, what people looked at, slow
-      pages and errors; and one for technicians. It changes nothing. Start it by hand for another day, or for an event.
+      Every morning, reports to the shop owner on the previous day: visitors, orders, revenue, viewed products, slow
+      pages and errors. Adds a GoAccess report. Changes nothing. Start it manually for another day or an event.
     parameters:
       - string:
           name: DAY
@@ -16,7 +16,7 @@
           name: EVENT
           default: ""
           trim: true
-          description: The name of an event, instead of a day. The page is about the time for which it had its machines.
+          description: The name of an event, instead of a day. The report covers the time it was scaled out.
     triggers:
       - timed: H 5 * * *
     properties:

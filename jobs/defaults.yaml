@@ -1,21 +1,21 @@
-# What the jobs have in common, and all that another house must change. `jenkins-jobs test jobs` renders everything
-# without a Jenkins; `thems-jobs jobs-sync plan` compares it with one.
+# Settings shared by all jobs: the only file here that you need to adapt. `jenkins-jobs test jobs` renders the jobs
+# offline; `thems-jobs jobs-sync plan` compares them with a controller.
 - defaults:
     name: global
     # The folder in Jenkins that holds the jobs.
     jenkins-folder: shop
-    # Where Jenkins fetches this repository from: the jobs' Jenkinsfiles, and the shared library.
+    # The URL of this repository. Jenkins fetches the Jenkinsfiles from it, and the shared library.
     git-url: https://git.example.com/shop/thems-jobs.git
     git-branch: main
-    # Id of the credential in Jenkins that may read it; "" for none.
+    # Id of the Jenkins credential with read access to it; "" for none.
     git-credentials: ""
-    # The name by which Jenkinsfiles ask for the shared library: @Library('thems-jobs').
+    # The name under which Jenkinsfiles load the shared library: @Library('thems-jobs').
     library: thems-jobs
 
 - defaults:
     name: pipeline
     project-type: pipeline
-    concurrent: false # what a timer starts must not pile up
+    concurrent: false # scheduled builds must not pile up
     disabled: false
     pipeline-scm:
       scm:
@@ -36,8 +36,8 @@
           credentials-id: "{git-credentials}"
           wipe-workspace: false
 
-# What it may cost when the controller stops in the middle of a build: MAX_SURVIVABILITY goes on where it was,
-# PERFORMANCE_OPTIMIZED loses the build, writes less, and is for jobs that come again in a few minutes anyway.
+# What happens to a running build when the controller stops: MAX_SURVIVABILITY resumes it. PERFORMANCE_OPTIMIZED loses
+# it but writes less to disk, which suits scheduled jobs.
 - property:
     name: durability
     properties:
@@ -53,4 +53,4 @@
       - bool:
           name: DRY_RUN
           default: false
-          description: Only show what would be done, how long it would take and whether it is safe. Nothing is changed.
+          description: Show the plan, its expected duration and the safety checks. Nothing is changed.

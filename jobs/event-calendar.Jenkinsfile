@@ -1,4 +1,4 @@
-// Event calendar: claim for the events of the calendar. The timer is in event-calendar.yaml.
+// The job "Event calendar". See event-calendar.yaml for its schedule.
 @Library('thems-jobs') _
 
 eventCalendar()

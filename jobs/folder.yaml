@@ -1,12 +1,12 @@
-# The folder itself, with the shared library that its jobs may use. It is made when it is missing and then left alone:
-# credentials and permissions that people give it live in it, too.
+# The Jenkins folder, with the shared library for its jobs. It is created if missing and never updated, because it
+# also holds the credentials and permissions that administrators add.
 - job:
     name: "{jenkins-folder}"
     project-type: folder
     display-name: Shop
     description: >-
-      Everything that is done to the shop's machines. The definitions are in git (jobs/): what is changed here by hand
-      is shown as drift by Jobs sync.
+      The jobs that operate the shop's platform. They are defined in git (jobs/); Sync Jenkins jobs reports manual
+      changes as drift.
     properties:
       - raw:
           xml: |

@@ -1,4 +1,4 @@
-// Galera health: is the database cluster well? The timer is in galera-health.yaml.
+// The job "Galera health". See galera-health.yaml for its schedule.
 @Library('thems-jobs') _
 
 galeraHealth()

@@ -4,8 +4,8 @@
     jenkinsfile: galera-health.Jenkinsfile
     display-name: Galera health
     description: >-
-      Asks the database cluster every five minutes whether all of it is well and would bear something risky. It changes
-      nothing. Green says yes; yellow lists what stands in the way, and what to do about it.
+      Checks every five minutes that the Galera cluster is healthy enough for risky operations. Changes nothing. Yellow:
+      the build lists the failed checks and how to fix them.
     triggers:
       - timed: H/5 * * * *
     properties:

@@ -1,4 +1,4 @@
-// Hourly update: what the list in git says, tried before visitors get it. The timer is in hourly-update.yaml.
+// The job "WordPress auto-update". See hourly-update.yaml for its schedule.
 @Library('thems-jobs') _
 
 hourlyUpdate()

@@ -2,11 +2,11 @@
     name: "{jenkins-folder}/hourly-update"
     defaults: pipeline
     jenkinsfile: hourly-update.Jenkinsfile
-    display-name: Hourly update
+    display-name: WordPress auto-update
     description: >-
-      Every hour, brings WordPress, its plugins and its themes to the newest versions that the shop's list in git allows. Each new
-      release is tried on a spare machine first, with a copy of the database. Visitors notice nothing. It turns red if a new version
-      does not work; that version is then left out. What needs a person is left to WordPress update.
+      Every hour, updates WordPress core, plugins and themes to the latest versions that the site manifest allows, with
+      zero downtime. Each release is first tested on a staging VM with a copy of the database. Red: a new version failed
+      and is now blocked. Updates that need a decision are left to WordPress update.
     triggers:
       - timed: H * * * *
     properties:

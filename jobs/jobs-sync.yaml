@@ -2,17 +2,17 @@
     name: "{jenkins-folder}/jobs-sync"
     defaults: pipeline
     jenkinsfile: jobs-sync.Jenkinsfile
-    display-name: Jobs sync
+    display-name: Sync Jenkins jobs
     description: >-
-      Compares the jobs of this folder with their definitions in git, every night. Yellow means that somebody changed a
-      job by hand, or that git has changes that are not here yet: the build shows which. It deletes nothing, ever.
+      Compares the jobs in this folder with their definitions in git every night. Yellow: a job was changed manually, or
+      git has changes that are not applied yet; the build shows the diff. It never deletes a job.
     parameters:
       - bool:
           name: APPLY
           default: false
           description: >-
-            Bring the jobs to what git says. Changes made here by hand are lost. The histories of builds stay, and so does what
-            somebody switched off.
+            Update the jobs from git. Manual changes are lost. Build histories are kept, and disabled jobs stay
+            disabled.
     triggers:
       - timed: H H(2-5) * * *
     properties:

@@ -1,4 +1,4 @@
-// Make machines ready: what an event needs is made before anybody presses the button. The timer is in make-ready.yaml.
+// Keeps the old job make-ready working until `jobs-sync apply --disable-orphans`. Its successor is warm-pool.
 @Library('thems-jobs') _
 
 makeReady()

@@ -1,4 +1,4 @@
-// OS rollback: the machines from before the last upgrade. The parameters are in os-rollback.yaml.
+// The job "OS rollback". See os-rollback.yaml for its parameters.
 @Library('thems-jobs') _
 
 osRollback()

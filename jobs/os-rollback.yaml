@@ -1,19 +1,18 @@
 - job:
     name: "{jenkins-folder}/os-rollback"
     defaults: pipeline
-    concurrent: true # a plan that waits for its yes must not keep others from theirs
+    concurrent: true # a build that waits for approval must not block other builds
     jenkinsfile: os-rollback.Jenkinsfile
     display-name: OS rollback
     description: >-
-      Goes back to the machines from before the last OS upgrade, if the shop has had trouble since. They are kept for 20
-      hours, switched off, and serve again within a minute or two. Visitors notice nothing. The plan is shown first, and
-      done when somebody agrees to it.
+      Rolls back the last OS upgrade with zero downtime. The previous VMs are retained, powered off, for 20 hours and
+      serve again within a minute or two. The plan is applied after approval.
     parameters:
       - string:
           name: TIERS
           default: ""
           trim: true
-          description: Which groups of machines, separated by spaces, for example "web balancer". Empty means all.
+          description: Tiers, separated by spaces, for example "web balancer". Empty means all stateless tiers.
       - dry-run
     properties:
       - build-discarder:

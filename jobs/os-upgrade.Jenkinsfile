@@ -1,4 +1,4 @@
-// OS upgrade: new packages for all machines. The timer is in os-upgrade.yaml.
+// The job "OS upgrade". See os-upgrade.yaml for its schedule.
 @Library('thems-jobs') _
 
 osUpgrade()

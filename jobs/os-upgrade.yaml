@@ -4,8 +4,8 @@
     jenkinsfile: os-upgrade.Jenkinsfile
     display-name: OS upgrade
     description: >-
-      Every night, gives all machines of the shop the updates of their operating system. In each tier, one machine gets
-      them first; if it does worse than before, no other machine follows and this job turns red. Visitors notice nothing. Start it by hand when a security update cannot wait until the night.
+      Runs a rolling OS upgrade of all VMs every night, with zero downtime. Each tier starts with a canary; if it
+      performs worse, the upgrade stops and the build fails. Start it manually for an urgent security update.
     triggers:
       - timed: H 2 * * *
     properties:

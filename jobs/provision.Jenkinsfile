@@ -1,4 +1,4 @@
-// Provision: bring machines to what is declared. The parameters are in provision.yaml.
+// The job "Provision". See provision.yaml for its parameters.
 @Library('thems-jobs') _
 
 provision()

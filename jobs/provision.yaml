@@ -1,19 +1,18 @@
 - job:
     name: "{jenkins-folder}/provision"
     defaults: pipeline
-    concurrent: true # a plan that waits for its yes must not keep others from theirs
+    concurrent: true # a build that waits for approval must not block other builds
     jenkinsfile: provision.Jenkinsfile
     display-name: Provision
     description: >-
-      Brings the shop's machines to what is declared: makes those that are missing, finishes what an earlier run left
-      half-made, repairs what does not serve. Visitors notice nothing. The plan is shown first, and done when somebody
-      agrees to it.
+      Makes the VMs match the platform file, with zero downtime: creates missing VMs, finishes interrupted work and
+      repairs VMs that do not serve. The plan is applied after approval.
     parameters:
       - string:
           name: TIERS
           default: ""
           trim: true
-          description: Which groups of machines, separated by spaces, for example "web balancer". Empty means all of them.
+          description: Tiers, separated by spaces, for example "web balancer". Empty means all.
       - dry-run
     properties:
       - build-discarder:

@@ -1,4 +1,4 @@
-// Redeploy machine: make one anew. The parameters are in redeploy-machine.yaml.
+// The job "Replace VM". See redeploy-machine.yaml for its parameters.
 @Library('thems-jobs') _
 
 redeployMachine()

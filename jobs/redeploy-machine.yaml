@@ -1,18 +1,18 @@
 - job:
     name: "{jenkins-folder}/redeploy-machine"
     defaults: pipeline
-    concurrent: true # a plan that waits for its yes must not keep others from theirs
+    concurrent: true # a build that waits for approval must not block other builds
     jenkinsfile: redeploy-machine.Jenkinsfile
-    display-name: Redeploy machine
+    display-name: Replace VM
     description: >-
-      Replaces one machine. The new one serves before the old one goes, so the shop is never smaller and visitors notice
-      nothing. For a machine that behaves oddly, or to give it what its template has now.
+      Replaces one VM with a new clone of its template. The new VM serves before the old one is removed, so no capacity
+      is lost. Use it for a VM that misbehaves or is out of date.
     parameters:
       - string:
           name: MACHINE
           default: ""
           trim: true
-          description: The machine's name, for example shop-web-2. The report of any job lists them.
+          description: The VM's name, for example shop-web-2. Every job's report lists the VMs.
       - dry-run
     properties:
       - build-discarder:

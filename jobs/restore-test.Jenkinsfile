@@ -1,4 +1,4 @@
-// Restore test: is the newest backup any good? The timer is in restore-test.yaml.
+// The job "Verify backup". See restore-test.yaml for its schedule.
 @Library('thems-jobs') _
 
 restoreTest()

@@ -2,10 +2,10 @@
     name: "{jenkins-folder}/restore-test"
     defaults: pipeline
     jenkinsfile: restore-test.Jenkinsfile
-    display-name: Restore test
+    display-name: Verify backup
     description: >-
-      Every Sunday, starts a database from the newest backup on a machine made for that, checks all its tables, and removes
-      the machine again. If this job is red, do not rely on that backup.
+      Every Sunday, restores the latest backup on a temporary VM, checks every table and destroys the VM. Red: do not
+      rely on that backup.
     triggers:
       - timed: H 6-9 * * 0
     properties:

@@ -1,4 +1,4 @@
-// Restore: the database as it was in a backup. The parameters are in restore.yaml.
+// The job "Restore database". See restore.yaml for its parameters.
 @Library('thems-jobs') _
 
 restore()

@@ -1,19 +1,19 @@
 - job:
     name: "{jenkins-folder}/restore"
     defaults: pipeline
-    concurrent: true # a plan that waits for its yes must not keep others from theirs
+    concurrent: true # a build that waits for approval must not block other builds
     jenkinsfile: restore.Jenkinsfile
-    display-name: Restore
+    display-name: Restore database
     description: >-
-      Gives the database the data of a backup, when what it has now is lost or damaged. The shop is down for some minutes,
-      and whatever was ordered since the backup leaves it. A backup of the present data is made first. The plan is shown, and
-      done when somebody agrees to it.
+      Restores the database from a backup after data loss or corruption. The shop is down for several minutes, and
+      orders placed since the backup are removed from it. The current data is backed up first. The plan is applied after
+      approval.
     parameters:
       - string:
           name: BACKUP
           default: ""
           trim: true
-          description: The backup's name, for example shop-db-3-20261201T010000Z. If you leave it empty, all are listed.
+          description: The backup's name, for example shop-db-3-20261201T010000Z. Leave it empty to list backups.
       - dry-run
     properties:
       - build-discarder:

@@ -1,4 +1,4 @@
-// Return to baseline: give back what was claimed for events that are over. The timer is in return-to-baseline.yaml.
+// The job "Return to baseline". See return-to-baseline.yaml for its schedule.
 @Library('thems-jobs') _
 
 returnToBaseline()

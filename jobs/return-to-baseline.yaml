@@ -4,8 +4,8 @@
     jenkinsfile: return-to-baseline.Jenkinsfile
     display-name: Return to baseline
     description: >-
-      Takes away the machines of events that are over, after their last visitor has left. Runs by itself every ten
-      minutes and does nothing most of the time. Switch it off only if machines must stay although their event is over.
+      Drains and removes the VMs of events that have ended. Runs every ten minutes and usually has nothing to do.
+      Disable it only if those VMs must stay.
     triggers:
       - timed: H/10 * * * *
     properties:

@@ -1,4 +1,4 @@
-// Scale for event: more machines until a time. The parameters are in scale-for-event.yaml.
+// The job "Scale for event". See scale-for-event.yaml for its parameters.
 @Library('thems-jobs') _
 
 scaleForEvent()

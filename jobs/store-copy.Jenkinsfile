@@ -1,4 +1,4 @@
-// Store copy: the object store's copy in another place. The timer is in store-copy.yaml.
+// Keeps the old job store-copy working until `jobs-sync apply --disable-orphans`. Its successor is store-replicate.
 @Library('thems-jobs') _
 
 storeCopy()

@@ -1,4 +1,4 @@
-// WordPress rollback: the release from before the last update. The parameters are in wordpress-rollback.yaml.
+// The job "WordPress rollback". See wordpress-rollback.yaml for its parameters.
 @Library('thems-jobs') _
 
 wordpressRollback()

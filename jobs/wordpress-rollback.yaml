@@ -1,12 +1,12 @@
 - job:
     name: "{jenkins-folder}/wordpress-rollback"
     defaults: pipeline
-    concurrent: true # a plan that waits for its yes must not keep others from theirs
+    concurrent: true # a build that waits for approval must not block other builds
     jenkinsfile: wordpress-rollback.Jenkinsfile
     display-name: WordPress rollback
     description: >-
-      Takes the last WordPress update back, if the shop has had trouble since. It takes seconds. Orders and everything else
-      in the database stay. The plan is shown first, and done when somebody agrees to it.
+      Rolls back to the release before the last WordPress update, within seconds. Orders and all other data in the
+      database are kept. The plan is applied after approval.
     parameters:
       - dry-run
     properties:

@@ -1,4 +1,4 @@
-// WordPress update: what the list in git says. The parameters are in wordpress-update.yaml.
+// The job "WordPress update". See wordpress-update.yaml for its parameters.
 @Library('thems-jobs') _
 
 wordpressUpdate()

@@ -1,19 +1,19 @@
 - job:
     name: "{jenkins-folder}/wordpress-update"
     defaults: pipeline
-    concurrent: true # a plan that waits for its yes must not keep others from theirs
+    concurrent: true # a build that waits for approval must not block other builds
     jenkinsfile: wordpress-update.Jenkinsfile
     display-name: WordPress update
     description: >-
-      Brings WordPress, its plugins and its themes to the newest versions that the shop's list in git allows. The first
-      build installs the shop; afterwards, Hourly update does this by itself, but for what needs a person. What would change is shown first, and done when somebody agrees to it. Visitors notice
-      nothing.
+      Updates WordPress core, plugins and themes to the latest versions that the site manifest allows, with zero
+      downtime. The first build installs the shop. After that, use it for updates that WordPress auto-update leaves for
+      a decision. The plan is applied after approval.
     parameters:
       - dry-run
       - bool:
-          name: LOOKS_RIGHT
+          name: ACCEPT_VISUAL_CHANGES
           default: false
-          description: A new release was held because a page looks different. I have compared its pictures in the report, and they are right.
+          description: Deploy a release that was held for a visual regression. Compare its screenshots first.
     properties:
       - build-discarder:
           days-to-keep: 180

@@ -1,4 +1,4 @@
-// Zabbix sync: Zabbix knows all machines, and what only the jobs know. The timer is in zabbix-sync.yaml.
+// The job "Zabbix sync". See zabbix-sync.yaml for its schedule.
 @Library('thems-jobs') _
 
 zabbixSync()

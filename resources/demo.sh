@@ -1,23 +1,23 @@
 #!/usr/bin/env bash
-# The demo: a shop platform on real machines, scaled for an event under live load. Run it with: make demo
-# Where no machines can be made, it says so and shows the same with pretended ones.
+# The demo: a shop platform in the lab, scaled for an event under load. Run it with: make demo
+# If this host cannot run VMs, the demo says why and uses simulated ones.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 OUT="$PWD/.reports"
-export PYTHONDONTWRITEBYTECODE= # keep compiled files: every command starts half a second sooner
+export PYTHONDONTWRITEBYTECODE= # keep .pyc files: every command starts half a second sooner
 event=(--event fashion-show --until "$(date -u -d '+3 hours' +%Y-%m-%dT%H:%MZ)" --reason "Autumn collection, live on stage")
 
 say() { printf '\n\033[1m%s\033[0m  (%d:%02d)\n' "$*" $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)); }
 run() { printf '$ %s\n' "$*"; "$@"; }
-meanwhile() {
-    { printf '$ %s\n' "$*"; "$@"; } >"$OUT/meanwhile.txt" 2>&1 &
-    under_way=$!
+run_in_background() {
+    { printf '$ %s\n' "$*"; "$@"; } >"$OUT/background.txt" 2>&1 &
+    background_pid=$!
 }
-told() {
+await_background() {
     code=0
-    wait "$under_way" || code=$?
-    cat "$OUT/meanwhile.txt"
+    wait "$background_pid" || code=$?
+    cat "$OUT/background.txt"
     return $code
 }
 
@@ -25,8 +25,8 @@ prepare() {
     sh resources/bootstrap/debian-packages.sh "$@"
     if [ -n "${image:-}" ]; then
         make_image &
-        maker=$!
-        trap 'kill "$maker" 2>/dev/null || true' EXIT
+        build_pid=$!
+        trap 'kill "$build_pid" 2>/dev/null || true' EXIT
     fi
     sh resources/bootstrap/venv.sh --no-dev
     PATH="$PWD/.venv/bin:$PATH"
@@ -35,8 +35,8 @@ prepare() {
     began=$SECONDS
 }
 
-# Makes what all machines start from, which takes the longest, and needs nothing but Debian's Python. `lab up` waits for it,
-# and says so if it has failed.
+# Build the VMs' root filesystem early: it is the slowest step and needs only Debian's Python.
+# `lab up` waits for it, and reports the error if the build fails.
 make_image() {
     PYTHONPATH=src exec /usr/bin/python3 - "${THEMS_LAB_CACHE:-$LAB/cache}" <<'PYTHON'
 import pathlib, sys
@@ -45,94 +45,94 @@ template_root(pathlib.Path(sys.argv[1]), SUITES["debian"], lambda line: print(li
 PYTHON
 }
 
-pretend() {
+run_simulated() {
     cat <<TEXT
-$why
+$reason
 
-Until then, this demo pretends: an API that answers like Proxmox VE runs here, without any machines behind it. The same
-commands speak to it, and you see the same plans, progress and report. It takes a minute or two, and changes nothing outside
-.venv, .reports and .cache.
+Until then, the demo runs in simulation: a local API imitates Proxmox VE, with no VMs behind it. The commands are
+the same, and so are the plans, progress and report. It takes a minute or two and changes nothing outside .venv,
+.reports and .cache.
 TEXT
-    LAB="$PWD/.cache/pretended"
+    LAB="$PWD/.cache/simulated"
     prepare --only python3-venv openssl openssh-client
 
-    say "1. An API, and templates for machines that are pretended"
-    run thems-jobs lab up --pretended
+    say "1. Start the API, build templates and provision simulated VMs"
+    run thems-jobs lab up --simulated
     run thems-jobs template build --yes
     run thems-jobs provision --yes
 
-    say "2. Scale for event: from two web machines to six"
+    say "2. Scale for event: from two web servers to six"
     run thems-jobs scale --tier web=6 "${event[@]}" --yes --report-dir .reports/event
     cp .reports/event/report.html .
 
-    say "3. The show is over: back to two"
+    say "3. The event is over: scale back to two"
     run thems-jobs scale --end fashion-show --yes
     run thems-jobs status
     run thems-jobs lab down
 
-    say "Done. All these machines were pretended"
-    echo "report.html shows what would have happened. To see a real shop with visitors in it:"
-    echo "$why"
+    say "Done. All VMs were simulated"
+    echo "report.html shows what would have happened. To see a real shop under load:"
+    echo "$reason"
 }
 
-show() {
+run_real() {
     cat <<'TEXT'
-This demo creates real machines on this computer, in their own network and process namespaces: two web
-machines behind two balancers that share a VRRP address, and three database machines (a Galera cluster)
-behind two proxies that share another. Ansible configures them over SSH, and an API that answers like
-Proxmox VE manages them. On them, the demo installs a WordPress shop. While people look, fill their carts
-and order, it scales the web tier from two machines to six and the database from three to five for one
-event, then back. Afterwards you can visit the shop yourself, with any browser on this computer.
+This demo creates a shop platform on this host, with systemd-nspawn containers as VMs: two web servers behind
+two load balancers with a virtual IP, and a three-node Galera cluster behind two proxies with another virtual
+IP. Ansible configures them over SSH, and an API that imitates Proxmox VE manages them. The demo then deploys
+a WordPress shop. While simulated customers browse and order, it scales the web tier from two VMs to six and
+the database from three to five for an event, then back. Afterwards you can open the shop in a browser on
+this host.
 
 It needs Debian 12 or 13, root, 2 cores, 6 GiB of memory and 4 GiB of disk. It installs Debian packages
-(starting no services) and a virtual environment in .venv. Nothing in the lab can be reached from outside
-this computer. It stays up afterwards: thems-jobs lab down removes it.
+(without starting services) and a virtual environment in .venv. The lab is not reachable from other hosts.
+It keeps running afterwards; remove it with: thems-jobs lab down
 TEXT
     LAB="${THEMS_LAB_DIR:-/var/lib/thems-lab}"
     image=yes prepare python3-venv
 
-    say "1. A lab"
-    # A processor has nothing to do while the machines' image is made. Later, four playbooks at once would compile the same.
+    say "1. Start the lab"
+    # Compile Ansible on the idle core during the image build. Otherwise four parallel playbooks each do it later.
     python -m compileall -q .venv/lib/python3*/site-packages/{ansible,ansible_mitogen,ansible_runner,jinja2,mitogen} &
     run thems-jobs lab up
 
-    say "2. Templates and a small platform"
-    meanwhile thems-jobs lab site
+    say "2. Build templates and provision a small platform"
+    run_in_background thems-jobs lab site
     run thems-jobs template build --yes
     run thems-jobs provision --yes
 
-    say "3. A shop, from a list of its parts"
-    told
+    say "3. Deploy the shop from its site manifest"
+    await_background
     run thems-jobs wordpress-update --yes
-    shop=$(sed -n 's/^  address: \(http:.*\)/\1/p' "$THEMS_PLATFORM")
+    shop=$(sed -nE 's/^  (url|address): (http:.*)/\2/p' "$THEMS_PLATFORM") # older labs have `address`
     say "The shop is open: $shop"
 
-    say "4. Ten visitors arrive: two of them order, and one waits for a page that takes ten seconds"
+    say "4. Start ten clients: two place orders, and one requests a page that takes ten seconds"
     rm -f "$OUT/visitors.stop"
-    thems-jobs lab visitors --count 7 --pause 5 --slow-count 1 --shoppers 2 --stop-file "$OUT/visitors.stop" --report "$OUT/visitors.json" >"$OUT/visitors.txt" 2>&1 &
-    visitors=$!
-    trap 'touch "$OUT/visitors.stop"; wait "$visitors" 2>/dev/null || true' EXIT
+    thems-jobs lab traffic --count 7 --pause 5 --slow-count 1 --shoppers 2 --stop-file "$OUT/visitors.stop" --report "$OUT/visitors.json" >"$OUT/visitors.txt" 2>&1 &
+    traffic_pid=$!
+    trap 'touch "$OUT/visitors.stop"; wait "$traffic_pid" 2>/dev/null || true' EXIT
 
     say "5. Scale for event: first the plan, then all its steps"
     run thems-jobs scale --tier web=6 --tier db=5 "${event[@]}" --yes --report-dir .reports/event
     cp .reports/event/report.html .
 
-    say "6. The show is over: back to two web and three database machines, draining first"
+    say "6. The event is over: drain and scale back to two web servers and three database nodes"
     run thems-jobs scale --end fashion-show --yes --report-dir .reports/back
-    touch "$OUT/visitors.stop" # they finish what they have begun
+    touch "$OUT/visitors.stop" # requests in flight still finish
     run thems-jobs status
 
-    say "7. What the visitors saw"
+    say "7. Load test results"
     trap - EXIT
     code=0
-    wait "$visitors" || code=$?
+    wait "$traffic_pid" || code=$?
     cat "$OUT/visitors.txt"
-    [ "$code" = 0 ] || { echo "Some visitors were refused or cut off: see above."; exit "$code"; }
+    [ "$code" = 0 ] || { echo "Some requests or orders failed: see above."; exit "$code"; }
 
     say "Done. Visit the shop: $shop"
     echo "Log in at $shop/wp-admin/ as admin, with the password in $LAB/administrator-password."
-    echo "report.html shows what happened. The lab stays up. To go on, copy the first of these lines, and then any other:"
+    echo "report.html shows what happened. The lab stays up. To continue, run the first of these lines, then any of the others:"
     thems-jobs lab
 }
 
-if why=$(sh resources/bootstrap/machines.sh); then show; else pretend; fi
+if reason=$(sh resources/bootstrap/machines.sh); then run_real; else run_simulated; fi

@@ -30,26 +30,26 @@ for name in [name for name in os.environ if name.startswith("THEMS_")]:
 # Programs that tests start import tests.support.
 os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, (os.environ.get("PYTHONPATH"), str(sandbox.CHECKOUT))))
 
-# Not every user's PATH has the folders where haproxy and ip are; tests of what is not found would be skipped.
+# Not every user's PATH includes haproxy and ip; tests that need them would be skipped.
 os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 
-# How a terminal shows things is what a test says of its own, or what it is without any of these.
+# Reset terminal settings. A test that needs one sets it itself.
 TERMINAL = ("COLUMNS", "LINES", "NO_COLOR", "COLORTERM", "TTY_COMPATIBLE", "TTY_INTERACTIVE")
 COLOURED = ("FORCE_COLOR", "PY_COLORS", "GITHUB_ACTIONS")
 for name in (*TERMINAL, *COLOURED):
     os.environ.pop(name, None)
 os.environ["TERM"] = "xterm"
 
-# Programs speak as they do where no language is installed; Ansible, run by a test itself, needs UTF-8.
+# Use untranslated messages. Ansible, when a test runs it directly, needs UTF-8.
 os.environ.pop("LANGUAGE", None)
 os.environ["LC_ALL"] = "C.UTF-8"
 
-# The tests' own servers are on this machine: no proxy is asked for them.
+# The tests' servers are local, so bypass any proxy.
 for name in ("no_proxy", "NO_PROXY"):
     os.environ[name] = ",".join(filter(None, (os.environ.get(name), "127.0.0.1", "localhost")))
 
 
-# How a test ends that needs more than an ordinary user or a plain container has: a right, or one of Debian's programs.
+# Failures caused by a missing privilege or Debian program, as for an ordinary user or in a plain container.
 LACKING = re.compile(
     r"(?:unshare|setpriv|mount|chroot|nsenter|ip|sudo): .*"
     r"|\[Errno 1\] Operation not permitted.*|\[Errno 13\] Permission denied.*"
@@ -65,7 +65,7 @@ RETRIES = 2
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Enter the sandbox, and find out once whether this computer gives all that tests need, as CI does."""
+    """Enter the sandbox, and check once whether this host has everything that the tests need, as CI does."""
     if not hasattr(config, "workerinput"):  # workers of xdist inherit the sandbox
         config.stash[UNPROTECTED] = not sandbox.restrict_writes(_list_output_folders(config))
         stack = ExitStack()
@@ -114,14 +114,14 @@ def _allow_retries(item: pytest.Item) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    """Say so if the tests ran without the sandbox."""
+    """Warn if the tests ran without the sandbox."""
     if config.stash.get(UNPROTECTED, False):
         terminalreporter.write_line(sandbox.UNENFORCED, yellow=True)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Where machines can be made, every failure is one. Elsewhere, a test that lacks something is not run."""
+    """On a host that cannot run lab VMs, report a failure from a missing privilege or program as a skip."""
     report = yield
     if report.failed and "Read-only file system" in report.longreprtext:
         advice = "Tests may write only to the checkout and to temporary directories. Use tmp_path."
@@ -134,7 +134,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 @pytest.fixture(scope="session", autouse=True)
 def in_this_process() -> Iterator[None]:
-    """A command in the tests' own process waits for no thread: those of other tests would look as if they hang."""
+    """Do not let in-process commands wait for threads at exit: other tests' threads would appear to hang."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(cli, "leave", sys.exit)
+        patch.setattr(cli, "exit_process", sys.exit)
         yield

@@ -1,4 +1,4 @@
-/** Renew the certificate for HTTPS if it is time, and bring it to all balancers; for a timer. See certificate.txt. */
+/** Renew the TLS certificates that are due. See certificate.txt. */
 void call(Map settings = [:]) {
-    themsJob([command: 'certificate', minutes: 60, parameters: [nightly: true, yes: true]] + settings)
+    themsJob([command: 'certificate', minutes: 60, parameters: [scheduled: true, yes: true]] + settings)
 }

@@ -1,4 +1,4 @@
-/** Show the shop's owner what a day or an event was like; by itself, yesterday. See dailyReport.txt. */
+/** Write the traffic and sales report for a day (default: yesterday) or an event. See dailyReport.txt. */
 void call(Map settings = [:]) {
     themsJob([command: 'daily-report', minutes: 30, parameters: [
         day: params.DAY, event: params.EVENT, mail: !params.DAY && !params.EVENT,

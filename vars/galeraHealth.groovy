@@ -1,5 +1,4 @@
-/** Check whether the database cluster is healthy; for a timer. See galeraHealth.txt. */
+/** Check the Galera cluster. See galeraHealth.txt. */
 void call(Map settings = [:]) {
-    themsJob([command: 'galera-health', minutes: 5,
-              parameters: [:]] + settings)
+    themsJob([command: 'galera-health', minutes: 5, parameters: [:]] + settings)
 }

@@ -1,4 +1,4 @@
-/** Keep WordPress, plugins and themes current, each release tried first; for a timer. See hourlyUpdate.txt. */
+/** Test and deploy WordPress updates without approval. See hourlyUpdate.txt. */
 void call(Map settings = [:]) {
-    themsJob([command: 'wordpress-update', parameters: [hourly: true, yes: true]] + settings)
+    themsJob([command: 'wordpress-update', parameters: [scheduled: true, yes: true]] + settings)
 }

@@ -1,6 +1,5 @@
-/** Make the machines that wait, switched off, for an event or a failure; for a timer. See makeReady.txt. */
+/** Deprecated name of warmPool. */
 void call(Map settings = [:]) {
-    themsJob([command: 'make-ready', parameters: [
-        scheduled: true, calendar: env.THEMS_CALENDAR ?: 'events.yaml', yes: true,
-    ]] + settings)
+    echo('Warning: the step makeReady is deprecated; use warmPool.')
+    warmPool(settings)
 }

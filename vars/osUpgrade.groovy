@@ -1,6 +1,6 @@
-/** Upgrade the packages of all machines, starting with a canary in each tier; for a timer. See osUpgrade.txt. */
+/** Run a rolling OS upgrade with a canary in each tier. See osUpgrade.txt. */
 void call(Map settings = [:]) {
     themsJob([command: 'os-upgrade', minutes: 600, parameters: [
-        nightly: true, until: '6:00', calendar: env.THEMS_CALENDAR ?: 'events.yaml', yes: true,
+        scheduled: true, until: '6:00', calendar: env.THEMS_CALENDAR ?: 'events.yaml', yes: true,
     ]] + settings)
 }

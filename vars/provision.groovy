@@ -1,4 +1,4 @@
-/** Bring tiers to their declared state, after a person's yes. See provision.txt. */
+/** Create, repair or replace VMs, after approval. See provision.txt. */
 void call(Map settings = [:]) {
     themsJob([command: 'provision', approval: true, dryRun: params.DRY_RUN, parameters: [
         tiers: params.TIERS?.tokenize(' ,'),

@@ -1,4 +1,4 @@
-/** Replace one machine without losing capacity, after a person's yes. See redeployMachine.txt. */
+/** Replace one VM without losing capacity, after approval. See redeployMachine.txt. */
 void call(Map settings = [:]) {
     themsJob([command: 'provision', approval: true, dryRun: params.DRY_RUN, parameters: [
         replace: [params.MACHINE], form: [replace: 'MACHINE'],

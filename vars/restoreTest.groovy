@@ -1,5 +1,4 @@
-/** Start a database from the newest backup and check it, unless that was done; for a timer. See restoreTest.txt. */
+/** Verify the latest backup, unless it is already verified. See restoreTest.txt. */
 void call(Map settings = [:]) {
-    Map night = [nightly: true, yes: true]
-    themsJob([command: 'restore-test', minutes: 600, parameters: night] + settings)
+    themsJob([command: 'restore-test', minutes: 600, parameters: [scheduled: true, yes: true]] + settings)
 }

@@ -1,4 +1,4 @@
-/** The button: plan, show it, wait for a person's yes, do it. See scaleForEvent.txt. */
+/** Scale out for an event, after approval. See scaleForEvent.txt. */
 void call(Map settings = [:]) {
     themsJob([command: 'scale', approval: true, dryRun: params.DRY_RUN, parameters: [
         tier: [web: params.WEB, db: params.DB], until: params.UNTIL, event: params.EVENT, reason: params.REASON,

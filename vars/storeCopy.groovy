@@ -1,4 +1,5 @@
-/** Bring the object store's copy in another place up to date; for a timer. See storeCopy.txt. */
+/** Deprecated name of storeReplicate. */
 void call(Map settings = [:]) {
-    themsJob([command: 'store-copy', parameters: [lately: true, minutes: 4]] + settings)
+    echo('Warning: the step storeCopy is deprecated; use storeReplicate.')
+    storeReplicate(settings)
 }

@@ -1,4 +1,4 @@
-/** Take the last WordPress update back on all machines, after a person's yes. See wordpressRollback.txt. */
+/** Roll back to the previous WordPress release, after approval. See wordpressRollback.txt. */
 void call(Map settings = [:]) {
     themsJob([command: 'wordpress-rollback', approval: true, dryRun: params.DRY_RUN, parameters: [:]] + settings)
 }

@@ -1,4 +1,4 @@
-/** Have Zabbix know all machines, and what only the jobs know; for a timer. See zabbixSync.txt. */
+/** Sync hosts and status to Zabbix. See zabbixSync.txt. */
 void call(Map settings = [:]) {
     themsJob([command: 'zabbix-sync', minutes: 5, parameters: [:]] + settings)
 }

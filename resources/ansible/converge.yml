@@ -1,19 +1,19 @@
-# Configures what differs from machine to machine. A machine that was baked from other versions of the roles (from an
-# old template, or long ago) is baked again first. The caller passes the hosts and the thems_ variables.
+# Applies the per-VM configuration. A VM that was baked from another version of the roles (an old template, or an
+# old VM) is baked again first. The caller passes the hosts and the thems_ variables.
 - name: Converge
   hosts: all
   become: true
   gather_facts: false
   tasks:
-    # `raw` here and in tasks/start.yml: starting Python on the machine takes longer than these commands.
-    - name: Read which interface has the machine's address, and what the machine was baked from
+    # `raw` here and in tasks/start.yml: starting Python on the VM takes longer than these commands.
+    - name: Read the network interface and the baked role version
       ansible.builtin.raw: ip -o -4 address show to {{ ansible_host }}; cat /etc/thems-baked
       register: thems_machine
       changed_when: false
       failed_when: "' inet ' not in thems_machine.stdout"
 
-    # Both are public. The old one goes with the same stroke: this connection stays, and the next one has the new key.
-    - name: Let the jobs in with their new SSH key instead of the old one
+    # Both are public keys. The old one is removed at once: this connection stays open, and the next uses the new key.
+    - name: Rotate the authorized SSH key
       ansible.builtin.shell: |
         set -eu
         entry=$(getent passwd "$user")
@@ -29,34 +29,34 @@
       changed_when: true
       when: thems_ssh_keys is defined
 
-    - name: Bake the role again if the machine has another version of it
+    - name: Bake the role again if the VM has another version
       ansible.builtin.include_tasks: tasks/bake.yml
       when: thems_machine.stdout_lines[1:] != [thems_role ~ ' ' ~ thems_roles_digest | default('by hand')]
 
-    - name: Configure what differs from machine to machine
+    - name: Apply the per-VM configuration
       ansible.builtin.include_role:
         name: "{{ thems_role }}"
         tasks_from: converge
 
-    - name: Let it send its logs
+    - name: Configure log shipping
       ansible.builtin.include_role:
-        name: logs
+        name: log_shipper
         tasks_from: converge
-      when: logs_to is defined
+      when: log_shipper_to is defined
 
-    - name: Let Zabbix know it
+    - name: Configure the Zabbix agent
       ansible.builtin.include_role:
-        name: agent
+        name: zabbix_agent
         tasks_from: converge
-      when: agent_server is defined
+      when: zabbix_agent_server is defined
 
-    - name: Run the machine's services
+    - name: Run the services
       block:
-        - name: Start those that are not running
+        - name: Start stopped services
           ansible.builtin.import_tasks: tasks/start.yml
       rescue:
-        - name: Bake the role again, because something keeps a service from starting
+        - name: Bake the role again because a service failed to start
           ansible.builtin.include_tasks: tasks/bake.yml
 
-        - name: Start those that are not running, once more
+        - name: Retry starting stopped services
           ansible.builtin.import_tasks: tasks/start.yml

@@ -1,11 +1,11 @@
-# Makes a machine an edge, or brings one up to date while it serves. The caller passes the hosts and the variables.
+# Sets up an edge cache, or updates one in service. The caller passes the hosts and the variables.
 - name: Edge
   hosts: all
   become: true
   gather_facts: false
   tasks:
-    - name: Install and configure all that it has
+    - name: Install and configure the edge
       ansible.builtin.include_tasks: tasks/bake.yml
 
-    - name: Run its services
+    - name: Start the services
       ansible.builtin.import_tasks: tasks/start.yml

@@ -1,12 +1,12 @@
-# Restarts machines, and ends when they can be reached again.
+# Reboots VMs and waits until they are reachable again.
 - name: Restart
   hosts: all
   become: true
   gather_facts: false
   tasks:
-    - name: Restart the machine
+    - name: Reboot the VM
       ansible.builtin.reboot:
-        msg: Restarted to run with its new packages
+        msg: Reboot after a package upgrade
         # Not the kernel's boot id, which containers share with their host.
         boot_time_command: systemctl show --property=UserspaceTimestamp --value
         reboot_timeout: 600

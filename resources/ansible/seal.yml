@@ -1,19 +1,19 @@
-# Removes what clones must not share, before a machine becomes a template. After this it can only be shut down.
+# Removes the state that clones must not share, before a VM becomes a template. Afterwards it can only be shut down.
 - name: Seal
   hosts: all
   become: true
   gather_facts: false
   tasks:
-    # One script instead of a task per file: it takes seconds, and a half-sealed machine is of no use to anybody.
-    # It first waits for package installations to finish: Debian's own timers start some.
-    - name: Remove the machine's identity and history
+    # One script instead of a task per file: it takes seconds, and a partly sealed VM is useless.
+    # It first waits for running package installations, which Debian's own timers may have started.
+    - name: Remove the VM's identity and history
       ansible.builtin.shell: |
         set -e
         apt-get -q -o DPkg::Lock::Timeout=300 check
-        thems-packages record  # before apt forgets where they came from
+        thems-packages record  # needs the package lists, which are deleted below
         services=$(systemctl show --property Upholds --value thems.target)
         systemctl stop thems.target rsyslog.service syslog.socket $services 2>/dev/null || true
-        for forget in /usr/local/lib/thems/seal.d/*; do  # what the roles have said of themselves
+        for forget in /usr/local/lib/thems/seal.d/*; do  # base_seal_commands of each role
           [ ! -f "$forget" ] || sh -e "$forget"
         done
         apt-get clean

@@ -1,8 +1,7 @@
 #!/bin/sh
-# Installs the Debian packages that the lab and the tests need. Starts no service: while apt works, policy-rc.d
-# forbids it. Does nothing, in a moment, when everything is there. Further packages may be named as arguments.
-# --only, in front of them: nothing but these. Who is not root is told what is missing; what can be done without it goes
-# on.
+# Installs the Debian packages that the lab and the tests need. A temporary policy-rc.d prevents services from starting.
+# Exits immediately if all are installed. Without root, it lists the missing packages and exits with 0.
+# Usage: debian-packages.sh [--only] [PACKAGE...]    (--only: install just these, not the lab's packages)
 set -eu
 
 lab="systemd-container mmdebstrap iproute2 openssh-client openssl util-linux mount ca-certificates"
@@ -19,12 +18,12 @@ for package in $packages; do
     *) missing="$missing $package" ;;
     esac
 done
-# apt's lists tell the lab which Debian archive this machine uses; an image without them needs them once.
+# The lab finds this host's Debian mirror in apt's lists, so download them if the image has none.
 if [ -z "$missing" ] && { [ -z "$lab" ] || ls /var/lib/apt/lists/*_Packages* >/dev/null 2>&1; }; then
     exit 0
 fi
 if [ "$(id -u)" -ne 0 ]; then
-    echo "MISSING: Debian packages that only root can install; what needs them will fail:$missing" >&2
+    echo "MISSING: Debian packages that only root can install; steps that need them will fail:$missing" >&2
     echo "         To install them: sudo apt-get install$missing" >&2
     exit 0
 fi
@@ -33,7 +32,7 @@ policy=/usr/sbin/policy-rc.d
 mark="thems-jobs installs packages"
 kept=
 if grep -qsF "$mark" "$policy"; then rm -f "$policy"; fi # an earlier run was killed
-if [ -e "$policy.thems-jobs" ]; then mv "$policy.thems-jobs" "$policy"; fi # ... and had put the host's own aside
+if [ -e "$policy.thems-jobs" ]; then mv "$policy.thems-jobs" "$policy"; fi # ... and had moved the host's own policy
 restore() {
     rm -f "$policy"
     if [ -n "$kept" ]; then mv "$kept" "$policy"; fi

@@ -1,8 +1,8 @@
 #!/bin/sh
-# Puts the programs that keep and send logs, `victoria-logs` and `vlagent`, into a folder: sh victoria-logs.sh FOLDER
-# They are built from the makers' Go module, whose content Go checks against the public list of checksums. That needs Go 1.21
-# or newer, which gets the version that the module asks for, and two minutes of a processor.
-# Or they come from the makers' own archives, if you name each with its SHA-256: sh victoria-logs.sh FOLDER ARCHIVE DIGEST …
+# Installs the VictoriaLogs binaries `victoria-logs` and `vlagent` into a directory: sh victoria-logs.sh DIRECTORY
+# They are built from the upstream Go module, which Go verifies against the public checksum database. That takes two
+# CPU minutes and needs Go 1.21 or newer, which downloads the toolchain that the module requires.
+# To use upstream release archives instead: sh victoria-logs.sh DIRECTORY ARCHIVE SHA256 [ARCHIVE SHA256 ...]
 set -eu
 version=v1.52.2
 

@@ -1,12 +1,12 @@
-# A Jenkins controller for thems-jobs, for the plugin configuration-as-code (CASC_JENKINS_CONFIG names this file).
-# It contains no secrets: Jenkins reads each ${readFile...} when it starts, from files on the controller that only its
-# account may read. docs/jenkins.md goes through it step by step.
+# A Jenkins controller for thems-jobs, for the configuration-as-code plugin (point CASC_JENKINS_CONFIG at this file).
+# It contains no secrets: at startup, Jenkins reads each ${readFile...} from a file on the controller that only its
+# account may read. docs/getting-started/jenkins.md explains the setup.
 #
-# The folder of the jobs, with the shared library in it, is not created here, because configuration-as-code would need
-# another plugin for that. The first `thems-jobs jobs-sync apply` creates it.
+# The jobs' folder and its shared library are not defined here, because that would need another plugin. The first
+# `thems-jobs jobs-sync apply` creates them.
 
 jenkins:
-  systemMessage: "The shop's machines. Jobs are defined in git: see Jobs sync."
+  systemMessage: "The shop's platform. Jobs are defined in git: see Sync Jenkins jobs."
   # Nothing is built on the controller, because builds could read its secrets.
   numExecutors: 0
   authorizationStrategy:
@@ -17,7 +17,7 @@ jenkins:
       allowsSignup: false
       users:
         - id: admin
-          # Everything in the file counts, even a newline at the end.
+          # The entire file is the password, including a trailing newline.
           password: "${readFile:/etc/jenkins/secrets/jenkins-admin-password}"
   # These are read by the steps, see vars/themsJob.txt.
   globalNodeProperties:
@@ -26,7 +26,7 @@ jenkins:
           # The platform file: a path on the agents, or in this repository.
           - key: THEMS_PLATFORM
             value: /etc/thems-jobs/platform.yaml
-          # Which of the credentials below the jobs get, and in which variables.
+          # The credentials that the jobs get, as VARIABLE=credential id.
           - key: THEMS_SECRETS
             value: >-
               THEMS_PROXMOX_TOKEN_FILE=thems-proxmox-token
@@ -51,7 +51,7 @@ jenkins:
               THEMS_ADVISORIES_KEY_FILE=thems-advisories-key
               THEMS_MESSAGES_FILE=thems-messages
               THEMS_MAIL_PASSWORD_FILE=thems-mail-password
-          # The calendar of events: a path on the agents, or in this repository. By default, events.yaml there.
+          # The event calendar: a path on the agents, or in this repository. Default: events.yaml.
           # - key: THEMS_CALENDAR
           #   value: /etc/thems-jobs/events.yaml
           # The account that jobs-sync signs in with.
@@ -62,17 +62,17 @@ jenkins:
           #   value: https://git.example.com/shop/thems-jobs.git
           # - key: THEMS_REPOSITORY_CREDENTIALS
           #   value: thems-git
-          # Who may approve a plan: users and groups, separated by commas. By default, everybody who may build.
+          # Who may approve a plan: users and groups, separated by commas. Default: all who may build.
           # - key: THEMS_APPROVERS
           #   value: anna,ben
   nodes:
     - permanent:
         name: agent-1
-        # The steps ask for agents with this label.
+        # The steps run on agents with this label.
         labelString: thems-jobs
         mode: EXCLUSIVE
-        # Two runs never change the platform at once. The others are for runs that wait for their turn, and for plans and
-        # health checks meanwhile.
+        # Only one run changes the platform at a time. The other executors serve queued runs, dry runs and health
+        # checks.
         numExecutors: 4
         remoteFS: /var/lib/jenkins-agent
         launcher: inbound
@@ -96,143 +96,143 @@ credentials:
               id: thems-proxmox-token
               scope: GLOBAL
               fileName: proxmox-token
-              description: Secret of the API token at Proxmox
+              description: Secret of the Proxmox API token
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-proxmox-token}"
           - file:
               id: thems-ssh-key
               scope: GLOBAL
               fileName: ssh-key
-              description: Private key for the shop's machines
+              description: Private SSH key for the VMs
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-ssh-key}"
-          # Only needed while the machines get a new one; until then, leave the file empty.
+          # Only needed during SSH key rotation; otherwise leave the file empty.
           - file:
               id: thems-old-ssh-key
               scope: GLOBAL
               fileName: old-ssh-key
-              description: Private key for the shop's machines before the present one
+              description: Previous private SSH key for the VMs
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-old-ssh-key}"
           - file:
               id: thems-jenkins-token
               scope: GLOBAL
               fileName: jenkins-token
-              description: API token of the account jobs-sync at this Jenkins
+              description: API token of the Jenkins user jobs-sync
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-jenkins-token}"
           # These are for the database cluster; without one, leave the files empty.
           - file:
               id: thems-database-ca-key
               scope: GLOBAL
               fileName: database-ca-key
-              description: Key of the database's own authority
+              description: Private key of the database CA
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-database-ca-key}"
           - file:
               id: thems-database-password
               scope: GLOBAL
               fileName: database-password
-              description: Password of the jobs' account at the databases
+              description: Password of the jobs' database account
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-database-password}"
           - file:
               id: thems-proxysql-password
               scope: GLOBAL
               fileName: proxysql-password
-              description: Password of ProxySQL's administrator
+              description: ProxySQL admin password
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-proxysql-password}"
           - file:
               id: thems-shop-database-password
               scope: GLOBAL
               fileName: shop-database-password
-              description: Password of the shop's account at the databases
+              description: Password of the shop's database account
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-shop-database-password}"
-          # For the object store, if you have one.
+          # For object storage, logs, monitoring and backups, if configured.
           - file:
               id: thems-store-ca-key
               scope: GLOBAL
               fileName: store-ca-key
-              description: Key of the store's own authority
+              description: Private key of the object storage CA
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-store-ca-key}"
           - file:
               id: thems-logs-ca-key
               scope: GLOBAL
               fileName: logs-ca-key
-              description: Key of the logs' own authority
+              description: Private key of the log shipping CA
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-logs-ca-key}"
           - file:
               id: thems-zabbix-key
               scope: GLOBAL
               fileName: zabbix-key
-              description: What the secrets of Zabbix' agents are made from
+              description: Secret from which the Zabbix agents' keys are derived
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-zabbix-key}"
           - file:
               id: thems-zabbix-token
               scope: GLOBAL
               fileName: zabbix-token
-              description: Token for the house's Zabbix
+              description: API token for an existing Zabbix server
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-zabbix-token}"
           - file:
               id: thems-telegram-token
               scope: GLOBAL
               fileName: telegram-token
-              description: Token of the Telegram bot that tells people of problems
+              description: Token of the Telegram bot that sends alerts
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-telegram-token}"
           - file:
               id: thems-store-key
               scope: GLOBAL
               fileName: store-key
-              description: The jobs' key at the store
+              description: The jobs' S3 secret key for object storage
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-store-key}"
           - file:
               id: thems-store-copy-key
               scope: GLOBAL
               fileName: store-copy-key
-              description: The jobs' key at the store's copy
+              description: The jobs' S3 secret key for the offsite replica
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-store-copy-key}"
           - file:
               id: thems-backup-key
               scope: GLOBAL
               fileName: backup-key
-              description: Key that opens backups of the database
+              description: Encryption key of the database backups
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-backup-key}"
           # For the shop itself.
           - file:
               id: thems-shop-key
               scope: GLOBAL
               fileName: shop-key
-              description: Text from which WordPress' keys are made
+              description: Secret from which the WordPress keys and salts are derived
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-shop-key}"
           - file:
               id: thems-site-key
               scope: GLOBAL
               fileName: site-key
-              description: SSH key for the git repository of the shop's list
+              description: SSH key for the git repository of the site manifest
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-site-key}"
           - file:
               id: thems-certificate
               scope: GLOBAL
               fileName: certificate.pem
-              description: Visitors' certificate, with its chain and its private key
+              description: Public TLS certificate, with its chain and private key
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-certificate}"
           - file:
               id: thems-authority-key
               scope: GLOBAL
               fileName: authority-key
-              description: Key of our account at the authority that issues certificates
+              description: ACME account key
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-authority-key}"
           - file:
               id: thems-advisories-key
               scope: GLOBAL
               fileName: advisories-key
-              description: Key for the list of known holes in plugins
+              description: API key for the vulnerability feed
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-advisories-key}"
           - file:
               id: thems-messages
               scope: GLOBAL
               fileName: messages
-              description: Addresses of those whom the jobs tell how runs ended
+              description: Notification URLs
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-messages}"
           - file:
               id: thems-mail-password
               scope: GLOBAL
               fileName: mail-password
-              description: The shop's password at its mail relay
+              description: Password for the SMTP relay
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-mail-password}"
 
 unclassified:

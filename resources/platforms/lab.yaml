@@ -1,6 +1,6 @@
-# The platform of the embedded lab (thems-jobs lab up). Paths are relative to this file: the lab copies it to the folder
-# with its token, certificate, key and network namespace. For a real cluster, start from example.yaml.
-# Lines that begin with #pages, #https or #store count once you have asked for that: thems-jobs lab pages, https, store.
+# The lab's platform file. `thems-jobs lab up` copies it to the lab's directory, which holds the files named here.
+# `lab page-cache`, `lab https` and `lab store` uncomment the lines that start with #pages, #https and #store.
+# For a real cluster, start from example.yaml.
 name: shop
 
 proxmox:
@@ -22,23 +22,26 @@ ssh:
   key_file: ssh_key
 
 balancing:
-  address: 10.77.0.10
+  vip: 10.77.0.10
   router_id: 77
   balancer_tier: balancer
   web_tier: web
-  # Rehearsals send thousands of visitors from one address.
-  unlimited: [10.77.0.1]
-  #pages page_memory_s: 10
+  # Load tests send thousands of requests from one IP address.
+  rate_limit_allowlist: [10.77.0.1]
+  #pages page_cache_ttl_s: 10
   #https https:
   #https   port: 8078
-  #https   authority: {key_file: authority/account.key, url: "https://10.77.0.1:14000/dir", ca_file: authority/ca.pem}
+  #https   acme:
+  #https     account_key_file: authority/account.key
+  #https     directory_url: https://10.77.0.1:14000/dir
+  #https     ca_file: authority/ca.pem
 
 database:
   max_connections: 151
   cluster:
     tier: db
     proxy_tier: proxy
-    address: 10.77.0.20
+    vip: 10.77.0.20
     router_id: 78
     ca_file: database-ca.pem
     ca_key_file: database-ca.key
@@ -47,40 +50,40 @@ database:
     gcache_mib: 128
     backup: {folder: backups}
 
-# `thems-jobs lab site` writes this list. The computer that runs the lab finds the shop under the same address.
+# `thems-jobs lab site` writes the manifest. The URL also works on the lab's host.
 shop:
-  address: http://shop.localhost:8077
-  site: site/site.yaml
+  url: http://shop.localhost:8077
+  manifest: site/site.yaml
   key_file: shop-key
   administrator: {name: admin, email: admin@shop.example, password_file: administrator-password}
-  folder: releases
-  # `thems-jobs lab mail` shows what the shop has sent.
-  mail_relay: 10.77.0.1:25
-  #store uploads: {pictures: uploads, others: shop-files, user: shop}
+  cache_folder: releases
+  # `thems-jobs lab mail` shows the email that the shop has sent.
+  smtp_relay: 10.77.0.1:25
+  #store uploads: {public_bucket: uploads, private_bucket: shop-files, user: shop}
 
 #store store:
 #store   key_file: store-key
 #store   buckets:
-#store     uploads: {public: true, path: /wp-content/uploads/, old_versions_days: 9}
-#store     shop-files: {old_versions_days: 9}
+#store     uploads: {public: true, path: /wp-content/uploads/, version_retention_days: 9}
+#store     shop-files: {version_retention_days: 9}
 #store   cluster:
 #store     tier: store
 #store     ca_file: store-ca.pem
 #store     ca_key_file: store-ca.key
 #store     users: {shop: [uploads, shop-files]}
-#store     names_folder: store-names
+#store     metadata_backup_folder: store-names
 
 timeouts:
   api_s: 15
   clone_s: 240
   boot_s: 120
   converge_s: 300
-  up_s: 30
+  health_check_s: 30
   drain_s: 90
   stop_s: 60
   destroy_s: 60
   lease_s: 60
-  patience_s: 30
+  gate_s: 30
 
 tiers:
   balancer:

@@ -1,6 +1,6 @@
 <?php
-// Sends a page by mail, as the shop sends its own mails: by its relay, and again later if that is away. daily-report sends this
-// program along, after a line that sets $asked: `to`, `subject` and `page`. Says "sent", or why not.
+// Emails an HTML page through the shop's mailer, with its SMTP relay and retry queue. daily-report sends this script
+// after a line that sets $asked: `to`, `subject` and `page`. Prints "sent", or the error.
 
 $_SERVER += ['HTTP_HOST' => 'localhost', 'REQUEST_METHOD' => 'GET', 'REQUEST_URI' => '/', 'SERVER_PROTOCOL' => ''];
 ob_start();

@@ -1,7 +1,7 @@
 <?php
-// When WooCommerce took its last order, how many it took in each hour since a moment, and how many scheduled actions are late, since
-// when. zabbix-sync sends this program along, after a line that sets $asked: `since` (unix seconds). Prints one line of JSON, or
-// nothing if there is no WooCommerce.
+// Reports WooCommerce's latest order time, its orders per hour, and its overdue Action Scheduler actions.
+// zabbix-sync sends this script after a line that sets $asked: `since` (Unix time).
+// Prints one line of JSON, or nothing without WooCommerce.
 
 $_SERVER += ['HTTP_HOST' => 'localhost', 'REQUEST_METHOD' => 'GET', 'REQUEST_URI' => '/', 'SERVER_PROTOCOL' => ''];
 ob_start();
@@ -18,7 +18,7 @@ $hours = $wpdb->get_results($wpdb->prepare(
      'wc-refunded') GROUP BY 1 ORDER BY 1",
     gmdate('Y-m-d H:i:s', (int) $asked['since'])
 ));
-// WooCommerce and its plugins look for them every minute. A quarter of an hour is late.
+// Action Scheduler runs every minute, so an action is overdue after 15 minutes.
 $late = $wpdb->get_row($wpdb->prepare(
     "SELECT COUNT(*) AS actions, TIMESTAMPDIFF(SECOND, '1970-01-01', MIN(scheduled_date_gmt)) AS since
      FROM {$wpdb->prefix}actionscheduler_actions WHERE status = 'pending' AND scheduled_date_gmt < %s",

@@ -1,7 +1,7 @@
 <?php
-// What WooCommerce knows of some spans of time: orders, turnover, and what was sold. daily-report sends this program along, after a
-// line that sets $asked: `spans` (pairs of unix seconds) and `paths`, of which it tells the names. Prints one line of JSON, or nothing
-// if there is no WooCommerce. It asks the orders themselves: WooCommerce's own statistics may be twelve hours behind.
+// Reports orders, revenue and units sold. daily-report sends this script after a line that sets $asked: `spans` (pairs
+// of Unix times) and `paths` (whose titles to look up). Prints one line of JSON, or nothing without WooCommerce.
+// It queries the orders directly, because WooCommerce Analytics may lag by twelve hours.
 
 $_SERVER += ['HTTP_HOST' => 'localhost', 'REQUEST_METHOD' => 'GET', 'REQUEST_URI' => '/', 'SERVER_PROTOCOL' => ''];
 ob_start();
@@ -12,7 +12,7 @@ if (!function_exists('get_woocommerce_currency')) {
 }
 $currency = get_woocommerce_currency();
 $no_orders = "'auto-draft', 'trash', 'wc-pending', 'wc-failed', 'wc-cancelled', 'wc-checkout-draft', 'wc-trash'";
-// A refund is an order of its own, with a negative sum.
+// A refund is stored as a separate order with a negative total.
 $orders = Automattic\WooCommerce\Utilities\OrderUtil::custom_orders_table_usage_is_enabled()
     ? "SELECT id, type, currency, total_amount AS total FROM {$wpdb->prefix}wc_orders
        WHERE type IN ('shop_order', 'shop_order_refund') AND status NOT IN ($no_orders) AND date_created_gmt >= %s AND date_created_gmt < %s"

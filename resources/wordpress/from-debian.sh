@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes a plain WordPress in a new folder from Debian's packages, where there is no way to wordpress.org.
+# Builds a plain WordPress in a new directory from Debian's packages, for hosts that cannot reach wordpress.org.
 # Usage: from-debian.sh FOLDER
 set -eu
 
@@ -11,7 +11,7 @@ cd "$work"
 apt-get -q -o APT::Sandbox::User=root download wordpress wordpress-theme-twentytwentythree libphp-phpmailer php-getid3 \
     libjs-cropper libjs-jquery-ui libjs-lodash libjs-underscore >/dev/null
 for package in *.deb; do dpkg-deb -x "$package" root; done
-# Debian keeps libraries outside, behind links, and brings a configuration of its own.
+# Debian symlinks libraries from other packages and ships its own configuration. Undo both.
 rm root/usr/share/wordpress/wp-config.php root/usr/share/wordpress/.htaccess
 ln -sf /etc/ssl/certs/ca-certificates.crt root/usr/share/wordpress/wp-includes/certificates/ca-bundle.crt
 for link in $(find root/usr/share/wordpress root/var/lib/wordpress -type l -lname '/usr/*'); do

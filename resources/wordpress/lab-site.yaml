@@ -1,4 +1,4 @@
-# The lab's shop: Debian's WordPress and a small shop plugin of ours, so that nobody needs a way to wordpress.org.
+# The lab's site manifest: Debian's WordPress and a small shop plugin, so that the lab works without wordpress.org.
 # Change something here or in plugins/, then run: thems-jobs wordpress-update
 title: Maison Thems
 theme: twentytwentythree

@@ -1,4 +1,4 @@
-# The lab's shop where wordpress.org can be reached: WooCommerce, with a few products of ours.
+# The lab's site manifest for hosts that can reach wordpress.org: WooCommerce with a few sample products.
 # Change something here or in plugins/, then run: thems-jobs wordpress-update
 title: Maison Thems
 theme: storefront

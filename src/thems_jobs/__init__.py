@@ -1,3 +1,3 @@
-"""Jobs that run WooCommerce shops on a Proxmox cluster."""
+"""Jobs that run a highly available WooCommerce shop on Proxmox VE."""
 
 __version__ = "0.1.0"

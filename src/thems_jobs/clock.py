@@ -1,4 +1,4 @@
-"""Time and threads. A run gets these as an argument, like its clients, so that the simulation can replace them."""
+"""Time and threads. A run takes its clock as an argument, like its clients, so that the simulation can replace it."""
 
 import threading
 import time
@@ -10,36 +10,36 @@ T = TypeVar("T")
 
 
 class Stopped(Exception):
-    """There was a request to stop before the answer came."""
+    """A stop was requested before the call returned."""
 
 
 class Clock(Protocol):
-    """What the runner needs from a clock."""
+    """The time and thread operations that the runner uses."""
 
     def now(self) -> float:
-        """Return the time in unix seconds."""
+        """Return the Unix time in seconds."""
 
     def submit(self, call: Callable[[], Any]) -> "Future[Any]":
-        """Start a call in another thread."""
+        """Start a call in the thread pool."""
 
     def detach(self, call: Callable[[], T]) -> "Future[T]":
-        """Start a call that may hang in a thread of its own, so that nothing has to wait for it."""
+        """Start a call that may hang in its own thread, so that it cannot block the pool."""
 
     def wait(self, calls: Collection["Future[Any]"], timeout_s: float) -> None:
-        """Return once one of the calls has ended, the time is up, or there is a request to stop."""
+        """Block until one of the calls finishes, the timeout expires or a stop is requested."""
 
     def is_stopping(self) -> bool:
-        """True once there is a request to stop."""
+        """Return whether a stop has been requested."""
 
     def map_parallel(self, call: Callable[[Any], Any], arguments: Sequence[Any]) -> list[Any]:
-        """Return the result of a call for each argument, all at the same time. Only for reading, never for changes."""
+        """Apply `call` to all arguments concurrently and return the results in order. For read-only calls."""
 
 
 class SystemClock:
-    """The machine's own clock; `stop` is what a signal calls."""
+    """The real clock. Signal handlers call `stop`."""
 
     POLL_S = 0.2  # how soon a stop is noticed
-    MAX_PARALLEL = 256  # calls at the same time; one for an unused address takes two seconds
+    MAX_PARALLEL = 256  # concurrent calls; probing an unused IP address takes two seconds
 
     def __init__(self, workers: int = 16) -> None:
         self._threads = ThreadPoolExecutor(max_workers=workers, thread_name_prefix="step")
@@ -69,43 +69,43 @@ class SystemClock:
         threads = ThreadPoolExecutor(max_workers=self.MAX_PARALLEL)
         try:
             return list(threads.map(call, arguments))
-        finally:  # so that a signal can end us while an address hangs
+        finally:  # do not wait: a signal must end the process even while a call hangs
             threads.shutdown(wait=False, cancel_futures=True)
 
     def close(self) -> None:
-        """Start no more calls, and do not wait for those under way."""
+        """Cancel pending calls without waiting for running ones."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def stop(self) -> None:
-        """Tell every run on this clock to start nothing new and to end."""
+        """Request that every run on this clock starts no new step and ends."""
         self._stop.set()
 
 
 def run_detached(call: Callable[[], T]) -> "Future[T]":
-    """Start a call that may hang in a thread of its own, so that nothing has to wait for it."""
+    """Start a call that may hang in its own thread, and return its future."""
     future: Future[T] = Future()
 
     def work() -> None:
         try:
             future.set_result(call())
-        except BaseException as error:  # kept for the caller, as a thread pool would
+        except BaseException as error:  # passed to the caller, as a thread pool does
             future.set_exception(error)
 
     threading.Thread(target=work, name="detached").start()
     return future
 
 
-def call_interruptibly(clock: Clock, question: Callable[[], T], meanwhile: Callable[[], None] = lambda: None) -> T:
-    """Given a question that may hang, return its answer; `meanwhile` is called every second, and may raise.
+def call_interruptibly(clock: Clock, call: Callable[[], T], meanwhile: Callable[[], None] = lambda: None) -> T:
+    """Return the result of a call that may hang. `meanwhile` is called every second, and may raise.
 
-    Raise Stopped on a request to stop before there is an answer.
+    Raise Stopped if a stop is requested first.
     """
     if clock.is_stopping():
         raise Stopped
-    answer = clock.detach(question)
-    while not answer.done():
+    future = clock.detach(call)
+    while not future.done():
         meanwhile()
-        clock.wait([answer], 1.0)
-        if clock.is_stopping() and not answer.done():
+        clock.wait([future], 1.0)
+        if clock.is_stopping() and not future.done():
             raise Stopped
-    return answer.result()
+    return future.result()

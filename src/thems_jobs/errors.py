@@ -1,13 +1,13 @@
-"""Everything that can go wrong, once.
+"""The exception hierarchy.
 
-ThemsError                what, where, what to do next
-├── UsageError            bad flag, file or secret: nothing was changed (exit 2)
-├── Refused               a gate is closed or the answer was no: nothing was changed (exit 4)
-├── Unreachable           a system did not answer (exit 4 before the first change, 6 after it)
-├── EffectFailed          a change was tried and failed for good (exit 6)
-│   ├── IdentityMismatch  the machine is not ours, or no longer: it was left alone
-│   └── LeaseLost         another run has the platform now: this one must not continue
-└── Transient             may succeed on another try: a lock, a lost answer, a changed digest
+ThemsError                what failed, where, and what to do
+├── UsageError            invalid flag, file or secret; nothing was changed (exit 2)
+├── Refused               a gate is closed or approval was declined; nothing was changed (exit 4)
+├── Unreachable           a system did not respond (exit 4 before the first change, 6 after it)
+├── StepFailed            a change failed permanently (exit 6)
+│   ├── IdentityMismatch  the VM is unmanaged or was replaced; it was not changed
+│   └── LeaseLost         another run holds the lease; this one must stop
+└── Transient             a retry may succeed: a lock, a lost response, a changed digest
 """
 
 from collections.abc import Iterator
@@ -23,9 +23,9 @@ SHAPE_ERRORS = (ArithmeticError, AttributeError, LookupError, SyntaxError, TypeE
 
 @dataclass
 class ThemsError(Exception):
-    """Where it happened (`subject`), what went wrong (`detail`) and what to do next (`remedy`), in full sentences.
+    """An error with its location (`subject`), cause (`detail`) and next step (`remedy`), in full sentences.
 
-    `reference` is kebab-case and the name of a page in docs/runbooks.
+    `reference` is the name of a page in docs/runbooks, without `.md`.
     """
 
     reference: str
@@ -41,11 +41,11 @@ class ThemsError(Exception):
 
 
 class UsageError(ThemsError):
-    """Bad input; `mistakes` has one sentence for each mistake."""
+    """Invalid input. `problems` has one sentence per problem."""
 
-    def __init__(self, reference: str, subject: str, mistakes: list[str], remedy: str = "") -> None:
-        super().__init__(reference, subject, " ".join(mistakes), remedy)
-        self.mistakes = mistakes
+    def __init__(self, reference: str, subject: str, problems: list[str], remedy: str = "") -> None:
+        super().__init__(reference, subject, " ".join(problems), remedy)
+        self.problems = problems
 
 
 class Refused(ThemsError):
@@ -53,35 +53,35 @@ class Refused(ThemsError):
 
 
 class Unreachable(ThemsError):
-    """A system did not answer, or would not let us in."""
+    """A system did not respond, or denied access."""
 
     def __init__(self, subject: str, detail: str, remedy: str = "", reference: str = "unreachable") -> None:
         super().__init__(reference, subject, detail, remedy)
 
 
 class StepFailed(ThemsError):
-    """A change was tried and failed; running the same command again is safe."""
+    """A change failed. Running the same command again is safe."""
 
-    def __init__(self, subject: str, detail: str, remedy: str = "", reference: str = "effect-failed") -> None:
+    def __init__(self, subject: str, detail: str, remedy: str = "", reference: str = "step-failed") -> None:
         super().__init__(reference, subject, detail, remedy)
 
 
 class IdentityMismatch(StepFailed):
-    """The machine is not ours, or no longer the one in the plan; it was left alone."""
+    """The VM is unmanaged, or no longer the one in the plan. It was not changed."""
 
     def __init__(self, subject: str, detail: str, remedy: str = "") -> None:
         super().__init__(subject, detail, remedy, reference="identity-mismatch")
 
 
 class LeaseLost(StepFailed):
-    """Another run has the platform now; this one must not continue."""
+    """Another run holds the lease. This one must stop."""
 
     def __init__(self, subject: str, detail: str, remedy: str = "") -> None:
         super().__init__(subject, detail, remedy, reference="lease-lost")
 
 
 class Transient(ThemsError):
-    """The same change may succeed after another look; the runner limits the attempts."""
+    """A failure that may clear after a new observation. The runner limits the retries."""
 
     def __init__(self, subject: str, detail: str, remedy: str = "") -> None:
         super().__init__("transient", subject, detail, remedy)
@@ -91,7 +91,7 @@ class Transient(ThemsError):
 def parsing_response(system: str, call: str, kind: type[Unreachable | StepFailed] = Unreachable) -> Iterator[None]:
     """Turn a wrong type, a null, a missing key or invalid JSON in this block into an error that names the call.
 
-    Raise `kind` with the reference unexpected-response: Unreachable for a service that cannot be used now, EffectFailed
+    Raise `kind` with the reference unexpected-response: Unreachable for a service that cannot be used now, StepFailed
     for a call that was carried out, such as a script on a VM. Keep the block small: it also catches bugs of that type.
     """
     try:

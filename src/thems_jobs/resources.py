@@ -1,4 +1,4 @@
-"""Finds the playbooks, platform files and report templates that come with this package."""
+"""Locations of the playbooks, platform files and report templates that ship with this package."""
 
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -24,14 +24,21 @@ def find_files(directory: Path, pattern: str) -> list[Path]:
 
 
 def find_jobs_dir() -> Path:
-    """Return the folder of Jenkins' job definitions: in the installed package, or in the checkout."""
+    """Return the directory of the Jenkins job definitions, in the installed package or the checkout."""
     package = Path(__file__).parent
     packaged = package / "resources" / "jobs"
     return packaged if packaged.is_dir() else package.parent.parent / "jobs"
 
 
+def find_runbooks_dir() -> Path:
+    """Return the directory of the runbooks: in the installed package, or in the checkout."""
+    package = Path(__file__).parent
+    packaged = package / "resources" / "runbooks"
+    return packaged if packaged.is_dir() else package.parent.parent / "docs" / "runbooks"
+
+
 def find_resource(*parts: str) -> Path:
-    """Given a path below resources/, return where it is: in the installed package, or in the checkout."""
+    """Return the location of a path below resources/, in the installed package or the checkout."""
     package = Path(__file__).parent
     for root in (package / "resources", package.parent.parent / "resources"):
         if root.is_dir():

@@ -1,4 +1,4 @@
-"""Temporary folders of one process. If it is killed, the next run removes them."""
+"""Private temporary directories. If their process is killed, the next run removes them."""
 
 import fcntl
 import os
@@ -14,17 +14,17 @@ PREFIX = "thems-jobs-"  # short, because a socket's path may have only 107 bytes
 
 
 class PrivateTempDir:
-    """A new folder that only our user may enter; it is gone after `remove`, or at the end of a `with`.
+    """A new directory with mode 0700. `remove`, or the end of a `with` block, deletes it.
 
-    Its process keeps it locked, so `remove_left` can tell which folders nobody needs any more.
+    The process holds a flock(2) on it, so `remove_stale_dirs` can recognize abandoned directories.
     """
 
     def __init__(self) -> None:
-        self.path, self._lock = _new_folder()
+        self.path, self._lock = _create_locked_dir()
         self._removed = False
 
     def remove(self) -> None:
-        """Remove the folder and everything in it. Calling this again does no harm."""
+        """Delete the directory and its contents. Idempotent."""
         shutil.rmtree(self.path, ignore_errors=True)  # the next run removes what is written meanwhile
         if not self._removed:
             os.close(self._lock)
@@ -40,17 +40,17 @@ class PrivateTempDir:
 
 
 def remove_stale_dirs() -> None:
-    """Remove our user's folders whose process is gone. Leave other users' folders, and anything else, alone."""
+    """Delete the current user's temporary directories whose process has ended."""
     for path in Path(tempfile.gettempdir()).glob(f"{PREFIX}*"):
-        with suppress(OSError), _opened(path) as folder:  # gone, not a folder, or locked because it is in use
+        with suppress(OSError), _opened(path) as folder:  # missing, not a directory, or locked because it is in use
             if os.fstat(folder).st_uid == os.geteuid():
                 fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 if _is_at(path, folder):
                     shutil.rmtree(path, ignore_errors=True)  # never follows a link
 
 
-def _new_folder() -> tuple[Path, int]:
-    """Create a folder and lock it. If another run's `remove_left` removes it in between, create another."""
+def _create_locked_dir() -> tuple[Path, int]:
+    """Return a new directory and its locked descriptor. Retry if another run deletes it before it is locked."""
     while True:
         path = Path(tempfile.mkdtemp(prefix=PREFIX))
         with suppress(FileNotFoundError), _opened(path) as folder:
@@ -69,5 +69,5 @@ def _opened(path: Path) -> Iterator[int]:
 
 
 def _is_at(path: Path, folder: int) -> bool:
-    """Return whether the open folder is still the one at the path."""
+    """Return whether the open directory is still the one at `path`."""
     return os.path.samestat(path.lstat(), os.fstat(folder))

@@ -25,10 +25,10 @@ def create_context(ca_file: Path | str | None = None, remedy: str = REMEDY) -> s
 
 
 class TlsAdapter(HTTPAdapter):
-    """Makes `requests` verify with one context, whatever `verify` and REQUESTS_CA_BUNDLE say, and without certifi."""
+    """An adapter that verifies with one context. It ignores `verify`, REQUESTS_CA_BUNDLE and certifi."""
 
     def __init__(self, context: ssl.SSLContext, **pool: Any) -> None:
-        """`pool` has the arguments of HTTPAdapter."""
+        """Pass the keyword arguments `pool` on to HTTPAdapter."""
         self._context = context
         super().__init__(**pool)
 

@@ -70,8 +70,8 @@ def test_hand_over_of_the_writer(shop: DatabaseShop, tell: Tell) -> None:
             on_step=lambda run: moments.setdefault(run.steps[-1], time.monotonic()),
         )  # fmt: skip
         assert run.wait().code == 0, run
-    ended = moments["withdraw", writer]
-    lasted = gap_s(orders, ended - longest_of(run, "withdraw") - 1, ended + 1)
+    ended = moments["drain", writer]
+    lasted = gap_s(orders, ended - longest_of(run, "drain") - 1, ended + 1)
     tell(
         f"hand-over of the writer: {lasted:.2f} s without an acknowledged order, {len(orders.refused)} refused in 4 "
         f"sessions = {lasted / AIM_HAND_OVER_S:.2f} × the aim of {AIM_HAND_OVER_S:g} s"

@@ -20,7 +20,7 @@ from tests.support.ports import free_port
 from tests.support.s3_server import login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
-from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.run.host import enter_network
 
 NEAR_S, FAR_S = 0.04, 0.12  # one way, as from Europe to the east of North America, and to South America
@@ -61,13 +61,13 @@ def test_far_visitors(one_way_s: float, tmp_path: Path, tell: Tell) -> None:
         login(endpoint, "thems").put_object("uploads", "2026/12/hat.jpg", io.BytesIO(os.urandom(200_000)), 200_000)
         home = start(
             tmp_path / "home", HERE, free_port(), balancer_https_port=(port := free_port()),
-            balancer_certificates=str(tmp_path / "certificates"), balancer_in_front=["198.18.0.0/15"],
-            balancer_pictures={PATH: "uploads"}, balancer_pictures_from=[endpoint],
+            balancer_certificates=str(tmp_path / "certificates"), balancer_trusted_proxies=["198.18.0.0/15"],
+            balancer_media={PATH: "uploads"}, balancer_store_nodes=[endpoint],
         )  # fmt: skip
         home.balancer.put_up({"web-1": (web.address, 100)})
         near = Edge(
             tmp_path / "edge", f"{HERE}:{port}", authority, within=("nsenter", f"--net={network}"),
-            edge_pictures=[PATH],
+            edge_media_paths=[PATH],
         )  # fmt: skip
         far.submit(enter_network, network).result()
 

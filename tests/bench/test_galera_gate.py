@@ -15,7 +15,7 @@ from thems_jobs.clients.mysql import Databases, ProxySql
 from thems_jobs.clock import SystemClock
 from thems_jobs.core.roles.database.facts import Cluster, Proxy
 from thems_jobs.core.roles.database.galera import PlannedOperation, check_operation
-from thems_jobs.core.schema.platform import Application, DatabaseCluster
+from thems_jobs.core.schema.database import Application, DatabaseCluster
 
 MEMBERS, WINDOW_S = 9, 2.0
 SLOW_S = 0.03  # each answer of one member

@@ -128,16 +128,16 @@ def test_nginx_and_varnish_from_memory(tmp_path: Path, tell: Tell) -> None:
     if missing:
         pytest.skip(f"needs {', '.join(missing)}: run make bench")
     web, varnish_port = WebMachine("web-1"), free_port()
-    ports = {f"balancer_{name}_port": free_port() for name in ("pages", "peers", "pages_for_peers")}
+    ports = {f"balancer_{name}_port": free_port() for name in ("cache", "peers", "cache_for_peers")}
     web_port = web.address.rpartition(":")[2]
     given = {
-        **role_defaults("balancer"), **ports, "balancer_web_port": web_port, "balancer_pages_s": 600,
-        "balancer_pages_folder": str(tmp_path / "pages"), "balancer_pages_run": str(tmp_path),
+        **role_defaults("balancer"), **ports, "balancer_web_port": web_port, "balancer_cache_ttl_s": 600,
+        "balancer_cache_folder": str(tmp_path / "pages"), "balancer_cache_run": str(tmp_path),
     }  # fmt: skip
     config = tmp_path / "nginx.conf"
     write_nginx_config(config, render("balancer", "nginx.conf.j2", given))
     varnish = ("varnishd", "-F", "-a", f"127.0.0.1:{varnish_port}", "-b", web.address, "-n", tmp_path / "varnish")
-    urls = [f"http://127.0.0.1:{port}/long" for port in (ports["balancer_pages_port"], varnish_port)]
+    urls = [f"http://127.0.0.1:{port}/long" for port in (ports["balancer_cache_port"], varnish_port)]
     with running("nginx", "-c", config, "-e", "stderr", "-g", "daemon off;"), running(*varnish):
         for url in urls:
             eventually(lambda url=url: answers(url), f"{url} does not answer", 20)

@@ -17,7 +17,7 @@ from tests.support.ports import free_port
 from tests.support.s3_server import login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
-from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig
 
 AIM = 1 / 3  # of what Apache does
 SIZE, LARGE = 100_000, 100 << 20  # bytes
@@ -58,7 +58,7 @@ def test_pictures_from_memory(tmp_path: Path, tell: Tell) -> None:
         jobs = login(endpoint, "thems")
         jobs.put_object("uploads", "hat.jpg", io.BytesIO(picture), SIZE)
         balancer = BalancerLab(
-            tmp_path / "balancer", balancer_pictures={PATH: "uploads"}, balancer_pictures_from=[endpoint]
+            tmp_path / "balancer", balancer_media={PATH: "uploads"}, balancer_store_nodes=[endpoint]
         )
         balancer.start()
         try:

@@ -49,7 +49,7 @@ def test_upgrade_of_ten_web_machines_and_the_way_back(bench: Bench, tell: Tell, 
     bench.shop.scale_to(AFTER)
     with archive_of(bench.shop, ["web"], tmp_path) as archive:
         archive.publish(Package(NAME, "2"))
-        bake_s = seconds(bench, "template", "build", "web", "--anew")
+        bake_s = seconds(bench, "template", "build", "web", "--force")
         visitors = Visitors.enter(bench.shop, count=24, slow=0)
         try:
             with least_serving(bench) as counts:

@@ -158,7 +158,7 @@ def test_pages_from_memory_and_orders_in_a_crowd(bench: Bench, shop: DatabaseSho
     bench.shop.ssh(vm, f'sudo sh -c "{page} > /srv/shop/current/page.html"')
     platform = shop.platform_with()
     document = yaml.safe_load(platform.read_text())
-    document["balancing"]["page_memory_s"] = 10
+    document["balancing"]["page_cache_ttl_s"] = 10
     platform.write_text(yaml.safe_dump(document))
     shop.run("provision", "balancer", "--yes", platform=platform)
     with network_of(shop.layout.netns):
@@ -193,7 +193,7 @@ def test_an_update_a_quiet_hour_and_the_way_back(shop: DatabaseShop, tell: Tell)
         shop.scale_to(count)
         edit(shop, f"1.{count}.0")
         updates.append(seconds("wordpress-update"))
-        hours += [seconds("wordpress-update", "--hourly") for _ in range(3)]
+        hours += [seconds("wordpress-update", "--scheduled") for _ in range(3)]
         back.append(seconds("wordpress-rollback"))
     tell(f"update of one plugin: {updates[0]:.1f} s on 2 machines, {updates[1]:.1f} s on {AFTER}")
     going_back, hour = quiet_s(back[1]), quiet_s(min(hours))

@@ -12,7 +12,7 @@ from tests.bench.bench_lab import Tell
 from tests.support.s3_server import login, s3_server, store_in
 from thems_jobs.clients.s3 import Buckets, ReplicationEndpoint
 from thems_jobs.core.replication import Differences, compare
-from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig
 
 OBJECTS, MONTHS, AT_ONCE = 25_000, 60, 32  # more would take long to write
 AIM = 100_000  # objects in a minute

@@ -71,7 +71,7 @@ def before(bench: Bench) -> Before:
 def test_an_event(bench: Bench, before: Before, scaled: Scaled, tell: Tell) -> None:
     bench.shop.scale_to(BEFORE)
     platform = bench.shop.with_ready(web=NEW)
-    bench.shop.run("make-ready", "--yes", platform=platform)
+    bench.shop.run("warm-pool", "--yes", platform=platform)
     seconds, run = scaled_by(bench.shop, platform)
     assert not clones(run)
     bench.expect_serving(AFTER)
@@ -87,7 +87,7 @@ def test_an_event(bench: Bench, before: Before, scaled: Scaled, tell: Tell) -> N
 
 def test_a_dead_web_machine(bench: Bench, before: Before, tell: Tell) -> None:
     platform = bench.shop.with_ready(web=1)
-    bench.shop.run("make-ready", "--yes", platform=platform)
+    bench.shop.run("warm-pool", "--yes", platform=platform)
     seconds = replaced_s(bench.shop, "web", platform)
     bench.expect_serving(BEFORE)
     ratio = seconds / before.dead_s
@@ -141,7 +141,7 @@ def database(bench: Bench) -> Iterator[DatabaseShop]:
 
 def test_a_database_from_three_to_five_under_writers(grown_before: Grown, database: DatabaseShop, tell: Tell) -> None:
     platform = database.with_ready(db=2)
-    database.run("make-ready", "--yes", platform=platform)
+    database.run("warm-pool", "--yes", platform=platform)
     before, after = grown_before, grown(database, platform)
     assert before.clones
     assert not after.clones
@@ -157,7 +157,7 @@ def test_a_database_from_three_to_five_under_writers(grown_before: Grown, databa
 def test_a_dead_database(database: DatabaseShop, tell: Tell) -> None:
     """The version before left it to a person."""
     platform = database.with_ready(db=1)
-    database.run("make-ready", "--yes", platform=platform)
+    database.run("warm-pool", "--yes", platform=platform)
     with writing(database.layout) as orders:
         seconds = replaced_s(database, "db", platform)
     members = database.tier("db")

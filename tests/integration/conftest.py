@@ -1,4 +1,4 @@
-"""Fixtures of the client tests."""
+"""Fixtures of the integration tests."""
 
 import shutil
 from collections import Counter
@@ -13,7 +13,7 @@ LONG_S = 600.0
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Let files with a long time limit begin first, then those with most tests: none is left alone at the end."""
+    """Run files with a long timeout first, then those with most tests, so that parallel workers finish together."""
     if any(Path(__file__).parent not in item.path.parents for item in items):
         return
     sizes = Counter(item.path for item in items)

@@ -1,8 +1,8 @@
-"""What Jenkins does with the jobs, on a real controller, seen from outside: `make test-jenkins JENKINS_URL=…`.
+"""Black-box tests of the jobs on a real Jenkins controller: `make test-jenkins JENKINS_URL=…`.
 
-The controller is set up as docs/jenkins.md says, up to its step 4; it has no folder of the jobs yet, or an old one. Its
-agent is where `thems-jobs lab up` was run and provisioned, is root, and its THEMS_PLATFORM names the lab's platform
-file. THEMS_JENKINS_USER is an administrator (the controller is restarted), THEMS_JENKINS_TOKEN_FILE holds its token.
+Set up the controller by docs/getting-started/jenkins.md, through step 4. Its agent runs as root on the host of a
+provisioned lab, with THEMS_PLATFORM naming the lab's platform file. THEMS_JENKINS_USER must be an administrator,
+because the controller is restarted. THEMS_JENKINS_TOKEN_FILE holds that user's token.
 """
 
 import json
@@ -50,7 +50,7 @@ def test_a_dry_run_shows_and_changes_nothing(controller: Controller) -> None:
     assert "nothing was changed" in controller.api.get_build_info(BUTTON, number)["description"]
 
 
-def test_a_yes_does_the_plan_and_no_agent_is_held_before(controller: Controller) -> None:
+def test_an_approval_applies_the_plan_and_no_agent_is_held_while_waiting(controller: Controller) -> None:
     number = controller.press(3, "first")
     controller.waits(number)
     busy = controller.ask("computer/api/json?tree=computer[executors[currentExecutable[url]]]")
@@ -63,10 +63,10 @@ def test_a_yes_does_the_plan_and_no_agent_is_held_before(controller: Controller)
     assert done["approved_by"].lower() == controller.user.lower()
 
 
-def test_a_no_changes_nothing(controller: Controller) -> None:
+def test_a_rejection_changes_nothing(controller: Controller) -> None:
     number = controller.press(4, "refused")
     controller.waits(number)
-    assert "Make shop-web-4. refused: web=4 until" in controller.log(number)
+    assert "Create shop-web-4. refused: web=4 until" in controller.log(number)
     assert "Waiting for approval" in controller.api.get_build_info(BUTTON, number)["description"]
     controller.post(f"{PAGE}/{number}/input/Approval/abort")
     assert controller.result(number) == "ABORTED"
@@ -90,7 +90,7 @@ def test_an_abort_in_the_middle_is_finished_by_the_next_build(controller: Contro
     assert controller.result(again) == "SUCCESS"
 
 
-def test_two_people_have_plans_open_and_whose_became_untrue_is_asked_anew(controller: Controller) -> None:
+def test_of_two_pending_plans_the_outdated_one_needs_a_new_approval(controller: Controller) -> None:
     first, second = controller.press(5, "one"), controller.press(5, "two")
     controller.waits(first)
     controller.waits(second)
@@ -99,7 +99,7 @@ def test_two_people_have_plans_open_and_whose_became_untrue_is_asked_anew(contro
     assert controller.result(second) == "SUCCESS"
     controller.post(f"{PAGE}/{first}/input/Approval/proceedEmpty")
     controller.waits(first, time=2)
-    assert "the approved plan is no longer right" in controller.log(first)
+    assert "the approved plan is out of date" in controller.log(first)
     controller.post(f"{PAGE}/{first}/input/Approval/abort")
     assert controller.result(first) == "ABORTED"
 

@@ -1,4 +1,4 @@
-"""A package in the lab's archive that machines and their templates have, so that there can be updates of it."""
+"""A package in the lab's APT repository that is installed on VMs and templates, so that tests can upgrade it."""
 
 import shlex
 import shutil
@@ -18,12 +18,12 @@ INSTALL = f"apt-get -q update; apt-get -q -y install {NAME}; echo 'size = large'
 
 @contextmanager
 def archive_of(shop: Shop, tiers: Sequence[str], folder: Path) -> Iterator[AptRepository]:
-    """Give the lab's archive. The tiers' machines, and meanwhile the image for templates, have a package from it, whose
-    settings were changed by hand."""
+    """Yield the lab's APT repository, with its package installed on the tiers' VMs and in the template image.
+    The package's configuration file is modified locally."""
     image, archive = shop.layout.images / "debian", AptRepository(shop.layout.apt_repository)
     archive.publish(Package(NAME, "1", settings={SETTINGS: "colour = red\n"}))
     with ExitStack() as stack:
-        stack.callback(AptRepository, shop.layout.apt_repository)  # which lists nothing any more
+        stack.callback(AptRepository, shop.layout.apt_repository)  # empties the repository
         with network_of(shop.layout.netns):
             shutil.move(image, folder / "plain")
             stack.callback(shutil.move, folder / "plain", image)

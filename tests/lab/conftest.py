@@ -1,4 +1,4 @@
-"""One lab with real machines for all tests here, brought up by its own command line and taken down at the end."""
+"""Fixtures for the lab that all tests here share, started and stopped through `thems-jobs lab`."""
 
 import os
 from collections.abc import Iterator
@@ -14,33 +14,33 @@ from thems_jobs.lab.layout import LabLayout
 @pytest.fixture(autouse=True)
 def _needs_root(request: pytest.FixtureRequest) -> None:
     if request.node.get_closest_marker("lab") and os.geteuid() != 0:
-        pytest.skip("lab machines need root: mounts, network namespaces, control groups")
+        pytest.skip("lab VMs need root: mounts, network namespaces, control groups")
 
 
 @pytest.fixture(scope="session")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """A lab with a template VM 9100, for all tests together."""
+    """A shared lab with template VM 9100."""
     with a_lab(tmp_path_factory.mktemp("lab")) as lab:
         yield lab
 
 
 @pytest.fixture
 def fresh_lab(tmp_path: Path) -> Iterator[Lab]:
-    """A lab of the test's own, without anything that another test made, nor templates that were kept."""
+    """A separate lab for one test, without cached templates."""
     with a_lab(tmp_path / "lab", "--no-templates") as lab:
         yield lab
 
 
 @pytest.fixture
 def lab_of_two_releases(tmp_path: Path) -> Iterator[Lab]:
-    """A lab of the test's own that offers the image of the release before, too."""
+    """A separate lab that also offers the previous Debian release."""
     with a_lab(tmp_path / "lab", "--previous-debian", "--no-templates") as lab:
         yield lab
 
 
 @pytest.fixture
 def new_machine(lab: Lab) -> Iterator[NewMachine]:
-    """Makes linked clones of the template (or of what is given) and removes them after the test."""
+    """A factory for linked clones, which are removed after the test."""
     made = NewMachine(lab)
     yield made
     for machine in reversed(made.machines):
@@ -49,9 +49,9 @@ def new_machine(lab: Lab) -> Iterator[NewMachine]:
 
 @pytest.fixture(scope="session")
 def provisioned(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Shop:
-    """The lab's platform, made once, with its database if the tests of that, which are the first, are in this session.
+    """The lab's platform, provisioned once. It includes the database tier if a selected test needs it.
 
-    THEMS_TEST_LAB names the folder of one that is up already.
+    THEMS_TEST_LAB names the directory of a running lab to use instead.
     """
     folder = tmp_path_factory.mktemp("shop")
     if up := os.environ.get("THEMS_TEST_LAB"):
@@ -61,18 +61,18 @@ def provisioned(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPat
     shop = Shop(lab.layout, lab.client, folder)
     with_database = any("database_shop" in item.fixturenames for item in request.session.items)
     tiers = ("balancer", "web", "proxy", "db") if with_database else ("balancer", "web")
-    shop.run("template", "build", *tiers, "--yes")  # kept ones are good while nothing has changed
+    shop.run("template", "build", *tiers, "--yes")  # reuses cached templates that are current
     shop.run("provision", *tiers, "--yes")
     return shop
 
 
 @pytest.fixture
 def shop(provisioned: Shop) -> Iterator[Shop]:
-    """The provisioned platform with two web machines and nothing wrong, whatever the test before left."""
+    """The provisioned platform with two web servers, repaired if an earlier test left it broken."""
     try:
         provisioned.expect_settled(web=2)
     except AssertionError as trouble:
-        print(f"mending what an earlier test left: {trouble}")
+        print(f"repairing after an earlier test: {trouble}")
         provisioned.recover()
         provisioned.expect_settled(web=2)
     yield provisioned
@@ -81,7 +81,7 @@ def shop(provisioned: Shop) -> Iterator[Shop]:
 
 @pytest.fixture(scope="module")
 def strangers(provisioned: Shop) -> Iterator[None]:
-    """Somebody else's VMs that look like ours: our tags, nearly our names, even our stamp, in another pool."""
+    """Unmanaged VMs in another pool that resemble managed ones: same tags, similar names, even the same stamp."""
     model = provisioned.vm("shop-web-1")
     assert model is not None
     stamp, tags = model.config["description"], model.config["tags"]

@@ -1,4 +1,4 @@
-"""Database machines and their proxies on the tests' lab, made by hand and configured by their roles."""
+"""Database nodes and proxies in the lab, cloned directly and configured by their Ansible roles."""
 
 import json
 import time
@@ -28,7 +28,7 @@ JOIN_S = 60
 
 @dataclass
 class DatabaseCluster:
-    """Database machines and proxies, made and configured; nothing runs as a cluster before `begin`."""
+    """Database nodes and proxies. No Galera cluster runs before `begin`."""
 
     lab: Lab
     members: list[Machine]
@@ -41,11 +41,11 @@ class DatabaseCluster:
     def __post_init__(self) -> None:
         self.platform = read_platform(self.lab.layout.platform, {})
 
-    # Making it
+    # Setup
 
     @classmethod
     def make(cls, lab: Lab, logs: Path, members: int, proxies: int) -> "DatabaseCluster":
-        """Return a cluster of new machines that are up, not configured yet."""
+        """Return a cluster of new, running, unconfigured VMs."""
         ssh = Ssh("thems", lab.layout.ssh_key, logs)
         cluster = cls(lab, [], [], {}, ssh, Ansible(ssh, logs, 280), logs)
         cluster.members = cluster.new("db", [f"shop-db-{number + 1}" for number in range(members)])
@@ -53,13 +53,13 @@ class DatabaseCluster:
         return cluster
 
     def new(self, tier: str, names: Sequence[str]) -> list[Machine]:
-        """Return new machines of a tier's template, up."""
+        """Clone and boot VMs from a tier's template."""
         wanted = self.platform.tiers[tier].template.name
         vms = Shop(self.lab.layout, self.lab.client, self.logs).vms()
         template = next(vm for vm in vms if vm.template and vm.name == wanted)
         machines = [self.lab.clone(template.vmid, name, node=template.node) for name in names]
         key = quote(self.ssh.public_key, safe="")
-        for machine in machines:  # our templates let nobody in
+        for machine in machines:  # the templates have no authorized keys
             self.lab.client.call("PUT", f"{machine.path}/config", ciuser=self.ssh.user, sshkeys=key)
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(Machine.boot, machines))
@@ -85,7 +85,7 @@ class DatabaseCluster:
             list(pool.map(self.converge, ("db", "proxy"), (self.members, self.proxies)))
 
     def begin(self) -> None:
-        """Make a cluster of the first machine, let the others join one at a time, and put all behind the proxies."""
+        """Bootstrap the first node, join the others one at a time, and add all to the proxies."""
         first, *others = self.members
         self.galera(first, "bootstrap", "--uuid", NOBODY, "--seqno", "-1", "--absent", self.addresses(self.members))
         for number, machine in enumerate(others, 1):
@@ -98,16 +98,16 @@ class DatabaseCluster:
         for machine in (*self.members, *self.proxies):
             self.lab.remove(machine)
 
-    # Its machines
+    # Database nodes
 
     def does(self, machine: Machine, command: str, code: int = 0) -> str:
-        """Run a shell command as root on a machine; it must end with this code."""
+        """Run a shell command as root on a VM, assert its exit code, and return its output."""
         answer = self.ssh.run(machine.address, ["sudo", "sh", "-c", command], timeout_s=120)
         assert answer.code == code, f"{machine.name}: {command}: {answer.code} {answer.error}{answer.output}"
         return answer.output
 
     def galera(self, machine: Machine, *arguments: str, code: int = 0) -> dict[str, Any]:
-        """Run `thems-galera …` on a machine; return what it tells."""
+        """Run `thems-galera …` on a node; return its JSON."""
         answer = self.ssh.run(machine.address, ["sudo", "/usr/local/sbin/thems-galera", *arguments], timeout_s=120)
         assert answer.code == code, f"{machine.name}: {arguments}: {answer.code} {answer.error}{answer.output}"
         told: dict[str, Any] = json.loads(answer.output)
@@ -119,23 +119,23 @@ class DatabaseCluster:
         return ",".join(machine.address for machine in machines)
 
     def join(self, machine: Machine, members: Sequence[Machine], donor: Machine) -> float:
-        """Let a machine join these members; return after how many seconds it was synced."""
+        """Join a node to these members; return the seconds until it is synced."""
         began = time.monotonic()
         self.galera(machine, "join", "--donor", donor.name, "--members", self.addresses(members))
         eventually(lambda: self.synced(machine), f"{machine.name} does not join", JOIN_S)
         return time.monotonic() - began
 
     def synced(self, machine: Machine) -> bool:
-        """Return whether a machine says that it may serve."""
+        """Return whether a node passes its health check."""
         return self.check(machine) == "well"
 
     def check(self, machine: Machine) -> str:
-        """Return what clustercheck says on a machine."""
+        """Return the response of clustercheck on a node."""
         command = ["curl", "--silent", "--max-time", "3", "http://127.0.0.1:9200/"]
         return self.ssh.run(machine.address, command).output.strip()
 
     def size(self, machine: Machine) -> int:
-        """Return how many members a machine sees."""
+        """Return the cluster size that a node reports."""
         return int(self.status(machine, "wsrep_cluster_size"))
 
     def status(self, machine: Machine, name: str) -> str:
@@ -147,22 +147,22 @@ class DatabaseCluster:
         return self.does(machine, "journalctl --unit mariadb --output cat _SYSTEMD_INVOCATION_ID="
                          "$(systemctl show --value --property InvocationID mariadb)")  # fmt: skip
 
-    # Its proxies
+    # Proxies
 
     def view(self, proxy: Machine) -> dict[str, Any]:
-        """Return what a proxy tells."""
+        """Return a proxy's state."""
         view: dict[str, Any] = json.loads(self.does(proxy, "thems-balancer show"))
         return view
 
     def views(self) -> list[dict[str, Any]]:
-        """Return what all proxies tell."""
+        """Return the state of all proxies."""
         with ThreadPoolExecutor(4) as pool:
             return list(pool.map(self.view, self.proxies))
 
     def apply(
         self, order: Sequence[Machine], drained: Sequence[Machine] = (), at: Sequence[Machine] | None = None
     ) -> None:
-        """Give every proxy, or these, this order of machines; the drained ones get no session."""
+        """Set the backend order on the proxies `at` (default: all). Drained nodes get no sessions."""
         servers = {
             machine.name: {"address": f"{machine.address}:3306", "weight": 0 if machine in drained else 100}
             for machine in order
@@ -178,7 +178,7 @@ class DatabaseCluster:
             list(pool.map(change, self.proxies if at is None else at))
 
     def serve(self, order: Sequence[Machine]) -> None:
-        """Give the proxies this order and wait until all are up and the first one is the writer, at both."""
+        """Set the backend order and wait until both proxies have all nodes up and the first as writer."""
         self.apply(order)
         self.expect_writer(order[0], [machine.name for machine in order])
 
@@ -194,7 +194,7 @@ class DatabaseCluster:
         eventually(agreed, f"{writer.name} is not the writer of both proxies", 20)
 
     def holders(self) -> list[str]:
-        """Return the proxies that hold the address."""
+        """Return the proxies that hold the VIP."""
         views = dict(zip([proxy.name for proxy in self.proxies], self.views(), strict=True))
         return [name for name, view in views.items() if ADDRESS in view["holds"]]
 
@@ -205,5 +205,5 @@ class DatabaseCluster:
         return connect(self.lab.layout, address, user)
 
     def orders(self, sessions: int = 4) -> AbstractContextManager[Orders]:
-        """Have so many sessions write orders through the address until the block ends."""
+        """Write orders through the VIP in parallel sessions until the block ends."""
         return writing(self.lab.layout, sessions)

@@ -1,4 +1,4 @@
-"""A provisioned shop with a database tier: proxies and a Galera cluster beside the balancers and web machines."""
+"""A provisioned platform with a database tier: proxies and a Galera cluster."""
 
 import json
 from collections.abc import Iterator
@@ -21,18 +21,18 @@ class DatabaseShop(Shop):
         return [vm.name for vm in self.tier("db") if "phase-serving" in vm.tags]
 
     def health(self) -> dict[str, object]:
-        """Return what galera-health reports; it must find nothing wrong."""
+        """Return the report of galera-health, which must succeed."""
         run = self.do("galera-health", "--json")
         report: dict[str, object] = json.loads(run.output)
         return report
 
     def forget_backups(self) -> None:
-        """Remove all copies, so that the next one that is asked for is made."""
+        """Delete all backups, so that the next one is not skipped."""
         for file in self.layout.backups.glob("*"):
             file.unlink()
 
     def forget_shop(self) -> None:
-        """Give the web machines their placeholder again, the database no tables of WordPress, the record no release."""
+        """Uninstall the shop: restore the placeholder, drop WordPress' tables, and clear the recorded release."""
         others = "find /srv/shop/releases -mindepth 1 -maxdepth 1 ! -name placeholder -exec rm -rf {} +"
         for vm in self.tier("web"):
             self.ssh(vm, f"sudo ln -sfn releases/placeholder /srv/shop/current && sudo {others}")
@@ -48,12 +48,12 @@ class DatabaseShop(Shop):
         self.client.call("PUT", path, description=text[: text.index("{")] + json.dumps(kept))
 
     def remove_database(self) -> None:
-        """Remove the tiers that the other tests do not count, and what was claimed for them."""
+        """End the test event and remove the database tiers, which other tests do not expect."""
         self.start("scale", "--end", "test", "--yes").wait()
         self.remove("db", "proxy")
 
     def remove(self, *tiers: str) -> None:
-        """Remove all machines of these tiers, whatever they hold."""
+        """Destroy all VMs of these tiers, including their data."""
         for vm in [vm for tier in tiers for vm in self.tier(tier)]:
             path = f"/nodes/{vm.node}/qemu/{vm.vmid}"
             self.client.call("PUT", f"{path}/config", protection=0)
@@ -63,7 +63,7 @@ class DatabaseShop(Shop):
 
 @contextmanager
 def with_database(provisioned: Shop, folder: Path) -> Iterator[DatabaseShop]:
-    """Give a platform proxies and a cluster made from nothing; remove them again: other tests do not count them."""
+    """Provision proxies and a new cluster. Remove them afterwards, because other tests do not expect them."""
     shop = DatabaseShop(provisioned.layout, provisioned.client, folder)
     try:
         shop.do("provision", "--yes")

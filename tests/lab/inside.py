@@ -1,4 +1,4 @@
-"""Being in the lab's network for a while."""
+"""Temporary access to the lab's network namespace."""
 
 import os
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ from thems_jobs.run.host import enter_network
 
 @contextmanager
 def network_of(namespace: Path) -> Iterator[None]:
-    """Let this thread, and all that it starts meanwhile, talk to the lab's machines; the API is out of reach then."""
+    """Move this thread and its new children into the lab's network. The API is unreachable meanwhile."""
     home = os.open("/proc/self/ns/net", os.O_RDONLY)
     enter_network(str(namespace))
     try:

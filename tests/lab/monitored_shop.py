@@ -1,4 +1,4 @@
-"""A shop that a Zabbix on the lab's machines watches, and a chat that hears of it."""
+"""A lab platform with Zabbix monitoring and a fake Telegram chat for its alerts."""
 
 import json
 import re
@@ -22,12 +22,12 @@ GRAVE = "🔴🔥"
 
 
 class WatchedShop(Shop):
-    """A shop with a Zabbix. `telegram` is what people read."""
+    """A platform with Zabbix. `telegram` receives its notifications."""
 
     telegram: Telegram
 
     def ask(self, method: str, **parameters: Any) -> Any:
-        """Ask Zabbix, on its machine, as the jobs do."""
+        """Call the Zabbix API on the monitoring VM, with the jobs' token."""
         body = self.folder / f"asked-{uuid.uuid4().hex}"
         body.write_text(json.dumps({"jsonrpc": "2.0", "method": method, "params": parameters, "id": 1}))
         token = derive_secret(self.layout.zabbix_key.read_text().strip(), "jobs")
@@ -41,7 +41,7 @@ class WatchedShop(Shop):
         return self.tier("monitor")[0]
 
     def items(self, host: str) -> list[dict[str, Any]]:
-        """Return all that is measured on a machine, and how that is going."""
+        """Return a host's enabled items and their state."""
         found: list[dict[str, Any]] = self.ask(
             "item.get", host=host, output=["key_", "state", "error", "lastclock", "delay", "type"],
             filter={"status": 0, "flags": [0, 4]},
@@ -49,18 +49,18 @@ class WatchedShop(Shop):
         return found
 
     def values_since(self, host: str, moment: float) -> list[str]:
-        """Return the keys of what was measured on a machine after a moment."""
+        """Return the keys of a host's items that have a value newer than `moment` (Unix time)."""
         return [item["key_"] for item in self.items(host) if int(item["lastclock"]) > moment]
 
     def has_value(self, host: str, key: str) -> bool:
         return key in self.values_since(host, 0)
 
     def on(self, vm: Vm, command: str) -> str:
-        """Run a shell's commands as root on a machine."""
+        """Run shell commands as root on a VM."""
         return self.ssh(vm, f"sudo sh -c '{command}'")
 
     def alarms(self, host: str) -> dict[str, float]:
-        """Return what people were told of a machine that has to be mended at once, and when."""
+        """Return a host's high-severity notifications, each with the time it was first sent."""
         return {
             line: message.at
             for message in reversed(self.telegram.messages)
@@ -69,18 +69,18 @@ class WatchedShop(Shop):
         }
 
     def heard(self, text: str) -> list[str]:
-        """Return the messages that have this text."""
+        """Return the messages that contain this text."""
         return [message.text for message in self.telegram.messages if text in message.text]
 
     @property
     def mails(self) -> list[str]:
-        """The subjects of the mails to those who hear it when nobody watches."""
+        """The subjects of the watchdog's emails."""
         return [str(mail["Subject"]) for mail in mailbox.read_emails(self.layout.mail) if mail["To"] == POST]
 
 
 @contextmanager
 def watched(lab: Lab, folder: Path, *tiers: str) -> Iterator[WatchedShop]:
-    """Provision tiers (none: all) of a lab's platform, with a Zabbix that tells a chat and a mailbox."""
+    """Provision tiers (default: all) with a Zabbix that notifies a chat and a mailbox."""
     added = run_lab("zabbix", "--dir", lab.layout.directory, "--cache", CACHE)
     assert added.returncode == 0, added.stderr
     shop = WatchedShop(lab.layout, lab.client, folder)
@@ -89,8 +89,8 @@ def watched(lab: Lab, folder: Path, *tiers: str) -> Iterator[WatchedShop]:
     token = lab.layout.directory / "telegram-token"
     token.write_text(TOKEN)
     token.chmod(0o600)
-    telegram = {"token_file": token.name, "chat": CHAT, "address": shop.telegram.url}
-    settings = {"key_file": lab.layout.zabbix_key.name, "mail_to": POST, "telegram": telegram}
+    telegram = {"token_file": token.name, "chat": CHAT, "url": shop.telegram.url}
+    settings = {"key_file": lab.layout.zabbix_key.name, "watchdog_email": POST, "telegram": telegram}
     text = lab.layout.platform.read_text()
     before, _, after = text.partition("\nzabbix: ")
     lab.layout.platform.write_text(f"{before}\nzabbix: {json.dumps(settings)}\n{after.partition(chr(10))[2]}")

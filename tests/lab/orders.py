@@ -1,4 +1,4 @@
-"""A shop that writes orders all the time, and knows which ones the database acknowledged."""
+"""A client that writes orders continuously and records which ones the database acknowledged."""
 
 import itertools
 import threading
@@ -14,11 +14,11 @@ from tests.lab.inside import network_of
 from tests.support.waiting import eventually
 from thems_jobs.lab.layout import LabLayout
 
-ADDRESS = "10.77.0.20"  # of the database's proxies, by VRRP
+ADDRESS = "10.77.0.20"  # the VIP of the database proxies
 
 
 class Addressed(Protocol):
-    """A machine of any kind of these tests."""
+    """Any VM type of these tests."""
 
     @property
     def name(self) -> str: ...
@@ -27,7 +27,7 @@ class Addressed(Protocol):
 
 
 def connect(layout: LabLayout, address: str = ADDRESS, user: str = "shop") -> "pymysql.Connection[Any]":
-    """Log in to the database as the shop, or as the jobs; by TLS, with a certificate of our authority."""
+    """Connect as the shop's or the jobs' user, with TLS verified against the platform's CA."""
     password = dict(zip(("thems", "shop"), layout.database_passwords, strict=True))[user]
     tls: dict[str, Any] = {
         "ssl_ca": str(layout.database_ca), "ssl_verify_cert": True, "ssl_verify_identity": False,
@@ -41,7 +41,7 @@ def connect(layout: LabLayout, address: str = ADDRESS, user: str = "shop") -> "p
 
 @contextmanager
 def writing(layout: LabLayout, sessions: int = 4) -> Iterator["Orders"]:
-    """Have so many sessions write orders through the address until the block ends."""
+    """Write orders through the VIP in parallel sessions until the block ends."""
     with connect(layout) as connection, connection.cursor() as cursor:
         cursor.execute(
             "CREATE TABLE IF NOT EXISTS orders (id BIGINT AUTO_INCREMENT PRIMARY KEY, run DOUBLE, session INT,"
@@ -64,17 +64,17 @@ def writing(layout: LabLayout, sessions: int = 4) -> Iterator["Orders"]:
 
 @dataclass
 class Orders:
-    """Orders of a shop. `acknowledged`: (when, session, number), as the database said that it has them."""
+    """Written orders. `acknowledged` has (monotonic time, session, number) for each commit."""
 
     layout: LabLayout
     acknowledged: list[tuple[float, int, int]] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
-    refused_at: list[float] = field(default_factory=list)  # unix time of each of these
+    refused_at: list[float] = field(default_factory=list)  # Unix time of each refusal
     done: threading.Event = field(default_factory=threading.Event)
     run: float = field(default_factory=time.time)
 
     def write(self, session: int) -> None:
-        """Write one order after the other; what fails is tried again under its own number on a new connection."""
+        """Write orders in sequence. A failed one is retried with the same number on a new connection."""
         connection, number = None, 0
         while not self.done.is_set():
             try:
@@ -108,7 +108,7 @@ class Orders:
         return max(later - earlier for earlier, later in itertools.pairwise(times))
 
     def expect_all_at(self, machine: Addressed) -> None:
-        """Hold what a machine has against what was acknowledged."""
+        """Assert that a node has every acknowledged order."""
         wanted = {(session, number) for _, session, number in self.acknowledged}
         with connect(self.layout, machine.address) as connection, connection.cursor() as cursor:
             cursor.execute("SET SESSION wsrep_sync_wait = 1")

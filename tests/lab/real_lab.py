@@ -1,4 +1,4 @@
-"""A lab with real machines, and ways for tests to use it."""
+"""A lab with real VMs, and test helpers for it."""
 
 import itertools
 import os
@@ -18,23 +18,23 @@ from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import LabLayout
 
 BASE_VMID = 9100  # the template of these tests
-# Shared with earlier runs: building it takes a minute.
+# Shared with earlier runs, because building it takes a minute.
 CACHE = Path(os.environ.get("THEMS_LAB_CACHE", CHECKOUT / ".cache" / "lab"))
 
 
 def lab_command(*arguments: str | Path) -> list[str]:
-    """Return the command for `thems-jobs lab ...` of this very checkout."""
+    """Return the command line for this checkout's `thems-jobs lab ...`."""
     return [sys.executable, "-c", "from thems_jobs.lab.cli import app; app()", *map(str, arguments)]
 
 
 def run_lab(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
-    """Run `thems-jobs lab ...` and return what it said."""
+    """Run `thems-jobs lab ...` and capture its output."""
     return subprocess.run(lab_command(*arguments), capture_output=True, text=True, check=False, timeout=600)
 
 
 @dataclass
 class Machine:
-    """A VM of the test, with ways to use it."""
+    """A VM created by a test."""
 
     lab: "Lab"
     vmid: int
@@ -47,7 +47,7 @@ class Machine:
         return f"/nodes/pve1/qemu/{self.vmid}"
 
     def do(self, action: str, **params: str | int) -> None:
-        """Start, stop, shutdown ...: wait for the task to end well."""
+        """Run a power action (start, stop, shutdown ...) and wait for its task to succeed."""
         self.lab.client.await_task(self.lab.client.call("POST", f"{self.path}/status/{action}", **params))
 
     def boot(self) -> "Machine":
@@ -78,7 +78,7 @@ class Machine:
         return str(self.lab.client.call("GET", f"{self.path}/agent/file-read", file=file)["content"])
 
     def ssh(self, command: str) -> subprocess.CompletedProcess[str]:
-        """Run a command over SSH, with the host key that the agent gives (as `lab ssh` does, which starts slowly)."""
+        """Run a command over SSH, with the host key from the guest agent. `lab ssh` does the same but starts slowly."""
         layout = self.lab.layout
         known_hosts = layout.directory / f"known-{self.vmid}"
         if not known_hosts.exists():
@@ -121,7 +121,7 @@ class Lab:
         return machine
 
     def remove(self, machine: Machine) -> None:
-        """Destroy a VM, running or not. Proxmox locks one just started again for half a minute."""
+        """Destroy a VM, running or not. Proxmox locks a just restarted VM for half a minute."""
         eventually(lambda: self._stopped(machine), f"{machine.name} stays locked", within_s=60)
         self.client.await_task(self.client.call("DELETE", f"{machine.path}?purge=1"))
 
@@ -167,7 +167,7 @@ def a_lab(directory: Path, *options: str) -> Iterator[Lab]:
 
 @dataclass
 class NewMachine:
-    """Call it with a name."""
+    """A factory that clones VMs and remembers them for removal."""
 
     lab: Lab
     machines: list[Machine] = field(default_factory=list)

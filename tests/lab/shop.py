@@ -1,4 +1,4 @@
-"""A provisioned shop on the tests' lab: worked on through the command line as an operator would, judged past it."""
+"""A provisioned lab platform, operated through the command line and verified independently of the product."""
 
 import json
 import os
@@ -30,17 +30,17 @@ from thems_jobs.lab.layout import LabLayout
 PROGRAM = Path(sys.executable).with_name("thems-jobs")
 POOL, RECORD, OUR_IDS = "shop", 9000, range(1000, 1200)
 KEPT = "phase-kept"
-OFF = {KEPT, "phase-ready"}  # machines that are switched off on purpose
+OFF = {KEPT, "phase-ready"}  # VMs that are stopped on purpose
 BALANCERS = ("shop-balancer-1", "shop-balancer-2")
-PROVISION = ("provision", "balancer", "web", "--yes")  # the database takes minutes: its tests make it for themselves
+PROVISION = ("provision", "balancer", "web", "--yes")  # the database takes minutes, so its tests provision it
 REPORTING = (
     "provision", "scale", "os-upgrade", "os-rollback", "galera-health", "galera-recover", "backup", "restore-test",
     "restore", "wordpress-update", "wordpress-rollback", "certificate",
 )  # fmt: skip
-MARK = "THEMS_TEST_RUN"  # in the environment of a run and of all that it starts
-RUN_S = 900  # no run of these tests takes so long, on two busy cores
-STOP_S = 20  # Jenkins kills what has not ended so long after SIGTERM
-SETTLE_S = 20  # the list of all VMs lags by 10 s, a server leaves a table when its last request has ended
+MARK = "THEMS_TEST_RUN"  # environment variable that marks a run and its children
+RUN_S = 900  # upper bound for any run, on two busy cores
+STOP_S = 20  # Jenkins kills a process this long after SIGTERM
+SETTLE_S = 20  # the cluster's VM list lags by 10 s, and a backend is removed only after its last request
 
 _STEP = re.compile(r"\d\d:\d\d:\d\d (\S+) (\S+) (ok|failed|aborted), ")
 
@@ -52,7 +52,7 @@ def later(hours: float) -> str:
 
 @dataclass
 class Run:
-    """A `thems-jobs` under way or over. `steps` are those that ended, as (action, target), in that order."""
+    """A running or finished `thems-jobs`. `steps` lists the finished steps in order, as (action, target)."""
 
     arguments: tuple[str, ...]
     process: subprocess.Popen[str]
@@ -81,12 +81,12 @@ class Run:
         self.output = self.process.stdout.read()
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal to the process itself, not to what it started: as Jenkins, or the kernel, would."""
+        """Signal the process but not its children, as Jenkins or the kernel would."""
         with suppress(ProcessLookupError):
             os.kill(self.process.pid, number)
 
     def wait(self, within_s: float = RUN_S) -> "Run":
-        """Wait for its end. Whatever happened: a person never gets a traceback, nor is told of a bug."""
+        """Wait for it to exit. Assert that it printed no traceback and reported no internal error."""
         try:
             self.process.wait(within_s)
         except subprocess.TimeoutExpired:
@@ -100,13 +100,13 @@ class Run:
 
     @property
     def code(self) -> int:
-        """Its exit code, as a shell would tell it."""
+        """Its exit code; negative if a signal ended it."""
         assert self.process.returncode is not None
         return self.process.returncode
 
     @property
     def said(self) -> str:
-        """All that it printed."""
+        """Its stderr and stdout."""
         return "".join(self.errors) + self.output
 
     @property
@@ -117,7 +117,7 @@ class Run:
         return report
 
     def let_run(self, seconds: float) -> "Run":
-        """Return after so many seconds, or when it is over: where the moment itself is what is tested."""
+        """Wait `seconds`, or until it exits. For tests that depend on timing."""
         with suppress(subprocess.TimeoutExpired):
             self.process.wait(seconds)
         return self
@@ -141,7 +141,7 @@ class Run:
         return any(done == action and target in ("", of) for done, of in self.steps)
 
     def processes(self) -> dict[int, str]:
-        """Return all living processes that it started, itself included: id and command line."""
+        """Return its live processes, including itself, as {PID: command line}."""
         found = {}
         for environment in Path("/proc").glob("[0-9]*/environ"):
             with suppress(OSError):
@@ -156,7 +156,7 @@ class Run:
 
 
 def kill_when(due: Callable[[Run], bool]) -> Callable[[Run], None]:
-    """Return what kills a run, at the end of a step, when it is due."""
+    """Return a step callback that kills the run when `due` is true."""
 
     def look(run: Run) -> None:
         if due(run):
@@ -166,7 +166,7 @@ def kill_when(due: Callable[[Run], bool]) -> Callable[[Run], None]:
 
 
 def freeze_at(action: str) -> Callable[[Run], None]:
-    """Return what stops a run in its tracks when a step of this kind has ended; SIGCONT lets it go on."""
+    """Return a step callback that sends SIGSTOP after a step of this kind. SIGCONT resumes the run."""
 
     def look(run: Run) -> None:
         if run.steps[-1][0] == action:
@@ -176,7 +176,7 @@ def freeze_at(action: str) -> Callable[[Run], None]:
 
 
 def kill_in_turn(start: Callable[[Callable[[Run], None]], Run], every_step: bool = False) -> set[tuple[str, str]]:
-    """Given what starts a run, kill it after each kind of step in turn until one comes to its end.
+    """Start a run repeatedly, killing it after each new kind of step, until one finishes.
 
     With `every_step`, kill it after each step of each machine. Return the steps, as (action, target).
     """
@@ -196,12 +196,12 @@ def kill_in_turn(start: Callable[[Callable[[Run], None]], Run], every_step: bool
 
 @dataclass(frozen=True)
 class Vm:
-    """A VM of the lab as its configuration tells."""
+    """A lab VM, according to its Proxmox configuration."""
 
     vmid: int
     node: str
     name: str
-    listed_as: str  # its name in the list of all VMs, which lags
+    listed_as: str  # its name in the cluster's VM list, which lags
     pool: str
     address: str
     tags: frozenset[str]
@@ -218,11 +218,11 @@ class Shop:
     layout: LabLayout
     client: RootClient
     folder: Path  # for platform files and reports
-    foreign: dict[int, str] = field(default_factory=dict)  # digests of VMs that nobody of us may touch
+    foreign: dict[int, str] = field(default_factory=dict)  # digests of unmanaged VMs, which must not change
     program: Path = PROGRAM
-    runs: list[Run] = field(default_factory=list)  # of the test that goes on
+    runs: list[Run] = field(default_factory=list)  # of the current test
 
-    # The operator
+    # The command line
 
     def start(
         self,
@@ -231,7 +231,7 @@ class Shop:
         on_step: Callable[[Run], None] = lambda _: None,
         before: tuple[str, ...] = (),
     ) -> Run:
-        """Start `thems-jobs …` with a report folder of its own. `before` is what to start it by, such as unshare."""
+        """Start `thems-jobs …` with its own report directory. `before` is a wrapper command, such as unshare."""
         mark = uuid.uuid4().hex
         command = [*before, str(self.program), *arguments]
         report_dir = None
@@ -248,13 +248,13 @@ class Shop:
         return run
 
     def run(self, *arguments: str, platform: Path | None = None, exit_code: int = 0) -> Run:
-        """Run `thems-jobs …` to its end, which must be of this code."""
+        """Run `thems-jobs …` and assert its exit code."""
         run = self.start(*arguments, platform=platform).wait()
         assert run.code == exit_code, f"exit {exit_code} expected\n{run}"
         return run
 
     def end_runs(self) -> None:
-        """End whatever a test started and did not wait for."""
+        """Kill the runs that a test left running."""
         for run in self.runs:
             if run.process.poll() is None:
                 run.process.kill()
@@ -262,8 +262,8 @@ class Shop:
         self.runs.clear()
 
     def platform_with(self, *, reach: bool = True, ca_file: Path | None = None, **timeouts: float) -> Path:
-        """Return a platform file like the lab's with other timeouts, another authority for the API, or for a process
-        that is in the lab's network already."""
+        """Return a copy of the lab's platform file with other timeouts or another CA for the API.
+        `reach=False` is for a process that is already in the lab's network."""
         document = yaml.safe_load(self.layout.platform.read_text())
         document["timeouts"].update(timeouts)
         home = self.layout.directory
@@ -274,7 +274,7 @@ class Shop:
         for holder, key in (
             (cluster, "ca_file"), (cluster, "ca_key_file"), (cluster, "password_file"),
             (cluster["application"], "password_file"), (cluster["backup"], "folder"),
-            (shop, "site"), (shop, "key_file"), (shop, "folder"), (shop["administrator"], "password_file"),
+            (shop, "manifest"), (shop, "key_file"), (shop, "cache_folder"), (shop["administrator"], "password_file"),
         ):  # fmt: skip
             holder[key] = str(home / holder[key])
         path = self.folder / f"platform-{uuid.uuid4().hex}.yaml"
@@ -282,21 +282,21 @@ class Shop:
         return path
 
     def with_ready(self, **counts: int) -> Path:
-        """Return a platform file like the lab's that asks for so many machines that wait, by tier."""
+        """Return a copy of the lab's platform file with these warm pool sizes, by tier."""
         platform = yaml.safe_load(self.layout.platform.read_text())
         for tier, count in counts.items():
-            platform["tiers"][tier]["ready"] = count
-        path = self.layout.platform.with_name("platform-ready.yaml")  # beside it, as the files that it names are
+            platform["tiers"][tier]["warm_pool"] = count
+        path = self.layout.platform.with_name("platform-ready.yaml")  # in the same directory, for relative paths
         path.write_text(yaml.safe_dump(platform))
         return path
 
     def scale_to(self, web: int, platform: Path | None = None) -> Run:
-        """Scale the web tier as an event would, or back to the baseline of two by its end."""
+        """Scale the web tier for an event. For the baseline of two, end the event."""
         wish = ("--end", "test") if web == 2 else ("--tier", f"web={web}", "--event", "test", "--until", later(2))
         return self.run("scale", *wish, "--yes", platform=platform)
 
     def recover(self) -> None:
-        """Whatever a failed test left: no faults, and back to two web machines."""
+        """Clean up after a failed test: clear all faults and return to two web servers."""
         self.fault(do="clear")
         for vm in self.vms():
             if vm.config.get("lock") == "clone":
@@ -313,13 +313,13 @@ class Shop:
         return True
 
     def fault(self, **command: Any) -> None:
-        """Arm a fault, or make something happen that is nobody's intention, as `thems-jobs lab fault` does."""
+        """Inject a fault, as `thems-jobs lab fault` does."""
         faults.send_control_command(self.layout.control, command)
 
-    # Past the product: the API as root, the machines by ssh
+    # Independent checks: the API as root, the VMs by SSH
 
     def vms(self) -> list[Vm]:
-        """Return every VM of the lab; one that disappears meanwhile is not among them."""
+        """Return every VM of the lab, except those that disappear meanwhile."""
         found = []
         for row in self.client.call("GET", "/cluster/resources", type="vm"):
             path = f"/nodes/{row['node']}/qemu/{row['vmid']}"
@@ -341,16 +341,16 @@ class Shop:
         return next((vm for vm in self.vms() if vm.pool == POOL and vm.name == name), None)
 
     def tier(self, tier: str) -> list[Vm]:
-        """Return the machines of a tier, in order of their names, without those that are switched off on purpose."""
+        """Return a tier's VMs, sorted by name, without retained and standby VMs."""
         mine = (vm for vm in self.vms() if vm.pool == POOL and f"tier-{tier}" in vm.tags and not OFF & vm.tags)
         return sorted(mine, key=lambda vm: vm.name)
 
     def kept(self) -> list[Vm]:
-        """Return the machines that an OS upgrade replaced and kept, in order of their names."""
+        """Return the VMs retained after an OS upgrade, sorted by name."""
         return sorted((vm for vm in self.vms() if vm.pool == POOL and KEPT in vm.tags), key=lambda vm: vm.name)
 
     def ssh(self, vm: Vm, *command: str, given: Path | None = None) -> str:
-        """Run a command on a machine as the operators' user, its host key known through the guest agent.
+        """Run a command on a VM as the operators' user, with the host key from the guest agent.
 
         `given`: the file that is its standard input.
         """
@@ -368,36 +368,36 @@ class Shop:
         return done.stdout
 
     def table(self, balancer: Vm) -> dict[str, Any]:
-        """Return what a balancer tells of itself."""
+        """Return the output of `thems-balancer show`."""
         view: dict[str, Any] = json.loads(self.ssh(balancer, "sudo", "thems-balancer", "show"))
         return view
 
     def record(self) -> dict[str, Any]:
-        """Return what the platform's record holds."""
+        """Return the platform's record."""
         text = str(next(vm for vm in self.vms() if vm.vmid == RECORD).config.get("description", ""))
         record: dict[str, Any] = json.loads(text[text.index("{") :])
         return record
 
     def plant(self, vmid: int, name: str, **more: str) -> None:
-        """Make a VM of somebody else, to be found as it was at every later look."""
+        """Create an unmanaged VM, which must stay unchanged."""
         self.fault(do="foreign-vm", vmid=vmid, name=name, **more)
         self.foreign[vmid] = next(vm for vm in self.vms() if vm.vmid == vmid).digest
 
     def uproot(self, vmid: int) -> None:
-        """Remove a VM of somebody else again."""
+        """Assert that an unmanaged VM is unchanged, and remove it."""
         vm = next(vm for vm in self.vms() if vm.vmid == vmid)
         assert vm.digest == self.foreign.pop(vmid)
         self.client.await_task(self.client.call("DELETE", f"/nodes/{vm.node}/qemu/{vmid}?purge=1"))
 
     def unlock_and_destroy(self, vm: Vm) -> None:
-        """Do what only root may: remove a VM that a lost task left locked."""
+        """Remove a VM that a lost task left locked. Only root may do this."""
         path = f"/nodes/{vm.node}/qemu/{vm.vmid}"
         self.client.call("PUT", f"{path}/config", delete="lock", skiplock=1)
         self.client.await_task(self.client.call("DELETE", f"{path}?destroy-unreferenced-disks=1"))
 
     def expect_settled(self, web: int) -> None:
-        """Hold the whole platform against what it must be with so many web machines and nothing half-made."""
-        eventually(lambda: self._settled(web), f"the platform is not as it must be with {web} web machines", SETTLE_S)
+        """Assert that the platform has converged with `web` web servers and nothing partially created."""
+        eventually(lambda: self._settled(web), f"the platform has not converged with {web} web servers", SETTLE_S)
 
     def _settled(self, web: int) -> bool:
         vms = self.vms()
@@ -407,7 +407,7 @@ class Shop:
         tiers = Counter(next((tag for tag in vm.tags if tag.startswith("tier-")), "no tier") for vm in ours)
         assert tiers == {"tier-web": web, "tier-balancer": 2}, f"machines in the pool: {sorted(machines)}"
         assert len(serving) == len(ours) == len(machines), (
-            f"half-made, or two of one name: {sorted(vm.name for vm in ours)}"
+            f"partially created VMs or duplicate names: {sorted(vm.name for vm in ours)}"
         )
         assert all(vm.status == "running" and not vm.config.get("lock") for vm in ours), ours
         addresses = Counter(vm.address for vm in vms if vm.address)
@@ -417,13 +417,13 @@ class Shop:
         for view in views:
             seen = {name: (s["address"], s["weight"], s["state"]) for name, s in view["servers"].items()}
             listed = {name: (s["address"], s["weight"], "up") for name, s in view["list"].items()}
-            assert seen == wanted, f"what a balancer does: {seen}, not {wanted}"
-            assert listed == wanted, f"what a balancer starts from: {listed}, not {wanted}"
-        assert sum(bool(view["holds"]) for view in views) == 1, f"the address is held by {[v['holds'] for v in views]}"
+            assert seen == wanted, f"active backends: {seen}, not {wanted}"
+            assert listed == wanted, f"stored backend list: {listed}, not {wanted}"
+        assert sum(bool(view["holds"]) for view in views) == 1, f"the VIP is held by {[v['holds'] for v in views]}"
         record = self.record()
         assert not {"lease", "asks", "intents", "approved"} & set(record), f"left in the record: {record}"
         stray = [vm for vm in vms if vm.pool != POOL and vm.vmid in OUR_IDS and vm.vmid not in self.foreign]
-        assert not stray, f"half-made, outside the pool: {stray}"
+        assert not stray, f"orphaned VMs outside the pool: {stray}"
         volumes = self.client.call("GET", "/nodes/pve1/storage/shared/content")
         orphans = {int(volume["vmid"]) for volume in volumes if volume.get("vmid")} - {vm.vmid for vm in vms}
         assert not orphans, f"disks without a machine: {orphans}"
@@ -431,24 +431,24 @@ class Shop:
         return True
 
     def expect_foreign_untouched(self, vms: list[Vm] | None = None) -> None:
-        """Hold every VM of somebody else against what it was when it was planted."""
+        """Assert that every unmanaged VM is unchanged."""
         digests = {vm.vmid: vm.digest for vm in (vms or self.vms()) if vm.vmid in self.foreign}
-        assert digests == self.foreign, "a VM of somebody else was touched"
+        assert digests == self.foreign, "an unmanaged VM was changed"
 
 
 @dataclass
 class Visitors:
-    """A crowd in the shop, by the lab's own command."""
+    """Traffic from `thems-jobs lab traffic`."""
 
     process: subprocess.Popen[str]
     report: Path
 
     @classmethod
     def enter(cls, shop: Shop, count: int, slow: int) -> "Visitors":
-        """Let so many in, and so many on a page that takes 10 s; return once they are being served."""
+        """Start `count` clients, and `slow` clients on a 10 s page; return once they get responses."""
         report = shop.folder / f"visitors-{uuid.uuid4().hex}.json"
         command = lab_command(
-            "visitors", "--count", str(count), "--slow-count", str(slow), "--report", report,
+            "traffic", "--count", str(count), "--slow-count", str(slow), "--report", report,
             "--dir", shop.layout.directory,
         )  # fmt: skip
         visitors = cls(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True), report)
@@ -456,12 +456,12 @@ class Visitors:
         return visitors
 
     def seen(self) -> dict[str, Any]:
-        """Return what they have seen so far."""
+        """Return the statistics so far."""
         summary: dict[str, Any] = json.loads(self.report.read_text())
         return summary
 
     def leave(self) -> dict[str, Any]:
-        """Let them finish what they began; return what they saw."""
+        """Stop after the requests in flight; return the statistics."""
         self.process.send_signal(signal.SIGTERM)
         self.process.communicate(timeout=90)
         return self.seen()

@@ -1,4 +1,4 @@
-"""A lab's platform with an object store: its platform file, and clients that use the store all the time."""
+"""A lab platform with object storage: its platform file, and clients that use it continuously."""
 
 import io
 import itertools
@@ -25,7 +25,7 @@ from tests.support.waiting import eventually
 from thems_jobs.lab.errors import LabError
 from thems_jobs.run.host import enter_network
 
-PAUSE_S = 0.2  # between two objects of one writer or reader: they share the machines' cores
+PAUSE_S = 0.2  # between a client's requests, because clients share the cores with the VMs
 KEY = "store-key"  # the file with the jobs' S3 secret
 FAILURES = (MinioException, urllib3.exceptions.HTTPError, OSError, ValueError)
 
@@ -45,7 +45,7 @@ health: {port: 8333, path: /healthz}
 
 
 def platform_with_store(shop: Shop) -> Path:
-    """Write a platform file like the lab's with a store besides, and its secrets; return its path."""
+    """Write a copy of the lab's platform file with object storage, and its secrets; return its path."""
     authority, key = new_authority(shop)
     (shop.folder / KEY).write_text(secrets.token_hex(20))
     path = shop.platform_with()
@@ -54,13 +54,13 @@ def platform_with_store(shop: Shop) -> Path:
     document["store"] = {
         "key_file": str(shop.folder / KEY),
         "buckets": {
-            "uploads": {"public": True, "old_versions_days": 9}, "shop-files": {}, "releases": {},
-            "backups": {"locked_days": 9},
+            "uploads": {"public": True, "version_retention_days": 9}, "shop-files": {}, "releases": {},
+            "backups": {"object_lock_days": 9},
         },
         "cluster": {
             "tier": "store", "ca_file": str(authority), "ca_key_file": str(key),
             "users": {"shop": ["uploads", "shop-files"]},
-            "names_folder": str(shop.folder / "names"),
+            "metadata_backup_folder": str(shop.folder / "names"),
         },
     }  # fmt: skip
     path.write_text(yaml.safe_dump(document))
@@ -68,7 +68,7 @@ def platform_with_store(shop: Shop) -> Path:
 
 
 def new_authority(shop: Shop) -> tuple[Path, Path]:
-    """Make an authority for the store, as the docs say; return its certificate and its key."""
+    """Create a CA for object storage as documented; return its certificate and key."""
     authority, key = shop.folder / "store-ca.pem", shop.folder / "store-ca.key"
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
@@ -79,24 +79,24 @@ def new_authority(shop: Shop) -> tuple[Path, Path]:
 
 
 def platform_with_uploads(shop: Shop) -> Path:
-    """Write a platform file whose shop keeps its uploads in the store, and whose balancers keep pages."""
+    """Write a platform file with uploads in object storage and the page cache enabled."""
     path = platform_with_store(shop)
     document = yaml.safe_load(path.read_text())
     document["store"]["buckets"]["uploads"] = {"public": True, "path": "/wp-content/uploads/"}
-    document["shop"]["uploads"] = {"pictures": "uploads", "others": "shop-files", "user": "shop"}
-    document["balancing"]["page_memory_s"] = 2
+    document["shop"]["uploads"] = {"public_bucket": "uploads", "private_bucket": "shop-files", "user": "shop"}
+    document["balancing"]["page_cache_ttl_s"] = 2
     path.write_text(yaml.safe_dump(document))
     return path
 
 
 def store_told(shop: Shop, vm: Vm) -> dict[str, Any]:
-    """Return what a machine tells of its part of the store."""
+    """Return the output of `thems-store show` on a node."""
     told: dict[str, Any] = json.loads(shop.ssh(vm, "sudo", "thems-store", "show"))
     return told
 
 
 def store_is_whole(shop: Shop) -> bool:
-    """Return whether all machines of the store work, and every volume is on two of them."""
+    """Return whether all storage nodes are ready. Assert that every volume has two replicas."""
     try:
         seen = [store_told(shop, vm) for vm in shop.tier("store")]
     except LabError:  # one is starting
@@ -109,34 +109,34 @@ def store_is_whole(shop: Shop) -> bool:
 
 
 def content_of(name: str) -> bytes:
-    """Return what is written under a name: always the same, for a write that seemed to fail may arrive later."""
+    """Return an object's content. It is deterministic, because a write that seemed to fail may still arrive."""
     return random.Random(name).randbytes(20_000)
 
 
 @dataclass
 class Objects:
-    """Objects that were written, by name, and what became of asking for them. Any machine answers for all."""
+    """The objects written and the results of reading them. Any node serves all objects."""
 
     shop: Shop
-    addresses: list[str]  # of the machines that clients know
-    secrets: list[str]  # those that clients try, one after the other
+    addresses: list[str]  # of the nodes that clients use
+    secrets: list[str]  # clients try them in turn
     acknowledged: list[str] = field(default_factory=list)  # their names
     written_at: list[float] = field(default_factory=list)
-    missing: list[str] = field(default_factory=list)  # acknowledged, and yet not there
-    unread_s: float = 0.0  # the longest time in which nothing could be read
+    missing: list[str] = field(default_factory=list)  # acknowledged, but not found
+    unread_s: float = 0.0  # the longest read outage
     refused: int = 0
-    troubles: list[str] = field(default_factory=list)  # whatever went wrong in reading
+    troubles: list[str] = field(default_factory=list)  # read errors
     done: threading.Event = field(default_factory=threading.Event)
 
     def clients(self) -> Iterator[Minio]:
-        """Return a client after the other, for one machine each, as a balancer would choose them."""
+        """Yield clients for one node each, round-robin like a load balancer."""
         while True:
             for address, secret in itertools.product(list(self.addresses), list(self.secrets)):
                 web = urllib3.PoolManager(timeout=5, retries=False)
                 yield Minio(f"{address}:8333", "thems", secret, secure=False, region="us-east-1", http_client=web)
 
     def write(self, writer: int) -> None:
-        """Write one object after the other; what is not acknowledged is written again, by another machine."""
+        """Write objects in sequence. An unacknowledged write is retried on another node."""
         enter_network(str(self.shop.layout.netns))
         clients, number = self.clients(), 0
         client = next(clients)
@@ -153,7 +153,7 @@ class Objects:
             self.done.wait(PAUSE_S)
 
     def read(self) -> None:
-        """Read objects that were acknowledged more than a moment ago, whichever machine has to answer."""
+        """Read random objects, except the latest, and switch nodes after a failure."""
         enter_network(str(self.shop.layout.netns))
         clients, since = self.clients(), time.monotonic()
         client = next(clients)
@@ -167,7 +167,7 @@ class Objects:
             self.done.wait(PAUSE_S)
 
     def holds(self, client: Minio, name: str) -> bool:
-        """Return whether a machine gives an object as it was written. One that says there is none is remembered."""
+        """Return whether a node serves an object unchanged. Record NoSuchKey in `missing`."""
         try:
             data = client.get_object("releases", name).data
         except FAILURES as error:
@@ -180,7 +180,7 @@ class Objects:
         return whole
 
     def expect_all(self) -> None:
-        """Hold every machine's answers against what was acknowledged."""
+        """Assert that every node serves every acknowledged object."""
 
         def ask(client: Minio) -> None:
             lost = {name for name in self.acknowledged if not self.holds(client, name)}

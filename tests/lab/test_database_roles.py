@@ -1,4 +1,4 @@
-"""The roles of the database tier on real machines: three members behind two proxies, and what they must stand."""
+"""The Ansible roles of the database tier on lab VMs: three members behind two proxies, under faults."""
 
 import json
 import re
@@ -26,7 +26,7 @@ from thems_jobs.lab import faults
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
-SUSPECTED_S = 5  # Galera waits so long for a member that is silent (evs.suspect_timeout)
+SUSPECTED_S = 5  # Galera's evs.suspect_timeout
 NOTICED_S = 20
 STARTED = "systemctl show --value --property InvocationID mariadb"
 CERTIFICATE = "openssl x509 -in /etc/mysql/thems/certificate.pem -noout -serial"
@@ -51,7 +51,7 @@ def cluster(made: DatabaseCluster, lab: Lab) -> Iterator[DatabaseCluster]:
         yield made
 
 
-def test_the_late_part_changes_nothing_twice(cluster: DatabaseCluster) -> None:
+def test_converge_is_idempotent(cluster: DatabaseCluster) -> None:
     cluster.converge_all()
     for log in sorted(cluster.logs.glob("ansible-converge-*.log"), key=lambda path: path.stat().st_mtime)[-2:]:
         text = log.read_text()
@@ -60,19 +60,19 @@ def test_the_late_part_changes_nothing_twice(cluster: DatabaseCluster) -> None:
         assert max(map(int, re.findall(r" ok=(\d+)", text))) <= 10, text  # tasks that are not skipped
 
 
-def test_every_member_tells_the_same(cluster: DatabaseCluster) -> None:
+def test_all_members_report_the_same_state(cluster: DatabaseCluster) -> None:
     told = [cluster.galera(machine, "show") for machine in cluster.members]
     assert len({(t["uuid"], t["running"]) for t in told}) == 1, told
     assert [t["view"] for t in told] == ["bootstrapped", "member", "member"]
     assert all(cluster.size(machine) == 3 for machine in cluster.members)
     assert all(t["data"] > 50 * 2**20 and "MariaDB" in t["version"] for t in told), told
-    assert len(eventually(cluster.holders, "nobody holds the address", 15)) == 1
+    assert len(eventually(cluster.holders, "no proxy holds the VIP", 15)) == 1
 
 
-def test_members_talk_by_tls_and_so_does_the_shop(cluster: DatabaseCluster) -> None:
+def test_members_and_the_shop_use_tls(cluster: DatabaseCluster) -> None:
     assert "ssl://" in cluster.does(cluster.members[1], "journalctl --unit mariadb | grep 'listening at'")
     assert "Using openssl" in cluster.does(cluster.members[1], "journalctl | grep WSREP_SST")
-    for machine in cluster.members:  # verified against the authority, and made for the machine's own address
+    for machine in cluster.members:  # signed by the CA, for the node's own IP address
         cluster.does(
             machine,
             f"cd /etc/mysql/thems && openssl verify -CAfile ca.pem -verify_ip {machine.address} certificate.pem"
@@ -81,21 +81,21 @@ def test_members_talk_by_tls_and_so_does_the_shop(cluster: DatabaseCluster) -> N
     with cluster.connect() as connection, connection.cursor() as cursor:
         cursor.execute("SHOW STATUS LIKE 'Ssl_cipher'")
         assert cursor.fetchall()[0][1].startswith("TLS_")
-    with pytest.raises(pymysql.OperationalError, match="Access denied"):  # the jobs never without TLS
+    with pytest.raises(pymysql.OperationalError, match="Access denied"):  # the jobs' user requires TLS
         pymysql.connect(
             host=cluster.members[0].address, user="thems", ssl_disabled=True,
             password=cluster.lab.layout.database_passwords[0].read_text().strip(),
         )  # fmt: skip
 
 
-def test_a_new_certificate_is_taken_without_a_restart(cluster: DatabaseCluster) -> None:
+def test_a_new_certificate_is_loaded_without_a_restart(cluster: DatabaseCluster) -> None:
     member = cluster.members[2]
     started, old = (cluster.does(member, command) for command in (STARTED, CERTIFICATE))
     cluster.does(member, "rm /etc/mysql/thems/certificate.pem")
     cluster.converge_all()
     new = cluster.does(member, CERTIFICATE)
     assert new != old
-    for port in ("4567", "3306 -starttls mysql"):  # what other members see, and what clients do
+    for port in ("4567", "3306 -starttls mysql"):  # the replication port and the client port
         shown = f"openssl s_client -connect {member.address}:{port} < /dev/null | openssl x509 -noout -serial"
         assert cluster.does(member, shown) == new
     assert cluster.does(member, STARTED) == started
@@ -110,7 +110,7 @@ def test_the_jobs_account_can_do_what_the_jobs_do_and_no_more(cluster: DatabaseC
             cursor.execute("CREATE DATABASE elsewhere")
 
 
-def test_backups_are_seen_by_the_lock_they_hold_whoever_began_them(cluster: DatabaseCluster) -> None:
+def test_backups_by_any_user_are_detected_by_their_lock(cluster: DatabaseCluster) -> None:
     third, settings = cluster.members[2], get_cluster_config(cluster.platform)
     assert settings is not None
     databases = Databases(settings, cluster.lab.layout.platform.parent)
@@ -130,18 +130,18 @@ def test_backups_are_seen_by_the_lock_they_hold_whoever_began_them(cluster: Data
     assert cluster.does(third, f"{login} -BNe 'SELECT CURRENT_USER()'").strip() == "thems_backup@localhost"
     with ThreadPoolExecutor(1) as pool:
         idle = pool.submit(cluster.does, third, f"sleep 8 | {login}")
-        eventually(lambda: busy() == ("a copy or backup of the whole machine, by thems_backup",), "not seen", 6)
+        eventually(lambda: busy() == ("SST or full backup, by thems_backup",), "not seen", 6)
         idle.result()
 
 
-def test_a_planned_hand_over_is_hardly_noticed(cluster: DatabaseCluster) -> None:
+def test_a_switchover_takes_less_than_two_seconds(cluster: DatabaseCluster) -> None:
     first, second, third = cluster.members
     with cluster.orders() as orders:
         cluster.apply([second, first, third])
         orders.wait_for_more()
     print(f"hand-over: {orders.longest_gap_s:.2f} s without an acknowledged order")
     assert orders.longest_gap_s < 2
-    assert len(orders.refused) <= 4 * 2  # each session is cut off once, at the end of its grace
+    assert len(orders.refused) <= 4 * 2  # each session is closed once, after the grace period
     for machine in cluster.members:
         orders.expect_all_at(machine)
     for view in cluster.views():
@@ -154,19 +154,19 @@ def test_a_member_is_drained_leaves_and_comes_back_by_ist(cluster: DatabaseClust
     with cluster.orders() as orders:
         with cluster.connect(third.address, "thems") as connection, connection.cursor() as cursor:
             cursor.execute("SET GLOBAL wsrep_reject_queries = ALL")
-        eventually(lambda: "reject" in cluster.check(third), "clustercheck does not tell", 5)
+        eventually(lambda: "reject" in cluster.check(third), "clustercheck does not report it", 5)
         eventually(lambda: {v["servers"][third.name]["state"] for v in cluster.views()} == {"down"}, "up", 10)
         cluster.apply(cluster.members, drained=[third])
         before = cluster.galera(third, "leave")
         assert (before["running"], before["view"], before["recovered"]) == (False, "none", False)
         assert before["seqno"] > 0
-        assert cluster.size(first) == 2  # a clean stop is known at once
+        assert cluster.size(first) == 2  # a clean stop is detected at once
         orders.wait_for_more()
         seconds = cluster.join(third, [first, second], donor=second)
     print(f"leave and rejoin: {orders.longest_gap_s:.2f} s without an acknowledged order; synced after {seconds:.1f} s")
-    assert orders.longest_gap_s < SUSPECTED_S  # who leaves cleanly is not waited for
+    assert orders.longest_gap_s < SUSPECTED_S  # no timeout applies to a clean leave
     assert not orders.refused
-    assert re.search(r"Receiving IST: \d+ writesets", cluster.journal(third))  # what it missed, not all data
+    assert re.search(r"Receiving IST: \d+ writesets", cluster.journal(third))  # IST, not SST
     orders.expect_all_at(third)
     cluster.serve(cluster.members)
 
@@ -199,7 +199,7 @@ def test_a_killed_writer_is_replaced_without_losing_an_order(cluster: DatabaseCl
         assert sum(server["connections"] > 0 for server in view["servers"].values()) <= 1, view
 
 
-def test_an_empty_machine_gets_all_data_from_a_reader(cluster: DatabaseCluster) -> None:
+def test_an_empty_node_gets_an_sst_from_a_reader(cluster: DatabaseCluster) -> None:
     first, second, third = cluster.members
     with cluster.orders() as orders:
         cluster.galera(third, "leave")
@@ -218,10 +218,10 @@ def test_an_empty_machine_gets_all_data_from_a_reader(cluster: DatabaseCluster) 
 def test_a_member_comes_back_by_itself_when_those_that_it_joined_are_gone(cluster: DatabaseCluster) -> None:
     first, second, third = cluster.members
     cluster.galera(third, "leave")
-    cluster.join(third, [first], donor=first)  # as if nobody else had been there
-    cluster.galera(first, "leave")  # as one that is replaced
-    cluster.does(third, "systemctl restart mariadb")  # as at a boot: nobody tells it whom to join
-    eventually(lambda: cluster.synced(third), "it finds nobody", 60)
+    cluster.join(third, [first], donor=first)  # it knows only one member
+    cluster.galera(first, "leave")  # as in a replacement
+    cluster.does(third, "systemctl restart mariadb")  # as at boot, without a member list
+    eventually(lambda: cluster.synced(third), "it finds no member", 60)
     assert (cluster.size(second), cluster.size(third)) == (2, 2)
     cluster.join(first, [second, third], donor=third)
     cluster.serve(cluster.members)
@@ -239,8 +239,8 @@ def test_an_empty_machine_waits_for_a_reader_and_leaves_the_writer_alone(cluster
     cluster.does(second, "mariadb -e 'SET GLOBAL wsrep_desync = OFF'")
     eventually(lambda: cluster.synced(third), "it goes on waiting", 60)
     assert f"({second.name})(SYNCED) as donor" in cluster.journal(third)
-    cluster.does(third, f"test ! -e {donors}")  # a later start takes what it finds
-    # One whose donors have all gone ends its start, and the next one takes its data from whom it can.
+    cluster.does(third, f"test ! -e {donors}")  # a later start accepts any donor
+    # If all its donors are gone, the start fails, and the next one uses any donor.
     cluster.galera(third, "leave")
     cluster.does(third, "find /var/lib/mysql -mindepth 1 -delete")
     cluster.galera(third, "join", "--donor", "shop-db-99", "--members", addresses)
@@ -248,7 +248,7 @@ def test_an_empty_machine_waits_for_a_reader_and_leaves_the_writer_alone(cluster
     cluster.serve(cluster.members)
 
 
-def test_nothing_begins_a_second_cluster(cluster: DatabaseCluster) -> None:
+def test_no_second_cluster_can_be_bootstrapped(cluster: DatabaseCluster) -> None:
     first, second, third = cluster.members
     all_of_them = cluster.addresses(cluster.members)
     running = cluster.galera(second, "show")
@@ -256,27 +256,27 @@ def test_nothing_begins_a_second_cluster(cluster: DatabaseCluster) -> None:
     assert error == "the database is running"
     position = cluster.galera(third, "leave")
     for uuid, seqno, why in (
-        (NOBODY, "-1", "cannot start a new one"),
+        (NOBODY, "-1", "cannot create a new cluster"),
         (running["uuid"], str(position["seqno"] - 1), "its last transaction is"),
-        (running["uuid"], str(position["seqno"]), "a member answers at"),
+        (running["uuid"], str(position["seqno"]), "a member is running at"),
     ):
         told = cluster.galera(third, "bootstrap", "--uuid", uuid, "--seqno", seqno, "--absent", all_of_them, code=9)
         assert why in told["error"], told
     assert cluster.galera(third, "show") == position
-    cluster.does(third, "echo _WSREP_NEW_CLUSTER=--wsrep-new-cluster > /run/mariadb-wsrep-new-cluster")  # as by a kill
+    cluster.does(third, "echo _WSREP_NEW_CLUSTER=--wsrep-new-cluster > /run/mariadb-wsrep-new-cluster")  # left by a kill
     assert cluster.galera(third, "forbid-bootstrap")["safe_to_bootstrap"] is False
     cluster.does(third, "test ! -e /run/mariadb-wsrep-new-cluster")
-    by_hand = "/etc/mysql/mariadb.conf.d/99-by-hand.cnf"  # as Percona's package brings one
+    by_hand = "/etc/mysql/mariadb.conf.d/99-by-hand.cnf"  # as in Percona's package
     cluster.does(third, f"printf '[mysqld]\\nwsrep_cluster_address=gcomm://\\n' > {by_hand}")
-    assert "settings say" in cluster.galera(third, "join", "--members", all_of_them, code=9)["error"]
-    cluster.does(third, "systemctl start mariadb", code=1)  # nor by anybody else
+    assert "found wsrep_cluster_address=" in cluster.galera(third, "join", "--members", all_of_them, code=9)["error"]
+    cluster.does(third, "systemctl start mariadb", code=1)  # systemd cannot start it either
     cluster.does(third, f"rm {by_hand} && systemctl reset-failed mariadb")
     cluster.join(third, [first, second], donor=second)
     assert cluster.size(first) == 3
     cluster.serve(cluster.members)
 
 
-def test_a_cluster_without_power_tells_who_is_ahead_and_waits(cluster: DatabaseCluster) -> None:
+def test_after_a_full_outage_nodes_report_their_position_and_wait(cluster: DatabaseCluster) -> None:
     first, second, third = cluster.members
     with cluster.orders() as orders:
         cluster.galera(third, "leave")  # so it is behind
@@ -284,7 +284,7 @@ def test_a_cluster_without_power_tells_who_is_ahead_and_waits(cluster: DatabaseC
         with ThreadPoolExecutor(2) as pool:
             list(pool.map(lambda m: cluster.does(m, "systemctl kill --signal KILL mariadb"), (first, second)))
         orders.done.set()
-    for machine in (first, second):  # they were started again, and found nobody: then they are stopped
+    for machine in (first, second):  # they restarted and found no member; stop them
         cluster.galera(machine, "leave")
     told = {machine.name: cluster.galera(machine, "show") for machine in cluster.members}
     assert len({t["uuid"] for t in told.values()}) == 1, told
@@ -331,8 +331,8 @@ def test_a_backup_of_a_reader_is_restored_into_an_empty_machine(
             before = cursor.fetchall()
         cluster.galera(empty, "leave")
         again = restore(cluster, empty, saved, code=9)
-        assert "has data of the cluster" in again["error"]
-        # The other kind: of a stopped database, its files as they are.
+        assert "has data of cluster" in again["error"]
+        # A cold backup: the files of a stopped database.
         stopped = copy_of(cluster, empty, tmp_path, stopped=True)
         cluster.does(empty, "find /var/lib/mysql -mindepth 1 -delete")
         restored = restore(cluster, empty, stopped)
@@ -346,7 +346,7 @@ def test_a_backup_of_a_reader_is_restored_into_an_empty_machine(
 
 
 def copy_of(cluster: DatabaseCluster, machine: Machine, folder: Path, stopped: bool = False) -> Backup:
-    """Copy a machine's data into a folder, as the jobs do."""
+    """Back up a node into a directory, as the jobs do."""
     programs = GaleraMachines(cluster.ssh)
     return Backups(Folder(folder), "shop-db-", RetentionPolicy()).save(
         machine.name, lambda: programs.start_backup(machine.address, stopped)
@@ -354,7 +354,7 @@ def copy_of(cluster: DatabaseCluster, machine: Machine, folder: Path, stopped: b
 
 
 def restore(cluster: DatabaseCluster, machine: Machine, saved: Backup, code: int = 0) -> dict[str, Any]:
-    """Restore a copy into a machine, as a person does; return what it tells."""
+    """Restore a backup on a node manually; return the JSON output."""
     command = ["ssh", *cluster.ssh.options, f"thems@{machine.address}", "--", "sudo", "thems-galera", "restore"]
     with Path(saved.path).open("rb") as file:
         done = subprocess.run(command, stdin=file, capture_output=True, text=True, timeout=120, check=False)
@@ -364,20 +364,20 @@ def restore(cluster: DatabaseCluster, machine: Machine, saved: Backup, code: int
 
 
 def begin_alone(cluster: DatabaseCluster, machine: Machine, restored: dict[str, Any]) -> None:
-    """Let a restored machine make a cluster of its own, on purpose."""
+    """Bootstrap a separate cluster from a restored node."""
     position = ("--uuid", restored["uuid"], "--seqno", str(restored["seqno"]))
     cluster.galera(machine, "bootstrap", *position, "--absent", machine.address)
 
 
 def the_holder(cluster: DatabaseCluster) -> Machine:
-    """Return the proxy that has the address, when exactly one has."""
+    """Wait until exactly one proxy holds the VIP, and return it."""
     eventually(lambda: len(cluster.holders()) == 1, "no single holder", 20)
     (name,) = cluster.holders()
     return next(proxy for proxy in cluster.proxies if proxy.name == name)
 
 
 @pytest.mark.parametrize("how", ["cut off", "haproxy killed", "without power"])
-def test_the_address_and_the_orders_outlive_a_proxy(made: DatabaseCluster, lab: Lab, how: str) -> None:
+def test_the_vip_and_the_orders_survive_a_proxy_failure(made: DatabaseCluster, lab: Lab, how: str) -> None:
     control = lab.layout.control
     with network_of(lab.layout.netns):
         made.serve(made.members)
@@ -403,25 +403,25 @@ def test_the_address_and_the_orders_outlive_a_proxy(made: DatabaseCluster, lab: 
         the_holder(made)
 
 
-def test_a_proxy_without_a_writer_loses_the_address_to_one_that_has_one(cluster: DatabaseCluster) -> None:
+def test_a_proxy_without_a_writer_loses_the_vip_to_one_that_has_one(cluster: DatabaseCluster) -> None:
     cluster.serve(cluster.members)
     holder = the_holder(cluster)
     (other,) = (proxy for proxy in cluster.proxies if proxy is not holder)
     with cluster.orders() as orders:
-        cluster.apply([], at=[holder])  # all of its members are out of its table
-        eventually(lambda: cluster.holders() == [other.name], "the address stays where nobody is served", 20)
+        cluster.apply([], at=[holder])  # an empty backend list
+        eventually(lambda: cluster.holders() == [other.name], "the VIP does not move", 20)
         orders.wait_for_more()
     print(f"proxy without a writer: {orders.longest_gap_s:.2f} s without an acknowledged order")
     orders.expect_all_at(cluster.members[0])
     cluster.apply([], at=[other])
     eventually(lambda: says_no_writer(cluster, other), f"{other.name} thinks that it has a writer", 10)
-    for _ in range(15):  # looks that take longer together than an address takes to move
-        assert cluster.holders() == [other.name], "nobody has a writer, and the address moves all the same"
+    for _ in range(15):  # together, these polls take longer than a failover
+        assert cluster.holders() == [other.name], "the VIP moved although no proxy has a writer"
     cluster.serve(cluster.members)
     the_holder(cluster)
 
 
 def says_no_writer(cluster: DatabaseCluster, proxy: Machine) -> bool:
-    """Return whether a proxy's keepalived has taken notice that it has no writer, and of nothing since."""
+    """Return whether keepalived's last priority change on a proxy was for a missing writer."""
     said = cluster.does(proxy, "journalctl --unit keepalived --output cat | grep 'effective priority' | tail -1")
     return "from 100 to 50" in said

@@ -1,4 +1,4 @@
-"""Installing Debian's packages starts no service, and leaves the host's own rule for that as it was."""
+"""Installing Debian packages starts no service and preserves the host's own policy-rc.d."""
 
 import os
 import subprocess
@@ -12,10 +12,10 @@ pytestmark = pytest.mark.lab
 
 SCRIPT = resources.find_resource("bootstrap", "debian-packages.sh")
 POLICY = "/usr/sbin/policy-rc.d"
-OWN = "#!/bin/sh\\nexit 104\\n"  # what this host says, in words of its own
+OWN = "#!/bin/sh\\nexit 104\\n"  # the host's own policy
 
 APT = """#!/bin/sh
-# apt as far as it matters here: it asks whether a service may be started.
+# A fake apt-get that only asks whether a service may be started.
 {policy} apache2 start >>{said} 2>&1
 echo "$1 $2: $?" >>{said}
 {end}
@@ -23,10 +23,9 @@ echo "$1 $2: $?" >>{said}
 
 
 def install(folder: Path, host: str | None, end: str = ":") -> tuple[list[str], str]:
-    """Install a package that is missing, by a pretended apt, on a host with such a policy; "" means none, and None the
-    one that the last run left. Return what apt was told, by line, and the policy afterwards.
-
-    /usr/sbin is a layer of our own.
+    """Install a missing package with a fake apt-get. Return the policy's answers, by line, and the policy afterwards.
+    `host` is the initial policy: "" for none, None for the one that the last run left.
+    /usr/sbin is a private overlay.
     """
     said, above, work, apt = folder / "said", folder / "above", folder / "work", folder / "bin" / "apt-get"
     for made in (above, work, apt.parent):
@@ -53,7 +52,7 @@ def test_no_service_may_be_started_meanwhile(tmp_path: Path, host: str) -> None:
 
 
 @pytest.mark.parametrize("host", ["", OWN], ids=["no policy", "one of its own"])
-def test_what_a_killed_run_left_goes_with_the_next(tmp_path: Path, host: str) -> None:
+def test_the_next_run_removes_the_policy_that_a_killed_run_left(tmp_path: Path, host: str) -> None:
     _, left = install(tmp_path, host, end="kill -KILL $PPID")
     assert "exit 101" in left, "nothing was left: nothing is tested"
     told, left = install(tmp_path, None)

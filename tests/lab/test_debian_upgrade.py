@@ -1,4 +1,4 @@
-"""A house takes its running platform to the next Debian: a new image in the platform file, then machine by machine."""
+"""Upgrading a running platform to the next Debian release: a new image in the platform file, then VM by VM."""
 
 import json
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ PATIENCE_S = 2400  # for a run that makes or replaces many machines, on two busy
 
 @pytest.fixture
 def old_shop(lab_of_two_releases: Lab, tmp_path: Path) -> Iterator[DatabaseShop]:
-    """A platform whose web and database machines are of the release before; its platform file names today's image."""
+    """A platform whose web and database tiers run the previous release; its platform file names the current one."""
     layout = lab_of_two_releases.layout
     shop = DatabaseShop(layout, lab_of_two_releases.client, tmp_path)
     today = layout.platform.read_text().replace("converge_s: 300", "converge_s: 1200")
@@ -35,11 +35,11 @@ def old_shop(lab_of_two_releases: Lab, tmp_path: Path) -> Iterator[DatabaseShop]
 
 def build_templates(shop: DatabaseShop, *tiers: str) -> None:
     for tier in tiers:
-        assert shop.start("template", "build", tier, "--anew", "--yes").wait(PATIENCE_S).code == 0
+        assert shop.start("template", "build", tier, "--force", "--yes").wait(PATIENCE_S).code == 0
 
 
 def provision(shop: DatabaseShop, *replaced: str) -> None:
-    """Bring the platform up, or have machines replaced, in one run."""
+    """Provision the platform, replacing the named VMs, in one run."""
     flags = [word for name in replaced for word in ("--replace", name)]
     run = shop.start("provision", *flags, "--yes").wait(PATIENCE_S)
     assert run.code == 0, run

@@ -1,4 +1,4 @@
-"""An edge on a machine that nobody of us made: provisioned, used while home is unplugged, upgraded, told to forget."""
+"""An edge on an existing VM: provisioned, used while the origin is down, purged and upgraded."""
 
 import http.client
 import json
@@ -25,27 +25,27 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 NAME, PAGE = "shop.example.com", "/hats/"
 POWERDNS = ("pdns-server", "pdns-backend-bind", "pdns-backend-geoip", "bind9-host", "python3-apt")
-HERE, ELSEWHERE = "10.77.0.0/16", "192.0.2.0/24"  # where visitors come from; the first is the lab's own network
+HERE, ELSEWHERE = "10.77.0.0/16", "192.0.2.0/24"  # client networks; the first is the lab's own
 
 
 @pytest.fixture
 def shop_again(shop: Shop) -> Iterator[Shop]:
-    """The shop; afterwards, its balancers do not speak HTTPS any more, and believe nobody."""
+    """The platform. HTTPS and trusted proxies are disabled again afterwards."""
     yield shop
     shop.run(*PROVISION)
 
 
 def with_edges(shop: Shop, edges: Sequence[Machine], authority: trustme.CA, folder: Path) -> Path:
-    """Return a platform file with these edges, and balancers that speak HTTPS and keep pages.
+    """Return a platform file with these edges, HTTPS and the page cache.
 
-    Visitors from the lab's network are near the first edge, and the edges answer for the shop's name.
+    GeoDNS on the edges resolves clients in the lab's network to the first edge.
     """
     authority.issue_cert(NAME).private_key_and_cert_chain_pem.write_to_path(str(folder / "certificate.pem"))
     authority.cert_pem.write_to_path(str(folder / "ca.pem"))
     path = shop.platform_with()
     document = yaml.safe_load(path.read_text())
-    document["balancing"] |= {"https": {"certificate_file": str(folder / "certificate.pem")}, "page_memory_s": 2}
-    document["shop"]["address"] = f"https://{NAME}"
+    document["balancing"] |= {"https": {"certificate_file": str(folder / "certificate.pem")}, "page_cache_ttl_s": 2}
+    document["shop"]["url"] = f"https://{NAME}"
     countries = write_countries(folder / "countries.mmdb", {HERE: "US", ELSEWHERE: "PL"})
     hosts = {
         edge.name: {"address": edge.address, "host_key": " ".join(edge.read(HOST_KEY_PATH).split()[:2])}
@@ -53,21 +53,21 @@ def with_edges(shop: Shop, edges: Sequence[Machine], authority: trustme.CA, fold
     }
     document["edges"] = {
         "hosts": hosts | {edges[0].name: {**hosts[edges[0].name], "countries": ["US"]}},
-        "ca_file": str(folder / "ca.pem"), "disk_gib": 2,
-        "dns": {"domain": "example.com", "countries_file": str(countries)},
+        "ca_file": str(folder / "ca.pem"), "cache_gib": 2,
+        "dns": {"domain": "example.com", "geoip_file": str(countries)},
     }  # fmt: skip
     path.write_text(yaml.safe_dump(document))
     return path
 
 
 def offer_powerdns(shop: Shop) -> None:
-    """Have the lab's archive offer what an edge gets from Debian's: these machines reach no other."""
+    """Publish PowerDNS in the lab's APT repository, the only one that lab VMs can reach."""
     root = Path((shop.layout.images / "debian" / "lower").read_text().splitlines()[-1])
     publish_backports(shop.layout.apt_repository, fetch(root, CACHE / f"powerdns-{root.name}", POWERDNS))
 
 
 def led_to(shop: Shop, server: Machine, network: str) -> str:
-    """Return where a name server leads a visitor from this network; "" if it does not answer."""
+    """Return the address that a name server gives a client in this network; "" if it does not respond."""
     question = ["dig", "+short", "+tries=1", "+time=2", f"@{server.address}", NAME, f"+subnet={network}"]
     with network_of(shop.layout.netns):
         answer = subprocess.run(question, capture_output=True, text=True, check=False)
@@ -75,7 +75,7 @@ def led_to(shop: Shop, server: Machine, network: str) -> str:
 
 
 def visit(shop: Shop, edge: Machine, authority: trustme.CA, method: str = "GET") -> tuple[int, str]:
-    """Open a page there as a new visitor; return its status, and where it came from."""
+    """Request a page from an edge; return its status and cache status ("home" if it came from the origin)."""
     context = trusting(authority)
     client = http.client.HTTPConnection(edge.address, 443, timeout=20)
     with network_of(shop.layout.netns):
@@ -84,7 +84,7 @@ def visit(shop: Shop, edge: Machine, authority: trustme.CA, method: str = "GET")
     answer = client.getresponse()
     answer.read()
     client.close()
-    return answer.status, answer.headers.get("X-Edge", "home")
+    return answer.status, answer.headers.get("X-Edge-Cache-Status", "home")
 
 
 def trusting(authority: trustme.CA) -> ssl.SSLContext:
@@ -94,7 +94,7 @@ def trusting(authority: trustme.CA) -> ssl.SSLContext:
 
 
 def certificate_at(shop: Shop, edge: Machine, authority: trustme.CA) -> str:
-    """Return the number of the certificate that visitors get there."""
+    """Return the serial number of an edge's TLS certificate."""
     with network_of(shop.layout.netns), socket.create_connection((edge.address, 443), 5) as line:
         shown = trusting(authority).wrap_socket(line, server_hostname=NAME).getpeercert()
     return str(shown and shown["serialNumber"])
@@ -107,33 +107,33 @@ def test_an_edge_from_its_first_day_to_its_first_upgrade(
     edge, other = (new_machine(name).boot() for name in ("edge-us", "edge-home"))
     offer_powerdns(shop)
     platform = with_edges(shop, (edge, other), authority, tmp_path)
-    assert f"{edge.name} is no edge yet" in shop.run("status", platform=platform).output
+    assert f"{edge.name} is not configured yet" in shop.run("status", platform=platform).output
     shop.run("provision", "balancer", "edge", "--yes", platform=platform)
     assert "Nothing to do" in shop.run("provision", "edge", "--yes", platform=platform).said
-    home = yaml.safe_load(platform.read_text())["balancing"]["address"]
+    home = yaml.safe_load(platform.read_text())["balancing"]["vip"]
     near = {HERE: edge.address, ELSEWHERE: home}
     for server in (edge, other):
-        eventually(lambda s=server: {n: led_to(shop, s, n) for n in near} == near, "visitors are led elsewhere", 30)
-    eventually(lambda: visit(shop, edge, authority) == (200, "HIT"), "no page stays there", 30)
+        eventually(lambda s=server: {n: led_to(shop, s, n) for n in near} == near, "GeoDNS resolves differently", 30)
+    eventually(lambda: visit(shop, edge, authority) == (200, "HIT"), "there is no cache hit", 30)
     assert visit(shop, edge, authority, "POST") == (200, "home")
     eventually(
-        lambda: f"{edge.name} serves, and home answers" in shop.run("status", platform=platform).output, "home", 30
+        lambda: f"{edge.name} is serving; the origin" in shop.run("status", platform=platform).output, "home", 30
     )
 
     balancers = [vm for vm in shop.tier("balancer") if vm.name in BALANCERS]
     for vm in balancers:
         shop.fault(do="cut", vm=vm.vmid, cut=True)
     try:
-        eventually(lambda: visit(shop, edge, authority, "POST")[0] == 503, "nobody is told that home is away", 60)
+        eventually(lambda: visit(shop, edge, authority, "POST")[0] == 503, "no 503 while the origin is down", 60)
         assert visit(shop, edge, authority)[0] == 200
-        eventually(lambda: led_to(shop, edge, ELSEWHERE) != home, "people are still led home", 60)
+        eventually(lambda: led_to(shop, edge, ELSEWHERE) != home, "DNS still resolves to the origin", 60)
     finally:
         for vm in balancers:
             shop.fault(do="cut", vm=vm.vmid, cut=False)
-    eventually(lambda: visit(shop, edge, authority, "POST") == (200, "home"), "home is not found again", 60)
+    eventually(lambda: visit(shop, edge, authority, "POST") == (200, "home"), "the origin is not used again", 60)
 
-    told = json.loads(shop.run("forget", PAGE, "--yes", "--json", platform=platform, exit_code=5).output)
-    assert {answer["who"] for answer in told} == {*BALANCERS, edge.name, other.name}, "all make it anew, and say so"
+    told = json.loads(shop.run("purge", PAGE, "--yes", "--json", platform=platform, exit_code=5).output)
+    assert {answer["who"] for answer in told} == {*BALANCERS, edge.name, other.name}, "each must report the regenerated page"
     before = certificate_at(shop, edge, authority)
     authority.issue_cert(NAME).private_key_and_cert_chain_pem.write_to_path(str(tmp_path / "certificate.pem"))
     shop.run("provision", "balancer", "edge", "--yes", platform=platform)
@@ -146,5 +146,5 @@ def test_an_edge_from_its_first_day_to_its_first_upgrade(
     document["edges"]["dns"] = None
     platform.write_text(yaml.safe_dump(document))
     shop.run("provision", "edge", "--yes", platform=platform)
-    assert not led_to(shop, edge, HERE), "it answers for names that are others' now"
+    assert not led_to(shop, edge, HERE), "it still serves the zone"
     assert visit(shop, edge, authority)[0] == 200

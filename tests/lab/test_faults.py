@@ -1,4 +1,4 @@
-"""What goes wrong on a real cluster goes wrong here: each run ends converged, or refused, or halted and named."""
+"""Faults of a real cluster. Each run converges, is refused, or halts and names the cause."""
 
 import datetime
 import ipaddress
@@ -27,13 +27,13 @@ def _no_fault_stays(provisioned: Shop) -> Iterator[None]:
 
 
 def lab_fault(shop: Shop, *arguments: str) -> None:
-    """Arm a fault as an operator rehearses it."""
+    """Inject a fault with `thems-jobs lab fault`."""
     done = run_lab("fault", *arguments, "--dir", shop.layout.directory)
     assert done.returncode == 0, done.stderr
 
 
 def refused(shop: Shop, command: tuple[str, ...], reference: str, platform: Path | None = None) -> Run:
-    """Run a command that must be refused for this reason, and change nothing at all."""
+    """Run a command that must be refused with this reference and change nothing."""
     before = {vm.vmid: vm.digest for vm in shop.vms()}
     run = shop.run(*command, platform=platform, exit_code=4)
     found = {refusal["reference"] for refusal in run.report["refusals"]}
@@ -44,7 +44,7 @@ def refused(shop: Shop, command: tuple[str, ...], reference: str, platform: Path
 
 
 def halted(shop: Shop, command: tuple[str, ...], machine: str, platform: Path | None = None) -> Run:
-    """Run a command that must halt, name the machine, and say how to go on."""
+    """Run a command that must halt, name the VM, and print the next command."""
     run = shop.run(*command, platform=platform, exit_code=6)
     assert machine in run.report["message"], f"{machine} is not named\n{run}"
     assert run.report["next"].startswith("thems-jobs "), run.report["next"]
@@ -59,18 +59,18 @@ def back_to_two(shop: Shop, platform: Path | None = None) -> None:
     shop.expect_settled(web=2)
 
 
-# Proxmox's tasks and answers. To bring a machine up and down again takes half a minute, so one way does for several.
+# Proxmox tasks and responses. Scaling out and in takes half a minute, so each test combines several faults.
 
 
 def test_clones_that_fail_or_are_lost_are_made_again(shop: Shop) -> None:
     lab_fault(shop, "fail-clone")
     lab_fault(shop, "lost-task")
     shop.fault(do="latencies", dead_lock_s=20)  # two minutes on a real cluster
-    run = shop.run(*UP, exit_code=5)  # it serves, but somebody must tidy up after the lost task
+    run = shop.run(*UP, exit_code=5)  # it serves, but the lost task needs manual cleanup
     assert [action for action, _ in run.steps].count("clone") >= 3, run
     left = next(vm for vm in shop.vms() if vm.config.get("lock") == "clone")
     assert f"qm unlock {left.vmid} && qm destroy {left.vmid}" in " ".join(run.output.split()), run
-    again = shop.run(*PROVISION, exit_code=5)  # it knows nothing of that clone any more, and goes by what it left
+    again = shop.run(*PROVISION, exit_code=5)  # a new run finds the leftover VM by itself
     assert f"qm unlock {left.vmid}" in again.said, again
     shop.unlock_and_destroy(left)
     shop.expect_settled(web=3)
@@ -80,7 +80,7 @@ def test_clones_that_fail_or_are_lost_are_made_again(shop: Shop) -> None:
     back_to_two(shop)
 
 
-def test_a_clone_that_fails_for_good_halts_with_the_machine_named(shop: Shop) -> None:
+def test_a_clone_that_keeps_failing_halts_and_names_the_vm(shop: Shop) -> None:
     lab_fault(shop, "fail-clone", "--times", "20", "--text", "clone failed: copy failed: got signal 9")
     run = halted(shop, UP, "shop-web-3")
     assert "got signal 9" in run.output, run
@@ -88,8 +88,8 @@ def test_a_clone_that_fails_for_good_halts_with_the_machine_named(shop: Shop) ->
     back_to_two(shop)
 
 
-def test_an_id_and_an_address_that_are_taken_are_left_to_who_has_them(shop: Shop) -> None:
-    """The id is taken between our look and our clone, the address is set on a machine by hand; answers are lost."""
+def test_a_vmid_and_an_ip_address_that_are_in_use_are_skipped(shop: Shop) -> None:
+    """The VMID is taken between observation and clone, the IP address is set by hand, and responses are lost."""
     for method, path in (("PUT", "/qemu/11../config$"), ("POST", "/status/start$"), ("PUT", f"/qemu/{RECORD}/config$")):
         lab_fault(shop, "lost-answer", path, "--method", method)
     shop.fault(do="answer", path="/clone", method="POST", status=0, delay_s=8)  # the race, in slow motion
@@ -98,9 +98,9 @@ def test_an_id_and_an_address_that_are_taken_are_left_to_who_has_them(shop: Shop
     shop.ssh(web, "sudo", "ip", "address", "add", "10.77.1.13/16", "dev", "eth0")
 
     def take(run: Run) -> None:
-        if run.steps[-1][0] == "reserve" and not taken[0]:
+        if run.steps[-1][0] == "reserve-vmid" and not taken[0]:
             taken[0] = next(iter(shop.record()["intents"].values()))[0]
-            shop.plant(taken[0], "somebody-elses", pool="theirs")
+            shop.plant(taken[0], "unmanaged", pool="theirs")
 
     run = shop.start(*UP, on_step=take).wait()
     try:
@@ -116,10 +116,10 @@ def test_an_id_and_an_address_that_are_taken_are_left_to_who_has_them(shop: Shop
     back_to_two(shop)
 
 
-# Machines
+# VMs
 
 
-def test_a_machine_that_is_backed_up_serves_and_another_one_leaves(shop: Shop) -> None:
+def test_a_vm_under_proxmox_backup_keeps_serving_and_another_is_removed(shop: Shop) -> None:
     shop.run(*UP)
     newest = shop.tier("web")[-1]
     lab_fault(shop, "backup", newest.name)
@@ -132,8 +132,8 @@ def test_a_machine_that_is_backed_up_serves_and_another_one_leaves(shop: Shop) -
     shop.expect_settled(web=2)
 
 
-def test_machines_that_do_not_come_up_halt_and_are_finished_or_given_up(shop: Shop) -> None:
-    """One has an agent that says nothing, the other never boots."""
+def test_vms_that_do_not_boot_halt_the_run_and_are_finished_or_removed_later(shop: Shop) -> None:
+    """One VM's guest agent is silent; the other never boots."""
     quick = shop.platform_with(boot_s=10, stop_s=10)
     four = (*UP[:2], "web=4", *UP[3:])
     lab_fault(shop, "agent-silent", "shop-web-3")
@@ -202,7 +202,7 @@ def _install(shop: Shop, files: dict[Path, bytes]) -> None:
 
 
 def expired_certificate() -> tuple[bytes, bytes]:
-    """Return a certificate for the lab's API that ended two days ago, its own authority, and its key."""
+    """Return a self-signed certificate for the lab's API that expired two days ago, and its key."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "pve1")])
     now, day = datetime.datetime.now(datetime.UTC), datetime.timedelta(days=1)
@@ -214,17 +214,17 @@ def expired_certificate() -> tuple[bytes, bytes]:
     return made.sign(key, hashes.SHA256()).public_bytes(encoding), secret
 
 
-# Other people
+# Unmanaged VMs
 
 
 @pytest.mark.parametrize(
     ("vmid", "name"), [(6100, "shop-web-3"), (1102, "their-database")], ids=["our-name", "our-id"]
 )  # fmt: skip
-def test_a_stranger_where_ours_would_stand_is_named_and_left_alone(shop: Shop, vmid: int, name: str) -> None:
+def test_an_unmanaged_vm_with_a_managed_name_or_vmid_is_reported_and_left_alone(shop: Shop, vmid: int, name: str) -> None:
     shop.plant(vmid, name, pool="theirs", tags="thems")
     eventually(lambda: name in [vm.listed_as for vm in shop.vms()], "the list of all VMs lags for ever", within_s=15)
     try:
-        run = refused(shop, UP, "foreign-machine")
+        run = refused(shop, UP, "unmanaged-vm")
         assert f"VM {vmid}" in run.said, run
         shop.expect_foreign_untouched()
     finally:

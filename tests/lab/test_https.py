@@ -1,4 +1,4 @@
-"""HTTPS at the balancers of a running platform: it begins, and its certificate is renewed, while people visit."""
+"""HTTPS on a running platform: it is enabled, and its certificate is renewed, under traffic."""
 
 import http.client
 import socket
@@ -25,24 +25,24 @@ BALANCERS_ONLY = ("provision", "balancer", "--yes")
 
 
 def with_https(shop: Shop, **https: object) -> Path:
-    """Return a platform file whose balancers speak HTTPS."""
+    """Return a platform file whose load balancers terminate TLS."""
     path = shop.platform_with()
     document = yaml.safe_load(path.read_text())
     document["balancing"]["https"] = https
-    document["shop"]["address"] = f"https://{NAME}"
+    document["shop"]["url"] = f"https://{NAME}"
     path.write_text(yaml.safe_dump(document))
     return path
 
 
 @pytest.fixture
 def shop_again(shop: Shop) -> Iterator[Shop]:
-    """The shop; afterwards, its balancers do not speak HTTPS any more."""
+    """The platform. HTTPS is disabled again afterwards."""
     yield shop
     shop.run(*PROVISION)
 
 
 def visit(shop: Shop, authority: str) -> str:
-    """Open a page by HTTPS, as a browser that trusts this authority (PEM); return the certificate's number."""
+    """Request a page over HTTPS, trusting this CA (PEM); return the certificate's serial number."""
     context = ssl.create_default_context(cadata=authority)
     client = http.client.HTTPConnection(*BALANCERS, timeout=5)
     with network_of(shop.layout.netns):
@@ -54,7 +54,7 @@ def visit(shop: Shop, authority: str) -> str:
     return number
 
 
-def test_a_certificate_is_renewed_and_nobody_is_cut_off(shop_again: Shop, tmp_path: Path) -> None:
+def test_a_certificate_is_renewed_with_zero_downtime(shop_again: Shop, tmp_path: Path) -> None:
     shop, authority, numbers = shop_again, trustme.CA(), list[str]()
     platform = with_https(shop, certificate_file=str(tmp_path / "certificate.pem"))
     trusted = authority.cert_pem.bytes().decode()
@@ -73,10 +73,10 @@ def test_a_certificate_is_renewed_and_nobody_is_cut_off(shop_again: Shop, tmp_pa
     numbers.append(visit(shop, trusted))
     assert len({*numbers}) == 2, "the certificate before, and the new one"
     saw = visitors.leave()
-    assert saw["failures"].keys() <= {"HTTP 301"}, "those who come by HTTP are sent to HTTPS, and nothing else fails"
+    assert saw["failures"].keys() <= {"HTTP 301"}, "only redirects to HTTPS may count as failures"
 
 
-def test_an_authority_issues_the_certificate_and_new_balancers_get_it(shop_again: Shop, tmp_path: Path) -> None:
+def test_an_acme_ca_issues_the_certificate_and_new_load_balancers_get_it(shop_again: Shop, tmp_path: Path) -> None:
     shop = shop_again
     programs()  # the lab's network has no internet
     with ExitStack() as stack:
@@ -85,11 +85,11 @@ def test_an_authority_issues_the_certificate_and_new_balancers_get_it(shop_again
             authority = stack.enter_context(serving)
             about = f"https://{ROUTER_ADDRESS}:{MANAGEMENT}/roots/0"
             root = requests.get(about, verify=authority.ca_file, timeout=5).text
-        platform = with_https(shop, authority=asdict(authority), names=[f"www.{NAME}"])
+        platform = with_https(shop, acme=asdict(authority), extra_domains=[f"www.{NAME}"])
         assert shop.start(*BALANCERS_ONLY, platform=platform).wait().code in (0, 5), "5: there is no certificate yet"
         shop.run("certificate", "--yes", platform=platform)
         number = visit(shop, root)
         shop.run(*BALANCERS_ONLY, "--replace", "shop-balancer-1", platform=platform)
-        assert "is good until" in " ".join(shop.run("certificate", "--yes", platform=platform).said.split())
+        assert "is valid until" in " ".join(shop.run("certificate", "--yes", platform=platform).said.split())
         shop.run(*BALANCERS_ONLY, "--replace", "shop-balancer-2", platform=platform)
         assert visit(shop, root) == number, "the certificate outlives all balancers that had it"

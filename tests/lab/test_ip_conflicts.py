@@ -1,4 +1,4 @@
-"""An address that changes hands: silence of whoever is gone is not taken for a free address."""
+"""IP address conflicts: a stale ARP entry must not make an address in use look free."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from thems_jobs.clients.ssh import Ssh
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
 
-def test_who_took_the_address_of_a_machine_that_is_gone_is_found(new_machine: NewMachine, tmp_path: Path) -> None:
+def test_an_address_is_found_in_use_despite_a_stale_arp_entry(new_machine: NewMachine, tmp_path: Path) -> None:
     gone, taker = new_machine("gone").boot(), new_machine("taker").boot()
     layout = taker.lab.layout
     ssh = Ssh("thems", layout.ssh_key, tmp_path)
@@ -28,10 +28,10 @@ def test_who_took_the_address_of_a_machine_that_is_gone_is_found(new_machine: Ne
     with network_of(layout.netns):
         _remember(gone.address, known)
         assert not ssh.is_reachable(gone.address), (
-            "this host does not look at the old hardware address: nothing is tested"
+            "the stale ARP entry is not used, so nothing is tested"
         )
         assert _as_nobody(lambda: ssh.is_reachable_after_arp(gone.address)), (
-            "who may not change the neighbour table did not wait for it"
+            "an unprivileged process did not wait for the ARP entry to expire"
         )
         _remember(gone.address, known)
         assert ssh.is_reachable_after_arp(gone.address)
@@ -39,7 +39,7 @@ def test_who_took_the_address_of_a_machine_that_is_gone_is_found(new_machine: Ne
 
 
 def _as_nobody(question: Callable[[], bool]) -> bool:
-    """Return what a process says that may do nothing but ask."""
+    """Return the result of `question` in an unprivileged child process."""
     child = os.fork()
     if child == 0:
         code = 1
@@ -53,13 +53,13 @@ def _as_nobody(question: Callable[[], bool]) -> bool:
 
 
 def _neighbour(address: str) -> dict[str, str]:
-    """Return what this host knows of an address in its network."""
+    """Return this host's neighbour table entry for an address."""
     shown = subprocess.run(["ip", "-json", "neighbour", "show", "to", address], capture_output=True, check=True)
     known: dict[str, str] = json.loads(shown.stdout)[0]
     return known
 
 
 def _remember(address: str, known: dict[str, str]) -> None:
-    """Let this host's neighbour table hold what it knew, as it does where no bridge of its own loses a port."""
+    """Restore a stale neighbour entry, as on a host whose own bridge did not lose a port."""
     change = ["lladdr", known["lladdr"], "dev", known["dev"], "nud", "stale"]
     subprocess.run(["ip", "neighbour", "replace", address, *change], check=True)

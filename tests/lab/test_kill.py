@@ -1,7 +1,7 @@
-"""A run that is killed, anywhere, and run again: the same end state, nothing left over, nothing foreign touched.
+"""A run that is killed at any step and repeated converges, leaves nothing behind and changes no unmanaged VM.
 
-In the rehearsals after every kind of step in a row; in `make test-kill` a run of its own for every single step. In
-`make test`, test_scale_under_load.py kills one at a moment that the commit draws.
+`make test-nightly` kills after every kind of step; `make test-kill` uses a separate run for every single step.
+In `make test`, test_scale_under_load.py kills one run at a moment derived from the seed.
 """
 
 import signal
@@ -16,11 +16,11 @@ UNTIL = later(4)
 UP = ("scale", "--tier", "web=3", "--event", "test", "--until", UNTIL, "--yes")
 DOWN = ("scale", "--end", "test", "--yes")
 WAYS = {"up": (UP, 3), "down": (DOWN, 2)}
-MOST_STEPS = 16  # of one of these runs; it must end by itself when it is to be killed later than that
+MOST_STEPS = 16  # per run; a run that is to be killed later than this must finish first
 
 
 def to(shop: Shop, way: str) -> None:
-    """Bring the platform to where this way begins."""
+    """Bring the platform to the starting state for this direction."""
     if way == "down":
         shop.run(*UP)
 

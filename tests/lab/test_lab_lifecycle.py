@@ -1,4 +1,4 @@
-"""`lab up` and `lab down`: nothing is left, whatever happened in between, and nothing foreign is touched."""
+"""`lab up` and `lab down` leave nothing behind, even after a kill, and touch nothing else on the host."""
 
 import itertools
 import os
@@ -21,7 +21,7 @@ from thems_jobs.lab.process import read_process
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
-PHASES = ["keys and certificates", "network, API", "pool, role, token"]  # as `lab up` tells them
+PHASES = ["keys and certificates", "network, API", "pool, role, token"]  # as `lab up` reports them
 
 # Where the lab's tools (nspawn, ip netns, apt ...) would leave things on the host if they ran outside.
 HOST_TRACES = (
@@ -32,19 +32,19 @@ HOST_TRACES = (
 
 @pytest.fixture
 def layout(tmp_path: Path) -> Iterator[LabLayout]:
-    """A folder for a lab, which is taken down after the test in any case."""
+    """A directory for a lab, which is always taken down after the test."""
     layout = LabLayout(tmp_path / "lab")
     yield layout
     run_lab("down", "--dir", layout.directory)
 
 
 def up(layout: LabLayout) -> subprocess.CompletedProcess[str]:
-    """Bring it up with the shared template."""
+    """Start the lab with the shared cache."""
     return run_lab("up", "--dir", layout.directory, "--cache", CACHE)
 
 
 def world_pid(layout: LabLayout) -> int:
-    """Return the lab's first process."""
+    """Return the PID of the lab's supervisor."""
     process = read_process(layout.process)
     assert process is not None
     return process.pid
@@ -60,7 +60,7 @@ def lab_processes(layout: LabLayout) -> list[int]:
 
 
 def namespaces(pids: list[int]) -> set[str]:
-    """Return the namespaces of these processes that are not ours."""
+    """Return the namespaces of these processes that differ from the test's."""
     kinds = ("net", "mnt", "pid", "uts", "ipc")
     own = {str(Path(f"/proc/self/ns/{kind}").readlink()) for kind in kinds}
     return _links([Path(f"/proc/{pid}/ns/{kind}") for pid in pids for kind in kinds]) - own
@@ -72,12 +72,12 @@ def namespaces_of(pids: set[str]) -> set[str]:
 
 
 def all_processes() -> set[str]:
-    """Return every process of this machine."""
+    """Return the PID of every process on this host."""
     return {path.name for path in Path("/proc").glob("[0-9]*")}
 
 
 def _links(paths: Iterable[Path]) -> set[str]:
-    """Return where these links of /proc lead; a process that ends meanwhile has none."""
+    """Return the targets of these /proc links, skipping processes that exit meanwhile."""
     found = set()
     for path in paths:
         with suppress(OSError):
@@ -88,7 +88,7 @@ def _links(paths: Iterable[Path]) -> set[str]:
 def host_state() -> dict[str, object]:
     """Return what a lab could leave on the host outside its folder: mounts and files of its tools.
 
-    Other tests, which run at the same time, mount folders of uploads (fuse). A lab mounts none.
+    FUSE mounts are ignored: parallel tests create them, and a lab does not.
     """
     files = sorted(str(path) for pattern in HOST_TRACES for path in Path("/").glob(pattern))
     mounts = Path("/proc/self/mounts").read_text().splitlines()
@@ -113,9 +113,9 @@ def assert_nothing_is_left(
 ) -> None:
     """Check processes, namespaces, mounts, control groups and files.
 
-    A namespace that is gone leaves its number to the next one: only processes that were there before can be in it.
+    Namespace numbers are reused, so only the processes in `older` are checked for them.
     """
-    # dead at once; gone when this host's own first process has collected them
+    # They die at once, but disappear only when the host's init has reaped them.
     eventually(lambda: not [pid for pid in pids if Path(f"/proc/{pid}").exists()], "processes are left", within_s=10)
     assert not theirs & namespaces_of(older)
     trees = find_trees()
@@ -126,13 +126,13 @@ def assert_nothing_is_left(
 
 
 def test_down_leaves_nothing_of_a_lab_with_machines(layout: LabLayout, tmp_path: Path) -> None:
-    """Nor does it touch another lab beside it; and a second `up` changes nothing."""
+    """Another lab is not affected, and a second `up` changes nothing."""
     before = host_state()
     assert up(layout).returncode == 0
     token, pid = layout.token.read_text(), world_pid(layout)
     again = up(layout)
     assert again.returncode == 0
-    assert "was up already" in again.stdout
+    assert "is already running" in again.stdout
     assert again.stdout.splitlines()[-1] == f"Next: export THEMS_PLATFORM={layout.platform}"
     assert (layout.token.read_text(), world_pid(layout)) == (token, pid)
     other = LabLayout(tmp_path / "other")
@@ -174,7 +174,7 @@ def test_a_killed_lab_takes_everything_with_it(layout: LabLayout, below_unshare:
     if again:
         afresh = up(layout)
         assert afresh.returncode == 0, afresh.stderr
-        assert "remains of a lab" in afresh.stderr
+        assert "leftovers of a killed lab" in afresh.stderr
         assert world_pid(layout) != first
         assert connect(layout).call("GET", "/version")["version"].startswith("9.")
     assert run_lab("down", "--dir", layout.directory).returncode == 0
@@ -193,7 +193,7 @@ def test_up_killed_half_way_can_be_repeated_or_taken_down_at_once(layout: LabLay
     assert_nothing_is_left(layout, [], set(), set(), before)
 
 
-def test_up_that_is_asked_to_stop_takes_down_what_is_half_up(layout: LabLayout) -> None:
+def test_up_that_is_terminated_takes_down_the_partial_lab(layout: LabLayout) -> None:
     before = host_state()
     assert _kill_up_at(layout, CACHE, "network, API", signal.SIGTERM) == 143
     assert [path.name for path in layout.directory.iterdir()] == ["lock"]
@@ -209,12 +209,12 @@ def test_a_template_build_that_is_killed_leaves_neither_process_nor_mount(layout
     assert_nothing_is_left(layout, [], set(), set(), before)
 
 
-def test_a_folder_with_other_things_is_neither_used_nor_emptied(tmp_path: Path) -> None:
+def test_a_directory_with_other_files_is_neither_used_nor_emptied(tmp_path: Path) -> None:
     (tmp_path / "state").mkdir()
-    (tmp_path / "token").write_text("somebody else's")
+    (tmp_path / "token").write_text("not the lab's")
     refused = up(LabLayout(tmp_path))
     assert refused.returncode == 4
-    assert "holds other things (state)" in refused.stderr
+    assert "is not empty (state)" in refused.stderr
     down = run_lab("down", "--purge", "--dir", tmp_path)
     assert (down.returncode, "There is no lab" in down.stdout) == (0, True)
     assert {path.name for path in tmp_path.iterdir()} == {"state", "token"}
@@ -223,11 +223,11 @@ def test_a_folder_with_other_things_is_neither_used_nor_emptied(tmp_path: Path) 
 def test_a_folder_that_cannot_be_mounted_from_is_refused(tmp_path: Path) -> None:
     refused = up(LabLayout(tmp_path / "with, comma"))
     assert refused.returncode == 4
-    assert "without blanks, colons, commas" in refused.stderr
+    assert "without spaces, colons, commas" in refused.stderr
 
 
 def _kill_up_at(layout: LabLayout, cache: Path, phase: str, number: signal.Signals = signal.SIGKILL) -> int:
-    """Start `lab up` and signal it, and nothing else, when it reports that phase; return how it ended."""
+    """Start `lab up` and signal only that process when it reports `phase`; return its exit code."""
     command = lab_command("up", "--dir", layout.directory, "--cache", cache)
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
         assert process.stderr is not None
@@ -251,7 +251,7 @@ def _processes_naming(path: Path) -> list[str]:
 
 
 def test_a_lab_on_a_host_with_unified_control_groups_only(layout: LabLayout) -> None:
-    # This test's own view of the host: what a hybrid host has in v1 trees is not there. (A unified host: no change.)
+    # Hide the v1 trees of a hybrid host in a private mount namespace. On a unified host, this changes nothing.
     view = 'umount -R /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup && exec "$@"'
     unified = ["unshare", "--mount", "--propagation", "private", "sh", "-c", view, "unified"]
     command = lab_command("up", "--dir", layout.directory, "--cache", CACHE)

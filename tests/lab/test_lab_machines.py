@@ -1,4 +1,4 @@
-"""Real lab machines behind the API: boot, identity, power, disks, network, many at once."""
+"""Lab VMs behind the API: boot, identity, power, disks, network, many at once."""
 
 import json
 import subprocess
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
 @pytest.fixture(scope="module")
 def machine(lab: Lab) -> Iterator[Machine]:
-    """One machine for all tests here that leave it up and well."""
+    """One VM for all tests here that leave it running and healthy."""
     machine = lab.clone(BASE_VMID, "plain").boot()
     yield machine
     lab.remove(machine)
@@ -102,7 +102,7 @@ def test_hard_power_off_keeps_what_was_on_the_disk(new_machine: NewMachine) -> N
 
 
 def test_a_machine_starts_while_its_former_network_is_still_there(new_machine: NewMachine) -> None:
-    """Linux takes its time to remove it; a process that holds it makes that certain."""
+    """Linux removes a network namespace asynchronously. Holding it open makes the overlap certain."""
     machine = new_machine("again").boot()
     command = ["pgrep", "--full", f"systemd-nspawn .* -M vm{machine.vmid} "]
     (nspawn,) = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
@@ -153,7 +153,7 @@ def test_agent_reads_follow_links_inside_the_machine_only(machine: Machine) -> N
         machine.read("/no/such/file")
 
 
-def test_a_template_carries_its_changes_and_a_full_copy_stands_alone(lab: Lab, new_machine: NewMachine) -> None:
+def test_a_template_keeps_its_changes_and_a_full_clone_is_independent(lab: Lab, new_machine: NewMachine) -> None:
     baked = lab.clone(BASE_VMID, "baked").boot()
     baked.says(
         "echo baked | sudo tee /etc/baked; sudo rm /etc/nanorc; sudo rm -r /etc/cron.daily; sudo mkdir /etc/cron.daily"
@@ -175,14 +175,14 @@ def test_a_template_carries_its_changes_and_a_full_copy_stands_alone(lab: Lab, n
     assert new_machine("untouched").boot().ssh("cat /etc/baked").returncode != 0
 
 
-def test_a_cut_cable_cuts_the_network_and_nothing_else(machine: Machine) -> None:
+def test_a_partition_affects_only_the_network(machine: Machine) -> None:
     directory = machine.lab.layout.directory
     knock: list[str | Path] = ["enter", "--dir", directory, "sh", "-c", _knock(machine)]
-    eventually(lambda: run_lab(*knock).returncode == 0, "nobody greets", within_s=20)
-    assert run_lab("fault", "cut", "--dir", directory, machine.name).returncode == 0
+    eventually(lambda: run_lab(*knock).returncode == 0, "sshd does not respond", within_s=20)
+    assert run_lab("fault", "partition", "--dir", directory, machine.name).returncode == 0
     assert run_lab(*knock).returncode != 0
     assert machine.agent_answers()
-    assert run_lab("fault", "cut", "--off", "--dir", directory, machine.name).returncode == 0
+    assert run_lab("fault", "partition", "--off", "--dir", directory, machine.name).returncode == 0
     eventually(lambda: run_lab(*knock).returncode == 0, "still cut", within_s=20)
 
 
@@ -211,7 +211,7 @@ def test_sixteen_machines_boot_at_once_and_reach_each_other(new_machine: NewMach
     print(f"16 machines answered after {time.monotonic() - began:.1f} s")
     first = machines[0].wait()
     addresses = " ".join(machine.address for machine in machines)
-    greet = _greet(addresses)  # their agents may answer before their sshds do
+    greet = _greet(addresses)  # guest agents may respond before sshd does
     eventually(lambda: first.ssh(greet).stdout.count("SSH-2.0") == 16, "not all are reached", within_s=60)
     with ThreadPoolExecutor(16) as pool:
         list(pool.map(lambda machine: machine.do("stop"), machines))
@@ -219,10 +219,10 @@ def test_sixteen_machines_boot_at_once_and_reach_each_other(new_machine: NewMach
 
 
 def _knock(machine: Machine) -> str:
-    """Return a shell command that succeeds when the machine's sshd greets."""
+    """Return a shell command that succeeds if the VM's sshd sends its banner."""
     return f"timeout 3 bash -c 'head -c 3 < /dev/tcp/{machine.address}/22' | grep -q SSH"
 
 
 def _greet(addresses: str) -> str:
-    """Return a shell command that prints the greeting of each address's sshd."""
+    """Return a shell command that prints the SSH banner of each address."""
     return f'for a in {addresses}; do timeout 5 bash -c "head -n 1 < /dev/tcp/$a/22" & done; wait'

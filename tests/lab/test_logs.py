@@ -1,4 +1,4 @@
-"""The logs of all machines on real ones: every line arrives, whatever is away meanwhile, and the platform works on."""
+"""Log shipping on lab VMs: every entry arrives despite outages, and the platform keeps working."""
 
 import json
 import shutil
@@ -20,15 +20,15 @@ from thems_jobs import resources
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1500)]
 BURST = 3000
-ARRIVE_S = 120  # many at once, while the lab's two cores do other work
+ARRIVE_S = 120  # for a burst, while the lab's two cores do other work
 TIERS = ("balancer", "web", "monitor")
 
 
 @pytest.fixture(scope="module")
 def platform(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    """Two balancers and two web machines, whose logs a third kind of machine keeps."""
+    """Two load balancers, two web servers and a log server."""
     with a_lab(tmp_path_factory.mktemp("lab")) as lab:
-        added = run_lab("monitor", "--dir", lab.layout.directory, "--cache", CACHE)
+        added = run_lab("log-server", "--dir", lab.layout.directory, "--cache", CACHE)
         assert added.returncode == 0, added.stderr
         shop = Shop(lab.layout, lab.client, tmp_path_factory.mktemp("shop"))
         shop.run("template", "build", *TIERS, "--yes")
@@ -53,13 +53,13 @@ def web(shop: Shop) -> Vm:
 
 
 def write(shop: Shop, vm: Vm, word: str, count: int = BURST) -> None:
-    """Have a machine write so many lines with this word at once."""
+    """Log `count` entries with this word on a VM, in one burst."""
     shop.ssh(vm, f"seq -f '{word} line %.0f' {count} | systemd-cat --identifier={word}")
 
 
 def found(shop: Shop, *asked: str) -> list[dict[str, str]]:
     """Return the lines that `thems-jobs logs` finds."""
-    run = shop.run("logs", "--json", "--count", "100000", *asked)
+    run = shop.run("logs", "--json", "--limit", "100000", *asked)
     return [json.loads(line) for line in run.output.splitlines()]
 
 
@@ -80,7 +80,7 @@ def on(shop: Shop, vm: Vm, command: str) -> None:
 
 
 def expect_an_answer(shop: Shop) -> None:
-    eventually(lambda: found(shop, "--since", "1m") is not None, "the machine that keeps them is not back", ARRIVE_S)
+    eventually(lambda: found(shop, "--since", "1m") is not None, "the log server is not back", ARRIVE_S)
 
 
 def with_a_third(shop: Shop) -> Vm:
@@ -93,17 +93,17 @@ def is_there(shop: Shop, vm: Vm) -> bool:
     return vm.vmid in {each.vmid for each in shop.vms()}
 
 
-def test_a_machine_sends_its_first_boot(shop: Shop, web: Vm) -> None:
-    """Lab machines have no kernel of their own that could say something."""
+def test_a_vm_ships_the_logs_of_its_first_boot(shop: Shop, web: Vm) -> None:
+    """Lab VMs have no kernel of their own, so there are no kernel messages."""
     assert "systemd" in {line["app"] for line in found(shop, "--since", "1d", "--machine", web.name)}
 
 
-def test_lines_wait_while_nobody_takes_them_and_so_does_a_machine_that_leaves(shop: Shop, monitor: Vm, web: Vm) -> None:
+def test_logs_are_buffered_while_the_log_server_is_down_and_delay_a_scale_in(shop: Shop, monitor: Vm, web: Vm) -> None:
     on(shop, monitor, "systemctl stop thems.target victoria-logs")
     write(shop, web, "away")
     on(shop, web, "systemctl restart thems-ship thems-logs")
     write(shop, web, "still-away")
-    assert "does not answer as it should" in shop.run("status").said
+    assert "request to VictoriaLogs failed" in shop.run("status").said
     third = with_a_third(shop)
     write(shop, third, "last")
     shop.run("scale", "--end", "sale", "--yes")
@@ -116,7 +116,7 @@ def test_lines_wait_while_nobody_takes_them_and_so_does_a_machine_that_leaves(sh
     expect(shop, web.name, "away", "still-away")
 
 
-def test_what_a_hard_end_has_lost_is_sent_again(shop: Shop, monitor: Vm, web: Vm) -> None:
+def test_entries_lost_in_a_crash_are_sent_again(shop: Shop, monitor: Vm, web: Vm) -> None:
     write(shop, web, "killed-1")
     on(shop, monitor, "systemctl kill --signal=KILL victoria-logs")
     write(shop, web, "killed-2")
@@ -135,7 +135,7 @@ def test_files_may_be_rotated_twice_while_nothing_is_sent(shop: Shop, web: Vm) -
     expect(shop, web.name, *words)
 
 
-def test_lines_wait_while_its_disk_is_too_full(shop: Shop, monitor: Vm, web: Vm) -> None:
+def test_logs_are_buffered_while_the_log_servers_disk_is_full(shop: Shop, monitor: Vm, web: Vm) -> None:
     full = "/run/systemd/system/victoria-logs.service.d"
     on(shop, monitor, f"mkdir -p {full}; systemctl cat victoria-logs | grep -A4 ^ExecStart= > /tmp/start; "
        f"(echo [Service]; echo ExecStart=; sed s/FreeDiskSpaceBytes=[0-9]*MiB/FreeDiskSpaceBytes=9000GiB/ /tmp/start) "
@@ -146,8 +146,8 @@ def test_lines_wait_while_its_disk_is_too_full(shop: Shop, monitor: Vm, web: Vm)
     expect(shop, web.name, "full")
 
 
-def test_it_is_upgraded_where_it_is_and_nothing_is_lost(shop: Shop, monitor: Vm, web: Vm) -> None:
-    """It restarts with its new packages, while the others go on writing."""
+def test_the_log_server_is_upgraded_in_place_without_loss(shop: Shop, monitor: Vm, web: Vm) -> None:
+    """It restarts with new packages while the other VMs keep logging."""
     assert run_lab("updates", "--dir", shop.layout.directory).returncode == 0
     words = list[str]()
 
@@ -163,8 +163,8 @@ def test_it_is_upgraded_where_it_is_and_nothing_is_lost(shop: Shop, monitor: Vm,
     expect(shop, web.name, *words, count=100)
 
 
-def test_a_new_one_gets_what_the_others_still_have_and_the_copy_of_the_rest(shop: Shop, monitor: Vm, web: Vm) -> None:
-    """Lines about runs are nowhere else."""
+def test_a_new_log_server_gets_the_resent_logs_and_the_rest_from_a_backup(shop: Shop, monitor: Vm, web: Vm) -> None:
+    """Entries about runs exist only on the log server."""
 
     def runs() -> set[str]:
         return {line["_msg"] for line in found(shop, "--since", "1d", "--machine", "jobs")}
@@ -185,7 +185,7 @@ def test_a_new_one_gets_what_the_others_still_have_and_the_copy_of_the_rest(shop
     assert before < runs()
 
 
-def test_another_authority_is_the_only_one_that_is_trusted(shop: Shop, web: Vm) -> None:
+def test_after_a_ca_rotation_only_the_new_ca_is_trusted(shop: Shop, web: Vm) -> None:
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 7300 -subj /CN=logs"
     files = ["-keyout", shop.layout.logs_ca_key, "-out", shop.layout.logs_ca]
     subprocess.run([*new.split(), *files], check=True, capture_output=True)
@@ -221,7 +221,7 @@ def test_a_run_that_needs_no_platform_leaves_a_line_too(
     with serving(JenkinsServer()) as jenkins:
         where = ("--jenkins-url", jenkins.url, "--definitions", str(definitions))
         shop.run("jobs-sync", "plan", "--detailed-exitcode", *where, exit_code=3)
-    eventually(lambda: found(shop, "--machine", "jobs", "jobs-sync"), "it has left none", ARRIVE_S)
+    eventually(lambda: found(shop, "--machine", "jobs", "jobs-sync"), "the run was not logged", ARRIVE_S)
 
 
 def test_new_lines_are_followed(shop: Shop, web: Vm) -> None:
@@ -234,7 +234,7 @@ def test_new_lines_are_followed(shop: Shop, web: Vm) -> None:
 
 
 def test_a_machine_that_leaves_in_the_middle_of_a_burst_loses_no_line(shop: Shop) -> None:
-    """So many that its journal begins new files meanwhile, while other programs write, too."""
+    """The burst is large enough to rotate the journal, while other services log too."""
     third = with_a_third(shop)
     write(shop, third, "burst", 20 * BURST)
     shop.run("scale", "--end", "sale", "--yes")
@@ -242,8 +242,8 @@ def test_a_machine_that_leaves_in_the_middle_of_a_burst_loses_no_line(shop: Shop
     expect(shop, third.name, "burst", count=20 * BURST)
 
 
-def test_the_page_of_the_store_opens_on_this_computer(shop: Shop) -> None:
-    command = [Path(sys.executable).with_name("thems-jobs"), "logs", "--page", "--platform", shop.layout.platform]
+def test_the_web_ui_opens_on_the_control_node(shop: Shop) -> None:
+    command = [Path(sys.executable).with_name("thems-jobs"), "logs", "--web-ui", "--platform", shop.layout.platform]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as run:
         assert run.stdout
         address = run.stdout.readline().split()[0]
@@ -251,6 +251,6 @@ def test_the_page_of_the_store_opens_on_this_computer(shop: Shop) -> None:
         run.send_signal(signal.SIGINT)
 
 
-def test_machines_say_how_busy_they_were(shop: Shop, web: Vm) -> None:
-    """Every ten minutes; this comes last, as most of them have passed."""
-    eventually(lambda: found(shop, "--machine", web.name, "busy", "busiest"), "no machine has said so", 660)
+def test_vms_log_their_load(shop: Shop, web: Vm) -> None:
+    """They do so every ten minutes. This test is last, so most of that time has passed."""
+    eventually(lambda: found(shop, "--machine", web.name, "busy", "busiest"), "no load was logged", 660)

@@ -1,4 +1,4 @@
-"""Zabbix on real machines: it measures all of them, people hear of what is wrong, and planned work is quiet."""
+"""Zabbix on lab VMs: it monitors all VMs, notifies about problems, and stays silent in maintenance windows."""
 
 import signal
 import subprocess
@@ -16,11 +16,11 @@ from tests.support.waiting import eventually
 from thems_jobs.clients.zabbix import UI_PORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000)]
-MEASURED_S = 300  # the last value of a machine comes after a minute, and some are found only then
-TOLD_S = 420  # what a problem takes that must last for minutes
+MEASURED_S = 300  # the slowest item takes a minute, and some items are discovered only then
+TOLD_S = 420  # until the notification for a problem that must last several minutes
 NOTICED_S = 300
 BROKEN = "/etc/apache2/conf-enabled/broken.conf"
-# One figure from each of Zabbix' own templates.
+# One item from each of Zabbix's stock templates.
 FIGURES = {
     "balancer": "haproxy.uptime", "proxy": "haproxy.uptime", "web": "apache.requests", "db": "mysql.uptime",
     "monitor": "system.cpu.util",
@@ -37,24 +37,24 @@ def names(machines: list[Vm]) -> list[str]:
     return [vm.name for vm in machines]
 
 
-def test_all_that_is_measured_on_machines_has_values(shop: WatchedShop) -> None:
+def test_all_items_of_all_vms_have_values(shop: WatchedShop) -> None:
     shop.run("zabbix-sync")
     for tier, figure in FIGURES.items():
         name = shop.tier(tier)[0].name
         eventually(partial(shop.has_value, name, figure), f"{name} has no {figure}", MEASURED_S)
         failed = {item["key_"]: item["error"] for item in shop.items(name) if item["state"] == "1"}
-        # Some figures are made from an hour of others.
+        # Some items are calculated from an hour of data.
         assert not [error for error in failed.values() if "not enough data" not in error], f"{name}: {failed}"
 
 
 def test_a_test_message_arrives(shop: WatchedShop) -> None:
     said = shop.run("alert", "--test").output
     assert "Told in Telegram" in said
-    assert len(shop.heard("somebody wants to know whether this arrives")) == 1
+    assert len(shop.heard("delivery test")) == 1
 
 
-def test_only_operators_see_the_pages(shop: WatchedShop) -> None:
-    command = [PROGRAM, "zabbix-sync", "--page", "--platform", shop.layout.platform]
+def test_only_operators_can_open_the_web_ui(shop: WatchedShop) -> None:
+    command = [PROGRAM, "zabbix-sync", "--web-ui", "--platform", shop.layout.platform]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as run:
         assert run.stdout
         password, address = run.stdout.readline().split()[-1], run.stdout.readline().split()[0]
@@ -66,8 +66,8 @@ def test_only_operators_see_the_pages(shop: WatchedShop) -> None:
     shop.on(shop.tier("balancer")[0], f"! curl --silent --max-time 5 http://{shop.monitor.address}:{UI_PORT}")
 
 
-def test_a_machine_in_place_of_another_is_watched_at_once_and_nobody_hears_of_the_work(shop: WatchedShop) -> None:
-    """Also under the name of a machine that is gone."""
+def test_a_replacement_vm_is_monitored_at_once_and_causes_no_alert(shop: WatchedShop) -> None:
+    """Also if it reuses the name of a removed VM."""
     before, new = names(shop.tier("web")), ""
     for old in before:
         run = shop.start("provision", "--replace", old, "--yes").until_step("serve", within_s=600)
@@ -79,23 +79,23 @@ def test_a_machine_in_place_of_another_is_watched_at_once_and_nobody_hears_of_th
     assert new == before[0]
 
 
-def test_what_a_dead_run_leaves_broken_is_told_once_the_planned_work_is_over(shop: WatchedShop) -> None:
-    """A service that never started, as its settings are wrong, too."""
+def test_a_fault_left_by_a_killed_run_is_reported_after_the_maintenance_window(shop: WatchedShop) -> None:
+    """This includes a service that cannot start because its configuration is invalid."""
     vm = shop.tier("web")[0]
-    run = shop.start("provision", "--replace", vm.name, "--yes").until_step("withdraw", vm.name, within_s=600)
+    run = shop.start("provision", "--replace", vm.name, "--yes").until_step("drain", vm.name, within_s=600)
     run.send(signal.SIGKILL)
     works = shop.ask("maintenance.get", output=["active_till"], search={"name": "thems-jobs works"})
     shop.on(vm, f"echo Nonsense > {BROKEN}; systemctl restart apache2 || true")
     eventually(
-        lambda: any("Services that do not run: apache2.service" in line for line in shop.alarms(vm.name)),
-        f"nobody was told, but {shop.alarms(vm.name)}", 2 * TOLD_S,
+        lambda: any("Service down: apache2.service" in line for line in shop.alarms(vm.name)),
+        f"no such alert, only {shop.alarms(vm.name)}", 2 * TOLD_S,
     )  # fmt: skip
     assert min(shop.alarms(vm.name).values()) > max(int(work["active_till"]) for work in works)
     shop.on(vm, f"rm {BROKEN}")
     shop.run("provision", "web", "--yes")
 
 
-def test_nobody_is_alarmed_by_the_upgrade_of_the_machine_that_watches(shop: WatchedShop) -> None:
+def test_upgrading_the_monitoring_vm_causes_no_alert(shop: WatchedShop) -> None:
     published = run_lab("updates", "--dir", shop.layout.directory)
     assert published.returncode == 0, published.stderr
     shop.run("os-upgrade", "monitor", "--yes")
@@ -103,14 +103,14 @@ def test_nobody_is_alarmed_by_the_upgrade_of_the_machine_that_watches(shop: Watc
     assert shop.mails == []
 
 
-def test_a_balancer_and_jenkins_notice_that_zabbix_stands_still(shop: WatchedShop) -> None:
+def test_the_watchdog_and_jenkins_detect_a_stalled_zabbix_server(shop: WatchedShop) -> None:
     shop.on(shop.monitor, "systemctl stop thems.target zabbix-server")
     try:
-        eventually(lambda: shop.mails == ["shop: nobody watches it"], "there is no mail", NOTICED_S)
-        assert "Zabbix has a server that stands still" in shop.run("zabbix-sync", exit_code=6).output
+        eventually(lambda: shop.mails == ["shop: monitoring is down"], "there is no mail", NOTICED_S)
+        assert "Zabbix server has stalled" in shop.run("zabbix-sync", exit_code=6).output
     finally:
         shop.on(shop.monitor, "systemctl start thems.target")
-    eventually(lambda: shop.mails[1:] == ["shop: it is watched again"], "there is no second mail", NOTICED_S)
+    eventually(lambda: shop.mails[1:] == ["shop: monitoring has recovered"], "there is no second mail", NOTICED_S)
 
 
 def test_a_new_monitoring_machine_knows_all_others(shop: WatchedShop) -> None:

@@ -1,4 +1,4 @@
-"""A node dies that has the record, the templates, a balancer and a web machine: an event is scaled for all the same."""
+"""Scaling for an event still works after the node with the record, the templates and two VMs has failed."""
 
 from pathlib import Path
 
@@ -16,35 +16,35 @@ UP = ("scale", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes
 
 
 def power(shop: Shop, node: str, *off: str) -> None:
-    """Take a node's power away, or with --off give it back, as an operator rehearses it."""
+    """Power a node off, or on again with --off, using `thems-jobs lab fault`."""
     done = run_lab("fault", "node-down", node, *off, "--dir", shop.layout.directory)
     assert done.returncode == 0, done.stderr
 
 
 @pytest.fixture
 def as_provisioned(shop: Shop) -> Path:
-    """Return a platform file that declares only the tiers that there are."""
+    """Return a platform file that declares only the provisioned tiers."""
     path = shop.layout.platform.with_name("without-database.yaml")
     path.write_text(without_database())
     return path
 
 
-def test_a_node_dies_and_an_event_is_scaled_for_all_the_same(shop: Shop, as_provisioned: Path) -> None:
+def test_scaling_for_an_event_works_while_a_node_is_down(shop: Shop, as_provisioned: Path) -> None:
     shop.fault(do="latencies", fence_s=FENCE_S)
     vms = shop.vms()
     node = next(vm.node for vm in vms if vm.vmid == RECORD)
     lost = {vm.name for vm in vms if vm.node == node and vm.status == "running"}
     assert {name.rpartition("-")[0] for name in lost} == {"shop-balancer", "shop-web"}, "machines are not spread"
-    asked = shop.run("node", node, platform=as_provisioned, exit_code=4)
-    assert f"The platform is whole, but do not reboot {node} yet." in asked.said, "two web machines must always serve"
+    asked = shop.run("node-check", node, platform=as_provisioned, exit_code=4)
+    assert f"The platform is healthy, but do not reboot {node} yet." in asked.said, "two web machines must always serve"
     visitors = Visitors.enter(shop, count=4, slow=0)
     power(shop, node)
     try:
         eventually(lambda: any(vm.vmid == RECORD for vm in shop.vms()), "HA does not move the record", 60)
-        run = shop.run(*UP, exit_code=5)  # it says what is out of reach
-        made = {change["machine"] for change in run.report["plan"]["changes"] if change["kind"] == "make"}
+        run = shop.run(*UP, exit_code=5)  # it warns about the unreachable VMs
+        made = {change["machine"] for change in run.report["plan"]["changes"] if change["kind"] == "create"}
         assert len(made) == 2, run
-        assert not made & lost, "a machine that comes back with its node would meet its double"
+        assert not made & lost, "the name would be a duplicate when the node returns"
         serving = {vm.name for vm in shop.tier("web") if "phase-serving" in vm.tags and vm.status == "running"}
         assert serving > made, run
         assert len(serving) == 3
@@ -59,9 +59,9 @@ def test_a_node_dies_and_an_event_is_scaled_for_all_the_same(shop: Shop, as_prov
 
 
 def _await_whole(shop: Shop, node: str, as_provisioned: Path) -> None:
-    """Machines start with their node. Its balancer has missed the new machines, until provision tells it of them."""
-    waiting = shop.start("node", node, "--wait", platform=as_provisioned)
-    waiting.until_said("it gets less than its share")
+    """Wait for recovery. The node's load balancer lacks the new backends until `provision` adds them."""
+    waiting = shop.start("node-check", node, "--wait", platform=as_provisioned)
+    waiting.until_said("its weight is too low")
     shop.run(*PROVISION)
     assert waiting.wait().code == 0, waiting
     shop.expect_settled(web=3)

@@ -1,4 +1,4 @@
-"""After an OS upgrade, the machines from before it serve again within seconds, and nobody notices."""
+"""After an OS upgrade, a rollback restores the previous VMs within seconds, with zero downtime."""
 
 import json
 import time
@@ -17,7 +17,7 @@ BAKED_S = 1200
 
 @pytest.fixture(autouse=True)
 def _archive(shop: Shop, tmp_path: Path) -> Iterator[None]:
-    """Before an upgrade, machines ask their archive for news; there are none."""
+    """Provide the APT repository, which VMs query before an upgrade. It has no updates."""
     with archive_of(shop, ["web"], tmp_path):
         yield
 
@@ -25,13 +25,13 @@ def _archive(shop: Shop, tmp_path: Path) -> Iterator[None]:
 def test_the_old_web_machines_serve_again_and_no_request_fails(shop: Shop) -> None:
     before, old = {vm.vmid: vm.name for vm in shop.tier("web")}, builds(shop)
     platform = shop.platform_with(converge_s=BAKED_S)
-    built = shop.start("template", "build", "web", "--anew", "--yes", platform=platform).wait(BAKED_S)
+    built = shop.start("template", "build", "web", "--force", "--yes", platform=platform).wait(BAKED_S)
     assert built.code == 0, built
     shop.run("os-upgrade", "web", "--yes", platform=platform)
     assert not set(builds(shop).values()) & set(old.values())
     assert {vm.vmid: vm.name for vm in shop.kept()} == before
     assert {vm.status for vm in shop.kept()} == {"stopped"}
-    assert f"{', '.join(sorted(before.values()))} kept until" in " ".join(shop.run("status").said.split())
+    assert f"{', '.join(sorted(before.values()))} retained until" in " ".join(shop.run("status").said.split())
 
     visitors, began = Visitors.enter(shop, count=24, slow=1), time.monotonic()
     try:

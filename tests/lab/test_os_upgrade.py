@@ -1,6 +1,6 @@
-"""New packages reach all web machines behind a canary, and nobody notices; bad ones stop there, or even before.
+"""A rolling upgrade with a canary has zero downtime. A faulty package stops at the canary or earlier.
 
-What goes wrong comes with a package, as in life: from an archive, into a new template, to the canary.
+Each fault comes in a package, as in production: from the APT repository, through a new template, to the canary.
 """
 
 import itertools
@@ -21,9 +21,9 @@ VERSIONS = itertools.count(2)
 
 
 def runs_first(code: str) -> dict[str, str]:
-    """Return the files of a package by which every page runs this first, but those that the job itself opens.
+    """Return package files that prepend PHP code to every page, except those that the job itself requests.
 
-    They are for the PHP of the lab's Debian.
+    The paths are those of the PHP version in the lab's Debian.
     """
     page = f"<?php if ($_SERVER['HTTP_USER_AGENT'] !== 'thems-jobs') {{ {code} }}\n"
     settings = "auto_prepend_file = /usr/share/shop-demo/first.php\n"
@@ -39,7 +39,7 @@ ExecStart=/bin/sleep infinity
 [Install]
 WantedBy=sysinit.target
 """
-# What is in the package, and what the last line says of it.
+# Each faulty package, and the expected text in the final message.
 BAD = {
     "Apache does not start": (
         Package(NAME, "", {"/etc/apache2/conf-enabled/shop-demo.conf": "ShopDemo on\n"}),
@@ -51,14 +51,14 @@ BAD = {
         ),
         "it is booting, for the first time with new packages",
     ),
-    "pages are slow": (Package(NAME, "", runs_first("usleep(10000);")), "longer than the others'"),
+    "pages are slow": (Package(NAME, "", runs_first("usleep(10000);")), "longer than its peers'"),
     "errors are logged": (
         Package(NAME, "", runs_first("if (mt_rand(1, 9) === 1) { error_log('PHP Fatal error: no pictures'); }")),
         "only its logs had this error: PHP Fatal error: no pictures",
     ),
     "some pages fail": (
         Package(NAME, "", runs_first("if (mt_rand(1, 20) === 1) { http_response_code(500); exit; }")),
-        "of its answers failed",
+        "of its responses failed",
     ),
 }
 
@@ -76,7 +76,7 @@ def builds(shop: Shop) -> dict[str, str]:
 
 
 def upgraded(shop: Shop) -> tuple[Run, dict[str, int]]:
-    """Upgrade the web tier while visitors are in the shop; return how that went, and what they saw."""
+    """Upgrade the web tier under traffic; return the run and the traffic statistics."""
     visitors = Visitors.enter(shop, count=24, slow=1)
     try:
         platform = shop.platform_with(soak_s=900, boot_s=60, converge_s=900)
@@ -88,15 +88,15 @@ def upgraded(shop: Shop) -> tuple[Run, dict[str, int]]:
 
 
 def test_all_web_machines_follow_a_good_canary_and_no_request_fails(shop: Shop, archive: AptRepository) -> None:
-    """In an empty shop, the canary waits for visitors. The package's new settings ask what to do with the changed ones,
-    and nobody answers: those stay."""
+    """Without traffic, the canary analysis waits. The package's changed conffile causes no prompt, and the locally
+    modified version stays."""
     before = builds(shop)
     archive.publish(Package(NAME, f"{next(VERSIONS)}", settings={SETTINGS: "colour = blue\n"}))
-    shop.run("os-upgrade", "web", "--plan", "--detailed-exitcode", exit_code=3)
+    shop.run("os-upgrade", "web", "--dry-run", "--detailed-exitcode", exit_code=3)
     impatient = shop.platform_with(soak_s=20, converge_s=900)
     empty = shop.start("os-upgrade", "web", "--yes", platform=impatient).wait(PATIENCE_S)
     assert empty.code == 6, empty
-    assert "compared with the others: 0 answers" in empty.report["message"]
+    assert "compared with the others: 0 responses" in empty.report["message"]
     run, saw = upgraded(shop)
     assert run.code == 0, run
     assert saw["failed"] == 0, saw
@@ -113,7 +113,7 @@ def test_all_web_machines_follow_a_good_canary_and_no_request_fails(shop: Shop, 
 def test_a_bad_package_stops_before_any_other_machine_has_it(
     provisioned: Shop, archive: AptRepository, trouble: str
 ) -> None:
-    """What an earlier one left is removed on the way."""
+    """Each run also removes the canary that the previous one left."""
     shop, (package, reason) = provisioned, BAD[trouble]
     serving = {vm.name: vm.vmid for vm in shop.tier("web") if "phase-serving" in vm.tags}
     archive.publish(replace(package, version=f"{next(VERSIONS)}"))
@@ -121,7 +121,7 @@ def test_a_bad_package_stops_before_any_other_machine_has_it(
     assert run.code == 6, run
     assert reason in run.report["message"]
     assert {vm.name: vm.vmid for vm in shop.tier("web") if "phase-serving" in vm.tags} == serving
-    assert saw["failed"] < saw["requests"] / 50, "the canary had too many visitors before it was judged"
+    assert saw["failed"] < saw["requests"] / 50, "too many requests failed before the verdict"
 
 
 @pytest.mark.usefixtures("archive")

@@ -1,4 +1,4 @@
-"""`provision --replace` while visitors are in the shop."""
+"""`provision --replace` under traffic."""
 
 import json
 import warnings
@@ -10,7 +10,7 @@ from tests.lab.turns import in_turn
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
-LOST_WITH_ADDRESS = 0.02  # of all requests: connections through the balancer whose address moves may be cut
+LOST_WITH_ADDRESS = 0.02  # of all requests: a VIP failover may reset open connections
 
 
 @pytest.mark.nightly
@@ -26,15 +26,15 @@ def test_a_web_machine_is_replaced_under_load_and_no_request_fails(shop: Shop) -
     assert shop.vm("shop-web-2") is None, "it was not replaced"
     assert run.report["outcome"] == "ok"
     kinds = [(change["kind"], change["machine"]) for change in run.report["plan"]["changes"]]
-    assert ("make", "shop-web-3") in kinds
+    assert ("create", "shop-web-3") in kinds
     assert ("remove", "shop-web-2") in kinds
     serve = run.steps.index(("serve", "shop-web-3"))
-    assert serve < run.steps.index(("withdraw", "shop-web-2")), "capacity was lost on the way"
+    assert serve < run.steps.index(("drain", "shop-web-2")), "capacity was lost on the way"
 
 
 @in_turn("a balancer is replaced")
-def test_the_balancer_that_holds_the_address_is_replaced_under_load(shop: Shop) -> None:
-    """Its address moves: what is in flight on a connection through it at that moment may be lost, and is counted."""
+def test_the_load_balancer_that_holds_the_vip_is_replaced_under_load(shop: Shop) -> None:
+    """Requests in flight during the VIP failover may fail, and are counted."""
     balancers = shop.tier("balancer")
     holder = next(vm for vm in balancers if shop.table(vm)["holds"])
     visitors = Visitors.enter(shop, count=20, slow=2)
@@ -44,7 +44,7 @@ def test_the_balancer_that_holds_the_address_is_replaced_under_load(shop: Shop) 
     finally:
         saw = visitors.leave()
     said = {key: saw[key] for key in ("requests", "failed", "failures", "latency_ms")}
-    print(f"replacing the balancer with the address: {json.dumps(said)}")
+    print(f"replacing the VIP holder: {json.dumps(said)}")
     if saw["failed"]:
         warnings.warn(f"{saw['failed']} of {saw['requests']} requests failed: {saw['failures']}", stacklevel=1)
     assert saw["failed"] <= LOST_WITH_ADDRESS * saw["requests"], json.dumps(saw["failure_samples"], indent=1)

@@ -1,4 +1,4 @@
-"""The roles on real machines, through our own clients: two web machines behind two balancers."""
+"""The Ansible roles on lab VMs, through the product's clients: two web servers behind two load balancers."""
 
 import http.client
 import re
@@ -26,14 +26,14 @@ from thems_jobs.clients.s3 import Buckets
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.canary import sum_stats
 from thems_jobs.core.facts import BackendList
-from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.errors import StepFailed, Transient, Unreachable
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 ADDRESS = "10.77.9.250"  # VRRP
-PHP = "$(basename /usr/lib/systemd/system/php*-fpm.service)"  # its unit, which is named by its version
+PHP = "$(basename /usr/lib/systemd/system/php*-fpm.service)"  # its unit name contains the version
 PHPS = f"shop-php@1 shop-php@2 {PHP}"
 VARIABLES = {
     "thems_platform": "roles",
@@ -140,7 +140,7 @@ def get(address: str, path: str, headers: dict[str, str] | None = None) -> tuple
         connection.close()
 
 
-def test_the_late_part_is_a_few_tasks_and_changes_nothing_twice(roles: Roles) -> None:
+def test_converge_has_few_tasks_and_is_idempotent(roles: Roles) -> None:
     assert roles.converge() == {}
     logs = sorted(roles.logs.glob("ansible-converge-*.log"), key=lambda path: path.stat().st_mtime)[-2:]
     for log in logs:
@@ -149,14 +149,14 @@ def test_the_late_part_is_a_few_tasks_and_changes_nothing_twice(roles: Roles) ->
         assert all(int(done) <= 6 for done in re.findall(r" ok=(\d+) ", text)), text
 
 
-def test_a_web_machine_answers_by_php(roles: Roles) -> None:
+def test_a_web_server_serves_php(roles: Roles) -> None:
     machine = roles.web[0]
     status, body = get(machine.address, "/")
     assert (status, f"This is {machine.name}" in body) == (200, True)
     assert get(machine.address, "/slow.php?seconds=0.1")[1].startswith(machine.name)
     assert get(machine.address, "/any/shop/page")[1] == get(machine.address, "/")[1]
     status, body = get(machine.address, "/wp-content/hat.jpg")
-    assert (status, f"This is {machine.name}" in body) == (404, False), "a missing picture cost a page"
+    assert (status, f"This is {machine.name}" in body) == (404, False), "a missing image was handled by PHP"
 
 
 def test_uploads_are_never_run(roles: Roles) -> None:
@@ -194,7 +194,7 @@ def test_uploads_for_buyers_are_not_shown_and_scripts_in_pictures_do_not_run(rol
     roles.does(machine, "rm -r /srv/shop/shared/uploads/*")
 
 
-def test_a_swap_of_the_release_counts_soon_and_mixes_nothing(roles: Roles) -> None:
+def test_a_release_switch_applies_soon_and_never_mixes_releases(roles: Roles) -> None:
     machine = roles.web[1]
     for name in ("one", "two"):
         roles.does(
@@ -213,15 +213,15 @@ def test_a_swap_of_the_release_counts_soon_and_mixes_nothing(roles: Roles) -> No
             name = ("two", "one")[number % 2]
             swap(name)
             shown = (200, f"{name} {name}")
-            eventually(lambda shown=shown: get(machine.address, "/") == shown, f"nobody sees {name}", 10)
+            eventually(lambda shown=shown: get(machine.address, "/") == shown, f"{name} is not served", 10)
     assert visits.failures == []
     assert set(visits.answers) == {"one one", "two two"}
     swap("placeholder")
     eventually(lambda: get(machine.address, "/")[1] not in visits.answers, "the placeholder is not back", 10)
 
 
-def test_uploads_in_a_store_are_a_folder_for_php_alone(roles: Roles, tmp_path: Path) -> None:
-    """The store stands where the lab's machines find their gateway."""
+def test_uploads_in_object_storage_are_mounted_for_php_only(roles: Roles, tmp_path: Path) -> None:
+    """The S3 service listens on the lab's gateway address."""
     machine, gateway = roles.web[0], "10.77.0.1"
     USERS["shop"].append("shop-files")
     (tmp_path / "key").write_text(KEY)
@@ -259,24 +259,24 @@ def test_health_is_ready_busy_or_not_ready(roles: Roles) -> None:
     roles.does(machine, "cd /srv/shop && mv current current.away")
     status, body = get(machine.address, "/healthz")
     assert (status, "no release" in body) == (503, True)
-    with pytest.raises(Transient, match="answered 503, expected 200"):
+    with pytest.raises(Transient, match="returned 503, expected 200"):
         check.check(machine.name, machine.address, 80, "/healthz")
     roles.does(machine, "cd /srv/shop && mv current.away current")
     assert check.warm(machine.name, machine.address, 80)[-1] < 5
 
 
-def test_a_machine_that_stops_finishes_its_pages(roles: Roles) -> None:
+def test_a_stopping_web_server_finishes_its_requests(roles: Roles) -> None:
     machine = roles.web[1]
     with ThreadPoolExecutor(1) as pool:
         page = pool.submit(get, machine.address, "/slow.php?seconds=5")
-        time.sleep(1)  # the page is being made, otherwise there is nothing to finish
+        time.sleep(1)  # until the request is in progress
         roles.does(machine, f"systemctl stop apache2 {PHPS}")
         assert page.result()[0] == 200
     roles.does(machine, f"systemctl start {PHPS} apache2")
     eventually(lambda: get(machine.address, "/healthz")[0] == 200, "not back", within_s=20)
 
 
-def test_logs_and_php_know_the_visitor_and_believe_no_one_else(roles: Roles) -> None:
+def test_logs_have_the_client_ip_and_ignore_a_forged_header(roles: Roles) -> None:
     machine = roles.web[0]
     roles.give_weight(100, 0)
     forged = {"X-Forwarded-For": "192.0.2.66"}
@@ -289,12 +289,12 @@ def test_logs_and_php_know_the_visitor_and_believe_no_one_else(roles: Roles) -> 
     roles.give_weight(100, 100)
 
 
-def test_draining_through_the_address_cuts_no_slow_page(roles: Roles) -> None:
+def test_draining_interrupts_no_slow_request(roles: Roles) -> None:
     first = roles.web[0]
     eventually(lambda: len(roles.holders()) == 1, "no single holder", within_s=15)
     roles.give_weight(100, 100)
     with visitors(ADDRESS, 80, 8, slow_every=3, slow_page="/slow.php?seconds=10") as visits:
-        eventually(lambda: roles.connections(first) >= 1, "nobody on the machine", within_s=20)
+        eventually(lambda: roles.connections(first) >= 1, "the web server has no connection", within_s=20)
         roles.give_weight(0, 100)
         eventually(lambda: roles.connections(first) == 0, "requests stay", within_s=40)
         roles.give_weight(None, 100)
@@ -304,14 +304,14 @@ def test_draining_through_the_address_cuts_no_slow_page(roles: Roles) -> None:
     roles.give_weight(100, 100)
 
 
-def test_the_balancers_tell_what_visitors_got_from_each_web_machine(roles: Roles) -> None:
+def test_the_load_balancers_report_response_statistics_per_web_server(roles: Roles) -> None:
     hosts = {machine.name: machine.address for machine in roles.balancers}
     machines, began = {machine.name: machine.address for machine in roles.web}, time.time()
     eventually(lambda: len(roles.holders()) == 1, "no single holder", within_s=15)
     roles.await_all_up()
     fetch_response_stats(roles.ssh, hosts, machines, began)
     with visitors(ADDRESS, 80, 4) as visits:
-        eventually(lambda: visits.answers.total() > 50, "nobody was answered", within_s=20)
+        eventually(lambda: visits.answers.total() > 50, "too few responses", within_s=20)
     answers = [window for window in fetch_response_stats(roles.ssh, hosts, machines, began) if window]
     assert set(answers[-1]) == set(machines), "their logs could be read, too"
     everything = sum_stats(answers[-1].values())
@@ -320,19 +320,19 @@ def test_the_balancers_tell_what_visitors_got_from_each_web_machine(roles: Roles
         fetch_response_stats(roles.ssh, machines, machines, began)
 
 
-def test_a_balancer_will_not_be_left_with_too_few(roles: Roles) -> None:
+def test_a_load_balancer_refuses_to_go_below_the_minimum(roles: Roles) -> None:
     roles.await_all_up()
     hosts = {machine.name: machine.address for machine in roles.balancers}
     wanted = {roles.web[0].name: (f"{roles.web[0].address}:80", 0)}
     before = {name: view.generation for name, view in roles.views().items()}
     with pytest.raises(Transient, match="at least 2 must"):
         roles.lists.set_backends(hosts, wanted, least_serving=2)
-    with pytest.raises(Transient, match="somebody else has just changed"):
+    with pytest.raises(Transient, match="changed concurrently"):
         Balancers(roles.ssh).set_backends(hosts, wanted, generations={roles.balancers[0].name: "another"})
     assert {name: view.generation for name, view in roles.views().items()} == before
 
 
-def test_the_address_moves_when_haproxy_or_the_machine_says_so(roles: Roles) -> None:
+def test_the_vip_moves_on_a_switchover_and_when_haproxy_hangs(roles: Roles) -> None:
     (holder,) = eventually(lambda: len(h := roles.holders()) == 1 and h, "no single holder", within_s=15)
     machine = next(machine for machine in roles.balancers if machine.name == holder)
     other = next(machine for machine in roles.balancers if machine.name != holder)
@@ -350,7 +350,7 @@ def test_the_address_moves_when_haproxy_or_the_machine_says_so(roles: Roles) -> 
     assert get(ADDRESS, "/healthz")[0] == 200
 
 
-def test_a_balancer_that_reboots_comes_back_with_its_list(configured: Roles, lab: Lab) -> None:
+def test_a_rebooted_load_balancer_keeps_its_backend_list(configured: Roles, lab: Lab) -> None:
     machine = configured.balancers[1]
     with network_of(lab.layout.netns):
         configured.give_weight(100, 30)
@@ -364,7 +364,7 @@ def test_a_balancer_that_reboots_comes_back_with_its_list(configured: Roles, lab
         eventually(lambda: len(configured.holders()) == 1, "not one holder", within_s=20)
 
 
-def test_a_machine_with_another_key_is_not_talked_to(roles: Roles, tmp_path: Path) -> None:
+def test_a_vm_with_another_host_key_is_rejected(roles: Roles, tmp_path: Path) -> None:
     first, second = roles.web
     ssh = Ssh("thems", roles.ssh.key_file, tmp_path)
     with pytest.raises(Unreachable, match="has not been read"):
@@ -386,13 +386,13 @@ def test_a_machine_with_another_key_is_not_talked_to(roles: Roles, tmp_path: Pat
     ssh.close()
 
 
-def test_each_machine_tells_its_own_trouble(roles: Roles) -> None:
+def test_ansible_errors_are_reported_per_vm(roles: Roles) -> None:
     broken, well = roles.balancers
     roles.does(broken, "mv /etc/keepalived /etc/keepalived.away && ln -s /nowhere /etc/keepalived")
     errors = roles.ansible.converge(roles.hosts([broken, well]), roles.variables("balancer"))
     roles.does(broken, "rm /etc/keepalived && mv /etc/keepalived.away /etc/keepalived")
     assert list(errors) == [broken.name]
-    assert errors[broken.name].startswith("""task "Write the machine's own files" failed: """), errors
+    assert errors[broken.name].startswith("""task "Write the per-VM files" failed: """), errors
     assert "/etc/keepalived/keepalived.conf" in errors[broken.name]
     assert roles.ansible.converge(roles.hosts([broken, well]), roles.variables("balancer")) == {}
 

@@ -1,4 +1,4 @@
-"""Scale for event while visitors are in the shop: none of them notices, whatever ends a run on the way."""
+"""Scaling for an event under traffic. No request fails, even if a run is killed or terminated."""
 
 import json
 import random
@@ -15,11 +15,11 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
 UP = ("scale", "--tier", "web=4", "--event", "test", "--until", later(4), "--yes")
 DOWN = ("scale", "--end", "test", "--yes")
-LONGEST_S = {UP: 25.0, DOWN: 12.0}  # of one of these runs on two busy cores, as a rule
+LONGEST_S = {UP: 25.0, DOWN: 12.0}  # typical duration on two busy cores
 
 
 def remember_the_one_before(shop: Shop, address: str) -> None:
-    """Have the balancers know the network card of a machine that had this address and has just gone."""
+    """Give the load balancers a stale ARP entry for this address, as if its VM had just been removed."""
     for balancer in shop.tier("balancer"):
         shop.ssh(balancer, "sudo", "ip", "neighbour", "replace", address, "lladdr", "02:00:00:00:00:99",
                  "dev", "eth0", "nud", "reachable")  # fmt: skip
@@ -35,7 +35,7 @@ def kill(shop: Shop, command: tuple[str, ...]) -> None:
 
 
 def stop(shop: Shop, run: Run) -> None:
-    """Ask a run to stop, and hold it to what Jenkins relies on."""
+    """Terminate a run and assert the behaviour that Jenkins relies on."""
     run.send(signal.SIGTERM)
     run.wait(within_s=STOP_S)
     assert run.code == 143, str(run)
@@ -46,7 +46,7 @@ def stop(shop: Shop, run: Run) -> None:
 
 
 def stop_amid_ansible(shop: Shop) -> None:
-    """Ask a run to stop while Ansible configures the new machines."""
+    """Terminate a run while Ansible configures the new VMs."""
     run = shop.start(*UP).until_step("await-boot")
     eventually(
         lambda: any("ansible-playbook" in line for line in run.processes().values()), "ansible never ran", within_s=20
@@ -57,10 +57,10 @@ def stop_amid_ansible(shop: Shop) -> None:
 @pytest.mark.usefixtures("strangers")
 @pytest.mark.parametrize("killed", sample(["up", "down"], 1))
 def test_an_event_comes_and_goes_and_no_request_fails(shop: Shop, killed: str) -> None:
-    """One of its runs is killed, the other one is asked to stop, and the same command finishes the work of each."""
+    """One run is killed and the other terminated. Repeating the command finishes each."""
     there = {vm.address for vm in shop.tier("web")}
     anew = next(address for number in range(11, 20) if (address := f"10.77.1.{number}") not in there)
-    remember_the_one_before(shop, anew)  # they would send checks there for up to a minute
+    remember_the_one_before(shop, anew)  # health checks would go there for up to a minute
     visitors = Visitors.enter(shop, count=20, slow=3)
     try:
         if killed == "up":
@@ -74,25 +74,25 @@ def test_an_event_comes_and_goes_and_no_request_fails(shop: Shop, killed: str) -
         if killed == "down":
             kill(shop, DOWN)
         else:
-            stop(shop, shop.start(*DOWN).until_step("withdraw"))
+            stop(shop, shop.start(*DOWN).until_step("drain"))
         down = shop.run(*DOWN)
         shop.expect_settled(web=2)
     finally:
         saw = visitors.leave()
     print(json.dumps({key: saw[key] for key in ("requests", "failed", "failures", "latency_ms", "served_by")}))
     assert saw["failed"] == 0, json.dumps(saw["failure_samples"], indent=1)
-    assert saw["requests"] > 20 * 10, "too few visitors to tell"
+    assert saw["requests"] > 20 * 10, "too few requests"
     slow = next(count for url, count in saw["latency_ms"].items() if "slow" in url)
-    assert slow["count"] >= 6, "nobody waited for the slow page"
-    assert len(during["served_by"]) in (0, 4), f"the new machines served nobody: {during['served_by']}"
+    assert slow["count"] >= 6, "too few requests for the slow page"
+    assert len(during["served_by"]) in (0, 4), f"the new machines got no traffic: {during['served_by']}"
     # None: the killed run had left nothing to do.
     served = [run.report["served"] or {"requests": 0, "failed": 0} for run in (up, down)]
-    assert max(counts["requests"] for counts in served) > 100, "no report knows of the visitors"
+    assert max(counts["requests"] for counts in served) > 100, "no report counts the requests"
     assert not any(counts["failed"] for counts in served), served
     for run in (up, down):
         assert run.report["outcome"] == "ok"
         assert run.report_dir is not None
-        suite = Xml.parse(run.report_dir / "gates.xml").getroot()  # noqa: S314 - written by ourselves
+        suite = Xml.parse(run.report_dir / "gates.xml").getroot()  # noqa: S314 - written by the product
         assert int(suite.get("failures", "-1")) == 0, "no gate was closed"
         assert len(suite.findall(".//testcase")) > 10, "gates.xml has no gates"
         html = (run.report_dir / "report.html").read_text()

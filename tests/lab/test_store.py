@@ -1,4 +1,4 @@
-"""The object store on real machines: made from nothing, and used all the time while programs and machines die."""
+"""Object storage on lab VMs: provisioned from scratch, and in continuous use while services and nodes fail."""
 
 import hashlib
 import io
@@ -32,12 +32,12 @@ from thems_jobs.lab.errors import LabError
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1700)]
 PROGRAMS = ("etcd", "master", "volume", "filer", "s3")
-BACK_S = 60  # a program that was killed: seconds until its machine can read and write objects again
+BACK_S = 60  # from killing a service until its node reads and writes objects again
 
 
 @dataclass
 class StoreShop:
-    """The store of a platform, worked on through the command line."""
+    """A platform's object storage, operated through the command line."""
 
     shop: Shop
     platform: Path
@@ -49,41 +49,41 @@ class StoreShop:
         return self.shop.tier("store")
 
     def show(self, vm: Vm) -> dict[str, Any]:
-        """Return what a machine tells of its part of the store."""
+        """Return the output of `thems-store show` on a node."""
         return store_told(self.shop, vm)
 
     def power(self, vm: Vm, how: str) -> None:
-        """Start a machine, or take its power away."""
+        """Start a VM or power it off."""
         path = f"/nodes/{vm.node}/qemu/{vm.vmid}/status/{how}"
         self.shop.client.await_task(self.shop.client.call("POST", path))
 
     def starts(self, vm: Vm) -> bool:
-        """Start a machine; return whether that worked: right after a stop, the lab may refuse it."""
+        """Start a VM; return False if the lab refuses, as it may right after a stop."""
         with suppress(LabError):
             self.power(vm, "start")
             return True
         return False
 
     def memory_mib(self, vm: Vm) -> float:
-        """Return how much memory the store's programs have on a machine."""
+        """Return the resident memory of the storage services on a node, in MiB."""
         units = " ".join(f"store@{program}.service" for program in PROGRAMS)
         processes = f"$(systemctl show --value --property MainPID {units} | xargs)"
         return sum(map(int, self.shop.ssh(vm, f'ps -o rss= -p "{processes}"').split())) / 1024
 
     def started(self) -> list[str]:
-        """Return since when SeaweedFS' programs run."""
+        """Return the start times of the SeaweedFS services."""
         units = [f"store@{program}" for program in PROGRAMS if program != "etcd"]
         asked = ("systemctl", "show", "--property=ExecMainStartTimestampMonotonic", *units)
         return [self.shop.ssh(vm, *asked) for vm in self.machines()]
 
     def is_whole(self) -> bool:
-        """Return whether all machines work, and every volume is on two of them."""
+        """Return whether all nodes are ready and every volume has two replicas."""
         return store_is_whole(self.shop)
 
 
 @pytest.fixture
 def store(fresh_lab: Lab, tmp_path: Path) -> Iterator[StoreShop]:
-    """A store of three machines that was made from nothing."""
+    """Newly provisioned object storage with three nodes."""
     shop = Shop(fresh_lab.layout, fresh_lab.client, tmp_path)
     store = StoreShop(shop, platform_with_store(shop))
     store.do("template", "build", "store", "--yes")
@@ -110,7 +110,7 @@ def test_objects_outlive_their_machines_and_upgrades(store: StoreShop, tmp_path:
     told(objects, "in all")
 
 
-def test_objects_outlive_a_power_cut_and_the_loss_of_all_names(store: StoreShop, tmp_path: Path) -> None:
+def test_objects_survive_a_power_failure_and_the_loss_of_all_metadata(store: StoreShop, tmp_path: Path) -> None:
     with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
         objects.wait_for_more()
         expect_written_through(objects, tmp_path)
@@ -121,7 +121,7 @@ def test_objects_outlive_a_power_cut_and_the_loss_of_all_names(store: StoreShop,
     fill_a_disk(store)
 
 
-def test_another_key_and_another_authority_come_while_objects_are_written_and_read(store: StoreShop) -> None:
+def test_the_key_and_the_ca_are_rotated_while_objects_are_written_and_read(store: StoreShop) -> None:
     first, started = store.machines()[0], store.started()
     with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
         (store.shop.folder / KEY).write_text(secrets.token_hex(20))
@@ -139,12 +139,12 @@ def test_another_key_and_another_authority_come_while_objects_are_written_and_re
     assert store.started() == started, "SeaweedFS was restarted"
     assert store.is_whole()
     assert "Nothing to do" in store.do("provision", "store", "--yes").said
-    # The others take a machine in that has never known another authority.
+    # The cluster accepts a node that has only ever had the new CA.
     store.do("provision", "store", "--replace", first.name, "--yes")
     eventually(store.is_whole, "the store is not whole after a machine was replaced", 180)
 
 
-# One file after the other, until somebody says that it is enough; PHP learns from fsync() whether a file is kept.
+# Uploads files until the stop file exists. fsync() tells PHP whether a file was stored.
 UPLOADING = """
     for ($number = 1; !file_exists('{end}'); $number++) {{
         $began = microtime(true);
@@ -159,15 +159,15 @@ SAME = "return md5(str_repeat('{who} {number} ', 400000)) === md5_file(UPLOADS .
 
 
 def test_each_upload_is_kept_while_a_machine_of_the_store_dies(store: StoreShop, tmp_path: Path) -> None:
-    """Web machines write through a balancer. The store's machines die one after the other, also the one that leads."""
+    """Web servers write through a load balancer. The storage nodes die in turn, including the leader."""
     secret = hashlib.sha256(f"s3 shop {(store.shop.folder / KEY).read_text()}".encode()).hexdigest()
     addresses, machines = [f"{vm.address}:8333" for vm in store.machines()], store.machines()
     with ExitStack() as running:
         with network_of(store.shop.layout.netns):
             (tmp_path / "balancer").mkdir()
             balancer = BalancerLab(
-                tmp_path / "balancer", balancer_pictures={"/wp-content/uploads/": "uploads"},
-                balancer_pictures_from=addresses, balancer_uploads_port=(port := free_port()),
+                tmp_path / "balancer", balancer_media={"/wp-content/uploads/": "uploads"},
+                balancer_store_nodes=addresses, balancer_uploads_port=(port := free_port()),
                 balancer_uploads_for=["127.0.0.1"],
             )  # fmt: skip
             running.callback(balancer.stop)
@@ -181,7 +181,7 @@ def test_each_upload_is_kept_while_a_machine_of_the_store_dies(store: StoreShop,
             end = tmp_path / dead.name
             with ThreadPoolExecutor(3) as people:
                 uploads = [people.submit(one.php, UPLOADING.format(who=f"{dead.name}-{who}", end=end)) for who in "abc"]
-                time.sleep(4)  # in the middle of some write, whichever machine has it
+                time.sleep(4)  # so that a write is in progress
                 store.power(dead, "stop")
                 time.sleep(10)
                 end.touch()
@@ -214,14 +214,14 @@ def kill_a_machine(store: StoreShop, objects: Objects) -> None:
     store.power(dead, "stop")
     objects.wait_for_more()
     refused = store.do("provision", "store", "--replace", other.name, "--yes", exit_code=4)
-    assert "store-machine-away" in refused.said or "store-copies-missing" in refused.said, refused.said
+    assert "store-node-down" in refused.said or "store-under-replicated" in refused.said, refused.said
     store.do("provision", "store", "--yes")
     eventually(store.is_whole, "the store is not whole after a machine was off", 180)
     told(objects, "a machine off")
 
 
 def grow_and_shrink(store: StoreShop, objects: Objects) -> None:
-    """One machine more, and one less, while the job is killed after every kind of step."""
+    """Add a node and remove one, killing the run after every kind of step."""
     provision = partial(store.shop.start, "provision", "store", "--yes", platform=store.platform)
     for count in (4, 3):
         document = yaml.safe_load(store.platform.read_text())
@@ -247,7 +247,7 @@ def replace_a_dead_machine(store: StoreShop, objects: Objects) -> None:
 
 
 def upgrade_packages(store: StoreShop, objects: Objects, folder: Path) -> None:
-    """New packages reach every machine of the store, which keeps its objects."""
+    """Upgrade every storage node in place."""
     before = {vm.vmid for vm in store.machines()}
     with archive_of(store.shop, ["store"], folder) as archive:
         archive.publish(Package(NAME, "2"))
@@ -261,7 +261,7 @@ def upgrade_packages(store: StoreShop, objects: Objects, folder: Path) -> None:
 
 
 def expect_written_through(objects: Objects, folder: Path) -> None:
-    """Here, memory outlives a power cut. So count the calls that write to the disk: two for each object, at least."""
+    """Assert at least two fsync calls per object. In the lab, the page cache survives a power failure."""
     volumes = subprocess.run(["pgrep", "--full", "weed .*volume"], capture_output=True, text=True, check=True).stdout
     watch = ["strace", "-f", "-e", "trace=fsync,fdatasync", "-o", folder / "calls"]
     with subprocess.Popen([*watch, "-p", ",".join(volumes.split())], stderr=subprocess.DEVNULL) as tracing:
@@ -289,7 +289,7 @@ def switch_everything_off(store: StoreShop, objects: Objects) -> None:
 
 
 def lose_all_names(store: StoreShop, objects: Objects) -> None:
-    """What docs/object-store.md says for a store that knows no object any more."""
+    """Follow the metadata recovery in docs/how-to/object-store.md."""
     store.do("backup", "--yes")
     (saved,) = (store.shop.folder / "names").glob("*.tar.gz")
     first, *_ = vms = store.machines()
@@ -304,7 +304,7 @@ def lose_all_names(store: StoreShop, objects: Objects) -> None:
 
 
 def let_old_versions_expire(store: StoreShop, objects: Objects) -> None:
-    """Old versions of uploads go after nine days. Nobody waits that long here: all names are made a month older."""
+    """Assert that noncurrent versions expire after nine days, by backdating the metadata by a month."""
     first, client = store.machines()[0], next(objects.clients())
 
     def versions() -> list[bytes]:
@@ -325,7 +325,7 @@ def let_old_versions_expire(store: StoreShop, objects: Objects) -> None:
 
 
 def a_month_older(saved: Path) -> Path:
-    """Return a copy of saved names that says that everything of the last hour was written 30 days earlier.
+    """Return a copy of a metadata backup with the last hour's timestamps moved back 30 days.
 
     SeaweedFS has the time of an entry as a number of protobuf's field 2, and that of the newest version as text.
     """
@@ -351,7 +351,7 @@ def field_2(number: int) -> bytes:
 
 
 def fill_a_disk(store: StoreShop) -> None:
-    """One machine has no room any more: the others take what is new. It gets a small disk of its own for that."""
+    """Fill one node's disk (a small tmpfs) and assert that the others take new objects."""
     vm, (own, old) = store.machines()[0], ("/var/lib/thems-store/volumes", "/var/lib/thems-store/before")
     commands = (
         "systemctl stop store@volume", f"mv {own} {old}", f"install -d -o thems-store {own}",

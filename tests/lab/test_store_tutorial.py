@@ -1,4 +1,4 @@
-"""docs/tutorials/object-store.md, every command of it."""
+"""Every command of docs/tutorials/object-store.md."""
 
 import pytest
 

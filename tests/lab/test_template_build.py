@@ -1,4 +1,4 @@
-"""Templates made of real machines, by runs of which all but the last are killed."""
+"""Template builds on lab VMs, in which every run but the last is killed."""
 
 import json
 import signal
@@ -37,15 +37,15 @@ def build(lab: Lab, log: Path) -> subprocess.Popen[bytes]:
 
 
 def packages(machine: Machine, command: str) -> Any:
-    """Return what the package program tells an operator without root's rights."""
+    """Return the JSON of a thems-packages command, run without root."""
     return json.loads(machine.says(f"/usr/local/sbin/thems-packages {command}"))
 
 
 def test_a_build_that_is_killed_again_and_again_ends_with_both_templates_on_two_nodes(
     fresh_lab: Lab, tmp_path: Path
 ) -> None:
-    """Its first boot upgrades packages and holds apt's lock for longer than it takes to bake and to seal."""
-    lab = fresh_lab  # nobody else may have built the template
+    """The first boot upgrades packages and holds apt's lock for longer than baking and sealing take."""
+    lab = fresh_lab  # the templates must not exist yet
     faults.send_control_command(lab.layout.control, {"do": "latencies", "upgrade_s": UPGRADE_S})
     for number, (line, how) in enumerate([("create ok", signal.SIGKILL), ("await-boot ok", signal.SIGTERM)]):
         log = tmp_path / f"{number}.log"

@@ -1,6 +1,6 @@
-"""Runs at once on one platform: people wait for one another, the clock for nobody; one that froze does no harm later.
+"""Concurrent runs on one platform: manual runs queue, scheduled runs skip or yield, and a frozen run does no harm.
 
-Whoever is met is frozen meanwhile, with a lease that outlasts that, so that the others are sure to meet it.
+The lease holder is frozen, with a lease that outlasts the freeze, so that the other runs always find it held.
 """
 
 import json
@@ -21,22 +21,22 @@ LASTING_S = 600
 
 
 def by(who: str, *command: str) -> tuple[str, ...]:
-    """Return the command as asked for by somebody."""
+    """Return the command with `--started-by`."""
     return (*command, "--started-by", who)
 
 
 def elsewhere(shop: Shop, *command: str) -> Run:
-    """Start a run as on another host: whether a process of ours is alive cannot be known there."""
+    """Start a run as if on another host, where it cannot check whether the lease holder's process is alive."""
     apart = ("nsenter", f"--net={shop.layout.netns}", "unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
     return shop.start(*command, platform=shop.platform_with(reach=False, lease_s=LEASE_S), before=apart)
 
 
 def turn_of(run: Run) -> str:
-    """Return when a run that had to wait got its turn."""
+    """Return when a waiting run acquired the lock."""
     return max(step["ended_at"] for step in run.report["steps"] if step["action"] == "await-turn")
 
 
-def test_people_wait_for_one_another_in_the_order_of_asking_and_the_clock_does_not(shop: Shop) -> None:
+def test_manual_runs_queue_in_order_and_a_scheduled_run_is_skipped(shop: Shop) -> None:
     lasting = shop.platform_with(lease_s=LASTING_S)
     first = shop.start(*by("anna@jenkins", *UP), platform=lasting, on_step=freeze_at("clone")).until_step("clone")
     second = elsewhere(shop, *by("bert@laptop", *PROVISION)).until_said("waiting for anna@jenkins: scale since")
@@ -51,19 +51,19 @@ def test_people_wait_for_one_another_in_the_order_of_asking_and_the_clock_does_n
     shop.expect_settled(web=2)
 
 
-def test_a_run_of_the_clock_gives_way_to_a_person(shop: Shop) -> None:
-    """It had begun to take away the machine of an event that is over, and somebody needs it for the next one."""
+def test_a_scheduled_run_yields_to_a_manual_run(shop: Shop) -> None:
+    """The scheduled run has begun to remove the VM of an ended event, and the next event needs that VM."""
     over_at = datetime.now(UTC) + timedelta(seconds=45)
     until = over_at.isoformat(timespec="seconds")
     shop.run("scale", "--tier", "web=3", "--event", "over", "--until", until, "--yes")
     machines = [vm.vmid for vm in shop.tier("web")]
     eventually(lambda: datetime.now(UTC) > over_at, "the event does not end", within_s=60)
     expiry, lasting = by("cron@jenkins", "scale", "--expire", "--yes"), shop.platform_with(lease_s=LASTING_S)
-    clock = shop.start(*expiry, platform=lasting, on_step=freeze_at("withdraw")).until_step("withdraw")
+    clock = shop.start(*expiry, platform=lasting, on_step=freeze_at("drain")).until_step("drain")
     person = shop.start(*by("anna@jenkins", *UP)).until_said("waiting for cron@jenkins: scale since")
     clock.send(signal.SIGCONT)
     assert clock.wait().code == 0, clock
-    assert "Gave way to anna@jenkins (scale)" in clock.output, clock
+    assert "Yielded to anna@jenkins (scale)" in clock.output, clock
     assert person.wait().code == 0, person
     shop.expect_settled(web=3)
     assert [vm.vmid for vm in shop.tier("web")] == machines, f"{clock}\n{person}"
@@ -76,7 +76,7 @@ def test_a_run_of_the_clock_gives_way_to_a_person(shop: Shop) -> None:
     ids=["clone-and-undone", "boot-and-finished"],
 )
 def test_a_run_that_froze_until_another_took_over_does_no_harm(shop: Shop, step: str, then: str, web: int) -> None:
-    """The first freezes in the midst of making a machine. The second ends the event, or finishes the machine."""
+    """The first run freezes while it creates a VM. The second ends the event or finishes the VM."""
     brief = shop.platform_with(lease_s=LEASE_S)
     first = shop.start(*by("anna@jenkins", *UP), platform=brief, on_step=freeze_at(step)).until_step(step)
     command = by("bert@laptop", *(UP if then == "finished" else DOWN))

@@ -1,6 +1,6 @@
-"""A year of events through the command line, with the clock of each command moved on; the machines are pretended.
+"""A year of events through the command line, with simulated VMs and each command's clock advanced.
 
-The rehearsals play all months, other runs some of them. Nothing of this needs root.
+The nightly run covers all months, other runs a sample. It does not need root.
 """
 
 import json
@@ -23,12 +23,12 @@ from thems_jobs.lab.layout import LabLayout
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(3600)]
 EVENTS, MONTH = 300, 30  # days
 MOVED = "import time; now = time.time; time.time = lambda: now() + {}; from thems_jobs.cli import main; main()"
-WITHOUT_TEMPLATE = (6, 7)  # the months in which none is built: the next event finds one that is too old
+WITHOUT_TEMPLATE = (6, 7)  # months without a template build, so the next event finds an outdated template
 
 
 @dataclass
 class Year:
-    """A platform, and what people and cron do there on some day from now."""
+    """A platform on which commands run as on a future day."""
 
     layout: LabLayout
 
@@ -54,14 +54,14 @@ class Year:
 @pytest.fixture
 def year(tmp_path: Path) -> Iterator[Year]:
     layout = LabLayout(tmp_path / "lab")
-    up = run_lab("up", "--pretended", "--dir", layout.directory)
+    up = run_lab("up", "--simulated", "--dir", layout.directory)
     assert up.returncode == 0, up.stderr
     yield Year(layout)
     run_lab("down", "--dir", layout.directory)
 
 
 def write_calendar(path: Path) -> None:
-    """Write a year of events, more than one at most times."""
+    """Write a calendar with a year of mostly overlapping events."""
     now, events = datetime.now(UTC), []
     for number in range(EVENTS):
         start = now + timedelta(days=number * 365 / EVENTS)

@@ -1,4 +1,4 @@
-"""Runs a tutorial as a reader would: all its commands, one after the other, in one shell."""
+"""A runner for tutorials: all their commands, in order, in one shell."""
 
 import os
 import re
@@ -14,7 +14,7 @@ MARK = "@@ commands"
 
 
 def follow(name: str, layout: LabLayout, within_s: float) -> str:
-    """Run a tutorial on a lab; return its output. What the page shows after commands must be in their output."""
+    """Run a tutorial on a lab and return its output, which must contain the output that the page shows."""
     blocks = FENCE.findall((TUTORIALS / name).read_text())
     commands = [text for kind, text in blocks if kind == "sh"]
     script = "".join(f"echo '{MARK}'\n{text}" for text in commands)

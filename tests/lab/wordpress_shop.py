@@ -1,4 +1,4 @@
-"""The tests' WordPress shop: its site's folder, its web machines, and people who order."""
+"""The tests' WordPress shop: its site directory, its web servers, and its customers."""
 
 import json
 import shutil
@@ -24,7 +24,7 @@ PAGE_S = 120  # the longest that a page may take
 
 
 class Browser(requests.Session):
-    """A visitor on the computer that runs the lab, as a browser there: it finds the shop under its own address."""
+    """A browser on the lab host, which sends the shop's Host header."""
 
     def __init__(self, shop: Shop) -> None:
         super().__init__()
@@ -36,7 +36,7 @@ class Browser(requests.Session):
         return self.request(method, url, data=form or None, timeout=30, allow_redirects=False)
 
     def log_in(self, shop: DatabaseShop) -> None:
-        """Become the administrator, who may also use WordPress' own interface for programs."""
+        """Log in as the administrator, with a nonce for the REST API."""
         self.visit("GET", "/wp-login.php")
         password = shop.layout.administrator_password.read_text().strip()
         assert self.visit("POST", "/wp-login.php", log="admin", pwd=password, testcookie="1").status_code == 302
@@ -44,7 +44,7 @@ class Browser(requests.Session):
 
 
 def upload(editor: Browser, name: str, content: bytes, kind: str = "image/png") -> requests.Response:
-    """Put a file into WordPress' library."""
+    """Upload a file to the WordPress media library."""
     headers = {"Content-Type": kind, "Content-Disposition": f'attachment; filename="{name}"'}
     url = f"{editor.computer}/wp-json/wp/v2/media"
     return editor.post(url, data=content, headers=headers, timeout=PAGE_S)
@@ -62,16 +62,16 @@ def picture(width: int = 2200, height: int = 1500) -> bytes:
 
 
 def paths_of(media: dict[str, Any]) -> dict[str, str]:
-    """Given what WordPress says of an upload, return the path of each size."""
+    """Return the path of each image size of a REST API media object."""
     return {size: urlsplit(told["source_url"]).path for size, told in media["media_details"]["sizes"].items()}
 
 
 @contextmanager
 def uploading(shop: DatabaseShop) -> Iterator[list[dict[str, Any]]]:
-    """Let three people upload pictures meanwhile: each is kept, and all its sizes are shown afterwards. Yield them."""
+    """Upload images in three sessions during the block, and yield them. All sizes must be served afterwards."""
     done, kept, content = threading.Event(), list[dict[str, Any]](), picture(600, 400)
     browsers = [Browser(shop) for _ in range(3)]
-    # One after the other: of two logins of an account at the same moment, WordPress forgets one.
+    # Log in sequentially: WordPress loses one of two simultaneous sessions of an account.
     for browser in browsers:
         browser.log_in(shop)
 
@@ -96,7 +96,7 @@ def uploading(shop: DatabaseShop) -> Iterator[list[dict[str, Any]]]:
 
 @contextmanager
 def shop_of_site(shop: DatabaseShop, *options: str, platform: Path | None = None) -> Iterator[None]:
-    """Install the shop that `lab site` describes, and take it away again."""
+    """Install the shop that `lab site` describes, and uninstall it afterwards."""
     shutil.rmtree(shop.layout.site, ignore_errors=True)
     written = run_lab("site", "--dir", shop.layout.directory, *options)
     assert written.returncode == 0, written.stderr
@@ -105,13 +105,13 @@ def shop_of_site(shop: DatabaseShop, *options: str, platform: Path | None = None
         assert f"log in at {shop.layout.shop}/wp-admin/ as admin" in " ".join(run.said.split())
         yield
     finally:
-        mended = shop.start("provision", "--yes", platform=platform).wait()  # removes what a failed trial has left
+        mended = shop.start("provision", "--yes", platform=platform).wait()  # cleans up after a failed staging test
         shop.forget_shop()
         assert mended.code in (0, 5), mended
 
 
 def edit(shop: DatabaseShop, version: str, more: str = "") -> Path:
-    """Change the shop's own plugin in the site's folder, as somebody would in git; return its file."""
+    """Edit the shop's own plugin in the site directory; return its main file."""
     path = shop.layout.site / "plugins" / "thems-shop" / "thems-shop.php"
     lines = path.read_text().splitlines()
     lines = [f"{VERSION}{version}" if line.startswith(VERSION) else line for line in lines if "// test" not in line]
@@ -120,7 +120,7 @@ def edit(shop: DatabaseShop, version: str, more: str = "") -> Path:
 
 
 def releases(shop: DatabaseShop) -> set[str]:
-    """Return the releases that visitors get, by all web machines. A trial that failed leaves a spare one."""
+    """Return the active releases of the serving web servers, ignoring temporary VMs."""
     serving = [vm for vm in shop.tier("web") if "phase-serving" in vm.tags]
     shown = [json.loads(shop.ssh(vm, "sudo", "thems-release", "show")) for vm in serving]
     return {show["current"] for show in shown}
@@ -128,11 +128,11 @@ def releases(shop: DatabaseShop) -> set[str]:
 
 @contextmanager
 def shopping(shop: DatabaseShop) -> Iterator[None]:
-    """Let people look and order meanwhile: nobody may be refused, and no order may be lost."""
+    """Generate traffic and orders during the block. No request may fail and no order may be lost."""
     stop = shop.folder / "stop"
     stop.unlink(missing_ok=True)
     crowd = lab_command(
-        "visitors", "--dir", shop.layout.directory, "--count", "3", "--slow-count", "0", "--shoppers", "2",
+        "traffic", "--dir", shop.layout.directory, "--count", "3", "--slow-count", "0", "--shoppers", "2",
         "--pause", "2", "--stop-file", stop,
     )  # fmt: skip
     with subprocess.Popen(crowd, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as visitors:
@@ -147,7 +147,7 @@ def shopping(shop: DatabaseShop) -> Iterator[None]:
 
 
 def expect_no_visitor_gets(shop: DatabaseShop, mistake: str, said: str) -> None:
-    """Release the shop's own plugin with a mistake while people order: the update says what is wrong, and stops."""
+    """Assert that an update with this faulty plugin code fails with `said` and is not deployed."""
     before = releases(shop)
     edit(shop, "1.2.0", mistake)
     with shopping(shop):
@@ -157,6 +157,6 @@ def expect_no_visitor_gets(shop: DatabaseShop, mistake: str, said: str) -> None:
 
 
 def told_of(shop: DatabaseShop, vm: Vm) -> dict[str, object]:
-    """Return what a machine's health page says, with its database."""
+    """Return a web server's health check, including its database state."""
     told: dict[str, object] = json.loads(shop.ssh(vm, "curl -s http://127.0.0.1/healthz?database"))
     return told

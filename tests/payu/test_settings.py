@@ -16,7 +16,7 @@ FORM = "woocommerce_thems_payu"
 FIELD = rf'<input type="(?:text|password)" name="({FORM}_points_of_sale[^"]+)" value="([^"]*)"'
 STORED = """return array_map(fn($row) => [$row['id'], $row['second_key'], $row['client_secret']],
     get_option('woocommerce_thems_payu_settings')['points_of_sale']);"""
-UNPAID = "You have not paid yet: PayU did not get your payment. You can try again here, or choose another way to pay."
+UNPAID = "You have not paid yet: PayU did not receive your payment. You can try again here, or choose another payment method."
 LANGUAGES = [("pl_PL", "Nie zapłacono"), ("ro_RO", "Nu ați plătit"), ("cs_CZ", "Zatím nemáte")]
 UNINSTALL = """define('WP_UNINSTALL_PLUGIN', 'thems-payu/thems-payu.php'); global $wpdb;
 $kept = get_option('woocommerce_thems_payu_settings');
@@ -61,7 +61,7 @@ def test_the_connection_test_speaks_in_words(shop: Shop, payu: PayU, owner: requ
         return read(owner, html.unescape(address))
 
     said = press()
-    assert "PayU knows the point of sale 300746 (EUR). Buyers can pay by: BLIK, Card." in said
+    assert "PayU accepts the point of sale 300746 (EUR). Buyers can pay by: BLIK, Card." in said
     assert "Notifications can arrive at" in said
     pos = payu.points_of_sale["300746"]
     pos.client_secret, right = "changed", pos.client_secret

@@ -32,7 +32,7 @@ def trial(shop: Shop) -> Iterator[Path]:
 def test_a_payment_through_payu_is_tried(shop: Shop, trial: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def faults() -> list[str]:
         with browser.open_browser(shop.url, shop.machines[1], shop.machines[1]) as visitor:
-            return [fault for fault in visitor.place_order(by_payu=True).faults if "no order can be made" in fault]
+            return [fault for fault in visitor.place_order(by_payu=True).faults if "the test order failed" in fault]
 
     monkeypatch.setattr(browser, "STEP_MS", 90_000.0)
     assert faults() == []

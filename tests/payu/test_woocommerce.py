@@ -195,14 +195,14 @@ def test_refunds_of_the_shop(shop: Shop, payu: PayU) -> None:
     for amount in ("0", "1.005", "59.01", "-1"):
         assert shop.ask(REFUND, [order_id, amount]) != "done", amount
     payu.moods.append("broken")
-    assert "PayU did not answer" in shop.ask(REFUND, [order_id, "9"])
+    assert "PayU did not respond" in shop.ask(REFUND, [order_id, "9"])
     assert mine not in payu.refunds
     assert shop.ask(REFUNDED, order_id) == [0, 0, "processing"]
     assert shop.ask(REFUND, [order_id, "9"]) == "done"
     [part] = payu.refunds[mine]
     assert (part["amount"], part["description"]) == ("900", "Hole")
     assert payu.end_refund(mine, part) == payu.end_refund(mine, part) == 200
-    assert notes(shop, order).count("PayU has paid back 9.00 EUR") == 1
+    assert notes(shop, order).count("PayU has refunded 9.00 EUR") == 1
     assert shop.ask(REFUND, [order_id, "50"]) == "done"
     assert [refund["amount"] for refund in payu.refunds[mine]] == ["900", "5000"]
     assert shop.ask(REFUNDED, order_id) == [59, 2, "refunded"]

@@ -1,4 +1,4 @@
-"""Everything that we rely on, tried at an S3 endpoint of yours, in buckets that are made for it and removed again.
+"""Conformance checks for your S3 endpoint, in temporary buckets.
 
 Run: make test-s3 S3_URL=https://s3.example.com S3_USER=NAME S3_KEY_FILE=FILE
 """
@@ -8,7 +8,7 @@ import os
 import pytest
 
 from thems_jobs.clients.s3.contract import ALL_CHECKS, ConformanceCheck, run_checks
-from thems_jobs.core.schema.platform import Store
+from thems_jobs.core.schema.store import Store
 
 URL = os.environ.get("S3_URL", "")
 pytestmark = pytest.mark.skipif(not URL, reason="S3_URL names no endpoint")
@@ -20,5 +20,5 @@ def found() -> dict[ConformanceCheck, str]:
 
 
 @pytest.mark.parametrize("promise", ALL_CHECKS, ids=lambda promise: promise.name)
-def test_it_keeps_what_we_rely_on(promise: ConformanceCheck, found: dict[ConformanceCheck, str]) -> None:
+def test_the_endpoint_passes_the_conformance_check(promise: ConformanceCheck, found: dict[ConformanceCheck, str]) -> None:
     assert not found[promise], f"{found[promise]}; needed for {promise.needed_for}"

@@ -1,4 +1,4 @@
-"""Virtual time: what happens next happens now."""
+"""A virtual clock that jumps to the next event instead of sleeping."""
 
 import heapq
 import itertools
@@ -11,17 +11,17 @@ T = TypeVar("T")
 
 
 class Killed(BaseException):
-    """The process is gone: nothing of it may catch this and go on."""
+    """The simulated process was killed. A BaseException, so that the code under test cannot catch it."""
 
 
 class Gone(Killed):
-    """What is left of a killed process finds out that it is: nobody is there to notice."""
+    """Raised in calls that a killed process still had pending. The clock ignores it."""
 
 
 class VirtualClock:
-    """A clock that goes from event to event. Calls of a run take a random time, and do their work within it."""
+    """A discrete-event clock. A submitted call takes a random time and has its effect at some point within it."""
 
-    DAYS = 2  # a schedule that takes longer waits for what never comes
+    DAYS = 2  # a schedule that takes longer is stuck
 
     def __init__(self, chance: random.Random, start: float = 1_800_000_000.0) -> None:
         self._chance = chance
@@ -42,7 +42,7 @@ class VirtualClock:
         self.stop_at = self._now
 
     def later(self, seconds: float, event: Callable[[], None]) -> None:
-        """Let an event happen in so many seconds."""
+        """Schedule an event `seconds` from now."""
         heapq.heappush(self._events, (self._now + seconds, next(self._order), event))
 
     def submit(self, call: Callable[[], Any]) -> "Future[Any]":
@@ -50,14 +50,14 @@ class VirtualClock:
         duration = self._chance.choice((0.05, 0.2, 1.0, 3.0, self._chance.uniform(0, 20)))
         acts_after = self._chance.choice((0.0, duration, self._chance.uniform(0, duration)))
 
-        future.set_running_or_notify_cancel()  # as there are threads enough
+        future.set_running_or_notify_cancel()  # there is always a free thread
 
         def act() -> None:
             try:
                 result = call()
             except Gone:
                 return
-            except Exception as error:  # as a thread would keep it for whoever asks
+            except Exception as error:  # stored in the future, as a thread pool does
                 self.later(duration - acts_after, lambda error=error: future.set_exception(error))  # type: ignore[misc]
                 return
             self.later(duration - acts_after, lambda: future.set_result(result))
@@ -85,7 +85,7 @@ class VirtualClock:
             self._now = max(self._now, min(end, self.stop_at) if self._now < self.stop_at else end)
 
     def go_on(self, until: float) -> None:
-        """Let the next event happen, or the time come if that is sooner."""
+        """Run the next event, or advance to `until` if that comes first."""
         if self._now > self._end:
             raise AssertionError(f"still waiting after {self.DAYS} days")
         if self._events and self._events[0][0] <= until:
@@ -94,13 +94,13 @@ class VirtualClock:
             self._now = max(self._now, until)
 
     def step(self) -> None:
-        """Let the next event happen."""
+        """Run the next event."""
         at, _, event = heapq.heappop(self._events)
         self._now = max(self._now, at)
         event()
 
     def pass_by(self, seconds: float) -> None:
-        """Let time pass, and all that happens meanwhile. Whoever does this waits for nothing."""
+        """Advance the time and run all events on the way. This does not count towards the DAYS limit."""
         self._end += seconds
         self.later(seconds, lambda: None)
         end = self._now + seconds

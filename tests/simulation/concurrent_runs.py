@@ -1,4 +1,4 @@
-"""Several runs at once on one platform: people's and the clock's, in any order, some of them killed or stopped."""
+"""Concurrent manual and scheduled runs on one platform, in random order. Some are killed or stopped."""
 
 import logging
 import random
@@ -28,12 +28,12 @@ from thems_jobs.core.runs.events import Event
 from thems_jobs.jobs import scale
 
 T = TypeVar("T")
-SEEN_S = 10.0  # so long after somebody asked, a run of the clock begins nothing new: it looks, and wakes, every few s
-GIVEN_BACK = {"restore", "admit", "serve", "check"}
+SEEN_S = 10.0  # a scheduled run must notice a queued run within this time: it polls every few seconds
+GIVEN_BACK = {"undrain", "add-backend", "serve", "check"}
 
 
 class Stage:
-    """Lets one run move at a time, each in a thread of its own, and time pass while all of them wait."""
+    """A scheduler: each run has a thread, only one executes at a time, and time advances while all of them wait."""
 
     def __init__(self, clock: VirtualClock, chance: random.Random) -> None:
         self.clock, self._chance = clock, chance
@@ -42,7 +42,7 @@ class Stage:
         self._errors: list[BaseException] = []
 
     def enter(self, after_s: float, play: "Callable[[ClockOfRun], None]") -> None:
-        """Let a run begin after so many seconds."""
+        """Start a run after `after_s` seconds."""
         actor = ClockOfRun(self, after_s)
 
         def perform() -> None:
@@ -58,7 +58,7 @@ class Stage:
         threading.Thread(target=perform, daemon=True).start()
 
     def play(self) -> None:
-        """Let all of them go on until the last has ended. Raise what any of them raised."""
+        """Execute all runs to their end. Re-raise the first error."""
         while self._actors:
             if due := [actor for actor in self._actors if actor.is_due()]:
                 self._chance.choice(due).turn.release()
@@ -70,14 +70,14 @@ class Stage:
 
 
 class ClockOfRun:
-    """The clock as one run of several has it: while it waits, others go on."""
+    """One run's view of the shared clock. While it waits, other runs execute."""
 
     def __init__(self, stage: Stage, after_s: float) -> None:
         self._stage, self._clock = stage, stage.clock
         self.turn, self.stop_at, self._killed = threading.Semaphore(0), float("inf"), False
         self._calls: Collection[Future[Any]] = ()
         self._until, self._was_stopping = self._clock.now() + after_s, False
-        self.later, self.detach, self.at_once, self.now = (
+        self.later, self.detach, self.map_parallel, self.now = (
             self._clock.later, self._clock.detach, self._clock.map_parallel, self._clock.now,
         )  # fmt: skip
 
@@ -91,7 +91,7 @@ class ClockOfRun:
         def mortal() -> T:
             try:
                 return call()
-            except Killed as end:  # it is found out when the run moves again
+            except Killed as end:  # raised again when the run resumes
                 self._killed = True
                 raise Gone from end
 
@@ -102,7 +102,7 @@ class ClockOfRun:
         return self._until
 
     def is_due(self) -> bool:
-        """True if what the run waits for is there, or the time is over."""
+        """Return True if the run's wait is over or has timed out."""
         return (
             self._killed or self.now() >= self._until or any(call.done() for call in self._calls)
             or self.is_stopping() != self._was_stopping
@@ -118,12 +118,12 @@ class ClockOfRun:
 
 @dataclass
 class Together(Schedule):
-    """A world with several runs at once, and what must hold between them."""
+    """A schedule with concurrent runs, and the invariants between them."""
 
-    working: dict[str, set[str]] = field(default_factory=dict)  # steps that a run has under way, by its token
+    working: dict[str, set[str]] = field(default_factory=dict)  # steps in progress, by run token
     outcomes: dict[str, Outcome | None] = field(default_factory=dict)  # None: it was killed
     killed_at: dict[str, float] = field(default_factory=dict)
-    cut_off: bool = False  # a run was killed or stopped: what it had under way may land when others are at work
+    cut_off: bool = False  # a run was killed or stopped, so its pending effects may land during other runs
 
     @property
     def record(self) -> Record:
@@ -144,19 +144,19 @@ class Together(Schedule):
         if lease is None or lease.token != token or lease.until <= now:
             raise Broken(f"{token} begins {step.key} without the lease: {lease}")
         if others := {other: keys for other, keys in self.working.items() if keys and other != token}:
-            raise Broken(f"{token} begins {step.key} while others have under way: {others}")
+            raise Broken(f"{token} begins {step.key} while other runs have steps in progress: {others}")
         waiting = [ask for ask in self.record.asks if ask.until > now and ask.since < now - SEEN_S]
         if lease.gives_way and step.action not in GIVEN_BACK and waiting:
-            raise Broken(f"{token}, a run of the clock, begins {step.key} while people wait: {waiting}")
+            raise Broken(f"scheduled {token} begins {step.key} while manual runs wait: {waiting}")
 
     def _judge_wait(self, step: StepRun) -> None:
-        """Nobody waits for long for a run that died."""
+        """Check that no run waits long for a killed run."""
         died_at = self.killed_at.get(step.target, float("inf"))
         if step.ended_at and step.ended_at > died_at + TIMEOUTS.lease_s + SEEN_S:
-            raise Broken(f"{step.target} is dead since {died_at}, and was waited for until {step.ended_at}")
+            raise Broken(f"{step.target} died at {died_at}, and was waited for until {step.ended_at}")
 
     def play(self, wish: Wish, faults: Faults, clock: ClockOfRun, **how: bool) -> None:
-        """Run a command beside others, and hold its ending against what was done to it."""
+        """Run a command concurrently with others, and check its outcome against the injected faults."""
         token = f"run-{self.runs + 1}"
         outcome = self.outcomes[token] = self.run(wish, faults, clock=clock, **how)
         if outcome is None:
@@ -173,12 +173,12 @@ class Together(Schedule):
         untrue = any(refusal.reference == "plan-changed" for refusal in outcome.refusals)
         excused = (untrue and not how["any_plan"]) or self.cut_off
         if outcome.exit is not ExitCode.OK and not excused:
-            raise Broken(f"{token} ended otherwise because of others: {outcome.exit.name} {outcome.message}")
-        if "ave way" in outcome.message:
-            self._judge_giving_way(outcome)
+            raise Broken(f"{token} failed because of other runs: {outcome.exit.name} {outcome.message}")
+        if "Yielded to" in outcome.message:
+            self._judge_yield(outcome)
 
-    def _judge_giving_way(self, outcome: Outcome) -> None:
-        """What runs after a run gave way serves, all of it."""
+    def _judge_yield(self, outcome: Outcome) -> None:
+        """Check that a run that yielded left no running VM drained."""
         going = {task.vmid for task in self.world.tasks.values() if task.ended_at is None}
         for vm in self.ours():
             stamp = read_stamp(vm.description)
@@ -187,7 +187,7 @@ class Together(Schedule):
 
 
 def together(seed: int, trace: Callable[[str], None] = lambda _line: None) -> Together:
-    """Given a seed, play a schedule of two to four runs at once. Raise Broken where an invariant does not hold."""
+    """Run the seed's schedule of two to four concurrent runs. Raise Broken if an invariant is violated."""
     chance = random.Random(seed)
     platform = make_platform(chance)
     schedule, web = Together(platform, chance, trace), platform.tiers["web"]
@@ -232,7 +232,7 @@ def _wish(schedule: Together, kind: str, name: str) -> Wish:
 
 
 def _settle(schedule: Together) -> None:
-    """When all have ended, one more run makes of it what the claims ask for, and nobody waits any more."""
+    """Check that a final provision run converges to the claims and leaves the run queue empty."""
     schedule.clock.pass_by(TIMEOUTS.lease_s + 60)
     wish = provision_wish(schedule.platform)
     for _ in range(CLEAN_RUNS):
@@ -248,7 +248,7 @@ def _settle(schedule: Together) -> None:
 
 
 def all_of(seeds: Sequence[int]) -> list[str]:
-    """Play these schedules; return what went wrong."""
+    """Run the schedules of these seeds and return the failures."""
     logging.disable(logging.CRITICAL)
     wrong = list[str]()
     for seed in seeds:

@@ -1,4 +1,4 @@
-"""What the simulation's tests share."""
+"""Fixtures for the simulation tests."""
 
 import logging
 
@@ -7,5 +7,5 @@ import pytest
 
 @pytest.fixture(autouse=True)
 def _quiet(caplog: pytest.LogCaptureFixture) -> None:
-    """Thousands of runs in trouble would say so thousands of times."""
+    """Silence the log: thousands of simulated runs fail on purpose."""
     caplog.set_level(logging.CRITICAL)

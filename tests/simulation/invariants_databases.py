@@ -1,24 +1,24 @@
-"""What must hold of the database after every change of the model world, and before what we do to its machines."""
+"""Database invariants, checked after every change of the model and before every operation on a database node."""
 
 from dataclasses import dataclass, field
 
 from tests.simulation.world import Vm, World
 from thems_jobs.core.facts import Phase
 from thems_jobs.core.machines.identity import find_tier, read_stamp
-from thems_jobs.core.schema.platform import DatabaseCluster
+from thems_jobs.core.schema.database import DatabaseCluster
 
-UNDER_WAY_S = 30.0  # what was decided before something died is carried out within that
+UNDER_WAY_S = 30.0  # an operation that was planned before a failure completes within this time
 
 
 @dataclass
 class DatabaseMonitor:
-    """The database's half of the monitor. It returns what is broken, "" for nothing."""
+    """The database part of the invariant monitor. Its checks return the violation, or "" if there is none."""
 
     world: World
-    least: int = 0  # so many members with all data were there already, up to the tier's minimum
-    struck_at: float = float("-inf")  # when something outside took members away
-    away: int = 0  # so many may be missing meanwhile, for new packages
-    served: set[str] = field(default_factory=set)  # host keys of machines that served, whatever they do now
+    least: int = 0  # most synced members seen so far, capped at the tier's minimum
+    struck_at: float = float("-inf")  # when an external failure last removed members
+    away: int = 0  # members that may be down for a package upgrade
+    served: set[str] = field(default_factory=set)  # host keys of VMs that have ever served
 
     @property
     def settings(self) -> DatabaseCluster | None:
@@ -26,7 +26,7 @@ class DatabaseMonitor:
         return database.cluster if database else None
 
     def expect_less(self) -> None:
-        """Something outside took members away: those that are left are to be kept, but for what is under way."""
+        """Reset the minimum after an external failure. Operations that are in progress may still finish."""
         self.least, self.struck_at = 0, self.world.now()
 
     def check(self) -> str:
@@ -53,7 +53,7 @@ class DatabaseMonitor:
         return [vm for vm in self.world.vms.values() if vm.database.uuid == uuid]
 
     def before(self, what: str, vm: Vm) -> str:
-        """Given what we are about to do to a machine (join, leave, shutdown), return why it must not be done."""
+        """Return why an operation (join, leave, shutdown) is unsafe on a VM, or "" if it is safe."""
         if self.settings is None or find_tier(self.world.platform, vm.name) != self.settings.tier:
             return ""
         others = [other for other in self.world.vms.values() if other is not vm and other.database.asked]
@@ -64,17 +64,17 @@ class DatabaseMonitor:
 
     @staticmethod
     def _was_ready(vm: Vm) -> bool:
-        """Two such may join, or give that up, together: they slept, and lack only what the members keep."""
+        """Return True for a standby VM that can rejoin by IST. Two of them may join or leave at the same time."""
         stamp = read_stamp(vm.description)
         return vm.database.slept and stamp is not None and stamp.data != ""
 
     def _not_copied(self, vm: Vm) -> str:
-        """Who served and is stopped for good began to leave when a backup of all data was fresh."""
+        """Check that a fresh backup existed when a member that served began to drain."""
         stamp, folder = read_stamp(vm.description), self.settings.backup if self.settings else None
         if folder is None or stamp is None or stamp.phase is not Phase.DRAINING or vm.key not in self.served:
             return ""
         ages_s = [stamp.since - backup.at for backup in self.world.backups]
-        fresh = [age_s for age_s in ages_s if -UNDER_WAY_S <= age_s <= folder.fresh_s + UNDER_WAY_S]
+        fresh = [age_s for age_s in ages_s if -UNDER_WAY_S <= age_s <= folder.max_age_s + UNDER_WAY_S]
         return "" if fresh else f"{vm.name} leaves, and the newest backup was not fresh when it began to"
 
     def _used(self, vm: Vm) -> str:

@@ -1,8 +1,8 @@
-"""A kind of machine made for a test, as small as one can be that has something particular.
+"""A minimal example of a role with rules of its own, for tests.
 
-A relay passes the shop's mail on. It may go when its queue is empty, and none goes while another one's queue grows.
-What is in this one file is in three places for a real one: RULES in core/roles/, EFFECTS in jobs/roles/, and what
-configures it in resources/ansible/roles/.
+A relay forwards the shop's email. It may be removed when its queue is empty, and not while any relay's queue is full.
+A real role spreads this file over three places: RULES in core/roles/, EFFECTS in ops/roles/, and its Ansible role
+in resources/ansible/roles/.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,18 +18,18 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
 
-FULL = 100  # mails in a queue that does not get shorter
+FULL = 100  # queue length at which a relay counts as stuck
 
 
 @dataclass(frozen=True)
 class Queues:
-    """How many mails wait on each relay."""
+    """The number of queued emails, by relay."""
 
     mails: Mapping[str, int] = field(default_factory=dict)
 
 
 def use(_platform: Platform, facts: Facts, tier: str) -> TierUsage:
-    """A relay is quiet when no mail waits on it."""
+    """Report a relay as quiet when its queue is empty."""
     return TierUsage(
         {
             machine.name: MachineUsage(quiet=facts.get(Queues).mails.get(machine.name) == 0)
@@ -39,11 +39,11 @@ def use(_platform: Platform, facts: Facts, tier: str) -> TierUsage:
 
 
 def adds(platform: Platform, facts: Facts, steps: Sequence[Step], _targets: Mapping[str, int]) -> PlanFragment:
-    """No relay leaves while a queue is full: the others could not take its mail."""
+    """Refuse to drain a relay while any queue is full: the others could not take its traffic."""
     leave = [
         s
         for s in steps
-        if s.action is Action.WITHDRAW and platform.tiers[find_tier(platform, s.target) or ""].role == "relay"
+        if s.action is Action.DRAIN and platform.tiers[find_tier(platform, s.target) or ""].role == "relay"
     ]
     full = [name for name, mails in facts.get(Queues).mails.items() if mails >= FULL] if leave else []
     return PlanFragment(
@@ -55,11 +55,11 @@ RULES = RoleRules(compute_usage=use, plan_additions=adds, gates={"relay-full": (
 
 
 def effects_in(world: World) -> Effects:
-    """Given the world that the relays are in, return how they are looked at there."""
+    """Return the role's effects, which observe the relays in `world`."""
 
     def look(_platform: Platform, _clients: Clients, facts: Facts, _again: RefreshScope | None) -> Facts:
         there = {vm.name: vm for vm in world.vms.values() if vm.running}
         mails = {name: int(there[name].options.get("mails", 0)) for name in facts.machines if name in there}
         return facts.updated(Queues(mails))
 
-    return Effects(look=look)
+    return Effects(observe=look)

@@ -1,4 +1,4 @@
-"""One schedule: a platform, what is asked of it, and all that goes wrong on the way, from one seed."""
+"""A schedule: a platform, a command and a series of faults, all derived from one seed."""
 
 import itertools
 import random
@@ -74,13 +74,13 @@ from thems_jobs.ops.clients import Clients, DatabaseClients
 from thems_jobs.run.runner import Options, run
 
 ROLES = {tier: f"role-of-{tier}" for tier in ("web", "lb", "db", "proxy")}
-TIMEOUTS = Timeouts(clone_s=120, boot_s=60, converge_s=300, up_s=30, drain_s=60, stop_s=60, destroy_s=60, patience_s=30,
-                    sync_s=600)  # fmt: skip
-CHANGED_EVERY = 4  # so many schedules is one in which the shop's password has just been changed
-DATABASES_EVERY = 3  # so many schedules is one on a platform with a database cluster
-READY_EVERY = 5  # so many schedules is one with machines that are ready
-STOP_S = 20.0  # Jenkins kills what has not ended so long after SIGTERM
-CLEAN_RUNS = 5  # after the last fault the same command must have converged within so many runs
+TIMEOUTS = Timeouts(clone_s=120, boot_s=60, converge_s=300, health_check_s=30, drain_s=60, stop_s=60,
+                    destroy_s=60, gate_s=30, state_transfer_s=600)  # fmt: skip
+CHANGED_EVERY = 4  # every nth schedule starts with a changed database password
+DATABASES_EVERY = 3  # every nth schedule has a database cluster
+READY_EVERY = 5  # every nth schedule has a warm pool
+STOP_S = 20.0  # Jenkins kills a process this long after SIGTERM
+CLEAN_RUNS = 5  # after the last fault, the same command must converge within this many runs
 
 
 class Broken(AssertionError):
@@ -104,18 +104,18 @@ def make_platform(chance: random.Random) -> Platform:
 
 @dataclass
 class Monitor:
-    """What must hold after every change of the world."""
+    """The invariants that are checked after every change of the model."""
 
     world: World
     least: int = 0
     foreign: dict[int, tuple[object, ...]] = field(default_factory=dict)
-    visited: set[str] = field(default_factory=set)  # host keys of web machines that have had visitors
+    visited: set[str] = field(default_factory=set)  # host keys of web servers that have had traffic
 
     def __post_init__(self) -> None:
         self.databases = DatabaseMonitor(self.world)
 
     def expect_less(self) -> None:
-        """Something outside took machines away: from now on those that are left are to be kept."""
+        """Reset the minimum after an external failure. The remaining VMs must keep serving."""
         self.least = 0
         self.databases.expect_less()
 
@@ -124,19 +124,19 @@ class Monitor:
         return len(self.world.served_by(holder)) if holder else 0
 
     def before(self, what: str, vm: Vm) -> None:
-        if broken := self.databases.before(what, vm) or self._visited(what, vm) or self._untold(what, vm):
+        if broken := self.databases.before(what, vm) or self._visited(what, vm) or self._unshipped_logs(what, vm):
             raise Broken(broken)
 
     def _visited(self, what: str, vm: Vm) -> str:
-        """Given a web machine that we are about to stop, return which balancer still has visitors on it."""
+        """Return a violation if a web server is shut down while a load balancer has connections to it."""
         if what != "shutdown" or not self.world.web_serves(vm):
             return ""
         balancers = [other for other in self.world.vms.values() if self.world.balances(other)]
         seen = [other.name for other in balancers if self.world.visited(other, vm.name)]
         return f"{vm.name} is stopped, and {', '.join(seen)} has visitors on it" if seen else ""
 
-    def _untold(self, what: str, vm: Vm) -> str:
-        """Given a machine that leaves, and that we are about to stop, return whether log lines are lost too early."""
+    def _unshipped_logs(self, what: str, vm: Vm) -> str:
+        """Return a violation if shutting down a departing VM would lose log entries before the deadline."""
         stamp, now = read_stamp(vm.description), self.world.now()
         logs, left = self.world.platform.logs, stamp and stamp.phase in (Phase.DRAINING, Phase.SENDING)
         if (
@@ -147,12 +147,12 @@ class Monitor:
             or not self.world.up(vm)
         ):
             return ""
-        arrived = vm.last_words and max(vm.last_words.values()) <= now
+        arrived = vm.log_markers and max(vm.log_markers.values()) <= now
         waited = stamp and stamp.phase is Phase.SENDING and now - stamp.since >= 86400
         return "" if arrived or waited else f"{vm.name} is stopped, and its last log lines are lost"
 
     def _behind(self) -> str:
-        """Return which web machine gets its first visitors without the shop's release, or with an old password."""
+        """Return a violation if a web server gets its first traffic with the wrong release or an old password."""
         holder, record = self.world.current_holder(), self.world.vms.get(self.world.platform.proxmox.record_vmid)
         names = self.world.served_by(holder) if holder else set[str]()
         first = [vm for vm in self.world.vms.values() if vm.name in names and vm.key not in self.visited]
@@ -172,7 +172,7 @@ class Monitor:
             raise Broken(broken)
         serving = self.serving()
         if serving < self.least:
-            raise Broken(f"{serving} machines serve, {self.least} must")
+            raise Broken(f"{serving} web servers serve, {self.least} must")
         self.least = max(self.least, min(serving, self.world.platform.tiers["web"].minimum))
         for vmid, vm in self.world.vms.items():
             if vm.pool == "other" and vmid not in self.foreign:
@@ -180,11 +180,11 @@ class Monitor:
         for vmid, state in self.foreign.items():
             there = self.world.vms.get(vmid)
             if there is None or there.state() != state:
-                raise Broken(f"VM {vmid} is somebody else's and was touched")
+                raise Broken(f"VM {vmid} is unmanaged but was changed")
         for what in ("address", "name"):
             seen: dict[object, int] = {}
             for vm in self.world.vms.values():
-                # Of a run that was held up for longer than its lease a clone may come late; it stays without address.
+                # A run that stalled beyond its lease may leave a late clone, which never gets an IP address.
                 if vm.vmid in self.foreign or vm.template or not vm.address:
                     continue
                 value = getattr(vm, what)
@@ -195,12 +195,12 @@ class Monitor:
 
 @dataclass(frozen=True)
 class Wish:
-    """What somebody asks for: the words of the command, and the job for it."""
+    """A command to run: its command line and a factory for its job."""
 
     command: str
     job: Callable[[Platform, Clients], Job]
     tiers: tuple[str, ...]
-    gone: tuple[str, ...] = ()  # machines that must not be there afterwards, by name or, if others may get that, by key
+    gone: tuple[str, ...] = ()  # VMs that must be gone afterwards: by name, or by host key if the name may be reused
 
 
 def scale_wish(platform: Platform, parameters: scale.Parameters) -> Wish:
@@ -217,7 +217,7 @@ def provision_wish(platform: Platform, *replaced: str) -> Wish:
 
 @dataclass
 class Schedule:
-    """A world and the runs on it."""
+    """A model world and the runs executed on it."""
 
     platform: Platform
     chance: random.Random
@@ -226,18 +226,18 @@ class Schedule:
     dead_tokens: set[str] = field(default_factory=set)
     runs: int = 0
     last: Session | None = None  # of the latest run
-    lost_node: bool = False  # for a while, a node was away with all that is on it
-    calm_at: float = 0.0  # when all that was to go wrong by itself has, and what was to for a while is over
+    lost_node: bool = False  # a node was offline for a while, with all its VMs
+    calm_at: float = 0.0  # when all injected failures have happened and the temporary ones are over
 
     def __post_init__(self) -> None:
         self.clock = VirtualClock(self.chance)
         self.world = World(self.platform, self.clock, self.chance)
         self.monitor = Monitor(self.world)
 
-    # The world at the beginning
+    # Initial state
 
     def furnish(self, web: int, balancers: int, claims: tuple[Claim, ...] = (), databases: int = 0) -> None:
-        """Make template, record and machines that serve, as earlier runs would have left them."""
+        """Create the template, the record and serving VMs, as earlier runs would have left them."""
         nodes, pool, long_ago = self.platform.proxmox.nodes, self.platform.proxmox.pool, self.clock.now() - 86400
         self.world.vms[900] = Vm(900, "debian", nodes[0], pool, template=True, created_at=long_ago)
         text = write(Record(claims=claims), self.platform.name)
@@ -269,8 +269,7 @@ class Schedule:
         self.world.vms[vmid] = vm
 
     def furnish_idle(self, tier: str, count: int, hours: float, phase: Phase = Phase.KEPT) -> None:
-        """Add machines that wait switched off, under names that nobody has: those that an OS upgrade replaced so many
-        hours ago, or those that are ready."""
+        """Add stopped VMs under unused names: VMs retained by an OS upgrade `hours` ago, or standby VMs."""
         nodes, at, taken = self.platform.proxmox.nodes, self.clock.now() - hours * 3600, {vm.name for vm in self.ours()}
         names = (format_machine_name(self.platform, tier, number) for number in itertools.count(1))
         for name in itertools.islice((name for name in names if name not in taken), count):
@@ -281,7 +280,7 @@ class Schedule:
             self.restamp(vm, phase=phase, since=at)
 
     def with_newer_template(self, promotion: Promotion = Promotion.DONE) -> str:
-        """Add a template that was made after all machines; return its build."""
+        """Add a template that is newer than all VMs, and return its build."""
         at = self.clock.now() - 60
         stamp = ImageStamp("shop", "debian", 1119, "web", TemplateStage.SEALED, built_at=at, promotion=promotion)
         self.world.vms[1119] = Vm(
@@ -291,7 +290,7 @@ class Schedule:
         return format_build("debian", at)
 
     def restamp(self, vm: Vm, **changes: Any) -> None:
-        """Change what a machine's stamp says."""
+        """Change fields of a VM's stamp."""
         stamp = read_stamp(vm.description)
         assert stamp is not None
         stamp = replace(stamp, **changes)
@@ -302,18 +301,18 @@ class Schedule:
                 if vm.vmid not in self.monitor.foreign and not vm.template and vm.vmid != 1000]  # fmt: skip
 
     def kept(self) -> list[Vm]:
-        """Return the machines that an OS upgrade replaced and kept."""
+        """Return the VMs that an OS upgrade retained for rollback."""
         return self._in_phase(Phase.KEPT)
 
     def ready(self) -> list[Vm]:
-        """Return the machines that wait until they are needed."""
+        """Return the VMs in the warm pool."""
         return self._in_phase(Phase.READY)
 
     def _in_phase(self, phase: Phase) -> list[Vm]:
         return [vm for vm in self.ours() if (stamp := read_stamp(vm.description)) and stamp.phase is phase]
 
     def in_use(self, tier: str) -> list[Vm]:
-        """Given a tier, return its machines, without those that are switched off on purpose."""
+        """Return a tier's VMs, except retained and standby ones."""
         off = {vm.vmid for vm in (*self.kept(), *self.ready())}
         return [vm for vm in self.ours() if vm.vmid not in off and find_tier(self.platform, vm.name) == tier]
 
@@ -327,9 +326,9 @@ class Schedule:
         clock: Any = None,
         **how: bool,
     ) -> Outcome | None:
-        """Run a command once; return how it ended, or None if it was killed.
+        """Run a command once. Return its outcome, or None if it was killed.
 
-        `clock` is the run's own where several are at work; `how` are options of the runner.
+        `clock` is the run's own clock when runs are concurrent. `how` holds options for the runner.
         """
         self.runs += 1
         token, clock = f"run-{self.runs}", clock or self.clock
@@ -365,12 +364,12 @@ class Schedule:
         self._judge(outcome)
         self._judge_stop(outcome, session, token, self.clock.now() - stopped_at)
         if stopped_at < float("inf"):
-            session.dead = True  # it has ended, with all that it still had under way
+            session.dead = True  # the process has exited, and its pending calls with it
         return outcome
 
     @property
     def configurations(self) -> dict[str, str]:
-        """By tier, what its machines should have: the database's password, too, once that has changed."""
+        """The expected configuration digest of each tier. It includes the database password once that has changed."""
         if self.world.password == "first":
             return ROLES
         return {tier: f"{role}+{self.world.password}" if tier != "lb" else role for tier, role in ROLES.items()}
@@ -381,19 +380,19 @@ class Schedule:
             raise Broken(f"{token} was asked to stop, and began {step.key}")
 
     def _judge_stop(self, outcome: Outcome, session: Session, token: str, seconds: float) -> None:
-        """Given the seconds since a run was asked to stop, -inf if it was not: it ended so, soon, and let go."""
+        """Check that a stopped run aborted in time and released its lease. `seconds` is -inf if it was not stopped."""
         if (outcome.exit is ExitCode.ABORTED) != (seconds >= 0):
             raise Broken(f"{outcome.exit.name} {seconds:.1f} s after it was asked to stop: {outcome.message}")
         if seconds > STOP_S:
             raise Broken(f"it ended {seconds:.1f} s after it was asked to stop")
         lease = read(self.world.vms[1000].description, self.platform.name).lease
         cut_off = any(step.outcome == "aborted" and not step.action.startswith("await") for step in outcome.steps)
-        away = session.faults.refused or self.world.offline or self.world.half  # the record may be
+        away = session.faults.refused or self.world.offline or self.world.half  # the record may be unreachable
         if seconds >= 0 and not cut_off and not away and lease and lease.token == token:
-            raise Broken("nothing was under way any more, and the lease was not given back")
+            raise Broken("no step was in progress, but the lease was not released")
 
     def _judge(self, outcome: Outcome) -> None:
-        """Every ending says what it must."""
+        """Check that the run did not crash, and that a refusal or halt gives a reason and a next command."""
         if outcome.exit in (ExitCode.CRASHED, ExitCode.USAGE):
             raise Broken(f"{outcome.exit.name}: {outcome.message}")
         if outcome.exit in (ExitCode.REFUSED, ExitCode.HALTED):
@@ -406,15 +405,15 @@ class Schedule:
             raise Broken(f"refused after a change: {outcome.message}")
 
     def land_late_effects(self) -> None:
-        """Requests of a run that was killed may still be carried out, a little later."""
+        """Apply the pending requests of a killed run after a short delay."""
         for effect in self.late:
             self.clock.later(self.chance.uniform(0, 20), lambda effect=effect: _carry_out(effect))  # type: ignore[misc]
         self.late.clear()
 
-    # The end
+    # Final checks
 
     def assert_converged(self, wish: Wish) -> None:
-        """The platform is as it was asked to be: no more, no less, nothing left over."""
+        """Check that the platform is exactly as requested, with no leftovers."""
         record = read(self.world.vms[1000].description, self.world.platform.name)
         lease = record.lease
         held = lease and lease.until > self.clock.now() and lease.token not in self.dead_tokens
@@ -425,7 +424,7 @@ class Schedule:
         for tier in wish.tiers:
             machines = self.in_use(tier)
             if len(machines) != wanted[tier]:
-                raise Broken(f"{len(machines)} machines of tier {tier}, {wanted[tier]} are wanted")
+                raise Broken(f"{len(machines)} VMs in tier {tier}, {wanted[tier]} are wanted")
             for vm in machines:
                 stamp = read_stamp(vm.description)
                 if stamp is None or stamp.phase is not Phase.SERVING or not vm.protection or not self.world.up(vm):
@@ -443,7 +442,7 @@ class Schedule:
             self.assert_sound()
 
     def assert_sound(self) -> None:
-        """The database cluster, if there is one, is whole, and its proxies agree."""
+        """Check that the database cluster, if any, is healthy and that its proxies agree."""
         wanted = compute_targets(
             self.platform, Facts(self.clock.now(), read(self.world.vms[1000].description, self.platform.name))
         )
@@ -451,16 +450,16 @@ class Schedule:
             raise Broken(broken)
 
     def obstacle(self) -> str:
-        """Return what stands in the way of every further run, if anything does."""
+        """Return a permanent fault that blocks every further run, or "" if there is none."""
         for vm in self.world.vms.values():
             if vm.vmid in self.monitor.foreign and (vm.vmid in range(1100, 1420) or vm.name != "postgres"):
-                return f"VM {vm.vmid} of somebody else in our way"
+                return f"unmanaged VM {vm.vmid} conflicts with the platform"
             if vm.running and vm.ready_at == float("inf"):
                 return f"{vm.name} never boots"
             if any(end == float("inf") for end in vm.leaves.values()):
-                return f"{vm.name} has visitors that never leave"
+                return f"{vm.name} has connections that never drain"
         away = [*self.world.offline, *self.world.half]
-        return f"{', '.join(away)} not there, or only half" if away else ""
+        return f"{', '.join(away)} offline or degraded" if away else ""
 
 
 def _carry_out(effect: Callable[[], object]) -> None:
@@ -470,11 +469,11 @@ def _carry_out(effect: Callable[[], object]) -> None:
         return
 
 
-# From a seed
+# Generating a schedule from a seed
 
 
 def schedule_of(seed: int, trace: Callable[[str], None] = lambda _line: None) -> Schedule:
-    """Given a seed, play a schedule to its end. Raise Broken where an invariant does not hold."""
+    """Run the seed's schedule to its end. Raise Broken if an invariant is violated."""
     chance = random.Random(seed)
     platform = make_platform(chance)
     if seed % DATABASES_EVERY == 1:
@@ -493,7 +492,7 @@ def schedule_of(seed: int, trace: Callable[[str], None] = lambda _line: None) ->
         schedule.furnish_idle("web", seed % 4 + 1, 0, Phase.READY)
         schedule.monitor.check()
     if chance.random() < 0.15:
-        _add_stranger(schedule)
+        _add_unmanaged_vm(schedule)
     if chance.random() < 0.15:
         _break_something(schedule)
     if chance.random() < 0.15:
@@ -505,25 +504,25 @@ def schedule_of(seed: int, trace: Callable[[str], None] = lambda _line: None) ->
         if not schedule.obstacle():
             raise Broken(f"not converged after {CLEAN_RUNS} runs without faults: {_why(outcome)}")
         return schedule
-    # What a dead or halted run had begun has ended by then, and all that disturbs for a while.
+    # Wait until the tasks of killed or halted runs, and all temporary faults, are over.
     calm = schedule.calm_at <= schedule.clock.now()
     schedule.clock.pass_by(max(120.0, schedule.calm_at - schedule.clock.now()))
     outcome = schedule.run(wish)
-    # While another clone runs nobody can tell what an earlier one left: a later run names it, and a person removes it.
+    # A failed clone cannot be identified while another clone runs. A later run reports it, and an operator removes it.
     if not calm or (outcome is not None and "was left by a failed clone" in outcome.message):
         outcome = _clean_runs(schedule, wish, outcome)
     if outcome is None or outcome.exit is not ExitCode.OK:
         if schedule.obstacle():
             return schedule
-        raise Broken(f"converged, but the next run ends otherwise: {_why(outcome)}")
-    if schedule.lost_node and len(wish.tiers) == 1:  # a balancer made meanwhile does not know what was on that node
+        raise Broken(f"converged, but the next run fails: {_why(outcome)}")
+    if schedule.lost_node and len(wish.tiers) == 1:  # a new load balancer lacks the backends on that node
         schedule.run(provision_wish(schedule.platform))
     schedule.assert_converged(wish)
     return _provision_after(schedule)
 
 
 def _clean_runs(schedule: Schedule, wish: Wish, outcome: Outcome | None) -> Outcome | None:
-    """Given how the latest run ended, run without faults until one ends well; return how the last one ended."""
+    """Run without faults until a run succeeds, and return the last outcome. `outcome` is that of the previous run."""
     for _ in range(CLEAN_RUNS):
         if outcome is not None and (
             outcome.exit is ExitCode.OK or (outcome.exit is ExitCode.REFUSED and schedule.obstacle())
@@ -536,7 +535,7 @@ def _clean_runs(schedule: Schedule, wish: Wish, outcome: Outcome | None) -> Outc
 
 
 def _provision_after(schedule: Schedule) -> Schedule:
-    """A wish leaves alone what it does not ask for; provisioning mends that, too, on a platform with databases."""
+    """Check that provision repairs what the command left alone. Applies only to platforms with a database."""
     if not schedule.platform.database or schedule.obstacle():
         return schedule
     wish = provision_wish(schedule.platform)
@@ -553,17 +552,17 @@ def _provision_after(schedule: Schedule) -> Schedule:
 
 
 def _follow_advice(schedule: Schedule, outcome: Outcome | None) -> None:
-    """Do what a refusal or a warning told the operator to do, where that is a command."""
+    """Act as the operator: run the commands that a refusal or a warning recommends."""
     for vmid in re.findall(r"qm unlock (\d+)", " ".join((outcome.message, *outcome.warnings)) if outcome else ""):
         schedule.world.vms.pop(int(vmid), None)
     for refusal in outcome.refusals if outcome else ():
-        if "it is a second" in refusal.measured:
+        if "it duplicates the name" in refusal.measured:
             vm = schedule.world.vms[int(refusal.subject.split()[1])]
-            schedule.world.power(vm, False)  # what runs on it leaves with it
+            schedule.world.power(vm, False)  # stops its services too
             del schedule.world.vms[vm.vmid]
         if refusal.reference in ("balancer-unreachable", "proxy-unreachable"):
             schedule.run(provision_wish(schedule.platform, refusal.subject))
-        # A member is missing, or somebody has changed something by hand.
+        # A member is missing, or a backend list was edited manually.
         if refusal.reference in ("database-unreachable", "galera-majority", "proxies-disagree"):
             schedule.run(provision_wish(schedule.platform))
 
@@ -573,7 +572,7 @@ def _why(outcome: Outcome | None) -> str:
 
 
 def _begin(schedule: Schedule) -> Wish:
-    """Choose what there is and what is asked for."""
+    """Choose the initial state and the command."""
     chance, platform = schedule.chance, schedule.platform
     tier, now = platform.tiers["web"], schedule.clock.now()
     kind = chance.choice(("provision", "up", "up", "down", "down", "replace", "replace-balancer", "upgrade", "back"))
@@ -590,7 +589,7 @@ def _begin(schedule: Schedule) -> Wish:
         return scale_wish(platform, scale.Parameters())
     schedule.furnish(tier.baseline, 2)
     if kind == "back":
-        return _begin_to_go_back(schedule)
+        return _begin_rollback(schedule)
     if kind == "upgrade":
         schedule.with_newer_template()
         return upgrade_wish("web", "lb")
@@ -600,13 +599,13 @@ def _begin(schedule: Schedule) -> Wish:
 
 
 def upgrade_wish(*tiers: str) -> Wish:
-    """Bring all machines of these tiers to their newest template."""
+    """Return an os-upgrade of these tiers to their newest template."""
     return Wish("os-upgrade", lambda platform, clients: os_upgrade.job(
         platform, os_upgrade.Parameters(tiers), clients), tiers)  # fmt: skip
 
 
-def _begin_to_go_back(schedule: Schedule) -> Wish:
-    """All machines, or some, are from a new template, and most of those from before it are kept."""
+def _begin_rollback(schedule: Schedule) -> Wish:
+    """Set up an os-rollback: some or all VMs are from a new template, and most of their predecessors are retained."""
     chance, build = schedule.chance, schedule.with_newer_template()
     new = [vm for vm in schedule.ours() if chance.random() < 0.8] or schedule.ours()
     for vm in new:
@@ -619,7 +618,7 @@ def _begin_to_go_back(schedule: Schedule) -> Wish:
 
 
 def _begin_with_databases(schedule: Schedule) -> Wish:
-    """Choose what there is and what is asked for, of the database as a rule."""
+    """Choose the initial state and the command, which usually concerns the database."""
     chance, platform, now = schedule.chance, schedule.platform, schedule.clock.now()
     web, db = platform.tiers["web"], platform.tiers["db"]
     kind = chance.choice(("provision", "up", "up", "down", "down", "replace", "replace", "replace-proxy", "upgrade"))
@@ -646,8 +645,8 @@ def _begin_with_databases(schedule: Schedule) -> Wish:
     return provision_wish(platform, f"shop-proxy-{chance.randint(1, PROXIES)}")
 
 
-def _add_stranger(schedule: Schedule) -> None:
-    """Somebody else has an id of ours, a name of ours, a tag of ours, or a copy of one of our machines."""
+def _add_unmanaged_vm(schedule: Schedule) -> None:
+    """Add an unmanaged VM that has one of the platform's VMIDs, names or tags, or is a copy of one of its VMs."""
     chance, node = schedule.chance, schedule.platform.proxmox.nodes[0]
     copied = Stamp("shop", "shop-web-1", 1100, "web", Phase.SERVING)
     vm = chance.choice(
@@ -667,7 +666,7 @@ def _add_stranger(schedule: Schedule) -> None:
 
 
 def _break_something(schedule: Schedule) -> None:
-    """Something fails at a random moment, by itself: a machine dies, or a node with all that is on it."""
+    """Schedule a failure of a VM or a node at a random time."""
     chance, world = schedule.chance, schedule.world
 
     def _return(node: str) -> None:
@@ -694,7 +693,7 @@ def _break_something(schedule: Schedule) -> None:
         schedule.trace(f"{world.now():.1f} {victim.name} dies, offline: {world.offline}")
 
     def half() -> None:
-        """A node but the record's loses something, and all that is on it runs on."""
+        """Degrade a node other than the record's. Its VMs keep running."""
         node, how = chance.choice(schedule.platform.proxmox.nodes[1:]), chance.choice([*NodeDegradation])
         world.half[node] = how
         schedule.clock.later(chance.uniform(60, 2000), lambda: world.half.pop(node, None))
@@ -706,7 +705,7 @@ def _break_something(schedule: Schedule) -> None:
 
 
 def _back_up(schedule: Schedule) -> None:
-    """Proxmox backs machines up at a random moment, one or all."""
+    """Schedule a Proxmox backup of one VM or all VMs at a random time."""
     chance, world = schedule.chance, schedule.world
 
     def begin() -> None:
@@ -721,7 +720,7 @@ def _back_up(schedule: Schedule) -> None:
 
 
 def _faulty_runs(schedule: Schedule, wish: Wish) -> Outcome | None:
-    """Run some times while things go wrong; return how the last one ended."""
+    """Run the command a few times with injected faults, and return the last outcome."""
     chance, outcome = schedule.chance, None
     rough = chance.choice((0.0, 0.01, 0.05))
     schedule.world.odds = _odds(chance)
@@ -736,7 +735,7 @@ def _faulty_runs(schedule: Schedule, wish: Wish) -> Outcome | None:
             stall_at=int(2 ** chance.uniform(0, 9)) if chance.random() < 0.15 else 0,
             stop_at=chance.randint(1, 300) if fate > 0.75 else 0,
         )  # fmt: skip
-        if faults.stall_at:  # who is held up cannot end soon
+        if faults.stall_at:  # a stalled run cannot stop in time
             faults.stop_at = 0
         outcome = schedule.run(wish, faults, lambda: _stall(schedule, wish))
         if outcome is None:
@@ -753,7 +752,7 @@ def _faulty_runs(schedule: Schedule, wish: Wish) -> Outcome | None:
 
 
 def _odds(chance: random.Random) -> Odds:
-    """Half of the clusters are well; the others have one or two weak spots."""
+    """Return failure probabilities: half of the clusters are healthy, the others have one or two weak spots."""
     odds = Odds()
     if chance.random() < 0.5:
         return odds
@@ -771,8 +770,8 @@ def _odds(chance: random.Random) -> Odds:
 
 
 def _stall(schedule: Schedule, wish: Wish) -> None:
-    """The run is stopped for longer than its lease; meanwhile somebody else does the same."""
+    """Stall the run beyond its lease, and run the same command meanwhile."""
     schedule.trace(f"{schedule.clock.now():.1f} the run is stalled")
     schedule.clock.pass_by(TIMEOUTS.lease_s + schedule.chance.uniform(1, 60))
     schedule.run(wish)
-    schedule.trace(f"{schedule.clock.now():.1f} the stalled run goes on")
+    schedule.trace(f"{schedule.clock.now():.1f} the stalled run resumes")

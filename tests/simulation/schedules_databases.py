@@ -1,4 +1,4 @@
-"""Schedules on a platform with a database tier: what there is, what is asked for, and what goes wrong with it."""
+"""Schedules with a database tier: initial state, faults and final checks."""
 
 import random
 from collections.abc import Callable
@@ -6,16 +6,8 @@ from dataclasses import replace
 
 from tests.simulation.world import Odds, Vm, World
 from thems_jobs.core.machines.identity import find_tier, format_machine_name, get_address
-from thems_jobs.core.schema.platform import (
-    Application,
-    BackupConfig,
-    Database,
-    DatabaseCluster,
-    Health,
-    Network,
-    Platform,
-    Tier,
-)
+from thems_jobs.core.schema.database import Application, BackupConfig, Database, DatabaseCluster
+from thems_jobs.core.schema.platform import Health, Network, Platform, Tier
 
 CLUSTER = DatabaseCluster(
     "db",
@@ -26,13 +18,13 @@ CLUSTER = DatabaseCluster(
     "ca.key",
     "password",
     Application("shop", "shop", "shop-password"),
-    backup=BackupConfig("/srv/backups", fresh_s=300.0),
+    backup=BackupConfig("/srv/backups", max_age_s=300.0),
 )
 PROXIES = 2
 
 
 def with_databases(platform: Platform, chance: random.Random) -> Platform:
-    """Given a platform, return it with a database cluster of three or five behind two proxies."""
+    """Return the platform with a database cluster of three or five members behind two proxies."""
     template = platform.tiers["web"].template
     baseline = chance.choice((3, 3, 3, 5))
     database = Tier("database", template, 3, baseline, 7, 1, 1024, 16, "1300-1319",
@@ -44,7 +36,7 @@ def with_databases(platform: Platform, chance: random.Random) -> Platform:
 
 
 def furnish_databases(world: World) -> None:
-    """Let the database machines that there are be one cluster that has been written to, all of them in every proxy."""
+    """Form one cluster with data from the existing database nodes, and list them all on every proxy."""
     members = machines(world, "db")
     for vm in members:
         vm.database = replace(
@@ -59,27 +51,27 @@ def furnish_databases(world: World) -> None:
 
 
 def machines(world: World, tier: str) -> list[Vm]:
-    """Return our machines of a tier, lowest id first."""
+    """Return the managed VMs of a tier, ordered by VMID."""
     pool = world.platform.proxmox.pool
     found = [vm for vm in world.vms.values() if vm.pool == pool and find_tier(world.platform, vm.name) == tier]
     return sorted((vm for vm in found if not vm.template), key=lambda vm: vm.vmid)
 
 
 def database_odds(chance: random.Random, odds: Odds) -> Odds:
-    """A third of the clusters copy slowly, or not to the end."""
+    """Give about a third of the clusters slow or failing SSTs."""
     if chance.random() < 0.65:
         return odds
     return replace(odds, copy_slow=chance.uniform(0, 0.4), copy_fails=chance.uniform(0, 0.3))
 
 
 def keeps_majority(world: World, lost: list[Vm]) -> bool:
-    """True if the cluster goes on without these: no schedule takes more from it."""
+    """Return True if the cluster keeps its quorum without these VMs. No schedule removes more."""
     members = world.galera.members
     return not any(vm in members for vm in lost) or 2 * sum(vm not in lost for vm in members) > len(members)
 
 
 def disturb(world: World, chance: random.Random, trace: Callable[[str], None]) -> float:
-    """Let something that does not kill go wrong for a while, at some moment; return when it is over."""
+    """Schedule a temporary, non-fatal fault at a random time. Return when it ends."""
     what = chance.choice((_silence, _empty_a_place, _bring_back_a_place, _reorder, _lead_astray, _slow_down))
     seconds, lasts_s = chance.uniform(0, 200), chance.uniform(2, 300)
 
@@ -101,7 +93,7 @@ def _silence(world: World, chance: random.Random, until: float) -> str:
 
 
 def _empty_a_place(world: World, chance: random.Random, _until: float) -> str:
-    """Somebody drains a server on one proxy by hand, or takes it out: not the last one."""
+    """Drain or remove a backend on one proxy, as a manual edit would. Never the last one."""
     tables = [vm for vm in machines(world, "proxy") if sum(weight > 0 for _, weight in vm.table.values()) > 2]
     if not tables:
         return ""
@@ -115,7 +107,7 @@ def _empty_a_place(world: World, chance: random.Random, _until: float) -> str:
 
 
 def _bring_back_a_place(world: World, chance: random.Random, _until: float) -> str:
-    """Somebody gives one proxy an old copy of its list, in which is a machine that is gone."""
+    """Add a VM that no longer exists to one proxy's backend list, as restoring an old list would."""
     proxies = machines(world, "proxy")
     if not proxies:
         return ""
@@ -138,7 +130,7 @@ def _lead_astray(world: World, chance: random.Random, until: float) -> str:
         return ""
     vm = chance.choice(world.galera.members)
     vm.database.astray_until = until
-    return f"{vm.name} tells of another view"
+    return f"{vm.name} reports a different view"
 
 
 def _slow_down(world: World, chance: random.Random, until: float) -> str:
@@ -150,16 +142,16 @@ def _slow_down(world: World, chance: random.Random, until: float) -> str:
 
 
 def what_is_wrong(world: World, wanted: int) -> str:
-    """Given how many members there shall be at the end, return what is not as it should be then, "" if all is well."""
+    """Return how the cluster differs from a healthy one with `wanted` members, or "" if it does not."""
     members = [vm for vm in machines(world, "db") if "phase-ready" not in vm.tags]
     proxies = [vm for vm in machines(world, "proxy") if world.proxies.serves(vm)]
     if len(members) != wanted or not wanted % 2:
-        return f"{len(members)} database machines, {wanted} are wanted"
+        return f"{len(members)} database nodes, {wanted} are wanted"
     apart = [vm.name for vm in members if vm not in world.galera.members or vm.database.state != 4]
     if apart or len(world.galera.members) != wanted or not world.galera.primary:
         return f"{', '.join(apart)} not Synced, {len(world.galera.members)} are members"
     if any(not vm.database.enabled for vm in members):
-        return "a member would not come back with its machine"
+        return "a member would not start at boot"
     table = {vm.name: (f"{vm.address}:3306", 100) for vm in members}
     for proxy in proxies:
         if proxy.table != table:

@@ -1,4 +1,4 @@
-"""What one run sees of the world, and what can happen to it on the way there."""
+"""Fake clients that connect one run to the model world, with fault injection."""
 
 import json
 import random
@@ -23,28 +23,28 @@ from thems_jobs.errors import StepFailed, Transient, Unreachable
 
 T = TypeVar("T")
 RECORD_ATTEMPTS = 5
-LINES_TAKE_S = 5.0  # from a machine to the one that keeps all logs
-CALLS_LIMIT = 60000  # a run that asks for more goes round in circles (four long copies in a row ask 20,000 times)
+LINES_TAKE_S = 5.0  # log shipping delay from a VM to the log server
+CALLS_LIMIT = 60000  # a run with more calls is looping (four slow SSTs in a row take 20,000 calls)
 
 
 @dataclass
 class Faults:
-    """How likely it is that a call goes wrong, and where the run is killed (by number of the call, from 1)."""
+    """The probability of each kind of failure, and the call (counted from 1) at which the run is interrupted."""
 
     read_fails: float = 0.0
-    refused: float = 0.0  # a write that passes later: a lock
-    lost: float = 0.0  # a write that was done, and its answer lost
-    failed: float = 0.0  # a write that fails for good
+    refused: float = 0.0  # a write that succeeds on retry, such as a lock timeout
+    lost: float = 0.0  # a write that was applied, but whose response was lost
+    failed: float = 0.0  # a write that fails permanently
     playbook_fails: float = 0.0
     kill_at: int = 0
-    kill_how: str = "before"  # before, after, or late: the effect comes when the next run is at work
-    stall_at: int = 0  # the run is held up here, for longer than its lease
+    kill_how: str = "before"  # before, after, or late: the effect lands during the next run
+    stall_at: int = 0  # the run stalls here for longer than its lease
     stop_at: int = 0  # here it is asked to stop, as by SIGTERM
 
 
 @dataclass
 class Session:
-    """The way of one run to the world. Every call has a number."""
+    """One run's connection to the model world. It numbers the calls and injects the faults."""
 
     world: World
     chance: random.Random
@@ -72,7 +72,7 @@ class Session:
         if self.dead:
             raise Killed
         if self._luck(self.faults.lost):
-            raise Transient("Proxmox API", "no answer in time. The change may have been made all the same.")
+            raise Transient("Proxmox API", "no answer in time. The change may have been applied anyway.")
         return done
 
     def _luck(self, odds: float) -> bool:
@@ -85,7 +85,7 @@ class Session:
         if effect:
             self.writes.append(self.calls)
         if self.calls > CALLS_LIMIT:
-            raise AssertionError(f"{self.calls} calls: the run goes round in circles")
+            raise AssertionError(f"{self.calls} calls: the run is looping")
         if self.calls == self.faults.stall_at:
             self.meanwhile()
         if self.calls == self.faults.stop_at:
@@ -99,7 +99,7 @@ class Session:
 
 
 class ProxmoxOfRun:
-    """`clients.proxmox.Proxmox` as far as our jobs use it."""
+    """A fake of `clients.proxmox.Proxmox`."""
 
     def __init__(self, session: Session) -> None:
         self._session, self._cluster = session, Cluster(session.world)
@@ -111,7 +111,7 @@ class ProxmoxOfRun:
         return self._session.read(lambda: self._cluster.fetch_resources(cut))
 
     def fetch_token(self) -> None:
-        """It never ends."""
+        """Report no expiry."""
 
     def is_node_reachable(self, node: str) -> bool:
         return self._session.read(lambda: self._cluster.is_node_reachable(node))
@@ -169,7 +169,7 @@ class ProxmoxOfRun:
 
 
 class SshOfRun:
-    """`clients.ssh.Ssh` as far as our jobs use it."""
+    """A fake of `clients.ssh.Ssh`."""
 
     public_key, old_public_key = "ssh-ed25519 AAAA operators", ""
 
@@ -183,8 +183,7 @@ class SshOfRun:
     is_reachable_after_arp = is_reachable
 
     def run(self, address: str, command: Sequence[str], _stdin: str = "", _timeout_s: float = 30.0) -> CommandResult:
-        """Say when the machine's certificate ends, as openssl does; or do what machines do with their logs: write a
-        last word, say how many wait, and, on one, find those of all."""
+        """Simulate openssl's expiry check and the log commands: write a marker, find markers, show the backlog."""
         world = self._session.world
 
         def answer() -> CommandResult:
@@ -195,11 +194,11 @@ class SshOfRun:
                 end = datetime.fromtimestamp(vm.certified_until, UTC)
                 return CommandResult(0, f"notAfter={end:%b %d %H:%M:%S %Y} GMT\n" if vm.certified_until else "", "")
             if "-c" in command:
-                vm.last_words[command[-1]] = world.now() + LINES_TAKE_S
+                vm.log_markers[command[-1]] = world.now() + LINES_TAKE_S
                 return CommandResult(0, command[-1], "")
             if "curl" in command:
                 words = [
-                    word for other in world.vms.values() for word, at in other.last_words.items() if at <= world.now()
+                    word for other in world.vms.values() for word, at in other.log_markers.items() if at <= world.now()
                 ]
                 return CommandResult(0, "".join(json.dumps({"_msg": word}) + "\n" for word in words), "")
             return CommandResult(0, f"{int(world.now()) - 600} 1000 1000000 0", "")
@@ -214,7 +213,7 @@ class SshOfRun:
         return next(iter(addresses), "")
 
     def run_json(self, name: str, address: str, command: Sequence[str], *_: object) -> tuple[int, dict[str, Any]]:
-        """Do what `thems-release` does with a machine's releases."""
+        """Simulate `thems-release`."""
         _, _, what, *given = command
 
         def answer() -> tuple[int, dict[str, Any]]:
@@ -232,18 +231,18 @@ class SshOfRun:
 
 
 class ArchivesOfRun:
-    """`clients.releases.Archives` as far as our jobs use it: every release is there."""
+    """A fake of `clients.releases.Archives` that has every release."""
 
     def open(self, release: str) -> IO[bytes]:
         return BytesIO(release.encode())
 
 
 class BalancersOfRun:
-    """`clients.balancer.Balancers` as far as our jobs use it."""
+    """A fake of `clients.haproxy.Balancers`."""
 
     def __init__(self, session: Session) -> None:
         self._session, self._machines = session, Machines(session.world)
-        self._written: dict[str, str] = {}  # generation of the list that this run wrote last, by balancer
+        self._written: dict[str, str] = {}  # generation of the backend list that this run last wrote, by host
 
     def fetch_states(self, hosts: Mapping[str, str]) -> dict[str, BackendList | Unknown]:
         views: dict[str, BackendList | Unknown] = {}
@@ -280,10 +279,10 @@ class BalancersOfRun:
         views = {name: self._state(name, address) for name, address in hosts.items()}
         for name, (generation, serving) in views.items():
             if generation not in ((generations or {}).get(name, generation), self._written.get(name)):
-                raise Transient(name, "somebody else has just changed its list of servers.")
+                raise Transient(name, "its backend list was changed concurrently.")
             taken = {key for key in serving if key in wanted and not wanted[key][1]}
             if taken and len(serving - taken) < least_serving:
-                raise Transient(name, f"only {len(serving - taken)} servers would still serve there.")
+                raise Transient(name, f"only {len(serving - taken)} backends would remain active.")
         errors = []
         for name, address in hosts.items():
             try:
@@ -296,7 +295,7 @@ class BalancersOfRun:
             raise errors[0]
 
     def _state(self, name: str, address: str) -> tuple[str, set[str]]:
-        """Return a table's generation, and the servers that are up and have weight."""
+        """Return a backend list's generation, and the backends that are up and have weight."""
         if self._machines.is_proxy(address):
             proxy = self._proxy(name, address)
             return proxy.generation, {key for key, backend in proxy.backends.items() if backend.status == "up"}
@@ -315,7 +314,7 @@ class BalancersOfRun:
 
 
 class AnsibleOfRun:
-    """`clients.ansible.Ansible` as far as our jobs use it."""
+    """A fake of `clients.ansible.Ansible`."""
 
     log_hint = "A model keeps no log."
 
@@ -323,9 +322,9 @@ class AnsibleOfRun:
         self._session, self._machines = session, Machines(session.world)
 
     def converge(
-        self, hosts: Mapping[str, tuple[str, str]], variables: Mapping[str, Any], anew: bool = False
+        self, hosts: Mapping[str, tuple[str, str]], variables: Mapping[str, Any], roles_changed: bool = False
     ) -> dict[str, str]:
-        del anew
+        del roles_changed
         errors, role = {}, variables["thems_role"]
         for name, (address, key) in hosts.items():
             if self._session.chance.random() < self._session.faults.playbook_fails:
@@ -347,11 +346,11 @@ class AnsibleOfRun:
         return {}
 
     def cancel(self) -> None:
-        """Nothing takes long here."""
+        """Do nothing: simulated playbooks finish at once."""
 
 
 class PackagesOfRun:
-    """`clients.packages.MachinePackages` as far as our jobs use it."""
+    """A fake of `clients.packages.MachinePackages`."""
 
     def __init__(self, session: Session) -> None:
         self._session, self._machines = session, Machines(session.world)
@@ -377,7 +376,7 @@ class PackagesOfRun:
 
 
 class WebOfRun:
-    """`clients.web_check.WebCheck` as far as our jobs use it."""
+    """A fake of `clients.http_check.WebCheck`."""
 
     def __init__(self, session: Session) -> None:
         self._session, self._machines = session, Machines(session.world)
@@ -400,7 +399,7 @@ class WebOfRun:
 
 
 class DatabasesOfRun:
-    """`clients.mysql.Databases` and `clients.galera_machines.GaleraMachines` as far as our jobs use them."""
+    """A fake of both `clients.mysql.Databases` and `clients.galera_machines.GaleraMachines`."""
 
     def __init__(self, session: Session) -> None:
         self._session, self._programs = session, Programs(session.world)
@@ -422,7 +421,7 @@ class DatabasesOfRun:
         return self._session.read(lambda: self._programs.check_passwords(name, address))
 
     @property
-    def read_passwords(self) -> dict[str, str]:
+    def passwords(self) -> dict[str, str]:
         return {"shop": self._session.world.password}
 
     def add_passwords(self, name: str, address: str, passwords: Mapping[str, str]) -> None:
@@ -457,9 +456,9 @@ class DatabasesOfRun:
 
 
 class BackupsOfRun:
-    """`clients.backups.Backups` as far as our jobs use it."""
+    """A fake of `clients.backups.Backups`."""
 
-    under_way: frozenset[str] = frozenset()
+    in_progress: frozenset[str] = frozenset()
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -479,4 +478,4 @@ class BackupsOfRun:
         self._session.write(keep)
 
     def cancel(self) -> None:
-        """Nothing takes long here."""
+        """Do nothing: simulated backups finish at once."""

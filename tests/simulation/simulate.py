@@ -1,4 +1,4 @@
-"""Play many schedules, or one of them with every step shown: python tests/simulation/simulate.py --help."""
+"""Run many schedules, or trace one step by step: python tests/simulation/simulate.py --help."""
 
 import argparse
 import logging
@@ -9,7 +9,7 @@ from collections import Counter
 
 from tests.simulation.schedules import schedule_of
 
-SLICE = 50  # schedules that one process plays in a row
+SLICE = 50  # schedules per task of a worker process
 
 
 def reproduce(seed: int) -> str:
@@ -17,9 +17,9 @@ def reproduce(seed: int) -> str:
 
 
 def play(first: int, count: int) -> tuple[int, list[str]]:
-    """Given the first seed and a number, return how many were played and what went wrong."""
+    """Run `count` schedules from seed `first`. Return their number and the failures."""
     failures = list[str]()
-    logging.disable(logging.CRITICAL)  # runs in trouble say so, thousands of times
+    logging.disable(logging.CRITICAL)  # thousands of runs fail on purpose
     for seed in range(first, first + count):
         try:
             schedule_of(seed)

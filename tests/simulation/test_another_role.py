@@ -1,4 +1,4 @@
-"""A kind of machine that was not there before needs its rooms and nothing else: the general code takes it as it is."""
+"""A new role needs only its rules and effects. The generic code handles it unchanged."""
 
 import random
 from collections.abc import Callable
@@ -24,7 +24,7 @@ MAIL = Tier("relay", Template("debian", 900, "shared"), 1, 2, 4, 1, 512, 4, "150
 
 @pytest.fixture
 def begin(monkeypatch: pytest.MonkeyPatch) -> Callable[[], Schedule]:
-    """Return what makes a shop that serves, and whose platform file names two relays that are yet to be made."""
+    """Return a factory for a serving platform that declares two relays, which do not exist yet."""
 
     def make() -> Schedule:
         bare = make_platform(random.Random(2))
@@ -61,7 +61,7 @@ def done(schedule: Schedule, wish: Wish) -> None:
     schedule.assert_converged(wish)
 
 
-def test_it_is_provisioned_scaled_drained_and_replaced(begin: Callable[[], Schedule]) -> None:
+def test_a_new_role_is_provisioned_scaled_drained_and_replaced(begin: Callable[[], Schedule]) -> None:
     schedule = begin()
     done(schedule, provision_wish(schedule.platform))
     assert relays(schedule).keys() == {"shop-mail-1", "shop-mail-2"}
@@ -77,7 +77,7 @@ def test_it_is_provisioned_scaled_drained_and_replaced(begin: Callable[[], Sched
     assert len(relays(schedule)) == 2
 
 
-def test_its_gate_closes_and_is_named(begin: Callable[[], Schedule]) -> None:
+def test_a_gate_of_the_new_role_refuses_and_is_reported(begin: Callable[[], Schedule]) -> None:
     schedule = begin()
     done(schedule, provision_wish(schedule.platform))
     relays(schedule)["shop-mail-2"].options["mails"] = str(relay.FULL)
@@ -106,7 +106,7 @@ def test_killed_at_any_effect_the_same_command_finishes(begin: Callable[[], Sche
         done(schedule, wish)
 
 
-def test_one_with_nothing_particular_needs_no_rules(
+def test_a_role_without_special_behaviour_needs_no_rules(
     begin: Callable[[], Schedule], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     schedule = begin()

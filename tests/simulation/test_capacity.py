@@ -1,4 +1,4 @@
-"""Room on the nodes: what a run was shown to fit is what it makes, though clones begin one wave after the other."""
+"""Node capacity: a plan that fits is carried out as planned, even though clones start in waves."""
 
 import random
 from dataclasses import replace
@@ -12,7 +12,7 @@ from thems_jobs.jobs import scale
 
 
 def schedule_with_room(*machines: int) -> Schedule:
-    """Given for how many web machines each node has room, return a schedule in which two clones begin at a time."""
+    """Return a schedule with two clones at a time, whose nodes have capacity for these numbers of web servers."""
     platform = make_platform(random.Random(2))
     names = tuple(f"pve{number + 1}" for number in range(len(machines)))
     proxmox = replace(platform.proxmox, nodes=names, clones_per_storage=2)
@@ -27,8 +27,8 @@ def schedule_with_room(*machines: int) -> Schedule:
 
 
 @pytest.mark.parametrize("others", [0, 1])
-def test_no_wave_of_clones_takes_a_node_s_room_twice(others: int) -> None:
-    """Others' machines are counted beside ours."""
+def test_waves_of_clones_do_not_overcommit_a_node(others: int) -> None:
+    """Unmanaged VMs count too."""
     schedule = schedule_with_room(4 + others, 2)
     options = {"memory": "1024", "cores": "2"}
     for number in range(others):
@@ -38,7 +38,7 @@ def test_no_wave_of_clones_takes_a_node_s_room_twice(others: int) -> None:
     outcome = schedule.run(scale_wish(schedule.platform, scale.Parameters({"web": 9}, until, "show")))
     assert outcome is not None
     assert [refusal.reference for refusal in outcome.refusals] == ["node-capacity"]
-    assert outcome.refusals[0].measured.startswith("room for 6 more machines")
+    assert outcome.refusals[0].measured.startswith("capacity for 6 more VMs")
     outcome = schedule.run(scale_wish(schedule.platform, scale.Parameters({"web": 8}, until, "show")))
     assert outcome is not None
     assert outcome.exit is ExitCode.OK, outcome.message

@@ -1,4 +1,4 @@
-"""Who waits for whom: runs of people and of the clock at once on one platform."""
+"""The run queue: concurrent manual and scheduled runs on one platform."""
 
 import os
 import random
@@ -19,7 +19,7 @@ SCHEDULES = int(os.environ.get("THEMS_SEEDS") or ("10000" if WHOLE else "75"))
 
 
 @pytest.mark.timeout(0)
-def test_whoever_meets_whom_people_come_first_and_all_converges(capsys: pytest.CaptureFixture[str]) -> None:
+def test_manual_runs_have_priority_and_all_runs_converge(capsys: pytest.CaptureFixture[str]) -> None:
     begin, end = seed(), seed() + SCHEDULES
     slices = [range(first, min(first + SLICE, end)) for first in range(begin, end, SLICE)]
     with ProcessPoolExecutor() as processes:
@@ -30,7 +30,7 @@ def test_whoever_meets_whom_people_come_first_and_all_converges(capsys: pytest.C
 
 
 class Meeting:
-    """A platform with an event that is over, and runs that begin there at moments of our choice."""
+    """A platform with an expired claim, and runs that start at chosen times."""
 
     def __init__(self, web: int) -> None:
         self.schedule = Together(make_platform(random.Random(2)), random.Random(0))
@@ -53,7 +53,7 @@ class Meeting:
         return scale_wish(self.schedule.platform, scale.Parameters({"web": web}, until, name, by=name))
 
     def play(self) -> list[Outcome]:
-        """Return how they ended, in the order in which they began."""
+        """Return the outcomes in the order in which the runs started."""
         self.stage.play()
         return [outcome for _, outcome in sorted(self.schedule.outcomes.items()) if outcome]
 
@@ -62,18 +62,18 @@ def waits_of(outcome: Outcome) -> list[str]:
     return [step.target for step in outcome.steps if step.action == "await-turn"]
 
 
-def test_a_run_of_the_clock_gives_back_what_it_drained_when_a_person_asks() -> None:
+def test_a_scheduled_run_undrains_and_yields_to_a_manual_run() -> None:
     meeting = Meeting(web=4)
     meeting.enter(0, scale_wish(meeting.schedule.platform, scale.Parameters()), scheduled=True)
     meeting.enter(4, meeting.up(4))
     clock, person = meeting.play()
     assert (clock.exit, person.exit) == (ExitCode.OK, ExitCode.OK)
-    assert clock.message.startswith("Gave way to run-2 (scale)")
+    assert clock.message.startswith("Yielded to run-2 (scale)")
     assert waits_of(person) == ["run-1"]
-    assert meeting.web() == meeting.machines, "nothing was removed, and nothing had to be made"
+    assert meeting.web() == meeting.machines, "nothing was removed, and nothing had to be created"
 
 
-def test_people_come_in_the_order_of_asking_and_the_clock_does_not_wait() -> None:
+def test_manual_runs_queue_in_order_and_scheduled_runs_skip() -> None:
     meeting = Meeting(web=2)
     meeting.enter(0, meeting.up(3, "first"))
     meeting.enter(5, meeting.up(4, "second"))
@@ -88,8 +88,8 @@ def test_people_come_in_the_order_of_asking_and_the_clock_does_not_wait() -> Non
 
 
 @pytest.mark.parametrize("any_plan", [False, True], ids=["that plan", "whatever is needed"])
-def test_who_said_yes_to_a_plan_is_told_when_another_made_it_untrue(any_plan: bool) -> None:
-    """The first takes the name of the machine that the second would have made."""
+def test_an_approved_plan_that_another_run_invalidated_is_refused(any_plan: bool) -> None:
+    """The first run takes the VM name that the second run planned to use."""
     meeting = Meeting(web=2)
     meeting.enter(0, provision_wish(meeting.schedule.platform, "shop-web-1"))
     meeting.enter(1, meeting.up(4), any_plan=any_plan)

@@ -1,6 +1,6 @@
-"""The same questions to the model world and to the lab's API through the real client: the model must not be kinder.
+"""Conformance tests, run against the model and against the lab's API: the model must not be more lenient.
 
-What is asked is what the planners and the runner rest on: ids, locks, digests, tasks, power, the agent, the record.
+They cover what the planners and the runner rely on: VMIDs, locks, digests, tasks, power, guest agent, record.
 """
 
 import random
@@ -31,9 +31,9 @@ STAMP = write_stamp(Stamp("shop", "shop-web-1", NEW, "web", Phase.BUILDING))
 
 @dataclass
 class Subject:
-    """A cluster with a template, a pool and a record VM, and how time passes there."""
+    """A cluster with a template, a pool and a record VM, and a way to advance its time."""
 
-    proxmox: Any  # Proxmox, or what the simulation has in its place
+    proxmox: Any  # the real client or its fake
     image: TemplateImage
     wait: Callable[[float], None]
     make_foreign: Callable[[int], None]
@@ -117,7 +117,7 @@ def subject(request: pytest.FixtureRequest, tmp_path: Path, certificates: Path) 
         yield lab_subject(lab)
 
 
-def test_a_clone_is_there_at_once_locked_and_joins_its_pool_last(subject: Subject) -> None:
+def test_a_clone_is_listed_at_once_and_joins_its_pool_last(subject: Subject) -> None:
     upid = subject.begin_clone()
     row = subject.until(subject.row, "the clone is listed")
     assert row is not None
@@ -132,21 +132,21 @@ def test_a_clone_is_there_at_once_locked_and_joins_its_pool_last(subject: Subjec
 
 
 def why_not(begin: Callable[[], str], ended: Callable[[str], Task]) -> str:
-    """Given how a clone begins and how its task ends, return why it failed, whichever of them said so."""
+    """Return the error of a clone, whether the request or its task reported it."""
     try:
         return ended(begin()).error
     except StepFailed as refused:
         return f"{refused.reference}: {refused.detail}"
 
 
-def test_an_id_that_is_taken_is_said_to_be_taken_in_either_form(subject: Subject) -> None:
+def test_a_taken_vmid_is_reported_by_the_request_or_the_task(subject: Subject) -> None:
     subject.make_foreign(NEW)
     for _ in range(4):
         assert "config file already exists" in why_not(subject.begin_clone, subject.ended)
     assert subject.proxmox.fetch_config("pve1", NEW).name == "postgres"
 
 
-def test_what_is_not_there_is_none(subject: Subject) -> None:
+def test_a_missing_vm_is_none(subject: Subject) -> None:
     assert subject.proxmox.fetch_config("pve1", NEW) is None
     assert not subject.proxmox.is_running("pve1", NEW)
     assert subject.row() is None
@@ -166,7 +166,7 @@ def test_a_change_needs_the_newest_digest(subject: Subject) -> None:
     assert set(subject.proxmox.fetch_config("pve1", NEW).tags) == {"thems", "tier-web"}
 
 
-def test_a_started_machine_runs_and_tells_its_host_key(subject: Subject) -> None:
+def test_a_started_vm_runs_and_reports_its_host_key(subject: Subject) -> None:
     subject.clone()
     subject.start()
     assert subject.proxmox.is_running("pve1", NEW)
@@ -181,8 +181,8 @@ def test_a_second_start_fails_in_its_task(subject: Subject) -> None:
     assert subject.ended(subject.proxmox.start("pve1", NEW)).error == f"VM {NEW} already running"
 
 
-def test_what_is_not_in_our_pool_is_not_ours_to_touch(subject: Subject) -> None:
-    """Rights come with the pool, so what is gone answers as what is somebody else's."""
+def test_a_vm_outside_the_pool_cannot_be_changed(subject: Subject) -> None:
+    """Privileges are granted on the pool, so a missing VM and an unmanaged one give the same error."""
     for prepare in (lambda: None, lambda: subject.make_foreign(NEW)):
         prepare()
         for touch in (
@@ -197,7 +197,7 @@ def test_what_is_not_in_our_pool_is_not_ours_to_touch(subject: Subject) -> None:
         subject.proxmox.destroy("pve1", NEW)
 
 
-def test_a_machine_shuts_down(subject: Subject) -> None:
+def test_a_vm_shuts_down(subject: Subject) -> None:
     subject.clone()
     subject.start()
     subject.until(lambda: subject.proxmox.read_guest_file("pve1", NEW, HOST_KEY), "the agent answers")
@@ -206,14 +206,14 @@ def test_a_machine_shuts_down(subject: Subject) -> None:
     assert subject.proxmox.read_guest_file("pve1", NEW, HOST_KEY) is None
 
 
-def test_what_runs_is_not_destroyed(subject: Subject) -> None:
+def test_a_running_vm_is_not_destroyed(subject: Subject) -> None:
     subject.clone()
     subject.start()
     with pytest.raises(StepFailed, match="is running - destroy failed"):
         subject.proxmox.destroy("pve1", NEW)
 
 
-def test_what_is_protected_is_not_destroyed(subject: Subject) -> None:
+def test_a_protected_vm_is_not_destroyed(subject: Subject) -> None:
     subject.clone()
     subject.configure(protection=1)
     with pytest.raises(StepFailed, match="protection mode enabled"):
@@ -221,7 +221,7 @@ def test_what_is_protected_is_not_destroyed(subject: Subject) -> None:
     assert subject.proxmox.fetch_config("pve1", NEW) is not None
 
 
-def test_a_destroyed_machine_is_gone_and_its_id_free(subject: Subject) -> None:
+def test_a_destroyed_vm_is_gone_and_its_vmid_is_free(subject: Subject) -> None:
     subject.clone()
     assert subject.ended(subject.proxmox.destroy("pve1", NEW)).error == ""
     assert subject.proxmox.fetch_config("pve1", NEW) is None
@@ -229,7 +229,7 @@ def test_a_destroyed_machine_is_gone_and_its_id_free(subject: Subject) -> None:
     subject.clone()
 
 
-def test_a_locked_machine_cannot_be_configured(subject: Subject) -> None:
+def test_a_locked_vm_cannot_be_configured(subject: Subject) -> None:
     upid = subject.begin_clone()
     config = subject.proxmox.fetch_config("pve1", NEW)
     if config is not None and config.lock:
@@ -253,7 +253,7 @@ def test_the_record_is_changed_by_compare_and_swap(subject: Subject) -> None:
 
     def late(record: Record) -> Record:
         rounds.append(record)
-        if len(rounds) == 1:  # somebody else is quicker
+        if len(rounds) == 1:  # a concurrent writer wins
             digest = subject.proxmox.fetch_config("pve1", RECORD).digest
             subject.proxmox.configure("pve1", RECORD, digest, {"tags": "quicker"})
         return replace(record, lease=Lease("token", "holder", 1.0))
@@ -263,7 +263,7 @@ def test_the_record_is_changed_by_compare_and_swap(subject: Subject) -> None:
     assert subject.proxmox.read_record()[0] == Record(Lease("token", "holder", 1.0), claims=(claim,))
 
 
-def test_a_record_that_somebody_wrote_over_is_refused(subject: Subject) -> None:
+def test_an_overwritten_record_is_refused(subject: Subject) -> None:
     digest = subject.proxmox.fetch_config("pve1", RECORD).digest
     subject.proxmox.configure("pve1", RECORD, digest, {"description": "please do not delete"})
     with pytest.raises(Refused, match="record"):
@@ -272,7 +272,7 @@ def test_a_record_that_somebody_wrote_over_is_refused(subject: Subject) -> None:
         subject.proxmox.change_record(lambda record: record)
 
 
-def test_nodes_and_storages_are_seen(subject: Subject) -> None:
+def test_nodes_and_storages_are_listed(subject: Subject) -> None:
     seen = subject.proxmox.fetch_resources()
     assert set(seen.nodes) == {"pve1", "pve2"}
     assert all(node.online and node.memory_mib > 0 and node.cores > 0 for node in seen.nodes.values())

@@ -1,4 +1,4 @@
-"""A node is only half there: its machines serve on, so an event neither doubles them nor loses one."""
+"""The VMs on a degraded node keep serving, so scaling neither duplicates nor loses them."""
 
 import random
 from dataclasses import replace
@@ -12,7 +12,7 @@ from thems_jobs.jobs import scale
 
 
 def schedule_of_three_nodes() -> Schedule:
-    """Three web machines and two balancers serve; the first two nodes have one of each, and the third has the rest."""
+    """Return a schedule with three web servers and two load balancers, spread over three nodes."""
     platform = make_platform(random.Random(2))
     proxmox = replace(platform.proxmox, nodes=("pve1", "pve2", "pve3"))
     tiers = {**platform.tiers, "web": replace(platform.tiers["web"], baseline=3, maximum=5)}
@@ -23,7 +23,7 @@ def schedule_of_three_nodes() -> Schedule:
 
 @pytest.mark.parametrize("half", NodeDegradation)
 @pytest.mark.parametrize("node", ["pve2", "pve3"])
-def test_an_event_takes_what_serves_into_account(half: NodeDegradation, node: str) -> None:
+def test_scaling_counts_the_vms_on_a_degraded_node(half: NodeDegradation, node: str) -> None:
     schedule = schedule_of_three_nodes()
     world, platform = schedule.world, schedule.platform
     there = {vm.vmid: vm.state() for vm in schedule.ours() if vm.node == node and vm.running}
@@ -34,14 +34,14 @@ def test_an_event_takes_what_serves_into_account(half: NodeDegradation, node: st
     outcome = schedule.run(wish)
     assert outcome is not None
     web = [vm for vm in schedule.ours() if vm.converged == "web"]
-    if half is NodeDegradation.SILENT and has_balancer:  # its list could not be changed with the other's
+    if half is NodeDegradation.SILENT and has_balancer:  # the two backend lists could not be changed together
         assert outcome.exit is ExitCode.REFUSED
         assert {refusal.reference for refusal in outcome.refusals} == {"node-offline"}
         assert len(web) == 3
     else:
         assert outcome.exit in (ExitCode.OK, ExitCode.DEGRADED), (outcome.message, outcome.refusals)
         assert sum(world.web_serves(vm) for vm in web) == len(web) == 5
-    assert {vmid: world.vms[vmid].state() for vmid in there} == there, "a machine there was touched"
+    assert {vmid: world.vms[vmid].state() for vmid in there} == there, "a VM on the degraded node was changed"
     world.half.clear()
     after = schedule.run(wish)
     assert after is not None

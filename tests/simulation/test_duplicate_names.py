@@ -1,5 +1,4 @@
-"""Namesakes: a second machine, as a run leaves it that was held up in the middle of a clone for longer than its lease,
-a container, and machines that a changed platform file has no place for."""
+"""Conflicting VMs: late clones of a stalled run, containers, and VMs that are no longer declared."""
 
 import random
 
@@ -13,7 +12,7 @@ from thems_jobs.core.outcome import ExitCode
 from thems_jobs.jobs import scale
 
 
-def test_a_second_machine_of_a_name_is_left_alone_and_named() -> None:
+def test_a_vm_with_a_duplicate_name_is_reported_and_left_alone() -> None:
     schedule = Schedule(make_platform(random.Random(2)), random.Random(0))
     schedule.furnish(2, 2)
     stamp = Stamp("shop", "shop-web-2", 1099 + 6, "web", Phase.BUILDING)
@@ -25,7 +24,7 @@ def test_a_second_machine_of_a_name_is_left_alone_and_named() -> None:
     assert outcome is not None
     assert outcome.exit is ExitCode.REFUSED
     assert [(refusal.reference, refusal.measured) for refusal in outcome.refusals] == [
-        ("foreign-machine", "it is a second shop-web-2; the first is VM 1101")
+        ("unmanaged-vm", "it duplicates the name shop-web-2 of VM 1101")
     ]
     assert second.state() == before
     del schedule.world.vms[second.vmid]
@@ -35,8 +34,8 @@ def test_a_second_machine_of_a_name_is_left_alone_and_named() -> None:
     schedule.assert_converged(wish)
 
 
-def test_of_two_machines_of_a_name_that_do_not_serve_the_one_that_came_further_counts() -> None:
-    """The first clone's answer was lost, so another one was made, and configured."""
+def test_of_two_unfinished_vms_with_one_name_the_more_advanced_counts() -> None:
+    """The response to the first clone was lost, so a second VM was cloned and configured."""
     schedule = Schedule(make_platform(random.Random(2)), random.Random(0))
     schedule.furnish(2, 2)
     for vmid, configured in ((1102, False), (1103, True)):
@@ -44,8 +43,8 @@ def test_of_two_machines_of_a_name_that_do_not_serve_the_one_that_came_further_c
         tags = build_tags(stamp) if configured else ()
         schedule.world.vms[vmid] = Vm(vmid, "shop-web-3", "pve1", "shop", write_stamp(stamp), tags)
     wish = scale_wish(schedule.platform, scale.Parameters({"web": 3}, schedule.clock.now() + 10**6, "show"))
-    why = "it is a second shop-web-3; the first is VM 1103"
-    assert refused(schedule, wish) == [("foreign-machine", "VM 1102 (shop-web-3)", why)]
+    why = "it duplicates the name shop-web-3 of VM 1103"
+    assert refused(schedule, wish) == [("unmanaged-vm", "VM 1102 (shop-web-3)", why)]
 
 
 def refused(schedule: Schedule, wish: Wish) -> list[tuple[str, str, str]]:
@@ -56,21 +55,21 @@ def refused(schedule: Schedule, wish: Wish) -> list[tuple[str, str, str]]:
 
 
 @pytest.mark.parametrize(("vmid", "name"), [(1110, "cache"), (5000, "shop-web-3"), (1110, "shop-web-3")])
-def test_a_container_with_an_id_or_a_name_of_ours_is_a_stranger(vmid: int, name: str) -> None:
+def test_a_container_with_a_platform_vmid_or_name_is_unmanaged(vmid: int, name: str) -> None:
     schedule = Schedule(make_platform(random.Random(2)), random.Random(0))
     schedule.furnish(2, 2)
     schedule.world.vms[vmid] = Vm(vmid, name, "pve1", "shop", kind="lxc")
     wish = scale_wish(schedule.platform, scale.Parameters({"web": 3}, schedule.clock.now() + 10**6, "show"))
-    assert refused(schedule, wish) == [("foreign-machine", f"VM {vmid} ({name})", "it is a container")]
+    assert refused(schedule, wish) == [("unmanaged-vm", f"VM {vmid} ({name})", "it is a container")]
 
 
 @pytest.mark.parametrize(("vmid", "name", "tier"), [(1300, "shop-cache-1", "cache"), (1110, "shop-web-11", "web")])
-def test_a_machine_without_a_place_in_the_platform_file_is_a_stranger(vmid: int, name: str, tier: str) -> None:
-    """Its tier was removed or renamed, or the tier's addresses became fewer."""
+def test_an_undeclared_vm_is_unmanaged(vmid: int, name: str, tier: str) -> None:
+    """Its tier was removed or renamed, or the tier's IP range was reduced."""
     schedule = Schedule(make_platform(random.Random(2)), random.Random(0))
     schedule.furnish(2, 2)
     stamp = Stamp("shop", name, vmid, tier, Phase.SERVING)
     schedule.world.vms[vmid] = Vm(vmid, name, "pve1", "shop", write_stamp(stamp), build_tags(stamp))
     ((reference, subject, measured),) = refused(schedule, provision_wish(schedule.platform, "shop-web-1"))
-    assert (reference, subject) == ("foreign-machine", f"VM {vmid} ({name})")
-    assert "the platform file has no place for it" in measured
+    assert (reference, subject) == ("unmanaged-vm", f"VM {vmid} ({name})")
+    assert "the platform file does not declare it" in measured

@@ -1,4 +1,4 @@
-"""Lists of balancers and proxies that somebody changed by hand: whatever is asked for then mends them, and is done."""
+"""Manually edited backend lists of load balancers and proxies: the next run repairs them and completes."""
 
 import random
 from collections.abc import Callable
@@ -25,7 +25,7 @@ BY_HAND: dict[str, Callable[[Table], Table]] = {
 
 
 def platform_at_rest(more: int = 0) -> tuple[Schedule, list[Vm]]:
-    """Return a schedule on a platform that is well, with so many members more than wanted, and its two proxies."""
+    """Return a healthy platform with `more` surplus members, and its two proxies."""
     chance = random.Random(4)
     schedule = Schedule(with_databases(make_platform(chance), chance), random.Random(0))
     tiers = schedule.platform.tiers
@@ -41,7 +41,7 @@ def die(schedule: Schedule, vm: Vm) -> None:
 
 
 def runs_until_done(schedule: Schedule, wish: Wish) -> int:
-    """Return how many runs it took, three at most; after them all must be as it should be."""
+    """Run up to three times, check the cluster, and return the number of runs needed."""
     for number in (1, 2, 3):
         outcome = schedule.run(wish)
         if outcome is not None and outcome.exit is ExitCode.OK:
@@ -53,7 +53,7 @@ def runs_until_done(schedule: Schedule, wish: Wish) -> int:
 
 @pytest.mark.parametrize("by_hand", BY_HAND)
 @pytest.mark.parametrize("replaced", [(), ("shop-proxy-1",), ("shop-proxy-2",), ("shop-db-3",)])
-def test_a_list_of_a_proxy_is_mended_by_the_run_that_finds_it(by_hand: str, replaced: tuple[str, ...]) -> None:
+def test_the_first_run_repairs_a_proxy_s_backend_list(by_hand: str, replaced: tuple[str, ...]) -> None:
     schedule, proxies = platform_at_rest()
     proxies[0].table = BY_HAND[by_hand](proxies[0].table)
     assert runs_until_done(schedule, provision_wish(schedule.platform, *replaced)) == 1
@@ -61,8 +61,8 @@ def test_a_list_of_a_proxy_is_mended_by_the_run_that_finds_it(by_hand: str, repl
 
 @pytest.mark.parametrize("by_hand", BY_HAND)
 @pytest.mark.parametrize("replaced", [(), ("shop-proxy-2",)])
-def test_a_dead_proxy_does_not_keep_the_list_of_the_other_as_it_is(by_hand: str, replaced: tuple[str, ...]) -> None:
-    """The gates wait for the list, and a dead proxy takes none. It may come back with an old one, which ends a run."""
+def test_a_dead_proxy_does_not_block_repairing_the_other(by_hand: str, replaced: tuple[str, ...]) -> None:
+    """The gates wait for the list, which a dead proxy cannot take. It may return with an old list and halt a run."""
     schedule, proxies = platform_at_rest()
     proxies[0].table = BY_HAND[by_hand](proxies[0].table)
     die(schedule, proxies[1])
@@ -71,7 +71,7 @@ def test_a_dead_proxy_does_not_keep_the_list_of_the_other_as_it_is(by_hand: str,
 
 @pytest.mark.parametrize(("by_hand", "too"), [*permutations(BY_HAND, 2)])
 @pytest.mark.parametrize("other", [0, 1])
-def test_two_changes_by_hand_are_mended_at_once(by_hand: str, too: str, other: int) -> None:
+def test_two_manual_edits_are_repaired_in_one_run(by_hand: str, too: str, other: int) -> None:
     schedule, proxies = platform_at_rest()
     for proxy, change in ((proxies[0], by_hand), (proxies[other], too)):
         proxy.table = BY_HAND[change](proxy.table)
@@ -80,7 +80,7 @@ def test_two_changes_by_hand_are_mended_at_once(by_hand: str, too: str, other: i
 
 @pytest.mark.parametrize("taken_out", [(), ("shop-proxy-1",), ("shop-proxy-2",)])
 def test_another_order_does_not_stop_a_member_from_leaving(taken_out: tuple[str, ...]) -> None:
-    """Its drain had begun when the run was killed, and one proxy may have taken it out of its list."""
+    """The run was killed during the drain, and one proxy may already have removed the member."""
     schedule, proxies = platform_at_rest(more=1)
     leaving = machines(schedule.world, "db")[-1]
     stamp = read_stamp(leaving.description)
@@ -96,7 +96,7 @@ def test_another_order_does_not_stop_a_member_from_leaving(taken_out: tuple[str,
     assert runs_until_done(schedule, provision_wish(schedule.platform)) == 1
 
 
-def test_a_server_without_a_machine_is_taken_out_of_the_list_of_a_balancer_once() -> None:
+def test_a_backend_without_a_vm_is_removed_from_a_load_balancer() -> None:
     schedule, _ = platform_at_rest()
     balancer = machines(schedule.world, "lb")[0]
     before = dict(balancer.table)

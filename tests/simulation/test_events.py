@@ -1,4 +1,4 @@
-"""A calendar run by cron every five minutes, beside people who claim, extend and end by hand."""
+"""A calendar that cron applies every five minutes, combined with manual claims, extensions and endings."""
 
 import random
 from dataclasses import replace
@@ -13,7 +13,7 @@ CRON_S = 300.0
 
 
 class Shop:
-    """A shop of two web machines at its beginning, and what is asked of it."""
+    """A platform that starts with two web servers, and the scale commands run on it."""
 
     def __init__(self) -> None:
         platform = make_platform(random.Random(2))
@@ -32,7 +32,7 @@ class Shop:
         return outcome
 
     def cron(self, *calendar: Event) -> Outcome:
-        """Return how the run of five minutes from now ended; what begins while it is at work is for the next."""
+        """Return the outcome of a cron run in five minutes. Events that begin during it are left to the next."""
         self.clock.pass_by(CRON_S)
         outcome = self.run(calendar=calendar, at=self.clock.now())
         assert outcome.exit in (ExitCode.OK, ExitCode.DEGRADED), outcome.message
@@ -79,7 +79,7 @@ def test_an_event_that_was_ended_early_does_not_come_back_before_its_end() -> No
     assert shop.web() == 3, "the next event of that name is a new one"
 
 
-def test_a_moved_event_gives_its_machines_back_and_a_hand_made_claim_stays() -> None:
+def test_a_moved_event_scales_in_and_a_manual_claim_stays() -> None:
     shop = Shop()
     gala = shop.event("gala", 600, 7200, 5)
     shop.cron(gala)
@@ -109,7 +109,7 @@ def test_cron_warns_ahead_of_events_that_do_not_fit_together_and_claims_the_firs
     assert "would not fit beside sale" in outcome.message
 
 
-def test_an_event_that_begins_while_cron_is_at_work_is_for_its_next_run() -> None:
+def test_an_event_that_begins_during_a_cron_run_is_left_to_the_next() -> None:
     shop = Shop()
     gala = shop.event("gala", CRON_S + 600, 7200, 4)
     sale = replace(gala, name="sale", starts_at=gala.starts_at + 15, tiers={"web": 5})

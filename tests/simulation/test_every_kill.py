@@ -1,4 +1,4 @@
-"""Scaling up and down and replacements, killed at every call, after its effect or before, or asked to stop there."""
+"""Scaling and replacement, killed (before or after the effect) or stopped at every call."""
 
 import logging
 import random
@@ -15,7 +15,7 @@ from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.record import Claim
 from thems_jobs.jobs import scale
 
-KILLS = 12  # of each command in each way, in a run that samples
+KILLS = 12  # per command and kind of interruption, when sampling
 Begin = Callable[[Schedule], Wish]
 
 
@@ -73,9 +73,9 @@ def schedule(begin: Begin) -> tuple[Schedule, Wish]:
 
 
 def calls_of(begin: Begin) -> list[int]:
-    """Return the numbers of the calls of the command when nothing goes wrong; of a database tier, of its effects.
+    """Return the call numbers of a fault-free run. With a database tier, return only those of the writes.
 
-    Between two effects a run only looks, and a database tier's takes long: only a whole sweep kills at those, too.
+    A run only polls between writes, and database runs are slow, so only the exhaustive run kills at their reads too.
     """
     whole, wish = schedule(begin)
     outcome = whole.run(wish)
@@ -86,7 +86,7 @@ def calls_of(begin: Begin) -> list[int]:
 
 
 def finishes(begin: Begin, how: str, index: int) -> None:
-    """Kill the command at a call, or stop it there; demand that the same command finishes what it began."""
+    """Kill or stop the command at a call, and check that running it again completes the work."""
     killed, wish = schedule(begin)
     if how == "stopped":
         stopped = killed.run(wish, Faults(stop_at=index))
@@ -115,7 +115,7 @@ def finishes(begin: Begin, how: str, index: int) -> None:
 
 
 def trouble(begin: Begin, how: str, index: int) -> str:
-    """Return what is wrong after a kill at a call, "" for nothing."""
+    """Return the failure after a kill at a call, or "" if there is none."""
     logging.disable(logging.CRITICAL)
     try:
         finishes(begin, how, index)

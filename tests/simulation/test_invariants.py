@@ -1,4 +1,4 @@
-"""What the monitor must notice."""
+"""The invariant monitor detects violations."""
 
 import random
 
@@ -8,7 +8,7 @@ from tests.simulation.schedules import Broken, Schedule, make_platform
 from tests.simulation.world import Cluster, Machines
 
 
-def test_stopping_a_web_machine_that_has_visitors_is_noticed() -> None:
+def test_stopping_a_web_server_with_connections_is_detected() -> None:
     made = Schedule(make_platform(random.Random(2)), random.Random(0))
     made.furnish(2, 2)
     world, (web, first, second) = made.world, [made.world.vms[vmid] for vmid in (1100, 1200, 1201)]

@@ -1,4 +1,4 @@
-"""A clone's worker dies: what it leaves is named and stops nothing, and the lock of its storage is outwaited."""
+"""A clone task dies: its orphaned VM is reported and blocks nothing, and runs wait for the storage lock."""
 
 import random
 
@@ -35,7 +35,7 @@ def test_a_storage_that_a_dead_worker_locked_is_waited_for(locked_s: float) -> N
     assert "await-unlock" in {step.action for step in outcome.steps}
 
 
-def test_a_storage_that_stays_locked_is_named() -> None:
+def test_a_storage_that_stays_locked_is_reported() -> None:
     schedule = made()
     schedule.world.storage_locked_until = schedule.clock.now() + 10**6
     outcome = scaled_up(schedule, 3)
@@ -43,8 +43,8 @@ def test_a_storage_that_stays_locked_is_named() -> None:
     assert "cfs-lock 'storage-shared'" in str(outcome.refusals[0])
 
 
-def test_what_a_dead_worker_left_stops_nothing_and_is_named_with_what_removes_it() -> None:
-    """Also a run that knows nothing of the clone any more: its intent is gone, the VM has no name and no pool."""
+def test_an_orphaned_clone_blocks_nothing_and_is_reported_with_a_removal_command() -> None:
+    """This holds without a trace of the clone too: the intent is gone, and the VM has no name and no pool."""
     schedule = made()
     schedule.world.vms[1102] = left = Vm(1102, "", "pve1", "", HALF_CLONED, lock="clone", created_at=0.0)
     before = left.state()
@@ -56,8 +56,8 @@ def test_what_a_dead_worker_left_stops_nothing_and_is_named_with_what_removes_it
     assert schedule.monitor.serving() == 4
 
 
-def test_a_clone_that_ends_while_it_is_looked_at_is_not_named_for_removal(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who was told to destroy it would destroy what has the id by then."""
+def test_a_clone_that_ends_during_observation_is_not_reported_as_orphaned(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An operator who followed that advice would destroy the next VM with that VMID."""
     schedule = made()
     schedule.world.vms[1102] = Vm(1102, "", "pve1", "", HALF_CLONED, lock="clone", created_at=0.0)
     monkeypatch.setattr(ProxmoxOfRun, "is_cloning", lambda _: bool(schedule.world.vms.pop(1102, None)) and False)
@@ -66,7 +66,7 @@ def test_a_clone_that_ends_while_it_is_looked_at_is_not_named_for_removal(monkey
     assert not outcome.warnings
 
 
-def test_a_worker_that_dies_costs_a_run_some_minutes_and_no_more() -> None:
+def test_a_dead_clone_worker_only_delays_the_run() -> None:
     schedule = made()
     schedule.world.odds = Odds(clone_dies=1.0)
     schedule.clock.later(5, lambda: setattr(schedule.world, "odds", Odds()))
@@ -77,7 +77,7 @@ def test_a_worker_that_dies_costs_a_run_some_minutes_and_no_more() -> None:
 
 
 def waited_s(*before_s: float) -> float:
-    """Return how long a run waits for its clones in all, after others on this cluster took so many seconds."""
+    """Return a run's total wait for its clones, after earlier clones on the cluster took `before_s` seconds."""
     schedule = made()
     for number, seconds in enumerate(before_s):
         began = schedule.clock.now() - 1000
@@ -88,5 +88,5 @@ def waited_s(*before_s: float) -> float:
 
 
 def test_a_quick_clone_is_noticed_in_time_although_others_took_long() -> None:
-    """As that of a template from node to node, which is a copy of its whole disk."""
+    """Copying a template to another node is such a slow clone: it copies the whole disk."""
     assert waited_s(3.0, 300.0) < 1.2 * waited_s(3.0)

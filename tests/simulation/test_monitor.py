@@ -1,4 +1,4 @@
-"""The one machine that keeps all logs is upgraded where it is, and no other job waits for it."""
+"""The log server is upgraded in place, and its outage blocks no other job."""
 
 import random
 from dataclasses import replace
@@ -21,7 +21,7 @@ LOGS = LogsConfig("monitor", "10.77.0.30", 79, "ca.pem", "ca.key", "/nonexistent
 
 @pytest.fixture
 def schedule(monkeypatch: pytest.MonkeyPatch) -> Schedule:
-    """A shop that serves, with its monitor."""
+    """A serving platform with a log server."""
     bare = make_platform(random.Random(2))
     platform = replace(bare, tiers={**bare.tiers, "monitor": MONITOR}, logs=LOGS)
     monkeypatch.setitem(schedules.ROLES, "monitor", "role-of-monitor")
@@ -38,7 +38,7 @@ def done(schedule: Schedule, wish: Wish) -> None:
 
 
 @pytest.mark.parametrize("promotion", [Promotion.DONE, Promotion.PENDING])
-def test_it_gets_new_packages_where_it_is(schedule: Schedule, promotion: Promotion) -> None:
+def test_the_log_server_is_upgraded_in_place(schedule: Schedule, promotion: Promotion) -> None:
     (before,) = schedule.in_use("monitor")
     build = schedule.with_newer_template(promotion)
     for vm in schedule.ours():
@@ -49,7 +49,7 @@ def test_it_gets_new_packages_where_it_is(schedule: Schedule, promotion: Promoti
     assert build in after.description
 
 
-def test_another_one_takes_its_place(schedule: Schedule) -> None:
+def test_the_log_server_can_be_replaced(schedule: Schedule) -> None:
     (before,) = schedule.in_use("monitor")
     done(schedule, provision_wish(schedule.platform, before.name))
     (after,) = schedule.in_use("monitor")
@@ -57,26 +57,26 @@ def test_another_one_takes_its_place(schedule: Schedule) -> None:
 
 
 def left(schedule: Schedule) -> list[Phase]:
-    """Return the phases of the web machines that do not serve."""
+    """Return the phases of the web servers that are not serving."""
     stamps = [read_stamp(vm.description) for vm in schedule.ours() if find_tier(schedule.platform, vm.name) == "web"]
     return [stamp.phase for stamp in stamps if stamp and stamp.phase is not Phase.SERVING]
 
 
 def after_a_sale(schedule: Schedule) -> Wish:
-    """Have one more web machine for an hour, and return what ends that."""
+    """Add a web server for an hour, let the claim expire, and return the command that scales in."""
     until = schedule.clock.now() + 3600
     done(schedule, scale_wish(schedule.platform, scale.Parameters({"web": 3}, until, "sale", by="anna")))
     schedule.clock.pass_by(7200)
     return scale_wish(schedule.platform, scale.Parameters())
 
 
-def test_a_machine_goes_once_its_last_log_lines_are_there(schedule: Schedule) -> None:
+def test_a_vm_is_destroyed_once_its_logs_are_shipped(schedule: Schedule) -> None:
     done(schedule, after_a_sale(schedule))
     assert left(schedule) == []
 
 
 @pytest.mark.parametrize("comes_back", [True, False])
-def test_others_are_scaled_while_it_is_dead_and_what_they_have_to_say_waits_for_a_day(
+def test_scaling_works_without_the_log_server_and_unshipped_logs_wait_a_day(
     schedule: Schedule, comes_back: bool
 ) -> None:
     (monitor,) = schedule.in_use("monitor")
@@ -92,7 +92,7 @@ def test_others_are_scaled_while_it_is_dead_and_what_they_have_to_say_waits_for_
 
 
 @pytest.mark.parametrize("kill_at", range(110, 150, 6))
-def test_a_killed_run_loses_no_line(schedule: Schedule, kill_at: int) -> None:
+def test_a_killed_run_loses_no_log_entry(schedule: Schedule, kill_at: int) -> None:
     wish = after_a_sale(schedule)
     schedule.run(wish, Faults(kill_at=kill_at))
     schedule.dead_tokens.add(f"run-{schedule.runs}")

@@ -1,4 +1,4 @@
-"""After an OS upgrade, the machines from before it serve again, whatever happens on the way."""
+"""os-rollback puts the previous VMs back into service, despite faults."""
 
 from tests.simulation.schedules import TIMEOUTS, Schedule, Wish, scale_wish
 from tests.simulation.session import Faults
@@ -17,7 +17,7 @@ HOUR_S = 3600.0
 
 
 def upgraded() -> Schedule:
-    """Return a shop after an OS upgrade, with the old machines kept."""
+    """Return a platform after an OS upgrade, with the previous VMs retained."""
     schedule = begin()
     done(schedule)
     assert all_new(schedule)
@@ -26,7 +26,7 @@ def upgraded() -> Schedule:
 
 
 def as_upgraded() -> Schedule:
-    """Return such a shop without playing the upgrade, for tests that need many."""
+    """Return the same state without running the upgrade, which is faster."""
     schedule = begin()
     for vm in schedule.ours():
         schedule.restamp(vm, image=NEWER)
@@ -36,12 +36,12 @@ def as_upgraded() -> Schedule:
 
 
 def keys(schedule: Schedule) -> dict[str, str]:
-    """Return what tells each machine from a new one of the same name."""
+    """Return host keys by name. They distinguish a VM from a new one with the same name."""
     return {vm.name: vm.key for vm in schedule.ours()}
 
 
 def went_back(schedule: Schedule) -> None:
-    """Expect that the old machines serve, and nobody clones the new template any more."""
+    """Roll back, and check that no VM uses the new template and that it is marked as rolled back."""
     outcome = schedule.run(BACK)
     assert outcome is not None
     assert outcome.exit is ExitCode.OK, (outcome.message, outcome.refusals)
@@ -50,7 +50,7 @@ def went_back(schedule: Schedule) -> None:
     schedule.assert_converged(BACK)
 
 
-def test_the_old_machines_serve_again_and_the_next_night_brings_no_new_ones() -> None:
+def test_the_previous_vms_serve_again_and_the_next_upgrade_keeps_them() -> None:
     schedule = begin()
     before = keys(schedule)
     done(schedule)
@@ -62,7 +62,7 @@ def test_the_old_machines_serve_again_and_the_next_night_brings_no_new_ones() ->
     assert keys(schedule) == before
 
 
-def test_killed_at_any_effect_the_same_command_goes_back() -> None:
+def test_killed_at_any_effect_the_same_command_rolls_back() -> None:
     whole = as_upgraded()
     went_back(whole)
     assert whole.last is not None
@@ -73,15 +73,15 @@ def test_killed_at_any_effect_the_same_command_goes_back() -> None:
         went_back(schedule)
 
 
-def test_without_old_machines_it_refuses_and_says_why() -> None:
+def test_it_refuses_without_retained_vms() -> None:
     schedule = begin()
     outcome = schedule.run(BACK)
     assert outcome is not None
     assert outcome.exit is ExitCode.REFUSED
-    assert [refusal.reference for refusal in outcome.refusals] == ["nothing-to-go-back-to"]
+    assert [refusal.reference for refusal in outcome.refusals] == ["no-rollback-target"]
 
 
-def test_old_machines_are_removed_when_their_time_is_over() -> None:
+def test_retained_vms_are_destroyed_after_the_retention_period() -> None:
     schedule = upgraded()
     schedule.clock.pass_by(19 * HOUR_S)
     done(schedule)
@@ -92,10 +92,10 @@ def test_old_machines_are_removed_when_their_time_is_over() -> None:
     schedule.assert_converged(BACK)
 
 
-def test_an_event_gets_the_names_of_old_machines_and_the_way_back_is_made_anew() -> None:
+def test_an_event_takes_the_names_of_retained_vms_and_the_rollback_rebuilds_them() -> None:
     schedule = upgraded()
     tier, names = schedule.platform.tiers["web"], len(list_addresses(schedule.platform.tiers["web"].network))
-    others = list(range(2 * tier.baseline + 1, names))  # they have taken all free addresses but one
+    others = list(range(2 * tier.baseline + 1, names))  # unmanaged VMs take all free IP addresses but one
     for number in others:
         address = get_address(schedule.platform, f"shop-web-{number}")
         vm = Vm(5000 + number, f"printer-{number}", "pve1", "other", options={"ipconfig0": f"ip={address}/16"})
@@ -106,6 +106,6 @@ def test_an_event_gets_the_names_of_old_machines_and_the_way_back_is_made_anew()
     show = scale_wish(schedule.platform, wanted)
     done(schedule, show)
     schedule.assert_converged(show)
-    gone = 5000 + others[0]  # machines are replaced one by one, which takes one free address
+    gone = 5000 + others[0]  # a rolling replacement needs one free IP address
     del schedule.world.vms[gone], schedule.monitor.foreign[gone]
     went_back(schedule)

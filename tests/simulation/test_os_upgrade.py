@@ -1,4 +1,4 @@
-"""All machines are replaced by those of a new template, whatever happens on the way; a bad one reaches nobody."""
+"""os-upgrade replaces all VMs despite faults, and a bad template never gets past the canary."""
 
 import random
 from collections.abc import Callable
@@ -27,15 +27,15 @@ NEWER = "debian@1799999940"
 UPGRADE = upgrade_wish("web", "lb")
 
 
-NIGHTLY = Wish("os-upgrade --nightly", lambda platform, clients: os_upgrade.job(
-    platform, os_upgrade.Parameters(nightly=True), clients), ("web", "lb"))  # fmt: skip
+NIGHTLY = Wish("os-upgrade --scheduled", lambda platform, clients: os_upgrade.job(
+    platform, os_upgrade.Parameters(scheduled=True), clients), ("web", "lb"))  # fmt: skip
 
 
 DATABASES = upgrade_wish("db")
 
 
 def begin(promotion: Promotion = Promotion.DONE, claims: tuple[Claim, ...] = ()) -> Schedule:
-    """Return a shop that serves, whose template was made anew after its machines."""
+    """Return a serving platform whose template is newer than its VMs."""
     schedule = Schedule(make_platform(random.Random(2)), random.Random(0))
     schedule.furnish(schedule.platform.tiers["web"].baseline, 2, claims)
     assert schedule.with_newer_template(promotion) == NEWER
@@ -48,7 +48,7 @@ S = TypeVar("S", bound=Schedule)
 def begin_with_databases(
     promotion: Promotion = Promotion.DONE, kind: Callable[[Platform, random.Random], S] = Schedule
 ) -> S:  # type: ignore[assignment]
-    """Return a shop with a database cluster; its machines have the list of packages of a template made since."""
+    """Return a platform with a database cluster. Its VMs have the package list of a newer template."""
     platform = with_databases(make_platform(random.Random(2)), random.Random(2))
     schedule = kind(platform, random.Random(0))
     tiers = platform.tiers
@@ -61,7 +61,7 @@ def begin_with_databases(
 
 
 def images(schedule: Schedule) -> set[tuple[str, str]]:
-    """Return each tier with the builds that its machines are from."""
+    """Return the (tier, build) pairs of the VMs in use."""
     ours = [vm for tier in schedule.platform.tiers for vm in schedule.in_use(tier)]
     stamps = [stamp for vm in ours if (stamp := read_stamp(vm.description))]
     return {(stamp.tier, stamp.image) for stamp in stamps}
@@ -85,7 +85,7 @@ def done(schedule: Schedule, wish: Wish = UPGRADE) -> None:
 
 @pytest.fixture
 def compared(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], None]:
-    """Return what sets how canaries do."""
+    """Return a function that sets the result of the canary comparison."""
 
     def say(found: str) -> None:
         for role, effects in EFFECTS.items():
@@ -94,7 +94,7 @@ def compared(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], None]:
     return say
 
 
-def test_all_machines_follow_a_canary_that_passed(compared: Callable[[str], None]) -> None:
+def test_all_vms_follow_a_canary_that_passed(compared: Callable[[str], None]) -> None:
     compared(PASSED)
     schedule = begin(Promotion.PENDING)
     done(schedule)
@@ -104,8 +104,8 @@ def test_all_machines_follow_a_canary_that_passed(compared: Callable[[str], None
     done(schedule)
 
 
-def test_six_machines_are_replaced_in_one_run() -> None:
-    """Ids are reserved for each machine anew: a step that succeeds again and again is not always in vain."""
+def test_six_vms_are_replaced_in_one_run() -> None:
+    """VMIDs are reserved for each VM in turn, so a step that succeeds repeatedly is not always a loop."""
     platform = make_platform(random.Random(2))
     web = replace(platform.tiers["web"], minimum=4, baseline=4, maximum=6)
     schedule = Schedule(replace(platform, tiers={**platform.tiers, "web": web}), random.Random(0))
@@ -115,8 +115,8 @@ def test_six_machines_are_replaced_in_one_run() -> None:
     assert all_new(schedule)
 
 
-def test_where_ids_are_short_machines_that_are_kept_make_way_within_one_run() -> None:
-    """The plan counts the ids that it has reserved: otherwise it changes on the way, and the run halts."""
+def test_retained_vms_are_destroyed_in_the_same_run_when_vmids_are_scarce() -> None:
+    """The plan must count the VMIDs that it has reserved. Otherwise it changes midway and the run halts."""
     platform = make_platform(random.Random(2))
     web = replace(platform.tiers["web"], minimum=4, baseline=4, maximum=6, vmids="1100-1106")
     schedule = Schedule(replace(platform, tiers={**platform.tiers, "web": web}), random.Random(0))
@@ -126,23 +126,23 @@ def test_where_ids_are_short_machines_that_are_kept_make_way_within_one_run() ->
     assert {image for tier, image in images(schedule) if tier == "web"} == {NEWER}
 
 
-def test_nobody_follows_a_canary_that_failed(compared: Callable[[str], None]) -> None:
-    compared("5.1 % of its answers failed")
+def test_no_vm_follows_a_canary_that_failed(compared: Callable[[str], None]) -> None:
+    compared("5.1 % of its responses failed")
     schedule = begin(Promotion.PENDING)
     before = images(schedule)
     outcome = schedule.run(UPGRADE)
     assert outcome is not None
     assert outcome.exit is ExitCode.HALTED
-    assert "5.1 % of its answers failed" in outcome.message
+    assert "5.1 % of its responses failed" in outcome.message
     assert promotion_of(schedule) == Promotion.REJECTED
     assert schedule.monitor.serving() == schedule.platform.tiers["web"].baseline
     canary = images(schedule) - before
-    assert len(canary) == 1, "the canary is kept, to be looked at"
+    assert len(canary) == 1, "the canary is kept for inspection"
     done(schedule)
     assert not canary & images(schedule), "the next run removes it"
 
 
-def test_a_canary_without_visitors_passes_by_staying_well() -> None:
+def test_a_canary_without_traffic_passes_by_staying_healthy() -> None:
     for tier in ("lb", "proxy"):
         schedule = begin_with_databases(Promotion.PENDING)
         done(schedule, upgrade_wish(tier))
@@ -162,7 +162,7 @@ def test_nothing_is_replaced_at_night_while_an_event_lasts() -> None:
     assert all_new(schedule)
 
 
-def test_after_its_time_a_machine_is_finished_but_no_other_begun() -> None:
+def test_after_the_deadline_the_current_vm_is_finished_and_no_other_begun() -> None:
     schedule = begin()
     old, until = images(schedule), schedule.clock.now() + 20
     in_time = Wish("os-upgrade --until", lambda platform, clients: os_upgrade.job(
@@ -191,18 +191,18 @@ def test_killed_at_any_effect_the_same_command_finishes() -> None:
         schedule.assert_converged(UPGRADE)
 
 
-def test_database_machines_are_upgraded_one_by_one_and_keep_their_data() -> None:
+def test_database_nodes_are_upgraded_one_by_one_and_keep_their_data() -> None:
     schedule = begin_with_databases()
     before = {vm.vmid: vm.key for vm in schedule.ours() if ".77.3." in vm.address}
     done(schedule, DATABASES)
     after = {vm.vmid: vm for vm in schedule.ours() if ".77.3." in vm.address}
-    assert {vmid: vm.key for vmid, vm in after.items()} == before, "the same machines"
+    assert {vmid: vm.key for vmid, vm in after.items()} == before, "the same VMs"
     assert {vm.packages for vm in after.values()} == {(NEWER,)}
     assert {build for tier, build in images(schedule) if tier == "db"} == {NEWER}
     schedule.assert_converged(DATABASES)
 
 
-def test_a_database_machine_that_is_worse_gets_its_old_packages_back(compared: Callable[[str], None]) -> None:
+def test_a_database_node_that_fails_the_canary_gets_its_old_packages_back(compared: Callable[[str], None]) -> None:
     schedule = begin_with_databases(Promotion.PENDING)
     compared("it does not keep up")
     outcome = schedule.run(DATABASES)
@@ -216,7 +216,7 @@ def test_a_database_machine_that_is_worse_gets_its_old_packages_back(compared: C
     done(schedule, DATABASES)
 
 
-def test_killed_while_database_machines_are_upgraded_the_same_command_finishes() -> None:
+def test_killed_during_a_database_upgrade_the_same_command_finishes() -> None:
     whole = begin_with_databases()
     done(whole, DATABASES)
     assert whole.last is not None
@@ -230,7 +230,7 @@ def test_killed_while_database_machines_are_upgraded_the_same_command_finishes()
 
 
 @pytest.mark.parametrize("after_s", [2, 5, 8, 15, 40])
-def test_who_needs_machines_meanwhile_waits_a_minute_and_the_whole_cluster_serves(after_s: float) -> None:
+def test_an_upgrade_yields_to_scaling_within_a_minute_with_all_members_synced(after_s: float) -> None:
     schedule = begin_with_databases(kind=Together)
     stage, until = Stage(schedule.clock, schedule.chance), schedule.clock.now() + 10**6
     event = scale_wish(schedule.platform, scale.Parameters({"web": 2}, until, "gala", by="anna"))
@@ -241,7 +241,7 @@ def test_who_needs_machines_meanwhile_waits_a_minute_and_the_whole_cluster_serve
     assert upgrade is not None
     assert gala is not None
     assert (upgrade.exit, gala.exit) == (ExitCode.OK, ExitCode.OK), f"{upgrade.message} {gala.message}"
-    assert "Gave way" in upgrade.message
+    assert "Yielded" in upgrade.message
     waited = [step for step in gala.steps if step.action == "await-turn"]
     assert all(step.ended_at and step.ended_at - step.started_at < 60 for step in waited)
     assert len(schedule.world.galera.whole()) == 3
@@ -266,12 +266,12 @@ def test_a_database_that_does_not_stay_up_with_new_packages_gets_the_old_ones_ba
     done(schedule, DATABASES)
 
 
-def test_a_machine_of_another_release_is_left_as_it_is() -> None:
+def test_a_vm_with_another_debian_release_is_left_unchanged() -> None:
     schedule = begin_with_databases()
     schedule.world.release = "trixie"  # of the template
     outcome = schedule.run(DATABASES)
     assert outcome is not None
     assert outcome.exit is ExitCode.DEGRADED
-    assert "it has Debian bookworm, its template trixie" in outcome.message
+    assert "it runs Debian bookworm, its template trixie" in outcome.message
     assert len(schedule.world.galera.whole()) == 3
     assert not any(vm.packages for vm in schedule.ours())

@@ -1,4 +1,4 @@
-"""The runner alone, with plans made up for it: what it must never do whatever the planners say."""
+"""The runner's own guarantees, tested with handwritten plans."""
 
 import random
 from collections.abc import Callable, Mapping, Sequence
@@ -16,14 +16,14 @@ from thems_jobs.core.record import Record
 from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.run.runner import Options, run
 
-HELD_UP = Step(Action.ADMIT, "shop-web-3")
+HELD_UP = Step(Action.ADD_BACKEND, "shop-web-3")
 BALANCER = Step(Action.CONVERGE, "shop-lb-1")
 
 
 def run_job(
     plan: Callable[[Facts], Plan], perform: Callable[[Sequence[Step]], Mapping[str, StepResult]], seed: int = 1
 ) -> Outcome:
-    """Run a made-up job, whose facts are nothing but the time and the record."""
+    """Run a minimal job whose only facts are the time and the record."""
     clock = VirtualClock(random.Random(seed))
     facts = [Facts(clock.now(), Record())]
 
@@ -37,16 +37,16 @@ def run_job(
 
     platform = make_platform(random.Random(1))
     job = Job("made up", platform, observe, plan, lambda steps, _facts: perform(steps), change_record, lambda: None)
-    return run(job, clock, Options("command", "somebody", lambda _plan, _facts: True, "token"), lambda _step: None)
+    return run(job, clock, Options("command", "anna", lambda _plan, _facts: True, "token"), lambda _step: None)
 
 
 def run_plans(first: Plan, then: Plan, errors: Mapping[str, ThemsError]) -> tuple[Outcome, int]:
-    """Run a job whose plan changes once something was tried; return its outcome and how often it was planned."""
+    """Run a job whose plan changes after the first attempt. Return its outcome and how often it was planned."""
     tried, planned = list[str](), list[int]()
 
     def plan(_facts: Facts) -> Plan:
         planned.append(1)
-        assert len(planned) < 1000, "the runner goes round in circles"
+        assert len(planned) < 1000, "the runner is looping"
         return then if tried else first
 
     def perform(steps: Sequence[Step]) -> Mapping[str, StepResult]:
@@ -56,8 +56,8 @@ def run_plans(first: Plan, then: Plan, errors: Mapping[str, ThemsError]) -> tupl
     return run_job(plan, perform), len(planned)
 
 
-def test_machines_that_boot_at_almost_the_same_time_are_configured_by_one_playbook() -> None:
-    """The first waits a moment for the others, but not for one that is long overdue."""
+def test_vms_that_boot_at_almost_the_same_time_are_configured_by_one_playbook() -> None:
+    """The first VM waits briefly for the others, but not for one that is much later."""
     boots_s = {"shop-web-1": 27, "shop-web-2": 28, "shop-web-3": 31, "shop-web-4": 50}
     began, playbooks = list[float](), list[set[str]]()
 
@@ -71,7 +71,7 @@ def test_machines_that_boot_at_almost_the_same_time_are_configured_by_one_playbo
                 steps += [boot, replace(configure, after=frozenset({boot.key}))]
             else:
                 steps.append(configure)
-        return Plan(tuple(steps), changes=tuple(Change("make", step.target, "", "") for step in steps))
+        return Plan(tuple(steps), changes=tuple(Change("create", step.target, "", "") for step in steps))
 
     def perform(steps: Sequence[Step]) -> Mapping[str, StepResult]:
         playbooks.append({step.target for step in steps})
@@ -82,11 +82,11 @@ def test_machines_that_boot_at_almost_the_same_time_are_configured_by_one_playbo
 
 
 @pytest.mark.parametrize("seed", range(9))
-def test_a_machine_has_one_step_at_a_time_even_if_the_effect_of_the_first_is_seen_before_its_end(seed: int) -> None:
-    """The second would otherwise be forgotten: the first still writes what the machine was before."""
+def test_a_vm_has_one_step_at_a_time_even_if_the_first_effect_is_observed_early(seed: int) -> None:
+    """Otherwise the first step would overwrite the second one's result with the VM's earlier state."""
     done = set[Action]()
-    restore, configure = (Step(action, "shop-db-1") for action in (Action.RESTORE, Action.CONVERGE))
-    boot = Step(Action.AWAIT_BOOT, "shop-db-2", wait=Wait("it boots", 0.1, 100))  # so that it looks all the time
+    restore, configure = (Step(action, "shop-db-1") for action in (Action.UNDRAIN, Action.CONVERGE))
+    boot = Step(Action.AWAIT_BOOT, "shop-db-2", wait=Wait("it boots", 0.1, 100))  # keeps the runner polling
 
     def plan(_facts: Facts) -> Plan:
         steps = [step for step in (restore, configure) if step.action not in done]
@@ -99,12 +99,12 @@ def test_a_machine_has_one_step_at_a_time_even_if_the_effect_of_the_first_is_see
         return {step.key: StepResult() for step in steps}
 
     ran = {step.action: step for step in run_job(plan, perform, seed).steps}
-    assert ran[Action.CONVERGE].started_at >= (ran[Action.RESTORE].ended_at or 0)
+    assert ran[Action.CONVERGE].started_at >= (ran[Action.UNDRAIN].ended_at or 0)
 
 
-def test_a_step_that_others_came_to_hold_up_is_not_waited_for() -> None:
-    """It failed for a while; before its second attempt a balancer died, and could not be mended."""
-    changes = (Change("make", "shop-web-3", "", ""), Change("repair", "shop-lb-1", "", ""))
+def test_a_retry_is_not_awaited_once_a_failed_step_blocks_it() -> None:
+    """The step failed transiently. Before its retry, a load balancer died and could not be repaired."""
+    changes = (Change("create", "shop-web-3", "", ""), Change("repair", "shop-lb-1", "", ""))
     first = Plan((HELD_UP, replace(BALANCER, after=frozenset({HELD_UP.key}))), changes=changes)
     then = Plan((BALANCER, replace(HELD_UP, after=frozenset({BALANCER.key}))), changes=changes)
     errors = {
@@ -117,24 +117,24 @@ def test_a_step_that_others_came_to_hold_up_is_not_waited_for() -> None:
     assert planned < 50
 
 
-def test_an_effect_that_goes_well_in_vain_is_given_up() -> None:
-    plan = Plan((HELD_UP,), changes=(Change("make", "shop-web-3", "", ""),))
+def test_a_step_that_succeeds_without_effect_is_given_up() -> None:
+    plan = Plan((HELD_UP,), changes=(Change("create", "shop-web-3", "", ""),))
     outcome, planned = run_plans(plan, plan, {})
     assert outcome.exit is ExitCode.HALTED
     assert "shop-web-3" in outcome.message
     assert planned < 50
 
 
-def test_a_step_that_fails_for_a_while_is_tried_again_and_then_given_up() -> None:
-    plan = Plan((HELD_UP,), changes=(Change("make", "shop-web-3", "", ""),))
+def test_a_transient_failure_is_retried_and_then_given_up() -> None:
+    plan = Plan((HELD_UP,), changes=(Change("create", "shop-web-3", "", ""),))
     outcome, _ = run_plans(plan, plan, {HELD_UP.key: Transient("shop-web-3", "not now.")})
     assert outcome.exit is ExitCode.HALTED
     assert [step.outcome for step in outcome.steps].count("failed") == 5
 
 
-def test_a_gate_that_is_closed_from_the_beginning_is_asked_again_after_what_is_given_back() -> None:
+def test_a_gate_that_starts_closed_is_checked_again_after_undraining() -> None:
     closed = Refusal("proxies-disagree", "shop-proxy-1", "shop-web-3 drained", "one writer", "Look.")
-    given_back = Step(Action.RESTORE, "shop-web-3")
+    given_back = Step(Action.UNDRAIN, "shop-web-3")
     first = Plan((given_back, BALANCER), (closed,), (Change("restore", "shop-web-3", "", ""),))
     outcome, _ = run_plans(first, Plan(), {})
     assert outcome.exit is ExitCode.OK

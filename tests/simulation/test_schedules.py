@@ -1,4 +1,4 @@
-"""Random schedules of faults and kills, from seeds, on the model world: the invariants hold and all converge."""
+"""Seeded random schedules of faults and kills: the invariants hold and every schedule converges."""
 
 import os
 from concurrent.futures import ProcessPoolExecutor
@@ -12,8 +12,8 @@ from tests.support.sampling import WHOLE, seed
 SCHEDULES = int(os.environ.get("THEMS_SEEDS") or ("20000" if WHOLE else "100"))
 
 
-@pytest.mark.timeout(0)  # THEMS_SEEDS may ask for any number; a run that goes round in circles ends by itself
-def test_random_schedules_converge_and_harm_nobody(capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.timeout(0)  # THEMS_SEEDS may be any number; a looping run fails by itself
+def test_random_schedules_converge_and_keep_the_invariants(capsys: pytest.CaptureFixture[str]) -> None:
     first = seed()
     slices = [(begin, min(SLICE, first + SCHEDULES - begin)) for begin in range(first, first + SCHEDULES, SLICE)]
     with ProcessPoolExecutor() as processes:

@@ -1,4 +1,4 @@
-"""The verdict on a canary over whole soaks: how often it accuses a good machine, and how often it misses a bad one."""
+"""Canary analysis over complete soaks: the rates of false alarms and of missed regressions."""
 
 import pytest
 
@@ -11,7 +11,7 @@ def count_failed(soaks: int, **worse: float) -> int:
     return sum(ending(soak(seed, **worse)).finding is CanaryResult.FAILED for seed in range(soaks))
 
 
-def test_an_identical_machine_is_accused_at_most_three_times_in_a_thousand() -> None:
+def test_an_identical_server_fails_at_most_three_times_in_a_thousand() -> None:
     assert count_failed(1000 if WHOLE else 250) <= 3
 
 
@@ -20,6 +20,6 @@ def test_an_identical_machine_is_accused_at_most_three_times_in_a_thousand() -> 
     [{"failing_ratio": 0.05}, {"slower_ratio": 0.3}, {"refusing_ratio": 0.1}, {"erring_ratio": 0.05}],
     ids=["failing", "slower", "refusing", "erring"],
 )
-def test_a_bad_one_is_missed_at_most_once_in_a_hundred(worse: dict[str, float]) -> None:
+def test_a_bad_server_passes_at_most_once_in_a_hundred(worse: dict[str, float]) -> None:
     soaks = 300 if WHOLE else 100
     assert count_failed(soaks, **worse) >= 0.99 * soaks

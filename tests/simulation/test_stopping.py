@@ -1,4 +1,4 @@
-"""The runner on the machine's own clock: what hangs, a stop, and a lease that is lost while effects are under way."""
+"""The runner on the system clock: hanging calls, stop requests, and a lease that is lost during a step."""
 
 import random
 import threading
@@ -22,18 +22,18 @@ from thems_jobs.run.runner import Options, run
 
 LEASE_S = 3.0
 FIRST, SECOND = Step(Action.CONVERGE, "shop-web-3"), Step(Action.CONVERGE, "shop-web-4")
-CHANGES = (Change("make", "shop-web-3", "", ""), Change("make", "shop-web-4", "", ""))
+CHANGES = (Change("create", "shop-web-3", "", ""), Change("create", "shop-web-4", "", ""))
 
 
 @dataclass
 class Place:
-    """A platform of two steps whose calls can be made to hang. It notes what is done, and is let go at the end."""
+    """A fake platform that records its calls and can make them hang until `let_go` is set."""
 
     steps: tuple[Step, ...] = (FIRST,)
     refusals: tuple[Refusal, ...] = ()
     record: Record = field(default_factory=Record)
-    hangs: Callable[[str], bool] = lambda _call: False  # given a call: look, record or effect
-    fails: ThemsError | None = None  # what looking says once an effect is under way
+    hangs: Callable[[str], bool] = lambda _call: False  # called with "look", "record" or "effect"
+    fails: ThemsError | None = None  # raised by `observe` once a step has started
     stopped_at: float = 0.0
     calls: list[str] = field(default_factory=list)
     landed: list[tuple[str, bool]] = field(default_factory=list)  # steps, and whether the lease was valid then
@@ -76,8 +76,8 @@ class Place:
             self.record = change(self.record)
             return self.record
 
-    def run(self, scheduled: bool = False, turn_s: float = 0.1) -> Outcome:
-        timeouts = replace(self.platform.timeouts, turn_s=turn_s)
+    def run(self, scheduled: bool = False, lock_wait_s: float = 0.1) -> Outcome:
+        timeouts = replace(self.platform.timeouts, lock_wait_s=lock_wait_s)
         self.platform = replace(self.platform, timeouts=timeouts)
         job = Job("made up", self.platform, self.observe, self.plan, self.perform, self.change_record, self.cancel)
         options = Options("command", "anna", lambda _plan, _facts: True, "ours", scheduled=scheduled)
@@ -87,7 +87,7 @@ class Place:
         self.cancelled.set()
 
     def stop_when(self, true: Callable[[], object]) -> threading.Thread:
-        """Ask the run to stop a moment after something is true."""
+        """Ask the run to stop shortly after a condition becomes true."""
 
         def stop() -> None:
             eventually(true, "what the stop waits for", 20)
@@ -102,7 +102,7 @@ class Place:
 
 @pytest.fixture
 def place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Place]:
-    """Return a place where all that takes seconds takes less."""
+    """Return a fake platform, with the runner's timeouts shortened."""
     monkeypatch.setattr(finish, "STOP_S", 0.5)
     monkeypatch.setattr(finish, "RELEASE_TIMEOUT_S", 0.3)
     monkeypatch.setattr(lease, "MARGIN_S", 0.5)
@@ -126,7 +126,7 @@ HANGING: dict[str, Callable[[Place, str], bool]] = {
 
 
 @pytest.mark.parametrize("what", HANGING)
-def test_whatever_hangs_a_stop_is_soon_and_nothing_new_is_begun(place: Place, what: str) -> None:
+def test_a_stop_is_prompt_and_starts_no_step_whichever_call_hangs(place: Place, what: str) -> None:
     hung = threading.Event()
 
     def hangs(call: str) -> bool:
@@ -141,13 +141,13 @@ def test_whatever_hangs_a_stop_is_soon_and_nothing_new_is_begun(place: Place, wh
     ended_at, effects = time.time(), place.count("effect")
     stopping.join()
     assert outcome.exit is ExitCode.ABORTED, outcome.message
-    assert ended_at - place.stopped_at < 5, "STOP_S, GIVE_BACK_S and a busy machine"
+    assert ended_at - place.stopped_at < 5, "STOP_S, RELEASE_TIMEOUT_S and a margin for a busy host"
     held, begun = place.record.lease, "effect" in what
     if not place.landed and not begun:
         assert "nothing was changed" in outcome.message
         assert effects == 0
     if what in ("the look under the lease", "a look while an effect is under way", "the look after the run"):
-        assert held is None, "nothing was under way any more"
+        assert held is None, "no step was in progress"
     if what in ("an effect", "the record, from the effect on"):
         assert held is not None, "it may still land"
         assert [step.outcome for step in outcome.steps] == ["aborted"]
@@ -156,19 +156,19 @@ def test_whatever_hangs_a_stop_is_soon_and_nothing_new_is_begun(place: Place, wh
     assert place.count("effect") == effects
 
 
-def test_what_waits_for_its_turn_is_not_begun_after_a_stop(place: Place) -> None:
+def test_a_queued_step_is_not_started_after_a_stop(place: Place) -> None:
     place.clock, place.steps = SystemClock(workers=1), (FIRST, SECOND)
     place.hangs = lambda what: what == "effect"
     stopping = place.stop_when(lambda: place.count("effect"))
     assert place.run().exit is ExitCode.ABORTED
     stopping.join()
     place.let_go.set()
-    eventually(lambda: place.landed, "what hung goes on", 10)
+    eventually(lambda: place.landed, "the hanging step resumes", 10)
     time.sleep(0.3)
     assert [key for key, _ in place.landed] == [FIRST.key]
 
 
-def test_a_look_that_fails_for_good_lets_effects_end_under_the_lease(place: Place) -> None:
+def test_a_permanent_observation_error_lets_steps_finish_under_the_lease(place: Place) -> None:
     """The effect takes longer than a lease lasts."""
     place.fails = Refused("privilege-missing", "cluster/tasks", "Permission check failed.")
     place.hangs = lambda what: what == "effect"
@@ -182,20 +182,20 @@ def test_a_look_that_fails_for_good_lets_effects_end_under_the_lease(place: Plac
     assert not place.cancelled.is_set()
 
 
-def test_a_stop_is_noticed_while_effects_are_let_end(place: Place) -> None:
+def test_a_stop_is_noticed_while_steps_finish(place: Place) -> None:
     place.fails, place.hangs = StepFailed("nodes/pve1", "no."), lambda what: what == "effect"
     threading.Thread(target=lambda: (place.cancelled.wait(30), place.let_go.set())).start()
     stopping = place.stop_when(lambda: place.count("look") > 2)  # the one that failed
     outcome = place.run()
     stopping.join()
     assert outcome.exit is ExitCode.ABORTED
-    assert [refusal.reference for refusal in outcome.refusals] == ["effect-failed"]
+    assert [refusal.reference for refusal in outcome.refusals] == ["step-failed"]
     assert place.cancelled.is_set()
     assert place.landed == [(FIRST.key, True)]
     assert place.record.lease is None
 
 
-def test_a_run_that_lost_its_lease_cancels_what_it_has_under_way(place: Place) -> None:
+def test_a_run_that_lost_its_lease_cancels_its_running_steps(place: Place) -> None:
     theirs = Lease("theirs", "bert@jenkins", time.time() + 1000)
     place.hangs = lambda what: what == "effect"
 
@@ -213,7 +213,7 @@ def test_a_run_that_lost_its_lease_cancels_what_it_has_under_way(place: Place) -
     assert place.record.lease == theirs
 
 
-def test_a_lease_that_cannot_be_renewed_is_lost_before_it_ends(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unrenewable_lease_is_given_up_before_it_expires(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lease, "MARGIN_S", 1.0)
     left_s: list[float] = []  # of the lease
     place.hangs = lambda what: what != "look" and place.count("effect") > 0
@@ -228,30 +228,28 @@ def test_a_lease_that_cannot_be_renewed_is_lost_before_it_ends(place: Place, mon
     outcome = place.run()
     assert outcome.exit is ExitCode.HALTED
     assert [refusal.reference for refusal in outcome.refusals] == ["lease-lost"]
-    assert left_s[0] > 0, "it may be another's by now"
+    assert left_s[0] > 0, "another run may hold the lease by now"
 
 
-def test_who_holds_the_platform_is_told_also_when_gates_are_closed(place: Place) -> None:
-    """What the other run does may be what closes them."""
+def test_the_lease_holder_is_reported_even_when_gates_are_closed(place: Place) -> None:
+    """The other run may be the reason why they are closed."""
     place.record = Record(lease=Lease("theirs", "bert@jenkins", time.time() + 1000))
-    place.refusals = (Refusal("vrrp-holder", "10.77.0.10", "held by nobody", "exactly one holder", "Look."),)
+    place.refusals = (Refusal("vip-holder", "10.77.0.10", "held by no VM", "exactly one holder", "Look."),)
     refused, skipped = place.run(), place.run(scheduled=True)
     assert refused.exit is ExitCode.REFUSED
     assert "bert@jenkins" in refused.message
-    assert [refusal.reference for refusal in refused.refusals] == ["lease-held", "vrrp-holder"]
+    assert [refusal.reference for refusal in refused.refusals] == ["lease-held", "vip-holder"]
     assert skipped.exit is ExitCode.OK
     assert "bert@jenkins" in skipped.message
     assert place.record.asks == ()
 
 
-def test_a_copy_that_takes_an_hour_is_cut_short_when_a_person_asks(
-    place: Place, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_long_backup_is_cancelled_when_a_manual_run_queues(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lease, "QUEUE_POLL_S", 0.2)
     place.steps, place.hangs = (Step(Action.BACKUP, "shop-db-3"),), lambda what: what == "effect"
 
     def ask() -> None:
-        eventually(lambda: place.count("effect"), "the copy is under way", 20)
+        eventually(lambda: place.count("effect"), "the backup is running", 20)
         theirs = Lease("theirs", "bert@jenkins", time.time() + 1000, time.time(), "scale")
         place.change_record(lambda record: replace(record, asks=(theirs,)))
         place.cancelled.wait(30)
@@ -260,15 +258,15 @@ def test_a_copy_that_takes_an_hour_is_cut_short_when_a_person_asks(
     threading.Thread(target=ask).start()
     outcome = place.run(scheduled=True)
     assert outcome.exit is ExitCode.OK
-    assert outcome.message.startswith("Gave way to bert@jenkins (scale)")
+    assert outcome.message.startswith("Yielded to bert@jenkins (scale)")
     assert place.record.lease is None
 
 
-def test_who_is_asked_to_stop_while_it_waits_changes_nothing_and_leaves_the_line(place: Place) -> None:
+def test_a_run_stopped_while_queued_changes_nothing_and_leaves_the_queue(place: Place) -> None:
     theirs = Lease("theirs", "bert@jenkins", time.time() + 1000)
     place.record = Record(lease=theirs)
     stopping = place.stop_when(lambda: place.record.asks)
-    outcome = place.run(turn_s=600)
+    outcome = place.run(lock_wait_s=600)
     stopping.join()
     assert outcome.exit is ExitCode.ABORTED
     assert outcome.message == "Aborted on request, nothing was changed."

@@ -1,4 +1,4 @@
-"""The VRRP address on a balancer that does not serve: its visitors are seen, too, before anything is stopped."""
+"""A draining load balancer holds the VIP: its connections count too before a backend is stopped."""
 
 import random
 from dataclasses import replace
@@ -13,7 +13,7 @@ from thems_jobs.jobs import scale
 
 
 def schedule_with_holder(balancers: int) -> Schedule:
-    """An event is over, and a balancer has the address that an earlier run had begun to take away."""
+    """Return a schedule with an expired claim, in which a draining load balancer holds the VIP."""
     schedule = Schedule(make_platform(random.Random(2)), random.Random(0))
     schedule.furnish(4, balancers, (Claim("show", {"web": 4}, schedule.clock.now() - 1, "anna"),))
     holder = next(vm for vm in schedule.ours() if vm.name == "shop-lb-1")
@@ -37,20 +37,20 @@ def ended(outcome: Outcome | None) -> Outcome:
     return outcome
 
 
-def test_visitors_of_a_balancer_that_leaves_are_waited_for() -> None:
-    """There is one too many, so the same run takes the address from it."""
+def test_connections_through_a_departing_load_balancer_are_drained() -> None:
+    """There is one load balancer too many, so the same run moves the VIP away from it."""
     schedule = schedule_with_holder(3)
     wish = scale_wish(schedule.platform, scale.Parameters())
     assert ended(schedule.run(wish)).exit is ExitCode.OK
     schedule.assert_converged(wish)
 
 
-def test_what_a_killed_run_left_is_refused_until_provision_has_finished_it() -> None:
+def test_scale_refuses_until_provision_has_finished_the_killed_run_s_work() -> None:
     schedule = schedule_with_holder(2)
     wish = scale_wish(schedule.platform, scale.Parameters())
     outcome = ended(schedule.run(wish))
     assert outcome.exit is ExitCode.REFUSED
-    assert [refusal.reference for refusal in outcome.refusals] == ["vrrp-holder"]
+    assert [refusal.reference for refusal in outcome.refusals] == ["vip-holder"]
     assert ended(schedule.run(provision_wish(schedule.platform))).exit is ExitCode.OK
     assert ended(schedule.run(wish)).exit is ExitCode.OK
     schedule.assert_converged(wish)

@@ -1,4 +1,4 @@
-"""Proxmox backs machines up while runs change the platform: who is backed up serves, and leaves only when it can."""
+"""Proxmox backups (vzdump) during runs: a locked VM keeps serving and is removed only after its backup."""
 
 import random
 
@@ -13,14 +13,14 @@ BACKUP_S = 1500.0
 
 
 def made(web: int, claimed: bool = False) -> Schedule:
-    """A platform whose claim for so many web machines has ended."""
+    """Return a platform with `web` web servers and, if `claimed`, an expired claim for them."""
     schedule = Schedule(make_platform(random.Random(2)), random.Random(0))
     ended = Claim("show", {"web": web}, schedule.clock.now() - 1, "anna")
     schedule.furnish(web, 2, (ended,) if claimed else ())
     return schedule
 
 
-def test_another_machine_leaves_than_the_one_that_is_backed_up() -> None:
+def test_scaling_in_prefers_a_vm_that_is_not_being_backed_up() -> None:
     baseline = make_platform(random.Random(2)).tiers["web"].baseline
     schedule = made(baseline + 1, claimed=True)
     newest = schedule.world.vms[1100 + baseline]
@@ -34,8 +34,8 @@ def test_another_machine_leaves_than_the_one_that_is_backed_up() -> None:
 
 
 @pytest.mark.parametrize("begins_s", [0.0, 1.0, 5.0, 12.0, 14.5, 18.0, 24.0, 27.0])
-def test_one_that_must_go_has_its_visitors_until_its_backup_is_over(begins_s: float) -> None:
-    """The backup begins before the run, or in its middle; where the machine had begun to leave, it goes on later."""
+def test_a_vm_to_be_replaced_serves_until_its_backup_ends(begins_s: float) -> None:
+    """The backup starts before or during the run. If the removal has already begun, it resumes afterwards."""
     schedule = made(2)
     old, waited = schedule.world.vms[1100], list[float]()
     schedule.clock.later(begins_s, lambda: schedule.world.back_up(old, BACKUP_S))
@@ -53,6 +53,6 @@ def test_one_that_must_go_has_its_visitors_until_its_backup_is_over(begins_s: fl
     assert outcome is not None
     assert outcome.exit is ExitCode.OK, [outcome.message, *map(str, outcome.refusals)]
     assert old.vmid not in schedule.world.vms
-    assert not lost, "its share was taken away while it was backed up"
+    assert not lost, "its weight was lowered while it was backed up"
     if not begins_s:
         assert [step.detail for step in outcome.steps if step.action == "await-unlock"] == ["Proxmox is backing it up"]

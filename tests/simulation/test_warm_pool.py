@@ -1,4 +1,4 @@
-"""Machines are made ready before anybody needs them, and then serve after the time of one boot, whatever happens."""
+"""The warm pool: standby VMs are created in advance and serve after one boot, despite faults."""
 
 import random
 from collections import Counter
@@ -24,7 +24,7 @@ HOUR_S = 3600.0
 
 
 def making(*events: Event) -> Wish:
-    return Wish("make-ready", lambda platform, clients: warm_pool.job(platform, events, clients), ("web", "lb"))
+    return Wish("warm-pool", lambda platform, clients: warm_pool.job(platform, events, clients), ("web", "lb"))
 
 
 MAKE = making()
@@ -32,7 +32,7 @@ MAKE = making()
 
 def begin(ready: int = READY) -> Schedule:
     platform = make_platform(random.Random(2))
-    tiers = platform.tiers | {"web": replace(platform.tiers["web"], ready=ready)}
+    tiers = platform.tiers | {"web": replace(platform.tiers["web"], warm_pool=ready)}
     proxmox = replace(platform.proxmox, nodes=("pve1", "pve2", "pve3"))
     schedule = Schedule(replace(platform, tiers=tiers, proxmox=proxmox), random.Random(0))
     schedule.furnish(tiers["web"].baseline, 2)
@@ -45,7 +45,7 @@ def show(schedule: Schedule, more: int = READY, name: str = "show") -> Wish:
 
 
 def done(schedule: Schedule, wish: Wish) -> Outcome:
-    """Expect that a command reaches its end, and that all is as it should be then."""
+    """Run a command and check that it completes and the platform converges."""
     outcome = schedule.run(wish)
     assert outcome is not None
     assert outcome.exit in (ExitCode.OK, ExitCode.DEGRADED), (outcome.message, outcome.refusals)
@@ -63,7 +63,7 @@ def made(outcome: Outcome) -> list[str]:
     return [step.target for step in outcome.steps if step.action == "clone"]
 
 
-def test_an_event_gets_the_machines_that_are_ready_and_clones_only_what_is_missing() -> None:
+def test_an_event_uses_the_warm_pool_and_clones_only_the_rest() -> None:
     seconds = {}
     for ready in (0, READY):
         schedule = begin(ready)
@@ -76,7 +76,7 @@ def test_an_event_gets_the_machines_that_are_ready_and_clones_only_what_is_missi
 
 
 def killed(begun: Callable[[], Schedule], wish: Callable[[Schedule], Wish], count: int) -> Iterator[Schedule]:
-    """Play a command on schedules that begin so, killed at another effect each time; return what that leaves."""
+    """Yield `count` schedules from `begun`, each after killing the command at a different write."""
     whole = begun()
     done(whole, wish(whole))
     assert whole.last is not None
@@ -93,21 +93,21 @@ def with_all_ready() -> Schedule:
     return schedule
 
 
-def test_killed_at_any_effect_the_same_command_makes_the_rest() -> None:
+def test_killed_at_any_effect_the_same_command_fills_the_pool() -> None:
     for schedule in killed(begin, lambda _: MAKE, 8):
         done(schedule, MAKE)
         assert len(schedule.ready()) == READY
 
 
-def test_whoever_needs_machines_after_a_kill_uses_what_there_is() -> None:
+def test_scaling_after_a_kill_uses_the_vms_that_exist() -> None:
     for schedule in killed(begin, lambda _: MAKE, 8):
         done(schedule, show(schedule))
-    for schedule in killed(with_all_ready, show, 4):  # an event that was killed itself, with machines half awake
+    for schedule in killed(with_all_ready, show, 4):  # scale itself was killed while waking standby VMs
         done(schedule, show(schedule))
 
 
-def test_a_machine_that_has_died_is_replaced_by_one_that_is_ready() -> None:
-    """By whoever provisions, and by the timer that returns to the baseline."""
+def test_a_lost_vm_is_replaced_from_the_warm_pool() -> None:
+    """Both by provision and by the scheduled scale run that returns to the baseline."""
     for wish in (provision_wish, lambda platform: scale_wish(platform, scale.Parameters())):
         schedule = with_all_ready()
         lost = schedule.in_use("web")[0]
@@ -116,7 +116,7 @@ def test_a_machine_that_has_died_is_replaced_by_one_that_is_ready() -> None:
         assert made(done(schedule, wish(schedule.platform))) == []
 
 
-def test_a_new_template_makes_them_anew_and_none_serves_that_is_behind() -> None:
+def test_standby_vms_of_an_old_template_never_serve() -> None:
     schedule = with_all_ready()
     newer = schedule.with_newer_template()
     del schedule.world.vms[900]  # and the old one is gone
@@ -126,18 +126,18 @@ def test_a_new_template_makes_them_anew_and_none_serves_that_is_behind() -> None
     assert sum(stamp is not None and stamp.image == newer for stamp in stamps) == READY
 
 
-def test_after_the_event_they_are_made_anew() -> None:
+def test_the_pool_is_refilled_after_the_event() -> None:
     schedule = with_all_ready()
     done(schedule, show(schedule))
     assert schedule.ready() == []
-    assert made(done(schedule, MAKE)) == [], "while people are there, nothing is cloned"
+    assert made(done(schedule, MAKE)) == [], "nothing is cloned during an event"
     over(schedule)
     done(schedule, MAKE)
     assert len(schedule.ready()) == READY
 
 
-def test_the_timer_brings_a_new_configuration_to_those_that_sleep() -> None:
-    """The shop's password has changed; whoever is killed on the way leaves machines that are half awake."""
+def test_the_scheduled_run_reconfigures_standby_vms() -> None:
+    """The database password has changed. A killed run leaves standby VMs partly started."""
 
     def outdated() -> Schedule:
         schedule = with_all_ready()
@@ -149,7 +149,7 @@ def test_the_timer_brings_a_new_configuration_to_those_that_sleep() -> None:
         assert {vm.password for vm in schedule.ready()} == {"second"}
 
 
-# What may happen to them in their sleep
+# Faults of standby VMs
 
 
 def changed(_schedule: Schedule, vm: Vm) -> None:
@@ -173,15 +173,15 @@ def without_disk(_schedule: Schedule, vm: Vm) -> None:
 
 
 def on_a_node_that_is_away(schedule: Schedule, vm: Vm) -> None:
-    """No other machine is there."""
+    """Take the VM's node offline, after moving all other VMs off it."""
     for other in schedule.ours():
         if other.node == vm.node and other is not vm:
             other.node = next(node for node in schedule.platform.proxmox.nodes if node != vm.node)
     schedule.world.offline.add(vm.node)
 
 
-def with_an_address_that_somebody_took(schedule: Schedule, vm: Vm) -> None:
-    """It even shows pages."""
+def with_a_taken_address(schedule: Schedule, vm: Vm) -> None:
+    """Give the VM's IP address to an unmanaged VM that even answers HTTP requests."""
     printer = Vm(5001, "printer", vm.node, "other", options={"ipconfig0": f"ip={vm.address}/16"}, running=True)
     printer.ready_at, printer.converged = schedule.clock.now(), "web"
     schedule.world.vms[printer.vmid] = printer
@@ -189,9 +189,9 @@ def with_an_address_that_somebody_took(schedule: Schedule, vm: Vm) -> None:
 
 @pytest.mark.parametrize(
     "wrong",
-    [changed, renamed, started, removed, without_disk, on_a_node_that_is_away, with_an_address_that_somebody_took],
+    [changed, renamed, started, removed, without_disk, on_a_node_that_is_away, with_a_taken_address],
 )
-def test_whatever_happened_to_one_in_its_sleep_the_event_is_served(wrong: Callable[[Schedule, Vm], None]) -> None:
+def test_an_event_is_served_whatever_happened_to_a_standby_vm(wrong: Callable[[Schedule, Vm], None]) -> None:
     schedule = with_all_ready()
     vm = schedule.ready()[1]
     wrong(schedule, vm)
@@ -204,15 +204,15 @@ def test_whatever_happened_to_one_in_its_sleep_the_event_is_served(wrong: Callab
     assert 5001 not in schedule.world.vms or schedule.world.vms[5001].running
 
 
-def test_an_event_is_served_from_them_when_any_one_node_is_away() -> None:
-    """They are spread, even if each was made by another run."""
+def test_standby_vms_are_spread_over_the_nodes() -> None:
+    """This holds even if different runs created them."""
     for schedule in killed(begin, lambda _: MAKE, 8):
         done(schedule, MAKE)
         nodes = Counter(vm.node for vm in (*schedule.in_use("web"), *schedule.ready()))
         assert max(nodes.values()) - min(nodes[node] for node in schedule.platform.proxmox.nodes) <= 1, nodes
 
 
-def test_two_events_in_one_night_each_get_what_there_is() -> None:
+def test_two_events_in_one_night_both_use_the_pool() -> None:
     schedule = with_all_ready()
     done(schedule, show(schedule, 1))
     assert made(done(schedule, show(schedule, READY, "gala"))) == []
@@ -221,7 +221,7 @@ def test_two_events_in_one_night_each_get_what_there_is() -> None:
     assert made(done(schedule, show(schedule, READY, "brunch"))) == []
 
 
-def test_an_os_upgrade_leaves_them_asleep_and_then_they_are_made_anew() -> None:
+def test_an_os_upgrade_leaves_standby_vms_and_the_next_refill_rebuilds_them() -> None:
     schedule = with_all_ready()
     newer = schedule.with_newer_template()
     done(schedule, upgrade_wish("web"))
@@ -232,7 +232,7 @@ def test_an_os_upgrade_leaves_them_asleep_and_then_they_are_made_anew() -> None:
 
 
 def deliver(schedule: Schedule, release: str) -> None:
-    """Give the shop a release, or take one back, while the others sleep."""
+    """Deploy or roll back a release on the serving web servers, but not on the standby VMs."""
     record = read(schedule.world.vms[1000].description, "shop")
     for vm in schedule.in_use("web"):
         vm.releases = (*(one for one in vm.releases if one != release), release)
@@ -240,15 +240,15 @@ def deliver(schedule: Schedule, release: str) -> None:
     schedule.world.vms[1000].description = write(record, "shop")
 
 
-def test_no_visitor_gets_a_release_that_was_taken_back() -> None:
-    """The monitor looks at the release of each machine that gets its first visitors."""
+def test_a_standby_vm_never_serves_a_rolled_back_release() -> None:
+    """The monitor checks the release of every VM that gets its first traffic."""
     schedule = begin()
     deliver(schedule, "a" * 64)
     deliver(schedule, "b" * 64)
     done(schedule, MAKE)
     assert {vm.releases[-1] for vm in schedule.ready()} == {"b" * 64}
     unpacked = {step.action for step in done(schedule, show(schedule)).steps}
-    assert "install" not in unpacked, "they have it already"
+    assert "unpack-release" not in unpacked, "they have it already"
     over(schedule)
     done(schedule, MAKE)
     deliver(schedule, "a" * 64)
@@ -259,7 +259,7 @@ def test_no_visitor_gets_a_release_that_was_taken_back() -> None:
 # The calendar
 
 
-def test_the_machines_of_an_announced_event_are_made_the_night_before() -> None:
+def test_the_vms_of_an_announced_event_are_created_the_night_before() -> None:
     schedule = begin(ready=0)
     now, count = schedule.clock.now(), schedule.platform.tiers["web"].baseline + READY
     gala = Event("gala", now + 60 * HOUR_S, now + 64 * HOUR_S, {"web": count}, HOUR_S)  # in the evening
@@ -283,7 +283,7 @@ def test_the_machines_of_an_announced_event_are_made_the_night_before() -> None:
 def cluster(ready: int = 2) -> Schedule:
     chance = random.Random(4)
     platform = with_databases(make_platform(chance), chance)
-    tiers = platform.tiers | {"db": replace(platform.tiers["db"], baseline=3, ready=ready)}
+    tiers = platform.tiers | {"db": replace(platform.tiers["db"], baseline=3, warm_pool=ready)}
     proxmox = replace(platform.proxmox, nodes=("pve1", "pve2", "pve3"))
     schedule = Schedule(replace(platform, tiers=tiers, proxmox=proxmox), random.Random(0))
     schedule.furnish(2, 2, databases=3)
@@ -305,7 +305,7 @@ def members_ready() -> Schedule:
     return schedule
 
 
-def test_databases_sleep_with_their_data_and_come_back_with_what_they_missed() -> None:
+def test_standby_database_nodes_keep_their_data_and_rejoin() -> None:
     schedule = members_ready()
     assert len(asleep(schedule)) == 2
     assert all(vm.database.uuid == schedule.world.galera.uuid and not vm.running for vm in asleep(schedule))
@@ -315,7 +315,7 @@ def test_databases_sleep_with_their_data_and_come_back_with_what_they_missed() -
     assert len(schedule.world.galera.whole()) == 5
 
 
-def test_killed_at_any_effect_databases_are_made_ready_or_used_all_the_same() -> None:
+def test_killed_at_any_effect_standby_database_nodes_are_still_created_or_used() -> None:
     for schedule in killed(cluster, lambda _: MAKE, 8):
         done(schedule, MAKE)
         assert len(asleep(schedule)) == 2
@@ -326,11 +326,11 @@ def test_killed_at_any_effect_databases_are_made_ready_or_used_all_the_same() ->
         done(schedule, sale(schedule))
 
 
-def test_a_database_that_sleeps_is_woken_before_the_others_have_lost_what_it_misses() -> None:
+def test_a_standby_database_node_is_refreshed_while_ist_is_still_possible() -> None:
     schedule = members_ready()
     slept = {vm.vmid: read_stamp(vm.description) for vm in asleep(schedule)}
     assert done(schedule, MAKE).steps == ()
-    schedule.clock.pass_by(2 * HOUR_S)  # they keep three hours of writes
+    schedule.clock.pass_by(2 * HOUR_S)  # the gcache holds three hours of writes
     outcome = done(schedule, MAKE)
     assert made(outcome) == []
     assert len([step for step in outcome.steps if step.action == "join"]) == 2
@@ -341,25 +341,25 @@ def test_a_database_that_sleeps_is_woken_before_the_others_have_lost_what_it_mis
         assert after.since > before.since
 
 
-def test_the_timer_replaces_a_dead_database_by_one_that_is_ready() -> None:
+def test_the_scheduled_run_replaces_a_lost_database_node_from_the_pool() -> None:
     schedule = members_ready()
     lost = next(vm for vm in machines(schedule.world, "db") if vm.running)
     schedule.monitor.expect_less()
     schedule.world.power(lost, False)
     del schedule.world.vms[lost.vmid]
     outcome = done(schedule, scale_wish(schedule.platform, scale.Parameters()))
-    assert [step.action for step in outcome.steps if step.action in ("clone", "recall", "join")] == ["recall", "join"]
+    assert [step.action for step in outcome.steps if step.action in ("clone", "wake", "join")] == ["wake", "join"]
     assert len(schedule.world.galera.whole()) == 3
 
 
-def test_databases_that_slept_too_long_get_their_full_copies_one_at_a_time() -> None:
+def test_outdated_standby_database_nodes_get_their_ssts_one_at_a_time() -> None:
     schedule = members_ready()
     schedule.clock.pass_by(4 * HOUR_S)
     steps = [step.action for step in done(schedule, sale(schedule)).steps]
     assert [action for action in steps if action in ("clone", "join", "serve")] == ["join", "serve"] * 2
 
 
-def test_killed_at_any_effect_an_event_of_databases_can_be_given_up() -> None:
+def test_killed_at_any_effect_a_database_event_can_be_ended() -> None:
     for schedule in killed(members_ready, sale, 6):
         done(schedule, scale_wish(schedule.platform, scale.Parameters(end="sale")))
         assert len(schedule.world.galera.members) == 3

@@ -1,4 +1,4 @@
-"""The model world's cluster itself, and that its invariants notice what they are there for."""
+"""The model's Galera cluster, and the detection of violated database invariants."""
 
 import random
 
@@ -35,7 +35,7 @@ def leave(schedule: Schedule, vm: Vm) -> None:
 
 
 def drain(schedule: Schedule, vm: Vm) -> None:
-    """Drain a member on every proxy, and let its sessions end; it was copied before."""
+    """Back up a member, drain it on every proxy, and let its sessions end."""
     world = schedule.world
     world.backups.append(Programs(world).copied(vm.address, stopped=False))
     for proxy in machines(world, "proxy"):
@@ -103,7 +103,7 @@ def test_leaving_without_a_fresh_backup_is_noticed() -> None:
     schedule.world.backups.clear()
     with pytest.raises(Broken, match="the newest backup was not fresh"):
         leave(schedule, members[4])
-    schedule.monitor.databases.served.discard(members[4].key)  # who only was in the lists takes nothing with it
+    schedule.monitor.databases.served.discard(members[4].key)  # a member that never served needs no backup
     members[4].protection = False
     leave(schedule, members[4])
 
@@ -125,7 +125,7 @@ def test_a_second_cluster_and_one_of_old_data_are_noticed() -> None:
 def test_destroying_the_last_that_has_the_newest_write_is_noticed() -> None:
     schedule, members = cluster_of(3)
     members[0].database.seqno = members[1].database.seqno = 5
-    schedule.world.galera.primary = False  # nobody writes any more
+    schedule.world.galera.primary = False  # no more writes
     schedule.monitor.expect_less()
     del schedule.world.vms[members[2].vmid]
     schedule.world.galera.members.remove(members[2])
@@ -145,22 +145,22 @@ def test_two_that_join_at_once_are_noticed() -> None:
         programs.join(members[4].name, members[4].address, [], peers)
 
 
-def test_a_cluster_is_not_made_where_another_answers() -> None:
+def test_bootstrap_is_refused_while_another_member_is_running() -> None:
     schedule, members = cluster_of(3)
     members[2].database.running = False
     schedule.world.galera.members.remove(members[2])
     standing = MemberState(False, members[2].database.uuid, members[2].database.seqno, "none")
-    with pytest.raises(Exception, match="must join it"):
+    with pytest.raises(Exception, match="join it instead"):
         Programs(schedule.world).bootstrap(
             members[2].name, members[2].address, standing, [vm.address for vm in members[:2]]
         )
 
 
-def test_a_run_says_for_how_long_the_database_took_no_write() -> None:
+def test_a_run_reports_how_long_writes_were_interrupted() -> None:
     schedule, members = cluster_of(3)
     outcome = schedule.run(provision_wish(schedule.platform, members[0].name))
     assert outcome is not None
     assert outcome.exit in (ExitCode.OK, ExitCode.DEGRADED), outcome.message
-    told = {run.key: run.told for run in outcome.steps if run.told}
-    assert list(told) == [f"withdraw {members[0].name}"]
-    assert told[f"withdraw {members[0].name}"].startswith("writes were interrupted for at most ")
+    told = {run.key: run.message for run in outcome.steps if run.message}
+    assert list(told) == [f"drain {members[0].name}"]
+    assert told[f"drain {members[0].name}"].startswith("writes were interrupted for at most ")

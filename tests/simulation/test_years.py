@@ -1,6 +1,6 @@
-"""Months pass: seasons of events, nights of upgrades and backups, releases, power cuts, no new template for weeks.
+"""Months of operation: events, nightly upgrades and backups, releases, power cuts, and weeks without a new template.
 
-What grows has an end: the record, the machines, the copies. `make test` plays some weeks, the rehearsals whole years.
+The record, the VMs and the backups must stay bounded. `make test` simulates some weeks, the nightly tests a year.
 """
 
 import random
@@ -22,38 +22,38 @@ from thems_jobs.jobs import backup, certificate, scale, warm_pool
 
 HOUR_S, DAY_S = 3600.0, 86400.0
 DAYS = 365 if WHOLE else 50
-SILENT = range(5, 50)  # the days on which no template can be built: longer than one may be used
-SECRETS_DAYS = 40  # from one changed password to the next
-GALA = 45  # then there is an event for which only an old template is left
-EVENTS = 300 / 365  # a day
+SILENT = range(5, 50)  # days without template builds: longer than a template's maximum age
+SECRETS_DAYS = 40  # days between password rotations
+GALA = 45  # day of an event for which only an outdated template exists
+EVENTS = 300 / 365  # per day
 RELEASES = 100 / 365
-CUTS = 0.05  # of the runs
+CUTS = 0.05  # fraction of the runs that are killed
 
 
-class House:
-    """A shop with its databases, and those who work there: cron, a calendar and people."""
+class Shop:
+    """A platform with a database, operated by cron, a calendar and manual runs."""
 
     def __init__(self, number: int) -> None:
         self.chance = random.Random(number)
         platform = with_databases(make_platform(random.Random(2)), random.Random(2))
         proxmox = replace(platform.proxmox, nodes=("pve1", "pve2", "pve3"))
-        ready = {tier: replace(platform.tiers[tier], ready=1) for tier in ("web", "db")}
+        ready = {tier: replace(platform.tiers[tier], warm_pool=1) for tier in ("web", "db")}
         platform = replace(platform, proxmox=proxmox, tiers={**platform.tiers, **ready})
         self.schedule = Schedule(platform, random.Random(number))
         tiers = self.schedule.platform.tiers
         self.schedule.furnish(tiers["web"].baseline, 2, databases=tiers["db"].baseline)
         self.schedule.with_newer_template()
-        for number, vm in enumerate(self.schedule.in_use("db")):  # one after the other is due in the first weeks
+        for number, vm in enumerate(self.schedule.in_use("db")):  # renewals fall due in turn in the first weeks
             vm.certified_until = self.schedule.clock.now() + (280 + 10 * number) * DAY_S
         self.clock, self.calendar = self.schedule.clock, list[Event]()
-        self.warnings = dict[str, float]()  # when each was first heard
+        self.warnings = dict[str, float]()  # when each first appeared
 
     @property
     def record(self) -> Record:
         return read(self.schedule.world.vms[1000].description, "shop")
 
     def run(self, wish: Wish, closed: str = "") -> Outcome:
-        """Run a command as cron or a person does, again if the power was cut. One gate may be `closed`."""
+        """Run a command, and again after a simulated power cut. Only the gate `closed` may refuse it."""
         if self.chance.random() < CUTS:
             self.schedule.run(wish, Faults(kill_at=self.chance.randint(1, 20), kill_how="after"))
             self.clock.pass_by(TIMEOUTS.lease_s + 1)
@@ -67,11 +67,11 @@ class House:
         return outcome
 
     def first_heard(self, words: str) -> float:
-        """Return when a warning with these words was first heard."""
+        """Return when a warning with these words first appeared."""
         return min(at for text, at in self.warnings.items() if words in text)
 
     def night(self, day: int) -> None:
-        """What cron does at night."""
+        """Run the nightly jobs."""
         since = self.clock.now()
         self.run(Wish("backup", lambda platform, clients: backup.job(
             platform, backup.Parameters(since), clients), ("db",)))  # fmt: skip
@@ -82,11 +82,11 @@ class House:
                 vm.offered = ""
         self.run(NIGHTLY)
         if WHOLE:
-            self.run(Wish("make-ready", lambda platform, clients: warm_pool.job(
+            self.run(Wish("warm-pool", lambda platform, clients: warm_pool.job(
                 platform, self.calendar, clients), ("web", "db")), "template-too-old")  # fmt: skip
 
     def plan_events(self, day: int) -> None:
-        """Somebody writes what comes tomorrow into the calendar; what is over stays there, as in any calendar."""
+        """Add tomorrow's events to the calendar. Past events stay in it."""
         web = self.schedule.platform.tiers["web"]
         while self.chance.random() < EVENTS / (1 + EVENTS):
             starts_at = self.clock.now() + self.chance.uniform(0.2, 1) * DAY_S
@@ -103,7 +103,7 @@ class House:
         return self.run(scale_wish(self.schedule.platform, asked))
 
     def release(self) -> None:
-        """Give the shop a release, as its update does."""
+        """Deploy a release, as wordpress-update does."""
         name = f"{self.chance.getrandbits(256):064x}"
         record = replace(self.record, delivered=mark_published(self.record.delivered, name, self.clock.now()))
         self.schedule.world.vms[1000].description = write(record, "shop")
@@ -111,7 +111,7 @@ class House:
             vm.releases = (*vm.releases[-3:], name)
 
     def change_password(self, day: int) -> None:
-        """Write another password for the shop's database into its file, and bring it everywhere."""
+        """Rotate the shop's database password and provision it."""
         self.schedule.world.password = f"of day {day}"
         self.run(provision_wish(self.schedule.platform))
         assert self.schedule.world.accepted == {self.schedule.world.password}, f"day {day}"
@@ -133,22 +133,22 @@ class House:
 
 @pytest.mark.timeout(3600)
 def test_nothing_grows_for_ever_and_no_event_waits_for_a_template() -> None:
-    house = House(seed())
-    schedule, web = house.schedule, house.schedule.platform.tiers["web"]
-    for day in house.days():
-        claimed = sum(len(claim.name) + 200 for claim in house.record.claims)
+    shop = Shop(seed())
+    schedule, web = shop.schedule, shop.schedule.platform.tiers["web"]
+    for day in shop.days():
+        claimed = sum(len(claim.name) + 200 for claim in shop.record.claims)
         assert len(schedule.world.vms[1000].description) < LIMIT / 4 + claimed, f"day {day}"
-        assert all(claim.event_until > house.clock.now() - DAY_S for claim in house.record.claims), f"day {day}"
+        assert all(claim.event_until > shop.clock.now() - DAY_S for claim in shop.record.claims), f"day {day}"
         assert web.minimum <= len(schedule.in_use("web")) <= web.maximum, f"day {day}"
         assert len(schedule.world.backups) <= 45, f"day {day}"
         ends_at = min(vm.certified_until for vm in schedule.in_use("db"))
-        assert ends_at > house.clock.now() + 270 * DAY_S, f"day {day}: a certificate was not renewed"
-    told, taken = (house.first_heard(words) for words in ("will be too old in", "The event takes it all the same"))
-    assert told + 14 * DAY_S < taken, "nobody was told that templates get too old"
-    house.calendar.clear()
-    house.clock.pass_by(4 * DAY_S)
-    house.follow_calendar()
+        assert ends_at > shop.clock.now() + 270 * DAY_S, f"day {day}: a certificate was not renewed"
+    told, taken = (shop.first_heard(words) for words in ("will be too old in", "It is used for the event anyway"))
+    assert told + 14 * DAY_S < taken, "no timely warning about outdated templates"
+    shop.calendar.clear()
+    shop.clock.pass_by(4 * DAY_S)
+    shop.follow_calendar()
     assert len(schedule.in_use("web")) == web.baseline
-    assert house.record.claims == ()
-    ages = sorted((house.clock.now() - copy.at) / DAY_S for copy in schedule.world.backups)
-    assert ages[-1] > min(DAYS, 300) - 31, "old copies are gone too early"
+    assert shop.record.claims == ()
+    ages = sorted((shop.clock.now() - copy.at) / DAY_S for copy in schedule.world.backups)
+    assert ages[-1] > min(DAYS, 300) - 31, "old backups were deleted too early"

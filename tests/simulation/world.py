@@ -1,7 +1,7 @@
-"""A model of a cluster, its machines and its balancers, that answers as the real clients do.
+"""A model of a Proxmox cluster, its VMs and its load balancers that responds as the real clients do.
 
-The conformance suite holds its API to the lab's. Whatever can happen by itself (tasks, boots, drains) happens in
-virtual time; a `Session` in front of it adds what can happen to one run: lost answers, locks, kills.
+test_conformance.py compares its API with the lab's. Tasks, boots and drains happen in virtual time. A `Session` in
+front of it injects the faults of one run: lost responses, lock timeouts, kills.
 """
 
 import hashlib
@@ -25,13 +25,13 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable
 
 T = TypeVar("T")
-DEAD_LOCK_S = 120.0  # the lock of a storage outlives a worker that died with it
-LOCK_WAIT_S = 10.0  # and others give up on it after that
-HALF_CLONED = " qmclone temporary file"  # what stands in the description until a clone has its first disk
+DEAD_LOCK_S = 120.0  # a storage lock outlives a dead worker by this time
+LOCK_WAIT_S = 10.0  # other tasks give up waiting for it after this time
+HALF_CLONED = " qmclone temporary file"  # a clone's description until it has its first disk
 LOCKED = "cfs-lock 'storage-shared' error: got lock request timeout"
-LAG_S = 10.0  # how late the list of all VMs can be
+LAG_S = 10.0  # maximum staleness of the cluster's VM list
 GIB = 1024
-CERTIFIED_S, LEFT_S = 825 * 86400.0, 280 * 86400.0  # how long a certificate lasts, and when playbooks replace it
+CERTIFIED_S, LEFT_S = 825 * 86400.0, 280 * 86400.0  # certificate lifetime; time left when playbooks renew it
 NOT_THERE = "Configuration file 'nodes/{node}/qemu-server/{vmid}.conf' does not exist."
 
 
@@ -43,7 +43,7 @@ def _address(ipconfig: str) -> str:
 
 @dataclass
 class Vm:
-    """One VM, and what runs in it."""
+    """One VM and the state of its guest."""
 
     vmid: int
     name: str
@@ -60,18 +60,18 @@ class Vm:
     running: bool = False
     kind: str = "qemu"  # or lxc
     changed_at: float = 0.0  # when `running` changed last
-    ready_at: float = float("inf")  # when SSH and guest agent answer, once it runs
+    ready_at: float = float("inf")  # when SSH and the guest agent become reachable
     converged: str = ""  # the role it was configured for
-    table: dict[str, tuple[str, int]] = field(default_factory=dict)  # a balancer's own list of servers
-    leaves: dict[str, float] = field(default_factory=dict)  # server: when its last visitor will have left
+    table: dict[str, tuple[str, int]] = field(default_factory=dict)  # backend list: name -> (address, weight)
+    leaves: dict[str, float] = field(default_factory=dict)  # by backend: when its last connection closes
     database: Database = field(default_factory=Database)
-    password: str = "first"  # of the shop's database account, as it was last given
-    certified_until: float = 0.0  # when the certificate ends that it shows other machines; 0: it has none
-    offered: str = ""  # the template whose list of packages it keeps
+    password: str = "first"  # the shop's database password, as last configured
+    certified_until: float = 0.0  # expiry of its mTLS certificate; 0 if it has none
+    offered: str = ""  # the template whose package list it has
     packages: tuple[str, ...] = ()  # the templates that it was upgraded to, oldest first
-    releases: tuple[str, ...] = ()  # of the shop; visitors get the last one
-    last_words: dict[str, float] = field(default_factory=dict)  # in its logs: when each can have arrived elsewhere
-    diskless: bool = False  # somebody has removed its disk
+    releases: tuple[str, ...] = ()  # installed releases; the last one is active
+    log_markers: dict[str, float] = field(default_factory=dict)  # log markers, and when each reaches the log server
+    diskless: bool = False  # its disk was deleted
 
     @property
     def address(self) -> str:
@@ -86,29 +86,29 @@ class Vm:
         return f"ssh-ed25519 KEY{self.vmid}x{int(self.created_at)}"
 
     def state(self) -> tuple[object, ...]:
-        """All that nobody but its owner may change."""
+        """Return the properties that only the VM's owner may change."""
         return (self.name, self.node, self.pool, self.description, self.tags, tuple(sorted(self.options.items())),
                 self.template, self.lock, self.protection, self.running)  # fmt: skip
 
 
 @dataclass
 class Odds:
-    """How likely it is that the cluster itself lets something fail."""
+    """The probability of each kind of failure in the cluster."""
 
     clone_fails: float = 0.0
-    clone_dies: float = 0.0  # its worker: what it had begun stays, and the lock of the storage for two minutes
-    id_race: float = 0.0  # another program takes the id first
+    clone_dies: float = 0.0  # the worker dies, leaving a partial VM and a storage lock for two minutes
+    id_race: float = 0.0  # another API client takes the VMID first
     start_fails: float = 0.0
     stop_fails: float = 0.0
     never_boots: float = 0.0
     destroy_fails: float = 0.0
     never_drains: float = 0.0
-    copy_slow: float = 0.0  # of all data, to a new member of the database cluster
+    copy_slow: float = 0.0  # an SST is slow
     copy_fails: float = 0.0
 
 
 class World:
-    """The truth. Nothing here fails by itself but by `odds`."""
+    """The true state of the simulated platform. It fails only as `odds` allows."""
 
     def __init__(self, platform: Platform, clock: VirtualClock, chance: random.Random) -> None:
         self.platform, self.clock, self.chance = platform, clock, chance
@@ -116,30 +116,30 @@ class World:
         self.vms: dict[int, Vm] = {}
         self.tasks: dict[str, Task] = {}
         self.offline: set[str] = set()
-        self.half: dict[str, NodeDegradation] = {}  # by node: all that is on it runs on
+        self.half: dict[str, NodeDegradation] = {}  # degraded nodes; their VMs keep running
         self.memory_mib = dict.fromkeys(platform.proxmox.nodes, 65536)
         self.storage_locked_until = 0.0
-        self.holder = 0  # the vmid of the balancer that has the VRRP address
-        self.check: Callable[[], None] = lambda: None  # asked after every change
-        self.before: Callable[[str, Vm], None] = lambda _what, _vm: None  # told what we are about to do to a machine
+        self.holder = 0  # VMID of the load balancer that holds the VIP
+        self.check: Callable[[], None] = lambda: None  # called after every change
+        self.before: Callable[[str, Vm], None] = lambda _what, _vm: None  # called before an operation on a VM
         self.galera, self.proxies = Galera(self), Proxies(self)
-        self.backups: list[Backup] = []  # whole ones
-        self.password = "first"  # in the platform's file
+        self.backups: list[Backup] = []  # complete backups
+        self.password = "first"  # in the platform's password file
         self.accepted = {"first"}  # by the database
         self.release = "bookworm"  # of Debian, in templates
         self._numbers = itertools.count(1)
 
-    # What is
+    # State
 
     def now(self) -> float:
         return self.clock.now()
 
     def up(self, vm: Vm) -> bool:
-        """True if the machine can be reached by SSH."""
+        """Return True if the VM is reachable by SSH."""
         return vm.running and vm.node not in self.offline and self.now() >= vm.ready_at
 
     def at(self, address: str) -> Vm | None:
-        """Given an address, return the machine that answers there."""
+        """Return the reachable VM with this IP address."""
         return next((vm for vm in self.vms.values() if vm.address == address and self.up(vm)), None)
 
     def web_serves(self, vm: Vm) -> bool:
@@ -149,7 +149,7 @@ class World:
         return self.up(vm) and vm.converged == "balancer"
 
     def current_holder(self) -> Vm | None:
-        """Return the balancer that has the address now; another takes over from one that is gone."""
+        """Return the load balancer that holds the VIP, after a failover if necessary."""
         held = self.vms.get(self.holder)
         if held is None or not self.balances(held):
             held = next((vm for vm in self.vms.values() if self.balances(vm)), None)
@@ -157,7 +157,7 @@ class World:
         return held
 
     def served_by(self, balancer: Vm) -> set[str]:
-        """Given a balancer, return the servers that it sends visitors to and that answer them."""
+        """Return the load balancer's backends that get traffic and respond."""
         return {
             name
             for name, (address, weight) in balancer.table.items()
@@ -165,11 +165,11 @@ class World:
         }
 
     def visited(self, balancer: Vm, name: str) -> bool:
-        """True if visitors are on a server through this balancer, or may come to it."""
+        """Return True if a backend has or may get connections through this load balancer."""
         _, weight = balancer.table.get(name, ("", 0))
         return weight > 0 or self.now() < balancer.leaves.get(name, 0.0)
 
-    # What happens
+    # Changes
 
     def changed(self) -> None:
         if self.platform.database:
@@ -177,7 +177,7 @@ class World:
         self.check()
 
     def task(self, node: str, kind: str, vmid: int, seconds: float, end: Callable[[], str]) -> str:
-        """Begin a task that ends in so many seconds with the error that `end` returns, "" for none."""
+        """Start a task and return its UPID. It ends after `seconds` with the error `end` returns ("" for none)."""
         upid = f"UPID:{node}:{next(self._numbers):08X}:0000AAAA:{int(self.now()):08X}:{kind}:{vmid}:thems@pve!jobs:"
         self.tasks[upid] = Task(upid, node, kind, vmid, "thems@pve!jobs", self.now(), None, "")
 
@@ -194,7 +194,7 @@ class World:
         return odds > 0 and self.chance.random() < odds
 
     def ours(self, node: str, vmid: int, *, to_read: bool = False) -> Vm:
-        """Given where a VM of our pool is, return it. Raise Refused if it is not there: rights come with the pool."""
+        """Return a VM of the platform's pool. Raise Refused for any other, as privileges are granted on the pool."""
         vm = self.vms.get(vmid)
         path = f"nodes/{node}/qemu/{vmid}"
         if vm is None or vm.pool != self.platform.proxmox.pool:
@@ -202,7 +202,7 @@ class World:
         if vm.node != node:
             raise StepFailed(path, NOT_THERE.format(node=node, vmid=vmid))
         if node in self.offline or self.half.get(node) is NodeDegradation.SILENT:
-            raise Transient(path, f"no answer from {node}. The change may have been made all the same.")
+            raise Transient(path, f"no answer from {node}. The change may have been applied anyway.")
         if self.half.get(node) is NodeDegradation.CUT and not to_read:
             raise Transient(path, "cluster not ready - no quorum?")
         return vm
@@ -218,7 +218,7 @@ class World:
         self.changed()
 
     def back_up(self, vm: Vm, seconds: float) -> None:
-        """Let Proxmox back a VM up for so long: it runs on, and is locked."""
+        """Lock a VM for a Proxmox backup of this duration. It keeps running."""
 
         def lock(text: str) -> None:
             vm.lock, vm.version = text, vm.version + 1
@@ -227,12 +227,12 @@ class World:
         self.clock.later(seconds, lambda: lock(""))
 
     def take_id(self, vmid: int) -> None:
-        """Let another program make a VM with this id."""
+        """Create an unmanaged VM with this VMID."""
         self.vms[vmid] = Vm(vmid, f"elsewhere-{vmid}", self.platform.proxmox.nodes[0], "other", created_at=self.now())
 
 
 class Cluster:
-    """The Proxmox client's methods on the world, as `clients.proxmox.Proxmox` has them."""
+    """The methods of `clients.proxmox.Proxmox`, implemented on the model."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -313,7 +313,7 @@ class Cluster:
         taken = f"unable to create VM {vmid}: config file already exists"
         if vmid in world.vms:
             if world.chance.random() < 0.5:
-                raise StepFailed("clone", taken, "The next attempt uses another id.", "vmid-taken")
+                raise StepFailed("clone", taken, "The next attempt uses another VMID.", "vmid-taken")
             return world.task(template.node, "qmclone", vmid, 0.2, lambda: taken)
         source = world.vms[template.vmid]
         vm = world.vms[vmid] = Vm(
@@ -448,7 +448,7 @@ class Cluster:
 
 
 class Machines:
-    """What is done on machines themselves: SSH, balancers, playbooks, HTTP."""
+    """Operations inside VMs: SSH, backend lists, playbooks, HTTP."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -457,10 +457,10 @@ class Machines:
         return self.world.at(address) is not None
 
     def show(self, name: str, address: str) -> BackendList:
-        """Given a balancer, return what it tells. Raise Unreachable if it does not."""
+        """Return a load balancer's backend list. Raise Unreachable if it does not respond."""
         vm = self._balancer(name, address)
         servers = {key: self._server(vm, key) for key in vm.table}
-        holds = (self.world.platform.balancing.address,) if self.world.current_holder() is vm else ()
+        holds = (self.world.platform.balancing.vip,) if self.world.current_holder() is vm else ()
         connections = sum(server.connections for server in servers.values()) if holds else 0
         return BackendList(servers, self.generation(vm), holds, connections, Counters())
 
@@ -483,10 +483,10 @@ class Machines:
         return vm
 
     def apply(self, name: str, address: str, expected: str, wanted: Mapping[str, tuple[str, int | None]]) -> str:
-        """Change a balancer's table if it is the expected one, and return its new generation."""
+        """Change a backend list if its generation is `expected`, and return the new generation."""
         vm, world = self._balancer(name, address), self.world
         if self.generation(vm) != expected:
-            raise Transient(name, "somebody else has just changed its list of servers.")
+            raise Transient(name, "its backend list was changed concurrently.")
         for key, (to, weight) in wanted.items():
             if weight is None:
                 vm.table.pop(key, None)
@@ -513,7 +513,7 @@ class Machines:
         return vm is not None and vm.converged == "proxy"
 
     def play(self, address: str, key: str, role: str) -> str:
-        """Configure one machine; return what went wrong."""
+        """Run the playbook on one VM. Return the error, or "" on success."""
         vm = self.world.at(address)
         if vm is None:
             return "Failed to connect to the host via ssh: no route to host"
@@ -535,9 +535,9 @@ class Machines:
         return self._reached(name, address).offered
 
     def change_packages(self, name: str, address: str, build: str) -> None:
-        """Upgrade a machine to a template, or back to before if that is ""."""
+        """Upgrade a VM to a template's packages, or roll back if `build` is ""."""
         vm = self._reached(name, address)
-        self.world.before("shutdown", vm)  # services restart, as if it were
+        self.world.before("shutdown", vm)  # services restart, which counts as a shutdown
         vm.packages = (*vm.packages, build) if build else vm.packages[:-1]
 
     def restart(self, name: str, address: str) -> None:
@@ -548,9 +548,9 @@ class Machines:
         world.changed()
 
     def get(self, name: str, address: str) -> None:
-        """Ask a page of a machine, or of the shop. Raise Transient if it does not come."""
+        """Request a page from a VM or the VIP. Raise Transient if that fails."""
         world = self.world
-        if address == world.platform.balancing.address:
+        if address == world.platform.balancing.vip:
             holder = world.current_holder()
             if holder is None or not world.served_by(holder):
                 raise Transient(name, f"http://{address} answered 503, expected 200.")

@@ -1,7 +1,7 @@
-"""The database tier of the model world: data on disks, one Galera cluster with its arithmetic, and its proxies.
+"""The database tier of the model world: data on disks, one Galera cluster with its quorum rules, and its proxies.
 
-A view is who counts: a member that stops cleanly takes its vote with it, one that dies does not, and where those that
-are left are no majority of the last view, there is no cluster any more.
+Quorum is counted against the last view. A member that stops cleanly leaves the view; one that dies does not. If the
+remaining members are not a majority of that view, the cluster is no longer Primary.
 """
 
 from __future__ import annotations
@@ -22,54 +22,54 @@ if TYPE_CHECKING:
     from tests.simulation.world import Vm, World
 
 JOINING = 1
-GIVES_UP_S = 30.0  # a start that finds no cluster ends after that
+GIVES_UP_S = 30.0  # a server that finds no cluster exits after this time
 CATCHES_UP_S = 1.0
-QUEUE = 80.0  # write sets that wait on a member that cannot keep up
-BYTES_S, GCACHE = 1e4, 1 << 27  # what the shop writes, and how much of it members keep
-EVERY_S = 2.0  # besides what happens at every change, the shop writes so often
+QUEUE = 80.0  # receive queue of a lagging member, in write sets
+BYTES_S, GCACHE = 1e4, 1 << 27  # the shop's write rate, and the gcache size in bytes
+EVERY_S = 2.0  # the shop writes at this interval, and after every change of the model
 KEPT = int(0.8 * GCACHE / BYTES_S / EVERY_S)  # write sets
 
 
 @dataclass
 class Database:
-    """One machine's database: its data, and the server if it runs."""
+    """One VM's database: its data and its server process."""
 
     uuid: str = NIL_UUID
     seqno: int = -1  # of its last transaction
-    enabled: bool = False  # its machine starts it at boot
-    peers: tuple[str, ...] = ()  # addresses that a start joins
-    donors: tuple[str, ...] = ()  # who shall give it data
-    strict: bool = False  # none but these donors: of the start that was asked for
-    rejects: bool = False  # it takes no queries
+    enabled: bool = False  # starts at boot
+    peers: tuple[str, ...] = ()  # addresses to join at start
+    donors: tuple[str, ...] = ()  # preferred SST donors
+    strict: bool = False  # use only these donors; set by a requested join
+    rejects: bool = False  # rejects queries
     running: bool = False
     state: int = 0  # wsrep_local_state, 0 outside the cluster
-    giver: int = 0  # vmid of the donor that it copies from
+    giver: int = 0  # VMID of its SST donor
     attempt: int = 0
-    asked: bool = False  # we made it join, and it has not all data yet
-    slept: bool = False  # it had the cluster's data then, and the members kept all that it missed
-    catches_up_until: float = 0.0  # it has been a donor, and is Joined until then
+    asked: bool = False  # a requested join is still in progress
+    slept: bool = False  # at that join, the gcache still covered all that it had missed
+    catches_up_until: float = 0.0  # after donating, it is Joined until then
     lags_until: float = 0.0
-    astray_until: float = 0.0  # until then it tells of another view
+    astray_until: float = 0.0  # it reports a different view until then
 
     @property
     def whole(self) -> bool:
-        """True if it is a member with all data."""
+        """True if it is a member with all data (Synced or Donor)."""
         return self.running and self.state in (SYNCED, DONOR)
 
 
 class Galera:
-    """The cluster: who is in the view, and how far the writes have come."""
+    """The cluster: its current view and its last write."""
 
     def __init__(self, world: World) -> None:
         self.world = world
-        self.uuid = ""  # "" until one is made
+        self.uuid = ""  # "" until it is bootstrapped
         self.view = 0
         self.members: list[Vm] = []
         self.primary = False
         self.seqno = 0
-        self.acknowledged = 0  # the last write that the shop was told is safe
+        self.acknowledged = 0  # the last write that was acknowledged to the shop
         self.wrote_at = world.now()
-        self.trouble = ""  # what must never happen
+        self.trouble = ""  # an invariant violation, or ""
 
     def whole(self) -> list[Vm]:
         """Return the members with all data that can be reached."""
@@ -79,7 +79,7 @@ class Galera:
         return vm.running and vm.database.running and vm.node not in self.world.offline
 
     def settle(self) -> None:
-        """Let the cluster notice what has happened to machines, and the shop write."""
+        """Update the cluster after changes to VMs, and apply the shop's writes."""
         for vm in self.world.vms.values():
             if vm.database.running and not vm.running:
                 self._stopped(vm)
@@ -91,7 +91,7 @@ class Galera:
         for vm in self.members:
             if vm.database.state == DONOR and vm.vmid not in giving:
                 vm.database.state, vm.database.catches_up_until = SYNCED, self.world.now() + CATCHES_UP_S
-        for vm in self.world.vms.values():  # cut off, and back
+        for vm in self.world.vms.values():  # rejoin after a partition
             if vm.database.state and vm not in self.members and self.there(vm):
                 self._connect(vm)
         self.write()
@@ -110,11 +110,11 @@ class Galera:
 
     @property
     def oldest(self) -> int:
-        """The oldest write that members keep for those that were away."""
+        """The oldest seqno in the gcache."""
         return max(1, self.seqno + 1 - KEPT)
 
     def write(self) -> None:
-        """Let the shop write, as it has all the time."""
+        """Apply the shop's writes since the last call."""
         writer, now = self.world.proxies.writer() if self.primary else "", self.world.now()
         since_s, self.wrote_at = now - self.wrote_at, now
         if not writer:
@@ -127,7 +127,7 @@ class Galera:
     # Starting and stopping
 
     def start(self, vm: Vm) -> None:
-        """Let a server start and join the others."""
+        """Start a server and join the cluster."""
         vm.database.running, vm.database.attempt = True, vm.database.attempt + 1
         self._connect(vm)
 
@@ -152,7 +152,7 @@ class Galera:
             self._copy(vm, attempt)
 
     def _copy(self, vm: Vm, attempt: int) -> None:
-        """Let a member take all data from a donor; it waits for one that is free."""
+        """Start an SST, waiting for a free donor if necessary."""
         database, world = vm.database, self.world
         if database.attempt != attempt or not database.running or vm not in self.members:
             return
@@ -182,7 +182,7 @@ class Galera:
         self.world.changed()
 
     def _break_off(self, vm: Vm) -> None:
-        """A copy ends half-way: the server takes its leave and stops, with nothing that could be used."""
+        """Abort an SST: the joiner leaves the cluster and stops, without usable data."""
         self.stop(vm)
         self.world.changed()
 
@@ -193,7 +193,7 @@ class Galera:
         database.attempt += 1
 
     def stop(self, vm: Vm) -> None:
-        """Stop a server cleanly: the others go on without its vote."""
+        """Stop a server cleanly, so that it no longer counts for the quorum."""
         if vm in self.members:
             if vm.database.whole:
                 vm.database.seqno = self.seqno
@@ -203,13 +203,13 @@ class Galera:
         self._stopped(vm)
 
     def boot(self, vm: Vm) -> None:
-        """Let a machine that has booted start its database, if it is to."""
+        """Start the database of a VM that has booted, if it is enabled."""
         if vm.database.enabled and vm.running and not vm.database.running:
             self.start(vm)
             self.world.changed()
 
     def make(self, vm: Vm) -> None:
-        """Make a cluster of one machine."""
+        """Bootstrap a cluster on one VM."""
         others = [other.name for other in self.world.vms.values() if other.database.whole and other is not vm]
         if others:
             self.trouble = f"{vm.name} makes a second cluster beside {', '.join(others)}"
@@ -225,13 +225,13 @@ class Galera:
 
 
 class Programs:
-    """What databases answer by SQL, and the program `thems-galera` of each machine."""
+    """A model of each database node's SQL interface and its `thems-galera` tool."""
 
     def __init__(self, world: World) -> None:
         self.world, self.galera = world, world.galera
 
     def member(self, name: str, address: str) -> Member:
-        """Given a machine, return what its database tells. Raise Unreachable if it does not answer."""
+        """Return a member's status. Raise Unreachable if it does not respond."""
         vm = self.world.at(address)
         if vm is None or not vm.database.running or vm.database.state == JOINING:
             raise Unreachable(name, "it does not answer on port 3306.")
@@ -319,7 +319,7 @@ class Programs:
             raise Transient(name, "its last transaction is another one.")
         there = [other for peer in absent if (other := self.world.at(peer)) and other.database.running]
         if there:
-            raise Transient(name, f"a member answers at {there[0].address}: this one must join it.")
+            raise Transient(name, f"a member is running at {there[0].address}: join it instead.")
         self.galera.make(vm)
         self.world.changed()
 
@@ -333,20 +333,20 @@ class Programs:
         return self._standing(vm)
 
     def copied(self, address: str, stopped: bool) -> Backup:
-        """Given a member, return the copy that is made of its data now. Raise Transient if it cannot be copied."""
+        """Return a backup of a member's current data. Raise Transient if it cannot be backed up."""
         vm = self.world.at(address)
         if vm is None or vm.database.running == stopped or not (stopped or vm.database.whole):
-            raise Transient(address, "it is not a healthy member of a cluster, so it cannot be copied while it runs.")
+            raise Transient(address, "the node is not a healthy cluster member, so a hot backup is not possible.")
         return Backup(self.world.now(), vm.name, vm.database.uuid, vm.database.seqno)
 
 
 class Proxies:
-    """`thems-balancer` on database proxies: the first in a table that is up and has weight is the writer."""
+    """A model of `thems-balancer` on the proxies. The writer is the first backend that is up and has weight."""
 
     def __init__(self, world: World) -> None:
         self.world = world
-        self.held_by = 0  # the vmid of the proxy that has the VRRP address
-        self.silent: dict[int, float] = {}  # proxies that do not answer us, until when
+        self.held_by = 0  # VMID of the proxy that holds the VIP
+        self.silent: dict[int, float] = {}  # by VMID: until when a proxy does not respond
 
     def serves(self, vm: Vm) -> bool:
         return vm.converged == "proxy" and self.world.up(vm)
@@ -359,7 +359,7 @@ class Proxies:
         return held
 
     def writer(self) -> str:
-        """Return the machine that the shop's writes go to now, "" for none."""
+        """Return the name of the current writer, or "" if there is none."""
         holder = self.holder()
         return self.writer_of(holder) if holder else ""
 
@@ -367,7 +367,7 @@ class Proxies:
         return next((name for name, (to, weight) in proxy.table.items() if weight > 0 and self._well(to)), "")
 
     def _well(self, to: str) -> bool:
-        """Given an address, return whether the machine's own check says that it may serve."""
+        """Return whether the backend at this address passes its health check."""
         vm = self.world.at(to.partition(":")[0])
         galera = self.world.galera
         if vm is None or vm not in galera.members or vm.database.rejects:
@@ -375,7 +375,7 @@ class Proxies:
         return galera.primary and vm.database.state == SYNCED
 
     def connections(self, proxy: Vm, name: str) -> int:
-        """Return how many sessions a proxy has on a machine: the holder's on its writer, and those not yet closed."""
+        """Return a proxy's sessions on a member: the VIP holder's on its writer, and those still closing."""
         busy = self.holder() is proxy and self.writer_of(proxy) == name
         to = proxy.table.get(name, ("", 0))[0].partition(":")[0]
         vm = self.world.at(to) if to else None
@@ -394,7 +394,7 @@ class Proxies:
     @property
     def address(self) -> str:
         database = self.world.platform.database
-        return database.cluster.address if database and database.cluster else ""
+        return database.cluster.vip if database and database.cluster else ""
 
     @staticmethod
     def generation(vm: Vm) -> str:
@@ -411,10 +411,10 @@ class Proxies:
     def apply(
         self, name: str, address: str, expected: str, wanted: Mapping[str, tuple[str, int | None]], order: Sequence[str]
     ) -> str:
-        """Change a proxy's table if it is the expected one, and return its new generation."""
+        """Change a proxy's backend list if its generation is `expected`, and return the new generation."""
         vm = self._proxy(name, address)
         if self.generation(vm) != expected:
-            raise Transient(name, "somebody else has just changed its list of servers.")
+            raise Transient(name, "its backend list was changed concurrently.")
         before = self.writer_of(vm) if self.holder() is vm else ""
         table = {key: entry for key, entry in vm.table.items() if key not in wanted}
         table |= {key: (to, weight) for key, (to, weight) in wanted.items() if weight is not None}

@@ -1,4 +1,4 @@
-"""The sender of alerts, between a real Zabbix and a stand-in for Telegram."""
+"""The Telegram notifier, running between a real Zabbix API and a fake Telegram."""
 
 import json
 import signal
@@ -15,11 +15,11 @@ from tests.support.waiting import eventually
 from tests.support.zabbix_server import Zabbix
 from thems_jobs import resources
 
-PROGRAM = resources.find_resource("ansible", "roles", "alerts", "files", "thems-alerts")
-MINUTE_S = 6.0  # of Telegram, and so of the sender
+PROGRAM = resources.find_resource("ansible", "roles", "telegram_alerts", "files", "thems-alerts")
+MINUTE_S = 6.0  # length of a minute for the fake Telegram and the notifier
 FASTER = {
-    "LOOK_S": 1, "GATHER_S": 1.0, "LONGEST_GATHER_S": 3.0, "APART_S": 0.35, "RETRY_S": 1.0, "AGAIN_S": 3.0,
-    "PATIENCE_S": 3.0,
+    "POLL_S": 1, "BATCH_S": 1.0, "MAX_BATCH_S": 3.0, "SEND_GAP_S": 0.35, "RETRY_S": 1.0, "REMIND_S": 3.0,
+    "GRACE_S": 3.0,
 }  # fmt: skip
 RUN = """\
 import sys
@@ -33,7 +33,7 @@ sys.exit(alerts.main())
 
 
 class Watch:
-    """The sender, between a Zabbix and a chat."""
+    """The notifier process, with its Zabbix and its Telegram chat."""
 
     def __init__(self, folder: Path, zabbix: Zabbix, token: str, *, hurries: bool = True) -> None:
         self.folder, self.zabbix, self.telegram = folder, zabbix, Telegram(MINUTE_S if hurries else 60)
@@ -62,18 +62,18 @@ class Watch:
 
     @property
     def said(self) -> str:
-        """All that people have read."""
+        """The text of all messages in the chat."""
         return "\n\n".join(message.text for message in self.telegram.messages)
 
     def reads(self, text: str, within_s: float = 30) -> int:
-        """Wait for a message with a text, and return its number."""
+        """Wait for a message that contains the text, and return its id."""
         return eventually(
             lambda: next((message.number for message in self.telegram.messages if text in message.text), 0),
-            f"nobody was told {text!r}; the sender said: {(self.folder / 'said').read_text()[-500:]}", within_s,
+            f"no message has {text!r}; notifier output: {(self.folder / 'said').read_text()[-500:]}", within_s,
         )  # fmt: skip
 
     def health(self) -> list[str]:
-        """Return what the sender says is wrong."""
+        """Return the problems that the notifier's health endpoint reports."""
         try:
             with urllib.request.urlopen(f"http://127.0.0.1:{self.settings['port']}/", timeout=5) as answer:
                 assert json.load(answer)["troubles"] == []

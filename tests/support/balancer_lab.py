@@ -1,4 +1,4 @@
-"""A real haproxy on loopback with the roles' own configuration, and web or database machines behind it."""
+"""A real HAProxy on loopback with the roles' configuration, and fake backends."""
 
 import http.server
 import json
@@ -28,17 +28,16 @@ PROGRAM = ROLES / "haproxy" / "files" / "thems-balancer"
 
 
 class WebMachine:
-    """An HTTP server that says its name; /slow?seconds=S takes S seconds, /broken fails, /missing is not there,
-    /picture is no page, /long has 200 kB, /headers shows what the request came with. What is posted comes back; to
-    /guess, as a wrong password. It knows whoever has the cookie or the key of anna, and refuses other keys.
+    """A fake web server that responds with its name and counts requests other than health checks.
 
-    Counts what it was asked, without checks.
+    /slow?seconds=S takes S seconds, /broken returns 500, /missing 404, /picture an image, /long 200 kB, and /headers
+    the request headers. POST bodies are echoed; /guess counts as a failed login. Only anna's cookie and key are valid.
     """
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.asked = 0
-        self.slow = 0  # pages that are being made now
+        self.slow = 0  # slow requests in progress
         machine = self
 
         class Answer(http.server.BaseHTTPRequestHandler):
@@ -85,7 +84,7 @@ class WebMachine:
             request_queue_size = 128
 
             def handle_error(self, *connection: Any) -> None:
-                if not isinstance(sys.exception(), ConnectionResetError):  # which is how haproxy ends its checks
+                if not isinstance(sys.exception(), ConnectionResetError):  # HAProxy ends health checks with a reset
                     super().handle_error(*connection)
 
         self._server = Server(("127.0.0.1", 0), Answer)
@@ -98,7 +97,7 @@ class WebMachine:
 
 
 class BalancerLab:
-    """haproxy as master and worker, and `thems-balancer` with settings for it, by the role balancer or proxy."""
+    """HAProxy in master-worker mode and `thems-balancer`, configured as by the role `balancer` or `proxy`."""
 
     def __init__(
         self, folder: Path, server_options: str | None = None, role: str = "balancer", address: str = "127.0.0.1",
@@ -109,8 +108,8 @@ class BalancerLab:
         variables = {
             **role_defaults("haproxy"), **role_defaults(role),
             f"{role}_port": self.port, f"{role}_health_port": self.health_port,
-            "balancer_texts": ROLES / "balancer" / "files", "balancer_forget_port": free_port(),
-            "balancer_speaks": folder / "speaks", **more,
+            "balancer_texts": ROLES / "balancer" / "files", "balancer_purge_port": free_port(),
+            "balancer_https_flag_file": folder / "speaks", **more,
         }  # fmt: skip
         certified = Path(variables.get("balancer_certificates", folder), "shop.pem").exists()
         (folder / "speaks").write_text("https\n" if certified else "")
@@ -129,7 +128,7 @@ class BalancerLab:
         self.settings = folder / "settings.json"
         self.settings.write_text(json.dumps(settings))
         if role == "balancer":
-            memory = json.loads(render(role, "memory.json.j2", variables)) | {"address": address}
+            memory = json.loads(render(role, "cache-purge.json.j2", variables)) | {"address": address}
             (folder / "memory.json").write_text(json.dumps(memory))
         assert self.run("create").returncode == 0
         self.process: subprocess.Popen[bytes] | None = None
@@ -175,7 +174,7 @@ class BalancerLab:
         return shown
 
     def put_up(self, servers: Mapping[str, tuple[str, int]]) -> dict[str, Any]:
-        """Apply a list, and wait until the checks have found its servers well."""
+        """Apply a backend list, and wait until all its servers pass their health checks."""
         self.apply(servers)
         return eventually(self._all_up, "servers are not up", within_s=15)
 
@@ -185,14 +184,14 @@ class BalancerLab:
 
 
 class Remembers(Protocol):
-    """A machine with a memory, and its settings in memory.json in the folder."""
+    """A host with a page cache. Its purge settings are in memory.json in `folder`."""
 
     folder: Path
     address: str
 
 
 def log_in_to(balancers: Sequence[Remembers], bin_folder: Path) -> Balancers:
-    """Return the jobs' view of balancers and edges. A script in place of ssh finds their memory by the address."""
+    """Return a client for load balancers and edges. A fake ssh selects each one's cache by its IP address."""
     script = bin_folder / "ssh"
     folders = "".join(f" *@{balancer.address}) folder={balancer.folder};;" for balancer in balancers)
     program = f'{sys.executable} {ROLES / "base" / "files" / "thems-memory"} --settings "$folder/memory.json" forget'
@@ -223,7 +222,7 @@ def render(role: str, template: str, variables: Mapping[str, Any]) -> str:
 
 
 def unprivileged(config: str, address: str) -> str:
-    """Given the role's haproxy.cfg, return it without what needs root, on an address of the loopback alone."""
+    """Return the role's haproxy.cfg without directives that need root, bound to one loopback address."""
     config = re.sub(r"^    (log /dev/log|chroot|user|group|stats socket) .*\n", "", config, flags=re.MULTILINE)
     config = re.sub(r"^    log global\n", "", config, flags=re.MULTILINE)
     return config.replace("bind :", f"bind {address}:")

@@ -1,5 +1,5 @@
-"""Soaks as shops have them: pages that differ, long tails, crawlers, a busy database, machines with a bad minute, bots
-that look for pages that never were, and logs that are never empty."""
+"""Realistic canary statistics: mixed pages, long tails, crawlers, a busy database, short outages, vulnerability
+scanners and background errors."""
 
 import math
 import random
@@ -10,10 +10,10 @@ from functools import cache
 from thems_jobs.core.canary import CanaryResult, ResponseStats, Verdict, evaluate_canary
 
 PAGES_MS = {60: 0.3, 120: 0.1, 180: 0.25, 250: 0.25, 900: 0.05, 1500: 0.05}  # medians, and their shares of the visits
-BAD_MINUTE = 0.005  # so often a machine is four times as slow for a minute, and as often every third answer fails
-MISSED = 0.02  # of all answers are 404 on any day; a bot that looks for holes gets nothing else
+BAD_MINUTE = 0.005  # chance per minute that a VM is four times slower; also that 30 % of its responses fail
+MISSED = 0.02  # share of normal responses that are 404; a vulnerability scanner gets only 404s
 ERRORS = {"a plugin's warning": 0.05, "a missing picture": 0.01, "a timeout at a bank": 0.003, "a rare one": 0.0005}
-STUCK = 0.0005  # so often a machine gets trouble of its own in a minute, which it logs for ten
+STUCK = 0.0005  # chance per minute that a VM develops an error of its own, which it logs for ten minutes
 STEP = 0.05  # slowness in logarithmic steps, so that pages can be drawn from a few thousand prepared ones
 
 
@@ -24,9 +24,9 @@ def soak(
     refusing_ratio: float = 0.0,
     erring_ratio: float = 0.0,
 ) -> Iterator[dict[str, ResponseStats]]:
-    """Yield what a canary and the others, which have twice its visitors, answered; the canary is worse by so much.
+    """Yield per-minute statistics of a canary that is worse by these ratios, and of the others, with twice its traffic.
 
-    `erring_ratio`: so often a page comes as always, but an error that is new goes to the canary's log.
+    `erring_ratio` is the share of successful requests that write a new error to the canary's log.
     """
     rng, number, stuck = random.Random(seed), 0, {"canary": -10, "others": -10}
     while True:
@@ -35,7 +35,7 @@ def soak(
         visits = 20 * rng.lognormvariate(0, 0.4) * (2 if crawled else 1)
         busy = rng.gauss(0, 0.3) + (math.log(3) if rng.random() < 0.03 else 0)  # slows all of them
         broken_ratio = 0.2 if rng.random() < 0.01 else 0.001  # fails on all of them
-        bot = 40 if rng.random() < 0.05 else 0  # so many requests to the canary, and to each of the others
+        bot = 40 if rng.random() < 0.05 else 0  # number of scanner requests to the canary, and to each of the others
         minute = {}
         for name, share in (("canary", 1), ("others", 2)):
             slowness, failed_ratio = busy + rng.gauss(0, 0.05), broken_ratio
@@ -63,7 +63,7 @@ def soak(
 
 
 def ending(minutes: Iterator[dict[str, ResponseStats]]) -> Verdict:
-    """Return the verdict on a soak that lasts until there is one."""
+    """Run a soak until the canary analysis reaches a verdict, and return it."""
     seen: list[dict[str, ResponseStats]] = []
     while True:
         seen += [next(minutes) for _ in range(60)]
@@ -74,7 +74,7 @@ def ending(minutes: Iterator[dict[str, ResponseStats]]) -> Verdict:
 
 @cache
 def pages(crawled: int, steps: int) -> list[int]:
-    """Return the milliseconds of many pages, so many steps slower, while a crawler takes one kind of them (0: none)."""
+    """Return response times in ms, slowed by `steps`. `crawled` is the median of the crawled page type (0: none)."""
     return [two_digits(ms * math.exp(steps * STEP)) for ms in usual_pages(crawled)]
 
 
@@ -90,6 +90,6 @@ def usual_pages(crawled: int) -> list[float]:
 
 
 def two_digits(ms: float) -> int:
-    """Return milliseconds as a balancer counts them: 1234 as 1200."""
+    """Round milliseconds down to two significant digits, as the load balancer does: 1234 becomes 1200."""
     unit = 10 ** max(0, int(math.log10(max(ms, 1))) - 1)
     return int(ms / unit) * unit

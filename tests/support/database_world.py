@@ -1,9 +1,9 @@
-"""A platform with Percona's cluster behind ProxySQL and no machines: run below `unshare --net` with an empty folder.
+"""A simulated platform with Percona XtraDB Cluster behind ProxySQL. Run it under `unshare --net` with an empty folder.
 
-Proxmox is the lab's API with pretended guests. What a machine that is on would answer is answered here: a greeting on
-port 22, commands by a replacement of `ssh`, a health page, the database, and ProxySQL's admin interface, both by
-MySQL's protocol over TLS. On standard input come orders, a line of JSON each; each is answered by the world as it is:
-{} looks, {"kill": ADDRESS} takes the power of a machine away, {"change": [ADDRESS, STATEMENT]} changes a ProxySQL.
+Proxmox is the lab's API with fake guests. For each running VM, this process serves the SSH banner, commands (through a
+fake `ssh`), the health endpoint, and the database or ProxySQL's admin interface (MySQL protocol over TLS).
+It reads one JSON command per line from stdin and replies with the current state:
+{} only queries, {"kill": ADDRESS} powers a VM off, {"change": [ADDRESS, STATEMENT]} runs a statement on a ProxySQL.
 """
 
 import json
@@ -41,18 +41,18 @@ OURS = {"thems": "correct horse", "shop": "correct horse"}
 
 
 class Cluster:
-    """The databases that run. One that joins copies for a while and does not answer then."""
+    """The running Galera members. A joiner is unavailable during its state transfer."""
 
     def __init__(self) -> None:
         self.running: dict[str, Galera] = {}
         self.ready_at: dict[str, float] = {}
         self.stopped: set[str] = set()  # have data of the cluster
-        self.behind: dict[str, Galera] = {}  # those that answer, by ip:port, as the proxies' monitors find them
+        self.behind: dict[str, Galera] = {}  # available members by ip:port, as seen by the proxies' monitors
         self.lock = threading.RLock()
         self._view = 7
 
     def program(self, address: str, words: list[str]) -> tuple[int, str]:
-        """Do as `thems-galera` does on a machine."""
+        """Simulate `thems-galera` on a database node."""
         with self.lock:
             if words[0] in ("join", "bootstrap") and address not in self.running:
                 self.running[address] = Galera(flavour="percona", sessions=[(1, "system user", "Sleep", "", None)])
@@ -91,15 +91,15 @@ class Cluster:
 
 
 class World(Machines):
-    """What answers for the machines: those of the balancer and web tiers, too, as in benchmarks."""
+    """The fake VMs: the database and proxy tiers, plus the load balancers and web servers of `Machines`."""
 
     def __init__(self, platform_file: Path) -> None:
         platform = read_platform(platform_file)
-        super().__init__(platform_file, platform.balancing.address)
+        super().__init__(platform_file, platform.balancing.vip)
         self.cluster = Cluster()
         self.file = write_file(platform_file.with_name("proxysql.cnf"), "correct horse")
         self.admins = {address: self._admin() for address in PROXIES}
-        self.configured: set[str] = set()  # Ansible was there
+        self.configured: set[str] = set()  # addresses that Ansible has configured
         self.holder = ""
         self.wires: dict[str, Served] = {}
         self._stamps = {f"{tier.network.addresses.rpartition('.')[0].rpartition('-')[2]}.": self._baked[name]
@@ -120,12 +120,12 @@ class World(Machines):
         return address in self.configured and self.is_on(address)
 
     def ask(self, address: str, statement: str) -> Answer:
-        """Given a statement for a database or an admin interface, return its answer."""
+        """Run a statement on a database or an admin interface, and return the result."""
         answering = self.admins.get(address) or self.cluster.behind[f"{address}:3306"]
         return answering.answer(statement)
 
     def settle(self) -> None:
-        """Let machines that are off lose what they had, and the address move."""
+        """Reset the state of powered-off VMs, and fail over the VIP."""
         for address in [address for address in self.configured if not self.is_on(address)]:
             self.configured.discard(address)
             self.cluster.end(address)
@@ -149,13 +149,13 @@ class World(Machines):
         self.holder = able[0] if able else giver if self.serves(giver) else ""
 
     def page(self, address: str, port: int) -> int:
-        """A database machine's page says how it is."""
+        """Return the HTTP status of a VM's health endpoint."""
         if address in DATABASES:
             return 200 if port == 9200 and f"{address}:3306" in self.cluster.behind else 503
         return 200
 
     def answer(self, argv: list[str], stdin: str) -> tuple[int, str]:
-        """Given the arguments and the input of ssh, return exit code and output of the command on that machine."""
+        """Return the exit code and output of an ssh invocation with these arguments and this input."""
         address = next((match.group(1) for word in argv if (match := ADDRESS.match(word))), "")
         command = argv[-1]
         if address not in (*DATABASES, *PROXIES) or not self.is_on(address) or "-O" in argv:
@@ -177,7 +177,7 @@ class World(Machines):
         return next(stamp for network, stamp in self._stamps.items() if address.startswith(network))
 
     def _module(self, address: str, stdin: str) -> dict[str, Any]:
-        """What any of Ansible's modules answers: nothing to do. ProxySQL takes its settings."""
+        """Return "unchanged" for any Ansible module, and apply ProxySQL's configuration when the module does."""
         self.configured.add(address)
         if "thems-proxysql configure" in stdin:
             for what in TABLES.keys() - {"MYSQL SERVERS"}:
@@ -186,7 +186,7 @@ class World(Machines):
         return super()._module(address, stdin)
 
     def told(self) -> dict[str, Any]:
-        """Return what there is, for the test to look at."""
+        """Return the current state for the test to inspect."""
         admins = {address: admin for address, admin in self.admins.items() if self.serves(address)}
         return {
             "members": sorted(self.cluster.running),

@@ -1,4 +1,4 @@
-"""An edge: a real nginx with the role's own configuration, in front of a balancer as its home."""
+"""An edge cache: a real nginx with the role's configuration, and a load balancer as its origin."""
 
 import http.client
 import os
@@ -21,12 +21,12 @@ from tests.support.waiting import eventually
 from thems_jobs.ops.edges import load_cache_lists
 
 VISITOR = "127.0.0.9"
-GIVEN_UP_S = 2  # who waits for a home that does not answer, waits longer
+GIVEN_UP_S = 2  # a request that waits for an unresponsive origin takes longer than this
 
 
 @contextmanager
 def unplugged(*programs: "subprocess.Popen[bytes]") -> Iterator[None]:
-    """They do not refuse: nothing answers, as if somebody had pulled the plug."""
+    """Suspend the processes, so that connections hang instead of being refused, as after a power loss."""
     processes = with_workers(*programs)
     try:
         for process in processes:
@@ -38,20 +38,20 @@ def unplugged(*programs: "subprocess.Popen[bytes]") -> Iterator[None]:
 
 
 def with_workers(*programs: "subprocess.Popen[bytes]") -> list[int]:
-    """Return the process ids of programs, with those that they have started."""
+    """Return the PIDs of the processes and of their children."""
     parents = [program.pid for program in programs]
     said = subprocess.run(["pgrep", "-P", ",".join(map(str, parents))], capture_output=True, text=True, check=False)
     return [*parents, *map(int, said.stdout.split())]
 
 
 class Edge:
-    """`home` is where its balancers are, HOST:PORT, with a certificate of the authority."""
+    """An edge cache. `home` is the origin's HOST:PORT; the origin has a certificate from the CA `authority`."""
 
     def __init__(
         self, folder: Path, home: str, authority: trustme.CA, address: str = "127.0.0.21",
         within: tuple[str, ...] = (), **more: object,
     ) -> None:  # fmt: skip
-        """`address` is where the jobs log in to it; `within`, what to start its programs by."""
+        """`address` is its SSH address; `within` is a command prefix for starting its processes."""
         folder.mkdir()
         self.folder, self.address = folder, address
         self.authority, self.port, self.status_port = authority, free_port(), free_port()
@@ -59,8 +59,9 @@ class Edge:
         authority.issue_cert(SHOP).private_key_and_cert_chain_pem.write_to_path(folder / "shop.pem")
         authority.cert_pem.write_to_path(folder / "home-ca.pem")
         variables = {
-            **role_defaults("edge"), **load_cache_lists(), "edge_names": [SHOP], "edge_home": home, "edge_home_http": home,
-            "edge_authority": str(folder / "home-ca.pem"), "edge_port": free_port(), "edge_https_port": self.port,
+            **role_defaults("edge"), **load_cache_lists(), "edge_names": [SHOP], "edge_origin": home,
+            "edge_origin_http": home,
+            "edge_ca_bundle": str(folder / "home-ca.pem"), "edge_port": free_port(), "edge_https_port": self.port,
             "edge_status_port": self.status_port, "edge_certificate": str(folder / "shop.pem"),
             "edge_texts": str(ROLES / "edge" / "files"), "edge_run": str(self.run_folder),
             "edge_cache": str(folder / "cache"), "edge_pages_hosts": [SHOP], "edge_pages_s": NEW_S,
@@ -70,16 +71,16 @@ class Edge:
         text = render("edge", "nginx.conf.j2", variables)
         config = folder / "nginx.conf"
         write_nginx_config(config, text)
-        (folder / "memory.json").write_text(render("edge", "memory.json.j2", variables))
+        (folder / "memory.json").write_text(render("edge", "cache-purge.json.j2", variables))
         programs = (
             ("nginx", "-c", config, "-e", "stderr", "-g", "daemon off;"),
             ("sh", ROLES / "edge" / "files" / "home.sh", str(self.status_port), self.run_folder),
         )
         self.processes = [subprocess.Popen([*within, *program]) for program in programs]
-        eventually((self.run_folder / "home").exists, "it does not find home", 20)
+        eventually((self.run_folder / "home").exists, "the edge does not reach its origin", 20)
 
     def connect(self, visitor: str = VISITOR) -> http.client.HTTPConnection:
-        """Return a visitor's connection, by HTTP/1.1."""
+        """Return an HTTP/1.1 connection from this client IP."""
         context = ssl.create_default_context()
         self.authority.configure_trust(context)
         line = socket.create_connection(("127.0.0.1", self.port), 20, source_address=(visitor, 0))
@@ -88,7 +89,7 @@ class Edge:
         return browser
 
     def certificate(self) -> bytes:
-        """Return the certificate that visitors get there."""
+        """Return the TLS certificate that the edge presents."""
         browser = self.connect()
         shown = browser.sock.getpeercert(binary_form=True)
         browser.close()
@@ -97,7 +98,7 @@ class Edge:
     def ask(
         self, path: str, method: str = "GET", body: str | None = None, visitor: str = VISITOR, **headers: str
     ) -> tuple[http.client.HTTPResponse, str]:
-        """Ask as a new visitor with this address; return the answer and its text."""
+        """Send a request on a new connection from this client IP. Return the response and its body."""
         browser = self.connect(visitor)
         browser.request(method, path, body, headers={"Host": SHOP, **headers})
         answer = browser.getresponse()
@@ -106,7 +107,7 @@ class Edge:
         return answer, text
 
     def let_in(self, programs: Path) -> str:
-        """Return a line of a script in place of ssh: it has the edge do what $last says, with all in its own folder."""
+        """Return a `case` branch for a fake ssh that runs the command $last with this edge's paths."""
         places = {
             "/etc/thems-edge": self.folder, "/etc/thems-baked": self.folder / "baked", "/run/nginx": self.run_folder,
             "127.0.0.1:8404": f"127.0.0.1:{self.status_port}",
@@ -125,7 +126,7 @@ class Edge:
         return f'*@{self.address}) PATH={own}:$PATH exec sh -c "$(printf %s "$last" | sed {edits})";;'
 
     def die(self) -> None:
-        """As if its power had gone."""
+        """Kill all its processes, as in a power loss."""
         for process in with_workers(*self.processes):
             os.kill(process, signal.SIGKILL)
 

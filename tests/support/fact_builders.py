@@ -1,4 +1,4 @@
-"""What roles saw, as tests change it: by the name of the field, whichever role it is of."""
+"""Helpers that change facts by field name, whichever role's facts the field belongs to."""
 
 from dataclasses import fields, replace
 from typing import Any
@@ -15,14 +15,14 @@ FORM_OF = {
 
 
 def seeing(facts: Facts, **changes: Any) -> Facts:
-    """Given facts and new values for fields of theirs, or of what a role saw, return the facts with these."""
+    """Return the facts with new values for their own fields or for fields of a role's facts."""
     for name in [name for name in changes if name in FORM_OF]:
         facts = facts.updated(replace(facts.get(FORM_OF[name]), **{name: changes.pop(name)}))
     return replace(facts, **changes)
 
 
 def cluster_in(facts: Facts) -> Cluster:
-    """Given facts of a platform whose databases were asked, return their cluster."""
+    """Return the database cluster, which must have been observed."""
     cluster = facts.get(DatabaseFacts).cluster
     assert cluster is not None
     return cluster

@@ -1,7 +1,6 @@
-"""A database machine as its statements show it: MariaDB's or Percona's status, variables, sessions and tables.
+"""A fake Galera member at the SQL level: MariaDB's or Percona's status, variables, sessions and tables.
 
-It answers what a member with Galera 4 answers (the values were taken from MariaDB 10.11), refuses what one refuses,
-and its counters go on by themselves.
+It returns the results and errors of Galera 4 (values from MariaDB 10.11). Its counters advance with time.
 """
 
 import re
@@ -25,12 +24,12 @@ PROVIDER_OPTIONS = (
 PERCONA = {
     "pxc_maint_mode": "DISABLED",
     "pxc_maint_transition_period": "1",
-}  # 10 by default: tests need not wait so long
+}  # the default period is 10 s; shortened for tests
 
 
 @dataclass
 class Table:
-    """A table of the shop: its columns (name, type, extra) and how far its counting column has come."""
+    """A table: its columns (name, type, extra) and its highest auto-increment value."""
 
     columns: list[tuple[str, str, str]]
     highest: int
@@ -42,7 +41,7 @@ def orders(highest: int = 5000) -> Table:
 
 @dataclass
 class Galera:
-    """One member. Change its fields, and it answers so."""
+    """One member. Its responses follow its fields."""
 
     index: int = 0
     size: int = 3
@@ -53,13 +52,13 @@ class Galera:
     locks: list[tuple[int, str]] | None = field(default_factory=list)  # by session; None: they are not shown
     tables: dict[str, Table] = field(default_factory=lambda: {"wp_orders": orders()})
     bytes_s: float = 1e6  # replicated and received
-    stopped_ratio: float = 0.0  # of the time flow control stops the writers
+    stopped_ratio: float = 0.0  # share of the time that flow control pauses writes
     queue: int = 0
-    idle_s: int = 0  # since anybody asked anything on the sessions
+    idle_s: int = 0  # idle time of the sessions
     data_bytes: int = 48_873_472
-    slow_s: float = 0.0  # each answer takes so long
-    demands_tls: bool = True  # of the jobs' account, which is also the monitor's
-    flushed: bool = False  # FLUSH STATUS at the next look: counters begin again
+    slow_s: float = 0.0  # delay of each response
+    demands_tls: bool = True  # for the jobs' account, which ProxySQL's monitor also uses
+    flushed: bool = False  # reset the counters at the next query, as FLUSH STATUS does
     asked: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -81,14 +80,14 @@ class Galera:
         ]  # fmt: skip
 
     def answer(self, statement: str) -> Answer:
-        """Given a statement, return its answer, or raise what this member refuses it with."""
+        """Return the result of a statement, or raise the member's error for it."""
         time.sleep(self.slow_s)
         with self._lock:
             self.asked.append(statement)
             before = self.variables.get("pxc_maint_mode")
             answer = self._answer(" ".join(statement.split()))
             begun = before != self.variables.get("pxc_maint_mode") == "MAINTENANCE"
-        if begun:  # it serves others meanwhile, and says that it did only afterwards
+        if begun:  # the statement blocks for the transition period; other sessions continue
             time.sleep(float(self.variables["pxc_maint_transition_period"]))
         return answer
 

@@ -1,6 +1,6 @@
-"""A server that answers as a Jenkins controller does where jobs are read and written, and is as unkind as one.
+"""A fake Jenkins controller for reading and writing jobs, with the real one's quirks.
 
-It saves a job as Jenkins does: versions of plugins, fields of its own, another order, XML 1.1, unknown fields lost.
+Like Jenkins, it rewrites a saved job: plugin versions, added fields, another order, XML 1.1, unknown fields dropped.
 """
 
 import base64
@@ -26,7 +26,7 @@ VERSIONS = {
     "flow-definition": "workflow-job@1571.vb_423c255d6d9", "definition": "workflow-cps@4331.v9d06ed4658ff",
     "scm": "git@5.7.0", FOLDER: "cloudbees-folder@6.1053.vd62fb_b_f7367b_",
 }  # fmt: skip
-LOST = {  # fields that the class of today does not have any more
+LOST = {  # fields that the current plugin classes no longer have
     "definition": ("sandbox",),
     "scm": ("disableSubmodules", "recursiveSubmodules", "remotePoll", "gitConfigName", "gitConfigEmail", "reference"),
 }
@@ -42,16 +42,16 @@ OOPS = "<!DOCTYPE html><html><head><title>Jenkins</title><style>p {}</style></he
 
 
 def read(xml: str) -> Xml.Element:
-    """Given a config.xml of either version of XML, return its root."""
+    """Return the root element of a config.xml in XML 1.0 or 1.1."""
     return Xml.fromstring(re.sub(r"^\s*<\?xml[^>]*\?>", "", xml))  # noqa: S314 - our own test posted it
 
 
 @dataclass
 class Fault:
-    """What goes wrong with requests whose method and path match, so many times.
+    """A fault for the next `times` requests whose method and path match.
 
-    `status` and `body` answer instead of Jenkins; `cut` ends the connection "before" or "after" the effect; `slow_s`
-    is waited first; `act` is called "before" or "after" the effect, whichever `cut` says.
+    `status` and `body` replace the response. `cut` resets the connection "before" or "after" the request takes effect.
+    `slow_s` is an initial delay. `act` is called before or after the effect, as `cut` says.
     """
 
     match: str
@@ -72,13 +72,13 @@ class JenkinsServer:
         self.faults: list[Fault] = []
         self.requests: list[str] = []  # method and path
         self.hidden: set[str] = set()  # items that the user may not see
-        self.missing_plugins: set[str] = set()  # tags that mean nothing here
+        self.missing_plugins: set[str] = set()  # XML tags of plugins that are not installed
         self.denied: set[str] = set()  # permissions that the user lacks: read, create, configure
         self.crumbs_required = False
-        self.up_at = 0.0  # until then it starts, by time.monotonic()
+        self.up_at = 0.0  # time.monotonic() at which startup ends
         self.crumb = secrets.token_hex(16)
         self.url = ""
-        self.tokens: dict[str, date | None] = {}  # the user's own, by name, with the last day of each
+        self.tokens: dict[str, date | None] = {}  # the user's API tokens: name to expiry date
         self.lock = threading.Lock()
 
     @property
@@ -86,7 +86,7 @@ class JenkinsServer:
         return [request for request in self.requests if request.startswith("POST")]
 
     def save(self, name: str, xml: str) -> None:
-        """Given what was posted, keep it as Jenkins would write it. Raise ValueError if it would not load it."""
+        """Store posted XML as Jenkins would rewrite it. Raise ValueError if Jenkins would reject it."""
         root = read(xml)
         if root.tag not in ("flow-definition", "project", FOLDER, MULTIBRANCH):
             raise ValueError(f"com.thoughtworks.xstream.mapper.CannotResolveClassException: {root.tag}")
@@ -100,7 +100,7 @@ class JenkinsServer:
                 actions = Xml.SubElement(root, "actions")
             Xml.SubElement(Xml.SubElement(actions, TRACKER, plugin="pipeline-model-definition@2.2"), "options")
             Xml.SubElement(root, "triggers")
-        root[:] = reversed(list(root))  # the order of fields is that of the class, not of who posted
+        root[:] = reversed(list(root))  # Jenkins orders fields by their class, not as posted
         self.items[name] = "<?xml version='1.1' encoding='UTF-8'?>\n" + Xml.tostring(root, encoding="unicode")
 
     def _rewrite(self, element: Xml.Element) -> None:
@@ -122,7 +122,7 @@ class JenkinsServer:
             element.tail = "\n  "
 
     def save_page(self, folder: str) -> None:
-        """Let somebody press *Save* on a folder's page without a change: its library gets fields of its own."""
+        """Simulate pressing *Save* on a folder's unchanged page, which adds fields to its library."""
         text = self.items[folder].replace("<libraryPath>.</libraryPath>", "")
         assert "</retriever>" in text
         self.items[folder] = text.replace(
@@ -130,13 +130,13 @@ class JenkinsServer:
         )
 
     def restart(self) -> None:
-        """Load everything from disk, as at every start: a folder's library gets a path of its own."""
+        """Reload everything from disk, as at startup, which adds a default path to a folder's library."""
         for name, text in self.items.items():
             if "<libraryPath>" not in text:
                 self.items[name] = text.replace("</retriever>", "<libraryPath>.</libraryPath></retriever>")
 
     def edit(self, name: str, old: str, new: str) -> None:
-        """Let somebody change a job by hand."""
+        """Simulate a manual edit of a job."""
         assert old in self.items[name], f"{old} is not in {self.items[name]}"
         self.items[name] = self.items[name].replace(old, new)
 
@@ -154,7 +154,7 @@ class Handler(BaseHTTPRequestHandler):
         self._handle()
 
     def log_message(self, *_: object) -> None:
-        """A test's output is not a log."""
+        """Suppress the request log."""
 
     def _handle(self) -> None:
         jenkins, body = self.jenkins, self.rfile.read(int(self.headers.get("Content-Length") or 0)).decode()
@@ -190,7 +190,7 @@ class Handler(BaseHTTPRequestHandler):
         self.connection.shutdown(socket.SHUT_RDWR)
 
     def _reply(self, status: int, text: str, kind: str = "", headers: dict[str, str] | None = None) -> None:
-        """Send an answer. Jenkins says who it is on pages and in api/json, not where a config.xml goes in or out."""
+        """Send a response. Jenkins sets X-Jenkins on pages and api/json, but not when it reads or writes config.xml."""
         data = text.encode()
         self.send_response(status)
         sent = {"Content-Type": kind or "text/html;charset=utf-8", "X-Content-Type-Options": "nosniff"}
@@ -204,7 +204,7 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(data)
 
     def _answer(self, body: str) -> tuple[int, str, str, dict[str, str]]:
-        """Return status, text, content type and headers for what is asked."""
+        """Return the status, body, content type and headers of the response."""
         jenkins, page = self.jenkins, "text/html;charset=utf-8"
         expected = "Basic " + base64.b64encode(f"{USER}:{TOKEN}".encode()).decode()
         given = self.headers.get("Authorization")
@@ -288,7 +288,7 @@ class Handler(BaseHTTPRequestHandler):
 
 
 def _card(name: str, end: date | None) -> str:
-    """Return a token as the user's page shows it to somebody who reads Swedish, where dates are in ISO's form."""
+    """Return a token's HTML on the user's page, in the Swedish locale, which uses ISO dates."""
     said = f"Expires on {end}" if end else "This token does not expire"
     return f'''<div class="token-card " id="{secrets.token_hex(4)}"><div class="token-card-inner">
         <div class="token-card__title " tooltip=""><span class="token-name">{name}</span></div><div class="token-stats">
@@ -299,7 +299,7 @@ def _card(name: str, end: date | None) -> str:
 
 @contextmanager
 def serving(jenkins: JenkinsServer, tls: ssl.SSLContext | None = None) -> Iterator[JenkinsServer]:
-    """Let a controller listen on a port of this machine while the block runs."""
+    """Serve the controller on a local port while the block runs."""
     server = ThreadingHTTPServer(("127.0.0.1", 0), type("Bound", (Handler,), {"jenkins": jenkins}))
     server.daemon_threads = True
     if tls:

@@ -1,17 +1,17 @@
-"""ProxySQL's admin interface: an SQLite database of its known tables and commands, and what the shop notices of it.
+"""A fake ProxySQL admin interface: its tables and commands on SQLite, and their effect on the shop's sessions.
 
-Layers main, runtime and disk are moved by LOAD and SAVE as in the real one; what is only in main is not done, what is
-not on disk is gone after a restart; its file counts at the first start, and when it is told to read it. `look` is one
-round of its Galera monitor, with max_writers=1 and writer_is_also_reader=2, by what version 2.7 was seen to do:
+LOAD and SAVE move data between main, runtime and disk, as in ProxySQL. Only runtime takes effect; only disk survives
+a restart. The config file is read at the first start and by LOAD FROM CONFIG. `look` is one round of the Galera
+monitor, with max_writers=1 and writer_is_also_reader=2, as observed with version 2.7:
 
-- Of the healthy the heaviest is the writer, of equal ones the higher address. The others are SHUNNED in the writers'
-  group and ONLINE as backups and readers. OFFLINE_SOFT is set back to ONLINE.
-- A line that goes while sessions are on it lingers as OFFLINE_HARD. The monitor revives it with its old weight.
-- In maintenance (pxc_maint_mode) a member is in the offline group and SHUNNED in its others: sessions go on.
-- Ill, desynced, rejecting queries, or where the monitor cannot log in (no use_ssl, and the account demands TLS), it
-  is in the offline group alone, ONLINE: its sessions are cut.
-- Where a session is cut, what it had just changed is changed once more on the next writer, unless it was told not to
-  repeat statements. Sessions that cannot be moved (`held`) stay where they are.
+- The healthy member with the highest weight, then the highest address, is the writer. The others are SHUNNED in the
+  writer hostgroup and ONLINE as backup writers and readers. OFFLINE_SOFT is reset to ONLINE.
+- A row that is deleted while it has sessions lingers as OFFLINE_HARD. The monitor revives it with its old weight.
+- A member in pxc_maint_mode is in the offline hostgroup and SHUNNED in its other hostgroups. Its sessions continue.
+- A member that is unhealthy, desynced, rejects queries, or refuses the monitor's login (no use_ssl, but the account
+  requires TLS) is ONLINE in the offline hostgroup only. Its sessions are terminated.
+- The last write of a terminated session is repeated on the next writer, unless query retries are disabled.
+  Sessions that cannot be moved (`held`) stay where they are.
 """
 
 # ruff: noqa: S608 - made of constants
@@ -31,7 +31,7 @@ WRITER, READER, BACKUP, OFFLINE = 10, 11, 12, 9999
 LAYERS = ("main.", "main.runtime_", "disk.")
 FILE = Path(__file__).parents[1] / "integration" / "golden" / "percona" / "proxysql.cnf"  # as the role writes it
 DEFAULTS = {"mysql-query_retries_on_failure": "1", "mysql-monitor_password": "monitor"}
-Row = dict[str, Any]  # a line of mysql_servers
+Row = dict[str, Any]  # a row of mysql_servers
 
 SERVERS = """(
     hostgroup_id INT NOT NULL CHECK (hostgroup_id >= 0) DEFAULT 0, hostname VARCHAR NOT NULL,
@@ -67,19 +67,19 @@ KILL = re.compile(r"KILL CONNECTION (\d+)", re.IGNORECASE)
 
 @dataclass
 class ProxySqlServer:
-    """One ProxySQL before members (by ip:port), each of which says itself how it is."""
+    """One ProxySQL in front of members (by ip:port) that report their own state."""
 
     members: dict[str, Galera]
     flips_back: bool = True  # OFFLINE_SOFT that an operator set does not last
-    monitors: bool = True  # it looks by itself after a statement, if the last time is so long ago
+    monitors: bool = True  # run the monitor after a statement if `interval_s` has passed
     interval_s: float = 0.0
-    visitors: int = 0  # sessions that the shop has on the writer, each of which changes something all the time
-    stay_s: float = 0.0  # how long a session goes on after it has another writer
+    visitors: int = 0  # the shop's sessions on the writer; each one writes continuously
+    stay_s: float = 0.0  # how long a session stays on the old writer after a switchover
     asked: list[str] = field(default_factory=list)
-    used: dict[str, int] = field(default_factory=dict)  # the visitors' sessions by ip:port
-    held: dict[int, str] = field(default_factory=dict)  # where sessions are that cannot be moved, by their number
-    cut: list[str] = field(default_factory=list)  # where a session was cut
-    made: list[int] = field(default_factory=list)  # how many times each change was made that a cut session had begun
+    used: dict[str, int] = field(default_factory=dict)  # the shop's sessions by ip:port
+    held: dict[int, str] = field(default_factory=dict)  # ip:port of sessions that cannot be moved, by session id
+    cut: list[str] = field(default_factory=list)  # ip:port of each terminated session
+    made: list[int] = field(default_factory=list)  # how often the last write of each terminated session ran
     file: Path | None = None  # /etc/proxysql.cnf
     accounts: dict[str, str] = field(default_factory=dict)  # of the admin interface, password by name
     before_load: Callable[[], None] = lambda: None
@@ -110,7 +110,7 @@ class ProxySqlServer:
             self._move("SAVE", what, "DISK")
 
     def fill(self, names: dict[str, str]) -> None:
-        """Given names by ip:port, have them as the version before left them: the first one writes."""
+        """Add members (name by ip:port) as the previous version left them. The first one is the writer."""
         for number, (address, name) in enumerate(names.items()):
             host, port = address.split(":")
             group = BACKUP if number else WRITER
@@ -123,7 +123,7 @@ class ProxySqlServer:
         self.answer("SAVE MYSQL SERVERS TO DISK")
 
     def answer(self, statement: str) -> Answer:
-        """Given a statement or a command, do as the admin interface does."""
+        """Run a statement or an admin command."""
         with self._lock:
             self.asked.append(statement)
             if command := COMMAND.fullmatch(statement.strip().rstrip(";")):
@@ -146,32 +146,32 @@ class ProxySqlServer:
             return rows, [column[0] for column in cursor.description] if cursor.description else []
 
     def restart(self) -> None:
-        """Begin again with what is on disk."""
+        """Restart from the disk layer."""
         with self._lock:
             for table in ("mysql_servers", "global_variables", "mysql_users"):
                 for layer in ("main.", "main.runtime_"):
                     self._copy("disk.", layer, table)
 
     def look(self) -> None:
-        """One round of the monitor."""
+        """Run one round of the monitor."""
         with self._lock:
             self._look()
 
     def servers(self, layer: str = "runtime_") -> list[tuple[int, str, str]]:
-        """Return hostgroup, comment and status of every line of a layer."""
+        """Return hostgroup, comment and status of every row of a layer."""
         with self._lock:
             self._refresh()
             lines = self._lines(layer)
         return sorted((line["hostgroup_id"], line["comment"], line["status"]) for line in lines)
 
     def writers(self) -> list[str]:
-        """Return who gets the writes."""
+        """Return the names of the active writers."""
         return [name for group, name, status in self.servers() if (group, status) == (WRITER, "ONLINE")]
 
     # Layers
 
     def _move(self, verb: str, what: str, layer: str) -> None:
-        """LOAD TO RUNTIME (from main), SAVE TO DISK (from main), the ways back, and LOAD FROM CONFIG (into main)."""
+        """Run LOAD or SAVE between main and runtime or disk, in either direction, or LOAD FROM CONFIG into main."""
         table, which = TABLES[what]
         if (verb, layer) == ("LOAD", "CONFIG"):
             self._read_file(what)
@@ -197,7 +197,7 @@ class ProxySqlServer:
         self._db.execute(f"INSERT INTO {target}{table} SELECT * FROM {source}{table} WHERE {which}")
 
     def _read_file(self, what: str) -> None:
-        """Take variables or users of the file into main; what it does not name stays."""
+        """Load variables or users from the config file into main. Entries that are not in the file stay."""
         text = self.file.read_text() if self.file else ""
         block = re.search(rf"{what.lower().replace(' ', '_')}=\s*[({{](.*?)^[)}}]", text, re.DOTALL | re.MULTILINE)
         values = dict(re.findall(r'^\s*(\w+)="?(.*?)"?$', block[1] if block else "", re.MULTILINE))
@@ -209,7 +209,7 @@ class ProxySqlServer:
             self._db.executemany("INSERT OR REPLACE INTO global_variables VALUES (?, ?)", rows)
 
     def _take_accounts(self) -> None:
-        """Let in whom the settings name. Sessions that are open stay."""
+        """Activate the admin credentials of the runtime layer. Open sessions stay."""
         told = "SELECT variable_value FROM runtime_global_variables WHERE variable_name = 'admin-admin_credentials'"
         for row in self._db.execute(told):
             name, _, password = row[0].partition(":")
@@ -220,7 +220,7 @@ class ProxySqlServer:
         return [dict(row) for row in self._db.execute(f"SELECT * FROM {layer}mysql_servers")]
 
     def _work_by(self, lines: Iterable[Row]) -> None:
-        """Have these lines in runtime. Of those that are taken away the ones in use linger."""
+        """Replace the runtime rows. Removed rows that are in use linger."""
         lines = list(lines)
         there = {(line["hostgroup_id"], _at(line)) for line in lines}
         for old in self._lines("runtime_"):
@@ -241,7 +241,7 @@ class ProxySqlServer:
         return time.monotonic() - self._looked >= self.interval_s
 
     def _look(self) -> None:
-        """Move each server by what it says, one after another."""
+        """Assign each server to hostgroups by its state, one at a time."""
         self._looked = time.monotonic()
         for address in sorted({_at(line) for line in self._lines("runtime_")}):
             lines = self._lines("runtime_")
@@ -264,7 +264,7 @@ class ProxySqlServer:
     # The shop's sessions
 
     def _end_sessions(self) -> None:
-        """The shop's sessions are on the writer. Those elsewhere end by themselves, or are cut with their line."""
+        """Put the shop's sessions on the writer. Others end by themselves, or are terminated with their row."""
         writing = {_at(line) for line in self._lines("runtime_")
                    if (line["hostgroup_id"], line["status"]) == (WRITER, "ONLINE")}  # fmt: skip
         repeats = self._db.execute(
@@ -285,7 +285,7 @@ class ProxySqlServer:
             self._leave_at.pop(address, None)
 
     def _refresh(self) -> None:
-        """Forget lines that lingered, and write down the sessions of now."""
+        """Drop lingering rows that are no longer in use, and update the session statistics."""
         lines = self._lines("runtime_")
         self._work_by(line for line in lines if line["status"] != "OFFLINE_HARD" or self._in_use(_at(line)))
         for table in ("connection_pool", "processlist"):
@@ -305,7 +305,7 @@ class ProxySqlServer:
 
 
 def write_file(path: Path, password: str, *, repeats: bool = False) -> Path:
-    """Write ProxySQL's file as the role does, with one password for everybody; `repeats`: as an older version did."""
+    """Write proxysql.cnf as the role does, with one password for all accounts. `repeats` leaves query retries on."""
     text = re.sub(r"of-the-\w+", password, FILE.read_text())
     path.write_text(text.replace("query_retries_on_failure=0", "") if repeats else text)
     return path
@@ -316,9 +316,9 @@ def _at(line: Row) -> str:
 
 
 def _as_well(mine: list[Row], others: list[Row]) -> list[Row] | None:
-    """Given the lines of a healthy server, return what becomes of them, None: they stay.
+    """Return the new rows of a healthy server, or None if they stay.
 
-    It is tried as the writer. If it has a line in the writers' group, that one counts, whatever became of it.
+    It becomes a writer candidate. If it has a row in the writer hostgroup, that row is used, whatever its status.
     """
     writing = [line for line in (*mine, *others) if (line["hostgroup_id"], line["status"]) == (WRITER, "ONLINE")]
     if len(writing) == 1 and writing[0] in mine:
@@ -328,7 +328,7 @@ def _as_well(mine: list[Row], others: list[Row]) -> list[Row] | None:
 
 
 def _as_ill(mine: list[Row], others: list[Row], soft: bool) -> list[Row] | None:
-    """Given the lines of a server that may not serve, return what becomes of them, None: they stay."""
+    """Return the new rows of a server that must not serve, or None if they stay."""
     serves = any(line["status"] == "ONLINE" and line["hostgroup_id"] != OFFLINE for line in mine)
     if not serves and any((line["hostgroup_id"], line["status"]) == (WRITER, "ONLINE") for line in others):
         return None
@@ -337,7 +337,7 @@ def _as_ill(mine: list[Row], others: list[Row], soft: bool) -> list[Row] | None:
 
 
 def _with_one_writer(lines: list[Row]) -> list[Row]:
-    """Given lines, return them with the heaviest healthy one as the only writer, the others as backups and readers."""
+    """Return the rows with the healthy server of highest weight as only writer, the others as backups and readers."""
     able = [line for line in lines if line["status"] == "ONLINE" and line["hostgroup_id"] in (WRITER, BACKUP)]
     able.sort(key=lambda line: (line["hostgroup_id"] == WRITER, line["weight"], line["hostname"]), reverse=True)
     if not able:
@@ -352,7 +352,7 @@ def _with_one_writer(lines: list[Row]) -> list[Row]:
 
 
 def _healthy(member: Galera) -> bool:
-    """As ProxySQL's monitor sees it; queues it looks at only with read_only=ON, so never. A donor is well to it."""
+    """Apply the monitor's health rule. A donor is healthy. Queues are ignored: they count only with read_only=ON."""
     donates = member.variables.get("wsrep_sst_donor_rejects_queries", "OFF") == "OFF"
     return (
         member.status.get("wsrep_cluster_status") == "Primary"

@@ -1,5 +1,5 @@
-"""A Bot API of Telegram with one bot in one group, as strict as the real one: what it refuses, and in which words, was
-read in the source of Telegram's own server."""
+"""A fake Telegram Bot API with one bot in one group. Its restrictions and error texts come from the source code of
+Telegram's Bot API server."""
 
 import json
 import re
@@ -15,14 +15,14 @@ TOKEN = "123456:AAF-a_secret"
 CHAT, SUPERGROUP = -4001, -1001234567890
 BOT = {"id": 123456, "is_bot": True, "first_name": "Watch", "username": "watch_bot"}
 LONGEST = 4096  # characters
-A_MINUTE, A_SECOND = 20, 1  # messages that a group takes
+A_MINUTE, A_SECOND = 20, 1  # rate limits for messages to a group
 HTML_TAGS = {
     "b", "strong", "i", "em", "u", "ins", "s", "strike", "del", "span", "tg-spoiler", "a", "code", "pre", "blockquote",
 }  # fmt: skip
 
 
 class Failed(Exception):
-    """An answer that is not ok."""
+    """An error response."""
 
     def __init__(self, status: int, text: str, **parameters: int) -> None:
         super().__init__(text)
@@ -30,7 +30,7 @@ class Failed(Exception):
 
 
 class Message(NamedTuple):
-    """What people read, and whether their phones made a sound."""
+    """A delivered message. `rings` is false for a silent notification."""
 
     number: int
     text: str
@@ -39,12 +39,12 @@ class Message(NamedTuple):
 
 
 class Telegram:
-    """The server, and what happens in the group. `minute_s`: how long its minute is, so that tests need not wait."""
+    """The server and the group's state. `minute_s` shortens the rate limit window for tests."""
 
     def __init__(self, minute_s: float = 60.0, host: str = "127.0.0.1", port: int = 0) -> None:
         self.minute_s = minute_s
         self.messages, self.refused = list[Message](), list[str]()
-        self.away = 0  # a status from 500 on: it answers with that; -1: it does not answer
+        self.away = 0  # 500 or more: respond with that status; -1: close the connection
         self.status = "administrator"  # the bot's, in the group
         self.chat, self.webhook = CHAT, False
         self._updates, self._next, self._allowed = deque[dict[str, Any]](), 7000, {"message"}
@@ -72,13 +72,13 @@ class Telegram:
                 self.wfile.write(text)
 
             def log_message(self, *_: object) -> None:
-                """Say nothing."""
+                """Suppress the request log."""
 
         class Server(ThreadingHTTPServer):
             daemon_threads = True
 
             def handle_error(self, *_: object) -> None:
-                """A client that was killed is no error of ours."""
+                """Ignore errors from clients that were killed."""
 
         self.server = Server((host, port), Answers)
         self.url = f"http://{host}:{self.server.server_port}"
@@ -88,16 +88,16 @@ class Telegram:
         self.server.shutdown()
         self.server.server_close()
 
-    # What people do
+    # User actions
 
     def thumb(self, message: int, who: str = "Anna", emoji: str = "👍") -> None:
-        """React to a message. The bot hears of it only as an administrator, and if it asks for reactions."""
+        """React to a message. The bot gets the update only if it is an administrator and subscribes to reactions."""
         reaction = {"new_reaction": [{"type": "emoji", "emoji": emoji}], "old_reaction": [], "message_id": message}
         if self.status == "administrator":
             self._happens("message_reaction", {**reaction, "user": {"id": 5, "first_name": who}})
 
     def reply(self, message: int, text: str, who: str = "Anna", chat: int = 0) -> None:
-        """Answer a message of the bot, which it hears of in any case."""
+        """Reply to a message of the bot. No administrator status is needed for this update."""
         said = {"text": text, "reply_to_message": {"message_id": message}, "from": {"id": 5, "first_name": who}}
         self._happens("message", said, chat)
 
@@ -113,7 +113,7 @@ class Telegram:
                 self._updates.append(update)
                 self._lock.notify_all()
 
-    # What the bot asks for
+    # Bot API methods
 
     def answer(self, path: str, kind: str, body: bytes) -> tuple[int, dict[str, Any]]:
         """Return status and JSON for a request."""
@@ -186,7 +186,7 @@ class Telegram:
             return {"message_id": self.messages[-1].number, "chat": {"id": self.chat}, "date": 0, "text": text}
 
     def _count(self) -> None:
-        """Refuse what comes too fast. Whoever does not wait, waits longer."""
+        """Apply the rate limits. Retrying too early extends the wait."""
         now = time.monotonic()
         second_s = self.minute_s / 60
         while self._sent and self._sent[0] < now - self.minute_s:
@@ -228,7 +228,7 @@ class Telegram:
 
 
 def without_markup(text: str, mode: str) -> str:
-    """Return a text as people see it. Raise Failed at markup that Telegram would not understand."""
+    """Return the text as displayed. Raise Failed for markup that Telegram cannot parse."""
     if mode == "html":
         opened = list[str]()
         for tag in re.finditer(r"<(/?)([^\s>]*)[^>]*>?", text):

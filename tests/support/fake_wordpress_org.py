@@ -1,6 +1,6 @@
-"""A stand-in for wordpress.org, which tests cannot ask: its answers have the shapes of the real ones, and it has moods.
+"""A fake wordpress.org, with responses shaped like the real ones and injectable faults.
 
-It speaks `core/stable-check`, `plugins/info/1.2`, `themes/info/1.2`, and offers the archives that they name.
+It implements `core/stable-check`, `plugins/info/1.2` and `themes/info/1.2`, and serves the archives that they name.
 """
 
 import io
@@ -21,7 +21,7 @@ $required_php_version = '7.4';
 
 
 def core(version: str) -> dict[str, str]:
-    """Return the files of a WordPress, as far as our jobs look into it."""
+    """Return the files of WordPress core that the jobs read."""
     return {
         "wp-includes/version.php": CORE.format(version=version), "index.php": "<?php echo 'a shop';",
         "wp-load.php": "<?php", "wp-content/plugins/hello.php": "<?php", "wp-config-sample.php": "<?php",
@@ -29,7 +29,7 @@ def core(version: str) -> dict[str, str]:
 
 
 def plugin(name: str, version: str, **headers: str) -> dict[str, str]:
-    """Return the files of a plugin; `headers` with dashes for blanks, as Requires_at_least."""
+    """Return the files of a plugin; `headers` use underscores for spaces, as in Requires_at_least."""
     more = "".join(f" * {key.replace('_', ' ')}: {value}\n" for key, value in headers.items())
     return {f"{name}.php": f"<?php\n/**\n * Plugin Name: {name}\n * Version: {version}\n{more} */\n", "readme.txt": ""}
 
@@ -50,7 +50,7 @@ def zipped(folder: str, files: dict[str, str]) -> bytes:
 
 @dataclass
 class WordPressServer:
-    """What it offers: archives by part and version. `moods` are taken in turn, one for each request."""
+    """The published archives, by component and version. `moods` are faults; each request consumes one."""
 
     url: str = ""
     offered: dict[str, dict[str, bytes]] = field(default_factory=dict)
@@ -63,7 +63,7 @@ class WordPressServer:
     asked: list[str] = field(default_factory=list)
 
     def offer(self, key: str, version: str, files: dict[str, str]) -> None:
-        """Publish a version; the same one again with other files is what its maker should not do."""
+        """Publish a version. Publishing it again with other files simulates a misbehaving vendor."""
         self.offered.setdefault(key, {})[version] = zipped(key.rpartition("/")[2], files)
 
     def published_at(self, path: str) -> float:
@@ -72,7 +72,7 @@ class WordPressServer:
         return self.published.get(name, 0.0)
 
     def answer(self, path: str, query: dict[str, list[str]]) -> tuple[int, bytes]:
-        """Return the answer to a question."""
+        """Return the status and body for a request."""
         if path.startswith("/core/stable-check/"):
             newest = [*self.offered["wordpress"]][-1]
             states = {v: "latest" if v == newest else "outdated" for v in self.offered["wordpress"]}
@@ -109,7 +109,7 @@ class WordPressServer:
 
 @contextmanager
 def wordpress_server() -> Iterator[WordPressServer]:
-    """Run it on a free port of this machine."""
+    """Run the server on a free local port."""
     world = WordPressServer()
 
     class Handler(BaseHTTPRequestHandler):

@@ -1,9 +1,7 @@
-"""A platform without machines, to measure thems-jobs alone: run below `unshare --net` with an empty folder.
+"""A simulated platform for benchmarking thems-jobs alone. Run it under `unshare --net` with an empty folder.
 
-The API is the lab's, with pretended guests. At the edge of the network stand programs that answer as machines
-would: a greeting on port 22, pages over HTTP, and a replacement of the `ssh` command that comes here. So our own
-process, and the real ansible-playbook it starts, do all that they do on a real platform; what is configured is
-nothing.
+Proxmox is the lab's API with fake guests. This process responds for the VMs: the SSH banner, HTTP pages, and commands
+from a fake `ssh`. So thems-jobs and the real ansible-playbook do all their usual work, but nothing is configured.
 """
 
 import http.server
@@ -36,7 +34,7 @@ PACKAGES = {"release": "trixie", "installed": {}, "broken": [], "pending": {}, "
 ADDRESS = re.compile(r"^(?:\w+@)?(10\.77\.\d+\.\d+)$")
 FOLDER = re.compile(r'echo (ansible-tmp-[\w.-]+)="')
 
-# What `ssh` becomes: it hands its arguments and its input over and gives back what comes.
+# The fake `ssh`: it forwards its arguments and input to this process and returns the response.
 SSH = """#!{python} -ISE
 import json, re, socket, sys
 connection = socket.socket(socket.AF_UNIX)
@@ -53,7 +51,7 @@ sys.exit(answer["code"])
 
 
 class Machines:
-    """What answers for the machines: which of them are on, and what the balancers were told."""
+    """The fake VMs: their power state and the load balancers' backend lists."""
 
     def __init__(self, platform_file: Path, vip: str) -> None:
         self.guests = FakeHypervisor()
@@ -62,7 +60,7 @@ class Machines:
             name: f"{tier.role} {compute_tier_digest(platform, name)}" for name, tier in platform.tiers.items()
         }
         self._vip = vip
-        self._lists: dict[str, dict[str, Any]] = {}  # by balancer's address: what it was told
+        self._lists: dict[str, dict[str, Any]] = {}  # backend list by load balancer address
         self._lock = threading.Lock()
 
     def is_on(self, address: str) -> bool:
@@ -70,11 +68,11 @@ class Machines:
         return any(address == cidr.partition("/")[0] for guest in guests for cidr in guest.spec.addresses)
 
     def page(self, address: str, port: int) -> int:  # noqa: ARG002
-        """Given an address and a port of pages, return the status of what is asked for there."""
+        """Return the HTTP status for a request to this address and port."""
         return 200
 
     def answer(self, argv: list[str], stdin: str) -> tuple[int, str]:
-        """Given the arguments of ssh, return exit code and output of the command on that machine."""
+        """Return the exit code and output of an ssh invocation with these arguments and this input."""
         found = [(at, match.group(1)) for at, word in enumerate(argv) if (match := ADDRESS.match(word))]
         if not found or "-O" in argv:
             return 0, ""
@@ -93,11 +91,11 @@ class Machines:
         return 0, json.dumps(self._module(address, stdin)) + "\n"
 
     def _stamp(self, address: str) -> str:
-        """What the machine was baked from."""
+        """Return the content of the VM's /etc/thems-baked."""
         return self._baked["balancer" if address.startswith("10.77.2.") else "web"]
 
     def _module(self, address: str, stdin: str) -> dict[str, Any]:  # noqa: ARG002
-        """What any Ansible module answers: nothing to do."""
+        """Return "unchanged" for any Ansible module."""
         return {"changed": False, "rc": 0, "stdout": "", "stdout_lines": [], "stat": {"exists": False},
                 "status": {"ActiveState": "active"}}  # fmt: skip
 
@@ -134,12 +132,12 @@ class Front(socketserver.ThreadingTCPServer):
 
 
 def stand_at_the_edge(machines: Machines, door: Path, pages: Sequence[int] = (80, 8404)) -> None:
-    """Answer on every address of the platform, and behind the replacement of ssh."""
+    """Serve SSH banners and HTTP on every address of the platform, and the socket of the fake ssh."""
 
     class Greeting(socketserver.BaseRequestHandler):
         def handle(self) -> None:
             if machines.is_on(self.request.getsockname()[0]):
-                self.request.sendall(b"SSH-2.0-stand-in\r\n")
+                self.request.sendall(b"SSH-2.0-fake\r\n")
 
     class Page(http.server.BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -149,7 +147,7 @@ def stand_at_the_edge(machines: Machines, door: Path, pages: Sequence[int] = (80
             self.wfile.write(b"ok\n")
 
         def log_message(self, *_: object) -> None:
-            """Say nothing."""
+            """Suppress the request log."""
 
     class Command(socketserver.StreamRequestHandler):
         def handle(self) -> None:
@@ -174,7 +172,7 @@ def make_template(client: RootClient, name: str, vmid: int) -> None:
 
 
 def put_ssh(layout: LabLayout) -> None:
-    """Place the replacement of ssh, which hands its orders over at the folder's door."""
+    """Install the fake ssh, which forwards commands to the socket `door` in the folder."""
     ssh = layout.directory / "bin" / "ssh"
     ssh.parent.mkdir()
     python = shutil.which("python3", path="/usr/bin") or sys.executable
@@ -183,7 +181,7 @@ def put_ssh(layout: LabLayout) -> None:
 
 
 def write_platform(layout: LabLayout) -> dict[str, Any]:
-    """Write the lab's platform file with room for many web machines, and return what it says."""
+    """Write the lab's platform file with capacity for many web servers, and return its content."""
     shipped: dict[str, Any] = yaml.safe_load(without_database())
     shipped["database"]["max_connections"] = 20 + WEB_LIMIT * shipped["tiers"]["web"]["php_workers"]
     web = shipped["tiers"]["web"]
@@ -202,7 +200,7 @@ def main() -> None:
     image = layout.state / "image"
     image.mkdir()
     shipped = write_platform(layout)
-    machines = Machines(layout.platform, shipped["balancing"]["address"])
+    machines = Machines(layout.platform, shipped["balancing"]["vip"])
     endpoint = socket.create_server((ROUTER_ADDRESS, API_PORT))
     server = create_api_server(
         layout.state, machines.guests, [endpoint], layout.certificate, layout.certificate_key, Latencies(),

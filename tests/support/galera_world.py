@@ -1,9 +1,9 @@
-"""A platform with a database cluster and no machines: run below `unshare --net` with an empty folder and a proxy.
+"""A simulated platform with a Galera cluster. Run it under `unshare --net` with an empty folder and a proxy type.
 
-The API is the lab's, with pretended guests. Three database machines answer over MySQL's protocol; a replacement of the
-`ssh` command, found first on PATH, answers as `thems-balancer` on two proxies does. If the proxy is proxysql, their
-admin interfaces answer, and ssh tells only the machines' addresses. On standard input come changes,
-a line of JSON each ({"member": 2, "status": {...}}, {"proxy": 1, "writer": ...}); each is confirmed by a line.
+Proxmox is the lab's API with fake guests. Three database nodes speak the MySQL protocol. A fake `ssh`, first on PATH,
+responds like `thems-balancer` on two proxies. With proxysql, their admin interfaces are served instead, and ssh reports
+only IP addresses. It reads one JSON change per line from stdin ({"member": 2, "status": {...}},
+{"proxy": 1, "writer": ...}) and confirms each with a line.
 """
 
 import json
@@ -48,7 +48,7 @@ sys.exit(255)
 
 
 class World:
-    """What answers for the machines."""
+    """The fake database nodes and proxies."""
 
     def __init__(self, layout: LabLayout, proxy: str) -> None:
         self.proxy = proxy
@@ -74,7 +74,7 @@ class World:
         }  # fmt: skip
 
     def tell(self, name: str, code: int = 0) -> None:
-        """Let a proxy answer what its picture says now."""
+        """Publish a proxy's current state to the fake ssh."""
         picture = self.proxies[name]
         if self.proxy == "proxysql":
             picture = [
@@ -84,7 +84,7 @@ class World:
         (self.answers / f"10.77.4.{10 + int(name[-1])}").write_text(text)
 
     def change(self, order: dict[str, Any]) -> None:
-        """Do one change."""
+        """Apply one change."""
         if name := order.pop("member", None):
             for field, value in order.items():
                 seen = getattr(self.members[name], field)
@@ -106,11 +106,11 @@ def make_machine(client: RootClient, name: str, tier: str, vmid: int, node: str)
 
 
 def greet(address: str) -> None:
-    """Answer on port 22 of an address as an SSH server begins."""
+    """Serve an SSH banner on port 22 of an address."""
 
     class Greeting(socketserver.BaseRequestHandler):
         def handle(self) -> None:
-            self.request.sendall(b"SSH-2.0-stand-in\r\n")
+            self.request.sendall(b"SSH-2.0-fake\r\n")
 
     server = socketserver.ThreadingTCPServer((address, 22), Greeting)
     server.daemon_threads = True
@@ -118,7 +118,7 @@ def greet(address: str) -> None:
 
 
 def write_files(layout: LabLayout, proxy: str) -> None:
-    """Write the platform file, its secrets, and the replacement of ssh."""
+    """Write the platform file, its secrets, and the fake ssh."""
     platform = yaml.safe_load(resources.find_resource("platforms", "lab.yaml").read_text())
     platform["proxmox"]["nodes"] = list(NODES)
     platform["database"]["cluster"] |= {"sample_s": 0.3, "proxy": proxy, "proxysql_password_file": "database-password"}

@@ -1,4 +1,4 @@
-"""A database of which address is in which country, as PowerDNS reads it."""
+"""A GeoIP database in the format that PowerDNS reads."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -8,7 +8,7 @@ from netaddr import IPSet
 
 
 def write_countries(path: Path, countries: Mapping[str, str]) -> Path:
-    """Given the country of each network, write them into a file."""
+    """Write a MaxMind DB file from a mapping of network to country code."""
     writer = MMDBWriter(4, "Country")
     for network, country in countries.items():
         writer.insert_network(IPSet([network]), {"country": {"iso_code": country}})

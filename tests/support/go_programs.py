@@ -1,4 +1,4 @@
-"""Servers of others, written in Go, that the tests run against."""
+"""Third-party Go servers that the tests run against."""
 
 import os
 import shutil
@@ -11,7 +11,7 @@ FOLDER = Path(__file__).parents[2] / ".cache" / "go"
 
 
 def built(source: str) -> Path:
-    """Given MODULE/PATH@VERSION, return the program, compiled at the first time."""
+    """Return the binary for MODULE/PATH@VERSION. Compile it on first use."""
     program, go = FOLDER / source.partition("@")[0].rpartition("/")[2], shutil.which("go")
     if not program.exists():
         if not go:

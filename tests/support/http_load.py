@@ -1,4 +1,4 @@
-"""Visitors with keep-alive, and what became of their requests."""
+"""Keep-alive HTTP load, and its results."""
 
 import http.client
 import threading
@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-AT_ONCE_S = 1.0  # an answer "this connection is closed" takes a round trip, on busy cores a little more
+AT_ONCE_S = 1.0  # noticing a closed connection takes a round trip, or a little more under load
 
 
 @dataclass
 class Visits:
-    """What visitors got: answers by text, everything that went wrong, and how often a kept connection was closed."""
+    """The results: response counts by body, all failures, and how often a keep-alive connection was closed."""
 
     answers: Counter[str] = field(default_factory=Counter)
     failures: list[str] = field(default_factory=list)
@@ -22,9 +22,9 @@ class Visits:
 
 @contextmanager
 def visitors(host: str, port: int, count: int, slow_every: int = 0, slow_page: str = "") -> Iterator[Visits]:
-    """Have visitors with keep-alive ask without pause until the block ends; every n-th asks for the slow page.
+    """Run keep-alive clients until the block ends. Every `slow_every`-th client requests the slow page.
 
-    They behave as browsers: if a kept connection turns out to be closed just when they ask, they open another one.
+    Like browsers, they reconnect if an idle connection turns out to be closed when they send a request.
     """
     visits, done, lock = Visits(), threading.Event(), threading.Lock()
 
@@ -57,7 +57,7 @@ def visitors(host: str, port: int, count: int, slow_every: int = 0, slow_page: s
 
 
 def _ask(connection: http.client.HTTPConnection, path: str) -> tuple[str, bool]:
-    """Return the answer, and whether the kept connection was closed. A request that was worked on is not repeated."""
+    """Return the body, and whether the idle connection was closed. Never repeat a request that was processed."""
     kept, asked_at = connection.sock is not None, time.monotonic()
     try:
         connection.request("GET", path)

@@ -1,4 +1,4 @@
-"""A Jenkins controller as its users press it: what tests/jenkins does with a real one."""
+"""User actions on a real Jenkins controller, for tests/jenkins."""
 
 import json
 import os
@@ -14,11 +14,11 @@ from tests.support.waiting import eventually
 
 BUTTON = "shop/scale-for-event"
 PAGE = "job/shop/job/scale-for-event"
-WAITS = "Do it or Abort"  # what the step input prints when it begins to wait
+WAITS = "Apply or Abort"  # printed by the `input` step when it starts to wait
 
 
 class Controller:
-    """A real controller, asked by its own API."""
+    """A client for a real controller's API."""
 
     def __init__(self, url: str) -> None:
         user, token = os.environ["THEMS_JENKINS_USER"], Path(os.environ["THEMS_JENKINS_TOKEN_FILE"]).read_text().strip()
@@ -33,7 +33,7 @@ class Controller:
         return json.loads(self.api.jenkins_open(requests.Request("GET", f"{self.url}/{path}")))
 
     def press(self, web: int, event: str, dry_run: bool = False) -> int:
-        """Press the button; return the build's number."""
+        """Start the scale job and return the build number."""
         until = (datetime.now(UTC) + timedelta(minutes=30)).isoformat(timespec="seconds")
         wanted = {"WEB": web, "DB": "", "UNTIL": until, "EVENT": event, "REASON": f"it's a $(test) of {event}"}
         item = self.api.build_job(BUTTON, wanted | {"DRY_RUN": str(dry_run).lower()})
@@ -48,7 +48,7 @@ class Controller:
         eventually(lambda: self.log(number).count(WAITS) == time, f"#{number} waits for an approval", 600)
 
     def result(self, number: int) -> str:
-        """Wait for a build's end and return its result; whatever it is, no secret is in its log."""
+        """Wait for a build to finish, check that its log does not contain the token, and return its result."""
         info = eventually(
             lambda: (i := self.api.get_build_info(BUTTON, number)) and not i["building"] and i, f"#{number} ends", 1500
         )
@@ -59,7 +59,7 @@ class Controller:
         return self.ask(f"{PAGE}/{number}/artifact/{folder}/report.json")
 
     def restart(self) -> None:
-        """Restart it; return when it answers again. What it answers is a way to a page that is not there by then."""
+        """Restart the controller and wait for it. The request redirects to a page that is already down."""
         with suppress(jenkins.JenkinsException, requests.RequestException):
             self.post("restart")
         eventually(lambda: not self.answers(), "it goes down", 120)

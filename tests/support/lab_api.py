@@ -1,4 +1,4 @@
-"""An API server of the lab in this process, with pretended guests, and real clients for it."""
+"""An in-process lab API server with fake guests, and real clients for it."""
 
 import json
 import socket
@@ -36,7 +36,7 @@ class Lab:
     """A running API and everything a client needs for it."""
 
     directory: Path
-    port: int  # always answers
+    port: int  # always reachable
     ports: dict[str, int]  # of each node's own endpoint
     hypervisor: FakeHypervisor
     root: Any  # proxmoxer as root@pam with a ticket
@@ -53,7 +53,7 @@ class Lab:
     def raw(
         self, method: str, path: str, *, token: str | None = None, node: str = "", **options: Any
     ) -> requests.Response:
-        """One request as the token (or as `user!id=secret`, or as nobody with an empty text), to any or one node."""
+        """Send a request to any or one node, with the jobs' token or `token` (`user!id=secret`; "": anonymous)."""
         header = f"PVEAPIToken={TOKEN_USER}!jobs={self.token}" if token is None else token
         headers = {"Authorization": header, **options.pop("headers", {})}
         url = f"https://127.0.0.1:{self.ports.get(node, self.port)}/api2/json{path}"
@@ -71,7 +71,7 @@ class Lab:
         return str(eventually(exit_status, f"{upid} does not end", 20))
 
     def template(self, vmid: int = TEMPLATE, storage: str = "shared") -> int:
-        """Make a template with a cloud-init drive, as root; it may be there already."""
+        """Create a template with a cloud-init drive as root, unless it exists."""
         qemu = self.root.nodes("pve1").qemu
         if vmid in [vm["vmid"] for vm in qemu.get()]:
             return vmid
@@ -90,7 +90,7 @@ class Lab:
         return self.ended(upid, self.user)
 
     def begun(self, vmid: int) -> dict[str, Any]:
-        """Wait until a clone is in the lists, and return its entry."""
+        """Wait until a clone appears in the cluster resources, and return its entry."""
 
         def entry() -> dict[str, Any] | None:
             return {vm["vmid"]: vm for vm in self.root.cluster.resources.get(type="vm")}.get(vmid)
@@ -108,7 +108,7 @@ class Lab:
 def running_lab(
     directory: Path, certificates: Path, hypervisor: FakeHypervisor | None = None, **settings: Any
 ) -> Iterator[Lab]:
-    """Run a lab API with quick waiting times."""
+    """Run a lab API with short delays."""
     source = directory / "image"
     source.mkdir(exist_ok=True)
     if not (directory / "ca.pem").exists():
@@ -120,16 +120,16 @@ def running_lab(
     }  # fmt: skip
     listening, *of_nodes = (socket.create_server(("127.0.0.1", 0)) for _ in range(3))
     ports = {f"pve{number}": other.getsockname()[1] for number, other in enumerate(of_nodes, 1)}
-    pretended = hypervisor or FakeHypervisor()
+    guests = hypervisor or FakeHypervisor()
     server = create_api_server(
-        directory / "state", pretended, [listening], certificates / "api.pem", certificates / "api.key",
+        directory / "state", guests, [listening], certificates / "api.pem", certificates / "api.key",
         Latencies(fence_s=0.3, dead_lock_s=0.3, ha_s=0.3),
         Settings(**{**quick, "vnets": {"shopnet": "shops"}, **settings}),
         of_nodes=dict(zip(ports, of_nodes, strict=True)),
     )  # fmt: skip
     server.start()
     try:
-        yield _lab(directory, listening.getsockname()[1], ports, pretended)
+        yield _lab(directory, listening.getsockname()[1], ports, guests)
     finally:
         server.close()
 
@@ -170,6 +170,6 @@ def make_certificates(directory: Path) -> Path:
 
 
 def text_of(response: requests.Response) -> tuple[int, str, dict[str, str]]:
-    """Return status, reason phrase and errors of an answer."""
+    """Return status, reason phrase and errors of a response."""
     content = json.loads(response.content) if response.content else {}
     return response.status_code, response.reason, content.get("errors", {})

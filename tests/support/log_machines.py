@@ -1,4 +1,4 @@
-"""A balancer and a web machine that send their logs to one that keeps them: the roles' own settings, on loopback."""
+"""A load balancer and a web server that ship their logs to a log server, on loopback with the roles' configuration."""
 
 import os
 import re
@@ -22,7 +22,7 @@ VERSION = re.findall("^version=(.*)", (ROLES.parents[1] / "bootstrap" / "victori
 ]
 KEEPER = "192.0.2.31"
 NEW_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
-# In place of ssh: its last argument is the command.
+# A fake ssh. Its last argument is the command.
 SSH = """\
 #!/bin/sh
 for command; do :; done
@@ -30,7 +30,7 @@ case "$*" in *" -O "*) exit 0;; esac
 exec sh -c "$(printf %s "$command" | sed 's#:9428#:{port}#; s#/var/lib/haproxy/dev/#{folder}/#g; s#/var/log/#{folder}/#g
     s#/etc/thems-logs/rsyslog#{folder}/journal#g; s#/usr/local/sbin/#{folder}/bin/#; s#^sudo ##')"
 """
-# In place of logger: the machine's own journal, or what haproxy speaks to.
+# A fake logger. It writes to the VM's journal or to HAProxy's syslog socket.
 LOGGER = """\
 #!{python}
 import socket, sys, time
@@ -42,7 +42,7 @@ end.send(f"<30>{{time.strftime('%b %d %H:%M:%S')}} {{program}}: {{sys.argv[-1]}}
 
 
 class LogMachines:
-    """`monitor` keeps the logs; `web` and `balancer` gather theirs in one folder, and send them as shop-web-1."""
+    """A log server, and a web server and load balancer that share one log folder and ship it as shop-web-1."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.running = folder, dict[str, subprocess.Popen[bytes]]()
@@ -55,7 +55,7 @@ class LogMachines:
         self.make_certificates()
         self._gather()
 
-    # The machine that keeps them
+    # The log server
 
     def start_store(self) -> None:
         unit = render("monitor", "victoria-logs.service.j2", {**role_defaults("monitor"), "monitor_free_mib": 1})
@@ -66,7 +66,7 @@ class LogMachines:
     def start_monitor(self, ended_hard: str = "0") -> None:
         variables = {
             **role_defaults("monitor"), "monitor_port": self.port, "monitor_health_port": self.health_port,
-            "monitor_ended_hard": str(self.folder / "ended-hard"),
+            "monitor_crash_time_file": str(self.folder / "ended-hard"),
         }  # fmt: skip
         (self.folder / "ended-hard").write_text(f"{ended_hard}\n")
         config = unprivileged(render("monitor", "haproxy.cfg.j2", variables), "127.0.0.1")
@@ -76,7 +76,7 @@ class LogMachines:
         eventually(lambda: self._listens(self.port), "haproxy does not start", 10)
 
     def logs(self) -> Logs:
-        """Return the jobs' view of them."""
+        """Return the jobs' client for the log server."""
         scripts = {"ssh": SSH.format(port=self.store_port, folder=self.folder)}
         scripts["logger"] = LOGGER.format(python=sys.executable, folder=self.folder)
         for name, script in scripts.items():
@@ -90,17 +90,19 @@ class LogMachines:
         return Logs(ssh, "shop-monitor-1", KEEPER)
 
     def program(self, name: str, places: dict[str, str | None]) -> Path:
-        """Write one of the role's own programs for other places; return where it is."""
+        """Install one of the role's scripts with its paths replaced, and return its path."""
         path = self.folder / "bin" / f"thems-{name.removesuffix('.sh')}"
-        path.write_text(self._moved((ROLES / "logs" / "files" / name).read_text(), places))
+        path.write_text(self._moved((ROLES / "log_shipper" / "files" / name).read_text(), places))
         path.chmod(0o755)
         return path
 
-    # The machines that send them
+    # The log shippers
 
     def start_sender(self) -> None:
-        variables = {**role_defaults("logs"), "logs_to": f"127.0.0.1:{self.port}"}
-        unit = render("logs", "thems-ship.service.j2", variables).replace("{{ logs_folder }}", variables["logs_folder"])
+        variables = {**role_defaults("log_shipper"), "log_shipper_to": f"127.0.0.1:{self.port}"}
+        unit = render("log_shipper", "thems-ship.service.j2", variables).replace(
+            "{{ log_shipper_folder }}", variables["log_shipper_folder"]
+        )
         places = {
             "/var/log/thems": "thems", "/var/lib/thems-ship": "ship", "9429": str(self.sender_port),
             "/etc/thems-logs/ca.pem": "tls/ca.pem", "/etc/thems-logs/certificate.pem": "tls/web.pem",
@@ -110,14 +112,14 @@ class LogMachines:
         self._run("vlagent", [str(built(f"{MODULE}/vlagent@{VERSION}")), *command[1:]])
 
     def send_again(self) -> None:
-        """Have all that is in the files sent once more, as the unit does after a hard end."""
+        """Ship the log files again from the start, as the unit does after a crash."""
         self.end("vlagent", signal.SIGKILL)
         (self.folder / "ship" / "vlagent-file-checkpoints.json").unlink(missing_ok=True)
         self.start_sender()
 
     def _gather(self) -> None:
-        """Start both instances of rsyslog: the one that haproxy speaks to, and the one that reads files."""
-        files = ROLES / "logs" / "files"
+        """Start both rsyslog instances: one receives HAProxy's log, the other reads files."""
+        files = ROLES / "log_shipper" / "files"
         inputs = re.sub(
             r"^module\(load=\"imjournal\".*\n", "", (files / "rsyslog.conf").read_text(), flags=re.MULTILINE
         )
@@ -141,25 +143,25 @@ class LogMachines:
             )
 
     def note(self, name: str, *lines: str) -> None:
-        """Write lines into a log file of the web machine."""
+        """Append lines to a log file of the web server."""
         with (self.folder / name).open("a") as file:
             file.writelines(f"{line}\n" for line in lines)
 
     def journal(self, program: str, text: str) -> None:
-        """Have a program write a line to the journal."""
+        """Write a journal entry on behalf of a program."""
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as end:
             end.connect(str(self.folder / "journal"))
             end.send(f"<30>{time.strftime('%b %d %H:%M:%S')} {program}[1]: {text}".encode())
 
     def balancer(self, folder: Path) -> BalancerLab:
-        """Return a balancer that writes down its requests."""
-        lab = BalancerLab(folder, logs_to=f"127.0.0.1:{self.port}")
+        """Return a load balancer with an access log."""
+        lab = BalancerLab(folder, log_shipper_to=f"127.0.0.1:{self.port}")
         config = lab.config.read_text()
         target = f"    log {self.folder}/log len 8192 local0\n"
         lab.config.write_text(config.replace("frontend shop\n", f"frontend shop\n{target}"))
         return lab
 
-    # What all share
+    # Shared helpers
 
     def end(self, name: str, number: signal.Signals = signal.SIGTERM) -> None:
         process = self.running.pop(name)
@@ -179,7 +181,7 @@ class LogMachines:
             return True
 
     def _command_of(self, unit: str, places: dict[str, str]) -> list[str]:
-        """Given a unit, return its command with other places."""
+        """Return a unit's ExecStart command with its paths and ports replaced."""
         command = re.findall(r"^ExecStart=(.*)", unit.replace("\\\n", " "), re.MULTILINE)[0]
         return self._moved(command, {**places}).split()
 
@@ -190,7 +192,7 @@ class LogMachines:
         return text
 
     def make_certificates(self) -> None:
-        """Certificates as the role `base` signs them: of the machine that keeps logs, and of one that sends some."""
+        """Create certificates for the log server and a shipper, as the role `base` signs them."""
         own = ["openssl", "req", "-x509", *NEW_KEY, "-days", "2", "-subj", "/CN=logs", "-keyout", "ca.key"]
         subprocess.run([*own, "-out", "ca.pem"], cwd=self.folder / "tls", check=True, capture_output=True)
         for file, name, more in (("logs.pem", "shop-monitor-1", ",DNS:logs"), ("web.pem", "shop-web-1", "")):

@@ -1,7 +1,7 @@
-"""A whole shop on loopback: the roles' haproxy, nginx, Apache and PHP, with WordPress and a database of its own.
+"""A complete shop on loopback: the roles' HAProxy, nginx, Apache and PHP, with WordPress and its own database.
 
-WordPress is Debian's, with the small shop of the lab. With WOOCOMMERCE=FOLDER, which has `wordpress`, `woocommerce` and
-`storefront`, it is the released WooCommerce.
+By default it uses Debian's WordPress and the lab's small shop plugin. WOOCOMMERCE=FOLDER, a folder that contains
+`wordpress`, `woocommerce` and `storefront`, selects the released WooCommerce.
 """
 
 import json
@@ -35,10 +35,10 @@ READY = (
 
 @dataclass
 class LoopbackShop:
-    """Its address with and without pages from memory is the same page by page, or something is wrong."""
+    """A running shop. Each page must be the same with and without the page cache."""
 
     home: Path
-    port: int = field(default_factory=free_port)  # of the balancer
+    port: int = field(default_factory=free_port)  # of the load balancer
     database_port: int = field(default_factory=free_port)
     more: dict[str, Any] = field(default_factory=dict)  # settings for WordPress
 
@@ -51,7 +51,7 @@ class LoopbackShop:
         return self.home / "release"
 
     def ask(self, path: str, method: str = "GET", visitor: str = "127.0.0.1", **more: Any) -> requests.Response:
-        """Ask as a visitor with an address of his own; redirects are not followed."""
+        """Send a request from this client IP. Do not follow redirects."""
         headers = {"Host": f"shop.localhost:{self.port}", "X-Forwarded-For": visitor, **more.pop("headers", {})}
         url = f"http://127.0.0.1:{self.port}{path}"
         return requests.request(method, url, headers=headers, timeout=60, allow_redirects=False, **more)
@@ -73,7 +73,7 @@ class LoopbackShop:
         return done.stdout
 
     def run(self, command: str, *more: str) -> dict[str, Any]:
-        """Run one of the steps that bring a release to the database."""
+        """Run one database migration step of a release."""
         given = json.dumps({"title": "Shop", "language": "", "administrator": ADMINISTRATOR})
         done = subprocess.run(
             ["php", RUNNER, self.release, command, *more], input=given, capture_output=True, text=True, check=False,
@@ -94,7 +94,7 @@ class LoopbackShop:
         (self.home / "settings.json").write_text(json.dumps(site))
 
     def make_release(self, theme: str = "") -> None:
-        """Put WordPress, the plugins and what belongs to every release into one folder."""
+        """Assemble WordPress, the plugins and the files common to all releases in one folder."""
         wordpress = Path(WOOCOMMERCE, "wordpress") if WOOCOMMERCE else _debians()
         shutil.copytree(wordpress, self.release, ignore=shutil.ignore_patterns("plugins", "wp-config.php"))
         plugins = self.release / "wp-content" / "plugins"
@@ -114,7 +114,7 @@ class LoopbackShop:
 
 
 def _debians() -> Path:
-    """Return Debian's WordPress, which is kept for the next time."""
+    """Return the folder with Debian's WordPress, which is cached."""
     folder = Path(os.environ.get("THEMS_LAB_CACHE", ".cache/lab")).resolve() / "wordpress-of-this-debian"
     subprocess.run(["sh", resources.find_resource("wordpress", "from-debian.sh"), folder], check=True)
     return folder
@@ -122,7 +122,7 @@ def _debians() -> Path:
 
 @contextmanager
 def loopback_shop(home: Path, **balancer: Any) -> Iterator[LoopbackShop]:
-    """Run one. `balancer`: variables of that role."""
+    """Run a shop. `balancer` holds variables of that role."""
     shop = LoopbackShop(home)
     with ExitStack() as running:
         running.enter_context(_database(home / "database", shop.database_port))
@@ -137,14 +137,15 @@ def loopback_shop(home: Path, **balancer: Any) -> Iterator[LoopbackShop]:
 
 
 def _front(running: ExitStack, shop: LoopbackShop, web: WebLab, more: dict[str, Any]) -> None:
-    """Run the balancer with its memory of pages. It believes what 127.0.0.1 says of its visitors."""
+    """Run the load balancer with its page cache. It trusts X-Forwarded-For from 127.0.0.1."""
     (folder := shop.home / "front").mkdir()
-    ports = {f"balancer_{name}_port": free_port() for name in ("pages", "peers", "web", "pages_for_peers", "for_peers")}
+    ports = {f"balancer_{name}_port": free_port() for name in ("cache", "peers", "web", "cache_for_peers", "for_peers")}
     given = {
-        **ports, "balancer_peers": ["127.0.0.1"], "balancer_pages_host": f"shop.localhost:{shop.port}",
-        "balancer_pages_s": 60,
-        "balancer_pages_folder": str(folder / "pages"), "balancer_pages_run": str(folder), "balancer_limits": LIMITS,
-        "balancer_in_front": ["127.0.0.1"], "balancer_server_pages": 8, **more,
+        **ports, "balancer_peers": ["127.0.0.1"], "balancer_cache_host": f"shop.localhost:{shop.port}",
+        "balancer_cache_ttl_s": 60,
+        "balancer_cache_folder": str(folder / "pages"), "balancer_cache_run": str(folder),
+        "balancer_rate_limits": LIMITS,
+        "balancer_trusted_proxies": ["127.0.0.1"], "balancer_server_maxconn": 8, **more,
     }  # fmt: skip
     balancer = BalancerLab(folder, **given)
     config = balancer.config.read_text()
@@ -157,7 +158,7 @@ def _front(running: ExitStack, shop: LoopbackShop, web: WebLab, more: dict[str, 
     running.callback(balancer.stop)
     balancer.start()
     balancer.put_up({"shop-web-1": (web.url.removeprefix("http://"), 100)})
-    eventually(lambda: shop.ask("/").status_code == 200, "the shop does not answer", within_s=30)
+    eventually(lambda: shop.ask("/").status_code == 200, "the shop does not respond", within_s=30)
 
 
 @contextmanager

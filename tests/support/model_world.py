@@ -1,4 +1,4 @@
-"""A platform without machines: the planners' own model of the world, behind a job that the real runner runs."""
+"""A simulated platform: the planners' prediction model, behind a job that the real runner runs."""
 
 import threading
 import time

@@ -1,7 +1,6 @@
-"""Servers that speak the MySQL protocol over TLS, in this process, as unkind as real ones can be.
+"""In-process servers that speak the MySQL protocol over TLS, with injectable network faults.
 
-The protocol is mysql-mimic's; what stands between it and the client is a relay that can be slow, deaf, refuse, cut
-an answer in its middle or talk nonsense.
+mysql-mimic implements the protocol. A relay in front of it can delay, hang, refuse, truncate or send garbage.
 """
 
 import asyncio
@@ -19,12 +18,12 @@ from mysql_mimic.errors import ErrorCode, MysqlError
 
 Rows = list[tuple[Any, ...]]
 Answer = tuple[Rows, list[str]]  # rows and columns
-Answering = Callable[[str], Answer]  # given a statement; raises Refusal
+Answering = Callable[[str], Answer]  # takes a statement; raises Refusal
 NONE: Answer = ([], [])
 
 
 class Refusal(Exception):
-    """An error that the server answers with."""
+    """An error that the server returns."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -33,14 +32,14 @@ class Refusal(Exception):
 
 @dataclass
 class Trouble:
-    """What is wrong with the way to a server."""
+    """Network faults between a client and a server."""
 
     refuse: bool = False  # connections are closed at once
-    deaf: bool = False  # they are taken, and nothing is ever said
-    nonsense: bytes = b""  # said instead of the protocol
-    cut_after: int | None = None  # bytes of the server's after which the connection ends
+    deaf: bool = False  # connections are accepted, but nothing is sent
+    nonsense: bytes = b""  # sent instead of the protocol
+    cut_after: int | None = None  # close the connection after this many bytes from the server
     drip_s: float = 0.0  # pause between single bytes
-    delay_s: float = 0.0  # before each piece that the server says
+    delay_s: float = 0.0  # before each chunk from the server
 
 
 class _Accounts(IdentityProvider):
@@ -49,12 +48,12 @@ class _Accounts(IdentityProvider):
 
     async def get_user(self, username: str) -> User | None:
         password = self._passwords.get(username)
-        hashed = NativePasswordAuthPlugin.create_auth_string(password if password is not None else "nobody's")
+        hashed = NativePasswordAuthPlugin.create_auth_string(password if password is not None else "no such user")
         return User(username, hashed, NativePasswordAuthPlugin.name)
 
 
 class _Session(Session):
-    """A session that passes each statement, as it is, to what answers it."""
+    """A session that passes each statement unchanged to a handler."""
 
     def __init__(self, answering: Answering) -> None:
         super().__init__()
@@ -85,14 +84,14 @@ def _code(number: int) -> Any:
 
 @dataclass
 class Served:
-    """One server: where it is, and what is wrong with the way to it."""
+    """One server's address and network faults."""
 
     address: str  # ip:port
     trouble: Trouble
 
 
 class Wires:
-    """Any number of servers on one event loop, in a thread of its own, with one authority."""
+    """Any number of servers on one event loop, in a thread of its own, with one CA."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -106,7 +105,7 @@ class Wires:
     def serve(
         self, answering: Answering, passwords: dict[str, str], *, by: trustme.CA | None = None, at: str = "127.0.0.1:0"
     ) -> Served:
-        """Start a server; its certificate is signed by our authority, or by another one."""
+        """Start a server with a certificate from the shared CA, or from `by`."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         (by or self.authority).issue_cert("database.example").configure_cert(context)
         return self._run(self._serve(answering, passwords, context, at))
@@ -148,7 +147,7 @@ class Wires:
 
 
 async def _relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, port: int, trouble: Trouble) -> None:
-    """Carry a connection to the server behind, as well as the trouble lets it."""
+    """Forward a connection to the server, applying the faults."""
     if trouble.refuse:
         writer.transport.abort()
         return

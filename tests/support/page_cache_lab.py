@@ -1,4 +1,4 @@
-"""A balancer with its nginx, which keeps pages in memory, and a web machine behind it."""
+"""A load balancer with its nginx page cache, and a fake web server behind it."""
 
 import subprocess
 import threading
@@ -13,11 +13,11 @@ from tests.support.balancer_lab import BalancerLab, render, role_defaults, write
 from tests.support.ports import free_port
 
 SHOP = "shop.example.com"
-NEW_S = 1  # in the platform it is longer
+NEW_S = 1  # cache TTL; longer in production
 
 
 class Web:
-    """A web machine whose pages are numbered, and show what it was told of the visitor."""
+    """A fake web server that numbers its responses and echoes the client's cookie."""
 
     def __init__(self) -> None:
         self.asked, self.status, self.takes_s, self.headers = 0, 200, 0.05, dict[str, str]()
@@ -25,7 +25,7 @@ class Web:
 
         class Page(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
-            wbufsize = -1  # an answer leaves in one piece, as that of a web machine
+            wbufsize = -1  # send each response in one piece, as a real web server does
 
             def do_GET(self) -> None:
                 if self.path == "/healthz":
@@ -33,9 +33,9 @@ class Web:
                 web.asked += 1
                 web.headers = {name.lower(): value for name, value in self.headers.items()}
                 time.sleep(web.takes_s)
-                if "/moved" in self.path:  # as WordPress does: with whatever was in the address
+                if "/moved" in self.path:  # like WordPress, keep the query string
                     return self.answer(301, "", self.path.replace("/moved", "/hats/"))
-                if "/home" in self.path:  # where the browser's language leads
+                if "/home" in self.path:  # redirect by the browser's language
                     return self.answer(302, "", f"/{self.headers.get('Accept-Language', 'en')}/")
                 if self.path == "/" and self.headers.get("Accept-Language", "").startswith("pl"):
                     return self.answer(302, "", "/pl/")  # all others see the page
@@ -70,7 +70,7 @@ class Web:
 
 @dataclass
 class Front:
-    """A balancer with its nginx."""
+    """A load balancer with its nginx."""
 
     balancer: BalancerLab
     nginx: "subprocess.Popen[bytes]"
@@ -90,15 +90,15 @@ class Front:
 
 
 def start(folder: Path, address: str, for_peers: int, log: Path | None = None, **more: object) -> Front:
-    """Start a balancer whose pages are new for so long as NEW_S; `more` are variables of the role.
+    """Start a load balancer with a cache TTL of NEW_S. `more` holds variables of the role.
 
-    It writes down its requests where `log` listens.
+    It sends its access log to the socket `log`.
     """
-    ports = {f"balancer_{name}_port": free_port() for name in ("pages", "peers", "web", "pages_for_peers")}
+    ports = {f"balancer_{name}_port": free_port() for name in ("cache", "peers", "web", "cache_for_peers")}
     given = {
         **ports, "balancer_for_peers_port": for_peers, "balancer_peers": ["127.0.0.1", "127.0.0.2"],
-        "balancer_pages_host": SHOP, "balancer_pages_s": NEW_S,
-        "balancer_pages_folder": str(folder / "pages"), "balancer_pages_run": str(folder), **more,
+        "balancer_cache_host": SHOP, "balancer_cache_ttl_s": NEW_S,
+        "balancer_cache_folder": str(folder / "pages"), "balancer_cache_run": str(folder), **more,
     }  # fmt: skip
     balancer = BalancerLab(folder, address=address, **given)
     if log:

@@ -1,4 +1,4 @@
-"""An authority for certificates: Pebble, the test server of Let's Encrypt, with a DNS of its own."""
+"""An ACME CA: Pebble, the test server of Let's Encrypt, with its own DNS server."""
 
 import json
 import os
@@ -21,7 +21,7 @@ PORT, MANAGEMENT, DNS, DNS_MANAGEMENT = 14000, 15000, 8053, 8055  # as in its do
 
 
 def account_key(folder: Path) -> Path:
-    """Make the key of an account, as docs/shop.md says."""
+    """Create an ACME account key, as described in docs/how-to/tls.md."""
     path = folder / "authority-key"
     subprocess.run(["openssl", "ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", path], check=True)
     path.chmod(0o600)
@@ -29,14 +29,14 @@ def account_key(folder: Path) -> Path:
 
 
 def programs() -> list[str]:
-    """Return Pebble and its DNS: Debian's, or compiled at the first time, which takes a minute and the internet."""
+    """Return Pebble and its DNS server: Debian's, or compiled on first use, which takes a minute and a network."""
     names = ("pebble", "pebble-challtestsrv")
     return [shutil.which(name) or str(built(f"{MODULE}/{name}@{VERSION}")) for name in names]
 
 
 @contextmanager
 def pebble(folder: Path, key_file: Path, address: str, shop: str, http_port: int) -> Iterator[AcmeConfig]:
-    """Run Pebble on an address of this host's; for it, all names but ELSEWHERE lead to the shop's address."""
+    """Run Pebble on a local address. It resolves all names except ELSEWHERE to the shop's address."""
     ca = trustme.CA()
     served = ca.issue_cert(address)
     served.private_key_pem.write_to_path(folder / "pebble.key")
@@ -56,7 +56,7 @@ def pebble(folder: Path, key_file: Path, address: str, shop: str, http_port: int
         "-http01", "", "-https01", "", "-tlsalpn01", "", *(["-doh", ""] if "-doh" in known else []),
     ]  # fmt: skip
     authority = [program, "-config", folder / "pebble.json", "-dnsserver", f"{address}:{DNS}"]
-    # It visits at once, and refuses no request for fun: its client stands that once, but not twice in a row.
+    # Validate at once, and reject no nonces at random: the client retries only once.
     settings = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"}
     with ExitStack() as stack:
         for command in (names, authority):

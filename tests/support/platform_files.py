@@ -1,4 +1,4 @@
-"""The platform files that come with the product, as tests of other houses need them."""
+"""Variants of the shipped platform files."""
 
 import re
 from collections.abc import Iterator
@@ -16,16 +16,23 @@ from thems_jobs.core.schema.platform import Platform
 
 @cache
 def without_database() -> str:
-    """Return the lab's platform file as of a house whose database is run by others."""
+    """Return the lab's platform file for an externally managed database."""
     document = yaml.safe_load(resources.find_resource("platforms", "lab.yaml").read_text())
     del document["database"]["cluster"], document["tiers"]["db"], document["tiers"]["proxy"], document["shop"]
     return yaml.safe_dump(document, sort_keys=False)
 
 
 def whole_example() -> str:
-    """Return the example with all its sections and tiers, the comment signs taken away."""
+    """Return example.yaml with all optional sections and tiers uncommented."""
     text = resources.find_resource("platforms", "example.yaml").read_text()
     return re.sub(r"^( *)# \w+:\n(\1#   .*\n)+", _without_signs, text, flags=re.MULTILINE)
+
+
+def with_proxysql(text: str) -> str:
+    """Return a platform file with Percona and ProxySQL in place of the example's MariaDB and HAProxy."""
+    assert "    flavour: mariadb\n    proxy: haproxy\n" in text
+    proxysql = "proxy: proxysql\n    proxysql_password_file: /etc/thems-jobs/proxysql-password"
+    return text.replace("flavour: mariadb", "flavour: percona").replace("proxy: haproxy", proxysql)
 
 
 def _without_signs(block: re.Match[str]) -> str:

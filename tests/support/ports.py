@@ -1,13 +1,13 @@
-"""Ports for what the tests start."""
+"""Free ports for the servers that tests start."""
 
 import random
 import socket
 
-_BELOW_OUTGOING = range(10000, 32768)  # Linux takes the ports above for the near end of connections
+_BELOW_OUTGOING = range(10000, 32768)  # Linux uses higher ports as ephemeral ports
 
 
 def free_port() -> int:
-    """Return a port that nobody uses on any address, and that no connection takes before the program has started."""
+    """Return a port that is free on all addresses and outside the ephemeral range."""
     while True:
         port = random.SystemRandom().choice(_BELOW_OUTGOING)
         with socket.socket() as probe:

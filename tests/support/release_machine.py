@@ -1,4 +1,4 @@
-"""The folder that the role `web` makes, with thems-release and the shop's two PHPs, on this machine."""
+"""A local copy of the `web` role's directory layout, with thems-release and the blue-green PHP-FPM instances."""
 
 import json
 import os
@@ -22,7 +22,7 @@ RELEASE.__file__ = str(PROGRAM)
 LOADER.exec_module(RELEASE)
 FPM = next(iter(sorted(Path("/usr/sbin").glob("php-fpm*"))), Path("php-fpm"))
 PAGE = b"<?php echo 'a shop';"
-# Of one FPM, as the role's: it lets workers go that nobody needs.
+# The configuration of one PHP-FPM instance. As in the role, idle workers exit.
 POOL = """
 [global]
 pid = {home}/shop-${{THEMS_PHP}}.pid
@@ -42,7 +42,7 @@ export THEMS_PHP=${{unit#*@}}
 if old=$(cat "{home}/shop-$THEMS_PHP.pid"); then kill "$old"; while [ -e "/proc/$old/exe" ]; do sleep 0.02; done; fi
 exec {fpm} --allow-to-run-as-root --daemonize --fpm-config {home}/fpm.conf {settings} >/dev/null
 """
-# Of those in the role's php.ini, what concerns compiled code.
+# The settings in the role's php.ini that affect OPcache.
 SETTINGS = re.findall(
     r"^(opcache\.\w+|realpath_cache_size|memory_limit) = (.*)$", (ROLE / "templates" / "php.ini.j2").read_text(), re.M
 )
@@ -52,13 +52,13 @@ PATHS = re.findall(r"^php_admin_value\[realpath.*$", (ROLE / "templates" / "pool
 
 
 def guard_in(folder: Path) -> Path:
-    """Build what keeps this machine's PHP from running uploads, as the role does; return it."""
+    """Build the PHP extension that prevents running uploaded files, as the role does, and return its path."""
     subprocess.run(["sh", ROLE / "files" / "installed-only.sh", folder], check=True, stdout=subprocess.DEVNULL)
     return folder / "installed_only.so"
 
 
 class WebMachine:
-    """The folder that the role `web` makes, and archives to bring there."""
+    """The `web` role's directory layout, and release archives to deploy there."""
 
     def __init__(self, home: Path, knows_paths: bool = True) -> None:
         self.shop, self.archives = home / "shop", Archives(home / "archives", None)
@@ -82,11 +82,11 @@ class WebMachine:
             os.kill(int(pid.read_text()), signal.SIGTERM)
 
     def make(self, **files: bytes) -> str:
-        """Make a release of PHP files; return its name."""
+        """Build a release from PHP files and return its name."""
         return self.archives.build((f"{name}.php", data) for name, data in files.items())
 
     def do(self, *arguments: str, given: bytes = b"", code: int = 0, **place: str) -> dict[str, Any]:
-        """Run the program; it must end with this code."""
+        """Run thems-release and assert its exit code."""
         path = f"{self.home}:{os.environ['PATH']}"
         environment = {**os.environ, "THEMS_SHOP": str(self.shop), "PATH": path, **place}
         done = subprocess.run(
@@ -97,9 +97,9 @@ class WebMachine:
         return told
 
     def ask(self, page: str, **more: str) -> bytes:
-        """Have the PHP that serves visitors make a page."""
+        """Run a script on the active PHP-FPM instance and return the response body."""
         told = {"SCRIPT_FILENAME": str(self.shop / page), "REQUEST_METHOD": "POST", **more}
-        answer: bytes = RELEASE.ask_php(self.shop / "current.sock", told, b"[]", 30)
+        answer: bytes = RELEASE.request_php(self.shop / "current.sock", told, b"[]", 30)
         return answer.partition(b"\r\n\r\n")[2]
 
     def visit(self, *pages: str) -> None:
@@ -107,12 +107,12 @@ class WebMachine:
             self.ask(f"current/{page}")
 
     def in_memory(self) -> dict[str, set[str]]:
-        """Return what that PHP has compiled, by release."""
+        """Return the files in the active instance's OPcache, by release."""
         told = json.loads(self.ask("health/memory.php", FOLDER=str((self.shop / "current").resolve())))
         return {release: set(files) for release, files in told["files"].items()}
 
     def front_page(self) -> bytes:
-        """Ask as a visitor who has found the shop."""
+        """Request the front page as a visitor."""
         visitor = {"HTTP_HOST": "shop.example", "REQUEST_URI": "/", "REMOTE_ADDR": "127.0.0.1", "SERVER_PROTOCOL": ""}
         return self.ask("current/index.php", **visitor, REQUEST_METHOD="GET")
 

@@ -1,4 +1,4 @@
-"""SeaweedFS itself as one process on this machine, with the users that the role `store` gives it."""
+"""A real SeaweedFS as one local process, with the users of the role `store`."""
 
 import json
 import os
@@ -15,7 +15,7 @@ from minio import Minio
 
 from tests.support.waiting import eventually
 from thems_jobs import resources
-from thems_jobs.core.schema.platform import BucketConfig, Store
+from thems_jobs.core.schema.store import BucketConfig, Store
 
 KEY = secrets.token_hex(16)
 USERS = {
@@ -32,9 +32,9 @@ def key_of(user: str) -> str:
 
 
 def ports() -> list[int]:
-    """Return four free ports for its programs, which also take the ports 10000 higher.
+    """Return four free ports for SeaweedFS, which also uses each port plus 10000.
 
-    All lie below the ports that connections are given, and start anywhere: tests beside this one look at the same time.
+    All are below the ephemeral range. The search starts at random, because other tests search at the same time.
     """
     found = list[int]()
     with ExitStack() as held:
@@ -71,7 +71,7 @@ def write_users(target: Path) -> None:
 
 @contextmanager
 def s3_server(folder: Path) -> Iterator[str]:
-    """Run it in a folder; give its S3 endpoint, HOST:PORT."""
+    """Run the server in a folder and yield its S3 endpoint, HOST:PORT."""
     users = folder / "s3.json"
     write_users(users)
     master, volume, filer, s3 = ports()
@@ -91,12 +91,12 @@ def s3_server(folder: Path) -> Iterator[str]:
 
 def answers(port: int, process: "subprocess.Popen[bytes]", log: Path) -> bool:
     if process.poll() is not None:
-        raise RuntimeError(f"SeaweedFS has ended; its log: {log.read_text()[-2000:]}")
+        raise RuntimeError(f"SeaweedFS has exited; its log: {log.read_text()[-2000:]}")
     return requests.get(f"http://127.0.0.1:{port}/healthz", timeout=2).status_code == 200
 
 
 def store_in(folder: Path, key: str = KEY, **buckets: BucketConfig) -> Store:
-    """Return the store as a platform file declares it, with its secret in a file."""
+    """Return the platform file's `store` section, and write its secret to a file."""
     (folder / "store-key").write_text(f"{key}\n")
     return Store(str(folder / "store-key"), buckets)
 

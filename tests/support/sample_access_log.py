@@ -1,4 +1,4 @@
-"""A day of a fashion shop as its balancers write it down, made from a seed, and what is true of it."""
+"""A seeded access log of one day in a fashion shop, and the figures that a report must find in it."""
 
 import json
 import math
@@ -15,13 +15,13 @@ COMPUTERS = [f"Mozilla/5.0 ({on}) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/
              for on in ("Windows NT 10.0; Win64; x64", "Macintosh; Intel Mac OS X 10_15_7", "X11; Linux x86_64")
              for v in range(130, 144)]  # fmt: skip
 BROWSERS = PHONES + COMPUTERS
-FILES = (12, 4)  # that a browser asks for with the first page, and with another one
-HOLES = ("/.env", "/wp-config.php.bak", "/phpmyadmin/index.php", "/.git/config")
+FILES = (12, 4)  # static files requested with the first page, and with each later page
+PROBES = ("/.env", "/wp-config.php.bak", "/phpmyadmin/index.php", "/.git/config")
 
 
 @dataclass
 class Truth:
-    """What a report should say."""
+    """The expected figures."""
 
     visitors: set[tuple[str, str]] = field(default_factory=set)
     orders: int = 0
@@ -33,17 +33,17 @@ class Truth:
 
 @dataclass
 class BusyDay:
-    """Give `lines` to the store; afterwards, `truth` is true. Half of the visitors come in the evening."""
+    """A day of traffic. `truth` is complete once `lines` is consumed. Half of the visitors come in the evening."""
 
     start: float  # unix seconds
-    requests: int  # about so many
+    requests: int  # approximate
     seconds: int = 86_400
     seed: int = 1
     machines: int = 4
     truth: Truth = field(default_factory=Truth)
 
     def lines(self) -> Iterator[str]:
-        """Return each request as one JSON document, as haproxy writes it."""
+        """Return each request as one JSON document, as HAProxy logs it."""
         self._chance, number = random.Random(self.seed), 0
         while self.truth.requests < self.requests:
             kind = self._chance.random()
@@ -69,12 +69,12 @@ class BusyDay:
         return hour % 24 / 24 * self.seconds
 
     def _built(self) -> dict[str, Any]:
-        """Return what is particular about a page that PHP has made."""
+        """Return the log fields of a page that PHP has rendered."""
         machine = f"shop-web-{self._chance.randint(1, self.machines)}"
         return {"server": machine, "ms": int(self._chance.lognormvariate(math.log(180), 0.6))}
 
     def _visit(self, number: int) -> Iterator[str]:
-        """Somebody looks at some products; one in thirty orders."""
+        """Yield the requests of a visitor who views some products. One in thirty places an order."""
         block, browser = divmod(number, len(BROWSERS))
         who = f"10.{block // 250}.{block % 250}.0", BROWSERS[browser]
         self.truth.visitors.add(who)
@@ -115,13 +115,13 @@ class BusyDay:
             yield self._line(at + step, f"/product/{product}/", "66.249.66.0", agent, robot="1", **self._built())
 
     def _attack(self) -> Iterator[str]:
-        """Somebody guesses passwords and looks for holes, with the name of a usual browser."""
+        """Yield the requests of a brute-force attack and a vulnerability scan, with a browser's User-Agent."""
         at, ip = self._at(), f"203.0.{self._chance.randint(0, 9)}.0"
         for step in range(10):
             yield self._line(at + step, "/wp-login.php", ip, BROWSERS[0], method="POST", **self._built())
-        for path in HOLES:
+        for path in PROBES:
             yield self._line(at + 20, path, ip, BROWSERS[0], **self._built() | {"status": 404})
-        self.truth.attacks += 10 + len(HOLES)
+        self.truth.attacks += 10 + len(PROBES)
 
     def _staff(self) -> Iterator[str]:
         at = self._at()

@@ -1,10 +1,10 @@
-"""A database cluster for tables: a sound one, so that each test says only what it breaks."""
+"""A healthy database cluster for table-driven tests, so that each test states only what it breaks."""
 
 from dataclasses import replace
 from typing import Any
 
 from thems_jobs.core.roles.database.facts import Backend, Cluster, Member, Proxy
-from thems_jobs.core.schema.platform import Application, DatabaseCluster
+from thems_jobs.core.schema.database import Application, DatabaseCluster
 
 UUID = "6c1d5a34-c9e1-11f0-9f5b-0242ac110002"
 MIB = 1 << 20
@@ -16,7 +16,7 @@ PROXIES = ("shop-proxy-1", "shop-proxy-2")
 
 
 def make_member(size: int = 3, index: int = 0, **changes: Any) -> Member:
-    """A member that is well, of a cluster of so many, but for the changes."""
+    """Return a healthy member of a cluster of `size`, with the changes applied."""
     switches = {"wsrep_reject_queries": "NONE", "wsrep_desync": "OFF", "wsrep_sst_donor_rejects_queries": "OFF"}
     values: dict[str, Any] = {
         "status": "Primary", "uuid": UUID, "view": 7, "size": size, "index": index, "state": 4, "connected": True,
@@ -33,13 +33,13 @@ def names(count: int) -> list[str]:
 
 
 def make_proxy(count: int = 3, writer: str = "shop-db-1", **changes: Any) -> Proxy:
-    """A proxy that has so many members, all up, but for the changes."""
+    """Return a proxy with `count` healthy backends, with the changes applied."""
     backends = {name: Backend(f"10.77.3.{11 + n}", "up", 4) for n, name in enumerate(names(count))}
     return replace(Proxy(writer, backends), **changes)
 
 
 def make_cluster(count: int = 3, **changes: Any) -> Cluster:
-    """A cluster of so many members, each on a Proxmox node of its own, behind two proxies; all is well."""
+    """Return a healthy cluster of `count` members, each on its own Proxmox node, behind two proxies."""
     values: dict[str, Any] = {
         "members": {name: make_member(count, index) for index, name in enumerate(names(count))},
         "proxies": {name: make_proxy(count) for name in PROXIES},
@@ -52,14 +52,14 @@ def make_cluster(count: int = 3, **changes: Any) -> Cluster:
 
 
 def with_member(cluster: Cluster, name: str, **changes: Any) -> Cluster:
-    """Given a cluster, return it with one member changed."""
+    """Return the cluster with one member changed."""
     member = cluster.members[name]
     assert isinstance(member, Member)
     return replace(cluster, members={**cluster.members, name: replace(member, **changes)})
 
 
 def with_switch(cluster: Cluster, name: str, **switches: str | None) -> Cluster:
-    """Given a cluster, return it with switches of one member set otherwise; None: it does not tell them."""
+    """Return the cluster with one member's global variables changed. None removes a variable."""
     member = cluster.members[name]
     assert isinstance(member, Member)
     told = {key: value for key, value in {**member.switches, **switches}.items() if value is not None}
@@ -67,14 +67,14 @@ def with_switch(cluster: Cluster, name: str, **switches: str | None) -> Cluster:
 
 
 def with_proxy(cluster: Cluster, name: str, **changes: Any) -> Cluster:
-    """Given a cluster, return it with one proxy changed."""
+    """Return the cluster with one proxy changed."""
     proxy = cluster.proxies[name]
     assert isinstance(proxy, Proxy)
     return replace(cluster, proxies={**cluster.proxies, name: replace(proxy, **changes)})
 
 
 def with_backend(cluster: Cluster, name: str, member: str, **changes: Any) -> Cluster:
-    """Given a cluster, return it with one member otherwise in one proxy's list."""
+    """Return the cluster with one backend of one proxy changed."""
     proxy = cluster.proxies[name]
     assert isinstance(proxy, Proxy)
     return with_proxy(cluster, name, backends={**proxy.backends, member: replace(proxy.backends[member], **changes)})

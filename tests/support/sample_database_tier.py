@@ -1,4 +1,4 @@
-"""A shop with a database tier for tables, sound or crashed: each test says only what it breaks."""
+"""A shop with a healthy or crashed database tier, so that each test states only what it breaks."""
 
 import random
 from collections.abc import Callable
@@ -16,14 +16,15 @@ from thems_jobs.core.roles.database import recovery
 from thems_jobs.core.roles.database.facts import Backend, Backup, DatabaseFacts, Member, MemberState, Proxy
 from thems_jobs.core.roles.database.members import get_cluster_config, get_proxies
 from thems_jobs.core.roles.database.predict import _in_one_view, _synced
-from thems_jobs.core.schema.platform import BackupConfig, Database, Health, Network, Platform, Template, Tier
+from thems_jobs.core.schema.database import BackupConfig, Database
+from thems_jobs.core.schema.platform import Health, Network, Platform, Template, Tier
 
 UUID = "11111111-2222-3333-4444-555555555555"
 TEMPLATE = Template("debian", 900, "shared")
 
 
 def platform_with_databases(nodes: tuple[str, ...] = ("pve1", "pve2", "pve3")) -> Platform:
-    """A shop with a database cluster of three to seven and two proxies."""
+    """Return a shop with three to seven database nodes and two proxies."""
     platform = make_platform(nodes=nodes, database=Database(1000, cluster=SETTINGS))
     db = Tier("database", TEMPLATE, 3, 3, 7, 1, 512, 4, "1300-1399", Network("vmbr0", "10.77.3.11-10.77.3.29", 16),
               Health(9200))  # fmt: skip
@@ -36,7 +37,7 @@ def with_folder(platform: Platform) -> Platform:
     settings = get_cluster_config(platform)
     assert platform.database is not None
     assert settings is not None
-    cluster = replace(settings, backup=BackupConfig("/srv/backups", fresh_s=3600, keep=3))
+    cluster = replace(settings, backup=BackupConfig("/srv/backups", max_age_s=3600))
     return replace(platform, database=replace(platform.database, cluster=cluster))
 
 
@@ -46,7 +47,7 @@ DOWN = {"db": 3, "web": 2}
 
 
 def facts_with_databases(platform: Platform, count: int = 3, proxies: int = 2) -> Facts:
-    """Facts of a platform whose cluster and proxies are well."""
+    """Return facts with a healthy cluster and healthy proxies."""
     facts, nodes = sound_facts(platform), platform.proxmox.nodes
     fleet = [serving(platform, "db", n + 1, nodes[n % len(nodes)]) for n in range(count)]
     fleet += [serving(platform, "proxy", n + 1, nodes[n % len(nodes)]) for n in range(proxies)]
@@ -54,7 +55,7 @@ def facts_with_databases(platform: Platform, count: int = 3, proxies: int = 2) -
     facts = replace(facts, machines=machines, taken_vmids=frozenset(m.vmid for m in machines.values()))
     backends = {f"shop-db-{n + 1}": Backend(f"10.77.3.{11 + n}", "up", 0) for n in range(count)}
     fronts = {
-        f"shop-proxy-{n + 1}": Proxy("shop-db-1" if count else "", backends, () if n else (SETTINGS.address,))
+        f"shop-proxy-{n + 1}": Proxy("shop-db-1" if count else "", backends, () if n else (SETTINGS.vip,))
         for n in range(proxies)
     }
     answers = _in_one_view({name: _synced(0) for name in backends})
@@ -68,12 +69,12 @@ def members(facts: Facts) -> set[str]:
 def follow(
     platform: Platform, facts: Facts, plan_of: Callable[[Facts], Plan], chance: random.Random
 ) -> tuple[Facts, list[str]]:
-    """Given facts, do any heads of the plan until nothing remains; return the facts and the steps in their order."""
+    """Apply random ready steps until the plan is empty. Return the facts and the step keys in order."""
     plan, done = plan_of(facts), list[str]()
     while plan.steps:
         assert not plan.refusals, [str(refusal) for refusal in plan.refusals]
         ready = find_ready_steps(plan, frozenset())
-        assert ready, "a plan that waits for itself"
+        assert ready, "the plan has a dependency cycle"
         chosen = chance.sample(ready, chance.randint(1, len(ready)))
         for step in chosen:
             before = facts
@@ -90,17 +91,17 @@ def follow(
 
 
 def assert_one_at_a_time(before: Facts, after: Facts) -> None:
-    """Given the facts around a step, find that the cluster has changed by one at most and kept its writer."""
+    """Assert that a step changed the cluster by at most one member and left it a writer."""
     assert len(members(before) ^ members(after)) <= 1
     if len(members(before)) >= 3:
         assert len(members(after)) >= 2
     for proxy in get_proxies(after).values():
         if isinstance(proxy, Proxy) and len(members(before)) > 1:
-            assert not proxy.writer or proxy.writer in members(after), "writes go to one that has left"
+            assert not proxy.writer or proxy.writer in members(after), "writes go to a removed member"
 
 
 def order(done: list[str], *keys: str) -> bool:
-    """True if these steps were done in this order."""
+    """Return whether these steps ran in this order."""
     places = [done.index(key) for key in keys]
     return places == sorted(places)
 
@@ -111,7 +112,7 @@ def with_writer(facts: Facts, name: str) -> Facts:
 
 
 def without(platform: Platform, facts: Facts, name: str, change: Callable[[Machine], Machine]) -> Facts:
-    """Given facts, return them with one member gone from the cluster, as the others and the proxies see it."""
+    """Return the facts with one member missing from the cluster, as the other members and the proxies see it."""
     cluster = cluster_in(facts)
     assert cluster is not None
     facts = replace(facts, machines={**facts.machines, name: change(facts.machines[name])})
@@ -130,7 +131,7 @@ def stopped(seqno: int, uuid: str = UUID) -> MemberState:
 
 
 def crashed(*standings: MemberState | Unknown, platform: Platform = BARE) -> Facts:
-    """Facts of a platform whose databases are all down; each stands there."""
+    """Return facts in which all databases are down, each in the given state."""
     facts = facts_with_databases(platform, count=len(standings))
     cluster = cluster_in(facts)
     assert cluster is not None
@@ -145,7 +146,7 @@ def crashed(*standings: MemberState | Unknown, platform: Platform = BARE) -> Fac
 
 
 def with_member(facts: Facts, name: str, **changes: object) -> Facts:
-    """Given facts, return them with one database that answers as a member, but for the changes."""
+    """Return the facts with one database running as a healthy member, with the changes applied."""
     sound = cluster_in(facts_with_databases(PLATFORM))
     assert sound is not None
     member = sound.members[name]
@@ -171,12 +172,12 @@ def refusals(facts: Facts, targets: dict[str, int]) -> set[str]:
 def follow_recovery(
     facts: Facts, plan: Plan, chance: random.Random, limit: int = 99, platform: Platform = BARE
 ) -> tuple[Facts, list[str]]:
-    """Given facts, do any heads of the plan until nothing remains, or so many are done."""
+    """Apply random ready steps until the plan is empty or `limit` steps have run."""
     done = list[str]()
     while plan.steps and len(done) < limit:
         assert not plan.refusals, [str(refusal) for refusal in plan.refusals]
         ready = find_ready_steps(plan, frozenset())
-        assert ready, "a plan that waits for itself"
+        assert ready, "the plan has a dependency cycle"
         chosen = chance.sample(ready, chance.randint(1, len(ready)))
         for step in chosen:
             before = members(facts)

@@ -1,4 +1,4 @@
-"""Outcomes to render: a scale that went well, one that was refused, one that halted, with strange texts."""
+"""Sample outcomes to render: successful, refused and halted runs, some with hostile text."""
 
 from dataclasses import replace
 
@@ -9,24 +9,24 @@ from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait, chai
 from thems_jobs.core.runs.timeline import simulate_timeline
 
 STARTED_AT = 1_796_000_000.0  # 2026-11-30 00:53:20 UTC
-MEASURED = {"await-clone": 11.0, "clone": 0.8, "await-boot": 9.0, "check": 2.4, "configure": 0.6, "start": 0.3}
+MEASURED = {"await-clone": 11.0, "clone": 0.8, "await-boot": 9.0, "check": 2.4, "set-hardware": 0.6, "start": 0.3}
 COMMAND = "thems-jobs scale --tier web=6 --until 2026-12-01T23:00+01:00 --event gala"
 
 
 def life(name: str, node: str, first: str) -> tuple[Step, ...]:
-    """Return the steps that make one machine."""
+    """Return the steps that create one VM."""
     slot = "clone shared"
     return chain(
         [
             Step(Action.CLONE, name, node=node, slot=slot),
             Step(Action.AWAIT_CLONE, name, wait=Wait("Proxmox is cloning its disk", 2, 600), slot=slot),
-            Step(Action.CONFIGURE, name),
+            Step(Action.SET_HARDWARE, name),
             Step(Action.START, name),
             Step(Action.AWAIT_BOOT, name, wait=Wait("it is booting", 1, 300)),
             Step(Action.CONVERGE, name, batch="converge web"),
             Step(Action.CHECK, name),
-            Step(Action.ADMIT, name, batch="admit"),
-            Step(Action.AWAIT_UP, name, wait=Wait("the balancers are checking it", 1, 60)),
+            Step(Action.ADD_BACKEND, name, batch="add-backend"),
+            Step(Action.AWAIT_HEALTHY, name, wait=Wait("waiting for health checks", 1, 60)),
             Step(Action.SERVE, name, batch="serve"),
         ],
         frozenset({first}),
@@ -34,22 +34,22 @@ def life(name: str, node: str, first: str) -> tuple[Step, ...]:
 
 
 def scale_plan(count: int = 4) -> Plan:
-    """Return a plan that makes so many web machines, two clones at a time."""
+    """Return a plan that creates `count` web servers, two clones at a time."""
     names = [f"shop-web-{number}" for number in range(3, 3 + count)]
     claim = Step(Action.CLAIM, "gala", note="web=6 until 2026-12-01 22:00 UTC")
-    reserve = Step(Action.RESERVE, "record", frozenset({claim.key}), note=", ".join(names))
+    reserve = Step(Action.RESERVE_VMID, "record", frozenset({claim.key}), note=", ".join(names))
     steps = [claim, reserve]
     changes = []
     for index, name in enumerate(names):
         node = f"pve{index % 2 + 1}"
         steps += life(name, node, reserve.key)
-        changes.append(Change("make", name, node, "to reach the target"))
-    steps.append(Step(Action.SETTLE, "record", frozenset(step.key for step in steps)))
+        changes.append(Change("create", name, node, "to reach the target"))
+    steps.append(Step(Action.CLEAR_RESERVATIONS, "record", frozenset(step.key for step in steps)))
     return Plan(tuple(steps), (), tuple(changes), {"clone shared": 2})
 
 
 def rows(count: int, phase: str = "serving") -> tuple[MachineRow, ...]:
-    """Return the machines of a platform with two balancers and so many web machines."""
+    """Return the VMs of a platform with two load balancers and `count` web servers."""
     balancers = [MachineRow(f"shop-balancer-{n}", "balancer", f"pve{n}", f"10.77.2.1{n}", "serving", None, None)
                  for n in (1, 2)]  # fmt: skip
     web = [MachineRow(f"shop-web-{n}", "web", f"pve{(n + 1) % 2 + 1}", f"10.77.1.{10 + n}", phase, 3, 100)
@@ -70,14 +70,14 @@ def played(plan: Plan, factor: float = 1.15) -> tuple[StepRun, ...]:
 
 
 def done(count: int = 4) -> Outcome:
-    """Return a scale that went well."""
+    """Return a successful scale run."""
     plan = scale_plan(count)
     steps = played(plan)
     ended_at = max(run.ended_at or 0 for run in steps)
     return Outcome(
         COMMAND, "shop", "anna@jenkins", STARTED_AT, ended_at, ExitCode.OK, f"Done: {count} now serve.", "", plan,
         MEASURED, steps, before=rows(2), after=rows(2 + count), served=Counters(18_204, 0),
-        turned_away={"login/192.0.2.66": 412},
+        rate_limited={"login/192.0.2.66": 412},
     )  # fmt: skip
 
 
@@ -87,28 +87,28 @@ REFUSALS = (
         "Free some space or enlarge the storage.",
     ),
     Refusal(
-        "vrrp-holder", "10.77.0.10", "held by shop-balancer-1 and shop-balancer-2", "exactly one holder",
+        "vip-holder", "10.77.0.10", "held by shop-balancer-1 and shop-balancer-2", "exactly one holder",
         "Check keepalived on the balancers (journalctl -u keepalived) and the network between them.",
     ),
 )  # fmt: skip
 
 
 def refused() -> Outcome:
-    """Return a scale that was refused by two gates."""
+    """Return a scale run that two gates refused."""
     plan = replace(scale_plan(), refusals=REFUSALS)
     return replace(
-        done(), exit=ExitCode.REFUSED, message="Refused, nothing was changed: 2 gates are closed.", next=COMMAND, plan=plan,
-        steps=(), refusals=REFUSALS, after=rows(2), served=Counters(120, 0), ended_at=STARTED_AT + 1.4,
+        done(), exit=ExitCode.REFUSED, message="Refused, nothing was changed: 2 gates are closed.", next=COMMAND,
+        plan=plan, steps=(), refusals=REFUSALS, after=rows(2), served=Counters(120, 0), ended_at=STARTED_AT + 1.4,
     )  # fmt: skip
 
 
 def halted() -> Outcome:
-    """Return a scale that halted at one machine, whose error text tries to be markup."""
+    """Return a scale run that halted at one VM, with markup in its error text."""
     base, text = done(), "<script>alert(1)</script> exit status 1 & \x00\x1b[31m"
     steps = [run for run in base.steps if not (run.target == "shop-web-5" and run.action in AFTER_BOOT)]
     steps = [replace(run, outcome="failed", detail=text) if run.key == "await-boot shop-web-5" else run
              for run in steps]  # fmt: skip
-    refusal = Refusal("await-boot-deadline", "shop-web-5", text, "success", "Check it, then run it again.")
+    refusal = Refusal("boot-timeout", "shop-web-5", text, "success", "Check it, then run it again.")
     late = replace(rows(6)[-2], phase="building", weight=None, connections=None)
     return replace(
         base, exit=ExitCode.HALTED, message=f"Halted: shop-web-5: {text}", next=COMMAND, steps=tuple(steps),
@@ -118,12 +118,12 @@ def halted() -> Outcome:
 
 
 def upgraded(**worse: float) -> Outcome:
-    """Return an upgrade whose canary was worse by so much, or as good as the others."""
+    """Return an upgrade whose canary was worse by these ratios; by default it is as good as the others."""
     return replace(done(1), canary=ending(soak(7, **worse)))
 
 
 def lost() -> Outcome:
-    """Return the last that was written of a run that was lost while machines booted."""
+    """Return the last partial report of a run that was killed while VMs were booting."""
     base = done()
     now = STARTED_AT + 20
     steps = tuple(
@@ -137,13 +137,13 @@ def lost() -> Outcome:
     )  # fmt: skip
 
 
-AFTER_BOOT = ("converge", "check", "admit", "await-up", "serve")
+AFTER_BOOT = ("converge", "check", "add-backend", "await-healthy", "serve")
 
 
 def drift() -> Outcome:
-    """Return a comparison of Jenkins' jobs that found one changed by hand, with a text that tries to be markup."""
+    """Return a jobs-sync plan that found a manually edited job, with markup in its text."""
     step = Step(Action.UPDATE_JOB, "shop/galera-health", note="c0ffee")
-    broken = Refusal("definition-broken", "jobs/a.yaml", "line 3: <b>", "a definition that can be rendered", "Mend it.")
+    broken = Refusal("job-definition-invalid", "jobs/a.yaml", "line 3: <b>", "a valid definition", "Fix it.")
     change = Change("update", step.target, "", "it differs: +1 −1 lines")
     return Outcome(
         command="thems-jobs jobs-sync plan", platform="https://jenkins.example.com/", started_by="anna@agent-1",

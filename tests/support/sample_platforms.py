@@ -1,4 +1,4 @@
-"""A platform and facts for tables: sound ones, so that each test says only what it breaks."""
+"""A healthy platform and its facts for table-driven tests, so that each test states only what it breaks."""
 
 from dataclasses import replace
 from typing import Any
@@ -7,9 +7,9 @@ from tests.support.fact_builders import seeing
 from thems_jobs.core.facts import BackendList, BackendServer, Facts, Machine, Node, Phase, Stamp, Storage, TemplateImage
 from thems_jobs.core.machines.identity import format_machine_name, get_address
 from thems_jobs.core.record import Record
+from thems_jobs.core.schema.database import Database
 from thems_jobs.core.schema.platform import (
     Balancing,
-    Database,
     Health,
     LogsConfig,
     Network,
@@ -40,7 +40,7 @@ def make_platform(
     web_addresses: str = "10.77.1.11-10.77.1.60",
     database: Database | None = None,
 ) -> Platform:
-    """A shop with a web tier and a balancer tier (`lb`)."""
+    """Return a shop with a web tier and a load balancer tier (`lb`)."""
     template = Template("debian", 900, "shared")
     web = Tier(
         "web", template, minimum, baseline, maximum, 2, 1024, 8, "1100-1199",
@@ -58,13 +58,13 @@ def make_platform(
 
 
 def with_logs(platform: Platform) -> Platform:
-    """The same platform, with a machine that keeps the logs of all."""
+    """Return the platform with a log server added."""
     logs = LogsConfig("monitor", "10.77.0.30", 79, "ca.pem", "ca.key", "/nonexistent")
     return replace(platform, tiers={**platform.tiers, "monitor": MONITOR}, logs=logs)
 
 
 def serving(platform: Platform, tier: str, number: int, node: str = "pve1", **changes: Any) -> Machine:
-    """A machine that serves as it should, but for the changes."""
+    """Return a healthy, serving VM, with the changes applied."""
     name, vmid = format_machine_name(platform, tier, number), get_vmid_range(platform.tiers[tier]).start + number - 1
     stamp = Stamp(platform.name, name, vmid, tier, changes.pop("phase", Phase.SERVING), converged=ROLE)
     values: dict[str, Any] = {
@@ -75,7 +75,7 @@ def serving(platform: Platform, tier: str, number: int, node: str = "pve1", **ch
 
 
 def sound_facts(platform: Platform, web: int = 2, lb: int = 2, **changes: Any) -> Facts:
-    """Facts of a platform that has so many machines, all well, and room for more."""
+    """Return facts with this many healthy VMs and free capacity for more."""
     names = platform.proxmox.nodes
     fleet = [serving(platform, "web", n + 1, names[n % len(names)]) for n in range(web)]
     fleet += [serving(platform, "lb", n + 1, names[n % len(names)]) for n in range(lb)]

@@ -2,7 +2,7 @@
 
 tests/conftest.py puts pytest in the sandbox. Other tools run in it as `python3 sandbox.py COMMAND...`.
 
-The kernel enforces it. Root gets a private mount namespace in which the rest is read-only. Whoever may not mount gets
+The kernel enforces it. Root gets a private mount namespace in which the rest is read-only. Other users get
 Landlock, which cannot serve both, because it forbids the mounts that the lab needs. The sandbox stops mistakes, not
 attacks. Python has no bindings for these system calls; see mount_setattr(2) and landlock(7).
 """

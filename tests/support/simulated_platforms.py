@@ -1,4 +1,4 @@
-"""Platforms without machines, each a program that runs in a network of its own, and thems-jobs in them."""
+"""Simulated platforms, each a process in its own network namespace, and thems-jobs runs against them."""
 
 import json
 import os
@@ -18,14 +18,14 @@ W = TypeVar("W", bound="World")
 
 @dataclass
 class World:
-    """A platform that runs, and what may be asked of it."""
+    """A running simulated platform."""
 
     layout: LabLayout
     process: "subprocess.Popen[str]"
     command = "from thems_jobs.cli import main; main()"
 
     def tell(self, **order: Any) -> str:
-        """Give the world an order, and return the line that it answers."""
+        """Send a command to the platform and return its reply line."""
         assert self.process.stdin is not None
         assert self.process.stdout is not None
         self.process.stdin.write(json.dumps(order) + "\n")
@@ -33,7 +33,7 @@ class World:
         return self.process.stdout.readline()
 
     def control(self, do: str, **keys: Any) -> dict[str, Any]:
-        """Order a fault or a latency of its Proxmox API, as `thems-jobs lab` does."""
+        """Inject a fault or latency into its Proxmox API, as `thems-jobs lab` does."""
         return faults.send_control_command(self.layout.control, {"do": do, **keys})
 
     def start(self, *arguments: str) -> "subprocess.Popen[str]":
@@ -51,7 +51,7 @@ class World:
 
 @contextmanager
 def running(kind: type[W], program: Path, folder: Path, *arguments: str) -> Iterator[W]:
-    """Given a program and an empty folder for it, run it, and give the world that it makes."""
+    """Run a simulation script with an empty folder, and yield its platform."""
     with (folder / "log").open("w+") as log:
         process = subprocess.Popen(
             ["unshare", "--net", "--", sys.executable, str(program), str(folder), *arguments],

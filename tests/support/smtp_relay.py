@@ -1,4 +1,4 @@
-"""A mail relay with a certificate of its own, as most have on port 25."""
+"""An SMTP relay with an untrusted certificate, as is usual on port 25."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -16,7 +16,7 @@ def _knows(_: SMTP, __: Session, ___: Envelope, ____: str, given: LoginPassword)
 
 
 class Relay:
-    """What arrived: each mail, for whom, and whether the connection was encrypted."""
+    """The received emails: message, recipients, and whether the connection was encrypted."""
 
     def __init__(self) -> None:
         self.mails, self.refuses = list[tuple[Message, list[str], bool]](), set[str]()
@@ -34,12 +34,12 @@ class Relay:
 
 
 @contextmanager
-def mail_relay(
+def smtp_relay(
     port: int, relay: Relay, can_encrypt: bool = True, authority: trustme.CA | None = None
 ) -> Iterator[Relay]:
-    """Run it on this port of the loopback. It offers encryption in any case.
+    """Run the relay on this loopback port. It always offers STARTTLS.
 
-    If an authority has signed its certificate, only `shop` may use it, with the password `secret`.
+    With a certificate from the CA `authority`, it requires the login `shop` with the password `secret`.
     """
     context = SSLContext(PROTOCOL_TLS_SERVER)
     if can_encrypt:

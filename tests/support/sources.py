@@ -9,5 +9,5 @@ SOURCE = Path(__file__).parents[2] / "src" / "thems_jobs"
 
 @cache
 def nodes(path: Path) -> tuple[ast.AST, ...]:
-    """Given a module's file, return every node of its syntax tree."""
+    """Return every node of a module's syntax tree."""
     return tuple(ast.walk(ast.parse(path.read_text())))

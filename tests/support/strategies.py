@@ -1,4 +1,4 @@
-"""Random platforms and random facts: machines in every state a killed run, a person or a cluster can leave behind."""
+"""Hypothesis strategies for platforms and facts, with VMs in every state that runs, operators or Proxmox can leave."""
 
 from dataclasses import replace
 
@@ -33,7 +33,7 @@ ROLE = "as it should be"
 
 @st.composite
 def platforms(draw: DrawFn) -> Platform:
-    """A platform of one to four nodes with a web tier and a balancer tier."""
+    """Draw a platform of one to four nodes with a web tier and a load balancer tier."""
     minimum = draw(st.integers(1, 3))
     baseline = minimum + draw(st.integers(0, 2))
     bare = make_platform(
@@ -50,7 +50,7 @@ def platforms(draw: DrawFn) -> Platform:
 
 @st.composite
 def machines(draw: DrawFn, platform: Platform, tier: str, number: int) -> Machine:
-    """One machine in any state of its life."""
+    """Draw one VM in any lifecycle state."""
     name = format_machine_name(platform, tier, number)
     vmid = get_vmid_range(platform.tiers[tier]).start + number - 1
     node = draw(st.sampled_from(platform.proxmox.nodes))
@@ -78,6 +78,7 @@ def machines(draw: DrawFn, platform: Platform, tier: str, number: int) -> Machin
         running=running,
         power=power,
         power_attempt=draw(st.integers(1, 3)),
+        rebuilding=draw(st.booleans()),
         locked=draw(st.sampled_from(["", "", "", "backup", "destroyed" if not running and not power else ""])),
         was_locked=draw(st.booleans()),
         host_key=draw(st.sampled_from(["", "known", "known", "known"])),
@@ -104,9 +105,9 @@ def fleets(draw: DrawFn, platform: Platform) -> dict[str, Machine]:
 
 @st.composite
 def views(draw: DrawFn, platform: Platform, fleet: dict[str, Machine], sound: bool) -> dict[str, BackendList | Unknown]:
-    """What the serving balancers answer; their tables may differ, and know machines that are gone.
+    """Draw the backend lists of the serving load balancers. They may differ and may name VMs that no longer exist.
 
-    Only `sound` ones find the same machines well.
+    Only with `sound` do they agree on backend health.
     """
     found: dict[str, BackendList | Unknown] = {}
     web = [m for m in fleet.values() if m.tier == "web" and m.exists and m.locked != "clone"]
@@ -130,17 +131,17 @@ def views(draw: DrawFn, platform: Platform, fleet: dict[str, Machine], sound: bo
 
 @st.composite
 def claims(draw: DrawFn, platform: Platform) -> tuple[Claim, ...]:
-    """Claims live or ended, overlapping or not."""
+    """Draw claims, active or expired, overlapping or not."""
     highest = platform.tiers["web"].maximum
     return tuple(
-        Claim(f"show-{n}", {"web": draw(st.integers(1, highest))}, AT + draw(st.sampled_from([-60, 60])), "somebody")
+        Claim(f"show-{n}", {"web": draw(st.integers(1, highest))}, AT + draw(st.sampled_from([-60, 60])), "anna")
         for n in range(draw(st.integers(0, 2)))
     )
 
 
 @st.composite
 def worlds(draw: DrawFn, sound: bool = False) -> tuple[Platform, Facts]:
-    """A platform and facts about it; `sound` ones have room and nothing foreign, so that no gate is closed by them."""
+    """Draw a platform and its facts. With `sound`, there is free capacity and no unmanaged VM to close a gate."""
     platform = draw(platforms())
     fleet = draw(fleets(platform))
     balancers = draw(views(platform, fleet, sound))

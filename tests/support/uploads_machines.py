@@ -1,4 +1,4 @@
-"""Web machines that have uploads in a store: each has the folder that the role `web` gives it."""
+"""Web servers with uploads in object storage, each with the uploads mount of the role `web`."""
 
 import json
 import os
@@ -18,7 +18,7 @@ from tests.support.s3_server import KEY, USERS, key_of, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs import resources
 from thems_jobs.clients.s3 import Buckets
-from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig
 
 PROGRAM = resources.find_resource("ansible", "roles", "web", "files", "thems-uploads")
 PYTHON = "/usr/bin/python3"  # Debian's, with its package python3-fusepy
@@ -29,30 +29,30 @@ BUCKETS = {"pictures": "uploads", "others": "shop-files"}
 
 @contextmanager
 def store_of_uploads(home: Path) -> Iterator[str]:
-    """Run a store with the buckets that uploads need; return its address."""
+    """Run object storage with the upload buckets, and yield its endpoint."""
     USERS["shop"].append("shop-files")
     home.mkdir(exist_ok=True)
     with s3_server(home) as endpoint:
-        declared = {"uploads": BucketConfig(public=True, old_versions_days=9), "shop-files": BucketConfig()}
+        declared = {"uploads": BucketConfig(public=True, version_retention_days=9), "shop-files": BucketConfig()}
         Buckets(store_in(home, KEY), f"http://{endpoint}").ensure(declared)
         yield endpoint
     USERS["shop"].remove("shop-files")
 
 
 def place(endpoint: str) -> dict[str, str]:
-    """Return what a web machine is told about it."""
+    """Return a web server's settings for the uploads mount."""
     return {"endpoint": endpoint, "user": "shop", "secret": key_of("shop"), "owner": "nobody", **BUCKETS}
 
 
 @dataclass
 class Machine:
-    """A web machine: each of its pages is a PHP process of its own, which finds the folder as UPLOADS."""
+    """A web server. Each request is a separate PHP process, in which UPLOADS is the mount point."""
 
     folder: Path
     guard: Path
 
     def php(self, code: str, *more: str) -> Any:
-        """Run code; return what it returns."""
+        """Run PHP code and return its result."""
         begin = f"error_reporting(E_ALL); ini_set('display_errors', 'stderr'); const UPLOADS = '{self.folder}';"
         code = f"{begin} echo json_encode((function () {{ {code} }})());"
         done = subprocess.run(
@@ -66,7 +66,7 @@ class Machine:
 
 @contextmanager
 def machine_with_uploads(home: Path, endpoint: str, newer_secret: str = "") -> Iterator[Machine]:
-    """Run the program that shows the store as a folder. The machine may have a newer secret than the store already."""
+    """Run the FUSE mount. `newer_secret` is a rotated secret that the web server has before the store does."""
     folder, settings = home / "uploads", home / "uploads.json"
     folder.mkdir(parents=True)
     secret = home / "uploads.secret"
@@ -76,7 +76,7 @@ def machine_with_uploads(home: Path, endpoint: str, newer_secret: str = "") -> I
     settings.write_text(json.dumps({**place(endpoint), "secret_file": str(secret)}))
     with subprocess.Popen([PYTHON, PROGRAM, settings, folder], stdout=sys.stderr) as process:
         try:
-            eventually(lambda: os.path.ismount(folder), "there is no folder of uploads", 20)
+            eventually(lambda: os.path.ismount(folder), "the uploads are not mounted", 20)
             yield Machine(folder, guard_in(home))
         finally:
             subprocess.run(["umount", "--lazy", folder], check=False)
@@ -85,10 +85,10 @@ def machine_with_uploads(home: Path, endpoint: str, newer_secret: str = "") -> I
 
 @contextmanager
 def way_to(endpoint: str, goes_on: Callable[[int, bytes, socket.socket], bool]) -> Iterator[str]:
-    """Pass on what clients send to the store; yield where they send it.
+    """Run a TCP proxy in front of the store, and yield its endpoint.
 
-    `goes_on` is told how many bytes a connection has brought, the last of them, and the client. If it says no, that is
-    the end.
+    `goes_on` gets the bytes received so far (a count), the latest chunk, and the client socket. If it returns False,
+    the connection is closed.
     """
     host, _, port = endpoint.partition(":")
 

@@ -1,4 +1,4 @@
-"""VictoriaLogs alone, with the settings that the role `monitor` gives it, and whoever asks it."""
+"""A standalone VictoriaLogs with the settings of the role `monitor`, and clients for it."""
 
 import json
 import re
@@ -26,7 +26,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.clients import Clients
 
 BATCH = 20_000  # lines
-# In place of the other machines. PHP on a web machine is WordPress with WooCommerce: it gets a program, and answers.
+# A fake ssh. PHP commands, which would query WooCommerce on a web server, return the file `answer`.
 SSH = """\
 #!/bin/sh
 for command; do :; done
@@ -37,7 +37,7 @@ exec sh -c "$(printf %s "$command" | sed 's/:9428/:{port}/; s#^sudo /usr/local/s
 
 
 class LogStore:
-    """What keeps the logs, and answers as `clients.logs.Logs` does."""
+    """The log server, with the query interface of `clients.victorialogs.Logs`."""
 
     def __init__(self, port: int, pid: int) -> None:
         self.url, self.pid = f"http://127.0.0.1:{port}", pid
@@ -48,17 +48,17 @@ class LogStore:
         return [json.loads(line) for line in answer.text.splitlines()]
 
     def take(self, lines: Iterable[str], machine: str = "shop-balancer-1") -> None:
-        """Keep lines that a machine sends, each a JSON document."""
+        """Ingest a VM's log entries, each a JSON document."""
         url, left = f"{self.url}/insert/jsonline?_stream_fields=machine,app&extra_fields=machine={machine}", iter(lines)
         while some := "\n".join(islice(left, BATCH)):
             headers = {"Content-Type": "application/stream+json"}
             requests.post(url, some.encode(), headers=headers, timeout=60).raise_for_status()
-        requests.get(f"{self.url}/internal/force_flush", timeout=60).raise_for_status()  # from now on, they are found
+        requests.get(f"{self.url}/internal/force_flush", timeout=60).raise_for_status()  # make them searchable
 
 
 @contextmanager
 def log_store(folder: Path, **settings: Any) -> Iterator[LogStore]:
-    """Start it in a folder."""
+    """Run the server in a folder."""
     port, folder = free_port(), folder / "store"
     unit = render(
         "monitor", "victoria-logs.service.j2", {**role_defaults("monitor"), "monitor_free_mib": 1, **settings}
@@ -75,7 +75,7 @@ def log_store(folder: Path, **settings: Any) -> Iterator[LogStore]:
 
 
 def clients_of(store: LogStore, platform: Platform, folder: Path, monkeypatch: pytest.MonkeyPatch) -> Clients:
-    """Return those of jobs, with a machine that keeps logs and one of the web tier."""
+    """Return the jobs' clients for a platform with one log server and one web server."""
     (folder / "bin").mkdir(exist_ok=True)
     (folder / "bin" / "ssh").write_text(SSH.format(folder=folder, port=store.url.rpartition(":")[2]))
     (folder / "bin" / "ssh").chmod(0o755)
@@ -89,5 +89,5 @@ def clients_of(store: LogStore, platform: Platform, folder: Path, monkeypatch: p
         fetch_resources=lambda: SimpleNamespace(vms=rows),
         read_guest_file=lambda _node, _vmid, _path: "ssh-ed25519 AAAA",
     )
-    nobody: Any = None
-    return Clients(proxmox, Ssh("thems", folder / "key", folder), nobody, nobody, nobody, nobody, SystemClock(), {})
+    unused: Any = None
+    return Clients(proxmox, Ssh("thems", folder / "key", folder), unused, unused, unused, unused, SystemClock(), {})

@@ -8,7 +8,7 @@ T = TypeVar("T")
 
 
 def eventually(check: Callable[[], T], message: str, within_s: float) -> T:
-    """Given a check, return its first true result. Raise AssertionError with the message if none came in time."""
+    """Poll `check` and return its first true result. Raise AssertionError with the message on timeout."""
     deadline = time.monotonic() + within_s
     while True:
         try:

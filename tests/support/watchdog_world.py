@@ -1,4 +1,4 @@
-"""A monitoring machine, and what writes a mail when nobody watches any more."""
+"""A monitoring VM, and the watchdog that sends an email when monitoring fails."""
 
 import json
 import subprocess
@@ -17,7 +17,7 @@ from tests.support.ports import free_port
 from tests.support.waiting import eventually
 from thems_jobs import resources
 
-PROGRAM = resources.find_resource("ansible", "roles", "watch", "files", "thems-watch")
+PROGRAM = resources.find_resource("ansible", "roles", "watchdog", "files", "thems-watch")
 RUN = """\
 import sys
 from importlib.machinery import SourceFileLoader
@@ -27,13 +27,13 @@ SourceFileLoader("watch", sys.argv.pop(1)).exec_module(watch)
 vars(watch).update(%s)
 watch.main()
 """
-FASTER = {"LOOK_S": 0.2, "PATIENCE_S": 1.0}
+FASTER = {"POLL_S": 0.2, "GRACE_S": 1.0}
 
 
 class Machine:
-    """A monitoring machine: its haproxy, with the role's settings, before pages that say what the test wants.
+    """A monitoring VM: HAProxy with the role's configuration, in front of health endpoints that the test controls.
 
-    `alerts_port`: where a real sender says how it is, instead.
+    `alerts_port` selects the health endpoint of a real Telegram notifier instead.
     """
 
     def __init__(self, folder: Path, alerts_port: int = 0) -> None:
@@ -45,12 +45,12 @@ class Machine:
             def do_GET(self) -> None:
                 status, said = machine.sender if self.path == "/alerts" else machine.store
                 self.send_response(status)
-                with suppress(ConnectionError):  # haproxy's checks do not wait for all of it
+                with suppress(ConnectionError):  # HAProxy's checks close the connection early
                     self.end_headers()
                     self.wfile.write(json.dumps(said).encode())
 
             def log_message(self, *_: object) -> None:
-                """Say nothing."""
+                """Suppress the request log."""
 
         self.pages = ThreadingHTTPServer(("127.0.0.1", 0), Answers)
         Thread(target=self.pages.serve_forever, daemon=True).start()
@@ -71,7 +71,7 @@ class Machine:
 
 
 class Post:
-    """A mail relay, and its memory."""
+    """An SMTP relay that records emails."""
 
     def __init__(self) -> None:
         self.mails = list[Any]()
@@ -83,15 +83,15 @@ class Post:
         return "250 OK"
 
     def said(self, number: int) -> str:
-        """Wait for a mail, and return its subject and its first line."""
-        mail = eventually(lambda: self.mails[number:] and self.mails[number], "there is no mail", 20)
+        """Wait for an email, and return its subject and its first line."""
+        mail = eventually(lambda: self.mails[number:] and self.mails[number], "no email arrived", 20)
         text: str = mail.get_content()
         return f"{mail['Subject']}: {text.splitlines()[0]}"
 
 
 def start_watch(folder: Path, machine: Machine, post: Post, *, hurries: bool = True) -> "subprocess.Popen[bytes]":
-    """Start what runs on balancers and writes a mail when that machine is dead."""
-    pages = {"/healthz": "The store of logs", "/alerts": "What tells people of problems"}
+    """Start the watchdog, which runs on load balancers and sends an email when the monitoring VM is down."""
+    pages = {"/healthz": "The log server", "/alerts": "The Telegram notifier"}
     settings = {
         "platform": "shop", "monitor": f"http://127.0.0.1:{machine.port}", "pages": pages, "address": "127.0.0.1",
         "relay": f"127.0.0.1:{post.relay.port}", "from": "shop@example.com", "to": "ops@example.com", "advice": "Look.",

@@ -15,7 +15,7 @@ from tests.support.ports import free_port
 from tests.support.release_machine import guard_in
 from tests.support.waiting import eventually
 
-# What Debian's apache2 has switched on by itself, and what the role adds.
+# The modules that Debian's apache2 enables by default, and those that the role adds.
 MODULES = (
     "mpm_event", "authz_core", "authz_host", "access_compat", "dir", "mime", "alias", "env", "filter", "deflate",
     "reqtimeout", "headers", "proxy", "proxy_fcgi", "proxy_http", "remoteip", "setenvif",
@@ -36,7 +36,7 @@ TypesConfig /etc/mime.types
 
 
 class WebLab:
-    """A web machine. `release` is the folder that visitors get; `more` are variables of the role."""
+    """A web server. `release` is the document root; `more` holds variables of the role."""
 
     def __init__(self, home: Path, release: Path, **more: object) -> None:
         self.home, self.port, self._processes = home, free_port(), list[subprocess.Popen[bytes]]()
@@ -56,7 +56,7 @@ class WebLab:
         self._write_php()
 
     def _moved(self, text: str) -> str:
-        """Return the role's text with its paths in our folder."""
+        """Return the role's text with its paths moved into the test's folder."""
         for path, ours in (("/srv/shop", self._shop), ("/run/php", self._shop / "run")):
             text = text.replace(path, str(ours))
         return text.replace("${APACHE_LOG_DIR}", str(self.home))
@@ -66,7 +66,7 @@ class WebLab:
         if os.geteuid() == 0:
             text += "User www-data\n"
             for folder in (self.home, *self.home.parents):
-                if not folder.stat().st_mode & 0o001:  # pytest keeps its folders to itself
+                if not folder.stat().st_mode & 0o001:  # pytest's folders are private
                     folder.chmod(folder.stat().st_mode | 0o011)
         text += MAIN.format(home=self.home) + render("web", "ports.conf.j2", self.variables)
         text += self._moved(render("web", "shop.conf.j2", self.variables))
@@ -102,12 +102,12 @@ class WebLab:
             subprocess.Popen([fpm, "-y", self.home / "fpm.conf", *root], env=settings),
             subprocess.Popen(["apache2", "-f", self.home / "apache.conf", "-D", "FOREGROUND"]),
         ]  # fmt: skip
-        eventually(self._answers, "Apache and PHP do not answer", within_s=90)
+        eventually(self._answers, "Apache and PHP do not respond", within_s=90)
 
     def restart_php(self) -> None:
-        """Have PHP read its settings again."""
+        """Reload PHP-FPM's configuration."""
         self._processes[0].send_signal(signal.SIGUSR2)
-        eventually(self._answers, "PHP does not answer", within_s=30)
+        eventually(self._answers, "PHP does not respond", within_s=30)
 
     def _answers(self) -> bool:
         try:

@@ -24,7 +24,7 @@ PACKAGES = ("zabbix-frontend-php", "zabbix-server-mysql")  # the latter for the 
 RELEASE = "trixie"
 SUITE = f"{RELEASE}-backports"
 CONFIG = "/etc/zabbix/zabbix.conf.php"
-FAST = {  # what is written need not outlive the test
+FAST = {  # durability is not needed
     "innodb-flush-log-at-trx-commit": 0, "innodb-flush-method": "nosync", "debug-no-sync": 1, "innodb-doublewrite": 0,
     "innodb-file-per-table": 0, "innodb-log-file-size": "16M", "innodb-buffer-pool-size": "128M",
     "log-bin-trust-function-creators": 1, "skip-log-bin": 1, "skip-networking": 1, "performance-schema": 0,
@@ -34,7 +34,7 @@ WARNING, AVERAGE, HIGH, DISASTER = 2, 3, 4, 5
 
 
 class Trouble(NamedTuple):
-    """A problem that a test makes."""
+    """A problem that a test raises."""
 
     host: str
     name: str
@@ -43,7 +43,7 @@ class Trouble(NamedTuple):
 
 
 class Zabbix:
-    """Zabbix without its server, which would only be busy."""
+    """The Zabbix API and database, without zabbix-server, which would only use CPU."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.port = folder, free_port()
@@ -59,7 +59,7 @@ class Zabbix:
         self.group = self.ask("hostgroup.create", name="shop")["groupids"][0]
 
     def start(self) -> None:
-        """Start whatever does not run."""
+        """Start the processes that are not running."""
         home = self.folder / "zabbix"
         if "database" not in self._running:
             self._run("database", _database(home))
@@ -67,10 +67,10 @@ class Zabbix:
             settings = [f"mysqli.default_socket={home}/socket", "memory_limit=512M", "opcache.enable_cli=1"]
             options = [part for setting in settings for part in ("-d", setting)]
             self._run("pages", ["php", *options, "-S", f"127.0.0.1:{self.port}", "-t", str(home / "pages")])
-        eventually(lambda: self.ask("apiinfo.version"), "Zabbix does not answer", 60)
+        eventually(lambda: self.ask("apiinfo.version"), "Zabbix does not respond", 60)
 
     def stop(self, *names: str) -> None:
-        """End the pages, the database, or both."""
+        """Kill the frontend ("pages"), the database, or both."""
         for name in names or tuple(self._running):
             process = self._running.pop(name)
             os.killpg(process.pid, signal.SIGKILL)
@@ -93,13 +93,13 @@ class Zabbix:
         return said["result"]
 
     def sql(self, statement: str, rows: Sequence[tuple[object, ...]] = ((),)) -> None:
-        """Have the database carry out a statement for each row."""
+        """Execute a statement once for each row."""
         where = {"unix_socket": f"{self.folder}/zabbix/socket", "user": "root", "database": "zabbix"}
         with pymysql.connect(**where, charset="utf8mb4", autocommit=True) as link, link.cursor() as cursor:
             cursor.executemany(statement, rows)
 
     def token(self) -> str:
-        """Return the API token of somebody who may do what the sender needs, and nothing else."""
+        """Return an API token with only the permissions that the Telegram notifier needs."""
         rules = {"api.access": 1, "api.mode": 1, "api": ["event.acknowledge", "event.get", "hanode.get"]}
         (role,) = self.ask("role.create", name="sender", type=3, rules=rules)["roleids"]
         (user,) = self.ask("user.create", username="sender", roleid=role, passwd="a-Long-1-word")["userids"]
@@ -110,7 +110,7 @@ class Zabbix:
     # Problems
 
     def begin(self, *troubles: Trouble, ago_s: float = 0) -> list[int]:
-        """Let problems begin, and return their events."""
+        """Raise problems and return their event ids."""
         self._know(troubles)
         at, made = int(time.time() - ago_s), range(self._last + 1, self._last + 1 + len(troubles))
         self._last = made[-1]
@@ -123,7 +123,7 @@ class Zabbix:
         return list(made)
 
     def end(self, events: Sequence[int]) -> None:
-        """Let problems end."""
+        """Resolve problems."""
         ends = range(self._last + 1, self._last + 1 + len(events))
         self._last, at = ends[-1], int(time.time())
         both = [*zip(events, ends, strict=True)]
@@ -135,7 +135,7 @@ class Zabbix:
         self.sql("UPDATE problem SET r_eventid = %s, r_clock = %s WHERE eventid = %s", [(e, at, b) for b, e in both])
 
     def live(self, ago_s: float = -86400) -> None:
-        """Note when Zabbix' server last did something; usually it is always at work."""
+        """Set the last heartbeat of the Zabbix server. The default is in the future, so it always looks alive."""
         self.sql("DELETE FROM ha_node")
         self.sql(
             "INSERT INTO ha_node (ha_nodeid, name, ha_sessionid, status, lastaccess) VALUES ('a', '', '', 3, %s)",
@@ -143,7 +143,7 @@ class Zabbix:
         )
 
     def suppress(self, *events: int) -> None:
-        """Let these problems, and no others, belong to planned work."""
+        """Suppress exactly these problems, as a maintenance window does."""
         self.sql("DELETE FROM event_suppress")
         self.sql(
             "INSERT INTO event_suppress (event_suppressid, eventid) VALUES (%s, %s)",
@@ -151,7 +151,7 @@ class Zabbix:
         )
 
     def _know(self, troubles: Sequence[Trouble]) -> None:
-        """Make the hosts and triggers that problems need."""
+        """Create the hosts and triggers that problems need."""
         names = list(dict.fromkeys(trouble.host for trouble in troubles if trouble.host not in self._hosts))
         if names:
             self._made += len(names)
@@ -176,12 +176,12 @@ class Zabbix:
             self._triggers |= zip(new, self.ask("trigger.create", *triggers)["triggerids"], strict=True)
 
     def forget(self, host: str) -> None:
-        """Remove a host with all that is known of it."""
+        """Delete a host and its history."""
         self.ask("host.delete", self._hosts.pop(host)[0])
         self._triggers = {key: trigger for key, trigger in self._triggers.items() if key[0] != host}
 
     def comments(self, event: int) -> list[str]:
-        """Return what was said about a problem, the oldest first."""
+        """Return a problem's comments, oldest first."""
         (found,) = self.ask("event.get", eventids=[event], selectAcknowledges=["message", "action"])
         return [comment["message"] for comment in reversed(found["acknowledges"])]
 
@@ -195,7 +195,7 @@ def _database(home: Path) -> list[str]:
 
 
 def _prepared() -> Path:
-    """Return the folder with Zabbix' pages and a database with its schema; they are made at the first time."""
+    """Return the folder with the Zabbix frontend and an initialized database. Create it on first use."""
     ready = CACHE / "ready"
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / "lock").open("w") as lock:
@@ -210,13 +210,13 @@ def _prepared() -> Path:
                 _unpack(new)
                 _fill(new)
             except subprocess.CalledProcessError as error:
-                pytest.skip(f"Zabbix cannot be had here: {(error.stderr or b'')[-300:].decode()}")
+                pytest.skip(f"Zabbix cannot be installed here: {(error.stderr or b'')[-300:].decode()}")
             new.rename(ready)
     return ready
 
 
 def _unpack(home: Path) -> None:
-    """Get Debian's packages with lists of their own, so that this machine's stay as they are."""
+    """Download and unpack Debian's packages, using separate apt lists so that the host's stay unchanged."""
     for folder in ("lists", "cache"):
         (home / "apt" / folder / "partial").mkdir(parents=True)
     sources = [
@@ -246,7 +246,7 @@ def _unpack(home: Path) -> None:
 
 
 def _fill(home: Path) -> None:
-    """Make a database with Zabbix' schema, which takes ten seconds of CPU."""
+    """Create a database with the Zabbix schema, which takes ten seconds of CPU."""
     data = home / "data"
     data.mkdir()
     options = [f"--{name}={value}" for name, value in FAST.items() if name.startswith("innodb")]

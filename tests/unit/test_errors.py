@@ -1,4 +1,4 @@
-"""An error reads as sentences, whoever wrote its parts."""
+"""An error message consists of complete sentences, however its parts are punctuated."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Folders in the temporary one: they go with their process, however it ends, and nobody takes one that is in use."""
+"""Private temporary directories: stale ones are removed however their process ended, and those in use are kept."""
 
 import os
 import signal
@@ -17,16 +17,16 @@ from thems_jobs.tempdir import PREFIX, PrivateTempDir, remove_stale_dirs
 pytestmark = pytest.mark.timeout(60)
 LIVING = """
 import sys
-from thems_jobs.tempdir import PrivateFolder
-folder = PrivateFolder()
+from thems_jobs.tempdir import PrivateTempDir
+folder = PrivateTempDir()
 (folder.path / "inventory").write_text("of a run")
 print(folder.path, flush=True)
 sys.stdin.read()
 """
 BUSY = """
-from thems_jobs.tempdir import PrivateFolder, remove_stale_dirs
+from thems_jobs.tempdir import PrivateTempDir, remove_stale_dirs
 for number in range(300):
-    with PrivateFolder() as folder:
+    with PrivateTempDir() as folder:
         (folder.path / "mine").write_text("")
         remove_stale_dirs()
         assert (folder.path / "mine").exists(), number
@@ -65,7 +65,7 @@ def test_it_is_private_and_gone_afterwards() -> None:
     folder.remove()
 
 
-def test_what_a_killed_process_left_is_removed_and_what_a_living_one_has_is_not() -> None:
+def test_a_killed_process_s_directory_is_removed_and_a_live_one_s_is_kept() -> None:
     with living() as killed, living() as lives, PrivateTempDir() as mine:
         left, used = folder_of(killed), folder_of(lives)
         remove_stale_dirs()
@@ -95,8 +95,8 @@ def test_nothing_else_is_touched(temporary: Path) -> None:
     assert (precious / "data").read_text() == file.read_text() == "kept"
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a folder of another user")
-def test_another_users_folder_is_not_touched(temporary: Path) -> None:
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can create a directory for another user")
+def test_another_user_s_directory_is_not_touched(temporary: Path) -> None:
     foreign = temporary / f"{PREFIX}foreign"
     foreign.mkdir()
     os.chown(foreign, 65534, 65534)
@@ -104,7 +104,7 @@ def test_another_users_folder_is_not_touched(temporary: Path) -> None:
     assert foreign.exists()
 
 
-def test_runs_that_begin_and_clean_at_the_same_time_never_take_each_others_folder(temporary: Path) -> None:
+def test_concurrent_runs_never_remove_each_other_s_directories(temporary: Path) -> None:
     runs = [subprocess.Popen([sys.executable, "-c", BUSY], stderr=subprocess.PIPE, text=True) for _ in range(3)]
     for run in runs:
         error = run.communicate()[1]
@@ -112,15 +112,15 @@ def test_runs_that_begin_and_clean_at_the_same_time_never_take_each_others_folde
     assert list(temporary.glob(f"{PREFIX}*")) == []
 
 
-def test_closed_connections_leave_no_folder_even_if_one_begins_meanwhile(temporary: Path) -> None:
+def test_closing_ssh_removes_its_directory_even_if_a_connection_starts_meanwhile(temporary: Path) -> None:
     ssh = Ssh("nobody", temporary / "key", temporary)
     folder = next(temporary.glob(f"{PREFIX}*"))
-    (folder / "late").mkdir()  # what the loop over sockets has not seen or cannot remove
+    (folder / "late").mkdir()  # an entry that the loop over sockets missed or cannot remove
     ssh.close()
     assert not folder.exists()
 
 
-def test_a_socket_of_ssh_fits_into_its_address(temporary: Path) -> None:
+def test_an_ssh_control_path_fits_into_a_unix_socket_address(temporary: Path) -> None:
     """%C is 40 characters, and while it connects ssh appends a dot and 16 more; unix(7) allows 107."""
     ssh = Ssh("nobody", temporary / "key", temporary)
     path = next(word.partition("=")[2] for word in ssh.options if word.startswith("ControlPath="))

@@ -1,25 +1,25 @@
-- name: Bake what all machines share
+- name: Bake the base role
   ansible.builtin.include_role:
     name: base
 
-- name: Bake the machine's role
+- name: Bake the tier's role
   ansible.builtin.include_role:
     name: "{{ thems_role }}"
 
-- name: Have it send its logs to the machine that keeps those of all
+- name: Install the log shipper
   ansible.builtin.include_role:
-    name: logs
-  when: logs_to is defined
+    name: log_shipper
+  when: log_shipper_to is defined
 
-- name: Have it watched
+- name: Install the Zabbix agent
   ansible.builtin.include_role:
-    name: agent
-  when: agent_server is defined
+    name: zabbix_agent
+  when: zabbix_agent_server is defined
 
-- name: Apply the changes now, before the machine is stamped
+- name: Run the handlers before recording the role version
   ansible.builtin.meta: flush_handlers
 
-- name: Stamp the machine with what it was baked from
+- name: Record the baked role version
   ansible.builtin.copy:
     dest: /etc/thems-baked
     content: "{{ thems_role }} {{ thems_roles_digest | default('by hand') }}\n"

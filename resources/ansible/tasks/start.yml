@@ -1,5 +1,5 @@
-# All services that the roles keep running; see roles/base/tasks/services.yml.
-- name: Start the services that are not running
+# Covers all services in thems.target; see roles/base/tasks/services.yml.
+- name: Start stopped services
   ansible.builtin.raw: |
     set -e
     systemctl enable --quiet --no-reload thems.target

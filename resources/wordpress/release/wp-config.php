@@ -1,6 +1,6 @@
 <?php
-// The same on every machine and in every house. What differs, secrets among it, is in a file that only PHP can read; the
-// Ansible role `web` writes it.
+// This file is identical on every web server and platform. Site settings and secrets are in a file that only PHP can
+// read, written by the Ansible role `web`.
 (static function (string $file, callable $password): void {
     $site = json_decode((string) file_get_contents($file), true, 16, JSON_THROW_ON_ERROR);
     define('DB_HOST', $site['database']['address']);
@@ -9,13 +9,13 @@
     define('DB_PASSWORD', $password($file, $site['database']));
     define('WP_HOME', $site['address']);
     define('WP_SITEURL', $site['address']);
-    // One key for all machines, so a login on one counts on every other.
+    // All web servers share one key, so a login is valid on each of them.
     foreach (['AUTH', 'SECURE_AUTH', 'LOGGED_IN', 'NONCE'] as $use) {
         define("{$use}_KEY", hash_hmac('sha256', "$use key", $site['key']));
         define("{$use}_SALT", hash_hmac('sha256', "$use salt", $site['key']));
     }
 })(getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json', static function (string $file, array $database): string {
-    // While the password changes, ProxySQL knows the one before for some seconds more. Once it takes the new one, nobody asks again.
+    // During rotation, ProxySQL keeps the old password for a few seconds. Probe until it accepts the new one.
     $taken = sys_get_temp_dir() . '/thems-password-' . filemtime($file);
     $before = json_decode((string) @file_get_contents("$file.before"), true)['database']['password'] ?? $database['password'];
     if ($before === $database['password'] || is_file($taken)) {
@@ -35,14 +35,14 @@ define('DB_CHARSET', 'utf8mb4');
 define('DB_COLLATE', '');
 $table_prefix = 'wp_';
 
-// Only a new release changes files, and due events are run by thems-events.timer.
+// Only deployments change files, and thems-events.timer runs WP-Cron.
 define('DISALLOW_FILE_MODS', true);
 define('AUTOMATIC_UPDATER_DISABLED', true);
 define('DISABLE_WP_CRON', true);
-// Plugins write to the folder of uploads as PHP itself does: there is no FTP password to ask for.
+// Plugins write to the uploads directory directly, without asking for FTP credentials.
 define('FS_METHOD', 'direct');
 
-// Visitors speak HTTPS with the balancers, which say so.
+// The load balancers terminate TLS and set X-Forwarded-Proto.
 if (($_SERVER['HTTP_X_FORWARDED_PROTO'] ?? '') === 'https') {
     $_SERVER['HTTPS'] = 'on';
 }

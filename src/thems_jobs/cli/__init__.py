@@ -1,7 +1,6 @@
-"""The command line: the only package that prints and exits. Commands import what they need when they run.
+"""The command line: the only package that prints and exits. Commands import lazily, to keep --help fast.
 
-`main` is where it begins and ends. The commands are in `machines`, `shop`, `database`, `looking` and `jenkins`, their
-common options in `options`; `running` carries them out, `endings` says why one could not be carried out.
+`main` is the entry point. `options` declares the shared options, `execute` runs jobs, and `errors` reports failures.
 """
 
 import os
@@ -10,42 +9,49 @@ import sys
 import threading
 import time
 from contextlib import suppress
-from typing import Any, NoReturn
+from typing import Annotated, Any, NoReturn
 
 import typer
 
-from thems_jobs.cli import database, jenkins, logs, machines, reports, shop, status, store
-from thems_jobs.cli.errors import ABORTED, OK, print_error, report_crash, show_warnings
+from thems_jobs.cli import database, jenkins, logs, machines, offline, reports, shop, status, store
+from thems_jobs.cli.errors import ABORTED, OK, print_error, report_crash, show_warnings, warn_renamed
 from thems_jobs.cli.notify import notify_error
+from thems_jobs.core.renamed import translate_arguments
 from thems_jobs.errors import ThemsError
 
-THREADS_END_S = 3.0  # for threads that a run has given up on; Jenkins kills 20 s after SIGTERM
+THREADS_END_S = 3.0  # time to wait for abandoned threads; Jenkins kills the process 20 s after SIGTERM
 
+# The sections of --help. The first word of each entry is a command; the first line of its help is the summary.
+SECTIONS = {
+    "Set up": ("validate", "doctor", "template build", "jobs-sync plan|apply"),
+    "Capacity": ("provision", "scale", "warm-pool"),
+    "Updates": ("wordpress-update", "wordpress-rollback", "os-upgrade", "os-rollback", "certificate", "purge"),
+    "Backup and recovery": ("backup", "restore", "restore-test", "store-replicate", "galera-health", "galera-recover"),
+    "Observe": ("status", "logs", "daily-report", "node-check", "zabbix-sync", "alert", "explain REFERENCE"),
+    "Other": ("lab …", "version"),
+}
 EXAMPLES = """
 \b
 Examples:
-  thems-jobs lab up                                   start a platform to try things on
-  thems-jobs doctor                                   is everything ready for a first run?
-  thems-jobs template build web                       build what web machines are cloned from
-  thems-jobs provision --plan                         what would be done, and how long it would take
-  thems-jobs provision                                do it
-  thems-jobs scale --tier web=6 --event gala \\
-      --until 23:00                                   more machines until the gala is over
-  thems-jobs wordpress-update                         bring the shop to what its list in git says
-  thems-jobs galera-health --for restart shop-db-2    could the database cluster take that?
-  thems-jobs galera-recover                           after a full crash: who has the newest data?
-  thems-jobs status                                   the platform as it is
-  thems-jobs logs --since 2h --errors                 what went wrong on any machine
-  thems-jobs node pve2                                what to move before that Proxmox node is rebooted
-\b
-Exit codes: 0 done, or nothing to do; 2 usage error; 3 the plan has changes to make;
-4 refused, nothing was changed; 5 done, with warnings; 6 halted, run it again;
-143 aborted, run it again; 1 a bug.
+  thems-jobs lab up
+  thems-jobs provision --dry-run
+  thems-jobs scale --tier web=6 --event gala --until 23:00
+  thems-jobs logs --since 2h --errors
+
+Exit codes: 0 success; 1 internal error; 2 usage error; 3 changes pending; 4 refused, nothing was changed;
+5 done with warnings; 6 halted, run it again; 143 aborted, run it again.
 """
 
 
 class Commands(typer.core.TyperGroup):
-    """The commands. Those of the lab are imported only when one of them is used."""
+    """The top-level commands, listed by section. The lab's commands are imported only when used."""
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002 - typer's signature
+        for title, entries in SECTIONS.items():
+            with formatter.section(title):
+                for entry in entries:
+                    summary = (self.commands[entry.split()[0]].help or "").partition("\n")[0].removesuffix(".")
+                    formatter.write(f"  {entry:<20} {summary}\n")
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         if args and args[0] == "lab":
@@ -58,17 +64,16 @@ class Commands(typer.core.TyperGroup):
 app = typer.Typer(
     cls=Commands,
     name="thems-jobs",
-    help="Run WooCommerce shops on a Proxmox cluster. Every job first shows its plan; if it is killed, run it again.",
+    help="Run a highly available WooCommerce shop on Proxmox VE. Jobs show their plan first and are safe to rerun.",
     epilog=EXAMPLES,
     no_args_is_help=True,
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )
-about = typer.Typer(rich_markup_mode=None)
 
 
-@about.command()
+@app.command()
 def version() -> None:
     """Print the version."""
     from thems_jobs import __version__
@@ -76,13 +81,24 @@ def version() -> None:
     print(f"thems-jobs {__version__}")
 
 
-@about.command("lab", add_help_option=False)
+@app.callback(invoke_without_command=True)
+def handle_version_flag(
+    ctx: typer.Context, show: Annotated[bool, typer.Option("--version", help="Print the version and exit.")] = False
+) -> None:
+    if show:
+        version()
+        raise typer.Exit
+    if ctx.invoked_subcommand is None:
+        ctx.fail("Missing command.")
+
+
+@app.command("lab", add_help_option=False)
 def lab_placeholder() -> None:
-    """Run a whole platform on this machine, to try things on."""
+    """Run a local test platform."""
 
 
-for commands in (machines.app, shop.app, store.app, database.app, status.app, logs.app, reports.app, about):
-    app.add_typer(commands)
+for module in (machines, shop, store, database, status, logs, reports, offline):
+    app.add_typer(module.app)
 app.add_typer(machines.template, name="template")
 app.add_typer(jenkins.app, name="jobs-sync")
 
@@ -91,42 +107,44 @@ def main() -> None:
     """Run the command line, and exit even if a thread hangs."""
     for stream in (sys.stdout, sys.stderr):
         with suppress(AttributeError):
-            stream.reconfigure(errors="replace")  # type: ignore[union-attr]  # an old terminal shows ? for a tick
+            stream.reconfigure(errors="replace")  # type: ignore[union-attr]  # ASCII terminals show ? for ✓
     signal.signal(signal.SIGINT, lambda *_: sys.exit(ABORTED))
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(ABORTED))
     try:
         code: Any = run()
-    except SystemExit as ending:  # by the command, or by a signal, which may come while an error is printed
-        code = ending.code
-    leave(code)
+    except SystemExit as request:  # from the command, or from a signal, which may arrive while an error is printed
+        code = request.code
+    exit_process(code)
 
 
 def run() -> int:
-    """Run the command. Return its exit code, unless it exits by itself."""
+    """Run the command in sys.argv. Return its exit code, unless it raises SystemExit."""
     try:
         show_warnings()
+        sys.argv[1:], renamed = translate_arguments(sys.argv[1:])
+        warn_renamed(renamed)
         app(prog_name="thems-jobs")
     except ThemsError as error:
         code = print_error(error)
         notify_error(error)
         return code
     except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # the reader has gone, as `| head` does
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # the reader closed the pipe, like `head`
     except Exception as error:
         return report_crash(error)
     return OK
 
 
-def leave(code: Any) -> NoReturn:
-    """Given an exit code, exit with it, even if a thread hangs in a system call that cannot be interrupted."""
+def exit_process(code: Any) -> NoReturn:
+    """Exit with `code`, even if a thread hangs in an uninterruptible system call."""
     deadline = time.monotonic() + THREADS_END_S
     others = [t for t in threading.enumerate() if t is not threading.current_thread() and not t.daemon]
-    with suppress(SystemExit):  # a signal: do not wait any longer
+    with suppress(SystemExit):  # a signal ends the wait
         for thread in others:
             thread.join(max(0.0, deadline - time.monotonic()))
     if not any(thread.is_alive() for thread in others) or not isinstance(code, int):
         sys.exit(code)
-    with suppress(OSError):  # the reader has gone
+    with suppress(OSError):  # closed pipe
         sys.stdout.flush()
         sys.stderr.flush()
     os._exit(code)

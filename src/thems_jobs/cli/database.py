@@ -1,4 +1,4 @@
-"""The commands of the database cluster: galera-health, galera-recover, backup, restore-test, restore."""
+"""The database commands: galera-health, galera-recover, backup, restore-test and restore."""
 
 import json
 import sys
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from thems_jobs.cli import errors, execute
-from thems_jobs.cli.options import AskedAt, add_shared_options
+from thems_jobs.cli.options import AskedAt, Scheduled, add_shared_options
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from thems_jobs.core.schema.platform import Platform
     from thems_jobs.ops.clients import Clients
 
-WATCH_PAUSE_S = 3.0  # between two checks, which take some seconds themselves
+WATCH_PAUSE_S = 3.0  # pause between checks, which take a few seconds each
 
 app = typer.Typer(rich_markup_mode=None)
 
@@ -28,45 +28,42 @@ app = typer.Typer(rich_markup_mode=None)
 @add_shared_options("platform_file", "as_json", "report_dir", "started_by", "parameters")
 def galera_health(
     invocation: Invocation,
-    asked: Annotated[
+    operation: Annotated[
         tuple[str, str] | None,
-        typer.Option(
-            "--for",
-            metavar="ACTION NAME",
-            help="Is it safe to remove, restart, add or upgrade this member?",
-        ),
+        typer.Option("--for", metavar="ACTION NAME", help="Check if NAME is safe to remove, restart, add or upgrade."),
     ] = None,
     outage: Annotated[
         float | None,
-        typer.Option(metavar="SECONDS", help="How long the member will be away. [default: 60; upgrade 600]"),
+        typer.Option(metavar="SECONDS", help="Expected downtime of the member. [default: 60; upgrade 600]"),
     ] = None,
-    target: Annotated[
-        int | None, typer.Option(metavar="NUMBER", help="How many members the cluster is to have in the end.")
-    ] = None,
+    target: Annotated[int | None, typer.Option(metavar="NUMBER", help="Cluster size after the operation.")] = None,
     accept_sst: Annotated[
-        bool, typer.Option("--accept-sst", help="Accept that the member comes back by a full copy (SST).")
+        bool, typer.Option("--accept-sst", help="Allow the member to rejoin by a full state transfer (SST).")
     ] = False,
     accept_donor: Annotated[
-        list[str] | None, typer.Option(metavar="NAME", help="Accept that this member is a donor at the moment.")
+        list[str] | None, typer.Option(metavar="NAME", help="Allow this member to be a donor during the check.")
     ] = None,
     watch: Annotated[bool, typer.Option("--watch", help="Keep checking until Ctrl-C.")] = False,
 ) -> None:
-    """Check every member and proxy of the database cluster. Changes nothing."""
+    """Check the Galera cluster.
+
+    Checks every member and proxy. Changes nothing.
+    """
     from thems_jobs.core.roles.database.members import get_cluster_config
     from thems_jobs.jobs import galera_health as job
 
-    platform = execute.platform_of(invocation)
-    action, name = asked or ("", "")
-    wanted = job.Parameters(action, name, outage, target, accept_sst, tuple(accept_donor or ()))
+    platform = execute.load_platform(invocation)
+    action, name = operation or ("", "")
+    parameters = job.Parameters(action, name, outage, target, accept_sst, tuple(accept_donor or ()))
     if not action and get_cluster_config(platform) is None:
-        execute.skip_unconfigured(platform, invocation, job.validate(platform, wanted))
-    execute.raise_usage_errors(job.validate(platform, wanted))
+        execute.skip_unconfigured(platform, invocation, job.validate(platform, parameters))
+    execute.raise_usage_errors(job.validate(platform, parameters))
 
     def make_job(clients: "Clients") -> "Job":
-        return job.job(platform, wanted, clients)
+        return job.job(platform, parameters, clients)
 
     if watch:
-        _follow(platform, make_job, invocation.as_json)
+        _watch(platform, make_job, invocation.as_json)
     else:
         execute.execute_job(platform, make_job, invocation)
 
@@ -77,23 +74,20 @@ def galera_recover(
     invocation: Invocation,
     bootstrap: Annotated[
         str,
-        typer.Option(
-            metavar="NAME",
-            help="Start the cluster from this machine's data. [default: only show whose is the newest]",
-        ),
+        typer.Option(metavar="NAME", help="Bootstrap from this member. [default: only show which has the newest data]"),
     ] = "",
 ) -> None:
-    """Recover the database cluster after a full crash.
+    """Bootstrap Galera after a full outage.
 
-    Shows which machine has the newest data. The cluster is started from it only if you name it with --bootstrap.
+    Shows which member has the newest data. The cluster is bootstrapped only if you name it with --bootstrap.
     """
     from thems_jobs.jobs import galera_recover as job
 
-    platform = execute.platform_of(invocation)
-    wanted = job.Parameters(bootstrap)
-    execute.raise_usage_errors(job.validate(platform, wanted))
+    platform = execute.load_platform(invocation)
+    parameters = job.Parameters(bootstrap)
+    execute.raise_usage_errors(job.validate(platform, parameters))
     invocation = replace(invocation, plan_only=invocation.plan_only or not bootstrap)
-    execute.execute_job(platform, lambda clients: job.job(platform, wanted, clients), invocation)
+    execute.execute_job(platform, lambda clients: job.job(platform, parameters, clients), invocation)
 
 
 @app.command(epilog="Example: thems-jobs backup --if-older 20")
@@ -101,75 +95,90 @@ def galera_recover(
 def backup(
     invocation: Invocation,
     if_older: Annotated[
-        float, typer.Option(metavar="HOURS", help="Make one only if the newest is older than this (for cron).")
+        float, typer.Option(metavar="HOURS", help="Skip if the latest backup is newer than this (for cron).")
     ] = 0.0,
     asked_at_ms: AskedAt = None,
 ) -> None:
-    """Copy all data of the database while it serves, and the logs of all machines."""
+    """Back up the database and logs."""
     import time
 
     from thems_jobs.core.roles.database.members import get_cluster_config
     from thems_jobs.jobs import backup as job
 
-    platform = execute.platform_of(invocation)
-    if if_older and get_cluster_config(platform) is None and (without := job.validate(platform)):
-        execute.skip_unconfigured(platform, invocation, without)
+    platform = execute.load_platform(invocation)
+    if if_older and get_cluster_config(platform) is None and (problems := job.validate(platform)):
+        execute.skip_unconfigured(platform, invocation, problems)
     execute.raise_usage_errors(job.validate(platform, if_older))
-    asked_at = asked_at_ms / 1000 if asked_at_ms else time.time()
-    wanted = job.Parameters(asked_at - if_older * 3600)
-    execute.execute_job(platform, partial(job.job, platform, wanted), invocation, scheduled=if_older > 0)
+    requested_at = asked_at_ms / 1000 if asked_at_ms else time.time()
+    parameters = job.Parameters(requested_at - if_older * 3600)
+    execute.execute_job(platform, partial(job.job, platform, parameters), invocation, scheduled=if_older > 0)
 
 
-@app.command("restore-test", epilog="Example: thems-jobs restore-test --plan")
+@app.command("restore-test", epilog="Example: thems-jobs restore-test --dry-run")
 @add_shared_options()
-def restore_test(
-    invocation: Invocation,
-    nightly: Annotated[
-        bool, typer.Option("--nightly", help="Stop when somebody else needs the platform (for cron).")
-    ] = False,
-) -> None:
-    """Start a database from the newest backup on a spare machine, check all its tables, and remove it again."""
+def restore_test(invocation: Invocation, scheduled: Scheduled = False) -> None:
+    """Verify the latest backup.
+
+    Restores it on a temporary VM, checks every table, and destroys the VM.
+    """
     from thems_jobs.core.roles.database.members import get_cluster_config
     from thems_jobs.jobs import restore, restore_test
 
-    platform = execute.platform_of(invocation)
-    if nightly and get_cluster_config(platform) is None:
+    platform = execute.load_platform(invocation)
+    if scheduled and get_cluster_config(platform) is None:
         execute.skip_unconfigured(platform, invocation, restore.validate(platform))
     execute.raise_usage_errors(restore.validate(platform))
-    execute.execute_job(platform, partial(restore_test.job, platform), invocation, scheduled=nightly)
+    execute.execute_job(platform, partial(restore_test.job, platform), invocation, scheduled=scheduled)
 
 
-@app.command(epilog="Example: thems-jobs restore shop-db-3-20261201T010000Z --plan")
+@app.command(epilog="Example: thems-jobs restore shop-db-3-20261201T010000Z --dry-run")
 @add_shared_options()
 def restore(
     invocation: Invocation,
-    name: Annotated[
-        str, typer.Argument(metavar="BACKUP", help="The backup to go back to; if none is named, list them.")
-    ] = "",
-    anew: Annotated[bool, typer.Option("--anew", help="Go back to it even if that was done before.")] = False,
+    name: Annotated[str, typer.Argument(metavar="BACKUP", help="The backup to restore.")] = "",
+    list_only: Annotated[bool, typer.Option("--list", help="List the backups, newest first, and exit.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Restore it even if it was restored before.")] = False,
     asked_at_ms: AskedAt = None,
 ) -> None:
-    """Give the whole database cluster the data of a backup. The shop is down meanwhile.
+    """Restore the database (--list shows backups).
 
-    The present data is copied first.
+    Backs up the current data first. The shop is down during the restore.
     """
     import time
 
     from thems_jobs.jobs import restore as job
 
-    platform = execute.platform_of(invocation)
+    platform = execute.load_platform(invocation)
     execute.raise_usage_errors(job.validate(platform))
-    asked_at = asked_at_ms / 1000 if asked_at_ms else time.time()
-    wanted = job.Parameters(name, asked_at if anew else 0.0)
+    if list_only:
+        _print_backups(platform, invocation.as_json)
+        return
+    requested_at = asked_at_ms / 1000 if asked_at_ms else time.time()
+    parameters = job.Parameters(name, requested_at if force else 0.0)
     execute.execute_job(
-        platform, partial(job.job, platform, wanted), replace(invocation, plan_only=invocation.plan_only or not name)
+        platform,
+        partial(job.job, platform, parameters),
+        replace(invocation, plan_only=invocation.plan_only or not name),
     )
 
 
-def _follow(platform: "Platform", make_job: "Callable[[Clients], Job]", as_json: bool) -> None:
-    """Given a job whose plan has no steps, repeat it and show each result. Exit with the last verdict.
+def _print_backups(platform: "Platform", as_json: bool) -> None:
+    """Print the database's backups, newest first. Raise ThemsError if their location cannot be read."""
+    from thems_jobs.core.humanize import format_iso
+    from thems_jobs.ops.clients import require_database_clients
 
-    A signal ends it, also while it looks; without any verdict it is aborted.
+    with execute.connect(platform) as (clients, _):
+        location = require_database_clients(clients).backups
+        backups = location.list_backups() if location else ()
+    rows = [{"name": b.name, "at": format_iso(b.at), "bytes": b.size, "verified": bool(b.proved_at)} for b in backups]
+    lines = [f"{b.name}  {b.size / 2**20:10,.1f} MiB{'  verified' if b.proved_at else ''}" for b in backups]
+    print(json.dumps(rows, indent=2) if as_json else "\n".join(lines) or "There are no backups.")
+
+
+def _watch(platform: "Platform", make_job: "Callable[[Clients], Job]", as_json: bool) -> None:
+    """Repeat a read-only job and show each result until a signal arrives.
+
+    Exit with the code of the last result, or with ABORTED if there is none yet.
     """
     from rich.live import Live
 
@@ -178,7 +187,7 @@ def _follow(platform: "Platform", make_job: "Callable[[Clients], Job]", as_json:
     from thems_jobs.output import report, terminal
 
     facts, plan = None, None
-    with execute.opened_clients(platform) as (clients, clock), execute.stop_gracefully(clock):
+    with execute.connect(platform) as (clients, clock), execute.stop_gracefully(clock):
         job = make_job(clients)
         with Live(console=errors.create_console(sys.stderr if as_json else sys.stdout)) as live, suppress(Stopped):
             while True:

@@ -1,7 +1,8 @@
-"""What is printed when a command cannot be carried out, and its exit code."""
+"""Error and warning messages of the command line, and their exit codes."""
 
 import os
 import sys
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from types import SimpleNamespace
@@ -14,43 +15,45 @@ if TYPE_CHECKING:
 
     from thems_jobs.core.outcome import Outcome
 
-OK, CRASHED, USAGE, REFUSED, ABORTED = 0, 1, 2, 4, 143  # as core.outcome.Exit, without importing it for --help
-REPORT_S, STOPPED_REPORT_S = 15.0, 3.0  # how long to wait for the report's folder, which may be on a share that hangs
+OK, CRASHED, USAGE, REFUSED, ABORTED = 0, 1, 2, 4, 143  # core.outcome.ExitCode, which is too slow to import for --help
+REPORT_S, STOPPED_REPORT_S = 15.0, 3.0  # timeouts for the report directory, which may be on a hung network share
 
-# About the running command: its report's folder, the names of the form's fields, the options from a parameter file, the
-# command itself, and whom to tell how it ended.
-REPORT_REQUEST = SimpleNamespace(report_dir=None, form={}, options={}, command="", people=None)
+# State of the running command: its report directory, the Jenkins form's field names by option, the options from the
+# parameter file, the command line, and the recipients of notifications.
+CURRENT = SimpleNamespace(report_dir=None, form={}, options={}, command="", recipients=None)
 
 
 def create_console(stream: Any) -> "Console":
+    """Return a rich console that writes to `stream`."""
     from rich.console import Console
 
     return Console(file=stream, highlight=False)
 
 
 def print_error(error: ThemsError) -> int:
-    """Given a known error that ended a command, print it and return the exit code."""
+    """Print an error with a pointer to its runbook, write it to the report directory, and return the exit code."""
     from thems_jobs.output import terminal
 
-    mistakes = error.mistakes if isinstance(error, UsageError) else [f"{error.subject}: {error.detail}"]
-    subject, remedy, *mistakes = map(mask_credential_paths, (error.subject, error.remedy, *mistakes))
+    messages = error.problems if isinstance(error, UsageError) else [f"{error.subject}: {error.detail}"]
+    subject, remedy, *messages = map(mask_credential_paths, (error.subject, error.remedy, *messages))
+    remedy = f"{remedy} Runbook: thems-jobs explain {error.reference}".lstrip()
     console = create_console(sys.stderr)
-    view = terminal.render_validation_errors(subject, mistakes, remedy)
-    console.print(view, soft_wrap=not console.is_terminal)  # a sentence stays one line in a log
-    if REPORT_REQUEST.report_dir:
+    view = terminal.render_validation_errors(subject, messages, remedy)
+    console.print(view, soft_wrap=not console.is_terminal)  # one line per message in a log
+    if CURRENT.report_dir:
         from thems_jobs.clock import run_detached
         from thems_jobs.output import report
 
-        text = "\n".join(mistakes) + f" {remedy}"
+        text = "\n".join(messages) + f" {remedy}"
         with suppress(OSError):
-            run_detached(lambda: report.write_message(text, REPORT_REQUEST.report_dir)).result(REPORT_S)
+            run_detached(lambda: report.write_message(text, CURRENT.report_dir)).result(REPORT_S)
     return USAGE if isinstance(error, UsageError) else REFUSED
 
 
 def mask_credential_paths(text: str) -> str:
-    """Given a text, return it with the files that Jenkins gives a build named by their credentials.
+    """Replace the paths of Jenkins' secret files, which differ in every build, with their credential ids.
 
-    THEMS_SECRETS has the credential of each variable that names such a file. The path itself is new in every build.
+    THEMS_SECRETS holds VARIABLE=credential pairs; each VARIABLE holds the path of a secret file.
     """
     for pair in os.environ.get("THEMS_SECRETS", "").split():
         variable, _, credential = pair.partition("=")
@@ -60,32 +63,36 @@ def mask_credential_paths(text: str) -> str:
 
 
 def mask_outcome_paths(outcome: "Outcome") -> "Outcome":
-    """Given an outcome, return it with secret files named as above in all that it says of failures."""
+    """Apply `mask_credential_paths` to the message, refusals and step details of an outcome."""
+    mask = mask_credential_paths
     refusals = [
-        replace(refusal, subject=mask_credential_paths(refusal.subject), measured=mask_credential_paths(refusal.measured),
-                remedy=mask_credential_paths(refusal.remedy))
+        replace(refusal, subject=mask(refusal.subject), measured=mask(refusal.measured), remedy=mask(refusal.remedy))
         for refusal in outcome.refusals
-    ]  # fmt: skip
-    steps = [replace(step, detail=mask_credential_paths(step.detail)) for step in outcome.steps]
-    return replace(
-        outcome, message=mask_credential_paths(outcome.message), refusals=tuple(refusals), steps=tuple(steps)
-    )
+    ]
+    steps = [replace(step, detail=mask(step.detail)) for step in outcome.steps]
+    return replace(outcome, message=mask(outcome.message), refusals=tuple(refusals), steps=tuple(steps))
 
 
 def report_crash(error: Exception) -> int:
-    """Given an unexpected error, write its traceback to a file and print one line about it."""
+    """Write the traceback of an unexpected error to a file, print a one-line summary, and return the exit code."""
     from thems_jobs.core.humanize import strip_control_chars
     from thems_jobs.run.host import write_crash
 
     path = write_crash(error, None)
     text = " ".join(strip_control_chars(f"{type(error).__name__}: {error}").split())[:300]
-    where = f"its traceback is in {path}" if path else "its traceback could not be written anywhere"
+    where = f"its traceback is in {path}" if path else "its traceback could not be saved"
     print(f"thems-jobs has a bug: {text}; {where}. Running the command again is safe.", file=sys.stderr)
     return CRASHED
 
 
+def warn_renamed(names: Mapping[str, str]) -> None:
+    """Print a deprecation warning on stderr for each entry of `names` (old name -> new name)."""
+    for old, new in names.items():
+        print(f"Warning: `{old}` is deprecated; use `{new}`.", file=sys.stderr)
+
+
 def show_warnings() -> None:
-    """Print the warnings of the layers below on stderr, without control characters."""
+    """Send the package's logged warnings to stderr, without control characters."""
     import logging
 
     class ToStderr(logging.Handler):

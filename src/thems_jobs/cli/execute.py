@@ -1,4 +1,4 @@
-"""Carries out a command: opens the clients, previews or runs the job, prints and reports the result."""
+"""Job execution for the commands: connect, preview or run, then print and report the outcome."""
 
 import json
 import re
@@ -30,38 +30,35 @@ if TYPE_CHECKING:
     from thems_jobs.ops.clients import Clients
     from thems_jobs.run.invocation import Invocation
 
-SIMULATED_WARNING = (
-    "These machines are pretended. Only their API is real: nobody is served, and nothing can be visited."
-)
-FOLDER_TIMEOUT_MESSAGE = "its folder does not answer"  # when the file system hangs
-# What we write into a report's folder besides the report. It may hold the files of others.
+SIMULATED_WARNING = "These VMs are simulated. Only the API is real: they serve no traffic."
+FOLDER_TIMEOUT_MESSAGE = "the directory does not respond"  # a hung file system
+# Files that a run writes next to its report. The directory may also hold unrelated files.
 REPORT_FILE_PATTERN = re.compile(r"ansible-(bake|converge|seal)-\d+\.log|page-\d+-(before|after)\.jpeg")
 
 
-def platform_of(invocation: "Invocation") -> "Platform":
-    """Return the platform that the invocation names. Raise UsageError if it names none or the file is malformed."""
+def load_platform(invocation: "Invocation") -> "Platform":
+    """Read the platform file and register its notification recipients. Raise UsageError if it is missing or invalid."""
     from thems_jobs.config.platform_file import read_platform
 
     if invocation.platform_file is None:
-        raise UsageError("usage", "--platform", ["no platform file is named: use --platform FILE or THEMS_PLATFORM."])
+        raise UsageError("usage", "--platform", ["no platform file given: use --platform FILE or THEMS_PLATFORM."])
     platform = read_platform(invocation.platform_file)
     register_recipients(platform)
     return platform
 
 
-def raise_usage_errors(mistakes: list[str]) -> None:
-    """Given the mistakes in a command's options, one sentence each, raise UsageError if there are any."""
-    if mistakes:
-        raise UsageError("usage", "", mistakes, "Nothing was changed.")
+def raise_usage_errors(errors: list[str]) -> None:
+    """Raise UsageError with these validation errors, one sentence each, if there are any."""
+    if errors:
+        raise UsageError("usage", "", errors, "Nothing was changed.")
 
 
-def skip_unconfigured(platform: "Platform", invocation: "Invocation", mistakes: list[str]) -> None:
-    """End a timer's run well, although it has nothing to do: this platform lacks what it is for, as `mistakes` say."""
+def skip_unconfigured(platform: "Platform", invocation: "Invocation", errors: list[str]) -> None:
+    """Exit with success from a scheduled run of a feature that is not configured; `errors` say what is missing."""
     from thems_jobs.core.outcome import ExitCode
 
-    exit_with_outcome(
-        platform, invocation, ExitCode.OK, f"{' '.join(mistakes)} If that is right, switch its timer off.", None
-    )
+    message = f"{' '.join(errors)} If that is intended, disable this job's schedule."
+    exit_with_outcome(platform, invocation, ExitCode.OK, message, None)
 
 
 def exit_with_outcome(
@@ -72,10 +69,9 @@ def exit_with_outcome(
     clients: "Clients | None",
     **more: Any,
 ) -> NoReturn:
-    """Report how a command ended that has no steps, with `more` of its outcome, and exit.
+    """Report the outcome of a command without steps, and exit. `more` are further fields of Outcome.
 
-    With `clients`, a line about it is kept where the logs of all machines are. None is for whoever found nothing to do
-    without asking a machine.
+    The run is also recorded on the log server, unless `clients` is None.
     """
     outcome = build_outcome(platform, invocation, code, message, **more)
     report_outcome(run_log.log_run(platform, clients, outcome) if clients else outcome, invocation)
@@ -105,29 +101,28 @@ def execute_job(
     first: "Sequence[Callable[[Clients], Job]]" = (),
     then: "Callable[[Clients, Outcome], Outcome]" = lambda _, outcome: outcome,
 ) -> None:
-    """Given a job, preview or run it, as the invocation says. Print and report the result, and exit.
+    """Preview or run a job, as the invocation says. Print and report the outcome, and exit.
 
-    `first`: jobs that come before it, and must end well. What follows a job that has work to do is not known yet, so a
-    preview ends with that job, and an approved plan covers no other. `then` may add to what is told of how it ended.
+    The jobs in `first` run before it and must succeed. A job's plan depends on the changes of those before it, so a
+    preview stops at the first job that has steps, and an approval covers one plan only. `then` may extend the outcome.
     """
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.ops.monitoring.maintenance import MaintenanceWindow
 
     if invocation.report_dir:
         make_report_dir(invocation.report_dir)
-    with opened_clients(platform, invocation.report_dir) as (clients, clock):
+    with connect(platform, invocation.report_dir) as (clients, clock):
         for make in (*first, make_job):
-            work = MaintenanceWindow(platform, clients)
-            job = work.wrap(_warn_if_simulated(make(clients)))
-            keep = partial(run_log.record_run, work, platform, clients, then)
+            window = MaintenanceWindow(platform, clients)
+            job = window.wrap(_warn_if_simulated(make(clients)))
+            record = partial(run_log.record_run, window, platform, clients, then)
             outcome = (
                 preview(job, invocation, clock, partial(run_log.log_run, platform, clients))
                 if invocation.plan_only
-                else run(job, invocation, clock, scheduled, keep)
+                else run(job, invocation, clock, scheduled, record)
             )
-            if outcome.exit not in (ExitCode.OK, ExitCode.DEGRADED, ExitCode.CHANGES) or (
-                invocation.plan_only and outcome.plan.steps
-            ):
+            is_success = outcome.exit in (ExitCode.OK, ExitCode.DEGRADED, ExitCode.CHANGES)
+            if not is_success or (invocation.plan_only and outcome.plan.steps):
                 break
             if outcome.plan.steps:
                 invocation = replace(invocation, expect_plan="", yes=invocation.yes and not invocation.expect_plan)
@@ -135,24 +130,24 @@ def execute_job(
 
 
 def _warn_if_simulated(job: "Job") -> "Job":
-    """Have every plan say so if the machines are only pretended."""
+    """Return the job with a note in every plan if the platform is simulated."""
 
     def plan(facts: "Facts") -> "Plan":
         found = job.plan(facts)
         return replace(found, notes=(*found.notes, SIMULATED_WARNING))
 
-    return replace(job, plan=plan) if job.platform.reach.pretended else job
+    return replace(job, plan=plan) if job.platform.reach.simulated else job
 
 
 def preview(
     job: "Job",
     invocation: "Invocation",
     clock: "SystemClock",
-    keep: "Callable[[Outcome], Outcome]" = lambda outcome: outcome,
+    record: "Callable[[Outcome], Outcome]" = lambda outcome: outcome,
 ) -> "Outcome":
-    """Given a job, show what it would do, and the command that does it.
+    """Show a job's plan and the command that applies it. Return the outcome.
 
-    `keep` the outcome if the exit code is to tell it, as in Jenkins: a run may end here, refused or never approved.
+    `record` is called only with --detailed-exitcode: a Jenkins build may end here, refused or unapproved.
     """
     from thems_jobs.clock import Stopped, call_interruptibly
     from thems_jobs.core import humanize
@@ -166,34 +161,32 @@ def preview(
         try:
             plan, facts = call_interruptibly(clock, lambda: runner.preview(job))
         except Stopped:
-            return _stopped(job, invocation, started_at, clock.now())
+            return _report_aborted(job, invocation, started_at, clock.now())
     refusals = (*plan.refusals, *approval.check_approval(plan, invocation.expect_plan, facts.known_record.approved))
     closed = humanize.format_count(len(refusals), "gate is", "gates are") + " closed"
     if other := queue.find_run_ahead(facts.known_record, "", partial(_is_alive, facts.at)):
         plan = replace(plan, notes=(*plan.notes, queue.format_queue_note(other, job.platform.time_zone)))
-    if refusals and not (other and plan.steps):  # the other run may be the reason that they are closed
-        ending = (ExitCode.REFUSED, f"It would be refused: {closed}. Nothing was changed.")
+    if refusals and not (other and plan.steps):  # gates may be closed only because of the other run
+        result = (ExitCode.REFUSED, f"It would be refused: {closed}. Nothing was changed.")
     elif plan.steps:
-        now = f" While {other.holder} is at work, {closed}." if other and refusals else ""
-        ending = (
-            ExitCode.CHANGES if invocation.detailed else ExitCode.OK,
-            f"Plan {plan.digest}; nothing was changed.{now}",
-        )
+        now = f" While {other.holder} is running, {closed}." if other and refusals else ""
+        code = ExitCode.CHANGES if invocation.detailed else ExitCode.OK
+        result = (code, f"Plan {plan.digest}; nothing was changed.{now}")
     else:
-        ending = (ExitCode.OK, plan.finding or "Nothing to do: everything is as declared.")
+        result = (ExitCode.OK, plan.finding or "Nothing to do: everything is as declared.")
     rows = build_machine_rows(facts)
+    is_applicable = plan.steps and result[0] is not ExitCode.REFUSED
     outcome = Outcome(
         command=invocation.command, platform=job.platform.name, started_by=invocation.started_by, started_at=started_at,
-        ended_at=clock.now(), exit=ending[0], message=ending[1],
-        next=invocation.format_approved_command(plan.digest) if plan.steps and ending[0] is not ExitCode.REFUSED else "",
+        ended_at=clock.now(), exit=result[0], message=result[1],
+        next=invocation.format_approved_command(plan.digest) if is_applicable else "",
         plan=plan, measured=facts.seconds, refusals=refusals, warnings=plan.warnings, before=rows, after=rows,
     )  # fmt: skip
     if not invocation.as_json:
-        console = create_console(sys.stdout)
-        console.print(terminal.render_plan(plan, outcome.measured, refusals))
-        console.print()
+        create_console(sys.stdout).print(terminal.render_plan(plan, outcome.measured, refusals))
+        print()
     if invocation.detailed:
-        outcome = keep(outcome)
+        outcome = record(outcome)
     report_outcome(outcome, invocation, plan_shown=True)
     return outcome
 
@@ -204,8 +197,8 @@ def _is_alive(now: float, lease: "Lease") -> bool:
     return lease.until > now and not process.is_dead(lease.token)
 
 
-def _stopped(job: "Job", invocation: "Invocation", started_at: float, ended_at: float) -> "Outcome":
-    """Given a job that was stopped before its plan was known, report that nothing was changed."""
+def _report_aborted(job: "Job", invocation: "Invocation", started_at: float, ended_at: float) -> "Outcome":
+    """Report and return the outcome of a job that was aborted before it had a plan."""
     from thems_jobs.core.outcome import ExitCode, Outcome
     from thems_jobs.core.plan import Plan
 
@@ -223,9 +216,9 @@ def run(
     invocation: "Invocation",
     clock: "SystemClock",
     scheduled: bool,
-    keep: "Callable[[Outcome], Outcome]" = lambda outcome: outcome,
+    record: "Callable[[Outcome], Outcome]" = lambda outcome: outcome,
 ) -> "Outcome":
-    """Given a job, run it, `keep` its outcome, and report the result."""
+    """Run a job, pass its outcome to `record`, report it and return it. A `scheduled` run yields to other runs."""
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.output.screen import Screen
     from thems_jobs.run import process, runner
@@ -233,26 +226,26 @@ def run(
     screen = Screen(invocation, clock, create_console(sys.stderr), job.platform.name)
     options = runner.Options(
         command=invocation.command, started_by=invocation.started_by, approved_by=invocation.approved_by,
-        approve=screen.approve, token=process.identify(), is_run_dead=process.is_dead, expect_plan=invocation.expect_plan,
-        any_plan=invocation.yes and not invocation.expect_plan, scheduled=scheduled,
+        approve=screen.approve, token=process.identify(), is_run_dead=process.is_dead, scheduled=scheduled,
+        expect_plan=invocation.expect_plan, any_plan=invocation.yes and not invocation.expect_plan,
     )  # fmt: skip
     with stop_gracefully(clock):
         try:
             outcome = runner.run(job, clock, options, screen.on_step)
         finally:
             screen.close()
-        untrue = any(refusal.reference == "plan-changed" for refusal in outcome.refusals)
-        if outcome.exit is ExitCode.REFUSED and (screen.unapproved or untrue):
+        plan_changed = any(refusal.reference == "plan-changed" for refusal in outcome.refusals)
+        if outcome.exit is ExitCode.REFUSED and (screen.unapproved or plan_changed):
             outcome = replace(outcome, next=invocation.format_approved_command(outcome.plan.digest))
-            if untrue:
+            if plan_changed:
                 screen.show(outcome.plan, outcome.measured)
-        outcome = keep(outcome)
+        outcome = record(outcome)
         report_outcome(outcome, invocation)
     return outcome
 
 
 def report_outcome(outcome: "Outcome", invocation: "Invocation", plan_shown: bool = False) -> None:
-    """Given a run's outcome, write the report and print it, with the most important line last."""
+    """Write the report, print the outcome with its summary line last, and send notifications."""
     from thems_jobs.clock import run_detached
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.output import report, terminal
@@ -264,10 +257,8 @@ def report_outcome(outcome: "Outcome", invocation: "Invocation", plan_shown: boo
             run_detached(lambda: report.write_report(outcome, folder)).result(within_s)
             create_console(sys.stderr).print(terminal.make_text(f"Report: {folder / 'report.html'}", "dim"))
         except OSError as error:
-            reason = str(error) or FOLDER_TIMEOUT_MESSAGE
-            create_console(sys.stderr).print(
-                terminal.make_text(f"The report could not be written: {reason}", "bold red")
-            )
+            message = f"The report could not be written: {str(error) or FOLDER_TIMEOUT_MESSAGE}"
+            create_console(sys.stderr).print(terminal.make_text(message, "bold red"))
     if invocation.as_json:
         print(json.dumps(report.build_report_json(outcome), indent=2))
     else:
@@ -277,8 +268,8 @@ def report_outcome(outcome: "Outcome", invocation: "Invocation", plan_shown: boo
 
 
 @contextmanager
-def opened_clients(platform: "Platform", logs: Path | None = None) -> "Iterator[tuple[Clients, SystemClock]]":
-    """Given a platform, open its clients for one run, in the machines' network. Ansible's logs go to `logs`."""
+def connect(platform: "Platform", logs: Path | None = None) -> "Iterator[tuple[Clients, SystemClock]]":
+    """Yield the clients and the clock for one run, in the VMs' network namespace. Ansible's logs go to `logs`."""
     from thems_jobs.clock import SystemClock
     from thems_jobs.config.platform_file import check_files
     from thems_jobs.ops.connect import open_clients
@@ -289,7 +280,6 @@ def opened_clients(platform: "Platform", logs: Path | None = None) -> "Iterator[
     if platform.reach.netns:
         enter_network(platform.reach.netns)
     clock = SystemClock()
-
     remove_stale_dirs()
     with PrivateTempDir() as folder:
         clients = open_clients(platform, Path(), folder.path, clock, logs)
@@ -301,26 +291,26 @@ def opened_clients(platform: "Platform", logs: Path | None = None) -> "Iterator[
 
 
 def fetch_record(platform: "Platform") -> "Record":
-    """Return the platform's record, before there is a job; an empty one if it cannot be read: the job will refuse.
+    """Return the platform's record before a job starts, or an empty one if it is unreadable: the job then refuses.
 
-    A thread of its own asks, because whoever has entered the machines' network does not come out again.
+    The request runs in its own thread, because a thread that enters the VMs' network namespace stays in it.
     """
     from concurrent.futures import ThreadPoolExecutor
 
     from thems_jobs.core.record import Record
 
-    def ask() -> "Record":
-        with opened_clients(platform) as (clients, _):
-            clients.proxmox.fetch_resources()  # also finds it
+    def fetch() -> "Record":
+        with connect(platform) as (clients, _):
+            clients.proxmox.fetch_resources()  # also locates the record VM
             found = clients.read_record()
         return found if isinstance(found, Record) else Record()
 
     with ThreadPoolExecutor(1) as thread:
-        return thread.submit(ask).result()
+        return thread.submit(fetch).result()
 
 
 def make_report_dir(folder: Path) -> None:
-    """Create the report's folder, and remove what an earlier run left there. Raise UsageError if that fails."""
+    """Create the report directory and delete the files of an earlier run. Raise UsageError if that fails."""
     from thems_jobs.clock import run_detached
 
     def make() -> None:
@@ -333,12 +323,12 @@ def make_report_dir(folder: Path) -> None:
         run_detached(make).result(REPORT_S)
     except OSError as error:
         reason = error.strerror or FOLDER_TIMEOUT_MESSAGE
-        raise UsageError("usage", f"--report-dir {folder}", [f"it cannot be made ({reason})."]) from error
+        raise UsageError("usage", f"--report-dir {folder}", [f"it cannot be created ({reason})."]) from error
 
 
 @contextmanager
 def handle_signals(handler: Callable[[int, object], None]) -> Iterator[None]:
-    """Call this on SIGTERM and Ctrl-C, as long as the context lasts."""
+    """Install `handler` for SIGTERM and SIGINT while the context is active."""
     before = {number: signal.signal(number, handler) for number in (signal.SIGTERM, signal.SIGINT)}
     try:
         yield
@@ -349,7 +339,7 @@ def handle_signals(handler: Callable[[int, object], None]) -> Iterator[None]:
 
 @contextmanager
 def stop_gracefully(clock: "SystemClock") -> Iterator[None]:
-    """Let a signal stop the clock, so that a run can end properly. A second Ctrl-C exits at once."""
+    """Make a signal stop the clock, so that the run ends cleanly. A second Ctrl-C exits at once."""
 
     def stop(number: int, _frame: object) -> None:
         if clock.is_stopping() and number == signal.SIGINT:

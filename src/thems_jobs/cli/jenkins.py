@@ -1,4 +1,4 @@
-"""The commands that make the jobs in Jenkins match their definitions: jobs-sync plan, jobs-sync apply."""
+"""The commands that sync job definitions to Jenkins: jobs-sync plan and jobs-sync apply."""
 
 import os
 import sys
@@ -19,29 +19,24 @@ if TYPE_CHECKING:
     from thems_jobs.core.outcome import Outcome
 
 app = typer.Typer(
-    help="Make the jobs in Jenkins match their definitions. Nothing is ever deleted. THEMS_JENKINS_USER says "
-    "who logs in, THEMS_JENKINS_TOKEN_FILE which file has that user's API token.",
+    help="Sync job definitions to Jenkins.\n\nNever deletes a job. Logs in as THEMS_JENKINS_USER with the API token in "
+    "the file THEMS_JENKINS_TOKEN_FILE.",
     no_args_is_help=True,
     rich_markup_mode=None,
 )
 
 
 JenkinsUrl = Annotated[
-    str, typer.Option(envvar=["THEMS_JENKINS_URL", "JENKINS_URL"], metavar="URL", help="The address of Jenkins.")
+    str, typer.Option(envvar=["THEMS_JENKINS_URL", "JENKINS_URL"], metavar="URL", help="The URL of Jenkins.")
 ]
 JenkinsCaFile = Annotated[
     Path | None,
-    typer.Option(
-        "--ca-file",
-        envvar="THEMS_JENKINS_CA_FILE",
-        metavar="FILE",
-        help="The authority that signed its certificate.",
-    ),
+    typer.Option("--ca-file", envvar="THEMS_JENKINS_CA_FILE", metavar="FILE", help="CA certificate to verify Jenkins."),
 ]
 JobsFolder = Annotated[
-    Path | None, typer.Option(metavar="DIR", help="The folder of definitions. [default: those of thems-jobs]")
+    Path | None, typer.Option(metavar="DIR", help="Directory of job definitions. [default: the bundled ones]")
 ]
-DisableLeft = Annotated[bool, typer.Option("--disable-left", help="Disable jobs that are no longer defined.")]
+DisableOrphans = Annotated[bool, typer.Option("--disable-orphans", help="Disable jobs that are no longer defined.")]
 
 
 @app.command("plan", epilog="Example: thems-jobs jobs-sync plan --jenkins-url https://jenkins.example.com/")
@@ -51,10 +46,10 @@ def jobs_sync_plan(
     jenkins_url: JenkinsUrl = "",
     ca_file: JenkinsCaFile = None,
     definitions: JobsFolder = None,
-    disable_left: DisableLeft = False,
+    disable_orphans: DisableOrphans = False,
 ) -> None:
     """Show how the jobs differ from their definitions."""
-    _sync_jobs(replace(invocation, plan_only=True), jenkins_url, ca_file, definitions, disable_left)
+    _sync_jobs(replace(invocation, plan_only=True), jenkins_url, ca_file, definitions, disable_orphans)
 
 
 @app.command("apply", epilog="Example: thems-jobs jobs-sync apply --yes")
@@ -64,16 +59,16 @@ def jobs_sync_apply(
     jenkins_url: JenkinsUrl = "",
     ca_file: JenkinsCaFile = None,
     definitions: JobsFolder = None,
-    disable_left: DisableLeft = False,
+    disable_orphans: DisableOrphans = False,
 ) -> None:
-    """Create and update the jobs. If one fails, the others are still done."""
-    _sync_jobs(invocation, jenkins_url, ca_file, definitions, disable_left)
+    """Create and update the jobs. One failure does not stop the rest."""
+    _sync_jobs(invocation, jenkins_url, ca_file, definitions, disable_orphans)
 
 
 def _sync_jobs(
-    invocation: Invocation, url: str, ca_file: Path | None, definitions: Path | None, disable_left: bool
+    invocation: Invocation, url: str, ca_file: Path | None, definitions: Path | None, disable_orphans: bool
 ) -> None:
-    """Compare the jobs in Jenkins with their definitions and, unless only the plan is wanted, update them."""
+    """Compare the jobs in Jenkins with their definitions and, unless this is a dry run, update them."""
     from thems_jobs import resources
     from thems_jobs.clients.job_builder import read_definitions
     from thems_jobs.clock import SystemClock
@@ -85,8 +80,8 @@ def _sync_jobs(
     if invocation.report_dir:
         execute.make_report_dir(invocation.report_dir)
     jenkins = job.open_jenkins(url, ca_file, os.environ)
-    wanted = job.Parameters(read_definitions(definitions or resources.find_jobs_dir()), disable_left)
-    execute.raise_usage_errors(job.validate(wanted.definitions))
+    parameters = job.Parameters(read_definitions(definitions or resources.find_jobs_dir()), disable_orphans)
+    execute.raise_usage_errors(job.validate(parameters.definitions))
     clock = SystemClock()
     screen = Screen(invocation, clock, errors.create_console(sys.stderr), jenkins.url)
     options = job.Options(
@@ -100,12 +95,14 @@ def _sync_jobs(
     )
     with execute.stop_gracefully(clock):
         try:
-            with _interrupting(clock):
-                outcome = job.run(jenkins, wanted, clock, options)
+            with _interrupt_on_signal(clock):
+                outcome = job.run(jenkins, parameters, clock, options)
         finally:
             screen.close()
-        shown = invocation.plan_only and outcome.plan.steps and outcome.exit not in (ExitCode.REFUSED, ExitCode.ABORTED)
-        if shown or (screen.unapproved and not clock.is_stopping()):
+        has_changes = (
+            invocation.plan_only and outcome.plan.steps and outcome.exit not in (ExitCode.REFUSED, ExitCode.ABORTED)
+        )
+        if has_changes or (screen.unapproved and not clock.is_stopping()):
             arguments = ("jobs-sync", "apply", *invocation.arguments[2:])
             outcome = replace(
                 outcome, next=replace(invocation, arguments=arguments).format_approved_command(outcome.plan.digest)
@@ -119,7 +116,7 @@ def _sync_jobs(
 
 
 def _log_outcome(platform_file: Path | None, outcome: "Outcome") -> None:
-    """Keep a line about the run where the logs of all machines are, if a platform file is there that names them."""
+    """Record the run on the log server, if the platform file exists and configures one."""
     import logging
 
     from thems_jobs.clock import run_detached
@@ -127,21 +124,21 @@ def _log_outcome(platform_file: Path | None, outcome: "Outcome") -> None:
     from thems_jobs.errors import ThemsError
     from thems_jobs.ops.monitoring.logs import log_outcome
 
-    def note() -> None:
+    def record() -> None:
         if platform_file and platform_file.exists() and (platform := read_platform(platform_file)).logs:
-            with execute.opened_clients(platform) as (clients, _):
+            with execute.connect(platform) as (clients, _):
                 log_outcome(platform, clients, errors.mask_outcome_paths(outcome))
 
     try:
-        run_detached(note).result(errors.REPORT_S)  # in a thread of its own, as it may enter the machines' network
+        run_detached(record).result(errors.REPORT_S)  # in its own thread: it may enter the VMs' network namespace
     except (ThemsError, TimeoutError) as error:
-        why = str(error)[:300] or "they do not answer."
-        logging.getLogger(__name__).warning("This run is not in the logs of all machines: %s", why)
+        reason = str(error)[:300] or "it does not respond."
+        logging.getLogger(__name__).warning("This run was not recorded on the log server: %s", reason)
 
 
 @contextmanager
-def _interrupting(clock: "SystemClock") -> Iterator[None]:
-    """Let a signal interrupt the job at once: it only waits for answers, and can be run again."""
+def _interrupt_on_signal(clock: "SystemClock") -> Iterator[None]:
+    """Make a signal interrupt the job at once. That is safe: it only waits for responses, and is idempotent."""
 
     def stop(_number: int, _frame: object) -> None:
         clock.stop()

@@ -1,4 +1,4 @@
-"""What the logs of all machines tell: `logs` finds lines."""
+"""The monitoring commands: logs and zabbix-sync."""
 
 import json
 import socket
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from thems_jobs.core.logs import Line
 
 UI_PORT = 9428
-NO_ZABBIX = "The platform file has no `zabbix`, so nobody watches: see docs/monitoring.md."
+NO_ZABBIX = "The platform file has no `zabbix`, so monitoring is off: see docs/how-to/monitoring.md."
 
 app = typer.Typer(rich_markup_mode=None)
 
@@ -30,41 +30,41 @@ app = typer.Typer(rich_markup_mode=None)
 @add_shared_options("platform_file", "as_json")
 def logs(
     invocation: Invocation,
-    text: Annotated[list[str] | None, typer.Argument(help="Words that a line must have.")] = None,
-    machine: Annotated[list[str] | None, typer.Option(metavar="NAME", help="Only of this machine.")] = None,
+    text: Annotated[list[str] | None, typer.Argument(help="Words that an entry must contain.")] = None,
+    machine: Annotated[list[str] | None, typer.Option(metavar="NAME", help="Only entries from this VM.")] = None,
     since: Annotated[str, typer.Option(help="How far back: 30m, 12h or 2 days.")] = "1h",
-    errors: Annotated[bool, typer.Option("--errors", help="Only errors, and requests that failed.")] = False,
-    follow: Annotated[bool, typer.Option("--follow", help="Go on with new lines until Ctrl-C.")] = False,
-    most: Annotated[int, typer.Option("--count", min=1, help="So many lines at most, the newest.")] = 200,
-    page: Annotated[bool, typer.Option("--page", help="Open VictoriaLogs' own web page for a browser here.")] = False,
+    errors: Annotated[bool, typer.Option("--errors", help="Only errors and failed requests.")] = False,
+    follow: Annotated[bool, typer.Option("--follow", help="Stream new entries until Ctrl-C.")] = False,
+    limit: Annotated[int, typer.Option("--limit", min=1, help="Show at most this many of the newest entries.")] = 200,
+    web_ui: Annotated[bool, typer.Option("--web-ui", help="Forward the VictoriaLogs web UI to localhost.")] = False,
 ) -> None:
-    """Find lines in the logs of all machines."""
+    """Search the logs of all VMs."""
     from thems_jobs.core.logs import LogQuery, build_filter, deduplicate
     from thems_jobs.core.times import TimeParseError, parse_duration
     from thems_jobs.ops.monitoring.logs import open_logs
 
-    platform = execute.platform_of(invocation)
+    platform = execute.load_platform(invocation)
     if platform.logs is None:
         execute.raise_usage_errors(
-            [f"{invocation.platform_file}: it has no `logs`, so each machine keeps its own. See docs/logs.md."]
+            [f"{invocation.platform_file}: it has no `logs`, so there is no log server. See docs/how-to/logs.md."]
         )
     try:
         seconds = parse_duration(since)
     except TimeParseError as error:
         execute.raise_usage_errors([f"--since: {error}."])
-    door = _open_listener() if page else None  # here, not in the machines' network
-    with execute.opened_clients(platform) as (clients, clock):
-        found = open_logs(platform, clients)
-        if door:
-            _serve_ui(door, found.forward, "select/vmui/")
-        wanted = LogQuery(" ".join(text or ()), tuple(machine or ()), clock.now() - seconds, errors)
+    listener = _open_listener() if web_ui else None  # before entering the VMs' network namespace
+    with execute.connect(platform) as (clients, clock):
+        server = open_logs(platform, clients)
+        if listener:
+            _serve_ui(listener, server.forward, "select/vmui/")
+        query = LogQuery(" ".join(text or ()), tuple(machine or ()), clock.now() - seconds, errors)
         with parsing_response("VictoriaLogs", "the log query"):
-            lines = deduplicate(found.find(build_filter(wanted), most))
+            lines = deduplicate(server.find(build_filter(query), limit))
             _print_lines(lines, platform.time_zone, invocation.as_json)
         if not follow:
-            print(f"{len(lines)} lines. For more, in a browser: thems-jobs logs --page", file=sys.stderr)
+            print(f"{len(lines)} entries. To browse more: thems-jobs logs --web-ui", file=sys.stderr)
             return
-        for line in found.follow(build_filter(replace(wanted, since=None))):
+        for line in server.follow(build_filter(replace(query, since=None))):
             with parsing_response("VictoriaLogs", "the live tail"):
                 _print_lines([line], platform.time_zone, invocation.as_json)
 
@@ -73,9 +73,9 @@ def logs(
 @add_shared_options("platform_file", "report_dir", "started_by", "parameters")
 def zabbix_sync(
     invocation: Invocation,
-    page: Annotated[bool, typer.Option("--page", help="Open the pages of our Zabbix for a browser here.")] = False,
+    web_ui: Annotated[bool, typer.Option("--web-ui", help="Forward the Zabbix web UI to localhost.")] = False,
 ) -> None:
-    """Have Zabbix know all machines, and what only the jobs know of the platform; for a timer."""
+    """Sync hosts and status to Zabbix."""
     import os
     import time
 
@@ -88,28 +88,28 @@ def zabbix_sync(
     from thems_jobs.ops.monitoring.zabbix import open_ui_tunnel
     from thems_jobs.run import runner
 
-    platform, began = execute.platform_of(invocation), time.time()
+    platform, started_at = execute.load_platform(invocation), time.time()
     if platform.zabbix is None:
         execute.skip_unconfigured(platform, invocation, [NO_ZABBIX])
-    door = _open_listener() if page else None
-    with execute.opened_clients(platform) as (clients, _):
-        if door:
-            password, pass_on = open_ui_tunnel(platform, clients)
+    listener = _open_listener() if web_ui else None
+    with execute.connect(platform) as (clients, _):
+        if listener:
+            password, forward = open_ui_tunnel(platform, clients)
             print(f"Log in as operator with the password {password}")
-            _serve_ui(door, pass_on, "")
+            _serve_ui(listener, forward, "")
         _, facts = runner.preview(provision.job(platform, provision.Parameters(), clients))
         try:
-            known = list_vulnerability_warnings(platform), list_token_warnings(os.environ, facts.at)
-            seen = alert.retry_zabbix(clients, lambda: run(platform, clients, facts, *known))
-            message, silence = format_sync_result(*seen), alert.alerting_problems(platform, clients)
-        except ThemsError as error:  # the monitoring machine may know better what it lacks
-            message, silence = "", alert.alerting_problems(platform, clients) or [str(error).rstrip(".")]
-        if silence and alert.is_upgrade_running(facts):
-            message, silence = f"An OS upgrade is at work. Until it is over: {'; '.join(silence)}", []
-        if silence:
-            message = f"Nobody hears of problems: {'; '.join(silence)}. {alert.REMEDY}"
+            warnings = list_vulnerability_warnings(platform), list_token_warnings(os.environ, facts.at)
+            result = alert.retry_zabbix(clients, lambda: run(platform, clients, facts, *warnings))
+            message, problems = format_sync_result(*result), alert.alerting_problems(platform, clients)
+        except ThemsError as error:  # the monitoring VM may report a more specific cause
+            message, problems = "", alert.alerting_problems(platform, clients) or [str(error).rstrip(".")]
+        if problems and alert.is_upgrade_running(facts):
+            message, problems = f"An OS upgrade is running. Until it ends: {'; '.join(problems)}", []
+        if problems:
+            message = f"Alerts are not being delivered: {'; '.join(problems)}. {alert.REMEDY}"
         execute.exit_with_outcome(
-            platform, invocation, ExitCode.HALTED if silence else ExitCode.OK, message, clients, started_at=began
+            platform, invocation, ExitCode.HALTED if problems else ExitCode.OK, message, clients, started_at=started_at
         )
 
 
@@ -126,16 +126,16 @@ def _print_lines(lines: "Sequence[Line]", zone: str, as_json: bool) -> None:
 
 
 def _open_listener() -> socket.socket:
-    """Return a socket for browsers on this computer: on the usual port if it is free, else on any."""
+    """Return a listening socket on localhost: on UI_PORT if that is free, else on any port."""
     try:
         return socket.create_server(("127.0.0.1", UI_PORT))
     except OSError:
         return socket.create_server(("127.0.0.1", 0))
 
 
-def _serve_ui(door: socket.socket, pass_on: "Callable[[socket.socket], None]", path: str) -> None:
-    """Print the page's address, and bring browsers there until Ctrl-C: each connection goes through SSH."""
-    print(f"http://localhost:{door.getsockname()[1]}/{path} is the page, until you press Ctrl-C.", flush=True)
+def _serve_ui(listener: socket.socket, forward: "Callable[[socket.socket], None]", path: str) -> None:
+    """Print the web UI's URL, and forward each connection over SSH until Ctrl-C."""
+    print(f"http://localhost:{listener.getsockname()[1]}/{path} serves the web UI until you press Ctrl-C.", flush=True)
     while True:
-        connection, _ = door.accept()
-        threading.Thread(target=pass_on, args=(connection,), daemon=True).start()
+        connection, _ = listener.accept()
+        threading.Thread(target=forward, args=(connection,), daemon=True).start()

@@ -1,4 +1,4 @@
-"""Tells people how runs ended that nobody watched, if the platform file says whom: see `messages` there."""
+"""Notifications about the outcome of runs, as configured under `notifications` in the platform file."""
 
 import json
 import os
@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from thems_jobs.cli.errors import REPORT_REQUEST, create_console, mask_credential_paths
+from thems_jobs.cli.errors import CURRENT, create_console, mask_credential_paths
 
 if TYPE_CHECKING:
     from thems_jobs.core.notifications import Notification
@@ -19,110 +19,109 @@ if TYPE_CHECKING:
     from thems_jobs.core.schema.platform import Platform
     from thems_jobs.errors import ThemsError
 
-TIMEOUT_S = 30.0  # for all addresses together: a run does not wait long for a chat that is away
+TIMEOUT_S = 30.0  # for all URLs together, so that an unreachable service does not hold up a run
 
 
 @dataclass(frozen=True)
 class Recipients:
-    """Whom to tell of a platform's runs. `home` is this host's network, where a run may enter that of the machines."""
+    """A platform's notification settings. `host_netns`: descriptor of the host's namespace, if runs leave it."""
 
     platform: str
-    messages: "NotificationConfig"
-    home: int | None
+    config: "NotificationConfig"
+    host_netns: int | None
 
 
 def register_recipients(platform: "Platform") -> None:
-    """Remember whom to tell of this command, if the platform file names anybody."""
-    REPORT_REQUEST.people = None
-    if platform.messages:
-        home = os.open("/proc/thread-self/ns/net", os.O_RDONLY) if platform.reach.netns else None
-        REPORT_REQUEST.people = Recipients(platform.name, platform.messages, home)
+    """Remember the platform's notification settings, if it has any, for the running command."""
+    CURRENT.recipients = None
+    if platform.notifications:
+        host_netns = os.open("/proc/thread-self/ns/net", os.O_RDONLY) if platform.reach.netns else None
+        CURRENT.recipients = Recipients(platform.name, platform.notifications, host_netns)
 
 
 def notify_outcome(outcome: "Outcome") -> None:
-    """Tell how a run ended."""
-    if REPORT_REQUEST.people:
+    """Send a notification about a run's outcome, if one is due."""
+    if CURRENT.recipients:
         from thems_jobs.core import notifications
 
         _notify(notifications.build_notification(outcome), notifications.build_problem_key(outcome))
 
 
 def notify_error(error: "ThemsError") -> None:
-    """Tell that a run could not begin. Without a report, somebody sits before it and has read that."""
-    if REPORT_REQUEST.people and REPORT_REQUEST.report_dir:
+    """Send a notification that a run could not start. Skip interactive runs, recognized by having no report."""
+    if CURRENT.recipients and CURRENT.report_dir:
         from thems_jobs.core.notifications import Notification
 
-        reasons = [mask_credential_paths(sentence) for sentence in getattr(error, "mistakes", [error.detail])]
-        _notify(Notification(REPORT_REQUEST.command, "refused", f"{mask_credential_paths(error.subject)}: nothing was changed.", tuple(reasons)),
-              f"{error.reference} {error.subject}")  # fmt: skip
+        reasons = [mask_credential_paths(sentence) for sentence in getattr(error, "problems", [error.detail])]
+        message = f"{mask_credential_paths(error.subject)}: nothing was changed."
+        notification = Notification(CURRENT.command, "refused", message, tuple(reasons), references=(error.reference,))
+        _notify(notification, f"{error.reference} {error.subject}")
 
 
-def send(people: Recipients, title: str, text: str) -> dict[str, str]:
-    """Send a message to everybody. Return for each address why it did not arrive; "" if it did."""
+def send(recipients: Recipients, title: str, text: str) -> dict[str, str]:
+    """Send a message to all notification URLs. Return the error for each URL; "" means delivered."""
     from thems_jobs.clients import notifications
     from thems_jobs.clock import run_detached
     from thems_jobs.run.host import enter_network
 
-    def from_home() -> dict[str, str]:
-        if people.home is not None:
-            enter_network(f"/proc/self/fd/{people.home}")
-        return notifications.send(people.messages.addresses_file, f"{people.platform}: {title}", text)
+    def send_from_host() -> dict[str, str]:
+        if recipients.host_netns is not None:
+            enter_network(f"/proc/self/fd/{recipients.host_netns}")
+        return notifications.send(recipients.config.urls_file, f"{recipients.platform}: {title}", text)
 
     try:
-        return run_detached(from_home).result(TIMEOUT_S)
+        return run_detached(send_from_host).result(TIMEOUT_S)
     except TimeoutError:
-        return {"messages": f"no answer within {TIMEOUT_S:g} s."}
+        return {"notifications": f"no response within {TIMEOUT_S:g} s."}
 
 
-def _notify(news: "Notification", met: str) -> None:
-    """Tell news, if people want to know and do not know yet. If nobody could be told, the next run tries again."""
+def _notify(notification: "Notification", problem_key: str) -> None:
+    """Send a notification if it is wanted and not a repeat. If every delivery fails, the next run tries again."""
     from thems_jobs.core.notifications import decide_notification
     from thems_jobs.errors import ThemsError
     from thems_jobs.output.terminal import make_text
 
-    people: Recipients = REPORT_REQUEST.people
-    path = _state_path(people.platform)
-    known = _read_state(path)
-    told = known.get(news.command, {})
-    wanted, remembered = decide_notification(news, met, people.messages.about, told, time.time())
-    if wanted:
+    recipients: Recipients = CURRENT.recipients
+    path = _state_path(recipients.platform)
+    state = _read_state(path)
+    sent = state.get(notification.command, {})
+    is_due, remembered = decide_notification(notification, problem_key, recipients.config.outcomes, sent, time.time())
+    if is_due:
         if build := os.environ.get("BUILD_URL"):
-            news = replace(news, report=build)
+            notification = replace(notification, report=build)
         try:
-            answers = send(people, news.title, news.text)
+            results = send(recipients, notification.title, notification.text)
         except ThemsError as error:
-            answers = {"messages": str(error)}
-        missed = {where: why for where, why in answers.items() if why}
-        for where, why in missed.items():
+            results = {"notifications": str(error)}
+        failures = {url: reason for url, reason in results.items() if reason}
+        for url, reason in failures.items():
             create_console(sys.stderr).print(
-                make_text(mask_credential_paths(f"{where} was not told: {why}"), "yellow"), soft_wrap=True
+                make_text(mask_credential_paths(f"{url} was not notified: {reason}"), "yellow"), soft_wrap=True
             )
-        if len(missed) == len(answers):
-            remembered = told
-    if remembered != told:
-        _write_state(path, {**known, news.command: remembered})
-
-
-# What people know is kept by the account that runs the jobs. If it is lost, they are told once more.
+        if len(failures) == len(results):
+            remembered = sent
+    if remembered != sent:
+        _write_state(path, {**state, notification.command: remembered})
 
 
 def _state_path(platform: str) -> Path:
+    """Return the file that records sent notifications. If it is lost, they are sent once more."""
     from thems_jobs.run.host import get_state_dir
 
     return get_state_dir() / f"told-{platform}.json"
 
 
 def _read_state(path: Path) -> dict[str, Mapping[str, float]]:
-    """Return which troubles of each command people know of, and since when."""
+    """Return {command: {problem key: Unix time of its last notification}}."""
     try:
         return dict(json.loads(path.read_text()))
     except (OSError, ValueError):
         return {}
 
 
-def _write_state(path: Path, known: Mapping[str, Mapping[str, float]]) -> None:
+def _write_state(path: Path, state: Mapping[str, Mapping[str, float]]) -> None:
     from thems_jobs.output.report import write_atomically
 
     with suppress(OSError):
         path.parent.mkdir(parents=True, exist_ok=True)
-        write_atomically(path, json.dumps({command: told for command, told in known.items() if told}))
+        write_atomically(path, json.dumps({command: sent for command, sent in state.items() if sent}))

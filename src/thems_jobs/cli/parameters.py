@@ -1,4 +1,4 @@
-"""Reads what people and Jenkins ask for: machines per tier, times, and parameter files."""
+"""Parsing of user input: VM counts per tier, times, and Jenkins' parameter files."""
 
 import difflib
 import json
@@ -7,23 +7,25 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from thems_jobs.cli.errors import warn_renamed
 from thems_jobs.config.events_file import EVENT_NAME, NAME_HINT, read_events
 from thems_jobs.config.yaml_loader import read_text
+from thems_jobs.core.renamed import FLAGS
 from thems_jobs.core.runs.events import Event
 from thems_jobs.core.schema.platform import ConfigError, Platform
 from thems_jobs.core.times import TIME_HINT, TimeParseError, parse_time
 from thems_jobs.errors import UsageError
 from thems_jobs.jobs import os_upgrade, scale
 
-NOW = "now"  # as the end of an event: it is over
-REASON_LIMIT = 200  # characters; the record, which keeps it, holds 8192 in all
+NOW = "now"  # as --until: end the event
+REASON_LIMIT = 200  # characters; the reason is stored in the record, which holds 8192 in total
 
 
 @dataclass(frozen=True)
 class ScaleOptions:
-    """The options of `scale` as written, and when (`at`, in unix seconds), because approval may take hours.
+    """The unparsed options of `scale`. Relative times count from `at` (Unix seconds), as approval may take hours.
 
-    `form` has the names of the form's fields, if there was a form: {"--tier web": "WEB", "--until": "UNTIL"}.
+    `form` maps options to the fields of the Jenkins form, if any: {"--tier web": "WEB", "--until": "UNTIL"}.
     """
 
     tier: tuple[str, ...] = ()
@@ -38,126 +40,124 @@ class ScaleOptions:
     form: Mapping[str, str] = field(default_factory=dict)
 
 
-def read_scale(platform: Platform, asked: ScaleOptions, by: str, now: float) -> scale.Parameters:
-    """Given the options of `scale`, return the job's parameters. Raise UsageError with every mistake."""
-    zone, asked = platform.time_zone, _normalize_claim_options(asked)
-    counts, wrong = read_counts(asked.tier)
-    wrong = _wrong_combination(asked) + wrong
-    until, no_time = _until(asked, zone, now)
-    wrong += no_time
-    if not asked.until and (asked.tier or asked.extend or (asked.form and not asked.end)):
-        wrong.append(ConfigError("--until", "nothing", f"the end of the event: {TIME_HINT}"))
-    events, in_file = _events(asked.calendar, zone)
-    for option, name in (("--event", asked.event), ("--extend", asked.extend), ("--end", asked.end)):
+def read_scale(platform: Platform, options: ScaleOptions, by: str, now: float) -> scale.Parameters:
+    """Parse the options of `scale` for the user `by`. Raise UsageError with all validation errors."""
+    zone, options = platform.time_zone, _normalize_claim_options(options)
+    counts, errors = read_counts(options.tier)
+    errors = _check_combination(options) + errors
+    until, time_errors = _parse_until(options, zone, now)
+    errors += time_errors
+    if not options.until and (options.tier or options.extend or (options.form and not options.end)):
+        errors.append(ConfigError("--until", "nothing", f"the end of the event: {TIME_HINT}"))
+    events, calendar_errors = _read_calendar(options.calendar, zone)
+    for option, name in (("--event", options.event), ("--extend", options.extend), ("--end", options.end)):
         if name and not EVENT_NAME.fullmatch(name):
-            wrong.append(ConfigError(option, repr(name), NAME_HINT))
-    if len(asked.reason) > REASON_LIMIT:
-        wrong.append(ConfigError("--reason", f"{len(asked.reason)} characters", f"at most {REASON_LIMIT}"))
+            errors.append(ConfigError(option, repr(name), NAME_HINT))
+    if len(options.reason) > REASON_LIMIT:
+        errors.append(ConfigError("--reason", f"{len(options.reason)} characters", f"at most {REASON_LIMIT}"))
     parameters = scale.Parameters(
-        tiers=counts or None, until=until, event=asked.event, reason=asked.reason, by=by, extend=asked.extend,
-        end=asked.end, calendar=events, at=now, zone=zone,
+        tiers=counts or None, until=until, event=options.event, reason=options.reason, by=by, extend=options.extend,
+        end=options.end, calendar=events, at=now, zone=zone,
     )  # fmt: skip
-    wrong += scale.validate(platform, parameters, now)
-    if wrong or in_file:
-        raise UsageError("usage", "", format_form_errors(asked.form, wrong) + in_file, "Nothing was changed.")
+    errors += scale.validate(platform, parameters, now)
+    if messages := format_form_errors(options.form, errors) + calendar_errors:
+        raise UsageError("usage", "", messages, "Nothing was changed.")
     return parameters
 
 
-def _normalize_claim_options(asked: ScaleOptions) -> ScaleOptions:
-    """Given the options of `scale`, return them as what they mean: an event and a time alone change the event's end.
-
-    The time `now` ends it.
-    """
-    if asked.tier or asked.extend or asked.end or asked.expire or asked.calendar or not (asked.event and asked.until):
-        return asked
-    if asked.until.strip().lower() == NOW:
-        return replace(asked, end=asked.event, event="", until="", reason="")
-    return replace(asked, extend=asked.event, event="", reason="")
+def _normalize_claim_options(options: ScaleOptions) -> ScaleOptions:
+    """Treat --event with only --until as --extend, or as --end if the time is `now`."""
+    has_operation = options.tier or options.extend or options.end or options.expire or options.calendar
+    if has_operation or not (options.event and options.until):
+        return options
+    if options.until.strip().lower() == NOW:
+        return replace(options, end=options.event, event="", until="", reason="")
+    return replace(options, extend=options.event, event="", reason="")
 
 
 def read_os_upgrade(
-    platform: Platform, tiers: Sequence[str], only: Sequence[str], nightly: bool, asked: ScaleOptions, now: float
+    platform: Platform, tiers: Sequence[str], only: Sequence[str], scheduled: bool, options: ScaleOptions, now: float
 ) -> os_upgrade.Parameters:
-    """Given the options of `os-upgrade`, return the job's parameters. Raise UsageError with every mistake.
+    """Parse the options of `os-upgrade`. Raise UsageError with all validation errors.
 
-    Of `asked`, only `until`, `calendar`, `at` and `form` count.
+    Only `until`, `calendar`, `at` and `form` of `options` are used.
     """
-    until, wrong = _until(asked, platform.time_zone, now)
-    events, in_file = _events(asked.calendar, platform.time_zone)
-    parameters = os_upgrade.Parameters(tuple(tiers), tuple(only), nightly, until, events or ())
-    wrong += os_upgrade.validate(platform, parameters)
-    if wrong or in_file:
-        raise UsageError("usage", "", format_form_errors(asked.form, wrong) + in_file, "Nothing was changed.")
+    until, errors = _parse_until(options, platform.time_zone, now)
+    events, calendar_errors = _read_calendar(options.calendar, platform.time_zone)
+    parameters = os_upgrade.Parameters(tuple(tiers), tuple(only), scheduled, until, events or ())
+    errors += os_upgrade.validate(platform, parameters)
+    if messages := format_form_errors(options.form, errors) + calendar_errors:
+        raise UsageError("usage", "", messages, "Nothing was changed.")
     return parameters
 
 
-def _until(asked: ScaleOptions, zone: str, now: float) -> tuple[float | None, list[ConfigError]]:
-    """Return the moment that `--until` means, or None, and the mistake in it, if there is one."""
+def _parse_until(options: ScaleOptions, zone: str, now: float) -> tuple[float | None, list[ConfigError]]:
+    """Return --until in Unix seconds (None if absent or invalid), and its validation errors."""
     try:
-        return parse_time(asked.until, zone, asked.at or now) if asked.until else None, []
+        return parse_time(options.until, zone, options.at or now) if options.until else None, []
     except TimeParseError as error:
         return None, [ConfigError("--until", error.found, error.expected)]
 
 
-def _events(calendar: Path | None, zone: str) -> tuple[tuple[Event, ...] | None, list[str]]:
-    """Given a calendar file, or None, return its events and a sentence for each mistake in it."""
+def _read_calendar(calendar: Path | None, zone: str) -> tuple[tuple[Event, ...] | None, list[str]]:
+    """Return the events of a calendar file (None if absent or invalid), and its validation errors."""
     try:
         return read_events(calendar, zone) if calendar else None, []
     except UsageError as error:
-        return None, [f"{calendar}: {sentence}" for sentence in error.mistakes]
+        return None, [f"{calendar}: {sentence}" for sentence in error.problems]
 
 
-def _wrong_combination(asked: ScaleOptions) -> list[ConfigError]:
-    """Given the options, return a mistake unless they ask for exactly one thing."""
-    ways = {
-        "--tier": bool(asked.tier), "--extend": bool(asked.extend), "--end": bool(asked.end),
-        "--expire": asked.expire, "--calendar": asked.calendar is not None,
+def _check_combination(options: ScaleOptions) -> list[ConfigError]:
+    """Return validation errors unless the options select exactly one operation."""
+    operations = {
+        "--tier": bool(options.tier), "--extend": bool(options.extend), "--end": bool(options.end),
+        "--expire": options.expire, "--calendar": options.calendar is not None,
     }  # fmt: skip
-    given = [option for option, there in ways.items() if there]
-    if not given and asked.form:
-        counts = [name for option, name in asked.form.items() if option.startswith("--tier ")]
-        return [ConfigError(" and ".join(counts), "nothing", "a number of machines in at least one of them")]
+    given = [option for option, is_set in operations.items() if is_set]
+    if not given and options.form:
+        counts = [name for option, name in options.form.items() if option.startswith("--tier ")]
+        return [ConfigError(" and ".join(counts), "nothing", "a number of VMs in at least one of them")]
     if len(given) != 1:
-        return [ConfigError("scale", " and ".join(given) or "nothing to do", f"one of {', '.join(ways)}")]
-    if asked.until and given[0] not in ("--tier", "--extend"):
+        return [ConfigError("scale", " and ".join(given) or "nothing to do", f"one of {', '.join(operations)}")]
+    if options.until and given[0] not in ("--tier", "--extend"):
         return [ConfigError("--until", f"it with {given[0]}", "it with --tier or --extend")]
-    of_a_new_claim = {"--event": asked.event, "--reason": asked.reason}
-    alone = [option for option, text in of_a_new_claim.items() if text and given[0] != "--tier"]
-    return [ConfigError(option, f"it with {given[0]}", "it with --tier") for option in alone]
+    claim_options = {"--event": options.event, "--reason": options.reason}
+    misplaced = [option for option, text in claim_options.items() if text and given[0] != "--tier"]
+    return [ConfigError(option, f"it with {given[0]}", "it with --tier") for option in misplaced]
 
 
-def format_form_errors(form: Mapping[str, str], mistakes: Sequence[ConfigError]) -> list[str]:
-    """Given the names of a form's fields, return a sentence for each mistake that uses those names."""
-    return [str(replace(mistake, path=form.get(mistake.path, mistake.path))) for mistake in mistakes]
+def format_form_errors(form: Mapping[str, str], errors: Sequence[ConfigError]) -> list[str]:
+    """Format validation errors, with the names of the Jenkins form's fields in place of the options."""
+    return [str(replace(error, path=form.get(error.path, error.path))) for error in errors]
 
 
 def read_counts(texts: Sequence[str]) -> tuple[dict[str, int], list[ConfigError]]:
-    """Given texts such as `web=6`, return the counts by tier, and a mistake for each text that makes no sense."""
-    counts, wrong = dict[str, int](), list[ConfigError]()
+    """Parse texts such as `web=6`. Return the counts by tier, and the validation errors."""
+    counts, errors = dict[str, int](), list[ConfigError]()
     for text in texts:
         tier, equals, number = (part.strip() for part in text.partition("="))
         if not tier or not equals:
-            wrong.append(ConfigError("--tier", repr(text), "TIER=NUMBER, for example web=6"))
+            errors.append(ConfigError("--tier", repr(text), "TIER=NUMBER, for example web=6"))
         elif not (number.isascii() and number.isdigit() and len(number) <= 6):
-            wrong.append(ConfigError(f"--tier {tier}", repr(number), "a whole number, for example 6"))
+            errors.append(ConfigError(f"--tier {tier}", repr(number), "a whole number, for example 6"))
         elif tier in counts:
-            wrong.append(ConfigError("--tier", f"{tier} twice", "once"))
+            errors.append(ConfigError("--tier", f"{tier} twice", "once"))
         else:
             counts[tier] = int(number)
-    return counts, wrong
+    return counts, errors
 
 
 def suggest_name(name: str, known: Collection[str]) -> str:
-    """Given an unknown name, return a similar known one as a question, or ""."""
+    """Return " (did you mean X?)" for the closest known name, or "" if none is close."""
     close = difflib.get_close_matches(name, list(known), 1)
     return f" (did you mean {close[0]}?)" if close else ""
 
 
-def read_parameters(path: Path, known: Mapping[str, str]) -> tuple[dict[str, Any], dict[str, str]]:
-    """Given a JSON file of options by long name, return them by the command's own names, and the form's field names.
+def read_parameters(path: Path, command: str, known: Mapping[str, str]) -> tuple[dict[str, Any], dict[str, str]]:
+    """Read a JSON file of options by long name. Return the values by parameter name, and the form's fields by option.
 
-    `known` maps long names to the command's. Values that are null or empty are left out. `form` in the file has the
-    names of the form's fields, {"tier web": "WEB"}. Raise UsageError with every mistake.
+    `known` maps the long names of `command` to its parameter names. Null and empty values are dropped. The file's
+    `form` names the Jenkins form's fields: {"tier web": "WEB"}. Raise UsageError with all validation errors.
     """
     try:
         data = json.loads(read_text(path, "parameter file"))
@@ -165,19 +165,23 @@ def read_parameters(path: Path, known: Mapping[str, str]) -> tuple[dict[str, Any
         raise UsageError("usage", str(path), [f"this is not JSON: {error}."]) from error
     if not isinstance(data, dict):
         raise UsageError("usage", str(path), ['expected an object, for example {"tier": ["web=6"]}.'])
-    form, values, wrong = data.pop("form", {}), dict[str, Any](), list[str]()
+    form, values, errors = data.pop("form", {}), dict[str, Any](), list[str]()
     if not isinstance(form, dict):
         raise UsageError("usage", str(path), ['form: expected an object, for example {"tier web": "WEB"}.'])
     for key, value in data.items():
-        name = known.get(key.replace("_", "-"))
+        flag = f"--{key.replace('_', '-')}"
+        if new := FLAGS.get(command, {}).get(flag):
+            warn_renamed({flag: new})
+        name = known.get((new or flag).removeprefix("--"))
         if name is None:
-            wrong.append(f"{key}: found an unknown name, expected one of {', '.join(known)}{suggest_name(key, known)}.")
+            expected = ", ".join(known) + suggest_name(key, known)
+            errors.append(f"{key}: found an unknown name, expected one of {expected}.")
         elif isinstance(value, dict) and name == "tier":
             values[name] = [f"{tier}={count}" for tier, count in value.items() if count not in (None, "")]
         elif isinstance(value, dict) or (isinstance(value, list) and any(isinstance(v, dict | list) for v in value)):
-            wrong.append(f"{key}: found {json.dumps(value)[:60]}, expected text, a number, true, false or a list.")
+            errors.append(f"{key}: found {json.dumps(value)[:60]}, expected text, a number, true, false or a list.")
         elif value not in (None, "", []):
             values[name] = [str(item) for item in value] if isinstance(value, list) else value
-    if wrong:
-        raise UsageError("usage", str(path), wrong)
+    if errors:
+        raise UsageError("usage", str(path), errors)
     return values, {f"--{option}": str(name) for option, name in form.items()}

@@ -1,4 +1,4 @@
-"""Has others note how a run ended: the logs of all machines, and Zabbix. It waits for neither for long."""
+"""Recording of finished runs on the log server and in Zabbix, with short timeouts."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,9 +14,9 @@ if TYPE_CHECKING:
 
 
 def log_run(platform: "Platform", clients: "Clients", outcome: "Outcome") -> "Outcome":
-    """Keep a line about a run where the logs of all machines are, if there is such a place and it answers in time.
+    """Record a run on the log server, if there is one and it responds in time.
 
-    If the run halted, return its outcome with what the machines noted.
+    Return the outcome; that of a halted run gains the VMs' log entries.
     """
     from thems_jobs.clock import run_detached
     from thems_jobs.core.outcome import ExitCode
@@ -30,14 +30,14 @@ def log_run(platform: "Platform", clients: "Clients", outcome: "Outcome") -> "Ou
 
 
 def record_run(
-    work: "MaintenanceWindow",
+    window: "MaintenanceWindow",
     platform: "Platform",
     clients: "Clients",
     then: "Callable[[Clients, Outcome], Outcome]",
     outcome: "Outcome",
 ) -> "Outcome":
-    """Have Zabbix know that the work is over, and what machines there are now; and keep a line about the run."""
+    """End the Zabbix maintenance window, update its hosts, and log the run. Return the outcome as `then` extends it."""
     from thems_jobs.core.outcome import ExitCode
 
-    work.end(STOPPED_REPORT_S if outcome.exit is ExitCode.ABORTED else REPORT_S)
+    window.end(STOPPED_REPORT_S if outcome.exit is ExitCode.ABORTED else REPORT_S)
     return then(clients, log_run(platform, clients, outcome))

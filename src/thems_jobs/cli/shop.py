@@ -1,4 +1,4 @@
-"""The commands of the shop itself: wordpress-update, wordpress-rollback, certificate, forget."""
+"""The shop commands: wordpress-update, wordpress-rollback, certificate and purge."""
 
 import json
 import sys
@@ -9,107 +9,99 @@ from typing import Annotated
 import typer
 
 from thems_jobs.cli import errors, execute
-from thems_jobs.cli.options import add_shared_options
+from thems_jobs.cli.options import Scheduled, add_shared_options
 from thems_jobs.run.invocation import Invocation
 
 app = typer.Typer(rich_markup_mode=None)
 
 
-@app.command("wordpress-update", epilog="Example: thems-jobs wordpress-update --plan")
+@app.command("wordpress-update", epilog="Example: thems-jobs wordpress-update --dry-run")
 @add_shared_options()
 def wordpress_update(
     invocation: Invocation,
-    anew: Annotated[
-        bool, typer.Option("--anew", help="Make the release again, even if somebody went back from it.")
+    force: Annotated[bool, typer.Option("--force", help="Rebuild the release, even if it was rolled back.")] = False,
+    accept_visual_changes: Annotated[
+        bool, typer.Option("--accept-visual-changes", help="Deploy although the screenshots in the report differ.")
     ] = False,
-    looks_right: Annotated[
-        bool, typer.Option("--looks-right", help="Somebody has compared the new release's pictures in the report.")
-    ] = False,
-    untried: Annotated[
-        bool, typer.Option("--untried", help="Do not try a new release first: it must be quick.")
-    ] = False,
-    hourly: Annotated[
-        bool, typer.Option("--hourly", help="Stop when somebody else needs the platform, or for an event (for cron).")
+    skip_staging: Annotated[bool, typer.Option("--skip-staging", help="Deploy without the staging test.")] = False,
+    scheduled: Annotated[
+        bool, typer.Option("--scheduled", help="Yield to other runs and to events (for cron).")
     ] = False,
 ) -> None:
-    """Bring WordPress, plugins and themes to what the site's list in git says. The first run installs the shop."""
+    """Test and deploy WordPress updates.
+
+    Updates core, plugins and themes as far as the site manifest allows. The first run installs the shop.
+    """
     from thems_jobs.jobs import wordpress_update as job
 
-    platform = execute.platform_of(invocation)
-    if hourly and platform.shop is None:
+    platform = execute.load_platform(invocation)
+    if scheduled and platform.shop is None:
         execute.skip_unconfigured(platform, invocation, job.validate(platform))
     execute.raise_usage_errors(job.validate(platform))
-    delivered = execute.fetch_record(platform).delivered
-    wanted = replace(
-        job.prepare(platform, delivered, anew, partial(typer.echo, err=True)),
-        hourly=hourly,
-        looks_right=looks_right,
-        untried=untried,
+    releases = execute.fetch_record(platform).delivered
+    parameters = replace(
+        job.prepare(platform, releases, force, partial(typer.echo, err=True)),
+        scheduled=scheduled,
+        accept_visual_changes=accept_visual_changes,
+        skip_staging=skip_staging,
     )
-    execute.execute_job(platform, partial(job.job, platform, wanted), invocation, scheduled=hourly)
+    execute.execute_job(platform, partial(job.job, platform, parameters), invocation, scheduled=scheduled)
 
 
-@app.command("wordpress-rollback", epilog="Example: thems-jobs wordpress-rollback --plan")
+@app.command("wordpress-rollback", epilog="Example: thems-jobs wordpress-rollback --dry-run")
 @add_shared_options()
 def wordpress_rollback(invocation: Invocation) -> None:
-    """Give all visitors the release from before the last update."""
+    """Roll back to the previous release."""
     from thems_jobs.jobs import wordpress_rollback as job
     from thems_jobs.jobs import wordpress_update
 
-    platform = execute.platform_of(invocation)
+    platform = execute.load_platform(invocation)
     execute.raise_usage_errors(wordpress_update.validate(platform))
     execute.execute_job(platform, partial(job.job, platform), invocation)
 
 
-@app.command(epilog="Example: thems-jobs certificate --plan")
+@app.command(epilog="Example: thems-jobs certificate --dry-run")
 @add_shared_options()
-def certificate(
-    invocation: Invocation,
-    nightly: Annotated[
-        bool, typer.Option("--nightly", help="Stop when somebody else needs the platform (for cron).")
-    ] = False,
-) -> None:
-    """Get the certificate for HTTPS, renew it in time, and bring it to all balancers.
+def certificate(invocation: Invocation, scheduled: Scheduled = False) -> None:
+    """Issue and renew TLS certificates.
 
-    Machines that show one another certificates get new ones, too, long before theirs end.
+    Installs the public certificate on all load balancers, and renews the VMs' mTLS certificates well before expiry.
     """
     from thems_jobs.jobs import certificate as job
 
-    platform = execute.platform_of(invocation)
-    if nightly and (without := job.validate(platform)):
-        execute.skip_unconfigured(platform, invocation, without)
+    platform = execute.load_platform(invocation)
+    if scheduled and (problems := job.validate(platform)):
+        execute.skip_unconfigured(platform, invocation, problems)
     execute.raise_usage_errors(job.validate(platform))
-    execute.execute_job(platform, partial(job.job, platform), invocation, scheduled=nightly)
+    execute.execute_job(platform, partial(job.job, platform), invocation, scheduled=scheduled)
 
 
-@app.command(epilog="Example: thems-jobs forget /wp-content/uploads/2026/12/hat.jpg")
+@app.command(epilog="Example: thems-jobs purge /wp-content/uploads/2026/12/hat.jpg")
 @add_shared_options("platform_file", "plan", "yes", "as_json")
-def forget(
+def purge(
     invocation: Invocation,
-    paths: Annotated[
-        list[str], typer.Argument(metavar="PATH...", help="Addresses of pictures or pages, as browsers show them.")
-    ],
+    paths: Annotated[list[str], typer.Argument(metavar="PATH...", help="URLs or paths of pages or media files.")],
 ) -> None:
-    """Remove a picture with all its sizes, or a page from memory, everywhere; then ask who still shows it.
+    """Purge cached pages or delete media.
 
-    Old versions of a picture are removed, too, so nobody can bring it back.
+    Deletes a media file permanently, with all its sizes and versions. Then checks that no cache still serves it.
     """
     from thems_jobs.jobs import purge as job
-    from thems_jobs.output import purge as shown
+    from thems_jobs.output import purge as output
 
-    platform = execute.platform_of(invocation)
-    wanted = job.read(platform, paths)
+    platform = execute.load_platform(invocation)
+    parameters = job.read(platform, paths)
     console = errors.create_console(sys.stderr if invocation.as_json else sys.stdout)
-    with execute.opened_clients(platform) as (clients, _):
-        found = job.find_versions(platform, wanted)
-        console.print(shown.render_targets(found.wanted, found.versions), soft_wrap=True)
+    with execute.connect(platform) as (clients, _):
+        found = job.find_versions(platform, parameters)
+        console.print(output.render_targets(found.wanted, found.versions), soft_wrap=True)
         if invocation.plan_only:
             return
-        if not invocation.yes and not (sys.stdin.isatty() and typer.confirm("Remove this for ever?", err=True)):
-            print("Nothing was changed. To do it without a question: --yes", file=sys.stderr)
+        if not invocation.yes and not (sys.stdin.isatty() and typer.confirm("Delete permanently?", err=True)):
+            print("Nothing was changed. To skip the confirmation, use --yes.", file=sys.stderr)
             raise typer.Exit(errors.REFUSED)
-        answers = job.purge(platform, clients, found)
+        results = job.purge(platform, clients, found)
     if invocation.as_json:
-        print(json.dumps([asdict(answer) for answer in answers], indent=2))
-    console.print(shown.render_results(answers), soft_wrap=True)
-    raise typer.Exit(shown.choose_exit_code(answers))
+        print(json.dumps([asdict(result) for result in results], indent=2))
+    console.print(output.render_results(results), soft_wrap=True)
+    raise typer.Exit(output.choose_exit_code(results))

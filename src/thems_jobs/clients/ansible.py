@@ -1,4 +1,4 @@
-"""Runs playbooks on machines with ansible-runner, over the same SSH connections as our own commands."""
+"""Ansible playbook execution through ansible-runner, sharing the connections of the SSH client."""
 
 from __future__ import annotations
 
@@ -25,29 +25,26 @@ if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
 
 FORKS = 16
-POLL_S = 0.5  # how often ansible-runner asks whether to continue
-KILL_AFTER_S = 3.0  # from SIGTERM to SIGKILL; jobs must end within 5 s of being told to
+POLL_S = 0.5  # interval of ansible-runner's cancel callback
+KILL_AFTER_S = 3.0  # from SIGTERM to SIGKILL; a cancelled job must exit within 5 s
 CONNECT_TIMEOUT_S = 10
-PYTHON_TIMEOUT_S = 60  # to connect and start Python there, which takes a busy machine a while
-MESSAGE_LIMIT = 500  # how many characters of a failed task's output to pass on, from the end
-# What a failed `raw` task says when its reason is in stdout, as with mitogen (findings/mitogen-hides-errors.sh).
+PYTHON_TIMEOUT_S = 60  # to connect and start Python, which is slow on a busy VM
+MESSAGE_LIMIT = 500  # trailing characters of a failed task's output to report
+# Boilerplate from a failed `raw` task whose real error is in stdout (findings/mitogen-hides-errors.sh).
 NOISE_LINE = re.compile(r"Shared connection to \S+ closed\.|^non-zero return code$")
 REDACTED = "********"
 SECRET_LENGTH = 6  # characters; shorter lines would match everywhere
-# Playbooks with dozens of tasks, which take a quarter of the processor time with mitogen. Others have a few, and gain
-# nothing. Ansible means to drop such strategies in version 2.23: then remove this, and baking takes its old time.
+# Playbooks with dozens of tasks: Mitogen cuts their CPU time to a quarter. Short playbooks gain nothing.
+# Ansible plans to drop third-party strategies in 2.23. Remove this then; template builds will be slower again.
 LONG_PLAYBOOKS = ("bake.yml", "edge.yml")
 LOG_S = 2.0  # how long to wait for the log after a playbook has ended
 
 
 class Ansible:
-    """The playbooks that come with this package. The user's and the system's Ansible configuration is ignored."""
+    """Runner for the bundled playbooks. User and system Ansible configuration is ignored."""
 
     def __init__(self, ssh: Ssh, logs: Path | None, limit_s: float) -> None:
-        """Given the connections, a folder for logs and the time limit for one playbook, start nothing yet.
-
-        Without a folder, the playbooks' output is not kept.
-        """
+        """`logs` is the directory for playbook output (None discards it); `limit_s` is the timeout per playbook."""
         self._ssh = ssh
         self._logs = logs
         self._limit_s = limit_s
@@ -55,47 +52,47 @@ class Ansible:
         self._numbers = itertools.count(1)
 
     def converge(
-        self, hosts: Mapping[str, tuple[str, str]], variables: Mapping[str, Any], anew: bool = False
+        self, hosts: Mapping[str, tuple[str, str]], variables: Mapping[str, Any], roles_changed: bool = False
     ) -> dict[str, str]:
-        """Configure machines, given (address, host key) by name; return errors by name, {} if there are none.
+        """Configure VMs. `hosts` maps name to (IP address, SSH host key). Return errors by name, {} on success.
 
-        Say if they were baked from other roles than today's: it is much quicker then to know that it will be long.
+        Set `roles_changed` if the VMs' template was built from older roles: that long run is much faster with Mitogen.
         """
-        return self.play("converge.yml", hosts, variables, anew)
+        return self.play("converge.yml", hosts, variables, roles_changed)
 
     def bake(self, hosts: Mapping[str, tuple[str, str]], variables: Mapping[str, Any]) -> dict[str, str]:
-        """Install on machines what a template of their role contains; return errors by name."""
+        """Install the template contents of each VM's role. Return errors by name."""
         return self.play("bake.yml", hosts, variables)
 
     def seal(self, hosts: Mapping[str, tuple[str, str]]) -> dict[str, str]:
-        """Remove the identity of machines that are about to become templates; return errors by name."""
+        """Remove the identity of VMs before their conversion to templates. Return errors by name."""
         return self.play("seal.yml", hosts, {})
 
     def restart(self, hosts: Mapping[str, tuple[str, str]]) -> dict[str, str]:
-        """Restart machines and wait until they can be reached again; return errors by name."""
+        """Reboot VMs and wait until they are reachable. Return errors by name."""
         return self.play("restart.yml", hosts, {})
 
     @property
     def log_hint(self) -> str:
-        """Return a sentence that says where to find out why a playbook failed."""
+        """A sentence for error messages that points to the playbook log."""
         if self._logs:
             return "Ansible's log is beside the report: ansible-….log."
         return "To see Ansible's log, run it again with --report-dir FOLDER."
 
     def cancel(self) -> None:
-        """End all playbooks, with their processes, within 5 s, including any that are started from now on."""
+        """Stop all playbooks and their processes within 5 s. Playbooks requested later are cancelled too."""
         self._cancelled.set()
 
     def play(
         self, playbook: str, hosts: Mapping[str, tuple[str, str]], variables: Mapping[str, Any], long: bool = False
     ) -> dict[str, str]:
-        """Run a playbook on machines; return errors by name. Its output goes into its own log file."""
+        """Run a playbook with its own log file; `long` enables Mitogen. Return errors by host name."""
         if not hosts or self._cancelled.is_set():
             return dict.fromkeys(hosts, "cancelled")
         self._ssh.trust_host_keys(dict(hosts.values()))
         name = f"ansible-{Path(playbook).stem}-{next(self._numbers)}.log"
         log = _Log(self._logs / name if self._logs else Path(os.devnull))
-        # ansible-runner writes the whole environment into its folder, so that is private, and removed afterwards.
+        # ansible-runner writes the entire environment to its directory, so use a private, temporary one.
         with PrivateTempDir() as folder:
             try:
                 return self._run(
@@ -113,7 +110,7 @@ class Ansible:
         log: _Log,
         long: bool,
     ) -> dict[str, str]:
-        import ansible_runner  # takes 0.2 s, which `--help` should not have to
+        import ansible_runner  # the import takes 0.2 s; keep it out of `--help`
 
         inventory = folder / "inventory.json"
         inventory.write_text(json.dumps(self._inventory(hosts, variables)))
@@ -124,9 +121,9 @@ class Ansible:
             private_data_dir=str(folder),
             playbook=str(resources.find_resource("ansible", playbook)),
             inventory=str(inventory),
-            envvars={**self._environment(folder, len(hosts)), **(_quick_strategy() if long else {})},
+            envvars={**self._environment(folder, len(hosts)), **(_mitogen_environment() if long else {})},
             settings={"pexpect_timeout": POLL_S},
-            event_handler=results.take,
+            event_handler=results.handle_event,
             cancel_callback=watch.should_kill,
             quiet=True,
             suppress_env_files=True,
@@ -156,14 +153,14 @@ class Ansible:
             "ANSIBLE_PIPELINING": "1",
             "ANSIBLE_SSH_RETRIES": "2",
             "ANSIBLE_TIMEOUT": str(CONNECT_TIMEOUT_S),
-            "LC_ALL": "C.UTF-8",  # Ansible needs this encoding, and a language that is installed
-            "PYTHONDONTWRITEBYTECODE": "",  # compiling Ansible again takes longer than configuring a machine
+            "LC_ALL": "C.UTF-8",  # Ansible requires an installed UTF-8 locale
+            "PYTHONDONTWRITEBYTECODE": "",  # recompiling Ansible takes longer than configuring a VM
             "PATH": f"{folder}:{os.environ['PATH']}",  # so that the wrapper is found first
         }
 
 
 class _Log:
-    """A log, written in its own thread: a folder that is full, gone or hangs leaves no machine half configured."""
+    """A log file with its own writer thread, so that a full or hung file system cannot interrupt a playbook."""
 
     def __init__(self, path: Path) -> None:
         self._path, self._texts = path, queue.SimpleQueue[str | None]()
@@ -171,11 +168,11 @@ class _Log:
         self._writer.start()
 
     def add(self, text: str) -> None:
-        """Given lines, have them written soon."""
+        """Queue text for writing."""
         self._texts.put(text)
 
     def close(self) -> None:
-        """Return when everything is written, or cannot be."""
+        """Wait up to LOG_S for the queued text to be written."""
         self._texts.put(None)
         self._writer.join(LOG_S)
 
@@ -187,75 +184,77 @@ class _Log:
 
 
 class _Results:
-    """Collects a playbook's results: its output in the log, and the last error of each host.
+    """Collector of a playbook's output and the last error of each host.
 
-    Anybody who may read the report sees them, so secrets are removed, whatever a task prints.
+    Secrets are redacted from all task output, because every reader of the report can see it.
     """
 
     def __init__(self, log: _Log, secrets: Sequence[str]) -> None:
         self._log, self._secrets = log, secrets
-        self._complaints: dict[str, str] = {}
-        self._unwell: set[str] | None = None  # None: the playbook did not finish
-        self._error = ""  # the last line with an error of Ansible itself
+        self._host_errors: dict[str, str] = {}
+        self._failed_hosts: set[str] | None = None  # None: the playbook did not finish
+        self._error = ""  # Ansible's own last error line
 
-    def take(self, event: Mapping[str, Any]) -> bool:
-        """Given an event, keep what matters. Returning False tells ansible-runner not to write it to a file."""
-        if output := self._without_secrets(event.get("stdout") or ""):
+    def handle_event(self, event: Mapping[str, Any]) -> bool:
+        """Record an ansible-runner event. Return False so that ansible-runner does not write it to a file."""
+        if output := self._redact(event.get("stdout") or ""):
             self._log.add(output.rstrip() + "\n")
             self._error = next((line for line in output.splitlines() if "ERROR" in line), self._error)
         data = event.get("event_data", {})
         kind = event.get("event")
         if kind in ("runner_on_failed", "runner_on_unreachable") and not data.get("ignore_errors"):
             what = "cannot be reached" if kind == "runner_on_unreachable" else f"task {data.get('task')!r} failed"
-            said = self._without_secrets(_message(data.get("res", {})))[-MESSAGE_LIMIT:]
-            self._complaints[data["host"]] = f"{what}: {said}"
+            message = self._redact(_message(data.get("res", {})))[-MESSAGE_LIMIT:]
+            self._host_errors[data["host"]] = f"{what}: {message}"
         elif kind == "playbook_on_stats":
-            self._unwell = {*data.get("failures", {}), *data.get("dark", {})}
+            self._failed_hosts = {*data.get("failures", {}), *data.get("dark", {})}
         return False
 
-    def _without_secrets(self, text: str) -> str:
+    def _redact(self, text: str) -> str:
         for secret in self._secrets:
             text = text.replace(secret, REDACTED)
         return text
 
     def errors(self, hosts: Mapping[str, object], verdict: str) -> dict[str, str]:
-        """Return errors by host. If the playbook did not finish, hosts without their own error get the verdict."""
-        if self._unwell is None:
+        """Return errors by host. If the playbook was interrupted, hosts without an error get `verdict`."""
+        if self._failed_hosts is None:
             shared = verdict or f"Ansible stopped early: {self._error[-500:] or 'without any message'}"
-            return {name: self._complaints.get(name, shared) for name in hosts}
-        return {name: self._complaints.get(name, "failed, see the log") for name in hosts if name in self._unwell}
+            return {name: self._host_errors.get(name, shared) for name in hosts}
+        return {
+            name: self._host_errors.get(name, "failed, see the log") for name in hosts if name in self._failed_hosts
+        }
 
 
 class _Watchdog:
-    """Ends Ansible in time. Its workers have their own process groups, and end only if Ansible itself gets a SIGTERM.
+    """Timeout and cancellation for Ansible. Its workers exit only if the main process gets SIGTERM.
 
-    ansible-runner would send SIGKILL to Ansible's group alone, and leave the workers and their ssh behind.
+    They have their own process groups, so ansible-runner's SIGKILL would leave them and their ssh processes running.
     """
 
     def __init__(self, pid_file: Path, cancelled: threading.Event, deadline: float) -> None:
         self._pid_file = pid_file
         self._cancelled = cancelled
         self._deadline = deadline
-        self._told_at: float | None = None
+        self._terminated_at: float | None = None
         self.verdict = ""
 
     def should_kill(self) -> bool:
-        """Called all the time: tell Ansible to end when it has to; return True once it has had time to do so."""
+        """Send SIGTERM on timeout or cancellation; return True after the grace period. Polled by ansible-runner."""
         now = time.monotonic()
-        if self._told_at is None:
+        if self._terminated_at is None:
             if not self._cancelled.is_set() and now < self._deadline:
                 return False
-            self.verdict = "cancelled" if self._cancelled.is_set() else "it took too long and was stopped"
-            with suppress(OSError, ValueError):  # not started yet, or over already
+            self.verdict = "cancelled" if self._cancelled.is_set() else "the playbook timed out and was stopped"
+            with suppress(OSError, ValueError):  # not started yet, or already exited
                 os.kill(int(self._pid_file.read_text()), signal.SIGTERM)
-            self._told_at = now
-        return now - self._told_at > KILL_AFTER_S
+            self._terminated_at = now
+        return now - self._terminated_at > KILL_AFTER_S
 
 
-def _quick_strategy() -> dict[str, str]:
-    """Return the settings that let Ansible keep one Python on each machine, instead of starting one for every task.
+def _mitogen_environment() -> dict[str, str]:
+    """Return the environment that enables Mitogen, which reuses one Python process per host for all tasks.
 
-    Whoever sets ANSIBLE_STRATEGY, for example to `linear`, has that instead.
+    An ANSIBLE_STRATEGY in the environment, such as `linear`, takes precedence.
     """
     if os.environ.get("ANSIBLE_STRATEGY"):
         return {}
@@ -269,9 +268,9 @@ def _quick_strategy() -> dict[str, str]:
 
 
 def _secrets_in(variables: Mapping[str, Any]) -> list[str]:
-    """Given variables, return what must not be shown: all lines of the files that `thems_…_secrets` name.
+    """Return the strings to redact: every line of the files named by the `thems_…_secrets` variables.
 
-    Ansible shows results as JSON, where quotes and backslashes look different, so both forms are returned.
+    Ansible prints results as JSON, so the JSON-escaped form of each line is included.
     """
     files = [file for name, value in variables.items() if name.endswith("_secrets") for file in value.values()]
     lines = {line.strip() for file in files if file for line in Path(file).read_text().splitlines()}
@@ -280,7 +279,7 @@ def _secrets_in(variables: Mapping[str, Any]) -> list[str]:
 
 
 def _write_wrapper(folder: Path) -> None:
-    """Write the program that ansible-runner runs as Ansible: it saves its process id, and ends if we are killed."""
+    """Write an ansible-playbook wrapper that records its PID and exits if thems-jobs is killed."""
     wrapper = folder / "ansible-playbook"
     ansible = shlex.quote(str(Path(sys.executable).parent / "ansible-playbook"))
     pid_file = shlex.quote(str(folder / "pid"))
@@ -289,7 +288,7 @@ def _write_wrapper(folder: Path) -> None:
 
 
 def _message(result: Mapping[str, Any]) -> str:
-    """Given a task's result, return the shortest text that explains the failure."""
+    """Return the most specific error text in a task result."""
     for key in ("stderr", "msg", "module_stderr", "stdout"):
         if text := NOISE_LINE.sub("", str(result.get(key, ""))).strip():
             return text

@@ -1,4 +1,4 @@
-"""A real browser that looks at the shop on one machine, as if that had the address that visitors know."""
+"""Browser tests (Playwright, Chromium) that load the shop from one web server under its public URL."""
 
 from __future__ import annotations
 
@@ -19,26 +19,26 @@ if TYPE_CHECKING:
 PROGRAMS = ("chromium", "google-chrome")
 PAGE_MS = 60_000.0  # the first pages of a new release take seconds each
 STEP_MS = 30_000.0
-NETWORK_IDLE_MS = 5_000.0  # for what a page asks for after it was loaded
+NETWORK_IDLE_MS = 5_000.0  # for requests that a page makes after loading
 UPLOADS = "/wp-content/uploads/"
 REFUSED = "net::ERR_CONNECTION_REFUSED"
 SCREENSHOT_OPTIONS = {"type": "jpeg", "quality": 70, "full_page": True, "animations": "disabled"}
-# Classes of WooCommerce's buttons, in its old and its new pages. Their words differ with the language.
+# Selectors for WooCommerce's classic and block pages. Button labels are not used: they depend on the language.
 TO_CART = ".add_to_cart_button"
 TO_CHECKOUT = "a.checkout-button, a.wc-block-cart__submit-button, a.added_to_cart, a.wc-forward"
 CHECKOUT = "form.checkout, .wp-block-woocommerce-checkout, .thems-order"
 BY_PAYU = "input[value=thems_payu]"
 TO_ORDER = "#place_order, .wc-block-components-checkout-place-order-button, button[value=order]"
-PAGES_BETWEEN = 2  # at most, between a product and the checkout: the cart, and perhaps a recommendation
-NO_ORDER = "no order can be made"
+PAGES_BETWEEN = 2  # maximum between product and checkout: the cart and an optional upsell page
+NO_ORDER = "the test order failed"
 ORDERED = re.compile(r"order-received|[?&]order=\d+")
-# Who orders, by the names that HTML has for such fields. Most countries have postal codes of five digits.
+# Checkout data by HTML autocomplete token. Most countries have five-digit postal codes.
 TEST_CUSTOMER: Mapping[str, str] = {
     "name": "Ada Trial", "given-name": "Ada", "family-name": "Trial", "email": "trial@example.com",
     "address-line1": "Main Street 1", "postal-code": "10115", "address-level2": "Springfield", "tel": "+1 555 0100",
 }  # fmt: skip
-# Given three pictures of a page, which share of its pixels differs visibly between the first and the last? Squares in
-# which the first two differ do not count: there, the page looks different each time, as where it has a clock.
+# Takes three screenshots and returns the fraction of pixels that differ visibly between the first and the last.
+# Squares that differ between the first two are ignored: they hold dynamic content, such as a clock.
 DIFF_SCRIPT = """async pictures => {
     const images = await Promise.all(pictures.map(async data => {
         const image = new Image();
@@ -71,9 +71,9 @@ DIFF_SCRIPT = """async pictures => {
 
 @dataclass(frozen=True)
 class PageCapture:
-    """A page as a person sees it. `faults`: what its programs complained about, and what could not be loaded.
+    """A screenshot of a page, with its JavaScript errors and failed requests in `faults`.
 
-    `again` is its picture after it was loaded once more: what differs there looks different each time.
+    `again` is a screenshot of a second load, used to detect dynamic content; b"" if none was taken.
     """
 
     picture: bytes
@@ -83,26 +83,26 @@ class PageCapture:
 
 @dataclass
 class BrowserSession:
-    """One visitor with his cookies."""
+    """A browser context: one simulated visitor with its cookies."""
 
     context: BrowserContext
     site: str
     faults: set[str] = field(default_factory=set)
 
     def capture(self, path: str, twice: bool = False) -> PageCapture:
-        """Open a page, perhaps `twice`, and return what a person sees of it."""
+        """Load a page and return its screenshot and faults. With `twice`, also capture a second load."""
         self.faults.clear()
         page = self._open(path)
         try:
-            seen = self._capture_page(page)
+            capture = self._capture_page(page)
         finally:
             page.close()
-        return replace(seen, again=self.capture(path).picture) if twice else seen
+        return replace(capture, again=self.capture(path).picture) if twice else capture
 
     def place_order(self, by_payu: bool = False) -> PageCapture:
-        """Put something into the cart and order it, perhaps paid through PayU.
+        """Add a product to the cart and check out, optionally with PayU. Return the last page.
 
-        If that is impossible, a fault says how far it went.
+        If checkout fails, a fault that starts with NO_ORDER says where.
         """
         self.faults.clear()
         page = self._open("/")
@@ -125,12 +125,12 @@ class BrowserSession:
         except _errors() as error:
             self.faults.add(f"{NO_ORDER}: at {urlsplit(page.url).path}, {_first_line(error)}")
         finally:
-            seen = self._capture_page(page)
+            capture = self._capture_page(page)
             page.close()
-        return seen
+        return capture
 
     def compute_diff_ratio(self, one: PageCapture, other: PageCapture) -> float:
-        """Return which share of the pixels of two pages differs visibly, without what looks different each time."""
+        """Return the fraction of pixels (0 to 1) that differ visibly between two pages, ignoring dynamic content."""
         if not (one.picture and other.picture):
             return float(one.picture != other.picture)
         page = self.context.new_page()
@@ -144,11 +144,10 @@ class BrowserSession:
         page = self.context.new_page()
         page.set_default_timeout(STEP_MS)
         page.on("pageerror", lambda error: self.faults.add(f"{path}: {error}"))
+        page.on("response", lambda reply: self._record_fault(reply.url, f"returns {reply.status}", reply.status >= 400))
         page.on(
-            "response", lambda answer: self._record_fault(answer.url, f"answers {answer.status}", answer.status >= 400)
-        )
-        page.on(
-            "requestfailed", lambda asked: self._record_fault(asked.url, "does not answer", asked.failure == REFUSED)
+            "requestfailed",
+            lambda request: self._record_fault(request.url, "does not respond", request.failure == REFUSED),
         )
         try:
             page.goto(urljoin(self.site, path), timeout=PAGE_MS)
@@ -156,9 +155,9 @@ class BrowserSession:
             self.faults.add(f"{path}: {_first_line(error)}")
         return page
 
-    def _record_fault(self, url: str, said: str, wrong: bool) -> None:
-        if wrong:
-            self.faults.add(f"{urlsplit(url).path} {said}")
+    def _record_fault(self, url: str, detail: str, failed: bool) -> None:
+        if failed:
+            self.faults.add(f"{urlsplit(url).path} {detail}")
 
     def _capture_page(self, page: Page) -> PageCapture:
         with suppress(_errors()):
@@ -167,61 +166,61 @@ class BrowserSession:
             picture = page.screenshot(**SCREENSHOT_OPTIONS)  # type: ignore[arg-type]
         except _errors() as error:
             picture = b""
-            self.faults.add(f"{urlsplit(page.url).path} cannot be shown: {_first_line(error)}")
+            self.faults.add(f"{urlsplit(page.url).path} cannot be captured: {_first_line(error)}")
         return PageCapture(picture, frozenset(self.faults))
 
 
 def is_installed() -> bool:
-    """Return whether this machine has a browser."""
+    """Return whether Chromium or Chrome is installed on the control node."""
     return any(map(shutil.which, PROGRAMS))
 
 
 @contextmanager
 def open_browser(site: str, machine: str, balancers: str, pictures: str = "") -> Iterator[BrowserSession]:
-    """Open a browser in which the site's address leads to one machine, and all others nowhere. All four are addresses
-    as http://HOST.
+    """Yield a browser session that routes requests for `site` to one web server and blocks all other hosts.
 
-    Uploads are in the object store, and come through the balancers; `pictures` is their own address, if they have one.
+    All arguments are URLs (http://HOST). Uploads are in object storage and are fetched through `balancers`;
+    `pictures` is their separate public URL, or "". Raise StepFailed if the browser does not start.
     """
     from playwright.sync_api import sync_playwright
 
-    place = urlsplit(site)
+    site_url = urlsplit(site)
 
-    def answer(route: Route) -> None:
-        """Pass a request on as the balancers do."""
-        asked = urlsplit(route.request.url)
-        if asked.netloc not in (place.netloc, urlsplit(pictures).netloc):
+    def forward(route: Route) -> None:
+        """Forward a request as the load balancers do."""
+        request = urlsplit(route.request.url)
+        if request.netloc not in (site_url.netloc, urlsplit(pictures).netloc):
             return route.abort()
-        target = urlsplit(balancers if asked.path.startswith(UPLOADS) else machine)
-        url = asked._replace(scheme=target.scheme, netloc=target.netloc).geturl()
-        headers = {**route.request.all_headers(), "host": asked.netloc, "x-forwarded-proto": place.scheme}
+        target = urlsplit(balancers if request.path.startswith(UPLOADS) else machine)
+        url = request._replace(scheme=target.scheme, netloc=target.netloc).geturl()
+        headers = {**route.request.all_headers(), "host": request.netloc, "x-forwarded-proto": site_url.scheme}
         try:
-            # Apache may close an idle connection at the very moment in which it is used again.
-            got = route.fetch(url=url, headers=headers, max_redirects=0, max_retries=2, timeout=PAGE_MS)
+            # Apache may close an idle connection just as it is reused.
+            fetched = route.fetch(url=url, headers=headers, max_redirects=0, max_retries=2, timeout=PAGE_MS)
         except _errors():
             return route.abort("connectionrefused")
-        if got.status in (301, 302, 303, 307, 308) and route.request.resource_type == "document":
-            # The browser takes no redirect from us, but it does so from a page.
-            onward = f'<meta http-equiv="refresh" content="0;url={got.headers["location"]}">'
-            cookies = {"set-cookie": got.headers["set-cookie"]} if "set-cookie" in got.headers else {}
+        if fetched.status in (301, 302, 303, 307, 308) and route.request.resource_type == "document":
+            # The browser does not follow a redirect from a fulfilled route, but it follows a meta refresh.
+            onward = f'<meta http-equiv="refresh" content="0;url={fetched.headers["location"]}">'
+            cookies = {"set-cookie": fetched.headers["set-cookie"]} if "set-cookie" in fetched.headers else {}
             return route.fulfill(status=200, headers={"content-type": "text/html", **cookies}, body=onward)
-        return route.fulfill(response=got)
+        return route.fulfill(response=fetched)
 
     program = next(path for path in map(shutil.which, PROGRAMS) if path)
     with sync_playwright() as playwright:
         try:
             try:
                 browser = playwright.chromium.launch(executable_path=program, chromium_sandbox=True)
-            except _errors():  # Jenkins' agents are often containers, or run as root: there, Chromium cannot have one
+            except _errors():  # the sandbox is unavailable as root and in containers, as on many Jenkins agents
                 browser = playwright.chromium.launch(executable_path=program, chromium_sandbox=False)
         except _errors() as error:
             raise StepFailed(
                 program, f"the browser does not start: {_first_line(error)}.",
-                "Install it anew. Without any, releases are tried, but nobody looks at their pages.", "browser-broken",
+                "Reinstall it. Without a browser, staging tests skip the visual checks.", "browser-broken",
             ) from error  # fmt: skip
         try:
             context = browser.new_context(viewport={"width": 1200, "height": 900}, ignore_https_errors=True)
-            context.route("**/*", answer)
+            context.route("**/*", forward)
             yield BrowserSession(context, site)
         finally:
             browser.close()

@@ -1,7 +1,7 @@
-"""Certificates on machines, over SSH.
+"""TLS certificates on the VMs, managed over SSH.
 
-Visitors' certificate is on the balancers; its private key goes from one to another, never to our own disk. Those that
-machines show one another are made by the Ansible role `base`.
+The public certificate is on the load balancers. Its private key is copied between them and never written to the
+control node's disk. The mTLS certificates are issued by the Ansible role `base`.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 
 FOLDER = "/etc/haproxy/certificates"
 FILE = f"{FOLDER}/shop.pem"
-TLS_ENABLED_FILE = "/etc/haproxy/thems/speaks"  # from now on, visitors who come by HTTP are sent to HTTPS
-# haproxy reads all files in the folder, but none that begin with a dot. A reload cuts no visitor off.
+TLS_ENABLED_FILE = "/etc/haproxy/thems/speaks"  # enables the redirect from HTTP to HTTPS
+# HAProxy loads every file in the directory except dotfiles. A reload drops no connections.
 INSTALL_SCRIPT = f"""
 set -e
 umask 077
@@ -30,7 +30,7 @@ umask 022
 echo https > {TLS_ENABLED_FILE}
 systemctl reload haproxy
 """
-# The role has put a link there to each certificate from an authority of the platform.
+# The role `base` links every certificate issued by one of the platform's CAs into this directory.
 EXPIRY_SCRIPT = """
 for one in /var/lib/thems/certificates/*; do
     [ ! -e "$one" ] || openssl x509 -noout -enddate -in "$one"
@@ -40,9 +40,9 @@ NOT_AFTER = "notAfter="
 
 
 def fetch_earliest_expiry(ssh: Ssh, address: str) -> float:
-    """Return when the first of the certificates ends that a machine shows others (unix time), 0 if it has none.
+    """Return the earliest expiry of a VM's mTLS certificates (Unix time), or 0 if it has none.
 
-    Raise Unreachable if it does not answer.
+    Raise Unreachable if the VM does not respond.
     """
     lines = ssh.run(address, ["sudo", "sh", "-c", EXPIRY_SCRIPT]).output.splitlines()
     dates = [line.removeprefix(NOT_AFTER) for line in lines if line.startswith(NOT_AFTER)]
@@ -51,27 +51,27 @@ def fetch_earliest_expiry(ssh: Ssh, address: str) -> float:
 
 
 def inspect_certificate(ssh: Ssh, name: str, address: str) -> Certificate | None:
-    """Return the certificate that a balancer shows to visitors, or None if it has none."""
+    """Return a load balancer's public TLS certificate, or None if it has none. Raise StepFailed if it is invalid."""
     command = ["sudo", "sh", "-c", f"test ! -e {FILE} || sed -n '/BEGIN CERT/,/END CERT/p' {FILE}"]
     pem = _run_command(ssh, name, address, command)
     try:
         return parse_certificate(pem.encode()) if pem else None
     except ValueError as error:
-        raise StepFailed(name, f"{FILE} is no certificate: {error}") from error
+        raise StepFailed(name, f"{FILE} is not a valid certificate: {error}") from error
 
 
 def fetch_pem(ssh: Ssh, name: str, address: str) -> str:
-    """Return a balancer's certificate with its chain and private key, as PEM."""
+    """Return a load balancer's certificate, chain and private key as PEM."""
     return _run_command(ssh, name, address, ["sudo", "cat", FILE])
 
 
 def install(ssh: Ssh, name: str, address: str, pem: str) -> None:
-    """Have a balancer show another certificate to visitors."""
+    """Install a certificate (PEM, with chain and private key) on a load balancer and reload HAProxy."""
     _run_command(ssh, name, address, ["sudo", "sh", "-c", INSTALL_SCRIPT], pem)
 
 
-def _run_command(ssh: Ssh, name: str, address: str, command: list[str], given: str = "") -> str:
-    answer = ssh.run(address, command, given)
-    if answer.code:
-        raise StepFailed(name, f"its certificate: {answer.error.strip()}")
-    return answer.output
+def _run_command(ssh: Ssh, name: str, address: str, command: list[str], stdin: str = "") -> str:
+    result = ssh.run(address, command, stdin)
+    if result.code:
+        raise StepFailed(name, f"cannot read or install its certificate: {result.error.strip()}")
+    return result.output

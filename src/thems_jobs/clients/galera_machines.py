@@ -1,6 +1,6 @@
-"""Starts and stops database members over SSH, with the program `thems-galera` that the database role installs.
+"""Control of Galera members over SSH, through the `thems-galera` script that the database role installs.
 
-The passwords of accounts are changed there, too, as the machine's root: then nobody has to know the old ones.
+Database passwords are also rotated this way, as root, so the old passwords are not needed.
 """
 
 from __future__ import annotations
@@ -19,113 +19,113 @@ if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
 
 PROGRAM = "/usr/local/sbin/thems-galera"
-TIMEOUT_S = 90.0  # it waits up to 60 s for the first member of a cluster
-STOP_S = 900.0  # the program's own limit for a clean stop
-UPGRADE_S = 60  # of the system tables; it usually takes three seconds
+TIMEOUT_S = 90.0  # thems-galera waits up to 60 s for a bootstrap
+STOP_S = 900.0  # thems-galera's own timeout for a clean shutdown
+UPGRADE_S = 60  # for upgrading the system tables; usually three seconds
 RESTORE_S = 6 * 3600.0  # a large database over a slow network
-RECOVER_S = 660.0  # for reading the log of a database that was killed
-UNEXPECTED = 9  # its exit code when things are not as we expect
+RECOVER_S = 660.0  # for crash recovery
+UNEXPECTED = 9  # exit code when the member is not in the expected state
 
-ACCOUNTS = "/etc/mysql/thems/accounts.sql"  # with the passwords that the machine was last configured with
+ACCOUNTS = "/etc/mysql/thems/accounts.sql"  # contains the passwords of the VM's last Ansible run
 ACCOUNT_PATTERN = re.compile(r"'(\w+)'@'%' IDENTIFIED BY '((?:[^'\\]|''|\\.)*)'")
 SQL = 'exec "$(command -v mariadb || command -v mysql)" --batch --skip-column-names --raw'
-# How MariaDB shows what an account accepts: one password, or several ways.
+# MariaDB's SHOW CREATE USER lists either one password or several authentication methods.
 GRANT_PATTERN = re.compile(r"IDENTIFIED (?:BY PASSWORD (\S+)|VIA (.*?))(?= REQUIRE | WITH | PASSWORD | ACCOUNT |$)")
 BY_HASH = "mysql_native_password USING"
 
 
 class GaleraMachines:
-    """The database program of each machine."""
+    """Client for `thems-galera` on the database nodes."""
 
     def __init__(self, ssh: Ssh) -> None:
         self._ssh = ssh
 
     def fetch_state(self, name: str, address: str) -> MemberState:
-        """Return a member's state. Raise Unreachable or EffectFailed if that cannot be found out."""
+        """Return a member's state. Raise Unreachable or StepFailed if the query fails."""
         return self._run_for_state(name, address, ["show"], RECOVER_S)
 
     def join(self, name: str, address: str, donors: Sequence[str], members: Sequence[str]) -> None:
-        """Start a member so that it joins these addresses, with data from these donors.
+        """Start a member so that it joins the addresses in `members`, with state transfer from `donors`.
 
-        Raise Transient if things are not as expected, for example if it is running already.
+        Raise Transient if it is in an unexpected state, for example already running.
         """
         self._run_for_state(name, address, ["join", "--donor", ",".join(donors), "--members", ",".join(members)])
 
-    def bootstrap(self, name: str, address: str, standing: MemberState, absent: Sequence[str]) -> None:
-        """Start a cluster from one member, if its state is still `standing` and no address in `absent` answers."""
-        position = ["--uuid", standing.uuid, "--seqno", str(standing.seqno)]
+    def bootstrap(self, name: str, address: str, state: MemberState, absent: Sequence[str]) -> None:
+        """Bootstrap a cluster from a member, if its position is unchanged and no address in `absent` responds."""
+        position = ["--uuid", state.uuid, "--seqno", str(state.seqno)]
         self._run_for_state(name, address, ["bootstrap", *position, "--absent", ",".join(absent)])
 
     def forbid_bootstrap(self, name: str, address: str) -> None:
-        """Make sure that the member's next start joins others."""
+        """Ensure that the member joins a cluster on its next start instead of bootstrapping one."""
         self._run_for_state(name, address, ["forbid-bootstrap"])
 
     def await_upgrade(self, address: str) -> None:
-        """Wait, for a minute at most, while Debian's script upgrades the system tables. Raise Unreachable.
+        """Wait up to a minute for debian-start to upgrade the system tables. Raise Unreachable if SSH fails.
 
-        It does so after every full copy (findings/mariadb-upgrades-after-a-copy.sh). If the server stops meanwhile, all
-        of that is done again at its next start, which may be for an event.
+        It runs after every SST (findings/mariadb-upgrades-after-a-copy.sh). If the server stops before it finishes,
+        the upgrade repeats on the next start, which may delay scaling out for an event.
         """
         self._ssh.run(address, ["timeout", str(UPGRADE_S), "pidwait", "--exact", "debian-start"], timeout_s=TIMEOUT_S)
 
     def leave(self, name: str, address: str) -> MemberState:
-        """Stop a member cleanly, so that it stays stopped after a boot; return its state."""
+        """Stop a member cleanly and keep it stopped across reboots. Return its state."""
         return self._run_for_state(name, address, ["leave"], STOP_S)
 
     def start_backup(self, address: str, stopped: bool) -> subprocess.Popen[bytes]:
-        """Start copying all data of a member to standard output; with `stopped`, of a database that is not running."""
+        """Start streaming a member's backup to standard output. Set `stopped` if the database is not running."""
         how = ["--stopped"] if stopped else []
         return self._ssh.spawn(address, ["sudo", PROGRAM, "backup", "--attended", *how])
 
-    def restore(self, name: str, address: str, copy: IO[bytes]) -> MemberState:
-        """Restore a copy of all data to a machine that has no cluster's data; return its state."""
-        return self._run_for_state(name, address, ["restore"], RESTORE_S, copy)
+    def restore(self, name: str, address: str, backup: IO[bytes]) -> MemberState:
+        """Restore a backup to a node that has no cluster data. Return its state."""
+        return self._run_for_state(name, address, ["restore"], RESTORE_S, backup)
 
-    def wipe(self, name: str, address: str, standing: MemberState, copy: str) -> None:
-        """Remove a stopped member's data, if its state is still `standing`, to make room for that of a copy."""
-        position = ["--uuid", standing.uuid, "--seqno", str(standing.seqno)]
-        self._run_for_state(name, address, ["empty", *position, "--copy", copy], RECOVER_S)
+    def wipe(self, name: str, address: str, state: MemberState, backup: str) -> None:
+        """Wipe a stopped member's data directory before restoring a backup, if its position is unchanged."""
+        position = ["--uuid", state.uuid, "--seqno", str(state.seqno)]
+        self._run_for_state(name, address, ["empty", *position, "--copy", backup], RECOVER_S)
 
-    def verify_backup(self, name: str, address: str, copy: IO[bytes]) -> int:
-        """Have a machine start a database from a copy and check it; return how many tables that has.
+    def verify_backup(self, name: str, address: str, backup: IO[bytes]) -> int:
+        """Start a database from a backup on a VM and check its tables. Return the number of tables.
 
-        Raise EffectFailed if it does not start, or a table is damaged.
+        Raise StepFailed if it does not start, has no tables or has a corrupt table.
         """
-        told = self._run(name, address, ["prove"], RESTORE_S, copy)
+        result = self._run(name, address, ["prove"], RESTORE_S, backup)
         with parsing_response(name, "thems-galera prove", StepFailed):
-            damaged, tables = "; ".join(told["bad"][:5]), int(told["tables"])
+            damaged, tables = "; ".join(result["bad"][:5]), int(result["tables"])
         if damaged or not tables:
             found = damaged or "it has no tables"
             raise StepFailed(
-                name, f"the backup cannot be relied on: {found}.",
-                "Make another one at once (thems-jobs backup), and find out what is wrong with the database.",
+                name, f"the backup failed verification: {found}.",
+                "Take a new backup now (thems-jobs backup), and check the database for corruption.",
                 "backup-damaged",
             )  # fmt: skip
         return tables
 
-    def start_staging_database(self, name: str, address: str, user: str, copy: IO[bytes]) -> dict[str, str]:
-        """Have a spare machine start a database from a copy, for others to try things with.
+    def start_staging_database(self, name: str, address: str, user: str, backup: IO[bytes]) -> dict[str, str]:
+        """Start a staging database from a backup on a temporary VM.
 
-        Return its `address` and this user's `password` in it, which opens no other database.
+        Return {"address": …, "password": …}. The password is for `user` and is valid only in this database.
         """
-        told = self._run(name, address, ["lend", "--user", user], RESTORE_S, copy)
+        result = self._run(name, address, ["lend", "--user", user], RESTORE_S, backup)
         with parsing_response(name, "thems-galera lend", StepFailed):
-            return {key: expect(told[key], str) for key in ("address", "password")}
+            return {key: expect(result[key], str) for key in ("address", "password")}
 
     def read_passwords(self, address: str) -> dict[str, str]:
-        """Return the passwords that a member was last configured with, by account; {} if it never was."""
-        answer = self._ssh.run(address, ["sudo", "cat", ACCOUNTS])
-        if answer.code:
+        """Return the passwords of a member's last Ansible run, by account; {} if it was never configured."""
+        process = self._ssh.run(address, ["sudo", "cat", ACCOUNTS])
+        if process.code:
             return {}
         return {
             user: re.sub(r"\\(.)|''", lambda m: m[1] or "'", text)
-            for user, text in ACCOUNT_PATTERN.findall(answer.output)
+            for user, text in ACCOUNT_PATTERN.findall(process.output)
         }
 
     def add_passwords(self, name: str, address: str, passwords: Mapping[str, str]) -> None:
-        """Have all members accept these passwords, by account, besides those that they accept now.
+        """Add these passwords (by account) across the cluster, keeping the current ones valid.
 
-        Also those that this member was last configured with: after a restore, its data may have even older ones.
+        Also add those of this member's last Ansible run: restored data may contain even older passwords.
         """
         known, mariadb = self.read_passwords(address), self._is_mariadb(name, address)
         for user, new in passwords.items():
@@ -135,16 +135,16 @@ class GaleraMachines:
                     present = (shown[2] or f"{BY_HASH} {shown[1]}") if shown else ""
                     if hash_password(password) in present:
                         continue
-                    ways = " OR ".join(filter(None, [f"{BY_HASH} '{hash_password(password)}'", present]))
-                    change = f"VIA {ways}"
-                else:  # it keeps one old password
+                    methods = " OR ".join(filter(None, [f"{BY_HASH} '{hash_password(password)}'", present]))
+                    change = f"VIA {methods}"
+                else:  # Percona retains one previous password
                     change = f"BY {quote_sql(password)} RETAIN CURRENT PASSWORD"
                 self._sql(name, address, f"ALTER USER '{user}'@'%' IDENTIFIED {change};")
 
     def revoke_old_passwords(self, name: str, address: str, passwords: Mapping[str, str]) -> None:
-        """Have all members accept no other passwords than these, by account.
+        """Revoke all passwords except these (by account) across the cluster.
 
-        The member's own file brings all else about accounts up to date, such as the password for backups.
+        Also apply the member's accounts.sql, which updates the remaining accounts, such as the backup user.
         """
         mariadb = self._is_mariadb(name, address)
         statements = [
@@ -158,36 +158,36 @@ class GaleraMachines:
         return "MariaDB" in self._sql(name, address, "SELECT VERSION();")
 
     def _sql(self, name: str, address: str, statements: str, source: str = "cat") -> str:
-        """Run statements on a member as its root, through its own socket; return what it prints."""
-        answer = self._ssh.run(address, ["sudo", "sh", "-c", f"{source} | ({SQL})"], statements)
-        if answer.code:
-            said = re.sub(r"'[^']*'", "'...'", answer.error.strip())  # never a password
-            raise StepFailed(name, f"its accounts could not be changed: {said[-300:]}")
-        return answer.output
+        """Run SQL on a member as root through the Unix socket. Return the output."""
+        process = self._ssh.run(address, ["sudo", "sh", "-c", f"{source} | ({SQL})"], statements)
+        if process.code:
+            message = re.sub(r"'[^']*'", "'...'", process.error.strip())  # redact passwords
+            raise StepFailed(name, f"its accounts could not be changed: {message[-300:]}")
+        return process.output
 
     def _run_for_state(
-        self, name: str, address: str, arguments: list[str], timeout_s: float = TIMEOUT_S, given: IO[bytes] | str = ""
+        self, name: str, address: str, arguments: list[str], timeout_s: float = TIMEOUT_S, stdin: IO[bytes] | str = ""
     ) -> MemberState:
-        told = self._run(name, address, arguments, timeout_s, given)
-        emptied = told.get("emptied") or {"copy": "", "at": 0}
+        result = self._run(name, address, arguments, timeout_s, stdin)
+        emptied = result.get("emptied") or {"copy": "", "at": 0}
         with parsing_response(name, f"thems-galera {arguments[0]}", StepFailed):
             return MemberState(
-                bool(told["running"]), str(told["uuid"]), int(told["seqno"]), str(told["view"]),
-                str(told.get("version", "")), str(emptied["copy"]), float(emptied["at"]),
+                bool(result["running"]), str(result["uuid"]), int(result["seqno"]), str(result["view"]),
+                str(result.get("version", "")), str(emptied["copy"]), float(emptied["at"]),
             )  # fmt: skip
 
     def _run(
-        self, name: str, address: str, arguments: list[str], timeout_s: float, given: IO[bytes] | str
+        self, name: str, address: str, arguments: list[str], timeout_s: float, stdin: IO[bytes] | str
     ) -> dict[str, Any]:
-        """Run the program on a machine; return what it prints."""
-        code, told = self._ssh.run_json(name, address, ["sudo", PROGRAM, *arguments], given, timeout_s)
+        """Run thems-galera on a VM and return its JSON output."""
+        code, result = self._ssh.run_json(name, address, ["sudo", PROGRAM, *arguments], stdin, timeout_s)
         if code == UNEXPECTED:
-            raise Transient(name, f"{told['error']}.")
+            raise Transient(name, f"{result['error']}.")
         if code:
-            raise StepFailed(name, f"{arguments[0]} failed: {told['error']}.")
-        return told
+            raise StepFailed(name, f"{arguments[0]} failed: {result['error']}.")
+        return result
 
 
 def quote_sql(text: str) -> str:
-    """Return a text as SQL writes it."""
+    """Return `text` as an SQL string literal."""
     return "'" + text.replace("\\", "\\\\").replace("'", "''") + "'"

@@ -1,4 +1,4 @@
-"""One repository in git: which tags it has, its files, and a change of ours brought back to it."""
+"""Git client: lists tags, checks out a revision and pushes a changed file."""
 
 import os
 import re
@@ -10,14 +10,14 @@ from pathlib import Path
 from thems_jobs.errors import StepFailed, Unreachable
 
 TIMEOUT_S = 300
-PUSH_ATTEMPTS = 5  # somebody else may push at the same moment
+PUSH_ATTEMPTS = 5  # a concurrent push may win the race
 PUSH_REJECTED = re.compile(r"fetch first|non-fast-forward|cannot lock ref|stale info|failed to update ref")
-STALE_LOCK = ".lock': File exists"  # a git that was killed has left its lock
+STALE_LOCK = ".lock': File exists"  # left by a killed git process
 AUTHOR = ("-c", "user.name=thems-jobs", "-c", "user.email=thems-jobs@localhost")
 
 
 class Repository:
-    """A repository, and a folder for its files, which may be lost. `key_file`: an SSH key; "" is the account's own."""
+    """A remote repository with a disposable working tree. `key_file` is an SSH key; "" uses the user's default."""
 
     def __init__(self, url: str, folder: Path, key_file: str = "") -> None:
         self.url, self.folder = url, folder
@@ -25,32 +25,32 @@ class Repository:
         self._environment = {**os.environ, "GIT_SSH_COMMAND": login, "GIT_TERMINAL_PROMPT": "0", "LC_ALL": "C"}
 
     def list_tags(self) -> list[str]:
-        """Return its tags. Raise Unreachable if it cannot be asked."""
+        """Return the remote's tags. Raise Unreachable if git fails."""
         self.folder.mkdir(parents=True, exist_ok=True)
         return re.findall(
             r"refs/tags/(\S+)$", self._run_remote("ls-remote", "--tags", "--refs", self.url), re.MULTILINE
         )
 
-    def fetch(self, what: str = "HEAD") -> Path:
-        """Bring the folder to a tag, or to what the repository has now; return it. Raise Unreachable."""
+    def fetch(self, ref: str = "HEAD") -> Path:
+        """Check out a tag or the remote HEAD and return the working tree. Raise Unreachable if git fails."""
         try:
-            return self._fetched(what)
+            return self._check_out(ref)
         except Unreachable as error:
             if STALE_LOCK not in error.detail:
                 raise
             shutil.rmtree(self.folder)
-            return self._fetched(what)
+            return self._check_out(ref)
 
-    def _fetched(self, what: str) -> Path:
+    def _check_out(self, ref: str) -> Path:
         self.folder.mkdir(parents=True, exist_ok=True)
         self._run_remote("init", "--quiet")
-        self._run_remote("fetch", "--quiet", "--depth", "1", self.url, what)
+        self._run_remote("fetch", "--quiet", "--depth", "1", self.url, ref)
         self._run_remote("reset", "--quiet", "--hard", "FETCH_HEAD")
         self._run_remote("clean", "--quiet", "-ffdx")
         return self.folder
 
     def push(self, name: str, text: str, message: str) -> None:
-        """Bring one file back, on top of whatever others have pushed meanwhile. Raise Unreachable or EffectFailed."""
+        """Commit one file on top of the remote HEAD and push it. Raise Unreachable or StepFailed on failure."""
         for _ in range(PUSH_ATTEMPTS):
             self.fetch()
             (self.folder / name).write_text(text)
@@ -66,15 +66,15 @@ class Repository:
                 return
             if not PUSH_REJECTED.search(done.stderr):
                 break
-        why = " ".join(done.stderr.split())[-300:]
-        remedy = "The account needs to be allowed to push there. Then run the same command again."
-        raise StepFailed(self.url, f"it did not take {name}: {why}.", remedy, "not-pushed")
+        reason = " ".join(done.stderr.split())[-300:]
+        remedy = "Grant the account push access, then run the same command again."
+        raise StepFailed(self.url, f"the push of {name} was rejected: {reason}.", remedy, "git-push-failed")
 
     def _run_remote(self, *command: str) -> str:
         done = self._git(*command)
         if done.returncode:
-            why = " ".join(done.stderr.split())[-300:] or f"git {command[0]} failed"
-            raise Unreachable(self.url, f"{why.rstrip('.')}.", "Check its address and the key.")
+            reason = " ".join(done.stderr.split())[-300:] or f"git {command[0]} failed"
+            raise Unreachable(self.url, f"{reason.rstrip('.')}.", "Check the repository URL and the SSH key.")
         return done.stdout
 
     def _git(self, *command: str) -> subprocess.CompletedProcess[str]:
@@ -84,4 +84,4 @@ class Repository:
                 stdin=subprocess.DEVNULL, timeout=TIMEOUT_S,
             )  # fmt: skip
         except (subprocess.TimeoutExpired, FileNotFoundError) as error:
-            raise Unreachable(self.url, f"git gave no answer: {error}.") from error
+            raise Unreachable(self.url, f"git timed out or is not installed: {error}.") from error

@@ -1,4 +1,4 @@
-"""What visitors got from each web machine, as counted by the balancers, and the errors that it noted meanwhile."""
+"""Canary metrics per web server: response statistics from the load balancers, and entries in its error logs."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ T = TypeVar("T")
 PROGRAM = "/usr/local/sbin/thems-answers"
 TIMEOUT_S = 20.0
 
-Errors = Mapping[str, Sequence[int]]  # the unix seconds in which a machine noted each kind, in order
+Errors = Mapping[str, Sequence[int]]  # sorted Unix times (seconds) by kind of error
 
 
 @dataclass(frozen=True)
 class Window:
-    """What machines answered, by name, from one unix second to another."""
+    """Response statistics by web server name, between two Unix times in seconds."""
 
     began_at: float
     ended_at: float
@@ -36,26 +36,28 @@ class Window:
 def fetch_response_stats(
     ssh: Ssh, balancers: Mapping[str, str], machines: Mapping[str, str], since_at: float
 ) -> list[Mapping[str, ResponseStats]]:
-    """Given addresses by name, return what the web machines have answered since then, in order of time.
+    """Return response statistics by web server for each window since `since_at` (Unix time), oldest first.
 
-    Each window lasts from one call to the next, so call this once before the canary gets visitors, then every half
-    minute. A balancer that does not answer adds nothing; a machine whose logs cannot be read is left out. Raise
-    Unreachable or EffectFailed if no balancer answers.
+    `balancers` and `machines` map name to IP address. Each call closes a window, so call this once before the canary
+    gets traffic, then every 30 s. Unreachable load balancers and web servers with unreadable logs are skipped.
+    Raise Unreachable or StepFailed if no load balancer responds.
     """
 
     def count(name: str) -> list[Window]:
         return parse_windows(name, _run_command(ssh, name, balancers[name], ["sudo", PROGRAM]), since_at)
 
-    counted, wrong = _query_all(balancers, count)
-    if wrong and not counted:
-        raise wrong[0]
-    noted = fetch_errors(ssh, machines, since_at)
-    windows = sorted((window for mine in counted.values() for window in mine), key=lambda window: window.began_at)
-    return [merge_errors(window, noted) for window in windows]
+    counted, failures = _query_all(balancers, count)
+    if failures and not counted:
+        raise failures[0]
+    logged = fetch_errors(ssh, machines, since_at)
+    windows = sorted(
+        (window for per_balancer in counted.values() for window in per_balancer), key=lambda window: window.began_at
+    )
+    return [merge_errors(window, logged) for window in windows]
 
 
 def fetch_errors(ssh: Ssh, machines: Mapping[str, str], since_at: float) -> dict[str, Errors]:
-    """Given addresses by name, return what these web machines have noted since then, if they answer."""
+    """Return the errors logged since `since_at` (Unix time), by web server. Unreachable servers are skipped."""
     program = resources.find_resource("web", "thems-errors").read_text()
 
     def errors(name: str) -> Errors:
@@ -66,65 +68,64 @@ def fetch_errors(ssh: Ssh, machines: Mapping[str, str], since_at: float) -> dict
     return _query_all(machines, errors)[0]
 
 
-def merge_errors(window: Window, noted: Mapping[str, Errors]) -> dict[str, ResponseStats]:
-    """Given the errors of each machine, return its answers in a window with the errors of that time."""
+def merge_errors(window: Window, logged: Mapping[str, Errors]) -> dict[str, ResponseStats]:
+    """Return a window's statistics by web server, each with the kinds of errors logged during the window."""
     return {
         name: replace(
             answers,
             errors=frozenset(
-                kind for kind, seconds in noted[name].items()
+                kind for kind, seconds in logged[name].items()
                 if bisect_left(seconds, window.began_at) < bisect_left(seconds, window.ended_at)
             ),
         )
-        for name, answers in window.answers.items() if name in noted
+        for name, answers in window.answers.items() if name in logged
     }  # fmt: skip
 
 
 def _query_all(
-    names: Mapping[str, str], ask: Callable[[str], T]
+    names: Mapping[str, str], query: Callable[[str], T]
 ) -> tuple[dict[str, T], list[StepFailed | Unreachable]]:
-    """Ask all machines at the same time; return their answers by name, and the errors of the others."""
+    """Query all hosts in parallel. Return the results by name, and the errors of those that failed."""
 
-    def try_it(name: str) -> T | StepFailed | Unreachable:
+    def query_one(name: str) -> T | StepFailed | Unreachable:
         try:
-            return ask(name)
+            return query(name)
         except (StepFailed, Unreachable) as error:
             return error
 
     with ThreadPoolExecutor(max(len(names), 1)) as pool:
-        told = dict(zip(names, pool.map(try_it, names), strict=True))
-    wrong = [answer for answer in told.values() if isinstance(answer, StepFailed | Unreachable)]
-    return {name: answer for name, answer in told.items() if not isinstance(answer, StepFailed | Unreachable)}, wrong
+        results = dict(zip(names, pool.map(query_one, names), strict=True))
+    failures = [result for result in results.values() if isinstance(result, StepFailed | Unreachable)]
+    return {
+        name: result for name, result in results.items() if not isinstance(result, StepFailed | Unreachable)
+    }, failures
 
 
-def _run_command(ssh: Ssh, name: str, address: str, command: Sequence[str], given: str = "") -> str:
-    answer = ssh.run(address, command, given, timeout_s=TIMEOUT_S)
-    if answer.code:
-        raise StepFailed(name, f"{' '.join(command[1:])} exited with {answer.code}: {answer.error.strip()}")
-    return answer.output
+def _run_command(ssh: Ssh, name: str, address: str, command: Sequence[str], stdin: str = "") -> str:
+    result = ssh.run(address, command, stdin, timeout_s=TIMEOUT_S)
+    if result.code:
+        raise StepFailed(name, f"{' '.join(command[1:])} exited with {result.code}: {result.error.strip()}")
+    return result.output
 
 
 def parse_windows(balancer: str, text: str, since_at: float) -> list[Window]:
-    """Given the output of `thems-answers`, return its windows since then.
-
-    Raise EffectFailed if it makes no sense.
-    """
+    """Parse the windows since `since_at` from the output of `thems-answers`. Raise StepFailed if it is malformed."""
     with parsing_response(balancer, "thems-answers", StepFailed):
         return [
-            Window(note["from"], float(note["to"]), _parse_counters(note["answers"]))
-            for note in json.loads(text)
-            if note["from"] >= since_at
+            Window(entry["from"], float(entry["to"]), _parse_counters(entry["answers"]))
+            for entry in json.loads(text)
+            if entry["from"] >= since_at
         ]
 
 
 def parse_errors(machine: str, text: str) -> Errors:
-    """Given the output of `thems-errors`, return it typed. Raise EffectFailed if it makes no sense."""
+    """Parse the output of `thems-errors`. Raise StepFailed if it is malformed."""
     with parsing_response(machine, "thems-errors", StepFailed):
         return {str(kind): [int(at) for at in seconds] for kind, seconds in json.loads(text).items()}
 
 
 def _parse_counters(counted: Mapping[str, int]) -> dict[str, ResponseStats]:
-    """Given counters by machine and milliseconds, or by machine and `failed`, `refused` or `own`, return them typed."""
+    """Parse counters keyed "SERVER MILLISECONDS" or "SERVER failed|refused|own" into statistics by server."""
     pages: dict[str, dict[int, int]] = defaultdict(dict)
     others: dict[str, dict[str, int]] = defaultdict(dict)
     for key, number in counted.items():

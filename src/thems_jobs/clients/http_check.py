@@ -1,4 +1,4 @@
-"""Checks over HTTP whether web machines are healthy, and how fast they answer."""
+"""HTTP health checks, warm-up and synthetic traffic for web servers."""
 
 import http.client
 import re
@@ -14,57 +14,57 @@ from urllib.parse import urlsplit
 
 from thems_jobs.errors import Transient
 
-USER_AGENT = "thems-jobs"  # balancers count what it asks for apart from visitors' pages
+USER_AGENT = "thems-jobs"  # the load balancers count these requests separately from real traffic
 TIMEOUT_S = 5.0
-WARM_TIMEOUT_S = 30.0  # on a cold machine, the first pages compile everything
+WARM_TIMEOUT_S = 30.0  # the first requests to a cold server fill OPcache
 WARM_CONCURRENCY = 4
 WARM_ROUNDS = 8
 SETTLED_RATIO = 1.2  # stop once a round is not this much faster than the one before
-# A link, its host if it names one, and its path. Those with a question mark may put something into a cart.
+# Captures a link's host (if any) and path. Links with a query string are skipped: they may add to the cart.
 LINK = re.compile(r"""<a\s[^>]*?href=["'](?:https?://([^/"']+))?(/(?!/|wp-)[^"'?#]*)["']""", re.IGNORECASE)
 
 
-# Only to look at pages. What the certificate is worth is told from its file, when a run begins.
+# Unverified: used only to load pages. The certificate is validated from its file at the start of a run.
 _TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 _TLS.check_hostname, _TLS.verify_mode = False, ssl.CERT_NONE
 
 
 @dataclass(frozen=True)
-class _Answer:
+class _Response:
     status: int
     body: str
     seconds: float
-    moved_to: str = ""  # the page that it sends us to
+    redirect_url: str = ""  # absolute redirect URL
 
 
 class WebCheck:
-    """Plain HTTP to one machine, or to the VRRP address."""
+    """HTTP client for one web server or the VIP."""
 
     def check(self, name: str, address: str, port: int, path: str, status: int = 200) -> float:
-        """Request the page once; return the seconds it took. Raise Transient if the answer is missing or wrong."""
-        answer = _get(name, address, port, path, TIMEOUT_S)
-        if answer.status != status:
-            told = f"answered {answer.status}, expected {status}: {_excerpt(answer.body)}"
-            raise Transient(name, f"http://{address}:{port}{path} {told}")
-        return answer.seconds
+        """Request a page and return the response time in seconds. Raise Transient unless it returns `status`."""
+        response = _get(name, address, port, path, TIMEOUT_S)
+        if response.status != status:
+            detail = f"returned {response.status}, expected {status}: {_excerpt(response.body)}"
+            raise Transient(name, f"http://{address}:{port}{path} {detail}")
+        return response.seconds
 
     def warm(self, name: str, address: str, port: int, site: str = "") -> tuple[float, ...]:
-        """Request the front page in rounds, several at once, until it gets no faster; return the medians in seconds.
+        """Request the front page in parallel rounds until it stops getting faster. Return each median in seconds.
 
-        `site`: where visitors find it; a shop sends everybody there who names another. Raise Transient if one fails.
+        `site` is the public URL; WordPress redirects other hosts to it. Raise Transient on a 5xx or no response.
         """
         medians: list[float] = []
 
-        def ask(_: int) -> float:
-            answer = _get(name, address, port, "/", WARM_TIMEOUT_S, site)
-            if answer.status >= 500:
-                told = f"answered {answer.status}: {_excerpt(answer.body)}"
-                raise Transient(name, f"http://{address}:{port}/ {told}")
-            return answer.seconds
+        def request(_: int) -> float:
+            response = _get(name, address, port, "/", WARM_TIMEOUT_S, site)
+            if response.status >= 500:
+                detail = f"returned {response.status}: {_excerpt(response.body)}"
+                raise Transient(name, f"http://{address}:{port}/ {detail}")
+            return response.seconds
 
         with ThreadPoolExecutor(WARM_CONCURRENCY) as pool:
             while len(medians) < WARM_ROUNDS:
-                medians.append(statistics.median(pool.map(ask, range(WARM_CONCURRENCY))))
+                medians.append(statistics.median(pool.map(request, range(WARM_CONCURRENCY))))
                 if len(medians) > 1 and medians[-1] * SETTLED_RATIO >= medians[-2]:
                     break
         return tuple(medians)
@@ -72,11 +72,11 @@ class WebCheck:
     def browse(
         self, name: str, address: str, port: int, times: int, limit_s: float, https_port: int | None = None
     ) -> None:
-        """Open the shop's front page and pages that it links to, so many or for so long, one after the other.
+        """Request the front page and pages linked from it, sequentially, up to `times` requests or `limit_s`.
 
-        Which one comes next is chance: in a fixed order, the balancers could give a machine the same page every time.
-        Answers are not judged here, as balancers count them. A shop that has a name tells it when asked by address.
-        From then on we speak HTTPS, if there is a port for it.
+        The order is random: with a fixed order, a web server could get the same page every time. Responses are not
+        checked here, because the load balancers count them. The shop's first redirect reveals its public URL.
+        If that is HTTPS and `https_port` is set, later requests use TLS.
         """
         began, site, paths = time.monotonic(), "", ["/"]
         for _ in range(times):
@@ -85,23 +85,23 @@ class WebCheck:
             with suppress(Transient):
                 tls_port = https_port if site.startswith("https://") else None
                 path = secrets.choice(paths)
-                answer = _get(name, address, tls_port or port, path, TIMEOUT_S, site, encrypted=bool(tls_port))
-                site = site or answer.moved_to
-                links = [path for of, path in LINK.findall(answer.body) if of in ("", urlsplit(site).netloc)]
+                response = _get(name, address, tls_port or port, path, TIMEOUT_S, site, encrypted=bool(tls_port))
+                site = site or response.redirect_url
+                links = [path for of, path in LINK.findall(response.body) if of in ("", urlsplit(site).netloc)]
                 paths = paths if len(paths) > 1 else ["/", *dict.fromkeys(links)]
 
 
 def _excerpt(body: str) -> str:
-    """Given an answer's body, return the start of its text, without markup."""
+    """Return the first 200 characters of a response body, without markup."""
     return " ".join(re.sub(r"<[^>]*>", " ", body).split())[:200]
 
 
 def _get(
     name: str, address: str, port: int, path: str, timeout_s: float, site: str = "", *, encrypted: bool = False
-) -> _Answer:
-    """Request a page on a new connection: as a visitor of `site` if `encrypted`, otherwise as balancers pass it on.
+) -> _Response:
+    """Request a page on a new connection: over TLS if `encrypted`, otherwise as the load balancers forward it.
 
-    Raise Transient without answer.
+    Raise Transient if there is no response.
     """
     started, visited = time.monotonic(), urlsplit(site)
     connection = http.client.HTTPConnection(address, port, timeout=timeout_s)
@@ -116,8 +116,8 @@ def _get(
         response = connection.getresponse()
         body = response.read().decode(errors="replace")
     except (OSError, http.client.HTTPException) as error:
-        raise Transient(name, f"http://{address}:{port}{path} does not answer: {error!r}") from error
+        raise Transient(name, f"http://{address}:{port}{path} does not respond: {error!r}") from error
     finally:
         connection.close()
     location = response.headers.get("Location", "")
-    return _Answer(response.status, body, time.monotonic() - started, location if "://" in location else "")
+    return _Response(response.status, body, time.monotonic() - started, location if "://" in location else "")

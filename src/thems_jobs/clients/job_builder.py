@@ -1,4 +1,4 @@
-"""Renders the definitions in jobs/ to Jenkins' XML. The only module that uses jenkins-job-builder."""
+"""Rendering of the definitions in jobs/ to Jenkins XML. The only module that uses jenkins-job-builder."""
 
 import logging
 import os
@@ -9,7 +9,7 @@ from thems_jobs.core.jenkins.definitions import Definition, Definitions, format_
 from thems_jobs.errors import UsageError
 from thems_jobs.resources import find_files
 
-logging.getLogger().addHandler(logging.NullHandler())  # otherwise its logging calls would set up logging for everybody
+logging.getLogger().addHandler(logging.NullHandler())  # stops its logging calls from configuring the root logger
 with warnings.catch_warnings():
     warnings.simplefilter("ignore")  # it imports something deprecated from setuptools, which causes a warning
     from jenkins_jobs.config import JJBConfig
@@ -24,25 +24,25 @@ REMEDY = "Nothing was changed."
 
 
 def read_definitions(folder: Path) -> Definitions:
-    """Given the folder of the definitions, return them rendered, with a reason for each that cannot be.
+    """Render all job definitions in a directory. The result has an error message for each invalid one.
 
-    Raise UsageError if none can be, because the common part or the folder's definition is missing or broken.
+    Raise UsageError if defaults.yaml or folder.yaml is missing or invalid.
     """
     files = {path.stem: path for path in find_files(folder, "*.yaml")}
     missing = [f"{name}.yaml is missing." for name in (COMMON, FOLDER) if name not in files]
     if missing:
-        raise UsageError("wrong-file", str(folder), missing, REMEDY)
+        raise UsageError("config-invalid", str(folder), missing, REMEDY)
     try:
         root = _render(files[COMMON], files[FOLDER])
     except Exception as error:
         raise UsageError(
-            "wrong-file", str(folder), [f"{FOLDER}.yaml: {_format_error(error, folder)}"], REMEDY
+            "config-invalid", str(folder), [f"{FOLDER}.yaml: {_format_error(error, folder)}"], REMEDY
         ) from error
     jobs, broken = list[Definition](), dict[str, str]()
     for source in files.keys() - {COMMON, FOLDER}:
         try:
             job = _render(files[COMMON], files[source])
-        except Exception as error:  # whatever the library does with a bad file, carry on with the others
+        except Exception as error:  # the library raises many types; continue with the other files
             broken[source] = _format_error(error, folder)
             continue
         if job.name == f"{root.name}/{source}":
@@ -55,8 +55,8 @@ def read_definitions(folder: Path) -> Definitions:
 
 
 def _render(common: Path, path: Path) -> Definition:
-    """Given two files of definitions, return the one job in them as XML."""
-    config = JJBConfig(os.devnull)  # ignore configuration in /etc or in a home folder
+    """Render the single job that `path` defines, with the defaults in `common`."""
+    config = JJBConfig(os.devnull)  # ignore configuration in /etc or in the home directory
     config.validate()
     roots = Roots(config)
     load_files(config, roots, [common, path])
@@ -68,17 +68,17 @@ def _render(common: Path, path: Path) -> Definition:
     registry.amend_job_dicts(jobs)
     (job,) = XmlJobGenerator(registry).generateXML(jobs)
     description = job.xml.find("description")
-    said = (description.text or "").replace(MAGIC_MANAGE_STRING, "").strip()
-    description.text = f"{said}\n\n{format_marker(path.stem)}".strip()
+    content = (description.text or "").replace(MAGIC_MANAGE_STRING, "").strip()
+    description.text = f"{content}\n\n{format_marker(path.stem)}".strip()
     for parent in list(job.xml.iter()):
         for field in parent.findall("credentialsId"):
-            if not field.text:  # Jenkins would look for a credential without a name, and complain in every build
+            if not field.text:  # Jenkins would warn about an empty credential ID in every build
                 parent.remove(field)
     return Definition(job.name, path.stem, job.output().decode())
 
 
 def _format_error(error: Exception, folder: Path) -> str:
-    """Given why a file cannot be rendered, return that in one line, without this host's paths."""
+    """Return a rendering error on one line, without local paths."""
     lines = getattr(error, "lines", None) or str(error).splitlines() or [type(error).__name__]
-    said = [line for line in lines if line.strip("^ ") and not line.startswith("    ")]  # no excerpts of the file
-    return " ".join(" ".join(said).split()).replace(f"{folder.resolve()}/", "").rstrip(".:") + "."
+    content = [line for line in lines if line.strip("^ ") and not line.startswith("    ")]  # no excerpts of the file
+    return " ".join(" ".join(content).split()).replace(f"{folder.resolve()}/", "").rstrip(".:") + "."

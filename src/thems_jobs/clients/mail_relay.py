@@ -1,4 +1,4 @@
-"""The mail relay, asked as WordPress will ask it. No mail is sent."""
+"""Connection and login check for the SMTP relay that WordPress uses. No email is sent."""
 
 import smtplib
 import ssl
@@ -7,17 +7,17 @@ from thems_jobs.errors import Unreachable
 from thems_jobs.tls import create_context
 
 TIMEOUT_S = 5.0
-SMTPS_PORT = 465  # the port where connections are encrypted from the beginning
+SMTPS_PORT = 465  # implicit TLS (RFC 8314)
 
 
 def check_relay(address: str, user: str = "", password: str = "") -> str:
-    """Given HOST:PORT, and our account if there is one, return what it does. Raise Unreachable if it cannot be used.
+    """Connect to the relay at HOST:PORT, log in if `user` is set, and return a summary. Raise Unreachable on failure.
 
-    With a password, it must encrypt, with a certificate that proves whose it is.
+    A login requires TLS with a valid certificate.
     """
     host, _, port = address.rpartition(":")
     context = create_context()
-    if not user:  # as mail servers do among themselves (RFC 7435)
+    if not user:  # opportunistic TLS, as between mail servers (RFC 7435)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
         if int(port) == SMTPS_PORT:
@@ -34,4 +34,4 @@ def check_relay(address: str, user: str = "", password: str = "") -> str:
                 relay.login(user, password)
     except (OSError, smtplib.SMTPException) as error:
         raise Unreachable(address, f"WordPress could not use it: {error}") from None
-    return f"{address} answers{', encrypted' if encrypts else ''}{f', and knows {user}' if user else ''}"
+    return f"{address} is reachable{', encrypted' if encrypts else ''}{f', login {user} accepted' if user else ''}"

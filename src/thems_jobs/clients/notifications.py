@@ -1,4 +1,4 @@
-"""Sends messages to people, wherever they read them: Telegram, mail, Slack and a hundred others, by Apprise."""
+"""Notifications through Apprise: Telegram, email, Slack and many other services."""
 
 import logging
 from pathlib import Path
@@ -7,38 +7,38 @@ from apprise import Apprise, LogCapture, NotifyFormat
 
 from thems_jobs.config.yaml_loader import build_config_error, read_text
 
-LIMIT = 64 * 1024  # bytes of the file with addresses
+LIMIT = 64 * 1024  # maximum size of the URL file, in bytes
 
 
-def send(addresses_file: str, title: str, text: str) -> dict[str, str]:
-    """Given a file with an address in each line, send a message to all of them.
+def send(urls_file: str, title: str, text: str) -> dict[str, str]:
+    """Send a notification to every Apprise URL in a file.
 
-    Return for each, without its secrets, why it did not arrive; "" if it did. Raise UsageError if the file is wrong.
+    Return {URL with secrets masked: error, "" if delivered}. Raise UsageError if the file is invalid.
     """
-    answers = {}
-    for address in _addresses(Path(addresses_file)):
-        place = Apprise()
-        place.add(address)
-        with LogCapture(level=logging.WARNING, fmt="%(message)s") as said:  # type: ignore[no-untyped-call]
-            arrived = place.notify(title=title, body=text, body_format=NotifyFormat.TEXT)
-        name = str(place[0].url(privacy=True)).partition("?")[0]  # type: ignore[no-untyped-call]
-        answers[name] = "" if arrived else _reason(said.getvalue())
-    return answers
+    results = {}
+    for url in _read_urls(Path(urls_file)):
+        notifier = Apprise()
+        notifier.add(url)
+        with LogCapture(level=logging.WARNING, fmt="%(message)s") as log_output:  # type: ignore[no-untyped-call]
+            delivered = notifier.notify(title=title, body=text, body_format=NotifyFormat.TEXT)
+        name = str(notifier[0].url(privacy=True)).partition("?")[0]  # type: ignore[no-untyped-call]
+        results[name] = "" if delivered else _reason(log_output.getvalue())
+    return results
 
 
-def _reason(said: str) -> str:
-    return " ".join(said.split()) or "it was not accepted."
+def _reason(log_output: str) -> str:
+    return " ".join(log_output.split()) or "it was not accepted."
 
 
-def _addresses(path: Path) -> list[str]:
-    """Return the file's addresses; lines that begin with # are comments."""
-    lines = read_text(path, "addresses for messages", LIMIT).splitlines()
+def _read_urls(path: Path) -> list[str]:
+    """Return the file's URLs, one per line. Lines that start with # are comments."""
+    lines = read_text(path, "notification URLs", LIMIT).splitlines()
     numbered = [(number, line.strip()) for number, line in enumerate(lines, 1) if line.strip()[:1] not in ("", "#")]
-    wrong = [
-        f"line {number}: this is no address that Apprise knows, such as tgram://TOKEN/CHAT or mailto://HOST?to=PERSON."
-        for number, address in numbered
-        if not Apprise.instantiate(address, suppress_exceptions=True)
+    errors = [
+        f"line {number}: expected an Apprise URL, such as tgram://TOKEN/CHAT or mailto://HOST?to=PERSON."
+        for number, url in numbered
+        if not Apprise.instantiate(url, suppress_exceptions=True)
     ]
-    if wrong or not numbered:
-        raise build_config_error(path, wrong or ["expected an address in each line."])
-    return [address for _, address in numbered]
+    if errors or not numbered:
+        raise build_config_error(path, errors or ["expected one URL per line."])
+    return [url for _, url in numbered]

@@ -1,4 +1,4 @@
-"""The machines' Debian packages, over SSH, through the program `thems-packages` that the base role installs."""
+"""Debian packages on the VMs, managed over SSH through the `thems-packages` script of the base role."""
 
 from __future__ import annotations
 
@@ -15,107 +15,106 @@ if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
 
 PROGRAM = "/usr/local/sbin/thems-packages"
-SHOW_S = 5.0  # it takes a tenth of a second
-RECORD_S = 60.0  # it asks apt where all packages come from
-REFRESH_S = 180.0  # apt gives up on a silent archive within two minutes
-UPGRADE_S = 1800.0  # enough for a large database server; the machine carries on even if nobody waits for it
-BUSY = 10  # its exit code while another one is at work
-IMPOSSIBLE = 9  # its exit code if it could not do it and changed nothing
+SHOW_S = 5.0  # usually takes 0.1 s
+RECORD_S = 60.0  # queries APT for the origin of every package
+REFRESH_S = 180.0  # APT times out on an unresponsive repository within two minutes
+UPGRADE_S = 1800.0  # enough for a large database server; the upgrade continues on the VM after a timeout
+BUSY = 10  # exit code while another instance is running
+IMPOSSIBLE = 9  # exit code when the operation is impossible and nothing was changed
 
 
 class MachinePackages:
-    """The package program of each machine."""
+    """Client for `thems-packages` on the VMs."""
 
     def __init__(self, ssh: Ssh) -> None:
         self._ssh = ssh
 
     def show(self, name: str, address: str) -> Packages:
-        """Return a machine's packages and the upgrades it knows about, without asking an archive or taking a lock."""
-        with self._calling(name, address, "show", SHOW_S) as told:
-            return _packages(told)
+        """Return a VM's installed packages and pending upgrades, without contacting a repository or locking."""
+        with self._calling(name, address, "show", SHOW_S) as result:
+            return _packages(result)
 
     def refresh(self, name: str, address: str) -> Packages:
-        """Have a machine ask its archive now, then `show`. Raise EffectFailed if the archive does not answer."""
+        """Update a VM's APT index, then `show`. Raise StepFailed if the repository is unreachable."""
         self._run(name, address, "refresh", REFRESH_S)
         return self.show(name, address)
 
     def template(self, name: str, address: str) -> TemplatePackages:
-        """Return the packages of the template that a machine was cloned from, or upgraded to since.
+        """Return the package list of the template that a VM was cloned from or last upgraded to.
 
-        Raise Refused if that template was made without a list.
+        Raise Refused if that template has no package list.
         """
-        with self._calling(name, address, "template", SHOW_S) as told:
-            return _list(told)
+        with self._calling(name, address, "template", SHOW_S) as result:
+            return _list(result)
 
     def record(self, name: str, address: str, build: str) -> TemplatePackages:
-        """Write the list on a machine that is becoming the template `build`, and return it."""
-        with self._calling(name, address, "record", RECORD_S) as told:
-            return _list({**told, "build": build})
+        """Write and return the package list on a VM that is becoming the template `build`."""
+        with self._calling(name, address, "record", RECORD_S) as result:
+            return _list({**result, "build": build})
 
     def offer(self, name: str, address: str, newer: TemplatePackages) -> None:
-        """Have a machine keep the list of a newer template, for itself and its peers.
+        """Store a newer template's package list on a VM, for itself and its peers.
 
-        It gets the current program first: its own may be from a version before there were such lists.
+        Install the current `thems-packages` first, because the VM's version may be older.
         """
         program = resources.find_resource("ansible", "roles", "base", "files", "thems-packages").read_text()
-        answer = self._ssh.run(address, ["sudo", "install", "-m", "755", "/dev/stdin", PROGRAM], program, SHOW_S)
-        if answer.code:
-            raise StepFailed(name, f"{PROGRAM} cannot be replaced: {answer.error.strip()}")
+        process = self._ssh.run(address, ["sudo", "install", "-m", "755", "/dev/stdin", PROGRAM], program, SHOW_S)
+        if process.code:
+            raise StepFailed(name, f"{PROGRAM} cannot be replaced: {process.error.strip()}")
         self._run(name, address, "offer", SHOW_S, newer.text)
 
     def offered(self, name: str, address: str) -> TemplatePackages:
-        """Return the list that was offered to a machine last. Raise Refused if there is none."""
-        with self._calling(name, address, "offered", SHOW_S) as told:
-            return _list(told)
+        """Return the package list last offered to a VM. Raise Refused if there is none."""
+        with self._calling(name, address, "offered", SHOW_S) as result:
+            return _list(result)
 
     def prepare(self, name: str, address: str, wanted: TemplatePackages) -> None:
-        """Have a machine download what `upgrade` will need. Raise Refused if it cannot be upgraded to this list."""
+        """Download the packages for `upgrade`. Raise Refused if the VM cannot be upgraded to this list."""
         self._run(name, address, "prepare", UPGRADE_S, wanted.text)
 
     def upgrade(self, name: str, address: str, wanted: TemplatePackages) -> UpgradeResult:
-        """Bring a machine to exactly the packages of a template; do nothing if it has them already.
+        """Upgrade a VM to exactly a template's package versions. Do nothing if it already has them.
 
-        Raise Refused if that is not possible and nothing was changed, EffectFailed if a package failed: then `revert`
-        it.
+        Raise Refused if that is impossible (nothing is changed), or StepFailed if a package fails (call `revert`).
         """
-        with self._calling(name, address, "upgrade", UPGRADE_S, wanted.text) as told:
-            return _upgraded(told)
+        with self._calling(name, address, "upgrade", UPGRADE_S, wanted.text) as result:
+            return _upgraded(result)
 
     def revert(self, name: str, address: str) -> UpgradeResult:
-        """Undo a machine's last upgrade; repeating this does nothing more. Raise the same errors as `upgrade`."""
-        with self._calling(name, address, "revert", UPGRADE_S) as told:
-            return _upgraded(told)
+        """Roll back a VM's last upgrade. Idempotent; raise the same errors as `upgrade`."""
+        with self._calling(name, address, "revert", UPGRADE_S) as result:
+            return _upgraded(result)
 
     @contextmanager
-    def _calling(self, name: str, address: str, command: str, timeout_s: float, given: str = "") -> Iterator[Any]:
-        """Run a command and yield its JSON. If the block cannot parse that, raise EffectFailed."""
-        told = self._run(name, address, command, timeout_s, given)
+    def _calling(self, name: str, address: str, command: str, timeout_s: float, stdin: str = "") -> Iterator[Any]:
+        """Run a subcommand and yield its JSON. Raise StepFailed if the `with` block cannot parse it."""
+        result = self._run(name, address, command, timeout_s, stdin)
         with parsing_response(name, f"thems-packages {command}", StepFailed):
-            yield told
+            yield result
 
-    def _run(self, name: str, address: str, command: str, timeout_s: float, given: str = "") -> dict[str, Any]:
+    def _run(self, name: str, address: str, command: str, timeout_s: float, stdin: str = "") -> dict[str, Any]:
         needs_root = command not in ("show", "template", "offered")
         root = ["sudo"] if needs_root else []
-        code, told = self._ssh.run_json(name, address, [*root, PROGRAM, command], given, timeout_s)
+        code, result = self._ssh.run_json(name, address, [*root, PROGRAM, command], stdin, timeout_s)
         if code == BUSY:
-            raise Transient(name, f"{told['error']}.")
+            raise Transient(name, f"{result['error']}.")
         if code == IMPOSSIBLE:
-            raise Refused("packages-unchanged", name, f"{told['error']}.")
+            raise Refused("packages-unchanged", name, f"{result['error']}.")
         if code:
-            raise StepFailed(name, f"{command} of its packages failed: {told['error']}.", "", "packages-failed")
-        return told
+            raise StepFailed(name, f"{command} of its packages failed: {result['error']}.", "", "packages-failed")
+        return result
 
 
-def _list(told: dict[str, Any]) -> TemplatePackages:
-    versions = {package: str(entry["version"]) for package, entry in told["packages"].items()}
-    return TemplatePackages(str(told["release"]), versions, json.dumps(told), str(told.get("build", "")))
+def _list(result: dict[str, Any]) -> TemplatePackages:
+    versions = {package: str(entry["version"]) for package, entry in result["packages"].items()}
+    return TemplatePackages(str(result["release"]), versions, json.dumps(result), str(result.get("build", "")))
 
 
-def _packages(told: dict[str, Any]) -> Packages:
-    installed = {name: expect(version, str) for name, version in told["installed"].items()}
-    pending = {name: _parse_update(entry) for name, entry in told["pending"].items()}
-    broken = tuple(expect(told["broken"], list))
-    return Packages(expect(told["release"], str), installed, broken, pending, float(told["refreshed_at"]))
+def _packages(result: dict[str, Any]) -> Packages:
+    installed = {name: expect(version, str) for name, version in result["installed"].items()}
+    pending = {name: _parse_update(entry) for name, entry in result["pending"].items()}
+    broken = tuple(expect(result["broken"], list))
+    return Packages(expect(result["release"], str), installed, broken, pending, float(result["refreshed_at"]))
 
 
 def _parse_update(entry: dict[str, Any]) -> Update:
@@ -125,6 +124,6 @@ def _parse_update(entry: dict[str, Any]) -> Update:
     )  # fmt: skip
 
 
-def _upgraded(told: dict[str, Any]) -> UpgradeResult:
-    changed = {name: (before, after) for name, (before, after) in told["changed"].items()}
-    return UpgradeResult(changed, tuple(told["lost"]), tuple(told["set_aside"]), bool(told["restart"]))
+def _upgraded(result: dict[str, Any]) -> UpgradeResult:
+    changed = {name: (before, after) for name, (before, after) in result["changed"].items()}
+    return UpgradeResult(changed, tuple(result["lost"]), tuple(result["set_aside"]), bool(result["restart"]))

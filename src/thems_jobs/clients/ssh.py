@@ -1,4 +1,4 @@
-"""Runs commands on machines with OpenSSH. Only host keys that were read through the guest agent are trusted."""
+"""Remote commands over OpenSSH. Only explicitly added host keys, such as those from the guest agent, are trusted."""
 
 import json
 import shlex
@@ -17,16 +17,16 @@ from thems_jobs.errors import Refused, StepFailed, Unreachable, UsageError
 from thems_jobs.tempdir import PrivateTempDir
 
 PORT = 22
-BANNER_TIMEOUT_S = 2.0  # a machine in the same network answers in milliseconds, a missing one never
-PROBE_TIMEOUT_S = 0.5  # for one that is booting: short, because others wait meanwhile, and it is tried again
+BANNER_TIMEOUT_S = 2.0  # a live host on the same network responds in milliseconds
+PROBE_TIMEOUT_S = 0.5  # for a booting VM: short, because other steps wait and the probe is repeated
 CONNECT_TIMEOUT_S = 5
-ALIVE_INTERVAL_S = 5  # a dead machine is noticed after two intervals
-# The kernel tries an old hardware address for 5 s, probes it three times, then looks it up again: arp(7).
+ALIVE_INTERVAL_S = 5  # a dead host is detected after two intervals
+# The kernel uses a stale MAC address for 5 s, probes it three times, then resolves the IP again: arp(7).
 ARP_EXPIRY_S = 10.0
 ARP_POLL_S = 0.5
-TRIES = 3  # machines that may refuse our key before we give up
+TRIES = 3  # hosts to try before reporting a rejected key
 DENIED = "Permission denied"
-PERSIST_S = 60  # an idle connection is closed after this time, even if we are gone
+PERSIST_S = 60  # an idle connection is closed after this time, even if thems-jobs has exited
 
 
 @dataclass(frozen=True)
@@ -39,12 +39,12 @@ class CommandResult:
 
 
 class Ssh:
-    """Connections to machines, one per machine, kept open and shared with Ansible until `close` or the end."""
+    """One multiplexed SSH connection per host, shared with Ansible and kept open until `close` or exit."""
 
     def __init__(self, user: str, key_file: Path, run_dir: Path, old_key_file: Path | None = None) -> None:
-        """Given the account, its private key and a private folder, connect to nothing yet.
+        """Connect on first use. `run_dir` is a private directory for known_hosts.
 
-        Machines that do not know the key yet are offered the old one next.
+        `old_key_file` is offered second, for hosts that do not have the new key yet.
         """
         self.user = user
         self.key_file = key_file.absolute()
@@ -58,20 +58,20 @@ class Ssh:
 
     @property
     def public_key(self) -> str:
-        """The public half of our key, so that machines let us in. Raise UsageError if it cannot be read.
+        """The public key to authorize on the VMs. Raise UsageError if the private key cannot be read.
 
         It is always derived from the private key, because a key that Jenkins binds to a file has no .pub beside it.
         """
-        return _public_half(self.key_file)
+        return _derive_public_key(self.key_file)
 
     @property
     def old_public_key(self) -> str:
-        """The public half of the old key, "" if there is none."""
-        return _public_half(self._old_key_file) if self._old_key_file else ""
+        """The previous public key, or "" if there is none."""
+        return _derive_public_key(self._old_key_file) if self._old_key_file else ""
 
     @property
     def options(self) -> tuple[str, ...]:
-        """The options for every ssh to our machines, including Ansible's. User and system configuration is ignored."""
+        """The options for every ssh call, including Ansible's. User and system configuration is ignored."""
         settings = {
             "BatchMode": "yes",
             "ConnectTimeout": str(CONNECT_TIMEOUT_S),
@@ -98,9 +98,9 @@ class Ssh:
         )
 
     def trust_host_keys(self, keys: Mapping[str, str]) -> None:
-        """Given host keys ("type base64") by address, trust them from now on; a changed key ends the connection.
+        """Trust these host keys ("type base64", by address). A changed key closes that host's connection.
 
-        Raise Unreachable if a key does not look like one, because it came from the machine itself.
+        Raise Unreachable if a key is malformed; keys come from the VMs and are untrusted input.
         """
         for address, key in keys.items():
             if len(key.split()) != 2 or not key.startswith(("ssh-", "ecdsa-")):
@@ -118,7 +118,7 @@ class Ssh:
             self._drop(address)
 
     def is_reachable(self, address: str, connect_s: float = BANNER_TIMEOUT_S) -> bool:
-        """Return whether an SSH server answers at the address; if there is one, it accepts the connection at once."""
+        """Return whether an SSH server sends its banner. `connect_s` is the TCP connect timeout."""
         try:
             with socket.create_connection((address, PORT), timeout=connect_s) as connection:
                 connection.settimeout(BANNER_TIMEOUT_S)
@@ -127,11 +127,10 @@ class Ssh:
             return False
 
     def is_reachable_after_arp(self, address: str) -> bool:
-        """Return whether an SSH server answers at the address, even if it has only just taken over the address.
+        """Return whether an SSH server responds, even if the IP address has just moved to another VM.
 
-        Where nobody in this network says that the address is his, a second is enough.
-        While this host still tries the old machine's hardware address, silence means nothing. So make the host forget
-        it, or, without the right to do so, wait until it has.
+        If no host replies to ARP, this takes one second. While the ARP cache holds the previous VM's MAC address,
+        a timeout proves nothing: flush the entry or, without the privilege, wait for it to expire.
         """
         deadline = time.monotonic() + ARP_EXPIRY_S
         if _has_arp_entry(address):
@@ -147,10 +146,10 @@ class Ssh:
     def run(
         self, address: str, command: Sequence[str], stdin: str | IO[bytes] = "", timeout_s: float = 30.0
     ) -> CommandResult:
-        """Run a command on a machine, given text or an open file as input; return its result, whatever the exit code.
+        """Run a command with text or a file as standard input. Return its result, whatever the exit code.
 
-        Raise Unreachable if the machine does not answer, is not the one we know, or takes longer than timeout_s.
-        Raise UsageError if our own key cannot be read.
+        Raise Unreachable if the host does not respond, its host key differs, or `timeout_s` expires.
+        Raise UsageError if the private key file is missing.
         """
         arguments = self._arguments(address, command)
         given: dict[str, Any] = {"input": stdin} if isinstance(stdin, str) else {"stdin": stdin}
@@ -160,16 +159,15 @@ class Ssh:
             )
         except subprocess.TimeoutExpired:
             self._drop(address)
-            raise Unreachable(address, f"no answer to {command[0]!r} within {timeout_s:g} s.") from None
-        if done.returncode == 255:  # ssh's own exit code; none of our commands uses it
+            raise Unreachable(address, f"no response to {command[0]!r} within {timeout_s:g} s.") from None
+        if done.returncode == 255:  # ssh's own exit code; no remote command uses it
             raise Unreachable(address, f"ssh: {_last_line(done.stderr) or 'connection lost'}.")
         return CommandResult(done.returncode, done.stdout, done.stderr)
 
     def log_in(self, addresses: Sequence[str]) -> str:
-        """Try some machines until one lets us in; return it, or "" if none answers. Raise Refused if all refuse us.
+        """Return the first host that accepts the key, or "" if none responds. Raise Refused if it is only rejected.
 
-        Whoever goes on with a wrong key is soon locked out by every machine, with all that is on this one: sshd's
-        PerSourcePenalties.
+        Call this first: with a wrong key, sshd's PerSourcePenalties soon locks the control node out of every VM.
         """
         denied = 0
         for address in addresses[:TRIES]:
@@ -181,48 +179,48 @@ class Ssh:
                 return address
         if denied:
             raise Refused(
-                "ssh-key-refused", str(self.key_file), f"{denied} of our machines, and no other, refused this SSH key.",
-                "If it is new, name the one before it, too, as ssh.old_key_file in the platform file.",
+                "ssh-key-refused", str(self.key_file), f"{denied} of the VMs rejected this SSH key; none accepted it.",
+                "If the key is new, also set the previous key as ssh.old_key_file in the platform file.",
             )  # fmt: skip
         return ""
 
     def run_json(
         self, name: str, address: str, command: Sequence[str], given: str | IO[bytes] = "", timeout_s: float = 30.0
     ) -> tuple[int, dict[str, Any]]:
-        """Run one of our own programs on a machine; return its exit code and its JSON: {"error": ...} if it failed.
+        """Run a thems-* script. Return (exit code, JSON output); the JSON has "error" if the script failed.
 
-        Raise EffectFailed if it prints anything else, and the same errors as `run`.
+        Raise StepFailed on any other output, and the same errors as `run`.
         """
-        answer = self.run(address, command, given, timeout_s)
+        process = self.run(address, command, given, timeout_s)
         with suppress(ValueError):
-            told = json.loads(answer.output)
-            if isinstance(told, dict) and (isinstance(told.get("error"), str) or not answer.code):
-                return answer.code, told
+            data = json.loads(process.output)
+            if isinstance(data, dict) and (isinstance(data.get("error"), str) or not process.code):
+                return process.code, data
         program, action = [Path(word).name for word in command if word != "sudo"][:2]
-        said = (answer.error or answer.output).strip()[:200]
-        raise StepFailed(name, f"{program} {action} exited with {answer.code}: {said}")
+        printed = (process.error or process.output).strip()[:200]
+        raise StepFailed(name, f"{program} {action} exited with {process.code}: {printed}")
 
     def spawn(self, address: str, command: Sequence[str]) -> "subprocess.Popen[bytes]":
-        """Start a command on a machine whose output is read as it comes; the caller must end it.
+        """Start a remote command for streaming its output. The caller must terminate the process.
 
-        Its standard input stays open as long as we live. If it cannot start, raise the same errors as `run`.
+        Its standard input stays open while this process lives. Raise like `run` if it cannot start.
         """
         arguments = self._arguments(address, command)
         return subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
 
     def forward(self, address: str, port: int, connection: socket.socket) -> None:
-        """Connect somebody to a port that only the machine itself can reach; return when that has ended."""
+        """Forward a connection to a port on the host's loopback interface. Block until it closes."""
         self._spawn_forwarder(address, port, connection).wait()
 
     def open_tunnel(self, address: str, port: int) -> socket.socket:
-        """Return a connection to a port of a machine that goes through SSH; closing it ends that."""
-        ours, theirs = socket.socketpair()
-        with theirs:
-            self._spawn_forwarder(address, port, theirs)
-        return ours
+        """Return a socket tunnelled over SSH to a loopback port of the host. Closing it ends the tunnel."""
+        local, remote = socket.socketpair()
+        with remote:
+            self._spawn_forwarder(address, port, remote)
+        return local
 
     def _spawn_forwarder(self, address: str, port: int, connection: socket.socket) -> "subprocess.Popen[bytes]":
-        """Have ssh pass everything on between a connection and a port of the machine's own."""
+        """Start `ssh -W` to relay between a socket and a loopback port of the host."""
         *before, login = self._arguments(address, [])[:-2]
         command, ends = [*before, "-W", f"127.0.0.1:{port}", login], connection.fileno()
         return subprocess.Popen(command, stdin=ends, stdout=ends, stderr=subprocess.DEVNULL)
@@ -239,17 +237,17 @@ class Ssh:
         subprocess.run(arguments, capture_output=True, timeout=CONNECT_TIMEOUT_S, check=False)
 
 
-def _public_half(key_file: Path) -> str:
-    asked = ["ssh-keygen", "-y", "-P", "", "-f", str(key_file)]
-    said = subprocess.run(asked, capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
-    if said.returncode or not said.stdout.strip():
-        why = " ".join(said.stderr.split()) or "ssh-keygen said nothing"
-        raise UsageError("ssh-key-unreadable", str(key_file), [f"this is not a private key that we can use: {why}."])
-    return said.stdout.strip()
+def _derive_public_key(key_file: Path) -> str:
+    command = ["ssh-keygen", "-y", "-P", "", "-f", str(key_file)]
+    printed = subprocess.run(command, capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
+    if printed.returncode or not printed.stdout.strip():
+        reason = " ".join(printed.stderr.split()) or "ssh-keygen printed nothing"
+        raise UsageError("ssh-key-unreadable", str(key_file), [f"this is not a usable private key: {reason}."])
+    return printed.stdout.strip()
 
 
 def _close_connections(sockets: PrivateTempDir) -> None:
-    """End every connection whose control socket is in the folder, and remove the folder."""
+    """Close every connection with a control socket in the directory, then delete the directory."""
     for path in sockets.path.glob("*"):
         arguments = ["ssh", "-F", "/dev/null", "-o", f"ControlPath={path}", "-O", "exit", "any"]
         with suppress(subprocess.TimeoutExpired):  # it ends by itself after PERSIST_S
@@ -258,8 +256,8 @@ def _close_connections(sockets: PrivateTempDir) -> None:
 
 
 def _has_arp_entry(address: str) -> bool | None:
-    """True if this host's neighbour table has a hardware address for this address (ATF_COM), False if it has asked for
-    one in vain, None if it never asked: the address may be in another network."""
+    """Return True if the ARP cache has a MAC address for this IP (ATF_COM), False if resolution failed, and None
+    if there is no entry, as for an address in another subnet."""
     with suppress(OSError), Path("/proc/thread-self/net/arp").open() as table:
         flags = [int(words[2], 16) for words in map(str.split, list(table)[1:]) if words[0] == address]
         return any(flag & 0x2 for flag in flags) if flags else None
@@ -267,7 +265,7 @@ def _has_arp_entry(address: str) -> bool | None:
 
 
 def _flush_arp_entry(address: str) -> None:
-    """Make this host look up the address again. Only root may do that; for others, nothing happens."""
+    """Flush an address from the ARP cache. Without root privileges this has no effect."""
     with suppress(OSError):
         subprocess.run(["ip", "neighbour", "flush", "to", address], capture_output=True, check=False)
 

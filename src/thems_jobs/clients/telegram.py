@@ -1,4 +1,4 @@
-"""Asks Telegram whether our bot can write to the chat, with the program that will do so on the monitoring machine."""
+"""Check that the Telegram bot can post to its chat, using the `thems-alerts` script that sends the alerts."""
 
 import json
 import subprocess
@@ -13,11 +13,11 @@ TIMEOUT_S = 60.0
 
 
 def check(address: str, chat: int, token: str) -> str:
-    """Given the Bot API's address, a chat and the bot's token, return who writes where, in words.
+    """Return a summary of which bot posts to which chat. `address` is the Bot API URL. No message is posted.
 
-    Raise Unreachable with the reason if the bot cannot. Nobody in the chat notices.
+    Raise Unreachable with the reason if the bot cannot post.
     """
-    program = resources.find_resource("ansible", "roles", "alerts", "files", "thems-alerts")
+    program = resources.find_resource("ansible", "roles", "telegram_alerts", "files", "thems-alerts")
     with PrivateTempDir() as folder:
         settings = folder.path / "settings.json"
         settings.write_text(json.dumps({"telegram": address, "chat": str(chat)}))
@@ -27,11 +27,11 @@ def check(address: str, chat: int, token: str) -> str:
         try:
             done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
         except subprocess.TimeoutExpired:
-            raise Unreachable("Telegram", f"no answer within {TIMEOUT_S:g} s.") from None
+            raise Unreachable("Telegram", f"no response within {TIMEOUT_S:g} s.") from None
     if done.returncode:
-        said = (done.stderr.strip().splitlines() or ["it cannot be asked"])[-1]
+        message = (done.stderr.strip().splitlines() or ["cannot be reached"])[-1]
         if "Traceback (most recent call last)" in done.stderr:  # the script could not parse a response
-            detail = f"unexpected response to getMe, getChat or getChatMember: {said}."
+            detail = f"unexpected response to getMe, getChat or getChatMember: {message}."
             raise Unreachable("Telegram", detail, "Check the Bot API's URL.", "unexpected-response")
-        raise Unreachable("Telegram", f"it {said.removeprefix('Telegram ')}.", "Mend zabbix.telegram, or the chat.")
+        raise Unreachable("Telegram", f"{message.removeprefix('Telegram ')}.", "Fix zabbix.telegram or the chat.")
     return done.stdout.strip()

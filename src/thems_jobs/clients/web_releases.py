@@ -1,4 +1,4 @@
-"""The releases on web machines, over SSH, with the program `thems-release` that the web role installs."""
+"""Releases on the web servers, managed over SSH through the `thems-release` script of the web role."""
 
 from __future__ import annotations
 
@@ -18,103 +18,101 @@ if TYPE_CHECKING:
 
 PROGRAM = "/usr/local/sbin/thems-release"
 INSTALL_S = 300.0
-MIGRATE_S = 1800.0  # a large table may take that long to be changed
+MIGRATE_S = 1800.0  # altering a large table can take this long
 SWITCH_S = 120.0  # the first pages of a new release take seconds each
-UNEXPECTED = 9  # its exit code when things are not as we expect
+UNEXPECTED = 9  # exit code when the server is not in the expected state
 
 
 class WebReleases:
-    """The release program of each web machine. All of its commands may be repeated."""
+    """Client for `thems-release` on the web servers. All subcommands are idempotent."""
 
     def __init__(self, ssh: Ssh) -> None:
         self._ssh = ssh
 
     def fetch_state(self, name: str, address: str) -> InstalledReleases:
-        """Return a machine's releases. Raise Unreachable or EffectFailed if that cannot be found out."""
-        with self._calling(name, address, ["show"]) as told:
-            return _parse_installed(told)
+        """Return a web server's installed releases. Raise Unreachable or StepFailed if the query fails."""
+        with self._calling(name, address, ["show"]) as result:
+            return _parse_installed(result)
 
     def list_modified_files(self, name: str, address: str) -> tuple[str, ...]:
-        """Return the files of the release in use that somebody has changed by hand."""
-        with self._calling(name, address, ["changes"]) as told:
-            return tuple(expect(told["changes"], list))
+        """Return the files of the active release that were modified on the server."""
+        with self._calling(name, address, ["changes"]) as result:
+            return tuple(expect(result["changes"], list))
 
     def fetch_mail_queue(self, name: str, address: str) -> QueuedEmails:
-        """Return which of the shop's mails wait for the relay."""
-        with self._calling(name, address, ["mails"]) as told:
-            return QueuedEmails(int(told["waiting"]), float(told["since"]), str(told["why"]))
+        """Return the state of the email queue for the SMTP relay."""
+        with self._calling(name, address, ["mails"]) as result:
+            return QueuedEmails(int(result["waiting"]), float(result["since"]), str(result["why"]))
 
     def fetch_stuck_payments(self, name: str, address: str) -> StuckPayments:
-        """Return how many orders hang because of their payment."""
-        with self._calling(name, address, ["payments"]) as told:
-            return StuckPayments(int(told["orders"]), float(told["since"]))
+        """Return the number of orders with a stuck payment, and since when."""
+        with self._calling(name, address, ["payments"]) as result:
+            return StuckPayments(int(result["orders"]), float(result["since"]))
 
     def install(self, name: str, address: str, release: str, archive: IO[bytes], known: bool) -> InstalledReleases:
-        """Unpack a release on a machine. Visitors do not notice.
+        """Unpack a release on a web server without affecting traffic.
 
-        Unless it is known to work, raise EffectFailed if PHP cannot parse it.
+        Unless it is `known` to work, lint it and raise StepFailed on a PHP syntax error.
         """
-        with self._calling(name, address, ["install", release, *_known_flag(known)], archive, INSTALL_S) as told:
-            return _parse_installed(told)
+        with self._calling(name, address, ["install", release, *_known_flag(known)], archive, INSTALL_S) as result:
+            return _parse_installed(result)
 
     def start_export(self, address: str, release: str) -> subprocess.Popen[bytes]:
         """Start writing a release's archive to standard output."""
         return self._ssh.spawn(address, ["sudo", PROGRAM, "give", release])
 
     def serve_staging(self, name: str, address: str, release: str, site: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Serve a release on a spare machine with the database that `site` names, once that is as the release needs it.
+        """Migrate the staging database named in `site`, then serve a release from a temporary VM.
 
-        Return what was done, `locked_s` among it: how long changes of tables would have held up all writes.
+        Return the script's result. Its `locked_s` is how long the schema changes would have blocked all writes.
         """
-        with self._calling(name, address, ["attempt", release], json.dumps(site), MIGRATE_S) as told:
-            return {**told, "locked_s": float(told["locked_s"])}
+        with self._calling(name, address, ["attempt", release], json.dumps(site), MIGRATE_S) as result:
+            return {**result, "locked_s": float(result["locked_s"])}
 
     def migrate(self, name: str, address: str, release: str, site: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Bring the database to what a release needs. `site`: title, language and first administrator."""
-        with self._calling(name, address, ["migrate", release], json.dumps(site), MIGRATE_S) as told:
-            return {**told, "php": expect(told["php"], str)}
+        """Run a release's database migrations. `site` has the title, language and initial administrator."""
+        with self._calling(name, address, ["migrate", release], json.dumps(site), MIGRATE_S) as result:
+            return {**result, "php": expect(result["php"], str)}
 
     def restore_cron_events(self, name: str, address: str, release: str, undone: str) -> None:
-        """Schedule again what the release that somebody goes back from has forgotten."""
+        """After a rollback to `release`, reschedule the WP-Cron events that the release `undone` removed."""
         self._run(name, address, ["go-back", release, "--from", undone])
 
     def activate(self, name: str, address: str, release: str, known: bool) -> InstalledReleases:
-        """Give a machine's visitors another release; unless it is known to work there, its pages are tried first."""
+        """Switch a web server's traffic to a release. Unless it is `known` to work, smoke-test it first."""
         try:
-            with self._calling(name, address, ["switch", release, *_known_flag(known)], "", SWITCH_S) as told:
-                return _parse_installed(told)
+            with self._calling(name, address, ["switch", release, *_known_flag(known)], "", SWITCH_S) as result:
+                return _parse_installed(result)
         except StepFailed as error:
-            error.remedy = (
-                "Its visitors still get the release before. To give that to all: thems-jobs wordpress-rollback"
-            )
+            error.remedy = "It still serves the previous release. To roll back all: thems-jobs wordpress-rollback"
             raise
 
     @contextmanager
     def _calling(
-        self, name: str, address: str, command: list[str], given: str | IO[bytes] = "", timeout_s: float = 30.0
+        self, name: str, address: str, command: list[str], stdin: str | IO[bytes] = "", timeout_s: float = 30.0
     ) -> Iterator[dict[str, Any]]:
-        """Run a command and yield its JSON. If the block cannot parse that, raise EffectFailed."""
-        told = self._run(name, address, command, given, timeout_s)
+        """Run a subcommand and yield its JSON. Raise StepFailed if the `with` block cannot parse it."""
+        result = self._run(name, address, command, stdin, timeout_s)
         with parsing_response(name, f"thems-release {command[0]}", StepFailed):
-            yield told
+            yield result
 
     def _run(
-        self, name: str, address: str, command: list[str], given: str | IO[bytes] = "", timeout_s: float = 30.0
+        self, name: str, address: str, command: list[str], stdin: str | IO[bytes] = "", timeout_s: float = 30.0
     ) -> dict[str, Any]:
-        code, told = self._ssh.run_json(name, address, ["sudo", PROGRAM, *command], given, timeout_s)
+        code, result = self._ssh.run_json(name, address, ["sudo", PROGRAM, *command], stdin, timeout_s)
         if code == UNEXPECTED:
-            raise Transient(name, f"{told['error']}.")
+            raise Transient(name, f"{result['error']}.")
         if code:
-            remedy = "Visitors still get the release before. Mend it, or take its part off the site's list."
-            raise StepFailed(name, f"{told['error'].rstrip('.')}.", remedy, "release-failed")
-        return told
+            remedy = "The previous release is still active. Fix the component, or remove it from the site manifest."
+            raise StepFailed(name, f"{result['error'].rstrip('.')}.", remedy, "release-failed")
+        return result
 
 
 def _known_flag(known: bool) -> list[str]:
     return ["--known"] if known else []
 
 
-def _parse_installed(told: dict[str, Any]) -> InstalledReleases:
+def _parse_installed(result: dict[str, Any]) -> InstalledReleases:
     return InstalledReleases(
-        expect(told["current"], str), frozenset(expect(told["kept"], list)), str(told.get("slow", ""))
+        expect(result["current"], str), frozenset(expect(result["kept"], list)), str(result.get("slow", ""))
     )

@@ -1,6 +1,6 @@
-"""Speaks with Zabbix 7: ours, through SSH to its machine, or the house's, by HTTPS.
+"""Zabbix 7 API client, for the platform's own server (over SSH) or an existing Zabbix server (over HTTPS).
 
-Nothing is tried twice: whoever asks comes again after minutes.
+Requests are not retried here: the callers run again within minutes.
 """
 
 from __future__ import annotations
@@ -22,47 +22,47 @@ if TYPE_CHECKING:
 
     from thems_jobs.core.monitoring.hosts import Changes, DesiredHost
 
-UI_PORT = 8480  # of ours, on its own machine only
+UI_PORT = 8480  # the platform's own Zabbix listens on loopback only
 AGENT_PORT, AGENT = 10050, 1
-BY_PSK, OPEN = 2, 1  # how an agent and Zabbix connect
+BY_PSK, OPEN = 2, 1  # values of tls_connect and tls_accept
 TIER, VMID = "tier", "vmid"
 
 
 class Zabbix:
-    """The API of one Zabbix, for an account that may change hosts and templates."""
+    """A Zabbix JSON-RPC API, used with an account that may change hosts and templates."""
 
     def __init__(self, name: str, connect: Callable[[], HTTPConnection], token: str, path: str = "") -> None:
-        """Given what people call it, how to connect, a token and the path of its pages, connect to nothing yet."""
+        """`name` appears in errors; `path` is the frontend's URL path. `connect` is called for each request."""
         self.name, self._connect, self._path = name, connect, f"{path.rstrip('/')}/api_jsonrpc.php"
         self._headers = {"Content-Type": "application/json-rpc", "Authorization": f"Bearer {token}"}
         self._numbers = itertools.count(1)
 
     def call(self, method: str, parameters: Any) -> Any:
-        """Return the result of a method. Raise Unreachable if there is none, and EffectFailed if it is an error."""
+        """Call an API method and return its result. Raise Unreachable without one, StepFailed on an API error."""
         body = {"jsonrpc": "2.0", "method": method, "params": parameters, "id": next(self._numbers)}
         connection = self._connect()
         try:
             connection.request("POST", self._path, json.dumps(body), self._headers)
-            answer = connection.getresponse()
-            status, text = answer.status, answer.read()
+            response = connection.getresponse()
+            status, text = response.status, response.read()
         except (OSError, HTTPException) as error:
-            raise Unreachable(self.name, f"no answer to {method}: {error or type(error).__name__}.") from error
+            raise Unreachable(self.name, f"no response to {method}: {error or type(error).__name__}.") from error
         finally:
             connection.close()
         try:
-            told = json.loads(text)
-        except ValueError:  # of the web server before it
-            raise Unreachable(self.name, f"it answers {status} to {method}.") from None
+            result = json.loads(text)
+        except ValueError:  # an error page from the web server in front of Zabbix
+            raise Unreachable(self.name, f"it returned {status} for {method}.") from None
         with parsing_response(self.name, method):
-            if "result" in told:
-                return told["result"]
-            wrong = told["error"]
-            reason, *_ = wrong.get("data", "").split(" Possible reasons:")  # the rest is advice for a manual setup
-        raise StepFailed(self.name, f"{method}: {wrong.get('message', '')} {reason}".strip())
+            if "result" in result:
+                return result["result"]
+            api_error = result["error"]
+            reason, *_ = api_error.get("data", "").split(" Possible reasons:")  # the rest is advice for a manual setup
+        raise StepFailed(self.name, f"{method}: {api_error.get('message', '')} {reason}".strip())
 
     @contextmanager
     def calling(self, method: str, parameters: Any) -> Iterator[Any]:
-        """Yield the result of a method. Raise like `ask`, and Unreachable if the block cannot parse the result."""
+        """Yield a method's result. Raise like `call`, and Unreachable if the `with` block cannot parse it."""
         result = self.call(method, parameters)
         with parsing_response(self.name, method):
             yield result
@@ -75,22 +75,22 @@ class Zabbix:
     # Hosts
 
     def list_hosts(self, platform: str, names: Sequence[str]) -> list[Host]:
-        """Return the hosts that were made for a platform, and those of other people that have one of these names."""
-        asked = {"output": ["host"], "selectTags": ["tag", "value"], "selectInterfaces": ["ip"]}
+        """Return the platform's hosts, and any other hosts that have one of these names."""
+        params = {"output": ["host"], "selectTags": ["tag", "value"], "selectInterfaces": ["ip"]}
         hosts = dict[str, Host]()
         for wanted in (
             {"tags": [{"tag": OWNER_TAG, "value": platform, "operator": 1}]},
             {"filter": {"host": list(names)}},
         ):
-            with self.calling("host.get", {**asked, **wanted}) as rows:
+            with self.calling("host.get", {**params, **wanted}) as rows:
                 hosts |= {host.id: host for host in map(_host, expect(rows, list))}
         return list(hosts.values())
 
     def apply_changes(self, platform: str, changes: Changes) -> None:
-        """Carry out changes to hosts, those that make Zabbix watch first."""
-        everybody = (*changes.create, *changes.change.values())
-        groups = self._groups({group for host in everybody for group in _groups_of(platform, host)})
-        templates = self._templates({host.template for host in everybody})
+        """Update, create and then delete hosts, so that monitoring has no gap."""
+        hosts = (*changes.create, *changes.change.values())
+        groups = self._groups({group for host in hosts for group in _groups_of(platform, host)})
+        templates = self._templates({host.template for host in hosts})
 
         def settings(host: DesiredHost) -> dict[str, Any]:
             tags = {OWNER_TAG: platform, DIGEST_TAG: host.digest, TIER: host.tier, VMID: str(host.vmid)}
@@ -103,8 +103,8 @@ class Zabbix:
             }
 
         for hostid, host in changes.change.items():
-            asked = {"output": ["interfaceid"], "hostids": hostid}
-            known = next(iter(self._get_rows("hostinterface.get", asked, "interfaceid")), {})
+            params = {"output": ["interfaceid"], "hostids": hostid}
+            known = next(iter(self._get_rows("hostinterface.get", params, "interfaceid")), {})
             self.call(
                 "host.update", {"hostid": hostid, **settings(host), "interfaces": [{**_interface(host), **known}]}
             )
@@ -115,9 +115,9 @@ class Zabbix:
             self.call("host.delete", [host.id for host in changes.remove])
 
     def _groups(self, names: set[str]) -> dict[str, str]:
-        """Return the ids of host groups by name, of new ones, too."""
-        asked = {"output": ["groupid", "name"], "filter": {"name": sorted(names)}}
-        known = self._get_rows("hostgroup.get", asked, "name", "groupid")
+        """Return host group IDs by name, creating missing groups."""
+        params = {"output": ["groupid", "name"], "filter": {"name": sorted(names)}}
+        known = self._get_rows("hostgroup.get", params, "name", "groupid")
         found = {group["name"]: group["groupid"] for group in known}
         if new := sorted(names - found.keys()):
             with self.calling("hostgroup.create", [{"name": name} for name in new]) as created:
@@ -125,8 +125,8 @@ class Zabbix:
         return found
 
     def _templates(self, names: set[str]) -> dict[str, str]:
-        asked = {"output": ["host"], "filter": {"host": sorted(names)}}
-        known = self._get_rows("template.get", asked, "host", "templateid")
+        params = {"output": ["host"], "filter": {"host": sorted(names)}}
+        known = self._get_rows("template.get", params, "host", "templateid")
         found = {template["host"]: template["templateid"] for template in known}
         if missing := sorted(names - found.keys()):
             raise StepFailed(self.name, f"it has no template {', '.join(missing)}.")
@@ -135,13 +135,13 @@ class Zabbix:
     # Templates and values
 
     def fetch_template_versions(self, names: Collection[str]) -> dict[str, str]:
-        """Return the versions of those of these templates that there are."""
-        asked = {"output": ["host", "vendor_version"], "filter": {"host": list(names)}}
-        known = self._get_rows("template.get", asked, "host", "vendor_version")
+        """Return the vendor version of each of these templates that exists, by name."""
+        params = {"output": ["host", "vendor_version"], "filter": {"host": list(names)}}
+        known = self._get_rows("template.get", params, "host", "vendor_version")
         return {template["host"]: template["vendor_version"] for template in known}
 
     def import_templates(self, document: Mapping[str, Any]) -> None:
-        """Given templates in the form in which Zabbix exports them, bring those that it has to the same."""
+        """Import templates from a Zabbix export document, deleting items and triggers that it omits."""
         all_of = {"createMissing": True, "updateExisting": True, "deleteMissing": True}
         new = {"createMissing": True, "updateExisting": True}
         rules = {
@@ -151,32 +151,32 @@ class Zabbix:
         self.call("configuration.import", {"format": "json", "rules": rules, "source": json.dumps(document)})
 
     def disable_triggers(self, template: str, names: Sequence[str]) -> None:
-        """Switch off, for one of our templates alone, triggers of these names that it has from linked ones."""
-        asked = {"output": ["triggerid", "description"], "templateids": self._templates({template})[template]}
-        for kind in ("trigger", "triggerprototype"):  # the latter are for what is found on each machine
-            enabled = {**asked, "filter": {"status": 0, "description": list(names)}}
+        """Disable these inherited triggers in one template, leaving the linked templates unchanged."""
+        params = {"output": ["triggerid", "description"], "templateids": self._templates({template})[template]}
+        for kind in ("trigger", "triggerprototype"):  # prototypes belong to low-level discovery
+            enabled = {**params, "filter": {"status": 0, "description": list(names)}}
             if found := self._get_rows(f"{kind}.get", enabled, "triggerid"):
                 self.call(f"{kind}.update", [{"triggerid": one["triggerid"], "status": 1} for one in found])
 
     def push(self, host: str, values: Mapping[str, str]) -> list[str]:
-        """Give a host's items these values, by key; return for which Zabbix did not take them, and why."""
+        """Push values to a host's items, by key. Return "KEY: error" for each value that Zabbix rejected."""
         items = [{"host": host, "key": key, "value": value} for key, value in values.items()]
-        with self.calling("history.push", items) as told:
-            answers = zip(values, told["data"], strict=True)
-            return [f"{key}: {answer['error']}" for key, answer in answers if "error" in answer]
+        with self.calling("history.push", items) as result:
+            items_results = zip(values, result["data"], strict=True)
+            return [f"{key}: {response['error']}" for key, response in items_results if "error" in response]
 
-    # Planned work
+    # Maintenance windows
 
     def start_maintenance(self, platform: str, names: Sequence[str], until: float, known: str = "") -> str:
-        """Have nobody told of these hosts until a moment (unix seconds); return the maintenance's id.
+        """Put these hosts in maintenance until a Unix time. Return the maintenance ID, or `known` if no host exists.
 
-        That is `known`, unless it lacks one of them: a new maintenance counts after seconds, but for a host that joins
-        one, it counts only from the next full minute on. Each also has a group without hosts: otherwise, no host could
-        be removed that is the only one in it. While Zabbix has none of the hosts, there is none: "".
+        Extend `known` if it covers all the hosts. Otherwise create a new one: that takes effect within seconds, while
+        a host added to an existing one is covered only from the next full minute. Each maintenance also includes an
+        empty host group, because Zabbix refuses to delete a maintenance's only host.
         """
         found = self._get_rows("host.get", {"output": ["hostid"], "filter": {"host": list(names)}}, "hostid")
         group, hosts = f"{platform}/planned work", {host["hostid"] for host in found}
-        if not hosts:  # all are being made
+        if not hosts:  # all the VMs are still being created
             return known
         now, end = int(time.time()), int(until)
         settings = {
@@ -193,20 +193,20 @@ class Zabbix:
 
     def _get_maintained_hosts(self, maintenance_id: str) -> set[str]:
         """Return the ids of a maintenance's hosts; none if it does not exist."""
-        asked = {"output": ["maintenanceid"], "selectHosts": ["hostid"], "maintenanceids": maintenance_id}
-        with self.calling("maintenance.get", asked) as rows:
+        params = {"output": ["maintenanceid"], "selectHosts": ["hostid"], "maintenanceids": maintenance_id}
+        with self.calling("maintenance.get", params) as rows:
             return {host["hostid"] for row in rows for host in row["hosts"]}
 
     def end_maintenances(self, made: Collection[str]) -> None:
-        """End those of these, which `maintain` has made, that are still there."""
-        asked = {"output": ["maintenanceid"], "maintenanceids": sorted({*made} - {""})}
-        if there := self._get_rows("maintenance.get", asked, "maintenanceid") if asked["maintenanceids"] else ():
-            self.call("maintenance.delete", [one["maintenanceid"] for one in there])
+        """Delete those of these maintenances, by ID from `start_maintenance`, that still exist."""
+        params = {"output": ["maintenanceid"], "maintenanceids": sorted({*made} - {""})}
+        if present := self._get_rows("maintenance.get", params, "maintenanceid") if params["maintenanceids"] else ():
+            self.call("maintenance.delete", [one["maintenanceid"] for one in present])
 
     def delete_expired_maintenances(self, platform: str, before: float) -> None:
-        """Remove those that ended before a moment: of runs that died."""
-        asked = {"output": ["maintenanceid", "active_till"], "search": {"name": f"{platform}: thems-jobs works, "}}
-        with self.calling("maintenance.get", {**asked, "startSearch": True}) as found:
+        """Delete the platform's maintenances that ended before a Unix time. Killed runs leave them behind."""
+        params = {"output": ["maintenanceid", "active_till"], "search": {"name": f"{platform}: thems-jobs works, "}}
+        with self.calling("maintenance.get", {**params, "startSearch": True}) as found:
             over = [one["maintenanceid"] for one in found if int(one["active_till"]) < before]
         if over:
             self.call("maintenance.delete", over)
@@ -230,7 +230,7 @@ def _interface(host: DesiredHost) -> dict[str, Any]:
 
 
 def _agent(host: DesiredHost) -> dict[str, Any]:
-    """Return how a host and Zabbix know each other."""
+    """Return a host's encryption settings: PSK if it has a key, otherwise none."""
     if not host.psk:
         return {"tls_connect": OPEN, "tls_accept": OPEN}
     secret = {"tls_psk_identity": host.name, "tls_psk": host.psk}

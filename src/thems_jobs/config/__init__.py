@@ -1,1 +1,1 @@
-"""What people write, read and checked: the platform file, the shop's list, the calendar, certificates."""
+"""Loading and validation of the platform file, site manifest, event calendar, secrets and certificates."""

@@ -1,4 +1,4 @@
-"""Reads visitors' certificate: as PEM, the certificate itself, its chain and, in the file, its private key."""
+"""Loading of the public TLS certificate from a PEM file that also holds its chain and private key."""
 
 import hashlib
 from pathlib import Path
@@ -10,16 +10,15 @@ from thems_jobs.config.yaml_loader import build_config_error, read_text
 from thems_jobs.core.certificate import Certificate
 
 SIZE_LIMIT = 64 * 1024  # bytes; a certificate with its chain and an RSA key has about 8,000
-WHAT = "certificate"
 
 
 def read_certificate(path: Path) -> Certificate:
-    """Given a file, return what is public in it. Raise UsageError if a balancer could not use it."""
-    pem = read_text(path, WHAT, SIZE_LIMIT).encode()
+    """Return the public details of a certificate file. Raise UsageError if a load balancer could not use it."""
+    pem = read_text(path, "certificate", SIZE_LIMIT).encode()
     try:
         certificate, key = parse_certificate(pem), load_pem_private_key(pem, None)
     except (ValueError, TypeError) as error:  # TypeError: the key needs a passphrase
-        expected = "a certificate with names, its chain, and its private key without a passphrase, all as PEM"
+        expected = "PEM with a certificate that has subject alternative names, its chain and an unencrypted key"
         raise build_config_error(path, [f"expected {expected}: {error}."]) from error
     if key.public_key() != x509.load_pem_x509_certificates(pem)[0].public_key():
         raise build_config_error(path, ["the private key belongs to another certificate."])
@@ -27,7 +26,7 @@ def read_certificate(path: Path) -> Certificate:
 
 
 def parse_certificate(pem: bytes) -> Certificate:
-    """Given a certificate and its chain, return what there is to know. Raise ValueError if this is something else."""
+    """Parse a PEM certificate chain. Raise ValueError if it is invalid or has no subject alternative names."""
     chain = x509.load_pem_x509_certificates(pem)
     try:
         names = chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value

@@ -1,4 +1,4 @@
-"""Reads the calendar of events."""
+"""Loading of the event calendar."""
 
 import re
 from dataclasses import dataclass
@@ -7,6 +7,7 @@ from pathlib import Path
 
 from thems_jobs.config.yaml_loader import format_key_path, parse_as, read_document
 from thems_jobs.core.runs.events import Event
+from thems_jobs.core.schema.local_file import STRICT
 from thems_jobs.core.schema.platform import ConfigError
 from thems_jobs.core.times import TimeParseError, parse_date_time, parse_duration
 
@@ -16,46 +17,51 @@ NAME_HINT = "at most 40 letters, digits, dots, dashes and underscores, without s
 
 @dataclass(frozen=True)
 class Entry:
-    """An event as written in the file. `lead` is how long before the start its machines are asked for."""
+    """One event as written in the calendar."""
 
     name: str
+    """Unique name: up to 40 letters, digits, dots, dashes and underscores."""
     start: str
+    """Start, such as `2026-12-01 18:00` (in the platform's `time_zone`) or `2026-12-01T18:00+01:00`."""
     end: str
+    """End, in the same format."""
     tiers: dict[str, int]
+    """Number of VMs during the event, by tier, such as `{web: 8}`."""
     lead: str = "1h"
-    __pydantic_config__ = {"extra": "forbid"}  # noqa: RUF012 - pydantic reads it from here
+    """How long before the start to scale out, such as `30m`, `12h` or `2 days`."""
+    __pydantic_config__ = STRICT
 
 
 def read_events(path: Path, zone: str) -> tuple[Event, ...]:
-    """Given a calendar file, return its events, earliest first. Raise UsageError with all mistakes.
+    """Return the calendar's events, earliest first. Raise UsageError with all validation errors.
 
-    `zone` applies to times that are written without one.
+    `zone` applies to times without a UTC offset.
     """
     read_day = partial(parse_date_time, zone=zone)
     document = read_document(path, "calendar")
     entries = parse_as(document, list[Entry])
     events, sentences, names = list[Event](), list[str](), set[str]()
 
-    def wrong(index: int, key: str, found: str, expected: str) -> None:
+    def report(index: int, key: str, found: str, expected: str) -> None:
         place = (index, key)
         sentences.append(document.format_error(ConfigError(format_key_path(place), found, expected), place))
 
     for index, entry in enumerate(entries):
         if not EVENT_NAME.fullmatch(entry.name):
-            wrong(index, "name", repr(entry.name), NAME_HINT)
+            report(index, "name", repr(entry.name), NAME_HINT)
         if entry.name in names:
-            wrong(index, "name", repr(entry.name), "a name that no other event has")
+            report(index, "name", repr(entry.name), "a name that no other event has")
         names.add(entry.name)
         if not entry.tiers:
-            wrong(index, "tiers", "no tier", "at least one, for example {web: 6}")
+            report(index, "tiers", "no tier", "at least one, for example {web: 6}")
         values = {}
         for key, read in (("start", read_day), ("end", read_day), ("lead", parse_duration)):
             try:
                 values[key] = read(getattr(entry, key))
             except TimeParseError as error:
-                wrong(index, key, error.found, error.expected)
+                report(index, key, error.found, error.expected)
         if "start" in values and "end" in values and values["end"] <= values["start"]:
-            wrong(index, "end", repr(entry.end), f"a time after the start, {entry.start}")
+            report(index, "end", repr(entry.end), f"a time after the start, {entry.start}")
         if len(values) == 3:
             events.append(Event(entry.name, values["start"], values["end"], entry.tiers, values["lead"]))
     if sentences:

@@ -1,4 +1,4 @@
-"""Reads a platform file and the secrets it points to. All mistakes are reported together."""
+"""Loading of the platform file, and checks of the files that it references."""
 
 import os
 from collections.abc import Iterator, Mapping
@@ -10,6 +10,7 @@ from typing import Any, TypeVar, get_type_hints
 from cryptography import x509
 
 from thems_jobs.config.certificate_file import read_certificate
+from thems_jobs.config.old_keys import translate_old_keys
 from thems_jobs.config.yaml_loader import KeyPath, parse_as, read_document, read_text
 from thems_jobs.core.roles.balancer import list_certificate_domains
 from thems_jobs.core.schema.local_file import LocalFile
@@ -18,29 +19,28 @@ from thems_jobs.core.validation import validate
 from thems_jobs.errors import UsageError
 
 SECRET_LIMIT = 64 * 1024  # bytes; a token has 36, a long RSA key about 4,000
-# Characters that ProxySQL's file cannot express: passwords are quoted there, the administrator's as NAME:PASSWORD;…
-UNWRITABLE, UNWRITABLE_ADMIN = '"', '":;'
-MMDB_MARKER = b"\xab\xcd\xefMaxMind.com"  # in each of MaxMind's databases
-LOG_PROGRAMS = ("victoria-logs", "vlagent")
+# Characters that proxysql.cnf cannot express: passwords are quoted, and admin credentials are NAME:PASSWORD;…
+FORBIDDEN_CHARS, FORBIDDEN_ADMIN_CHARS = '"', '":;'
+MMDB_MARKER = b"\xab\xcd\xefMaxMind.com"  # starts the metadata section (MaxMind DB File Format Specification)
+LOG_BINARIES = ("victoria-logs", "vlagent")
 
 Section = TypeVar("Section")
 
 
 def read_platform(path: Path, environment: Mapping[str, str] = os.environ) -> Platform:
-    """Given a platform file, return the platform with absolute paths. Raise UsageError with all mistakes.
+    """Load and validate a platform file, and make its paths absolute. Raise UsageError with all validation errors.
 
-    Secrets that Jenkins binds to files override those named in the platform file.
+    `THEMS_*_FILE` variables in `environment`, which Jenkins sets for its credentials, override the file's paths.
     """
-    document = read_document(path, "platform file")
+    document = translate_old_keys(read_document(path, "platform file"), "platform")
     platform = parse_as(document, Platform)
-    found = validate(platform)
-    if found:
-        raise document.build_error([document.format_error(mistake, _parse_key_path(mistake)) for mistake in found])
+    if errors := validate(platform):
+        raise document.build_error([document.format_error(error, _parse_key_path(error)) for error in errors])
     return _resolve_paths(platform, path.resolve().parent, environment)
 
 
 def get_path_fields(section: object) -> dict[str, LocalFile]:
-    """Given a section of the platform file, or its type, return the marks of its fields that are paths, by name."""
+    """Return the LocalFile markers of a section, or of its class, by field name."""
     shape = section if isinstance(section, type) else type(section)
     marks = {
         name: [mark for mark in getattr(hint, "__metadata__", ()) if isinstance(mark, LocalFile)]
@@ -50,30 +50,30 @@ def get_path_fields(section: object) -> dict[str, LocalFile]:
 
 
 def list_required_files(section: object) -> dict[str, str]:
-    """Given a section, return the paths of all files that must be there, by field."""
+    """Return the paths of the files that a section requires, by field name. Subsections are not included."""
     return {
         name: path
         for name, mark in get_path_fields(section).items()
-        if mark.what and mark.used(section) and (path := getattr(section, name))
+        if mark.label and mark.used(section) and (path := getattr(section, name))
     }
 
 
-def _resolve_paths(section: Section, home: Path, environment: Mapping[str, str]) -> Section:
-    """Given a section as the file has it, return it with absolute paths, or those that Jenkins has bound."""
+def _resolve_paths(section: Section, base: Path, environment: Mapping[str, str]) -> Section:
+    """Return the section with each path taken from `environment`, or else resolved against `base`."""
     changes = dict[str, Any]()
     for name, mark in get_path_fields(section).items():
         if (path := getattr(section, name)) and mark.used(section):
-            changes[name] = environment.get(mark.variable) or str(home / path)
+            changes[name] = environment.get(mark.variable) or str(base / path)
     for name, value in vars(section).items():
         if is_dataclass(value):
-            changes[name] = _resolve_paths(value, home, environment)
+            changes[name] = _resolve_paths(value, base, environment)
     return replace(section, **changes)  # type: ignore[type-var]
 
 
-def _parse_key_path(mistake: ConfigError) -> KeyPath:
-    """Given a mistake with a path such as nodes[2], return its place in the document."""
+def _parse_key_path(error: ConfigError) -> KeyPath:
+    """Split the error's key, such as proxmox.nodes[2], into its parts."""
     place: list[str | int] = []
-    for part in mistake.path.split("."):
+    for part in error.path.split("."):
         name, bracket, index = part.partition("[")
         place.append(name)
         if bracket:
@@ -82,51 +82,51 @@ def _parse_key_path(mistake: ConfigError) -> KeyPath:
 
 
 def _walk_required_files(section: object) -> Iterator[tuple[Path, str]]:
-    """Given a section, return each file that must be there, and what people call it."""
+    """Yield (path, label) for each file that a section and its subsections require."""
     marks = get_path_fields(section)
     for name, path in list_required_files(section).items():
-        yield Path(path), marks[name].what
+        yield Path(path), marks[name].label
     for value in vars(section).values():
         if is_dataclass(value):
             yield from _walk_required_files(value)
 
 
 def read_ca_expiries(section: object, path: str = "") -> dict[str, float]:
-    """Given a platform, return when each authority that it names ends, as unix time, by its place in the file."""
-    ends = dict[str, float]()
+    """Return the earliest expiry (Unix time) in each `ca_file` of a platform, by dotted key. Skip unreadable files."""
+    expiries = dict[str, float]()
     for name, file in list_required_files(section).items():
         if name == "ca_file":
-            with suppress(OSError, ValueError):  # who uses it says what is wrong with it
-                known = x509.load_pem_x509_certificates(Path(file).read_bytes())
-                ends[f"{path}{name}"] = min(one.not_valid_after_utc.timestamp() for one in known)
+            with suppress(OSError, ValueError):  # the client that uses the file reports the error
+                chain = x509.load_pem_x509_certificates(Path(file).read_bytes())
+                expiries[f"{path}{name}"] = min(one.not_valid_after_utc.timestamp() for one in chain)
     for name, value in vars(section).items():
         if is_dataclass(value):
-            ends |= read_ca_expiries(value, f"{path}{name}.")
-    return ends
+            expiries |= read_ca_expiries(value, f"{path}{name}.")
+    return expiries
 
 
 def check_files(platform: Platform) -> None:
-    """Given a platform, read every file it points to. Raise UsageError naming each one that cannot be used."""
-    wrong = []
-    for path, what in _walk_required_files(platform):
+    """Read every file that the platform references. Raise UsageError naming each one that is unusable."""
+    problems = []
+    for path, label in _walk_required_files(platform):
         try:
-            if not read_text(path, what, SECRET_LIMIT).strip():
-                wrong.append(f"{path}: the {what} file is empty.")
+            if not read_text(path, label, SECRET_LIMIT).strip():
+                problems.append(f"{path}: the {label} file is empty.")
         except UsageError as error:
-            wrong += [f"{path}: {sentence}" for sentence in error.mistakes]
-    if not wrong:
-        wrong = (
+            problems += [f"{path}: {sentence}" for sentence in error.problems]
+    if not problems:
+        problems = (
             _check_proxysql_passwords(platform)
             + _check_certificate(platform)
             + _check_log_binaries(platform)
             + _check_geoip_file(platform)
         )
-    if wrong:
-        raise UsageError("unreadable-file", "secrets", wrong, "Nothing was changed.")
+    if problems:
+        raise UsageError("unreadable-file", "secrets", problems, "Nothing was changed.")
 
 
 def _check_certificate(platform: Platform) -> list[str]:
-    """Return what is wrong with visitors' certificate, if it comes from a file."""
+    """Return the problems with the public TLS certificate, if it comes from a file."""
     https = platform.balancing.https
     if https is None or not https.certificate_file:
         return []
@@ -134,46 +134,46 @@ def _check_certificate(platform: Platform) -> list[str]:
     try:
         certificate = read_certificate(path)
     except UsageError as error:
-        return [f"{path}: {sentence}" for sentence in error.mistakes]
+        return [f"{path}: {sentence}" for sentence in error.problems]
     return [
-        f"{path}: the certificate is for {', '.join(certificate.names)}, not for the shop's name {host}."
+        f"{path}: the certificate is for {', '.join(certificate.names)}, not for the shop's domain {host}."
         for host in list_certificate_domains(platform)
         if not certificate.covers(host)
     ]
 
 
 def _check_geoip_file(platform: Platform) -> list[str]:
-    """Return what is wrong with the database that says which address is in which country, if edges need one."""
+    """Return the problems with the GeoIP database, if the edges use one."""
     dns = platform.edges.dns if platform.edges else None
     if dns is None:
         return []
-    path = Path(dns.countries_file)
+    path = Path(dns.geoip_file)
     if not path.is_file():
-        return [f"{path}: there is no such database of countries. docs/edges.md says where to get one."]
+        return [f"{path}: the GeoIP database is missing. docs/how-to/edge-caches.md says where to get one."]
     if MMDB_MARKER not in path.read_bytes():
-        return [f"{path}: this is no database in MaxMind's format (.mmdb). If it is packed, unpack it."]
+        return [f"{path}: this is not a MaxMind database (.mmdb). If it is compressed, unpack it."]
     return []
 
 
 def _check_log_binaries(platform: Platform) -> list[str]:
-    """Return a sentence for each program that keeps or sends logs and is not there."""
-    folder = Path(platform.logs.programs) if platform.logs else Path()
+    """Return a sentence for each missing VictoriaLogs binary."""
+    folder = Path(platform.logs.binaries_folder) if platform.logs else Path()
     return [
-        f"{folder / name}: there is no such program. docs/logs.md says how to get it."
-        for name in LOG_PROGRAMS
+        f"{folder / name}: this binary is missing. docs/how-to/logs.md says how to get it."
+        for name in LOG_BINARIES
         if platform.logs and not (folder / name).is_file()
     ]
 
 
 def _check_proxysql_passwords(platform: Platform) -> list[str]:
-    """Return a sentence for each password that ProxySQL's file cannot express."""
+    """Return a sentence for each password that proxysql.cnf cannot express."""
     cluster = platform.database.cluster if platform.database else None
     if cluster is None or cluster.proxy != "proxysql":
         return []
-    passwords = {cluster.password_file: UNWRITABLE, cluster.application.password_file: UNWRITABLE}
-    passwords |= {cluster.proxysql_password_file or "": UNWRITABLE_ADMIN}
+    passwords = dict.fromkeys((cluster.password_file, cluster.application.password_file), FORBIDDEN_CHARS)
+    passwords |= {cluster.proxysql_password_file or "": FORBIDDEN_ADMIN_CHARS}
     return [
-        f"{path}: a password for ProxySQL must not contain any of {' '.join(never)}"
-        for path, never in passwords.items()
-        if path and {*never} & {*read_text(Path(path), "password", SECRET_LIMIT)}
+        f"{path}: a password for ProxySQL must not contain any of {' '.join(forbidden)}"
+        for path, forbidden in passwords.items()
+        if path and {*forbidden} & {*read_text(Path(path), "password", SECRET_LIMIT)}
     ]

@@ -1,4 +1,4 @@
-"""Reads YAML files that people write, with size limits and types, and reports each mistake with its line."""
+"""Loading of YAML configuration files, with size limits, type checks and line numbers in errors."""
 
 import difflib
 import json
@@ -13,6 +13,7 @@ from typing import Any, Literal, TypeVar
 import yaml
 from pydantic import TypeAdapter, ValidationError
 
+from thems_jobs.core.renamed import REMOVED_CONFIG_KEYS
 from thems_jobs.core.schema.platform import ConfigError
 from thems_jobs.errors import UsageError
 
@@ -27,57 +28,61 @@ KeyPath = tuple[str | int, ...]
 
 @dataclass(frozen=True)
 class Document:
-    """A file as plain values, with the line number of each."""
+    """A parsed YAML file, with the line number of each key and list item."""
 
     path: Path
     data: Any
     lines: Mapping[KeyPath, int]
 
-    def format_error(self, mistake: ConfigError, place: KeyPath) -> str:
-        """Given a mistake and its place, return a sentence that names the line."""
-        while place and place not in self.lines:
+    def find_line(self, place: KeyPath) -> int:
+        """Return the line number of a key, or of its closest parent if the file lacks the key."""
+        while place not in self.lines:
             place = place[:-1]
-        return f"line {self.lines[place]}, {mistake}" if place in self.lines else str(mistake)
+        return self.lines[place]
+
+    def format_error(self, error: ConfigError, place: KeyPath) -> str:
+        """Return a validation error as a sentence that starts with its line number."""
+        return f"line {self.find_line(place)}, {error}"
 
     def build_error(self, sentences: list[str]) -> UsageError:
-        """Given sentences about mistakes in this file, return the error."""
+        """Return the UsageError for this file, with one sentence per problem."""
         return build_config_error(self.path, sentences)
 
 
 def build_config_error(path: Path, sentences: list[str]) -> UsageError:
-    """Given a file and sentences about its mistakes, return the error."""
-    return UsageError("wrong-file", str(path), sentences, "Nothing was changed.")
+    """Return the UsageError for an invalid file, with one sentence per problem."""
+    return UsageError("config-invalid", str(path), sentences, "Nothing was changed.")
 
 
-def read_text(path: Path, what: str, limit: int = SIZE_LIMIT) -> str:
-    """Given a file, return its text. Raise UsageError if it cannot be read, is too large or is not UTF-8."""
+def read_text(path: Path, label: str, limit: int = SIZE_LIMIT) -> str:
+    """Read a UTF-8 file of at most `limit` bytes. Otherwise raise UsageError, which calls the file `label`."""
     try:
         with path.open("rb") as file:
             content = file.read(limit + 1)
     except (OSError, ValueError) as error:  # ValueError: the path itself is invalid
         reason = error.strerror if isinstance(error, OSError) else error
-        raise build_config_error(path, [f"the {what} cannot be read ({reason})."]) from error
+        raise build_config_error(path, [f"the {label} cannot be read ({reason})."]) from error
     if len(content) > limit:
-        raise build_config_error(path, [f"the {what} is larger than {limit // 1024} KiB."])
+        raise build_config_error(path, [f"the {label} is larger than {limit // 1024} KiB."])
     try:
         return content.decode()
     except UnicodeDecodeError as error:
-        raise build_config_error(path, [f"the {what} is not UTF-8 text."]) from error
+        raise build_config_error(path, [f"the {label} is not UTF-8 text."]) from error
 
 
-def read_document(path: Path, what: str) -> Document:
-    """Given a YAML file, return it as plain values. Raise UsageError if it is invalid or suspiciously complex."""
-    text = read_text(path, what)
+def read_document(path: Path, label: str) -> Document:
+    """Parse a YAML file. Raise UsageError, which calls the file `label`, if it is invalid or exceeds the limits."""
+    text = read_text(path, label)
     try:
         root = yaml.compose(text, Loader=yaml.SafeLoader)
         if root is None:
-            raise build_config_error(path, [f"the {what} is empty."])
+            raise build_config_error(path, [f"the {label} is empty."])
         lines, sentences = _inspect(root)
         if sentences:
             raise build_config_error(path, sentences)
         return Document(path, yaml.SafeLoader("").construct_document(root), lines)
     except RecursionError as error:
-        raise build_config_error(path, [f"the {what} is nested too deeply."]) from error
+        raise build_config_error(path, [f"the {label} is nested too deeply."]) from error
     except yaml.MarkedYAMLError as error:
         place = f"line {error.problem_mark.line + 1}, " if error.problem_mark else ""
         raise build_config_error(path, [f"{place}this is not YAML: {error.problem}."]) from error
@@ -86,15 +91,15 @@ def read_document(path: Path, what: str) -> Document:
 
 
 def _inspect(root: yaml.Node) -> tuple[dict[KeyPath, int], list[str]]:
-    """Given the nodes of a file, return the line of each value, and a sentence for each duplicate or complex key.
+    """Return the line numbers by key path, and a sentence for each duplicate or non-scalar key.
 
-    Aliases are expanded here one value at a time, so that a YAML bomb is noticed early.
+    Aliases are expanded one value at a time, so a YAML bomb is detected early.
     """
     lines, sentences = dict[KeyPath, int](), list[str]()
     stack: list[tuple[KeyPath, yaml.Node]] = [((), root)]
     while stack:
         place, node = stack.pop()
-        lines[place] = node.start_mark.line + 1
+        lines.setdefault(place, node.start_mark.line + 1)
         if len(lines) > NODE_LIMIT or len(place) > DEPTH_LIMIT:
             return lines, [f'its aliases expand to over {NODE_LIMIT} values or {DEPTH_LIMIT} levels (a "YAML bomb").']
         if isinstance(node, yaml.SequenceNode):
@@ -111,13 +116,13 @@ def _inspect(root: yaml.Node) -> tuple[dict[KeyPath, int], list[str]]:
                     sentences.append(
                         f"line {line}, {path}: found twice, expected once (first on line {seen[key.value]})."
                     )
-                seen.setdefault(key.value, line)
+                lines[(*place, key.value)] = seen.setdefault(key.value, line)
                 stack.append(((*place, key.value), value))
     return lines, sentences
 
 
 def format_key_path(place: KeyPath) -> str:
-    """Given a place, return it as people write it: tiers.web.nodes[0]."""
+    """Format a key path in dotted notation: proxmox.nodes[0]."""
     text = ""
     for part in place:
         text += f"[{part}]" if isinstance(part, int) else f".{part}" if text else part
@@ -125,11 +130,11 @@ def format_key_path(place: KeyPath) -> str:
 
 
 def parse_as(document: Document, shape: type[T]) -> T:
-    """Given a file and the type that it should have, return it as that type. Raise UsageError with every mistake.
+    """Convert a document to the type `shape`. Raise UsageError with all type errors.
 
-    It goes through JSON: there pydantic is strict (neither true nor "2" is a number), but still builds dataclasses.
+    The data goes through JSON: there pydantic's strict mode (true and "2" are not numbers) still builds dataclasses.
     """
-    reader: TypeAdapter[T] = _reader(shape)  # type: ignore[arg-type]  # types can be hashed
+    reader: TypeAdapter[T] = _reader(shape)  # type: ignore[arg-type]  # types are hashable
     try:
         return reader.validate_json(json.dumps(document.data, default=str), strict=True)
     except ValidationError as error:
@@ -147,6 +152,8 @@ def _reader(shape: Any) -> TypeAdapter[Any]:
 
 def _convert_error(kind: str, place: KeyPath, found: object, shape: Any) -> ConfigError:
     path = format_key_path(place) or "the file"
+    if path in REMOVED_CONFIG_KEYS:
+        return ConfigError(path, "a key that was removed", f"{REMOVED_CONFIG_KEYS[path]} instead")
     if kind == "unexpected_keyword_argument":
         known = [field.name for field in fields(_shape_at(shape, place[:-1]))]
         close = difflib.get_close_matches(str(place[-1]), known, 1)
@@ -162,7 +169,7 @@ def _format_value(value: object) -> str:
 
 
 def _shape_at(shape: Any, place: KeyPath) -> Any:
-    """Given a type and a place in it, return the type that is expected there."""
+    """Return the type that `shape` expects at a key path."""
     for part in place:
         shape = _without_none(shape)
         if is_dataclass(shape):
@@ -181,7 +188,7 @@ def _without_none(shape: Any) -> Any:
 
 
 def _describe_type(shape: Any) -> str:
-    """Given a type, return a description for people."""
+    """Describe a type for an error message."""
     origin = typing.get_origin(shape)
     if is_dataclass(shape):
         return f"a mapping with {', '.join(field.name for field in fields(shape))}"

@@ -1,21 +1,21 @@
-"""Is a web canary as good as the other machines of its tier? Compares what visitors got from both at the same time.
+"""Canary analysis: compare a web server's responses with those of its peers at the same time.
 
-The soak is divided into periods in which both gave at least 50 answers. Each period shows how much worse the canary
-was; Student's t-test shows whether the mean over all periods is more than chance. The reasons:
+The soak is divided into periods in which both sides gave at least 50 responses. Each period shows how much worse the
+canary was; Student's t-test shows whether the mean over all periods is significant. The reasons:
 
-- Whatever slows down all machines (the database, a crawler) affects both sides of a period, and cancels out.
-- Trouble comes in bursts. A test that treats single answers as independent raises false alarms; periods are nearly
+- Anything that slows down all servers (the database, a crawler) affects both sides of a period, and cancels out.
+- Errors come in bursts. A test that treats single responses as independent raises false alarms; periods are nearly
   independent.
-- One bad minute is one period. It raises the mean, but also the spread, so it cannot fail a canary on its own.
-- Times are compared by their logarithms. So 30 % slower counts the same for fast and slow pages, and a few answers that
-  took a minute do not outweigh all others, as they would in an average.
-- The verdict is reached only after 5, 20 or 40 periods, so checking every few seconds does not change it.
-- Errors in the machines' own logs are compared kind by kind: in how many periods did only the canary have it, in how
-  many only the others? On identical machines that is a toss of a coin, or better for the canary, as the others together
-  have at least its visitors. So an error that all machines have, and one that came once, count for nothing.
+- One bad minute is one period. It raises the mean, but also the variance, so it cannot fail a canary on its own.
+- Latencies are compared by their logarithms. So 30 % slower counts the same for fast and slow pages, and a few
+  responses that took a minute do not outweigh all others, as they would in an arithmetic mean.
+- The test is evaluated only after 5, 20 or 40 periods, so polling every few seconds does not change the verdict.
+- Error logs are compared per kind of error with a sign test: the periods in which only the canary logged it, against
+  those in which only its peers did. On identical servers the odds are even, or favour the canary, because its peers
+  together get at least as much traffic. So errors that all servers log, and one-off errors, do not count.
 
-`tests/simulation/test_soaks.py` verifies the result: at most 3 false alarms in 1,000 soaks of identical machines, and
-at most 1 in 100 missed canaries that fail 5 % more of their answers, refuse 10 % more or are 30 % slower.
+`tests/simulation/test_soaks.py` verifies the result: at most 3 false alarms in 1,000 soaks of identical servers, and
+at most 1 in 100 missed canaries that have 5 % more 5xx responses, have 10 % more 4xx responses or are 30 % slower.
 """
 
 from collections import Counter
@@ -27,36 +27,37 @@ from statistics import fmean, stdev
 
 from thems_jobs.core.plan import Condition
 
-PERIOD_RESPONSES = 50  # by the canary, and at least as many by the others
-# After how many periods to judge the canary, and the t above which it fails. Chance exceeds that value 3 times in
-# 10,000 (Student's table, one-sided, one degree of freedom fewer than periods): with three measures and three looks,
-# that makes less than 3 false alarms in 1,000. The first look catches plainly bad canaries, the last one those still in
-# doubt at the second.
+PERIOD_RESPONSES = 50  # by the canary, and at least as many by its peers
+# Number of periods -> the t above which the canary fails. These are the critical values for p = 0.0003 (Student's
+# t-distribution, one-sided, periods - 1 degrees of freedom). With three metrics and three evaluations, that gives fewer
+# than 3 false alarms in 1,000. The first evaluation catches clearly bad canaries, the last one those that were
+# inconclusive at the second.
 CRITICAL_T_BY_PERIODS = {5: 9.832, 20: 4.107, 40: 3.735}
-# What a soak needs before the canary can pass. With half as much, the simulation missed 4 to 7 in 100 bad ones.
+# The minimum before a canary can pass. With half as many, the simulation missed 4 to 7 in 100 bad canaries.
 PERIODS_NEEDED = 20
 RESPONSES_NEEDED = PERIODS_NEEDED * PERIOD_RESPONSES
 
-# How much worse the canary may be, as nodes differ. At half of what must be detected, neither mistake is likely.
+# How much worse the canary may be, as nodes differ. Far enough below what must be detected to keep both errors rare.
 MORE_FAILURES_RATIO = 0.01
 MORE_REFUSED_RATIO = 0.01
 SLOWER_RATIO = 0.15
-RESPONSE_TIMEOUT_MS = 10_000  # after that, people turn to something else (Nielsen, Usability Engineering, 1993)
-# How likely chance may be to explain an error that only the canary has: below the first value it fails, below the
-# second it needs more periods. As there are many kinds of errors, both are low. If the others never have the error, it
+RESPONSE_TIMEOUT_MS = 10_000  # the limit of a user's attention (Nielsen, Usability Engineering, 1993)
+# Thresholds for the p-value of an error that only the canary logs: below the first it fails, below the second it needs
+# more periods. Both are low because many kinds of errors are tested. If its peers never log the error, reaching them
 # takes 17 and 10 periods.
 ERROR_P_VALUE, INCONCLUSIVE_P_VALUE = 1e-5, 1e-3
-SYNTHETIC_PER_VISITOR = 9  # so one answer in ten is a visitor's, and what fails for visitors alone is still seen
-LOW_TRAFFIC_RESPONSES = (
-    8  # answers of a machine in a window; a soak has 500 windows, and with fewer it takes over a quarter of them
-)
+SYNTHETIC_PER_VISITOR = 9  # at least one request in ten is real, so failures that hit only real traffic still show
+# Responses per server and window. A soak has 500 windows; with less traffic it would need over a quarter of them.
+LOW_TRAFFIC_RESPONSES = 8
 
 
 @dataclass(frozen=True)
 class ResponseStats:
-    """What visitors got in a period: the number of pages by milliseconds taken, how many requests failed, and how many
-    were refused (4xx: not found, forbidden). `own` is how many of the pages this job itself asked for. `errors` are the
-    kinds of errors that the machine wrote to its logs meanwhile."""
+    """One server's responses in a period.
+
+    `pages` maps latency in milliseconds to a count. `failed` and `refused` count failed requests and 4xx responses.
+    `own` counts this job's synthetic requests. `errors` are the kinds of errors in the server's logs.
+    """
 
     pages: Mapping[int, int] = field(default_factory=dict)
     failed: int = 0
@@ -70,22 +71,22 @@ class ResponseStats:
 
     @property
     def failed_ratio(self) -> float:
-        """The share that failed or came too late; 0 without answers."""
+        """The fraction that failed or exceeded RESPONSE_TIMEOUT_MS; 0 without responses."""
         late = sum(number for ms, number in self.pages.items() if ms > RESPONSE_TIMEOUT_MS)
         return (self.failed + late) / self.count if self.count else 0.0
 
     @property
     def refused_ratio(self) -> float:
-        """The share that was refused; 0 without answers."""
+        """The fraction of 4xx responses; 0 without responses."""
         return self.refused / self.count if self.count else 0.0
 
     @property
     def mean_log_ms(self) -> float:
-        """The mean of the logarithms of all times. There must be pages."""
+        """The mean of the logarithms of the latencies. `pages` must not be empty."""
         return sum(log(max(ms, 1)) * number for ms, number in self.pages.items()) / sum(self.pages.values())
 
     def compute_quantile_ms(self, ratio: float) -> int:
-        """Return how long this share of the pages took at most (0.95: all but the slowest 5 %); 0 without pages."""
+        """Return a latency quantile in milliseconds (`ratio` 0.95: the 95th percentile); 0 without pages."""
         missing = ratio * sum(self.pages.values())
         for ms, number in sorted(self.pages.items()):
             missing -= number
@@ -94,11 +95,11 @@ class ResponseStats:
         return 0
 
 
-Pair = tuple[ResponseStats, ResponseStats]  # the canary's, and those of all others at the same time
+Pair = tuple[ResponseStats, ResponseStats]  # the canary's, and its peers' at the same time
 
 
 class CanaryResult(StrEnum):
-    """The result of a soak. Other machines follow only a canary that has passed."""
+    """The result of a soak. The rollout continues only after PASSED."""
 
     PASSED = "passed"
     FAILED = "failed"
@@ -107,10 +108,10 @@ class CanaryResult(StrEnum):
 
 @dataclass(frozen=True)
 class Verdict:
-    """The result, the reasons, and the numbers behind it: of each complete period, and of all together.
+    """The result of the analysis, its checks, and the statistics: per complete period and in total.
 
-    `final`: more visitors will not change it. `by_machine`: within how many ms half of each machine's pages came, and
-    95 %, as the logs tell; empty without them.
+    `final`: more traffic will not change it. `by_machine`: each server's median and 95th-percentile latency in
+    milliseconds, from the logs; empty without a log server.
     """
 
     finding: CanaryResult
@@ -128,20 +129,20 @@ class Verdict:
 
 
 def evaluate_canary(canary: str, windows: Iterable[Mapping[str, ResponseStats]]) -> Verdict:
-    """Given each machine's answers in successive windows of time, return whether the canary is as good as the others.
+    """Judge the canary from each server's responses (by name) in successive time windows.
 
-    Windows may have any length, but only short ones distinguish a bad minute from a bad machine. Once a canary has
-    passed or failed, more windows do not change that. Without visitors, the result is inconclusive.
+    Windows may have any length, but only short ones distinguish a bad minute from a bad server. Once a canary has
+    passed or failed, more windows do not change that. Without traffic, the result is inconclusive.
     """
     together = [
-        (window[canary], sum_stats(answers for name, answers in window.items() if name != canary))
+        (window[canary], sum_stats(stats for name, stats in window.items() if name != canary))
         for window in windows
         if canary in window
     ]
     periods = _periods(together)
-    for look, chance in CRITICAL_T_BY_PERIODS.items():
-        if look <= len(periods):
-            verdict = _compare(canary, periods[:look], periods[:look], chance)
+    for count, critical_t in CRITICAL_T_BY_PERIODS.items():
+        if count <= len(periods):
+            verdict = _compare(canary, periods[:count], periods[:count], critical_t)
             if verdict.finding is not CanaryResult.INCONCLUSIVE:
                 return verdict
     so_far = _compare(canary, [_total(together)], periods, inf)
@@ -149,13 +150,13 @@ def evaluate_canary(canary: str, windows: Iterable[Mapping[str, ResponseStats]])
 
 
 def count_synthetic_requests(windows: Iterable[Mapping[str, ResponseStats]]) -> int:
-    """Given the windows so far, return how many pages the job should ask for itself until its next look.
+    """Return how many synthetic requests the job should send before it polls again.
 
-    None while visitors open enough, and none in an empty shop: nobody could tell then whether visitors can buy.
+    Return 0 if there is enough real traffic, and also if there is none: synthetic requests do not test a checkout.
     """
     busy = [window for window in windows if window]
     machines = {name for window in busy for name in window}
-    everything = sum_stats(answers for window in busy for answers in window.values())
+    everything = sum_stats(stats for window in busy for stats in window.values())
     visitors = everything.count - everything.own
     if visitors >= LOW_TRAFFIC_RESPONSES * len(machines) * len(busy):
         return 0
@@ -163,16 +164,16 @@ def count_synthetic_requests(windows: Iterable[Mapping[str, ResponseStats]]) -> 
 
 
 def sum_stats(several: Iterable[ResponseStats]) -> ResponseStats:
-    """Given the answers of several machines or windows, return their sum."""
+    """Add up the statistics of several servers or windows."""
     every, pages = list(several), Counter[int]()
-    for answers in every:
-        pages.update(answers.pages)
+    for stats in every:
+        pages.update(stats.pages)
     return ResponseStats(
         pages,
-        sum(answers.failed for answers in every),
-        sum(answers.refused for answers in every),
-        sum(answers.own for answers in every),
-        frozenset().union(*(answers.errors for answers in every)),
+        sum(stats.failed for stats in every),
+        sum(stats.refused for stats in every),
+        sum(stats.own for stats in every),
+        frozenset().union(*(stats.errors for stats in every)),
     )
 
 
@@ -181,121 +182,116 @@ def _total(pairs: Sequence[Pair]) -> Pair:
 
 
 def _periods(pairs: Sequence[Pair]) -> list[Pair]:
-    """Given pairs in order of time, add them up to periods; leave out an incomplete period at the end."""
+    """Group chronological pairs into periods. Drop an incomplete period at the end."""
     periods: list[Pair] = []
     period: list[Pair] = []
     for pair in pairs:
         period.append(pair)
-        if all(sum(answers.count for answers in side) >= PERIOD_RESPONSES for side in zip(*period, strict=True)):
+        if all(sum(stats.count for stats in side) >= PERIOD_RESPONSES for side in zip(*period, strict=True)):
             periods.append(_total(period))
             period = []
     return periods
 
 
-def _compare(name: str, measured: Sequence[Pair], periods: Sequence[Pair], chance: float) -> Verdict:
-    """Given what is measured, all complete periods, and the highest t that may be chance, return the verdict."""
+def _compare(name: str, measured: Sequence[Pair], periods: Sequence[Pair], critical_t: float) -> Verdict:
+    """Return the verdict on `measured`. `periods` are the complete periods; `critical_t` is the t that fails."""
     canary, others = _total(measured)
     conditions = (
         _check_traffic(name, canary, others, len(periods)),
-        _check_5xx_rate(name, measured, chance),
-        _check_4xx_rate(name, measured, chance),
-        _check_latency(name, measured, chance),
+        _check_5xx_rate(name, measured, critical_t),
+        _check_4xx_rate(name, measured, critical_t),
+        _check_latency(name, measured, critical_t),
         _check_log_errors(name, periods),
     )
     outcomes = [condition.ok for condition in conditions]
-    finding = (
-        CanaryResult.FAILED
-        if False in outcomes
-        else CanaryResult.INCONCLUSIVE
-        if None in outcomes
-        else CanaryResult.PASSED
-    )
+    undecided = CanaryResult.INCONCLUSIVE if None in outcomes else CanaryResult.PASSED
+    finding = CanaryResult.FAILED if False in outcomes else undecided
     return Verdict(finding, conditions, canary, others, tuple(periods))
 
 
 def _check_traffic(name: str, canary: ResponseStats, others: ResponseStats, full: int) -> Condition:
-    """Both must have had enough visitors for long enough. If not, `ok` is None, as that is not the canary's fault."""
-    own = f" ({canary.own:,} of them to this job's own visits)" if canary.own else ""
+    """Check that both sides had enough traffic. If not, `ok` is None, because the canary is not at fault."""
+    own = f" ({canary.own:,} of them to synthetic requests)" if canary.own else ""
     return Condition(
-        "canary-visits", name,
-        f"{canary.count:,} answers{own}, and {others.count:,} by the others at the same time, in {full} periods",
+        "canary-low-traffic", name,
+        f"{canary.count:,} responses{own}, and {others.count:,} by its peers at the same time, in {full} periods",
         f"{RESPONSES_NEEDED:,} by both, in {PERIODS_NEEDED} periods",
         full >= PERIODS_NEEDED or None,
-        "Wait for more visitors.",
+        "Wait for more traffic.",
     )  # fmt: skip
 
 
-def _check_5xx_rate(name: str, periods: Sequence[Pair], chance: float) -> Condition:
-    canary, others, ok = _compare_means(periods, lambda answers: answers.failed_ratio, MORE_FAILURES_RATIO, chance)
+def _check_5xx_rate(name: str, periods: Sequence[Pair], critical_t: float) -> Condition:
+    canary, others, ok = _compare_means(periods, lambda stats: stats.failed_ratio, MORE_FAILURES_RATIO, critical_t)
     return Condition(
-        "canary-failures", name,
-        f"{_percent(canary, 1)} of its answers failed or took more than {RESPONSE_TIMEOUT_MS // 1000} s, "
-        f"{_percent(others, 1)} of the others'{_doubt(ok)}",
-        f"at most {_percent(MORE_FAILURES_RATIO)} of all answers more",
+        "canary-5xx-rate", name,
+        f"{_percent(canary, 1)} of its responses failed or took more than {RESPONSE_TIMEOUT_MS // 1000} s, "
+        f"{_percent(others, 1)} of its peers'{_significance_note(ok)}",
+        f"at most {_percent(MORE_FAILURES_RATIO)} more, of all responses",
         ok,
-        "Read the machine's Apache and PHP error logs.",
+        "Read the server's Apache and PHP error logs.",
     )  # fmt: skip
 
 
-def _check_4xx_rate(name: str, periods: Sequence[Pair], chance: float) -> Condition:
-    canary, others, ok = _compare_means(periods, lambda answers: answers.refused_ratio, MORE_REFUSED_RATIO, chance)
+def _check_4xx_rate(name: str, periods: Sequence[Pair], critical_t: float) -> Condition:
+    canary, others, ok = _compare_means(periods, lambda stats: stats.refused_ratio, MORE_REFUSED_RATIO, critical_t)
     return Condition(
-        "canary-refusals", name,
-        f"{_percent(canary, 1)} of its answers were 4xx (not found, forbidden), "
-        f"{_percent(others, 1)} of the others'{_doubt(ok)}",
-        f"at most {_percent(MORE_REFUSED_RATIO)} of all answers more",
+        "canary-4xx-rate", name,
+        f"{_percent(canary, 1)} of its responses were 4xx (not found, forbidden), "
+        f"{_percent(others, 1)} of its peers'{_significance_note(ok)}",
+        f"at most {_percent(MORE_REFUSED_RATIO)} more, of all responses",
         ok,
-        "Compare its Apache configuration and file permissions with another machine's.",
+        "Compare its Apache configuration and file permissions with another web server's.",
     )  # fmt: skip
 
 
-def _check_latency(name: str, periods: Sequence[Pair], chance: float) -> Condition:
+def _check_latency(name: str, periods: Sequence[Pair], critical_t: float) -> Condition:
     required = f"at most {_percent(SLOWER_RATIO)} longer"
-    timed = [period for period in periods if all(answers.pages for answers in period)]
+    timed = [period for period in periods if all(stats.pages for stats in period)]
     if not timed:
         return Condition("canary-slow", name, "there are no pages to compare", required, None)
-    canary, others, ok = _compare_means(timed, lambda answers: answers.mean_log_ms, log(1 + SLOWER_RATIO), chance)
+    canary, others, ok = _compare_means(timed, lambda stats: stats.mean_log_ms, log(1 + SLOWER_RATIO), critical_t)
     longer = exp(canary - others) - 1
-    measured = f"its pages took {_percent(abs(longer))} {'longer' if longer > 0 else 'less time'} than the others'"
-    remedy = "Compare its packages, load and disk with another machine's."
-    return Condition("canary-slow", name, f"{measured}{_doubt(ok)}", required, ok, remedy)
+    measured = f"its pages took {_percent(abs(longer))} {'longer' if longer > 0 else 'less time'} than its peers'"
+    remedy = "Compare its packages, load and disk with another web server's."
+    return Condition("canary-slow", name, f"{measured}{_significance_note(ok)}", required, ok, remedy)
 
 
 def _check_log_errors(name: str, periods: Sequence[Pair]) -> Condition:
-    """Compare the logs by the sign test: the error that chance explains worst decides."""
+    """Compare the error logs with a sign test. The error with the lowest p-value decides."""
     seen = Counter(kind for canary, others in periods for kind in canary.errors - others.errors)
     others_alone = Counter(kind for canary, others in periods for kind in others.errors - canary.errors)
-    chances = {kind: _sign_test_p_value(count, others_alone[kind]) for kind, count in seen.items()}
-    worst = min(chances, key=lambda kind: (chances[kind], kind), default="")
-    chance = chances.get(worst, 1.0)
-    ok = False if chance < ERROR_P_VALUE else None if chance < INCONCLUSIVE_P_VALUE else True
-    alone = f"in {seen[worst]} of {len(periods)} periods, only its logs had this error: {worst}{_doubt(ok)}"
-    measured = "its logs have the same errors as the others', or none" if ok else alone
-    required = "no error that the other machines do not have"
-    return Condition("canary-errors", name, measured, required, ok, "Find out which package causes it.")
+    p_values = {kind: _sign_test_p_value(count, others_alone[kind]) for kind, count in seen.items()}
+    worst = min(p_values, key=lambda kind: (p_values[kind], kind), default="")
+    p_value = p_values.get(worst, 1.0)
+    ok = False if p_value < ERROR_P_VALUE else None if p_value < INCONCLUSIVE_P_VALUE else True
+    alone = f"in {seen[worst]} of {len(periods)} periods, only its logs had this error: {worst}{_significance_note(ok)}"
+    measured = "its logs have the same errors as its peers', or none" if ok else alone
+    required = "no error that its peers do not log"
+    return Condition("canary-log-errors", name, measured, required, ok, "Find out which package causes it.")
 
 
 def _sign_test_p_value(heads: int, tails: int) -> float:
-    """Return how likely a fair coin shows at least so many heads."""
+    """Return the probability that a fair coin shows at least this many heads."""
     tosses = heads + tails
     ways = sum(comb(tosses, number) for number in range(heads, tosses + 1))
     return ways / float(2**tosses)
 
 
 def _compare_means(
-    periods: Sequence[Pair], measure: Callable[[ResponseStats], float], allowed: float, chance: float
+    periods: Sequence[Pair], measure: Callable[[ResponseStats], float], allowed: float, critical_t: float
 ) -> tuple[float, float, bool | None]:
-    """Return the canary's and the others' mean over the periods, and whether the difference is acceptable.
+    """Return the canary's and its peers' mean over the periods, and whether the difference is acceptable.
 
-    None means that it is larger than allowed, but may be chance.
+    None means that it is larger than allowed, but not statistically significant.
     """
-    canary, others = ([measure(answers) for answers in side] for side in zip(*periods, strict=True))
+    canary, others = ([measure(stats) for stats in side] for side in zip(*periods, strict=True))
     excess = fmean(canary) - fmean(others)
     ok: bool | None = True
     if excess > allowed:
         differences = [one - other for one, other in zip(canary, others, strict=True)]
         error = stdev(differences) / sqrt(len(differences)) if len(differences) > 1 else inf
-        ok = False if excess > chance * error else None
+        ok = False if excess > critical_t * error else None
     return fmean(canary), fmean(others), ok
 
 
@@ -303,5 +299,5 @@ def _percent(ratio: float, digits: int = 0) -> str:
     return f"{ratio * 100:.{digits}f} %"
 
 
-def _doubt(ok: bool | None) -> str:
-    return ", which may be chance" if ok is None else ""
+def _significance_note(ok: bool | None) -> str:
+    return " (not significant)" if ok is None else ""

@@ -1,22 +1,19 @@
-"""The certificate that visitors' browsers check: whom it is for, when it ends, and which balancers need another one.
-
-And when machines need new ones of those that they show one another.
-"""
+"""Expiry and renewal rules for the public TLS certificate and for the VMs' mTLS certificates."""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from thems_jobs.core.times import format_duration, format_time
 
-EXPIRY_WARNING_S = 14 * 86400  # before its end, a certificate needs somebody's attention
-EXPIRY_CRITICAL_S = 3 * 86400  # and now at once
-MTLS_VALIDITY_S = 825 * 86400  # how long a machine's own lasts (base_certificate_days)
-MTLS_RENEW_BEFORE_S = 275 * 86400  # before its end, a machine's own is renewed; less than base_certificate_left_days
+EXPIRY_WARNING_S = 14 * 86400  # remaining validity below which a warning is raised
+EXPIRY_CRITICAL_S = 3 * 86400  # remaining validity below which it is critical
+MTLS_VALIDITY_S = 825 * 86400  # equals the Ansible variable base_certificate_days
+MTLS_RENEW_BEFORE_S = 275 * 86400  # must be less than the Ansible variable base_certificate_left_days
 
 
 @dataclass(frozen=True)
 class Certificate:
-    """What is public in it. The times are as in `Facts.at`; `digest` is another for every new certificate."""
+    """A certificate's public data. Times are Unix time in seconds; `digest` is unique to each certificate."""
 
     names: tuple[str, ...]
     ends_at: float
@@ -24,47 +21,47 @@ class Certificate:
     began_at: float = 0.0
 
     def covers(self, host: str) -> bool:
-        """Return whether browsers accept it for a host. *.example.com stands for names with one more part."""
+        """Return whether it is valid for a host name. A wildcard matches exactly one label (RFC 6125)."""
         return host in self.names or f"*.{host.partition('.')[2]}" in self.names
 
 
 def find_first_expiring(held: Mapping[str, Certificate | None]) -> Certificate | None:
-    """Given the certificate of each balancer, return the one that ends first, or None if there is none."""
+    """Return the certificate that expires first, or None if there is none. `held` is keyed by load balancer."""
     return min((one for one in held.values() if one), key=lambda one: one.ends_at, default=None)
 
 
 def find_latest_issued(held: Mapping[str, Certificate | None]) -> Certificate | None:
-    """Given the certificate of each balancer, return the one that was issued last, or None if there is none."""
+    """Return the most recently issued certificate, or None if there is none. `held` is keyed by load balancer."""
     return max((one for one in held.values() if one), key=lambda one: one.began_at, default=None)
 
 
 def format_expiry_warning(certificate: Certificate, now: float, zone: str, remedy: str) -> str:
-    """Return what people must know about a certificate that ends soon, with what to do about it, or ""."""
+    """Return a warning that ends with `remedy` if the certificate expires within two weeks, otherwise ""."""
     left, end = certificate.ends_at - now, format_time(certificate.ends_at, zone)
     if left >= EXPIRY_WARNING_S:
         return ""
-    state = f"ends in {format_duration(left)}, on {end}" if left > 0 else f"ended on {end}: browsers turn visitors away"
+    state = f"expires in {format_duration(left)}, on {end}" if left > 0 else f"expired on {end}: browsers reject it"
     return f"The certificate for {certificate.names[0]} {state}. {remedy}"
 
 
 def certificates_due(held: Mapping[str, Certificate | None], names: Collection[str], now: float) -> dict[str, str]:
-    """Given what each balancer has, and the shop's names, return which balancers need another certificate, and why.
+    """Return {load balancer: reason} for each that needs a new certificate for the host names `names`.
 
-    A certificate is renewed when a third of its time is left, as authorities advise.
+    A certificate is renewed when a third of its lifetime is left, as Let's Encrypt's Integration Guide recommends.
     """
     last, reasons = find_latest_issued(held), dict[str, str]()
     for balancer, one in held.items():
         if one is None:
             reasons[balancer] = "it has no certificate"
         elif missing := [name for name in names if not one.covers(name)]:
-            reasons[balancer] = f"its certificate is not for {', '.join(missing)}"
+            reasons[balancer] = f"its certificate does not cover {', '.join(missing)}"
         elif one.ends_at - now < (one.ends_at - one.began_at) / 3:
-            reasons[balancer] = f"its certificate ends in {format_duration(max(0.0, one.ends_at - now))}"
+            reasons[balancer] = f"its certificate expires in {format_duration(max(0.0, one.ends_at - now))}"
         elif last and one.digest != last.digest:
-            reasons[balancer] = "another balancer has a newer certificate"
+            reasons[balancer] = "another load balancer has a newer certificate"
     return reasons
 
 
 def is_renewal_due(ends_at: float, now: float) -> bool:
-    """True if a machine's own certificate has only a third of its time left, or less; 0 stands for none."""
+    """Return whether an mTLS certificate has less than a third of its lifetime left. `ends_at` is 0 if it has none."""
     return 0 < ends_at < now + MTLS_RENEW_BEFORE_S

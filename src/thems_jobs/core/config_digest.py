@@ -1,4 +1,4 @@
-"""What a machine was last configured with, in one word for its stamp: the digests of its roles and of its secrets."""
+"""The configuration digest in a VM's stamp: `ROLES+SECRETS`, the digests of its Ansible roles and of its secrets."""
 
 from thems_jobs.core.facts import Facts, Machine
 
@@ -6,22 +6,22 @@ DIGEST_SEPARATOR = "+"
 
 
 def join_digests(roles: str, secrets: str) -> str:
-    """Given both digests, return the word."""
+    """Combine both digests. `secrets` is "" if the VM has none."""
     return f"{roles}{DIGEST_SEPARATOR}{secrets}" if secrets else roles
 
 
 def get_roles_digest(configuration: str) -> str:
-    """Return the digest of the roles alone, as templates have it."""
+    """Return only the roles' digest, which is what templates store."""
     return configuration.partition(DIGEST_SEPARATOR)[0]
 
 
 def has_old_secrets(facts: Facts, machine: Machine) -> bool:
-    """True if a machine has a password or key that was changed since. Stamps of earlier versions do not tell."""
+    """Return whether a VM has a password or key that was since rotated. False if its stamp has no secrets digest."""
     had = machine.stamp.converged if machine.stamp and not machine.run.renewed else machine.converged
     known, wanted = (word.partition(DIGEST_SEPARATOR)[2] for word in (had, facts.configurations.get(machine.tier, "")))
     return bool(known) and known != wanted
 
 
 def is_current(facts: Facts, machine: Machine) -> bool:
-    """True if its stamp says that it has all that the platform file declares now."""
+    """Return whether the VM's stamp matches the configuration that the platform file declares now."""
     return machine.stamp is not None and machine.stamp.converged == facts.configurations.get(machine.tier)

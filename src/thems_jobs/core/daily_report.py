@@ -1,4 +1,4 @@
-"""A day or an event of the shop in numbers: what is asked of the logs, and what is read from the answers."""
+"""Figures for the daily and event reports: the LogsQL queries, and the parsing of their results."""
 
 import json
 import math
@@ -7,46 +7,47 @@ from dataclasses import dataclass, field, replace
 from datetime import date, datetime, timedelta
 from zoneinfo import ZoneInfo
 
+from thems_jobs.core import renamed
 from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.logs import ERROR_LEVEL_FILTER, NOISE_FILTER, Line, deduplicate
 from thems_jobs.core.outcome import Outcome
 from thems_jobs.core.plan import Action
 
-# Lines may come twice, so requests are counted by their content.
+# Log entries can be shipped twice, so requests are counted by distinct content.
 REQUESTS = "count_uniq_hash(_time, ip, path, agent, ajax, ms)"
-HUMAN_FILTER = 'robot:="-"'  # the balancers mark robots, monitoring, our own checks and staff
-# A visitor is somebody who was shown a page. Who only guesses passwords, reports a payment or loads a picture is none.
+HUMAN_FILTER = 'robot:="-"'  # the load balancers tag bots, monitoring, health checks and staff
+# A visitor is a client with a page view. Login attempts, payment callbacks and image requests do not count.
 PAGE_VIEW_FILTER = f'{HUMAN_FILTER} method:=GET status:in(200,304) ajax:="-" !path:"/wp-" !path:~"[.][A-Za-z0-9]+$"'
 BRUTE_FORCE_FILTER = (
     '((method:=POST path:~"wp-login|xmlrpc" !status:=302 !robot:=staff) or '
     '(status:in(403,404) path:~"[.](php|env|git|sql|bak|zip|ya?ml|aspx?|cgi)"))'
 )
 STATIC_FILES_FILTER = 'path:~"[.](jpe?g|png|gif|webp|avif|css|js|svg|ico|woff2?|map|mp4|pdf)$"'
-UNPLANNED_FILTER = '!"DOWN for maintenance" !"changed from CLI"'  # as haproxy calls what jobs do to a web machine
-MAX_WORKER_UTILIZATION = 0.7  # of PHP's workers: with more at work, pages begin to wait
-BARS = 8  # products, slow pages and errors
-MAX_PAGE_TITLES = 60  # pages whose names the shop is asked for
-MIN_PAGE_VIEWS = 20  # visits from which on a page counts as slow or fast
-LOG_HEARTBEAT_S = 900  # each machine notes something within this time
-COLUMNS = 30  # at most, in a chart
-STEPS_S = (300, 900, 1800, 3600, 10800, 21600, 86400)  # that a column may stand for
+UNPLANNED_FILTER = '!"DOWN for maintenance" !"changed from CLI"'  # HAProxy's messages for planned changes
+MAX_WORKER_UTILIZATION = 0.7  # share of busy PHP workers above which requests start to queue
+BARS = 8  # rows in the charts of products, slow pages and errors
+MAX_PAGE_TITLES = 60  # page titles to fetch from the shop
+MIN_PAGE_VIEWS = 20  # views needed before a page's response time is rated
+LOG_HEARTBEAT_S = 900  # every VM logs at least once in this interval
+COLUMNS = 30  # maximum per chart
+STEPS_S = (300, 900, 1800, 3600, 10800, 21600, 86400)  # possible column widths
 
 
 @dataclass(frozen=True)
 class TimeRange:
-    """From one moment to another, in unix seconds."""
+    """A time range in Unix time (seconds)."""
 
     start: float
     end: float
 
     @property
     def step_s(self) -> int:
-        """How many seconds a column of a chart stands for: an hour if this is a day."""
+        """The seconds covered by one chart column: an hour if the range is a day."""
         return next((step for step in STEPS_S if (self.end - self.start) / step <= COLUMNS), STEPS_S[-1])
 
     @property
     def columns(self) -> tuple[float, ...]:
-        """When each column of a chart begins."""
+        """The start time of each chart column."""
         return tuple(
             self.start + n * self.step_s for n in range(max(1, math.ceil((self.end - self.start) / self.step_s)))
         )
@@ -54,27 +55,27 @@ class TimeRange:
 
 @dataclass(frozen=True)
 class Sales:
-    """What WooCommerce knows: the log has no prices."""
+    """Sales figures from WooCommerce. The field names are the JSON keys of resources/web/sales.php."""
 
     orders: int
-    turnover: float  # refunds are taken off
+    turnover: float  # revenue, net of refunds
     currency: str
-    hanging: int = 0  # payments through PayU that have not ended, or that a person must look at
-    foreign: int = 0  # orders in other currencies, which are not in the turnover
+    hanging: int = 0  # PayU payments that are unfinished or need manual review
+    foreign: int = 0  # orders in other currencies, excluded from the revenue
 
 
 @dataclass(frozen=True)
 class Page:
-    """What the shop calls a page."""
+    """A page's title and, for a product, its sales."""
 
     title: str
     product: bool = False
-    sold: int = 0  # pieces
+    sold: int = 0  # units
 
 
 @dataclass(frozen=True)
 class ShopData:
-    """What the shop itself tells: sales by span, and pages by path. Empty if nothing answers."""
+    """Data from the shop: sales by time range, and pages by path. Empty if the shop is unreachable."""
 
     sales: Mapping[TimeRange, Sales] = field(default_factory=dict)
     pages: Mapping[str, Page] = field(default_factory=dict)
@@ -82,23 +83,23 @@ class ShopData:
 
 @dataclass(frozen=True)
 class Traffic:
-    """What the balancers noted."""
+    """Traffic figures from the load balancers' access logs."""
 
     visitors: int = 0
     requests: int = 0
     unlucky: int = 0  # visitors who saw an error
-    waited: int = 0  # visitors who had to wait, as the shop was full
-    by_robots: int = 0
-    guesses: int = 0  # of passwords, and of files that should not be there
-    half_ms: int = 0  # half of all pages took no longer
-    orders: int = 0  # seen as a page that says thank you; only used if WooCommerce does not answer
+    waited: int = 0  # visitors who were sent to the waiting room
+    by_bots: int = 0
+    guesses: int = 0  # brute-force logins and probes for sensitive files
+    half_ms: int = 0  # median page response time
+    orders: int = 0  # counted from thank-you pages; used only if WooCommerce is unreachable
     by_column: tuple[int, ...] = ()  # visitors
-    silent: tuple[float, ...] = ()  # columns in which no machine noted anything
+    silent: tuple[float, ...] = ()  # start times of the columns without any log entry
 
 
 @dataclass(frozen=True)
 class PeakLoad:
-    """What the web machines did in a column's busiest minute: pages that they built at once, and how many they were."""
+    """The busiest minute of a chart column: concurrent PHP requests (`pages`), and the number of web servers."""
 
     at: float
     pages: float = 0.0
@@ -107,7 +108,7 @@ class PeakLoad:
 
 @dataclass(frozen=True)
 class LoggedRun:
-    """A run that changed something: its command's first word, and how it ended."""
+    """A run that made changes: its subcommand, final message and outcome."""
 
     at: float
     command: str
@@ -117,27 +118,27 @@ class LoggedRun:
 
 @dataclass(frozen=True)
 class Day:
-    """A span with all that its page shows. `event` is its name if it is no whole day."""
+    """All data for one report. `event` is the event's name, or "" for a daily report."""
 
     span: TimeRange
     traffic: Traffic
     shop: ShopData = field(default_factory=ShopData)
     event: str = ""
-    wanted: Mapping[str, int] = field(default_factory=dict)  # people who looked, by path
-    slow: Mapping[str, int] = field(default_factory=dict)  # milliseconds that 95 % of its visits took at most, by path
+    wanted: Mapping[str, int] = field(default_factory=dict)  # visitors by path
+    slow: Mapping[str, int] = field(default_factory=dict)  # 95th percentile response time in ms, by path
     errors: Mapping[str, int] = field(default_factory=dict)
     work: tuple[PeakLoad, ...] = ()  # by column
     changes: tuple[LoggedRun, ...] = ()
-    busy: Mapping[str, int] = field(default_factory=dict)  # percent of its busiest minute, by machine
+    busy: Mapping[str, int] = field(default_factory=dict)  # load in percent in the busiest minute, by VM
 
     @property
     def sales(self) -> Sales | None:
-        """Orders and turnover; None if no WooCommerce answers."""
+        """Orders and revenue; None if WooCommerce is unreachable."""
         return self.shop.sales.get(self.span)
 
 
 def compute_day_range(day: date, zone: str, now: float = math.inf) -> TimeRange:
-    """Given a date, return the span from its midnight to the next, where people live, or until now."""
+    """Return the range from a date's midnight in `zone` to the next midnight, or to `now` if that is earlier."""
     starts = [
         datetime(d.year, d.month, d.day, tzinfo=ZoneInfo(zone)).timestamp() for d in (day, day + timedelta(days=1))
     ]
@@ -145,42 +146,43 @@ def compute_day_range(day: date, zone: str, now: float = math.inf) -> TimeRange:
 
 
 def shift_days_back(span: TimeRange, days: int, zone: str) -> TimeRange:
-    """Return the same span so many days earlier, by the clock on the wall."""
+    """Return the range with the same local times, `days` days earlier."""
     ends = [datetime.fromtimestamp(at, ZoneInfo(zone)) for at in (span.start, span.end)]
     return TimeRange(*((end - timedelta(days=days)).timestamp() for end in ends))
 
 
 def build_traffic_queries(span: TimeRange) -> dict[str, str]:
-    """Given a span, return what to ask VictoriaLogs for its traffic, by name."""
+    """Return the LogsQL queries for the headline traffic figures, by name."""
     during, column = _time_filter(span), f"_time:{span.step_s}s offset {int(span.start) % span.step_s}s"
-    asked = f'{during} {{app="request"}}'
+    requests = f'{during} {{app="request"}}'
     return {
-        "visitors": f"{asked} {PAGE_VIEW_FILTER} | stats count_uniq(ip, agent) visitors",
-        "orders": f'{asked} path:~"/order-received/" | extract "order-received/<order>/" from path '
+        "visitors": f"{requests} {PAGE_VIEW_FILTER} | stats count_uniq(ip, agent) visitors",
+        "orders": f'{requests} path:~"/order-received/" | extract "order-received/<order>/" from path '
         "| stats count_uniq(order) orders",
-        "by_column": f"{asked} {PAGE_VIEW_FILTER} | stats by ({column}) count_uniq(ip, agent) visitors",
+        "by_column": f"{requests} {PAGE_VIEW_FILTER} | stats by ({column}) count_uniq(ip, agent) visitors",
         "noted": f"{during} | stats by ({column}) count() lines",
     }
 
 
 def build_report_queries(span: TimeRange, web: str = "") -> dict[str, str]:
-    """Given a span, and how the web machines' names begin, return all that is asked of VictoriaLogs, by name."""
+    """Return all LogsQL queries for a report, by name. `web` is the prefix of the web servers' names."""
     during, minute = _time_filter(span), "1m" if span.step_s <= 3600 else "10m"
-    asked = f'{during} {{app="request"}}'
+    requests = f'{during} {{app="request"}}'
     return build_traffic_queries(span) | {
-        "total": f"{asked} | stats {REQUESTS} requests, {REQUESTS} if (robot:=1) by_robots, "
+        "total": f"{requests} | stats {REQUESTS} requests, {REQUESTS} if (robot:=1) by_bots, "
         f"{REQUESTS} if {BRUTE_FORCE_FILTER} guesses, "
         f"count_uniq(ip, agent) if ({HUMAN_FILTER} status:>=500) unlucky, "
         f"count_uniq(ip, agent) if ({HUMAN_FILTER} status:=429 method:=GET) waited, "
         f"quantile(0.5, ms) if ({PAGE_VIEW_FILTER}) half_ms",
-        "wanted": f"{asked} {PAGE_VIEW_FILTER} | stats by (path) count_uniq(ip, agent) people "
+        "wanted": f"{requests} {PAGE_VIEW_FILTER} | stats by (path) count_uniq(ip, agent) people "
         f"| sort by (people desc) | limit {MAX_PAGE_TITLES}",
-        "slow": f"{asked} {PAGE_VIEW_FILTER} | stats by (path) count() visits, quantile(0.95, ms) most_ms "
+        "slow": f"{requests} {PAGE_VIEW_FILTER} | stats by (path) count() visits, quantile(0.95, ms) most_ms "
         f"| filter visits:>={MIN_PAGE_VIEWS} | sort by (most_ms desc) | limit {BARS}",
         "errors": f"{during} {{{NOISE_FILTER}}} {ERROR_LEVEL_FILTER} {UNPLANNED_FILTER} | collapse_nums "
         f"| stats by (app, _msg) count() times | sort by (times desc) | limit {BARS}",
-        # No sum, as that would count lines twice.
-        "work": f'{asked} server:="{web}"* !{STATIC_FILES_FILTER} | stats by (_time:{minute}) avg(ms) each, {REQUESTS} requests, '
+        # Average × distinct requests: a sum would count duplicate entries twice.
+        "work": f'{requests} server:="{web}"* !{STATIC_FILES_FILTER} '
+        f"| stats by (_time:{minute}) avg(ms) each, {REQUESTS} requests, "
         f"count_uniq(server) machines | math (each * requests / {60 if minute == '1m' else 600} / 1000) as pages",
         "busy": f'{during} {{app="thems-busy"}} | extract "<percent> % busy" from _msg '
         "| stats by (machine) max(percent) most",
@@ -189,23 +191,24 @@ def build_report_queries(span: TimeRange, web: str = "") -> dict[str, str]:
 
 
 def build_visits_query(span: TimeRange) -> str:
-    """Given a span, return what GoAccess is to count: all requests but those for pictures and the like."""
+    """Return the query for GoAccess' input: all requests except those for static files."""
     fields = "_time, t, ip, method, path, status, bytes, ms, site, referer, agent"
-    return f'{_time_filter(span)} {{app="request"}} !{STATIC_FILES_FILTER} | math floor(_time / 1000000000) as t | fields {fields}'
+    requests = f'{_time_filter(span)} {{app="request"}} !{STATIC_FILES_FILTER}'
+    return f"{requests} | math floor(_time / 1000000000) as t | fields {fields}"
 
 
 def build_event_query(event: str) -> str:
-    """Given an event's name, return what finds the lines about its machines: see `event_lines`."""
+    """Return the query for an event's log entries, as written by `build_event_entries`."""
     return f'{{app="thems-jobs"}} event:={json.dumps(event)}'
 
 
 def build_event_entries(outcome: Outcome) -> list[dict[str, str]]:
-    """Given how a run ended, return a line for each event whose machines it claimed, or which is over."""
+    """Return a log entry for each event that the run claimed capacity for, or ended."""
     notes = {step.key: step.note for step in outcome.plan.steps}
     changed = {
         run.target: notes.get(run.key, "")
         for run in outcome.steps
-        if run.action in (Action.CLAIM, Action.FORGET) and run.outcome == "ok"
+        if run.action in (Action.CLAIM, Action.DROP_CLAIM) and run.outcome == "ok"
     }
     return [
         {"event": event, "phase": "claimed" if note and not note.startswith("ended") else "over", "_msg":
@@ -214,7 +217,7 @@ def build_event_entries(outcome: Outcome) -> list[dict[str, str]]:
 
 
 def find_event_range(lines: Sequence[Line], until: float) -> TimeRange | None:
-    """Given the lines about an event, return when it last had machines, at most until then; None if it never had."""
+    """Return the last range before `until` (Unix time) in which an event held a claim, or None if it never did."""
     begun, span = 0.0, None
     for line in deduplicate(lines):
         at = _entry_time(line)
@@ -231,14 +234,14 @@ def _time_filter(span: TimeRange) -> str:
     return f"_time:[{format_iso(span.start)}, {format_iso(span.end)})"
 
 
-def parse_traffic(span: TimeRange, told: Mapping[str, Sequence[Line]]) -> Traffic:
-    """Given the answers to `headline_queries`, or to all, return the traffic."""
-    total = _numbers([line for name in ("visitors", "orders", "total") for line in told.get(name, ())])
-    visitors = {_column(span, line): int(line["visitors"]) for line in told["by_column"]}
-    noted = {_column(span, line) for line in told["noted"]}
+def parse_traffic(span: TimeRange, results: Mapping[str, Sequence[Line]]) -> Traffic:
+    """Return the traffic figures from the results, by query name, of the headline queries or of all queries."""
+    total = _numbers([line for name in ("visitors", "orders", "total") for line in results.get(name, ())])
+    visitors = {_column(span, line): int(line["visitors"]) for line in results["by_column"]}
+    logged = {_column(span, line) for line in results["noted"]}
     return Traffic(
         **total, by_column=tuple(visitors.get(n, 0) for n in range(len(span.columns))),
-        silent=tuple(at for n, at in enumerate(span.columns) if n not in noted and span.step_s >= LOG_HEARTBEAT_S),
+        silent=tuple(at for n, at in enumerate(span.columns) if n not in logged and span.step_s >= LOG_HEARTBEAT_S),
     )  # fmt: skip
 
 
@@ -259,30 +262,30 @@ def _is_number(text: str) -> bool:
 
 
 def is_saturated(percent: int) -> bool:
-    """True if a machine that was busy for so much of a minute had too much to do."""
+    """Return whether a VM with this load (percent, over one minute) was overloaded."""
     return percent > 100 * MAX_WORKER_UTILIZATION
 
 
 def count_machines_needed(pages: float, workers: int) -> int:
-    """Given how many pages were built at once, and PHP's workers on a machine, return how many machines that takes."""
+    """Return how many web servers with `workers` PHP workers each are needed for `pages` concurrent requests."""
     return max(1, math.ceil(pages / (MAX_WORKER_UTILIZATION * max(1, workers))))
 
 
-def build_day(span: TimeRange, told: Mapping[str, Sequence[Line]], shop: ShopData, event: str = "") -> Day:
-    """Given all answers, return the day."""
+def build_day(span: TimeRange, results: Mapping[str, Sequence[Line]], shop: ShopData, event: str = "") -> Day:
+    """Return the report's data from the results of all queries, by query name."""
     return Day(
-        span, parse_traffic(span, told), shop, event,
-        {line["path"]: int(line["people"]) for line in told["wanted"]},
-        {line["path"]: round(float(line["most_ms"])) for line in told["slow"]},
-        {f"{line['app']}: {line['_msg']}": int(line["times"]) for line in told["errors"]},
-        _peak_loads(span, told["work"]),
-        tuple(_parse_logged_run(line) for line in deduplicate(told["runs"])),
-        {line["machine"]: int(line["most"]) for line in told["busy"]},
+        span, parse_traffic(span, results), shop, event,
+        {line["path"]: int(line["people"]) for line in results["wanted"]},
+        {line["path"]: round(float(line["most_ms"])) for line in results["slow"]},
+        {f"{line['app']}: {line['_msg']}": int(line["times"]) for line in results["errors"]},
+        _peak_loads(span, results["work"]),
+        tuple(_parse_logged_run(line) for line in deduplicate(results["runs"])),
+        {line["machine"]: int(line["most"]) for line in results["busy"]},
     )  # fmt: skip
 
 
 def _peak_loads(span: TimeRange, minutes: Sequence[Line]) -> tuple[PeakLoad, ...]:
-    """Return the busiest minute of each column. Not every machine has a request in every minute, so the most count."""
+    """Return each column's busiest minute, with the column's highest VM count: a VM can be idle for a minute."""
     busiest = {n: PeakLoad(at) for n, at in enumerate(span.columns)}
     for line in minutes:
         n, pages, machines = _column(span, line), float(line["pages"]), int(line["machines"])
@@ -294,7 +297,8 @@ def _peak_loads(span: TimeRange, minutes: Sequence[Line]) -> tuple[PeakLoad, ...
 
 
 def _parse_logged_run(line: Line) -> LoggedRun:
-    """Given the line that is kept of a run, return what it changed."""
+    """Parse a run's summary log entry."""
     words, outcome = line.get("command", line["_msg"]).split(), line.get("outcome", "ok")
     message = line["_msg"].partition(f", {outcome}: ")[2] or line["_msg"]
-    return LoggedRun(_entry_time(line), words[1] if len(words) > 1 else "", message, outcome)
+    command = words[1] if len(words) > 1 else ""
+    return LoggedRun(_entry_time(line), renamed.COMMANDS.get(command, command), message, outcome)

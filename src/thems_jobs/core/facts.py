@@ -1,4 +1,4 @@
-"""What was seen: one frozen snapshot of the platform. Whatever could not be seen is an Unknown, never a guess."""
+"""Observed facts: an immutable snapshot of the platform. Anything not observable is an Unknown, never a guess."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
@@ -11,70 +11,70 @@ Seen = TypeVar("Seen")
 
 
 class Phase(StrEnum):
-    """Where a machine is in its life, as in its stamp and its tag `phase-…`."""
+    """A VM's lifecycle phase, stored in its stamp and its `phase-…` tag."""
 
     BUILDING = "building"
     SERVING = "serving"
     DRAINING = "draining"
-    SENDING = "sending"  # it has left, and stays on until its log lines have arrived; see machines/kept.py
-    KEPT = "kept"  # replaced by an OS upgrade and switched off, so that there is a way back; see machines/kept.py
-    READY = "ready"  # configured and switched off, until its tier needs it; see machines/ready.py
+    SENDING = "sending"  # out of service, but running until its logs are shipped; see machines/idle.py
+    KEPT = "kept"  # replaced by an OS upgrade, stopped and retained for rollback; see machines/idle.py
+    READY = "ready"  # configured and stopped, in the warm pool; see planners/warm_pool.py
 
 
-SWITCHED_OFF = (Phase.KEPT, Phase.READY)  # on purpose: such machines use disk alone
-SERVED = (Phase.SERVING, Phase.DRAINING, Phase.SENDING)  # such machines have had visitors, so they have logs
-IDLE = (Phase.SENDING, *SWITCHED_OFF)  # these count for nothing, but have names, ids and disks
+SWITCHED_OFF = (Phase.KEPT, Phase.READY)  # stopped deliberately: these VMs use only disk space
+SERVED = (Phase.SERVING, Phase.DRAINING, Phase.SENDING)  # these VMs have served traffic, so they have logs
+IDLE = (Phase.SENDING, *SWITCHED_OFF)  # no capacity, but they occupy names, VMIDs and disks
 
 
 @dataclass(frozen=True)
 class Unknown:
-    """A fact that could not be found out, and why."""
+    """A fact that could not be observed, and the reason."""
 
     reason: str
 
 
 @dataclass(frozen=True)
 class Stamp:
-    """What a machine's description says about it: enough to tell it from a copy, a namesake or somebody else's VM."""
+    """A VM's metadata, stored in its description. It distinguishes the VM from clones and unmanaged VMs."""
 
     platform: str
     machine: str
     vmid: int
     tier: str
     phase: Phase
-    image: str = ""  # the template whose packages it has, with its build time: it was cloned from it, or upgraded
-    converged: str = ""  # digest of the configuration that it was last given
-    since: float = 0.0  # unix time at which the phase began
+    image: str = ""  # the template build whose packages it has, by cloning or by an in-place upgrade
+    converged: str = ""  # digest of the configuration last applied
+    since: float = 0.0  # Unix time at which the phase began
     host_key: str = ""  # its SSH host key, read through the guest agent before the first connection
-    data: str = ""  # how far its data goes while it waits switched off, in its role's words; "" if it keeps none
+    data: str = ""  # data position of a standby VM (Galera: "uuid:seqno"); "" if it holds no data
 
 
-# Proxmox's locks on a VM that is only half there. With any other lock, the VM is complete and may be serving.
+# Proxmox locks that mark an incomplete VM. With any other lock, the VM is complete and may be serving.
 INCOMPLETE_LOCKS = ("clone", "create", "destroyed")
 IN_PROGRESS = ("cloning", "starting", "stopping", "destroying")
 
 
 class TemplateStage(StrEnum):
-    """How far along a template is; kept in its stamp."""
+    """The build stage of a template, stored in its stamp."""
 
     MADE = "made"
     BAKED = "baked"
-    SEALING = "sealing"  # under way: if this is interrupted, nobody can tell how far it got
+    SEALING = "sealing"  # in progress; after an interruption, the VM's state is unknown
     SEALED = "sealed"
 
 
 class Promotion(StrEnum):
-    """Whether a template's packages have proved themselves with visitors; kept in its stamp."""
+    """Whether a template has passed its canary, stored in its stamp."""
 
-    DONE = ""  # or none was needed: every new machine is cloned from it
+    DONE = ""  # promoted, or no canary was needed: every new VM is cloned from it
     PENDING = "on trial"  # only os-upgrade clones from it
     REJECTED = "failed"
-    UNDONE = "undone"  # it was promoted, but then somebody went back to the machines from before it
+    UNDONE = "undone"  # promoted, then rolled back by os-rollback
 
 
 @dataclass(frozen=True)
 class ImageStamp:
-    """What the description of a template, or of a VM that is becoming one, says about it."""
+    """The metadata of a template, or of a VM that is being built into one, stored in its description."""
 
     platform: str
     template: str
@@ -83,35 +83,36 @@ class ImageStamp:
     making: TemplateStage
     roles: str = ""  # digest of the configuration that was baked into it
     built_at: float = 0.0
-    source: str = ""  # the volume that it was made from; "" if an older version made it
+    source: str = ""  # volume of the cloud image that it was built from; "" if unknown
     promotion: Promotion = Promotion.DONE
 
 
-SOAK_OK_SO_FAR, PASSED = "as good so far", "passed"  # results of comparing a canary with its peers, if it is not worse
-LOGS_SHIPPED, LOGS_STUCK = "arrived", "do not arrive"  # of a leaving machine's last log lines
+SOAK_OK_SO_FAR, PASSED = "as good so far", "passed"  # canary results other than a failure
+LOGS_SHIPPED, LOGS_STUCK = "arrived", "do not arrive"  # state of the last logs of a VM being removed
 
 
 @dataclass(frozen=True)
 class RunMemory:
-    """What only this run knows about a machine, from its own steps. The next run begins without it."""
+    """What this run has learned about a VM from its own steps. It is not stored."""
 
-    task: str = ""  # UPID of the task under way, if this run began it
+    task: str = ""  # UPID of the running task, if this run started it
     task_at: float = 0.0
     clone_attempt: int = 1
-    clone_after: float = 0.0  # its storage was locked: do not try again before this time
+    clone_after: float = 0.0  # its storage was locked: do not retry before this time
     power_attempt: int = 1
-    renewed: bool = False  # it has been configured, but does not serve again yet
-    warm: bool = False  # and since then it has been checked and warmed up
-    prepared: bool = False  # it has downloaded what its upgrade needs
-    packages: str = ""  # the build of the template whose packages it got in place
-    returns: int = 0  # how often it was to come back into its cluster with new packages
-    soak: str = ""  # of a canary: "" if it is too early to tell, SO_FAR, PASSED, or how it is worse than its peers
-    barred: bool = False  # its database has been kept from starting a new cluster
-    data: str = ""  # it has left its cluster with all data up to here, in its role's words
+    rebuilding: bool = False  # it is being destroyed because it cannot be started
+    renewed: bool = False  # it has been reconfigured, but does not serve again yet
+    warm: bool = False  # it has been checked and warmed up since then
+    prepared: bool = False  # it has downloaded the packages for its upgrade
+    packages: str = ""  # the template build that it was upgraded to in place
+    returns: int = 0  # attempts to rejoin its cluster with new packages
+    soak: str = ""  # canary result: "" if too early, SOAK_OK_SO_FAR, PASSED, or how it is worse than its peers
+    barred: bool = False  # its database is prevented from bootstrapping a new cluster
+    data: str = ""  # the data position at which it left its cluster; see Stamp.data
     in_use: str = ""  # why Proxmox refused to remove it
-    last_words: tuple[str, ...] = ()  # what it wrote into its logs when it left
-    signed_off_at: float = 0.0
-    lines: str = ""  # of its logs, up to these words: "" while they are on their way, ARRIVED or STUCK
+    log_markers: tuple[str, ...] = ()  # the markers that flush-logs wrote to its logs
+    signed_off_at: float = 0.0  # when flush-logs ran
+    lines: str = ""  # its logs up to these markers: "" while in transit, LOGS_SHIPPED or LOGS_STUCK
 
 
 RUN_MEMORY_FIELDS = frozenset(field.name for field in fields(RunMemory))
@@ -119,10 +120,10 @@ RUN_MEMORY_FIELDS = frozenset(field.name for field in fields(RunMemory))
 
 @dataclass(frozen=True)
 class Machine:
-    """A machine of ours, finished or not: as it is seen, and in `run`, what this run remembers about it.
+    """A managed VM, complete or not: its observed state and, in `run`, what this run has learned about it.
 
     `clone` is the state of its last clone task, `power` that of its last start, stop or destroy task: "" if none is
-    under way, one of UNDER_WAY, or the error text if it failed.
+    running, one of IN_PROGRESS, or the error text if it failed.
     """
 
     name: str
@@ -137,7 +138,7 @@ class Machine:
     memory_mib: int = 0  # as configured; 0: its tier's, once that is set, like the number of cores
     cores: int = 0
     locked: str = ""
-    was_locked: bool = False  # Proxmox was working on it at the last full look, so others are removed first
+    was_locked: bool = False  # Proxmox had locked it at the last full observation, so others are removed first
     running: bool = False
     clone: str = ""
     power: str = ""
@@ -145,28 +146,28 @@ class Machine:
     ssh_open: bool = False
     converged: str = ""  # digest of its configuration, from its stamp or from this run
     health: str = ""  # "" if not checked, "ok", or what is wrong
-    certified_until: float = 0.0  # when the first certificate ends that it shows other machines; 0: none is known
+    certified_until: float = 0.0  # earliest expiry of its mTLS certificates; 0: unknown
     joining: bool = False  # its database has been started and is joining the cluster
-    image: ImageStamp | None = None  # if it is becoming a template, or is an old one
+    image: ImageStamp | None = None  # set if it is being built into a template, or is an old template
     template: bool = False  # it is a template already
-    linked_clones: tuple[str, ...] = ()  # the machines whose disks depend on it
-    disk_gib: int = 0  # of a future template
-    first_boot: str = ""  # of a future template: what cloud-init is still doing, "" when it is done
+    linked_clones: tuple[str, ...] = ()  # the VMs whose disks depend on it
+    disk_gib: int = 0  # only during a template build
+    first_boot: str = ""  # during a template build: cloud-init's status, "" when it is done
     run: RunMemory = RunMemory()
 
-    def updated(self, **news: Any) -> "Machine":
-        """Given new values, by name, for fields of this machine or of `run`, return the machine with them."""
-        remembered = {name: news.pop(name) for name in RUN_MEMORY_FIELDS & news.keys()}
-        return replace(self, **news, run=replace(self.run, **remembered))
+    def updated(self, **values: Any) -> "Machine":
+        """Return a copy with new values for fields of the machine or of `run`."""
+        remembered = {name: values.pop(name) for name in RUN_MEMORY_FIELDS & values.keys()}
+        return replace(self, **values, run=replace(self.run, **remembered))
 
     @property
     def phase(self) -> Phase | None:
-        """Where it is in its life, or None if its clone is not finished."""
+        """Its lifecycle phase, or None if cloning has not finished."""
         return self.stamp.phase if self.stamp else None
 
     @property
     def idle(self) -> bool:
-        """True if the machine counts for nothing: it is switched off on purpose, or only sends the rest of its logs."""
+        """True if the VM provides no capacity: it is stopped deliberately, or only ships its remaining logs."""
         return self.phase in IDLE
 
     @property
@@ -176,7 +177,7 @@ class Machine:
 
     @property
     def is_locked_by_proxmox(self) -> bool:
-        """True if Proxmox is working on it, as for a backup. It may be serving, but cannot be changed until then."""
+        """True if Proxmox has locked it, for example for a backup. It may be serving, but cannot be changed."""
         return self.complete and self.locked != ""
 
     @property
@@ -191,36 +192,36 @@ class Machine:
 
     @property
     def reachable(self) -> bool:
-        """True if it is running and not stopping, its host key is known and its SSH port answers."""
+        """True if it is running and not stopping, its host key is known and its SSH port is open."""
         return self.running and self.power != "stopping" and bool(self.host_key) and self.ssh_open
 
 
 @dataclass(frozen=True)
 class UnmanagedVm:
-    """A VM that is not ours, but has an id, a name or a place that is."""
+    """A VM that the platform does not manage, but that uses one of its VMIDs or names, or its pool."""
 
     vmid: int
     name: str
     pool: str
     why: str
     node: str = ""
-    kept: bool = False  # it is one of ours, switched off after an OS upgrade: only its name is taken
-    runs: bool = False  # its node does not answer, but something does at its address
+    kept: bool = False  # a managed VM that is retained for rollback: only its name is taken
+    runs: bool = False  # its node is unreachable, but its IP address responds
 
 
 class NodeDegradation(StrEnum):
-    """How a node is half there, while its machines may be running: what is said of it in a sentence."""
+    """How a node is degraded while its VMs may still run. The values complete a sentence about the node."""
 
-    GREY = "sends no statistics: does one of its storages hang?"  # but it can be asked and changed
-    SILENT = "does not answer"
-    CUT = "has lost the cluster, but answers"  # so its VMs can be seen, and not be changed
+    GREY = "sends no statistics: does one of its storages hang?"  # its VMs can still be queried and changed
+    SILENT = "does not respond"
+    CUT = "is partitioned from the cluster, but responds"  # its VMs can be queried, but not changed
 
 
 @dataclass(frozen=True)
 class Node:
-    """A Proxmox node. `…_used` is the sum of the configured sizes of all VMs except ours.
+    """A Proxmox node. `…_used` is the sum of the configured sizes of all unmanaged VMs.
 
-    Ours are counted separately, because a run creates some after this list was read.
+    Managed VMs are counted separately, because a run creates some after the node list was read.
     """
 
     name: str
@@ -229,17 +230,17 @@ class Node:
     cores_used: int = 0
     memory_mib: int = 0
     memory_used_mib: int = 0
-    up_s: int = 0  # since it booted
+    up_s: int = 0  # uptime
     degradation: NodeDegradation | None = None
 
     @property
     def is_reachable(self) -> bool:
-        """True if it can be asked for its VMs."""
+        """True if its VMs can be queried."""
         return self.online or self.degradation is NodeDegradation.CUT
 
     @property
     def problem(self) -> str:
-        """What is wrong with it, as the end of a sentence; "" if nothing is."""
+        """Its problem, as the end of a sentence; "" if it is healthy."""
         return self.degradation or ("" if self.online else "is offline")
 
 
@@ -256,38 +257,38 @@ class Storage:
 
 
 def format_build(template: str, built_at: float) -> str:
-    """Given a template's name and when it was built, return both as in the stamps of its tier's machines."""
+    """Return the id of a template build as stamps store it: `TEMPLATE@UNIX_TIME`."""
     return f"{template}@{int(built_at)}"
 
 
 def parse_build_time(build: str) -> int:
-    """Given a build as in a machine's stamp, return when it was built, or 0 if the stamp does not say that."""
+    """Return the Unix time in a build id, or 0 if it has none."""
     at = build.rpartition("@")[2]
     return int(at) if at.isdigit() else 0
 
 
 @dataclass(frozen=True)
 class TemplateImage:
-    """A template found on the cluster. A copy of it, on another node, was built at the same time."""
+    """A template found on the cluster. Its copies on other nodes have the same `built_at`."""
 
     name: str
     vmid: int
     node: str
     built_at: float
     roles: str = ""  # digest of the configuration baked into it, "" if unknown
-    source: str = ""  # the volume that it was made from, "" if unknown
+    source: str = ""  # volume of the cloud image that it was built from, "" if unknown
     promotion: Promotion = Promotion.DONE
     storage: str = ""  # where its disk is, and those of its clones will be; "" if unknown
 
     @property
     def build(self) -> str:
-        """The template and its build, as it stands in the stamps of machines that were cloned from it."""
+        """The build id, as in the stamps of the VMs cloned from it."""
         return format_build(self.name, self.built_at)
 
 
 @dataclass(frozen=True)
 class BackendServer:
-    """A machine as a balancer or proxy in front of it sees it. `connections` counts all requests in flight."""
+    """A backend as a load balancer or proxy sees it. `connections` counts all requests in flight."""
 
     address: str
     weight: int
@@ -297,16 +298,15 @@ class BackendServer:
 
 @dataclass(frozen=True)
 class Counters:
-    """Requests at a balancer since it started."""
+    """A load balancer's request counters since it started."""
 
     requests: int = 0
-    failed: int = 0  # those answered with 5xx, or not at all
+    failed: int = 0  # requests with a 5xx response, or none
 
 
 @dataclass(frozen=True)
 class BackendList:
-    """The answer of a machine in front of others, such as a balancer: its list of them. `holds` are the VRRP addresses
-    that it has now."""
+    """The backend list of one load balancer or proxy. `holds` are the VIPs that it currently holds."""
 
     servers: Mapping[str, BackendServer]
     generation: str
@@ -318,53 +318,49 @@ class BackendList:
 
 @dataclass(frozen=True)
 class Facts:
-    """Everything the planners and gates may look at."""
+    """All input of the planners and gates, observed at `at` (Unix time)."""
 
     at: float
     record: Record | Unknown
     machines: Mapping[str, Machine] = field(default_factory=dict)
     unmanaged_vms: tuple[UnmanagedVm, ...] = ()
-    unreachable_vms: tuple[
-        UnmanagedVm, ...
-    ] = ()  # VMs on nodes that do not answer: some may run, but none can be identified
-    orphaned_vms: tuple[UnmanagedVm, ...] = ()  # in nobody's way, but only a person can remove them
+    unreachable_vms: tuple[UnmanagedVm, ...] = ()  # on unreachable nodes: they may run, but cannot be identified
+    orphaned_vms: tuple[UnmanagedVm, ...] = ()  # they block nothing, but must be removed manually
     nodes: Mapping[str, Node] = field(default_factory=dict)
     storages: tuple[Storage, ...] = ()
     templates: Mapping[str, tuple[TemplateImage, ...]] = field(default_factory=dict)  # by tier: the newest, its copies
-    unpromoted_builds: frozenset[str] = (
-        frozenset()
-    )  # builds of templates that only os-upgrade may clone, or nobody any more
-    rolled_back_builds: frozenset[str] = frozenset()  # those of them that os-rollback went back from
-    image_nodes: Mapping[str, frozenset[str]] = field(default_factory=dict)  # by image for templates: who has it
-    quiet_since: Mapping[str, float] = field(default_factory=dict)  # since when nobody has had a connection to them
+    unpromoted_builds: frozenset[str] = frozenset()  # template builds that are pending, rejected or rolled back
+    rolled_back_builds: frozenset[str] = frozenset()  # those of them that os-rollback rolled back
+    image_nodes: Mapping[str, frozenset[str]] = field(default_factory=dict)  # by cloud image: the nodes that have it
+    quiet_since: Mapping[str, float] = field(default_factory=dict)  # by VM: since when it has had no connections
     taken_vmids: frozenset[int] = frozenset()
-    taken_addresses: Mapping[str, str] = field(default_factory=dict)  # by address: what else answers there
+    taken_addresses: Mapping[str, str] = field(default_factory=dict)  # by IP address: what else uses it
     quorate: bool = True
     record_node: str = ""  # where the record VM is
-    ca_expiries: Mapping[str, float] = field(default_factory=dict)  # by place in the platform file: when each ends
-    token_expires_at: float = 0.0  # when our API token or its user expires; 0: never, or we may not see that
+    ca_expiries: Mapping[str, float] = field(default_factory=dict)  # expiry of each CA, by configuration key
+    token_expires_at: float = 0.0  # expiry of the API token or its user; 0: never, or not readable
     polled_at: float = 0.0  # when the cluster's tasks were last read
-    listed_at: float = 0.0  # when the list of all VMs was last read to see whether booting machines are still running
-    locks_at: float = 0.0  # when we last checked whether Proxmox has unlocked the machines that wait for it
-    configurations: Mapping[str, str] = field(default_factory=dict)  # by tier: digest of the one it should have
+    listed_at: float = 0.0  # when the VM list was last read to check that booting VMs still run
+    locks_at: float = 0.0  # when locked VMs were last polled
+    configurations: Mapping[str, str] = field(default_factory=dict)  # by tier: digest of the desired configuration
     history: Mapping[str, float] = field(default_factory=dict)  # seconds by action, from the cluster's latest tasks
-    task_durations: Mapping[str, frozenset[float]] = field(default_factory=dict)  # the same of each of them
-    seen: Mapping[type, object] = field(default_factory=dict)  # what one role or job needs, by its class; see `of`
+    task_durations: Mapping[str, frozenset[float]] = field(default_factory=dict)  # by action: each task's seconds
+    seen: Mapping[type, object] = field(default_factory=dict)  # facts of one role or job, by class; see `get`
 
     def get(self, form: type[Seen]) -> Seen:
-        """Given the class in which a role keeps what it saw, return that; with its defaults if the role did not look.
+        """Return a role's or job's facts by their class, or that class's defaults if they were not observed.
 
-        So each role's facts are defined in its own room, and typed.
+        This lets each role define its facts, with types, in its own module.
         """
         seen = self.seen.get(form)
         return seen if isinstance(seen, form) else form()
 
     def updated(self, *seen: object) -> "Facts":
-        """Given what roles or jobs saw, each in its own class, return the facts with that instead of what was known."""
+        """Return a copy in which these role or job facts replace those of the same class."""
         return replace(self, seen={**self.seen, **{type(one): one for one in seen}})
 
     def get_template(self, tier: str) -> TemplateImage | None:
-        """Return the template that a tier's machines are cloned from, or the first of its copies."""
+        """Return the template that a tier's VMs are cloned from, or None if it has none."""
         return next(iter(self.templates.get(tier, ())), None)
 
     @property
@@ -374,20 +370,20 @@ class Facts:
 
     @property
     def seconds(self) -> Mapping[str, float]:
-        """How long actions take here: as measured by our own runs, or else from the cluster's task history."""
+        """Seconds by action: as measured by earlier runs, or else from the cluster's task history."""
         return {**self.history, **self.known_record.seconds}
 
     def list_machines(self, tier: str) -> list[Machine]:
-        """Given a tier, return its machines, lowest number first. Idle ones do not count."""
+        """Return a tier's VMs that are not idle, lowest number first."""
         mine = (m for m in self.machines.values() if m.tier == tier and not m.idle)
         return sorted(mine, key=lambda m: parse_machine_number(m.name))
 
     def list_retained(self, tier: str) -> list[Machine]:
-        """Given a tier, return the machines that an OS upgrade replaced and kept, lowest number first."""
+        """Return a tier's VMs that are retained for rollback, lowest number first."""
         return self._in_phase(tier, Phase.KEPT)
 
     def list_standby(self, tier: str) -> list[Machine]:
-        """Given a tier, return the machines that wait switched off until it needs them, lowest number first."""
+        """Return a tier's standby VMs (its warm pool), lowest number first."""
         return self._in_phase(tier, Phase.READY)
 
     def _in_phase(self, tier: str, phase: Phase) -> list[Machine]:
@@ -395,11 +391,11 @@ class Facts:
         return sorted(mine, key=lambda m: parse_machine_number(m.name))
 
     def list_shipping_logs(self, tier: str) -> list[Machine]:
-        """Given a tier, return the machines that have left and only send their last log lines, lowest number first."""
+        """Return a tier's VMs that only run to ship their remaining logs, lowest number first."""
         return self._in_phase(tier, Phase.SENDING)
 
 
 def parse_machine_number(name: str) -> int:
-    """Given a machine name such as `shop-web-7`, return 7, or 0 if it has no number, like a template."""
+    """Return the number in a VM name (7 for `shop-web-7`), or 0 if it has none, like a template."""
     number = name.rpartition("-")[2]
     return int(number) if number.isdigit() else 0

@@ -14,11 +14,11 @@ from thems_jobs.errors import ThemsError
 
 @dataclass(frozen=True)
 class RefreshScope:
-    """What to look at again: only machines that were just touched, and those that are being waited for.
+    """What to observe again: only the VMs that steps just touched, and those that are being waited for.
 
-    `record` is the platform's record if a step has just written it. `anew` means look at everything. Any facts passed
-    with it are only a moment old: nobody else has had the lease since, and their record is current. `last` means
-    that it is for the report: no gate needs what takes time to measure.
+    `record` is the platform's record if a step has just written it. `full` observes everything; the facts passed with
+    it are only moments old, no other run has held the lease since, and their record is current. `last` marks the final
+    observation for the report, which skips the slow measurements that only gates need.
     """
 
     touched: frozenset[str] = frozenset()
@@ -30,10 +30,9 @@ class RefreshScope:
 
 @dataclass(frozen=True)
 class StepResult:
-    """The result of one step: an error, or what was learned about its machine (see `Machine.learning`).
+    """The result of one step: an error, or what was learned about its VM (see `Machine.updated`).
 
-    `record` is the platform's record if the step wrote it; `told` is what people should know even if all went well, and
-    `shown` what they may want to see.
+    `record` is the platform's record if the step wrote it. `message` and `screenshots` are shown even on success.
     """
 
     error: ThemsError | None = None
@@ -47,9 +46,9 @@ class StepResult:
 class Job:
     """One job on one platform.
 
-    `observe` takes the previous facts (None at first: look at everything) and what to look at.
-    `perform` takes a batch of steps and returns the result of each, by key; it raises only for bugs.
-    `cancel` soon ends whatever takes long.
+    `observe` takes the previous facts (None at first: observe everything) and the scope to refresh.
+    `perform` takes a batch of steps and returns each result by step key; it raises only for bugs.
+    `cancel` makes long-running steps end soon.
     """
 
     name: str

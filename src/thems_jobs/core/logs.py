@@ -1,4 +1,4 @@
-"""Which lines of the machines' logs people ask for, in the language of VictoriaLogs (LogsQL), and how a line reads."""
+"""LogsQL queries for VictoriaLogs, formatting of log entries, and warnings about the log shipping backlog."""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -11,31 +11,31 @@ from thems_jobs.core.times import format_duration, format_time
 
 Line = Mapping[str, str]
 ERROR_LEVELS = ("err", "crit", "alert", "emerg")
-ERROR_LEVEL_FILTER = f"level:in({','.join(ERROR_LEVELS)})"  # what machines call errors
+ERROR_LEVEL_FILTER = f"level:in({','.join(ERROR_LEVELS)})"  # entries logged as errors
 ERRORS = f"({ERROR_LEVEL_FILTER} or status:>=500)"
-BY_TIMER = "Started by timer"  # as Jenkins puts it
-QUIET = "quiet"  # a field of lines about runs that a timer started and that found nothing to do
-CAUSE_S = 10.0  # between a cause and its error
-# Programs whose lines explain no error: they tell of visitors, and of what we do on the machine ourselves.
+BY_TIMER = "Started by timer"  # Jenkins' build cause for scheduled runs
+QUIET = "quiet"  # log field that marks scheduled runs with nothing to do
+CAUSE_S = 10.0  # context shown before an error
+# Excludes entries that explain no error: access logs, and thems-jobs' own SSH and Ansible activity.
 NOISE_FILTER = 'app!~"request|sudo|sshd.*|systemd-logind|ansible-.*"'
-LATE_S = 1800.0  # machines look every ten minutes whether all has been sent
-MAX_BACKLOG_S = 365 * 86400.0  # nobody needs to know more exactly
+LATE_S = 1800.0  # a backlog older than this is reported; VMs check theirs every ten minutes
+MAX_BACKLOG_S = 365 * 86400.0  # cap on the estimated time until the buffer is full
 
 
 @dataclass(frozen=True)
 class LogQuery:
-    """What somebody looks for. Without machines, all of them; without a text, every line."""
+    """Search criteria. Empty `machines` means all VMs; empty `text` means every entry."""
 
     text: str = ""
     machines: tuple[str, ...] = ()
-    since: float | None = None  # unix seconds; None: from any time
+    since: float | None = None  # Unix time; None: no lower bound
     errors: bool = False
 
 
 def build_filter(wanted: LogQuery) -> str:
-    """Return the filter that finds these lines. A line has the text if it has all its words, in any case.
+    """Return the LogsQL filter. An entry matches the text if it contains all its words, ignoring case.
 
-    Without a text, timers' runs that found nothing to do are left out: there are hundreds a day.
+    Without a text, scheduled runs that had nothing to do are excluded: there are hundreds a day.
     """
     filters = [f"_time:>={format_iso(wanted.since)}"] if wanted.since is not None else []
     if wanted.machines:
@@ -50,18 +50,18 @@ def _quoted(text: str) -> str:
 
 
 def build_errors_query(machines: Iterable[str], since: float) -> str:
-    """Return the query for what machines have called errors since then, without requests of visitors."""
+    """Return the query for the errors that these VMs logged since `since` (Unix time), without access logs."""
     return f"{build_filter(LogQuery('', tuple(machines), since))} {{{NOISE_FILTER}}} {ERROR_LEVEL_FILTER}"
 
 
 def build_context_query(line: Line) -> str:
-    """Return the query for a line and what led to it: programs say why they end before systemd calls it an error."""
+    """Return the query for an entry and those just before it: a service logs the cause before systemd reports it."""
     at = datetime.fromisoformat(line["_time"]).timestamp()
     return f"_time:[{format_iso(at - CAUSE_S)}, {line['_time']}] {{machine={_quoted(line['machine'])},{NOISE_FILTER}}}"
 
 
 def format_entry(line: Line, zone: str) -> str:
-    """Given a line as it is kept, return it for people, in one line of text."""
+    """Format a log entry as one line of text, with its time in `zone`."""
     at = datetime.fromisoformat(line["_time"][:19] + "+00:00").astimezone(ZoneInfo(zone))
     text = line.get("_msg", "")
     if line.get("app") == "request":
@@ -71,19 +71,19 @@ def format_entry(line: Line, zone: str) -> str:
 
 
 def is_error(line: Line) -> bool:
-    """True if something went wrong, by what the line says of itself."""
+    """Return whether an entry has an error level or an HTTP 5xx status."""
     return line.get("level") in ERROR_LEVELS or line.get("status", "").startswith("5")
 
 
 def deduplicate(lines: Iterable[Line]) -> list[Line]:
-    """Given lines, return each once, the oldest first: after a failure, machines send some again."""
-    # Some have fractions of a second, and some have none.
+    """Return the distinct entries, oldest first. VMs ship some entries again after a failure."""
+    # Only some timestamps have fractional seconds, so the trailing Z must not take part in the sort.
     found = {tuple(sorted(line.items())): line for line in lines}
     return sorted(found.values(), key=lambda line: line["_time"].rstrip("Z"))
 
 
 def build_page_times_query(machines: Iterable[str], since: float) -> str:
-    """Return the query for how long pages of these machines have taken since then, without pictures and the like."""
+    """Return the query for each web server's median (`half`) and 95th percentile (`most`) page time in ms."""
     names = ", ".join(map(_quoted, machines))
     return (
         f'_time:>={format_iso(since)} {{app="request"}} server:in({names}) status:<400 !path:~"[.][a-z0-9]{{2,5}}$" '
@@ -91,21 +91,21 @@ def build_page_times_query(machines: Iterable[str], since: float) -> str:
     )
 
 
-# What has not been sent yet
+# Log shipping backlog
 
 
 @dataclass(frozen=True)
 class LogBacklog:
-    """Log lines that a machine has not sent yet, in bytes as it keeps them, packed."""
+    """A VM's unshipped logs. Sizes are compressed bytes in its buffer."""
 
-    since: float  # unix time: until then, all had been sent
+    since: float  # Unix time at which the backlog was last empty
     waiting: int
-    free: int  # so much more may wait; then the oldest go
-    gone: int = 0  # they have gone already
+    free: int  # remaining buffer; when it is full, the oldest entries are dropped
+    gone: int = 0  # already dropped
 
 
 def parse_backlog(text: str) -> LogBacklog | None:
-    """Given what a machine's `thems-unsent` says, return it; None if that makes no sense."""
+    """Parse the four numbers that `thems-unsent` prints. Return None for any other output."""
     words = text.split()
     if len(words) != 4 or not all(word.isdigit() for word in words):
         return None
@@ -114,20 +114,19 @@ def parse_backlog(text: str) -> LogBacklog | None:
 
 
 def describe_lost_logs(name: str, queue: LogBacklog, zone: str) -> str:
-    """Given a machine that goes now, return what is lost with it, "" for nothing."""
+    """Return a warning about the logs that are lost when this VM is removed now, or "" if there are none."""
     if not queue.waiting and not queue.gone:
         return ""
-    return f"{name} goes with log lines that nobody took since {format_time(queue.since, zone)}: they are lost."
+    return f"{name} is removed with logs not shipped since {format_time(queue.since, zone)}: they are lost."
 
 
 def backlog_warning(name: str, queue: LogBacklog, now: float, zone: str) -> str:
-    """Given a serving machine, return what people must know of its queue, "" if it sends its lines in time."""
+    """Return a warning if a serving VM's log shipping has stalled, otherwise ""."""
     if not queue.waiting or now - queue.since < LATE_S:
         return ""
-    said = f"{name} has sent no logs since {format_time(queue.since, zone)}"
+    text = f"{name} has shipped no logs since {format_time(queue.since, zone)}"
     if queue.gone:
-        return f"{said}, and the oldest lines are lost already."
+        return f"{text}, and the oldest entries are already lost."
     full_s = queue.free * (now - queue.since) / queue.waiting
-    return (
-        f"{said}. It has room for {format_duration(min(full_s, MAX_BACKLOG_S))} more; then the oldest lines are lost."
-    )
+    remaining = format_duration(min(full_s, MAX_BACKLOG_S))
+    return f"{text}. Its buffer will be full in {remaining}; then the oldest entries are lost."

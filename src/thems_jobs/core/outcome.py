@@ -12,7 +12,7 @@ from thems_jobs.core.roles.balancer import BalancerFacts
 
 
 class ExitCode(IntEnum):
-    """The whole contract with Jenkins."""
+    """The exit codes of all commands. The Jenkins steps depend on these values."""
 
     OK = 0
     CRASHED = 1
@@ -38,17 +38,17 @@ EXIT_WORDS = {
 
 @dataclass(frozen=True)
 class ScreenshotPair:
-    """A page before and after a change. Its pictures lie beside the report, under these names."""
+    """Screenshots of a page before and after a change, as file names beside the report."""
 
     page: str
     before: str
     after: str
-    differs_ratio: float  # which share of the pixels differs visibly
+    differs_ratio: float  # fraction of pixels that differ visibly
 
 
 @dataclass(frozen=True)
 class StepRun:
-    """One step as it was carried out; `ended_at` is None while it is under way. Times are unix seconds."""
+    """One execution of a step. Times are Unix time; `ended_at` is None while it is running."""
 
     key: str
     action: Action
@@ -60,13 +60,13 @@ class StepRun:
     ended_at: float | None = None
     outcome: str = "running"  # running, ok, failed, aborted
     detail: str = ""
-    told: str = ""  # what people should know even if it succeeded
-    shown: tuple[ScreenshotPair, ...] = ()
+    message: str = ""  # a message to show even if it succeeded
+    screenshots: tuple[ScreenshotPair, ...] = ()
 
 
 @dataclass(frozen=True)
 class MachineRow:
-    """One machine in the before/after table."""
+    """One VM in the report's before/after table."""
 
     name: str
     tier: str
@@ -98,18 +98,18 @@ class Outcome:
     after: tuple[MachineRow, ...] = ()
     about: str = "machine"  # what the plan's changes and the differences are about
     differences: Mapping[str, str] = field(default_factory=dict)  # a diff for each thing that differs
-    canary: Verdict | None = None  # how the first machine with new packages compared with the others
-    served: Counters | None = None  # by the balancers, between before and after; None if not comparable
-    turned_away: Mapping[str, int] = field(default_factory=dict)  # as in `Front`, by all balancers together
-    lines: tuple[str, ...] = ()  # of the machines' logs: why a run has halted
-    pages: tuple[str, ...] = ()  # files beside the report, about events that are over
+    canary: Verdict | None = None  # result of the canary analysis
+    served: Counters | None = None  # by the load balancers, between before and after; None if not comparable
+    rate_limited: Mapping[str, int] = field(default_factory=dict)  # `BackendList.rate_limited`, summed
+    lines: tuple[str, ...] = ()  # entries from the VMs' logs that may explain a halt
+    pages: tuple[str, ...] = ()  # reports on past events, as file names beside this report
     reason: str = ""  # what the run is for, in the user's words
-    approved_by: str = ""  # who approved the plan; "" if that is who started the run, or nobody was asked
-    running: bool = False  # not finished: `exit` and `ended_at` apply only if nothing more is heard of it
+    approved_by: str = ""  # who approved the plan; "" if the user who started the run did, or none was needed
+    running: bool = False  # not finished: `exit` and `ended_at` apply only if the run reports nothing further
 
 
 def build_machine_rows(facts: Facts) -> tuple[MachineRow, ...]:
-    """Given facts, return a row for each machine, tier by tier."""
+    """Return a row for each VM, ordered by tier."""
     views = list(facts.get(BalancerFacts).reachable.values())
     rows = []
     for tier in sorted({machine.tier for machine in facts.machines.values()}):
@@ -127,12 +127,12 @@ def build_machine_rows(facts: Facts) -> tuple[MachineRow, ...]:
 
 
 def count_rate_limited(after: Facts) -> Counter[str]:
-    """Given the facts at the end, return how many requests the balancers have turned away since yesterday."""
+    """Return the requests rate-limited by all load balancers since yesterday, keyed as in `BackendList`."""
     return sum((Counter(view.rate_limited) for view in after.get(BalancerFacts).reachable.values()), Counter[str]())
 
 
 def count_served(before: Facts, after: Facts) -> Counters | None:
-    """Given the facts before and after, return the requests in between, or None if a balancer was replaced."""
+    """Return the requests served between two observations, or None if a load balancer was replaced or restarted."""
     first, last = before.get(BalancerFacts).reachable, after.get(BalancerFacts).reachable
     if not first or first.keys() != last.keys():
         return None
@@ -142,5 +142,5 @@ def count_served(before: Facts, after: Facts) -> Counters | None:
 
 
 def format_outcome(outcome: Outcome) -> str:
-    """Given an outcome, return the one word for it."""
+    """Return the outcome as one word, such as "ok", "halted" or "running"."""
     return "running" if outcome.running else EXIT_WORDS[outcome.exit]

@@ -1,4 +1,4 @@
-"""A plan: all remaining steps, or the reasons why nothing may be done."""
+"""The plan of a run: its remaining steps, or the refusals that block it."""
 
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
@@ -9,24 +9,22 @@ from typing import Literal
 
 @dataclass(frozen=True)
 class ActionInfo:
-    """What the general code and the reports need to know about a kind of step."""
+    """Properties of an action, for the runner and the reports."""
 
-    work: str  # the kind of work it is, which sets its colour in pictures
-    doing: str  # in words for people: what its machine is doing meanwhile
-    done: str = ""  # what it did; "": the same words
-    assumed_s: float | None = None  # how long it takes, as long as nobody has measured it; None: a moment
-    needs_no_approval: bool = False  # it needs no approval: it changes no machine, or takes nothing away from anybody
-    note_is_approved: bool = False  # its note is part of what is approved
-    changes_backends: bool = (
-        False  # it changes the lists of the machines in front, so only one such step runs at a time
-    )
-    blocked_by_lock: bool = False  # Proxmox refuses it while it is working on the VM, as for a backup
-    polls_peers: bool = False  # it waits for what other machines say about this one
-    approved_as: tuple[str, ...] = ()  # the actions in whose place it may come, under the same approval
+    work: str  # category of work; selects the colour in the report's timeline
+    doing: str  # progress text while the step runs
+    done: str = ""  # text once it has finished; "": the same as `doing`
+    assumed_s: float | None = None  # assumed duration until one is measured; None: almost instant
+    needs_no_approval: bool = False  # it changes no VM, or removes no capacity
+    note_is_approved: bool = False  # the approval covers the step's note
+    changes_backends: bool = False  # it changes backend lists, so only one such batch runs at a time
+    blocked_by_lock: bool = False  # Proxmox rejects it while the VM is locked, for example by a backup
+    polls_peers: bool = False  # it waits for what other VMs report about this one
+    approved_as: tuple[str, ...] = ()  # actions that it may replace under the same approval
 
 
 class Action(StrEnum):
-    """What a step does. Those that start with `await-` only wait until the facts say that they are over."""
+    """The kind of a step. Actions named `await-…` change nothing: they wait until the facts show a result."""
 
     about: ActionInfo
 
@@ -35,103 +33,111 @@ class Action(StrEnum):
         action._value_, action.about = name, about
         return action
 
-    AWAIT_TURN = "await-turn", ActionInfo("record", "comes first", "no longer comes first")
+    AWAIT_TURN = "await-turn", ActionInfo("record", "holds the run lock", "released the run lock")
     CLAIM = "claim", ActionInfo("record", "saving the claim", "saved", note_is_approved=True)
-    FORGET = "forget", ActionInfo("record", "removing an expired claim", needs_no_approval=True)
-    RESERVE = "reserve", ActionInfo("record", "reserving ids", needs_no_approval=True)
+    DROP_CLAIM = "drop-claim", ActionInfo("record", "removing an expired claim", needs_no_approval=True)
+    RESERVE_VMID = "reserve-vmid", ActionInfo("record", "reserving VMIDs", needs_no_approval=True)
     CLONE = "clone", ActionInfo("clone", "requesting a clone")
     AWAIT_CLONE = "await-clone", ActionInfo("clone", "cloning", assumed_s=30)
-    AWAIT_UNLOCK = (
-        "await-unlock",
-        ActionInfo("drain", "waiting for Proxmox to unlock it", assumed_s=600, needs_no_approval=True),
-    )
-    CONFIGURE = "configure", ActionInfo("boot", "setting size and network", blocked_by_lock=True)
+    AWAIT_UNLOCK = "await-unlock", ActionInfo(
+        "drain", "waiting for Proxmox to unlock it", assumed_s=600, needs_no_approval=True)  # fmt: skip
+    SET_HARDWARE = "set-hardware", ActionInfo("boot", "setting CPU, memory and network", blocked_by_lock=True)
     START = "start", ActionInfo("boot", "starting", blocked_by_lock=True)
     AWAIT_BOOT = "await-boot", ActionInfo("boot", "booting", assumed_s=30)
-    ACCEPT = (
-        "accept",
-        ActionInfo("configure", "accepting new passwords, too", "accepts new passwords, too", needs_no_approval=True),
-    )
+    ADD_PASSWORD = "add-password", ActionInfo(
+        "configure", "adding the new password", "new password added", needs_no_approval=True)  # fmt: skip
     CONVERGE = "converge", ActionInfo("configure", "configuring", assumed_s=30)
     CHECK = "check", ActionInfo("configure", "checking and warming up", assumed_s=3)
-    REVOKE = "revoke", ActionInfo("configure", "refusing old passwords", "refuses old passwords")
-    CERTIFY = "certify", ActionInfo("configure", "getting the certificate", assumed_s=20)
-    INSTALL = "install", ActionInfo("configure", "unpacking the release", assumed_s=10)
-    TRY = "try", ActionInfo("configure", "trying the new release", assumed_s=60)
-    PUBLISH = "publish", ActionInfo("configure", "bringing the database up to date", assumed_s=5, note_is_approved=True)
-    SWITCH = "switch", ActionInfo("configure", "getting the new release", assumed_s=3)
-    WATCH = "watch", ActionInfo("compare", "using the new release", assumed_s=30)
-    PREPARE = "prepare", ActionInfo("configure", "downloading new packages", assumed_s=20)
-    UPGRADE = "upgrade", ActionInfo("configure", "getting new packages", assumed_s=90)
-    REVERT = "revert", ActionInfo("configure", "getting its old packages back", assumed_s=90)
-    FORBID_BOOTSTRAP = "forbid-bootstrap", ActionInfo("join", "ruling out a second cluster", assumed_s=3)
-    BACKUP = "backup", ActionInfo("copy", "copying its data", assumed_s=60, needs_no_approval=True)
-    PROVE = "prove", ActionInfo("copy", "starting a database from a backup", assumed_s=60)
-    HALT = "halt", ActionInfo("copy", "stopping its database", assumed_s=10)
-    EMPTY = "empty", ActionInfo("copy", "removing its data", assumed_s=3)
-    LOAD = "load", ActionInfo("copy", "getting the backup's data", assumed_s=60)
-    BOOTSTRAP = "bootstrap", ActionInfo("join", "starting the cluster", assumed_s=10, note_is_approved=True)
+    REVOKE_PASSWORD = "revoke-password", ActionInfo("configure", "revoking the old password", "old password revoked")
+    ISSUE_CERTIFICATE = "issue-certificate", ActionInfo("configure", "issuing the TLS certificate", assumed_s=20)
+    UNPACK_RELEASE = "unpack-release", ActionInfo("configure", "unpacking the release", assumed_s=10)
+    TEST_RELEASE = "test-release", ActionInfo("configure", "testing on staging", assumed_s=60)
+    PUBLISH = "publish", ActionInfo("configure", "running database migrations", assumed_s=5, note_is_approved=True)
+    ACTIVATE_RELEASE = "activate-release", ActionInfo("configure", "activating the release", assumed_s=3)
+    WATCH_ERRORS = "watch-errors", ActionInfo("compare", "watching for fatal errors", assumed_s=30)
+    DOWNLOAD_PACKAGES = "download-packages", ActionInfo("configure", "downloading packages", assumed_s=20)
+    UPGRADE = "upgrade", ActionInfo("configure", "upgrading packages", assumed_s=90)
+    REVERT_PACKAGES = "revert-packages", ActionInfo("configure", "rolling back packages", assumed_s=90)
+    FORBID_BOOTSTRAP = "forbid-bootstrap", ActionInfo("join", "preventing a second bootstrap", assumed_s=3)
+    BACKUP = "backup", ActionInfo("copy", "backing up", assumed_s=60, needs_no_approval=True)
+    VERIFY_BACKUP = "verify-backup", ActionInfo("copy", "verifying the backup", assumed_s=60)
+    STOP_DB = "stop-db", ActionInfo("copy", "stopping the database", assumed_s=10)
+    WIPE_DB = "wipe-db", ActionInfo("copy", "wiping the data directory", assumed_s=3)
+    RESTORE_DB = "restore-db", ActionInfo("copy", "restoring the backup", assumed_s=60)
+    BOOTSTRAP = "bootstrap", ActionInfo("join", "bootstrapping the cluster", assumed_s=10, note_is_approved=True)
     JOIN = "join", ActionInfo("join", "joining the cluster")
-    AWAIT_SYNC = "await-sync", ActionInfo("join", "receiving the data", assumed_s=30, polls_peers=True)
+    AWAIT_SYNC = "await-sync", ActionInfo("join", "synchronizing data", assumed_s=30, polls_peers=True)
     LEAVE = "leave", ActionInfo("remove", "leaving the cluster", assumed_s=10)
-    ADMIT = "admit", ActionInfo("admit", "getting its first visitors", changes_backends=True)
-    AWAIT_UP = "await-up", ActionInfo("admit", "being checked by the balancers", assumed_s=5, polls_peers=True)
-    AWAIT_SOAK = "await-soak", ActionInfo("compare", "being compared with its peers", assumed_s=600, polls_peers=True)
-    AWAIT_SUCCESSOR = "await-successor", ActionInfo("compare", "standing by for its successor", assumed_s=60)
-    WIDEN = "widen", ActionInfo("compare", "getting more visitors", needs_no_approval=True, changes_backends=True)
-    PROMOTE = "promote", ActionInfo("compare", "becoming the template for all")
-    REJECT = "reject", ActionInfo("compare", "being set aside")
-    SERVE = (
-        "serve",
-        ActionInfo("admit", "getting its full share", "serves", changes_backends=True, blocked_by_lock=True),
-    )
-    RESTORE = (
-        "restore",
-        ActionInfo("admit", "getting its share back", "serves again", needs_no_approval=True, changes_backends=True),
-    )
-    WITHDRAW = "withdraw", ActionInfo("drain", "taking no new visitors", changes_backends=True, blocked_by_lock=True)
+    ADD_BACKEND = "add-backend", ActionInfo("admit", "adding to the load balancers", changes_backends=True)
+    AWAIT_HEALTHY = "await-healthy", ActionInfo("admit", "waiting for health checks", assumed_s=5, polls_peers=True)
+    AWAIT_SOAK = "await-soak", ActionInfo("compare", "running canary analysis", assumed_s=600, polls_peers=True)
+    AWAIT_FAILOVER = "await-failover", ActionInfo("compare", "standing by after the failover", assumed_s=60)
+    RAISE_WEIGHT = "raise-weight", ActionInfo(
+        "compare", "raising its weight", needs_no_approval=True, changes_backends=True)  # fmt: skip
+    PROMOTE = "promote", ActionInfo("compare", "promoting the template")
+    REJECT = "reject", ActionInfo("compare", "rejecting the template")
+    SERVE = "serve", ActionInfo("admit", "putting into service", "serves", changes_backends=True, blocked_by_lock=True)
+    UNDRAIN = "undrain", ActionInfo(
+        "admit", "restoring its weight", "serves again", needs_no_approval=True, changes_backends=True)  # fmt: skip
+    DRAIN = "drain", ActionInfo("drain", "draining", changes_backends=True, blocked_by_lock=True)
     AWAIT_DRAIN = "await-drain", ActionInfo("drain", "draining", assumed_s=30, polls_peers=True)
-    RETIRE = "retire", ActionInfo("drain", "leaving the balancers", "left the balancers", changes_backends=True)
-    SIGN_OFF = "sign-off", ActionInfo("remove", "writing its last log lines", needs_no_approval=True)
-    AWAIT_LINES = "await-lines", ActionInfo("remove", "sending its last log lines", assumed_s=6, needs_no_approval=True)
-    HOLD = (
-        "hold",
-        ActionInfo("remove", "staying until its logs are sent", blocked_by_lock=True, approved_as=("stop", "destroy")),
-    )
+    REMOVE_BACKEND = "remove-backend", ActionInfo(
+        "drain", "removing from the load balancers", "left the load balancers", changes_backends=True)  # fmt: skip
+    FLUSH_LOGS = "flush-logs", ActionInfo("remove", "flushing logs", needs_no_approval=True)
+    AWAIT_LOGS = "await-logs", ActionInfo("remove", "shipping remaining logs", assumed_s=6, needs_no_approval=True)
+    HOLD_FOR_LOGS = "hold-for-logs", ActionInfo(
+        "remove", "running until logs are shipped", blocked_by_lock=True, approved_as=("stop", "destroy"))  # fmt: skip
     STOP = "stop", ActionInfo("remove", "shutting down", blocked_by_lock=True)
     SWITCH_OFF = "switch-off", ActionInfo("remove", "shutting down", needs_no_approval=True, blocked_by_lock=True)
     AWAIT_STOP = "await-stop", ActionInfo("remove", "shutting down", assumed_s=10, needs_no_approval=True)
-    DESTROY = "destroy", ActionInfo("remove", "being removed", blocked_by_lock=True)
-    AWAIT_DESTROY = (
-        "await-destroy",
-        ActionInfo("remove", "being removed", "is gone", assumed_s=5, needs_no_approval=True),
-    )
-    KEEP = "keep", ActionInfo("remove", "being kept", "is kept, switched off")
-    STAND_BY = "stand-by", ActionInfo("remove", "being put by", "is ready, switched off")
-    SET_ASIDE = "set-aside", ActionInfo("compare", "being set aside")
-    RECALL = "recall", ActionInfo("boot", "being called back")
-    DISCARD = "discard", ActionInfo("remove", "being removed", needs_no_approval=True, blocked_by_lock=True)
-    SETTLE = "settle", ActionInfo("record", "tidying up", "tidied up", needs_no_approval=True)
+    DESTROY = "destroy", ActionInfo("remove", "destroying", blocked_by_lock=True)
+    AWAIT_DESTROY = "await-destroy", ActionInfo(
+        "remove", "destroying", "destroyed", assumed_s=5, needs_no_approval=True)  # fmt: skip
+    RETAIN = "retain", ActionInfo("remove", "retaining for rollback", "retained for rollback")
+    PARK = "park", ActionInfo("remove", "adding to the warm pool", "in the warm pool")
+    REVERT_TEMPLATE = "revert-template", ActionInfo("compare", "marking template as rolled back")
+    WAKE = "wake", ActionInfo("boot", "starting")
+    DESTROY_IDLE = "destroy-idle", ActionInfo("remove", "destroying", needs_no_approval=True, blocked_by_lock=True)
+    CLEAR_RESERVATIONS = "clear-reservations", ActionInfo(
+        "record", "clearing VMID reservations", "VMID reservations cleared", needs_no_approval=True)  # fmt: skip
     CREATE = "create", ActionInfo("clone", "requesting a VM")
     AWAIT_CREATE = "await-create", ActionInfo("clone", "importing the image", assumed_s=30)
-    COPY = "copy", ActionInfo("clone", "requesting a copy")
-    AWAIT_COPY = "await-copy", ActionInfo("clone", "being copied", assumed_s=30, polls_peers=True)
-    GROW = "grow", ActionInfo("clone", "enlarging the disk")
-    AWAIT_GROW = "await-grow", ActionInfo("clone", "enlarging the disk", assumed_s=2)
-    AWAIT_UPGRADE = "await-upgrade", ActionInfo("boot", "upgrading its packages", assumed_s=60)
+    COPY = "copy", ActionInfo("clone", "requesting a template copy")
+    AWAIT_COPY = "await-copy", ActionInfo("clone", "copying the template", assumed_s=30, polls_peers=True)
+    RESIZE_DISK = "resize-disk", ActionInfo("clone", "resizing the disk")
+    AWAIT_RESIZE = "await-resize", ActionInfo("clone", "resizing the disk", assumed_s=2)
+    AWAIT_UPGRADE = "await-upgrade", ActionInfo("boot", "upgrading packages", assumed_s=60)
     BAKE = "bake", ActionInfo("configure", "installing its role", assumed_s=180)
-    SEAL = "seal", ActionInfo("configure", "removing its identity", assumed_s=10)
-    CONVERT = "convert", ActionInfo("configure", "becoming a template")
-    AWAIT_CONVERT = "await-convert", ActionInfo("configure", "becoming a template", "is a template", assumed_s=5)
-    MAKE_FOLDER = "make-folder", ActionInfo("jenkins", "being created", note_is_approved=True)
-    CREATE_JOB = "create-job", ActionInfo("jenkins", "being created", note_is_approved=True)
-    UPDATE_JOB = "update-job", ActionInfo("jenkins", "being updated", note_is_approved=True)
-    DISABLE_JOB = "disable-job", ActionInfo("jenkins", "being disabled", note_is_approved=True)
+    SEAL = "seal", ActionInfo("configure", "sealing the template", assumed_s=10)
+    CONVERT = "convert", ActionInfo("configure", "converting to a template")
+    AWAIT_CONVERT = "await-convert", ActionInfo("configure", "converting to a template", "is a template", assumed_s=5)
+    MAKE_FOLDER = "make-folder", ActionInfo("jenkins", "creating the folder", note_is_approved=True)
+    CREATE_JOB = "create-job", ActionInfo("jenkins", "creating the job", note_is_approved=True)
+    UPDATE_JOB = "update-job", ActionInfo("jenkins", "updating the job", note_is_approved=True)
+    DISABLE_JOB = "disable-job", ActionInfo("jenkins", "disabling the job", note_is_approved=True)
+
+
+# The runbook for a wait that times out. All other waits are for Proxmox tasks.
+_TIMEOUT_REFERENCES = {
+    Action.AWAIT_BOOT: "boot-timeout",
+    Action.AWAIT_DRAIN: "drain-timeout",
+    Action.AWAIT_LOGS: "log-shipping-timeout",
+    Action.AWAIT_SOAK: "canary-timeout",
+    Action.AWAIT_FAILOVER: "failover-timeout",
+    Action.AWAIT_SYNC: "galera-sync-timeout",
+    Action.AWAIT_HEALTHY: "health-check-timeout",
+    Action.AWAIT_UPGRADE: "first-boot-timeout",
+}
+
+
+def get_timeout_reference(action: Action) -> str:
+    """Return the runbook reference for an `await-…` step that has timed out."""
+    return _TIMEOUT_REFERENCES.get(action, "proxmox-task-timeout")
 
 
 @dataclass(frozen=True)
 class Wait:
-    """Why we wait, how often we look, and when we give up (in seconds)."""
+    """The reason for a wait, its polling interval and its timeout, both in seconds."""
 
     reason: str
     poll_s: float
@@ -140,14 +146,14 @@ class Wait:
 
 @dataclass(frozen=True)
 class Step:
-    """One thing to do to one machine, after the steps named in `after`."""
+    """One action on one target, usually a VM. It starts after the steps whose keys are in `after`."""
 
     action: Action
     target: str
     after: frozenset[str] = frozenset()
     wait: Wait | None = None
     node: str = ""
-    slot: str = ""  # only so many steps with the same slot may run at once; see Plan.slots
+    slot: str = ""  # concurrency group; Plan.slots has its limit
     batch: str = ""  # steps with the same batch are performed together, in one call
     note: str = ""
 
@@ -158,7 +164,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Dependency:
-    """Steps that wait for others, both by key. `why` explains it to people; "" if it needs no explanation."""
+    """An ordering constraint: the steps in `later` wait for those in `first`. `why` is shown in the plan, if set."""
 
     later: frozenset[str]
     first: frozenset[str]
@@ -167,14 +173,14 @@ class Dependency:
 
 @dataclass(frozen=True)
 class Refusal:
-    """A closed gate: which one, what it is about, what was measured, what is required, and what to do."""
+    """A closed gate: its runbook reference, the subject, what was found, what is required, and what to do."""
 
     reference: str
     subject: str
     measured: str
     required: str
     remedy: str
-    machine: str = ""  # closed only for this machine; "": for the whole plan
+    machine: str = ""  # the only VM that it blocks; "": it blocks the entire plan
 
     def __str__(self) -> str:
         return f"{self.subject}: {self.measured}; required: {self.required}. {self.remedy}"
@@ -182,7 +188,7 @@ class Refusal:
 
 @dataclass(frozen=True)
 class Condition:
-    """One condition, checked for one subject. `ok` is None if it could not be checked; another check says why."""
+    """The result of one check on one subject. `ok` is None if it could not be checked; another check reports why."""
 
     reference: str
     subject: str
@@ -194,23 +200,23 @@ class Condition:
 
 @dataclass(frozen=True)
 class Change:
-    """What happens to one machine, in words for people."""
+    """One row of the plan as shown to the user: the change to one VM, and its reason."""
 
-    kind: str  # make, finish, repair, restore, upgrade, revert, remove, backup; bootstrap, join
+    kind: str  # create, finish, repair, restore, upgrade, revert, remove, backup; bootstrap, join
     machine: str
     node: str
     why: str
-    waits: str = ""  # which machines it waits for, and why
+    waits: str = ""  # the VMs it waits for, and why
 
     @property
     def reason(self) -> str:
-        """Why it happens, and what it waits for."""
+        """The reason for the change, followed by what it waits for."""
         return f"{self.why}; {self.waits}" if self.waits else self.why
 
 
 @dataclass(frozen=True)
 class Rejoin:
-    """How a machine comes back into its cluster: with what it missed (IST), or with a copy of all data (SST).
+    """How a Galera member rejoins: by incremental (IST) or full (SST) state transfer.
 
     Seconds and bytes are None if unknown.
     """
@@ -223,7 +229,7 @@ class Rejoin:
 
 @dataclass(frozen=True)
 class PlanFragment:
-    """What one tier needs, or one role adds to a plan: steps, their order, and any refusals."""
+    """The part of a plan that one tier or role contributes: steps, dependencies and refusals."""
 
     steps: tuple[Step, ...] = ()
     dependencies: tuple[Dependency, ...] = ()
@@ -238,10 +244,9 @@ class PlanFragment:
 class Plan:
     """All remaining steps and all refusals. `slots` limits how many steps with the same slot may run at once.
 
-    `checks` are the measurements behind gates that are checked whatever the steps are. `rejoin` is how the database
-    member in question would come back. `finding` is the result of a plan without steps, and `later` what such a plan
-    leaves to another run. `notes` are for whoever decides on the plan. `for_event` is True if people are waiting for
-    what this scheduled run does.
+    `checks` are the measurements of gates that are checked regardless of the steps. `rejoin` is how the Galera member
+    in question would rejoin. `finding` is the result of a plan without steps, and `later` describes work left to
+    another run. `notes` are shown to the approver. `for_event` is True if an event depends on this scheduled run.
     """
 
     steps: tuple[Step, ...] = ()
@@ -258,7 +263,7 @@ class Plan:
 
     @property
     def approval_scope(self) -> tuple[str, ...]:
-        """What an approval covers: targets and steps, but no ids, addresses, seconds or measurements."""
+        """The targets and steps that an approval covers. VMIDs, IP addresses, durations and measurements are not."""
         bound = [step for step in self.steps if not step.action.about.needs_no_approval]
         return tuple(sorted(
             f"{action} {step.target}" + (f" {step.note}" if step.action.about.note_is_approved else "")
@@ -267,12 +272,15 @@ class Plan:
 
     @property
     def digest(self) -> str:
-        """A short name for what an approval covers."""
+        """A short hash of `approval_scope`."""
         return hashlib.sha256("\n".join(self.approval_scope).encode()).hexdigest()[:12]
 
 
 def find_ready_steps(plan: Plan, in_flight: frozenset[str]) -> list[Step]:
-    """Given the steps under way, return those that can begin or continue waiting: predecessors done, a slot free."""
+    """Return the steps that can start or keep waiting: their predecessors are done and a slot is free.
+
+    `in_flight` holds the keys of the running steps.
+    """
     remaining = {step.key for step in plan.steps}
     free = dict(plan.slots)
     ready = []
@@ -291,14 +299,14 @@ def find_ready_steps(plan: Plan, in_flight: frozenset[str]) -> list[Step]:
 
 
 def add_predecessors(step: Step, after: frozenset[str]) -> Step:
-    """Given a step, return it so that it also waits for these others. (Faster than `replace`, as plans are long.)"""
+    """Return `step` with `after` added to its predecessors. This avoids `replace`, which is slow for long plans."""
     if step.after:
         after = step.after | after
     return Step(step.action, step.target, after, step.wait, step.node, step.slot, step.batch, step.note)
 
 
 def merge_fragments(parts: Sequence[PlanFragment]) -> PlanFragment:
-    """Given parts of a plan, merge them into one."""
+    """Merge plan fragments into one."""
     return PlanFragment(
         steps=tuple(step for part in parts for step in part.steps),
         dependencies=tuple(order for part in parts for order in part.dependencies),
@@ -311,7 +319,7 @@ def merge_fragments(parts: Sequence[PlanFragment]) -> PlanFragment:
 
 
 def apply_dependencies(steps: Iterable[Step], orders: Iterable[Dependency]) -> list[Step]:
-    """Given steps and orders, return the steps, each with the steps that it waits for."""
+    """Return the steps, each with the predecessors that the dependencies give it."""
     first: dict[str, frozenset[str]] = {}
     for order in orders:
         if order.first:
@@ -321,8 +329,8 @@ def apply_dependencies(steps: Iterable[Step], orders: Iterable[Dependency]) -> l
 
 
 def annotate_waits(changes: Iterable[Change], orders: Iterable[Dependency]) -> tuple[Change, ...]:
-    """Given changes and orders, return the changes, each with a sentence about the machines it waits for."""
-    waits: dict[str, dict[str, None]] = {}  # sentences by machine, each once
+    """Return the changes with `waits` filled in: the VMs that each waits for, and why."""
+    waits: dict[str, dict[str, None]] = {}  # unique sentences by VM name
     for order in orders:
         if not order.why or not order.first:
             continue
@@ -342,7 +350,7 @@ def _by_number(name: str) -> tuple[str, int]:
 
 
 def merge_changes(changes: Sequence[Change], more: Sequence[Change]) -> tuple[Change, ...]:
-    """Given two lists of changes, merge them so that there is one for each machine."""
+    """Merge two lists of changes into one change per VM, joining their reasons."""
     besides = {change.machine: change for change in more}
     known = [
         replace(change, why=f"{change.why}; {besides.pop(change.machine).why}") if change.machine in besides else change
@@ -352,7 +360,7 @@ def merge_changes(changes: Sequence[Change], more: Sequence[Change]) -> tuple[Ch
 
 
 def chain(steps: Iterable[Step], after: frozenset[str] = frozenset()) -> tuple[Step, ...]:
-    """Given steps in order, make each wait for the one before, and the first for `after`."""
+    """Make each step wait for the previous one, and the first for `after`."""
     linked: list[Step] = []
     for step in steps:
         linked.append(add_predecessors(step, after))
@@ -361,7 +369,7 @@ def chain(steps: Iterable[Step], after: frozenset[str] = frozenset()) -> tuple[S
 
 
 def estimate_step_s(step: Step, measured: Mapping[str, float]) -> tuple[float, bool]:
-    """Given measured seconds by action, return the step's expected seconds, and whether they are only assumed."""
+    """Return the step's expected seconds, and whether they are assumed. `measured` maps actions to seconds."""
     if step.action in measured:
         return measured[step.action], False
     assumed_s = step.action.about.assumed_s

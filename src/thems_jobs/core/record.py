@@ -1,7 +1,7 @@
-"""The platform's record: what the cluster itself cannot express, in the description of one VM that never starts.
+"""The platform's record: state that the cluster cannot express, stored in the description of a VM that never starts.
 
-Proxmox compares the configuration's digest under its lock, so every change is a compare-and-swap that works across all
-agents and hosts. A VM's description holds only 8192 characters, so the record is kept terse.
+Proxmox checks the configuration's digest under its lock, so every change is a compare-and-swap across all control
+nodes. A VM's description holds only 8192 characters, so the format is terse. Field names are stored: never rename them.
 """
 
 import json
@@ -11,19 +11,20 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
+from thems_jobs.core.renamed import STEPS
 from thems_jobs.core.times import format_time
 
 LIMIT = 8192
 HEADING = "Record of platform {name}, kept by thems-jobs. Do not edit: it holds the lease and the claims."
-_REQUIRED_LEASE_KEYS = ("token", "holder", "until")  # earlier versions need these
+_REQUIRED_LEASE_KEYS = ("token", "holder", "until")  # written even if empty
 _OWNER = re.compile(HEADING.partition("{")[0] + "(?P<platform>[^,{]+), kept by")
 
 
 @dataclass(frozen=True)
 class Lease:
-    """Who may change the platform, or is waiting to; it expires at `until` (unix time) unless it is renewed.
+    """The run lock, or a queued request for it. It expires at `until` (Unix time) unless it is renewed.
 
-    Runs of earlier versions leave out `since` and `work`, and never give way.
+    `work` is the job's name. `gives_way` is True for a scheduled run, which yields to manual runs.
     """
 
     token: str
@@ -36,10 +37,10 @@ class Lease:
 
 @dataclass(frozen=True)
 class Claim:
-    """Claimed capacity: this many machines of these tiers until `until` (unix time).
+    """A capacity reservation: a number of VMs per tier until `until` (Unix time).
 
-    `event` is a digest of what the calendar last said about the claim, or "". `event_until` is the end of that event;
-    until then, we remember what a person changed.
+    `event` is a digest of the calendar entry as last seen, or "". Manual changes to the claim override that entry
+    until `event_until`, the end of the event.
     """
 
     name: str
@@ -53,7 +54,7 @@ class Claim:
 
 @dataclass(frozen=True)
 class Intent:
-    """A machine that is about to be created; written before its clone is requested."""
+    """A VMID reservation, written before the clone is requested."""
 
     vmid: int
     attempt: int
@@ -62,7 +63,7 @@ class Intent:
 
 @dataclass(frozen=True)
 class Approval:
-    """An approved plan: its digest, and the machines that it may touch, by kind of change."""
+    """An approved plan: its digest, and the VMs and claims that it may change, by kind of change."""
 
     digest: str
     by: str
@@ -72,25 +73,25 @@ class Approval:
 
 @dataclass(frozen=True)
 class ReleaseState:
-    """The shop's releases: the one that web machines get, the one before, and one that somebody went back from.
+    """The shop's releases: the current one, the previous one, and the one that was rolled back (`undone`).
 
-    `tried` is one that went well on a spare machine, and may follow.
+    `tried` has passed the staging test and may be deployed next.
     """
 
     release: str = ""
     before: str = ""
     undone: str = ""
     tried: str = ""
-    locks_s: float = 0.0  # how long bringing the database to that one will hold up all writes
-    since: float = 0.0  # when visitors got the present one, until it has proved itself; 0 afterwards
+    locks_s: float = 0.0  # how long the migrations of `tried` will block all writes
+    since: float = 0.0  # when the current release went live, while it is watched for errors; 0 afterwards
 
 
 @dataclass(frozen=True)
 class Record:
-    """The whole record. An empty description is an empty record."""
+    """The complete record. An empty description is an empty record."""
 
     lease: Lease | None = None
-    asks: tuple[Lease, ...] = ()  # people's runs that wait for the lease, first come, first served
+    asks: tuple[Lease, ...] = ()  # the run queue: manual runs that wait for the lease, oldest first
     claims: tuple[Claim, ...] = ()
     intents: Mapping[str, Intent] = field(default_factory=dict)
     approved: Approval | None = None
@@ -99,9 +100,9 @@ class Record:
 
 
 def read(description: str, platform: str) -> Record:
-    """Given the record VM's description and the platform's name, return the record.
+    """Parse the record VM's description. Old step names are translated.
 
-    Raise ValueError if it contains something else, or belongs to another platform.
+    Raise ValueError if it holds no valid record, or the record of another platform.
     """
     owner = _OWNER.match(description)
     if owner and owner["platform"] != platform:
@@ -120,14 +121,14 @@ def read(description: str, platform: str) -> Record:
             intents={name: Intent(*map(_number, values)) for name, values in data.get("intents", {}).items()},
             approved=_approval(**data["approved"]) if "approved" in data else None,
             delivered=_release_state(*data.get("delivered", [])[:6]),
-            seconds={action: _number(value) for action, value in data.get("seconds", {}).items()},
+            seconds={STEPS.get(action, action): _number(value) for action, value in data.get("seconds", {}).items()},
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         raise ValueError(f"the record cannot be read: {error}") from error
 
 
 def _number(value: Any) -> Any:
-    """Given a JSON value, return it if it is a finite number. Raise ValueError if not."""
+    """Return `value` if it is a finite number. Raise ValueError otherwise."""
     if type(value) not in (int, float) or not math.isfinite(value):
         raise ValueError(f"{value!r} is not a finite number")
     return value
@@ -157,7 +158,7 @@ def _approval(digest: str, by: str, at: float, changes: dict[str, list[str]]) ->
 
 
 def write(record: Record, platform: str) -> str:
-    """Given a record, return the VM description for it. Raise ValueError if that would exceed 8192 characters."""
+    """Serialize the record as a VM description. Raise ValueError if it would exceed 8192 characters."""
     data: dict[str, object] = {}
     if record.lease:
         data["lease"] = {
@@ -183,7 +184,7 @@ def write(record: Record, platform: str) -> str:
     if record.seconds:
         data["seconds"] = {action: round(value, 1) for action, value in record.seconds.items()}
     text = json.dumps(data, separators=(",", ":"), sort_keys=True, ensure_ascii=False)
-    text = text.encode("utf-8", "replace").decode()  # an argument may contain half a character, which has no UTF-8
+    text = text.encode("utf-8", "replace").decode()  # arguments may contain lone surrogates, which UTF-8 cannot encode
     text = HEADING.format(name=platform) + "\n" + text
     if len(text) > LIMIT:
         raise ValueError(
@@ -193,31 +194,31 @@ def write(record: Record, platform: str) -> str:
 
 
 def holds_lease(record: Record, token: str, now: float) -> bool:
-    """True if this run holds the lease and it has not expired."""
+    """Return whether the run with `token` holds an unexpired lease."""
     return record.lease is not None and record.lease.token == token and record.lease.until > now
 
 
 def set_claim(record: Record, claim: Claim) -> Record:
-    """Given a claim, return the record with it, in place of any claim of the same name."""
+    """Return the record with `claim`, which replaces any claim of the same name."""
     return replace(record, claims=(*(c for c in record.claims if c.name != claim.name), claim))
 
 
 def remove_claims(record: Record, names: frozenset[str]) -> Record:
-    """Given names of claims, return the record without them."""
+    """Return the record without the named claims."""
     return replace(record, claims=tuple(c for c in record.claims if c.name not in names))
 
 
 def list_active_claims(record: Record, now: float) -> tuple[Claim, ...]:
-    """Given the time, return the claims that have not ended."""
+    """Return the claims that have not expired at `now` (Unix time)."""
     return tuple(claim for claim in record.claims if claim.until > now)
 
 
 def describe_current_event(record: Record, now: float, zone: str) -> str:
-    """Return the event that lasts longest of those now, as in "gala, which lasts until 23:00"; "" if there is none."""
+    """Describe the active claim that ends last, as in "gala, which lasts until 23:00"; "" if there is none."""
     last = max(list_active_claims(record, now), key=lambda claim: claim.until, default=None)
     return f"{last.name}, which lasts until {format_time(last.until, zone)}" if last else ""
 
 
 def smooth(old: float | None, new: float) -> float:
-    """Given the remembered seconds and a new measurement, return their mean, to be remembered."""
+    """Return the mean of the stored duration, if any, and a new measurement."""
     return new if old is None else (old + new) / 2

@@ -1,4 +1,4 @@
-"""What a copy of the object store lacks, and what must not be deleted there without a person's yes."""
+"""Offsite replication of object storage: comparison with the replica, the delete limit, and the run's result."""
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
@@ -8,28 +8,29 @@ from zoneinfo import ZoneInfo
 
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.plan import Refusal
-from thems_jobs.core.schema.platform import Platform, Store
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.store import Store
 
-METADATA_PREFIX = "thems-copy/"  # what the names of our own objects in a copy begin with
-SYNC_MARKER_KEY = f"{METADATA_PREFIX}whole.json"  # when everything was last compared, and how much there was
-METADATA_BACKUP_PREFIX = f"{METADATA_PREFIX}names/"  # copies of the list of all names; see docs/object-store.md
-DELETE_LIMIT_DIVISOR, DELETE_LIMIT_MIN = 20, 3  # of the copy, one part in so many may go unasked, or so many objects
-MAX_FAILURES_LISTED = 5  # different failures; they are mostly alike
-DOWNLOADS_PREFIX = "woocommerce_uploads/"  # where files lie that customers buy, by month, too
-FULL_SYNC_HOUR = 2  # in the platform's time zone: from then on, everything is compared once
+METADATA_PREFIX = "thems-copy/"  # key prefix of thems-jobs' own objects in the replica
+SYNC_MARKER_KEY = f"{METADATA_PREFIX}whole.json"  # time and object counts of the last full sync
+METADATA_BACKUP_PREFIX = f"{METADATA_PREFIX}names/"  # object metadata backups; see docs/how-to/object-store.md
+DELETE_LIMIT_DIVISOR, DELETE_LIMIT_MIN = 20, 3  # 5 % of a bucket, or 3 objects, may be deleted without confirmation
+MAX_FAILURES_LISTED = 5  # distinct failures; most are alike
+DOWNLOADS_PREFIX = "woocommerce_uploads/"  # downloadable products, also stored by month
+FULL_SYNC_HOUR = 2  # the daily full sync is due from this hour, in the platform's time zone
 
 
 @dataclass(frozen=True)
 class ObjectEntry:
-    """One object in a list."""
+    """One object in a bucket listing. `size` is in bytes."""
 
     size: int
     etag: str
-    written_at: float = 0.0  # unix seconds
+    written_at: float = 0.0  # Unix time
 
     @property
     def is_multipart(self) -> bool:
-        """True if its ETag depends on the parts that it was sent in, so that the same bytes may have another one."""
+        """Whether it was a multipart upload. The ETag then depends on the part sizes, not only on the content."""
         return "-" in self.etag
 
 
@@ -38,71 +39,71 @@ Listing = Mapping[str, ObjectEntry]
 
 @dataclass(frozen=True)
 class Differences:
-    """How a copy differs from its original; names of objects."""
+    """The object keys by which a replica differs from its source."""
 
     missing: tuple[str, ...] = ()
-    other: tuple[str, ...] = ()  # they are there, with other content
-    doubtful: tuple[str, ...] = ()  # of the same size; only what the copy has noted tells whether they are the same
-    extra: tuple[str, ...] = ()  # the original has no such object
+    other: tuple[str, ...] = ()  # present, with different content
+    doubtful: tuple[str, ...] = ()  # same size, different multipart ETag: only the stored source ETag can decide
+    extra: tuple[str, ...] = ()  # not in the source
 
 
-def compare(original: Listing, copy: Listing) -> Differences:
-    """Given both lists, return how the copy differs. Times say nothing: the copy of an old object is newer."""
+def compare(source: Listing, replica: Listing) -> Differences:
+    """Compare two listings by size and ETag. Timestamps are ignored, because a replica is always newer."""
     missing, other, doubtful = list[str](), list[str](), list[str]()
-    for name, one in original.items():
-        there = copy.get(name)
+    for name, one in source.items():
+        there = replica.get(name)
         if there is None:
             missing.append(name)
         elif there.size != one.size:
             other.append(name)
         elif there.etag != one.etag:
             (doubtful if one.is_multipart or there.is_multipart else other).append(name)
-    extra = [name for name in copy if name not in original and not name.startswith(METADATA_PREFIX)]
+    extra = [name for name in replica if name not in source and not name.startswith(METADATA_PREFIX)]
     return Differences(tuple(missing), tuple(other), tuple(doubtful), tuple(extra))
 
 
 def exceeds_delete_limit(gone: int, there: int) -> bool:
-    """Given how many objects of how many would be deleted, return whether something is wrong with the original.
+    """Return whether deleting `gone` of a bucket's `there` objects needs confirmation.
 
-    A store that was lost and made anew is empty, or has a few new objects.
+    Mass deletion suggests that the source was lost and rebuilt: it is then empty, or has only a few new objects.
     """
     return gone > max(DELETE_LIMIT_MIN, there // DELETE_LIMIT_DIVISOR) or 2 * gone > there
 
 
 @dataclass(frozen=True)
 class BucketResult:
-    """What became of one bucket. `there` of its `objects` are in the copy."""
+    """The result for one bucket: `there` of its `objects` are in the replica."""
 
     bucket: str
     objects: int
     there: int
     copied: int = 0
     deleted: int = 0
-    held_back: int = 0  # the original has them no more, and they are too many to go unasked
-    failures: tuple[str, ...] = ()  # a sentence each
-    unguarded: str = ""  # why a thief of the copy's key could destroy it
+    held_back: int = 0  # deletions withheld by the delete limit
+    failures: tuple[str, ...] = ()  # one sentence each
+    unguarded: str = ""  # why a stolen access key could destroy the replica; "": it could not
 
 
 @dataclass(frozen=True)
 class SyncMarker:
-    """What a copy itself says of the last time that everything was compared."""
+    """The result of the last full sync, stored in the replica. The field names are the stored JSON keys."""
 
     at: float
     there: int
     objects: int
-    buckets: Mapping[str, int] = field(default_factory=dict)  # how many objects each had
+    buckets: Mapping[str, int] = field(default_factory=dict)  # object count by bucket
 
     @property
     def whole(self) -> bool:
-        """True if nothing was missing."""
+        """Whether the replica was in sync."""
         return self.there == self.objects
 
     def __str__(self) -> str:
-        return f"{'whole' if self.whole else 'not whole'}: {self.there:,} of {self.objects:,}"
+        return f"{'in sync' if self.whole else 'out of sync'}: {self.there:,} of {self.objects:,}"
 
 
 def build_sync_marker(results: Iterable[BucketResult], at: float) -> SyncMarker:
-    """Given what became of all buckets, return the note for next time."""
+    """Return the marker for a full sync at `at` (Unix time)."""
     results = list(results)
     return SyncMarker(
         at, sum(one.there for one in results), sum(one.objects for one in results),
@@ -110,38 +111,38 @@ def build_sync_marker(results: Iterable[BucketResult], at: float) -> SyncMarker:
     )  # fmt: skip
 
 
-def write_sync_marker(note: SyncMarker) -> bytes:
-    """Return a note as it is kept."""
-    return json.dumps(asdict(note)).encode()
+def write_sync_marker(marker: SyncMarker) -> bytes:
+    """Serialize a sync marker as JSON."""
+    return json.dumps(asdict(marker)).encode()
 
 
 def read_sync_marker(text: bytes) -> SyncMarker:
-    """Given a note, return what it says. Raise ValueError if it is none."""
+    """Parse a sync marker. Raise ValueError if it is invalid."""
     try:
         return SyncMarker(**json.loads(text))
     except TypeError as error:
-        raise ValueError("this is no note of a copy") from error
+        raise ValueError("not a valid sync marker") from error
 
 
-def is_full_sync_due(note: SyncMarker | None, now: float, zone: str) -> bool:
-    """True if everything has not been compared since last night."""
+def is_full_sync_due(marker: SyncMarker | None, now: float, zone: str) -> bool:
+    """Return whether there has been no full sync since the most recent `FULL_SYNC_HOUR`."""
     here = datetime.fromtimestamp(now, ZoneInfo(zone))
     night = here.replace(hour=FULL_SYNC_HOUR, minute=0, second=0, microsecond=0)
-    return note is None or note.at < (night if night <= here else night - timedelta(days=1)).timestamp()
+    return marker is None or marker.at < (night if night <= here else night - timedelta(days=1)).timestamp()
 
 
 def select_marker_bucket(store: Store) -> str:
-    """Return the bucket that has our own objects: one that not everybody may read, if there is any."""
+    """Return the bucket for the sync marker and metadata backups: a private one if there is any."""
     return min(store.buckets, key=lambda name: (store.buckets[name].public, name))
 
 
 def recent_prefixes(platform: Platform, bucket: str, now: float) -> Sequence[str]:
-    """Return what the names of a bucket's new objects begin with: in uploads, this month; elsewhere, anything.
+    """Return the key prefixes of a bucket's new objects: this month's for upload buckets, otherwise ("",).
 
     The shop and the platform may have different time zones, so on a month's first and last day both months count.
     """
     uploads = platform.shop.uploads if platform.shop else None
-    if uploads is None or bucket not in (uploads.pictures, uploads.others):
+    if uploads is None or bucket not in (uploads.public_bucket, uploads.private_bucket):
         return ("",)
     days = (datetime.fromtimestamp(now + hours * 3600, ZoneInfo("UTC")) for hours in (-24, 24))
     months = sorted({f"{day:%Y/%m}/" for day in days})
@@ -150,7 +151,7 @@ def recent_prefixes(platform: Platform, bucket: str, now: float) -> Sequence[str
 
 @dataclass(frozen=True)
 class ReplicationResult:
-    """How a run ended, for people and for Jenkins."""
+    """The outcome of a replication run, for the terminal and for Jenkins."""
 
     exit: ExitCode
     message: str
@@ -159,7 +160,7 @@ class ReplicationResult:
 
 
 def merge_bucket_results(before: Sequence[BucketResult], now: Sequence[BucketResult]) -> list[BucketResult]:
-    """Given what became of all buckets at two looks, return how they are now, and all that was done."""
+    """Return the results of the latest pass, with the copy and delete counts of the earlier ones added."""
     done = {one.bucket: one for one in before}
     return [
         replace(one, copied=one.copied + done[one.bucket].copied, deleted=one.deleted + done[one.bucket].deleted)
@@ -170,31 +171,35 @@ def merge_bucket_results(before: Sequence[BucketResult], now: Sequence[BucketRes
 
 
 def summarize_replication(results: Sequence[BucketResult], everything: bool, back: bool = False) -> ReplicationResult:
-    """Given what became of all buckets, return how the run ended. `back`: our store was filled from the copy."""
+    """Return the run's outcome. `everything`: it was a full sync. `back`: it restored from the replica (failback)."""
     there, objects = sum(one.there for one in results), sum(one.objects for one in results)
     copied, deleted = sum(one.copied for one in results), sum(one.deleted for one in results)
-    failures = [f"{one.bucket}: {why}" for one in results for why in one.failures]
-    whole = there == objects and not failures
-    where = "our store has" if back else "the copy is" if everything else "the copy has what is new"
+    failures = [f"{one.bucket}: {failure}" for one in results for failure in one.failures]
+    in_sync = there == objects and not failures
     if back:
-        said = f"{where} {there:,} of the copy's {objects:,} objects"
+        state = f"object storage has {there:,} of the replica's {objects:,} objects"
     elif everything:
-        said = f"{where} {'whole' if whole else 'not whole'}: {there:,} of {objects:,}"
+        state = f"the replica is {'in sync' if in_sync else 'out of sync'}: {there:,} of {objects:,}"
     else:
-        said = f"{where}: {there:,} of {objects:,}"
-    done = [f"{copied:,} copied now"] * bool(copied) + [f"{deleted:,} deleted there"] * bool(deleted)
-    message = f"{'; '.join([said, *done])}."
+        state = f"recent objects in the replica: {there:,} of {objects:,}"
+    done = [f"{copied:,} copied"] * bool(copied) + [f"{deleted:,} deleted"] * bool(deleted)
+    message = f"{'; '.join([state, *done])}."
     refusals = tuple(_delete_limit_refusal(one) for one in results if one.held_back)
-    weak = tuple(f"Whoever has the copy's key can destroy it: {one.unguarded}." for one in results if one.unguarded)
-    why = tuple(dict.fromkeys(failures))
-    code = ExitCode.HALTED if not whole else ExitCode.DEGRADED if refusals or weak else ExitCode.OK
-    return ReplicationResult(code, message[:1].upper() + message[1:], refusals, (*why[:MAX_FAILURES_LISTED], *weak))
+    unprotected = tuple(
+        f"A stolen access key could destroy the replica: {one.unguarded}." for one in results if one.unguarded
+    )
+    failure = tuple(dict.fromkeys(failures))
+    code = ExitCode.HALTED if not in_sync else ExitCode.DEGRADED if refusals or unprotected else ExitCode.OK
+    return ReplicationResult(
+        code, message[:1].upper() + message[1:], refusals, (*failure[:MAX_FAILURES_LISTED], *unprotected)
+    )
 
 
 def _delete_limit_refusal(one: BucketResult) -> Refusal:
     return Refusal(
-        "copy-would-shrink", f"bucket {one.bucket}",
-        f"our store no longer has {one.held_back:,} objects that the copy has", "so many go only if a person says so",
-        f"If all of them are meant to be gone: thems-jobs store-copy --delete {one.held_back}. "
-        "If our store was lost: thems-jobs store-copy --back",
+        "replica-delete-limit", f"bucket {one.bucket}",
+        f"replication would delete {one.held_back:,} objects from the offsite replica",
+        "confirmation, because that exceeds the limit for automatic deletion",
+        f"To confirm: thems-jobs store-replicate --max-delete {one.held_back}. "
+        "To restore the objects instead: thems-jobs store-replicate --from-replica",
     )  # fmt: skip

@@ -1,7 +1,7 @@
-"""What the general code needs to know about a kind of machine, in the same few words for every role.
+"""The interface between the generic planners and the roles.
 
-Each role has its own rules in `core/roles/`. After every look they say once how the role's machines are used. Planners
-read only that, and never ask a role again.
+Each role defines its rules in `core/roles/`. After every observation, they compute once how the role's VMs are used.
+The planners read only that result.
 """
 
 import math
@@ -12,57 +12,53 @@ from thems_jobs.core.facts import BackendList, Facts, Machine, Unknown
 from thems_jobs.core.plan import Action, PlanFragment, Step
 from thems_jobs.core.schema.platform import ConfigError, Platform
 
-FULL_WEIGHT = 100  # for a machine with a full share
+FULL_WEIGHT = 100  # backend weight of a VM that takes its full share of traffic
 
 
 @dataclass(frozen=True)
 class MachineUsage:
-    """How one machine is used now. The defaults describe a machine that nobody uses."""
+    """The current usage of one VM. The defaults describe an unused VM."""
 
-    listed: bool = False  # every front machine that answers lists it, at the right address
-    weights: tuple[int, ...] = ()  # its weight in each list that has it
-    up: bool = False  # it is listed, and passes every front machine's own check
-    preferred: bool = False  # the lists prefer different machines, and this is the one they should prefer
-    # Of its tier's cluster, with all data; None: only its machine says so, as it does not answer.
+    listed: bool = False  # every reachable frontend lists it, with the right IP address
+    weights: tuple[int, ...] = ()  # its weight in each backend list that has it
+    up: bool = False  # it is listed, and passes every frontend's health check
+    preferred: bool = False  # the backend lists prefer different VMs, and should all prefer this one
+    # It is a synced member of its tier's cluster. None: it is unreachable, and only its VM's state suggests so.
     member: bool | None = False
-    can_rejoin_concurrently: bool = (
-        False  # it was one before, and lacks so little that it may join beside another like it
-    )
+    can_rejoin_concurrently: bool = False  # a former member that lacks so little data that it may join beside others
     must_leave_cluster: bool = False  # it must leave its tier's cluster before it is stopped
-    goes_last: bool = False  # when machines are removed
-    completed_setup: tuple[Action, ...] = ()  # those of its tier's own steps that it has behind it
-    holds_vip: bool = False  # it has its tier's VRRP address, so it gets all traffic
-    quiet: bool = False  # nobody has a connection to it
-    health: str = ""  # of a serving machine: "ok", what is wrong, or "" if unknown
+    goes_last: bool = False  # when VMs are removed
+    completed_setup: tuple[Action, ...] = ()  # those of its tier's `setup_actions` that are done
+    holds_vip: bool = False  # it holds its tier's VIP, so it gets all traffic
+    quiet: bool = False  # it has no open connections
+    health: str = ""  # of a serving VM: "ok", the problem, or "" if unknown
 
 
 @dataclass(frozen=True)
 class TierUsage:
-    """How a tier is used now, and what a plan must respect. The defaults describe machines that stand alone."""
+    """The current usage of a tier, and the constraints on a plan. The defaults describe standalone VMs."""
 
     machines: Mapping[str, MachineUsage] = field(default_factory=dict)
-    front: str = ""  # the tier in front of it, which distributes the traffic
-    front_label: str = ""  # what people call that tier: "the balancers"
-    backend_lists: Mapping[str, BackendList | Unknown] = field(
-        default_factory=dict
-    )  # the lists of the machines in front
-    first_weight: int | None = None  # a new machine's first share
-    needs: str = ""  # the tier without which its machines cannot serve
-    joins: bool = False  # its machines form one cluster; they join it before they serve, and leave it one at a time
-    setup_actions: tuple[Action, ...] = ()  # its own steps, which each machine needs before its first check
-    bootstrapped: bool = True  # that cluster exists, or once did
-    majority: int = 0  # of that cluster: so many of its machines must always be there
-    # It keeps the logs of all machines, and takes them now; False: it is away. None: it keeps none, or does not exist.
+    front: str = ""  # its frontend: the tier that distributes traffic to it
+    front_label: str = ""  # that tier's name in messages, such as "the load balancers"
+    backend_lists: Mapping[str, BackendList | Unknown] = field(default_factory=dict)  # by frontend VM
+    first_weight: int | None = None  # a new VM's initial weight
+    needs: str = ""  # the tier without which its VMs cannot serve
+    joins: bool = False  # its VMs form a cluster; they join it before they serve, and leave it one at a time
+    setup_actions: tuple[Action, ...] = ()  # role-specific steps that each VM needs before its first check
+    bootstrapped: bool = True  # the cluster exists, or once did
+    majority: int = 0  # the cluster's quorum: this many VMs must always be up
+    # True: its log server accepts logs. False: it is down. None: the tier has no log server.
     accepts_logs: bool | None = None
-    needs_all: bool = False  # it must not change while a machine of this tier, or of the one in front, is out of reach
+    needs_all: bool = False  # it must not change while any of its VMs, or of its frontend's, is unreachable
 
     def get(self, name: str) -> MachineUsage:
-        """Given a machine's name, return how it is used; one that does not exist yet is not used."""
+        """Return a VM's usage. A VM that does not exist yet is unused."""
         return self.machines.get(name, MachineUsage())
 
     @property
     def has_reachable_frontend(self) -> bool:
-        """True if any machine in front answers."""
+        """True if any frontend VM is reachable."""
         return any(isinstance(view, BackendList) for view in self.backend_lists.values())
 
     def find_disputed(self, front: str) -> set[str]:
@@ -77,15 +73,17 @@ class TierUsage:
 
     @property
     def listed(self) -> set[str]:
-        """All names in the lists of the machines in front."""
+        """The names in all of the frontend's backend lists."""
         return {name for view in self.backend_lists.values() if isinstance(view, BackendList) for name in view.servers}
 
 
 TierUsages = Mapping[str, TierUsage]  # by tier
 
-# The steps that change, or wait for, how machines are used.
-TRAFFIC_ACTIONS = frozenset({Action.ADMIT, Action.AWAIT_UP, Action.WITHDRAW, Action.AWAIT_DRAIN, Action.RETIRE})
-Gate = tuple[str, frozenset[Action]]  # what is true while it is open, and the steps that need it
+# The steps that change how traffic is routed, or wait for such a change.
+TRAFFIC_ACTIONS = frozenset(
+    {Action.ADD_BACKEND, Action.AWAIT_HEALTHY, Action.DRAIN, Action.AWAIT_DRAIN, Action.REMOVE_BACKEND}
+)
+Gate = tuple[str, frozenset[Action]]  # its title (what holds while it is open), and the actions that require it
 
 
 def _standalone_usage(_platform: Platform, facts: Facts, tier: str) -> TierUsage:
@@ -112,32 +110,30 @@ def _unlimited_standby_s(_platform: Platform, _facts: Facts, _machine: Machine) 
 
 @dataclass(frozen=True)
 class RoleRules:
-    """One role's rules. The defaults are for a machine that stands alone and has no special needs."""
+    """One role's rules. The defaults suit a standalone VM without special requirements."""
 
     compute_usage: Callable[[Platform, Facts, str], TierUsage] = _standalone_usage
-    # What the role adds to a plan, given all steps and the tiers' targets: refusals, orders, its own steps.
+    # Takes all steps and the tiers' target sizes; returns the role's refusals, dependencies and extra steps.
     plan_additions: Callable[[Platform, Facts, Sequence[Step], Mapping[str, int]], PlanFragment] = _no_additions
-    # What a step on one of its machines changes elsewhere, given the machine before the step (None: there was none).
+    # Predicts a step's effects on other VMs. Takes the VM as it was before the step (None: it did not exist).
     predict: Callable[[Platform, Facts, Step, Machine | None], Facts] = _no_effects
     gates: Mapping[str, Gate] = field(default_factory=dict)  # by reference, like the next two
-    optional_gates: Mapping[str, Gate] = field(
-        default_factory=dict
-    )  # gates that a report lists only if they were checked
-    conditions: Mapping[str, str] = field(default_factory=dict)  # its other conditions, in a few words
-    capacity: frozenset[str] = frozenset()  # those of its gates that close because too many machines are asked for
-    validate: Callable[[Platform], list[ConfigError]] = _no_errors  # mistakes in its part of the platform file
-    keeps_data: bool = False  # OS upgrades change its machines in place: replacing one would copy all its data
-    odd_size_reason: str = ""  # why its machines must be odd in number, if so
-    # For how many seconds more a machine that waits switched off can come back without a full copy of its data; below
-    # 0: it must not come back. None: these machines cannot wait switched off.
+    optional_gates: Mapping[str, Gate] = field(default_factory=dict)  # a report lists these only if they were checked
+    conditions: Mapping[str, str] = field(default_factory=dict)  # titles of its other checks
+    capacity: frozenset[str] = frozenset()  # the gates that close when too many VMs are requested
+    validate: Callable[[Platform], list[ConfigError]] = _no_errors  # validates its part of the platform file
+    keeps_data: bool = False  # OS upgrades run in place, because replacing a VM would transfer all its data
+    odd_size_reason: str = ""  # why the tier's size must be odd; "" if it need not be
+    # Returns for how many more seconds a standby VM can rejoin without a full state transfer; negative: it must not
+    # rejoin. None: the role supports no warm pool.
     compute_max_standby_s: Callable[[Platform, Facts, Machine], float] | None = _unlimited_standby_s
 
 
 def compute_backend_usage(views: Mapping[str, BackendList | Unknown], name: str, address: str = "") -> MachineUsage:
-    """Given the lists of the machines in front, return how they use a machine.
+    """Return a VM's usage according to the backend lists in `views` (by frontend VM).
 
-    `address` is the machine's right address, or "" if the lists cannot have a wrong one. The port is not compared: if
-    the platform file changes it, the machine must first be configured for the new one.
+    `address` is its correct IP address, or "" if the lists cannot have a wrong one. The port is not compared: if the
+    platform file changes it, the VM must first be reconfigured for the new port.
     """
     seen = [view.servers.get(name) for view in views.values() if isinstance(view, BackendList)]
     known = [server for server in seen if server is not None]
@@ -146,11 +142,11 @@ def compute_backend_usage(views: Mapping[str, BackendList | Unknown], name: str,
 
 
 def log_server_available(uses: TierUsages) -> bool | None:
-    """Return whether somebody takes the logs of all machines now, or None if they are not kept in one place."""
+    """Return whether a log server accepts logs now, or None if the platform has none."""
     known = [tier.accepts_logs for tier in uses.values() if tier.accepts_logs is not None]
     return any(known) if known else None
 
 
 def list_all_backends(uses: TierUsages) -> set[str]:
-    """Return all names in all lists."""
+    """Return the names in the backend lists of all tiers."""
     return {name for use in uses.values() for name in use.listed}

@@ -1,11 +1,11 @@
-"""The rules for a platform file whose types are already right."""
+"""Validation of a platform file's values, after its types have been checked."""
 
 import math
 import re
 from collections.abc import Iterator
 from dataclasses import fields, is_dataclass
 
-from thems_jobs.core.edges.edges import validate as edge_mistakes
+from thems_jobs.core.edges import edges
 from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, get_vmid_range, is_address, list_addresses
 from thems_jobs.core.times import is_zone
@@ -24,34 +24,34 @@ ZONE = re.compile(r"[a-z][a-z0-9]{0,7}")
 CPU = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 TOKEN = re.compile(r"[^@!\s]+@[^@!\s]+![^@!\s]+")
 LOGIN = re.compile(r"[a-z_][a-z0-9_-]{0,31}")  # as useradd accepts it
-PAGE = re.compile(r"/[A-Za-z0-9._~%&=+,:;@/?-]*")  # goes into haproxy's configuration, where # starts a comment
-TIMEOUT_LIMIT_S = 604800.0  # a week; anything longer must be a mistake
+PAGE = re.compile(r"/[A-Za-z0-9._~%&=+,:;@/?-]*")  # goes into HAProxy's configuration, where # starts a comment
+TIMEOUT_LIMIT_S = 604800.0  # a week; anything longer must be a typo
 
 
 def _is_endpoint(url: str) -> bool:
-    """True if a URL is https://HOST or https://HOST:PORT; the host is a name or an address."""
+    """Return whether a URL is https://HOST[:PORT], with a host name or an IP address."""
     match = ENDPOINT.fullmatch(url)
     if match is None or not 1 <= int(match["port"] or 1) <= 65535:
         return False
     return match["v6"] is None or is_address(match["v6"], 6)
 
 
-def _texts(value: object, path: str = "") -> Iterator[tuple[str, str]]:
-    """Given a platform or a part of it, return every text in it with its path."""
+def _walk_strings(value: object, path: str = "") -> Iterator[tuple[str, str]]:
+    """Yield (dotted key, value) for every string in a platform or a section."""
     if isinstance(value, str):
         yield path, value
     elif isinstance(value, tuple):
         for index, item in enumerate(value):
-            yield from _texts(item, f"{path}[{index}]")
+            yield from _walk_strings(item, f"{path}[{index}]")
     else:
         names = [f.name for f in fields(value)] if is_dataclass(value) else value if isinstance(value, dict) else []
         for name in names:
             item = value[name] if isinstance(value, dict) else getattr(value, name)
-            yield from _texts(item, f"{path}.{name}".removeprefix("."))
+            yield from _walk_strings(item, f"{path}.{name}".removeprefix("."))
 
 
 def _validate_names(platform: Platform) -> list[ConfigError]:
-    """Names and paths that Proxmox, a machine or a program would not accept."""
+    """Return errors for names and paths that Proxmox, Linux or HAProxy would reject."""
     proxmox, shaped = platform.proxmox, [("ssh.user", platform.ssh.user, LOGIN, "the name of a Linux account")]
     shaped.append(("proxmox.pool", proxmox.pool, POOL, "the name of a pool"))
     shaped += [(f"proxmox.nodes[{n}]", node, LABEL, "the name of a node") for n, node in enumerate(proxmox.nodes)]
@@ -72,60 +72,42 @@ def _validate_names(platform: Platform) -> list[ConfigError]:
     found = [ConfigError(path, repr(text), words) for path, text, shape, words in shaped if not shape.fullmatch(text)]
     return found + [
         ConfigError(path, repr(text), "text without control characters")
-        for path, text in _texts(platform)
-        if any(ord(sign) < 32 or ord(sign) == 127 for sign in text) and path not in {wrong.path for wrong in found}
+        for path, text in _walk_strings(platform)
+        if any(ord(char) < 32 or ord(char) == 127 for char in text) and path not in {error.path for error in found}
     ]
 
 
 def validate(platform: Platform) -> list[ConfigError]:
-    """Given a platform whose types are right, return its other mistakes; [] means that it can be used."""
+    """Return all validation errors of a platform; [] if it is valid."""
     found = _validate_names(platform)
 
     def expect(ok: bool, path: str, value: object, expected: str) -> None:
         if not ok:
             found.append(ConfigError(path, repr(value), expected))
 
-    expect(
-        bool(NAME.fullmatch(platform.name)),
-        "name",
-        platform.name,
-        "lower-case letters, digits and dashes, at most 30",
-    )
+    name = platform.name
+    expect(bool(NAME.fullmatch(name)), "name", name, "lower-case letters, digits and dashes, at most 30")
     zone = platform.time_zone
     expect(is_zone(zone), "time_zone", zone, "the name of a time zone, for example Europe/Warsaw")
     proxmox = platform.proxmox
-    expect(bool(proxmox.endpoints), "proxmox.endpoints", proxmox.endpoints, "at least one https:// address")
+    expect(bool(proxmox.endpoints), "proxmox.endpoints", proxmox.endpoints, "at least one https:// URL")
     for index, endpoint in enumerate(proxmox.endpoints):
-        words = "an https:// address, for example https://pve1.example.com:8006"
+        words = "an https:// URL, for example https://pve1.example.com:8006"
         expect(_is_endpoint(endpoint), f"proxmox.endpoints[{index}]", endpoint, words)
     token_id = proxmox.token_id  # goes into a header, which is ASCII
     expect(token_id.isascii() and bool(TOKEN.fullmatch(token_id)), "proxmox.token_id", token_id, "user@realm!token")
     expect(bool(proxmox.nodes), "proxmox.nodes", proxmox.nodes, "at least one node name")
-    expect(
-        100 <= proxmox.record_vmid <= 999_999_999,
-        "proxmox.record_vmid",
-        proxmox.record_vmid,
-        "a VMID from 100 to 999999999",
-    )
-    expect(
-        proxmox.clones_per_storage >= 1,
-        "proxmox.clones_per_storage",
-        proxmox.clones_per_storage,
-        "at least 1",
-    )
+    vmid, clones, ratio = proxmox.record_vmid, proxmox.clones_per_storage, proxmox.cpu_overcommit_ratio
+    expect(100 <= vmid <= 999_999_999, "proxmox.record_vmid", vmid, "a VMID from 100 to 999999999")
+    expect(clones >= 1, "proxmox.clones_per_storage", clones, "at least 1")
     expect(proxmox.memory_reserve_mib >= 0, "proxmox.memory_reserve_mib", proxmox.memory_reserve_mib, "0 or more")
-    expect(
-        0 < proxmox.cpu_overcommit_ratio < math.inf,
-        "proxmox.cpu_overcommit_ratio",
-        proxmox.cpu_overcommit_ratio,
-        "a number above 0",
-    )
-    words = "a number of hours from 0 (keep none) to 168 (a week)"
-    expect(0 <= platform.keep_old_hours <= 168, "keep_old_hours", platform.keep_old_hours, words)
+    expect(0 < ratio < math.inf, "proxmox.cpu_overcommit_ratio", ratio, "a number above 0")
+    hours = platform.rollback_retention_hours
+    expect(0 <= hours <= 168, "rollback_retention_hours", hours, "a number of hours from 0 (keep none) to 168 (a week)")
     for name, tier in platform.tiers.items():
         found += _validate_tier(f"tiers.{name}", name, tier)
-    found += [mistake for rules in RULES.values() for mistake in rules.validate(platform)]
-    found += edge_mistakes(platform) + _validate_no_overlaps(platform) + _validate_shared_templates(platform)
+    found += [error for rules in RULES.values() for error in rules.validate(platform)]
+    found += edges.validate(platform) + _validate_no_overlaps(platform) + _validate_shared_templates(platform)
     for name, value in vars(platform.timeouts).items():
         words = f"a number of seconds above 0, at most {TIMEOUT_LIMIT_S:g} (a week)"
         expect(0 < value <= TIMEOUT_LIMIT_S, f"timeouts.{name}", value, words)
@@ -146,43 +128,28 @@ def _validate_tier(path: str, name: str, tier: Tier) -> list[ConfigError]:
     expect(tier.maximum >= tier.baseline, ".maximum", tier.maximum, f"at least the baseline, {tier.baseline}")
     for key, least in (("cores", 1), ("memory_mib", 64), ("disk_gib", 1)):
         expect(getattr(tier, key) >= least, f".{key}", getattr(tier, key), f"at least {least}")
-    waits = RULES[tier.role].compute_max_standby_s is not None
-    most = tier.maximum - tier.baseline if waits else 0
-    why = f"0 to {most}, maximum less baseline" if waits else "0: its machines cannot wait switched off"
-    expect(0 <= tier.ready <= max(0, most), ".ready", tier.ready, why)
+    has_standby = RULES[tier.role].compute_max_standby_s is not None
+    most = tier.maximum - tier.baseline if has_standby else 0
+    allowed = f"0 to {most}, maximum minus baseline" if has_standby else "0: this role does not support a warm pool"
+    expect(0 <= tier.warm_pool <= max(0, most), ".warm_pool", tier.warm_pool, allowed)
     expect(tier.php_workers >= 0, ".php_workers", tier.php_workers, "0 or more")
     expect(1 <= tier.health.port <= 65535, ".health.port", tier.health.port, "a port from 1 to 65535")
     status = tier.health.status
     expect(100 <= status <= 599, ".health.status", status, "an HTTP status from 100 to 599")
     vmid = tier.template.vmid
     expect(100 <= vmid <= 999_999_999, ".template.vmid", vmid, "a VMID from 100 to 999999999")
-    expect(
-        tier.template.max_age_days >= 1,
-        ".template.max_age_days",
-        tier.template.max_age_days,
-        "at least 1 day",
-    )
-    kept = tier.template.keep_templates
-    expect(kept >= 1, ".template.keep_templates", kept, "at least 1")
-    spare = tier.maximum + 1  # a replacement exists at the same time as the machine it replaces
+    expect(tier.template.max_age_days >= 1, ".template.max_age_days", tier.template.max_age_days, "at least 1 day")
+    expect(tier.template.keep_templates >= 1, ".template.keep_templates", tier.template.keep_templates, "at least 1")
+    needed = tier.maximum + 1  # a replacement coexists with the VM that it replaces
     try:
-        count = len(get_vmid_range(tier))
-        expect(
-            count >= spare and get_vmid_range(tier).start >= 100,
-            ".vmids",
-            tier.vmids,
-            f"FIRST-LAST from 100 up with room for {spare} machines",
-        )
+        vmids = get_vmid_range(tier)
+        expected = f"FIRST-LAST from 100 up with at least {needed} VMIDs"
+        expect(len(vmids) >= needed and vmids.start >= 100, ".vmids", tier.vmids, expected)
     except ValueError:
         expect(False, ".vmids", tier.vmids, "FIRST-LAST, for example 1100-1199")
     try:
-        count = len(list_addresses(tier.network))
-        expect(
-            count >= spare,
-            ".network.addresses",
-            tier.network.addresses,
-            f"room for {spare} machines (one above the maximum, for replacements)",
-        )
+        expected = f"at least {needed} IP addresses (one above the maximum, for replacements)"
+        expect(len(list_addresses(tier.network)) >= needed, ".network.addresses", tier.network.addresses, expected)
     except ValueError:
         expect(False, ".network.addresses", tier.network.addresses, "FIRST-LAST, for example 10.0.1.11-10.0.1.60")
     expect(8 <= tier.network.prefix <= 30, ".network.prefix", tier.network.prefix, "a prefix length from 8 to 30")
@@ -194,7 +161,7 @@ def _validate_tier(path: str, name: str, tier: Tier) -> list[ConfigError]:
 
 
 def _validate_shared_templates(platform: Platform) -> list[ConfigError]:
-    """Only tiers of one role may share a template: each role would find the other's out of date, and build it anew."""
+    """Reject a template that tiers of different roles share: each would find the other's build outdated."""
     found, first = list[ConfigError](), dict[str, str]()
     for name, tier in platform.tiers.items():
         other = first.setdefault(tier.template.name, name)
@@ -205,24 +172,24 @@ def _validate_shared_templates(platform: Platform) -> list[ConfigError]:
 
 
 def _validate_no_overlaps(platform: Platform) -> list[ConfigError]:
-    """Tiers must not share ids or addresses, or each would consider the other's machines foreign."""
+    """Reject shared VMIDs and IP addresses: each tier would count the other's VMs as unmanaged."""
     found: list[ConfigError] = []
     vmids: dict[int, str] = {platform.proxmox.record_vmid: "proxmox.record_vmid"}
-    addresses: dict[str, str] = {platform.balancing.address: "balancing.address"}
+    addresses: dict[str, str] = {platform.balancing.vip: "balancing.vip"}
     if platform.database and (cluster := platform.database.cluster):
-        if cluster.address in addresses:
-            path = "database.cluster.address"
-            found.append(ConfigError(path, repr(cluster.address), "a different address from balancing.address"))
-        addresses[cluster.address] = "database.cluster.address"
+        if cluster.vip in addresses:
+            path = "database.cluster.vip"
+            found.append(ConfigError(path, repr(cluster.vip), "a different address from balancing.vip"))
+        addresses[cluster.vip] = "database.cluster.vip"
     if platform.logs:
-        if platform.logs.address in addresses:
-            expected = f"a different address from {addresses[platform.logs.address]}"
-            found.append(ConfigError("logs.address", repr(platform.logs.address), expected))
-        addresses[platform.logs.address] = "logs.address"
+        if platform.logs.vip in addresses:
+            expected = f"a different address from {addresses[platform.logs.vip]}"
+            found.append(ConfigError("logs.vip", repr(platform.logs.vip), expected))
+        addresses[platform.logs.vip] = "logs.vip"
     for name, tier in platform.tiers.items():
         path, vmid = f"tiers.{name}.template.vmid", tier.template.vmid
         if vmid == platform.proxmox.record_vmid:
-            found.append(ConfigError(path, repr(vmid), "a different id from proxmox.record_vmid"))
+            found.append(ConfigError(path, repr(vmid), "a different VMID from proxmox.record_vmid"))
         vmids.setdefault(vmid, path)  # two tiers may share a template
     for name, tier in platform.tiers.items():
         try:

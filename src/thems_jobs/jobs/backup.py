@@ -1,4 +1,4 @@
-"""backup: copy all data of the database, the names of all objects in the store, and the logs, change or no change."""
+"""The `backup` command: back up the database, the object metadata and the logs."""
 
 from dataclasses import dataclass, replace
 from functools import partial
@@ -17,53 +17,55 @@ from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import perform
 
 NOTHING_TO_BACK_UP = (
-    "The platform file names no database.cluster, no store.cluster.names_folder and no logs.backup_folder: "
-    "there is nothing to copy."
+    "The platform file has no database.cluster, store.cluster.metadata_backup_folder or logs.backup_folder: "
+    "there is nothing to back up."
 )
 
 
 @dataclass(frozen=True)
 class Parameters:
-    """A copy that was finished after `since` (unix time) is new enough."""
+    """Options of `backup`. A backup completed after `since` (Unix time) is recent enough."""
 
     since: float
 
 
 def validate(platform: Platform, if_older_hours: float = 0) -> list[str]:
-    """Given a platform and the option, return a sentence for each mistake."""
+    """Return a message for each error in the backup configuration or in --if-older."""
     settings, cluster = get_cluster_config(platform), store.get_store_cluster(platform)
-    others = (cluster and cluster.names_folder) or (platform.logs and platform.logs.backup_folder)
+    others = (cluster and cluster.metadata_backup_folder) or (platform.logs and platform.logs.backup_folder)
     if settings is None and not others:
         return [NOTHING_TO_BACK_UP]
     if settings and settings.backup is None:
-        return ["The platform file names no database.cluster.backup: there is no place for a copy."]
+        return ["The platform file has no database.cluster.backup: there is nowhere to store backups."]
     if not 0 <= if_older_hours <= 24 * 365:
         return [f"--if-older {if_older_hours:g}: expected a number of hours, at most a year."]
     return []
 
 
-def observe_job(platform: Platform, clients: Clients, previous: Facts | None, asked: RefreshScope) -> Facts:
-    """Given the previous facts, return the current ones, with the times of the last copies of names and logs."""
-    facts = observe(platform, clients, previous, asked)
-    if isinstance(names := clients.names.find_latest() if clients.names else None, Backup):
-        facts = facts.updated(replace(facts.get(store.StoreFacts), metadata_backed_up_at=names.at))
+def observe_job(platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope) -> Facts:
+    """Return the current facts, including the times of the latest metadata and log backups."""
+    facts = observe(platform, clients, previous, scope)
+    if isinstance(metadata := clients.names.find_latest() if clients.names else None, Backup):
+        facts = facts.updated(replace(facts.get(store.StoreFacts), metadata_backed_up_at=metadata.at))
     if isinstance(logs := clients.log_copies.find_latest() if clients.log_copies else None, Backup):
         facts = facts.updated(replace(facts.get(monitor.LogServerFacts), backed_up_at=logs.at))
     return facts
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Given the facts, return the copies to make, if there are none yet that are new enough."""
-    since, ours = parameters.since, get_cluster_config(platform) is not None
-    data = backups.plan(platform, facts, since) if ours else Plan(refusals=(*gates.check_record(platform, facts),))
-    names, logs = store.plan_metadata_backup(platform, facts, since), monitor.plan_log_backup(platform, facts, since)
-    notes = names.notes + logs.notes
+    """Plan each backup for which no recent one exists."""
+    since, has_cluster = parameters.since, get_cluster_config(platform) is not None
+    data = (
+        backups.plan(platform, facts, since) if has_cluster else Plan(refusals=(*gates.check_record(platform, facts),))
+    )
+    metadata, logs = store.plan_metadata_backup(platform, facts, since), monitor.plan_log_backup(platform, facts, since)
+    notes = metadata.notes + logs.notes
     return replace(
-        data, steps=data.steps + names.steps + logs.steps, changes=data.changes + names.changes + logs.changes,
-        notes=notes, finding=data.finding or " ".join(notes) or "Nothing to do: all copies are new enough.",
+        data, steps=data.steps + metadata.steps + logs.steps, changes=data.changes + metadata.changes + logs.changes,
+        notes=notes, finding=data.finding or " ".join(notes) or "Nothing to do: all backups are recent enough.",
     )  # fmt: skip
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
+    """Build the job for the runner."""
     return build_job("backup", platform, clients, observe_job, partial(plan, platform, parameters), perform)

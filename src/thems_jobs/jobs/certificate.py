@@ -1,6 +1,6 @@
-"""certificate: get the certificate that visitors' browsers check, renew it in time, and bring it to all balancers.
+"""The `certificate` command: issue and renew the public TLS certificate and install it on all load balancers.
 
-Machines that show one another certificates get new ones, too, long before theirs end.
+It also renews the VMs' mTLS certificates well before they expire.
 """
 
 from dataclasses import replace
@@ -24,81 +24,80 @@ from thems_jobs.ops.perform import perform
 
 
 def validate(platform: Platform) -> list[str]:
-    """Given a platform, return why it has no certificate."""
+    """Return an error message if the platform uses no certificates."""
     if platform.balancing.https is None and not list_mtls_tiers(platform):
-        return ["The platform file has no balancing.https and no authority: no machine needs a certificate."]
+        return ["The platform file has no balancing.https and no CA: no VM needs a certificate."]
     return []
 
 
 def plan(platform: Platform, facts: Facts) -> Plan:
-    """Given the facts, return the remaining steps until all machines have certificates for some time to come.
+    """Plan the remaining steps to renew all certificates that are due.
 
-    A machine that is out of date in other ways, too, waits for `provision`.
+    A VM with other configuration drift is left to `provision`.
     """
-    visitors = _plan_public_certificate(platform, facts) if platform.balancing.https else Plan(finding="Nothing to do.")
-    ending = [m for m in facts.machines.values() if m.phase is Phase.SERVING and not m.converged]
-    due = [machine for machine in ending if is_current(facts, machine)]
-    left = ", ".join(machine.name for machine in ending if machine not in due)
-    waiting = f"New certificates for {left} wait for thems-jobs provision: they are out of date in other ways, too."
+    public = _plan_public_certificate(platform, facts) if platform.balancing.https else Plan(finding="Nothing to do.")
+    expiring = [m for m in facts.machines.values() if m.phase is Phase.SERVING and not m.converged]
+    due = [machine for machine in expiring if is_current(facts, machine)]
+    left = ", ".join(machine.name for machine in expiring if machine not in due)
+    waiting = f"Certificate renewal for {left} needs thems-jobs provision: other configuration is out of date too."
     steps = tuple(Step(Action.CONVERGE, m.name, batch=f"{Action.CONVERGE} {m.tier}") for m in due if m.reachable)
-    changes = tuple(Change("certify", m.name, m.node, "its certificate ends in some months") for m in due)
-    if visitors.steps or not visitors.refusals:
-        visitors = add_edge_steps(platform, facts, visitors, [Action.CERTIFY])
+    changes = tuple(Change("certify", m.name, m.node, "certificate expires within months") for m in due)
+    if public.steps or not public.refusals:
+        public = add_edge_steps(platform, facts, public, [Action.ISSUE_CERTIFICATE])
     return replace(
-        visitors, steps=(*visitors.steps, *steps), changes=(*visitors.changes, *changes),
-        warnings=(*visitors.warnings, *([waiting] if left else []), *expiry_warnings(platform, facts)),
+        public, steps=(*public.steps, *steps), changes=(*public.changes, *changes),
+        warnings=(*public.warnings, *([waiting] if left else []), *expiry_warnings(platform, facts)),
     )  # fmt: skip
 
 
 def _plan_public_certificate(platform: Platform, facts: Facts) -> Plan:
-    """Return the remaining steps until all balancers have a certificate.
+    """Plan the remaining steps to install the public certificate on all load balancers.
 
-    One from a file cannot be renewed here: shortly before its end, that is refused.
+    A certificate from a file cannot be renewed here, so the plan is refused shortly before it expires.
     """
-    held, https = facts.get(BalancerFacts).certificates, platform.balancing.https
-    away = [
-        f"{name} does not answer, and keeps its certificate."
+    installed, https = facts.get(BalancerFacts).certificates, platform.balancing.https
+    unreachable = [
+        f"{name} is unreachable and keeps its current certificate."
         for name, view in facts.get(BalancerFacts).serving.items()
         if not isinstance(view, BackendList)
     ]
-    warnings = (*warn_certificate_expiry(platform, facts, (), {}).warnings, *away)
-    if https and not https.authority:
-        return Plan(refusals=_expiry_refusals(platform, facts), warnings=warnings, finding=_until(platform, facts))
-    if not held:
+    warnings = (*warn_certificate_expiry(platform, facts, (), {}).warnings, *unreachable)
+    if https and not https.acme:
+        return Plan(
+            refusals=_expiry_refusals(platform, facts), warnings=warnings, finding=_describe_validity(platform, facts)
+        )
+    if not installed:
         refusal = Refusal(
-            "no-balancer", "balancers", "none answers", "at least one", "Create them first: thems-jobs provision."
+            "no-balancer", "load balancers", "none reachable", "at least one", "Create them: thems-jobs provision."
         )
         return Plan(refusals=(refusal,))
-    reasons = certificates_due(held, list_certificate_domains(platform), facts.at)
-    steps = chain(Step(Action.CERTIFY, name) for name in sorted(reasons))
-    changes = tuple(Change("certify", name, facts.machines[name].node, why) for name, why in sorted(reasons.items()))
-    return Plan(steps, changes=changes, warnings=warnings, finding="" if steps else _until(platform, facts))
+    reasons = certificates_due(installed, list_certificate_domains(platform), facts.at)
+    steps = chain(Step(Action.ISSUE_CERTIFICATE, name) for name in sorted(reasons))
+    changes = tuple(
+        Change("certify", name, facts.machines[name].node, reason) for name, reason in sorted(reasons.items())
+    )
+    return Plan(steps, changes=changes, warnings=warnings, finding="" if steps else _describe_validity(platform, facts))
 
 
 def _expiry_refusals(platform: Platform, facts: Facts) -> tuple[Refusal, ...]:
     return tuple(
         Refusal(
-            "certificate-ends", one.names[0], f"its certificate ends on {format_time(one.ends_at, platform.time_zone)}",
-            "one that browsers accept for longer", "Put a new one into its file, then: thems-jobs provision",
+            "certificate-expiring", one.names[0],
+            f"its certificate expires on {format_time(one.ends_at, platform.time_zone)}",
+            "a certificate with a later expiry", "Replace the certificate file, then run: thems-jobs provision",
         )
         for one in facts.get(BalancerFacts).certificates.values() if one and one.ends_at - facts.at < EXPIRY_CRITICAL_S
     )  # fmt: skip
 
 
-def _until(platform: Platform, facts: Facts) -> str:
+def _describe_validity(platform: Platform, facts: Facts) -> str:
     end = format_time(
         min(one.ends_at for one in facts.get(BalancerFacts).certificates.values() if one), platform.time_zone
     )
-    return f"Nothing to do: the certificate for {', '.join(list_certificate_domains(platform))} is good until {end}."
+    return f"Nothing to do: the certificate for {', '.join(list_certificate_domains(platform))} is valid until {end}."
 
 
 def job(platform: Platform, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
-    return build_job(
-        "certificate",
-        platform,
-        clients,
-        edges.with_edge_facts(observe),
-        partial(plan, platform),
-        edges.with_edge_steps(perform),
-    )
+    """Build the job for the runner."""
+    observe_job, perform_steps = edges.with_edge_facts(observe), edges.with_edge_steps(perform)
+    return build_job("certificate", platform, clients, observe_job, partial(plan, platform), perform_steps)

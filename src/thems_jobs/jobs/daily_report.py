@@ -1,4 +1,4 @@
-"""daily-report: what a day or an event was like, from the logs and from WooCommerce. It changes nothing."""
+"""The `daily-report` command: traffic and sales of a day or an event, from the logs and WooCommerce. Read-only."""
 
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -28,12 +28,12 @@ from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.monitoring.logs import open_logs
 from thems_jobs.ops.shop.php_scripts import run_on_web_servers
 
-COMPARISON_DAYS = (1, 7)  # days, with which a day is compared
+COMPARISON_DAYS = (1, 7)  # compare with the previous day and with one week earlier
 
 
 @dataclass(frozen=True)
 class ReportData:
-    """A day, earlier ones by how many days before, and why the logs could not be read, or ""."""
+    """The data of one report. `earlier` is keyed by days back; `trouble` is why the logs are missing, or ""."""
 
     day: Day
     earlier: Mapping[int, tuple[Traffic, Sales | None]]
@@ -41,32 +41,32 @@ class ReportData:
 
 
 def collect_report(platform: Platform, clients: Clients, span: TimeRange, event: str = "") -> ReportData:
-    """Given a span, return what happened then. Raise ThemsError if neither the logs nor the shop answer."""
+    """Collect the report for a time range. Raise ThemsError if both the logs and the sales are unavailable."""
     before = {days: shift_days_back(span, days, platform.time_zone) for days in COMPARISON_DAYS}
     web = f"{platform.name}-{platform.balancing.web_tier}-"
-    trouble: ThemsError | None = None
+    log_error: ThemsError | None = None
     try:
         logs = open_logs(platform, clients)
-        told = {name: logs.find(query) for name, query in build_report_queries(span, web).items()}
-        then = {days: {n: logs.find(q) for n, q in build_traffic_queries(one).items()} for days, one in before.items()}
+        results = {name: logs.find(query) for name, query in build_report_queries(span, web).items()}
+        past = {days: {n: logs.find(q) for n, q in build_traffic_queries(one).items()} for days, one in before.items()}
     except ThemsError as error:
-        trouble, told, then = error, {name: [] for name in build_report_queries(span)}, {}
+        log_error, results, past = error, {name: [] for name in build_report_queries(span)}, {}
     with parsing_response("VictoriaLogs", "the report's queries"):
-        paths = _paths(told)
+        paths = _paths(results)
     shop = fetch_shop_data(platform, clients, [span, *before.values()], paths)
-    if trouble and not shop.sales:
-        raise trouble
+    if log_error and not shop.sales:
+        raise log_error
     with parsing_response("VictoriaLogs", "the report's queries"):
-        traffic = {days: parse_traffic(one, then[days]) if then else Traffic() for days, one in before.items()}
-        day = build_day(span, told, shop, event)
+        traffic = {days: parse_traffic(one, past[days]) if past else Traffic() for days, one in before.items()}
+        day = build_day(span, results, shop, event)
     earlier = {days: (traffic[days], shop.sales.get(one)) for days, one in before.items()}
-    return ReportData(day, earlier, f"{trouble.subject}: {trouble.detail}" if trouble else "")
+    return ReportData(day, earlier, f"{log_error.subject}: {log_error.detail}" if log_error else "")
 
 
 def collect_event_report(platform: Platform, clients: Clients, event: str, until: float) -> ReportData | None:
-    """Given an event, return what happened while it had machines, at most until then; None if the logs know of none.
+    """Collect the report for an event's claim, ending at `until` (Unix time) at the latest.
 
-    Raise ThemsError if the logs do not answer.
+    Return None if the logs have no such event. Raise ThemsError if the log server is unreachable.
     """
     lines = open_logs(platform, clients).find(build_event_query(event))
     with parsing_response("VictoriaLogs", f"the query for event {event}"):
@@ -75,32 +75,32 @@ def collect_event_report(platform: Platform, clients: Clients, event: str, until
 
 
 def render_goaccess(platform: Platform, clients: Clients, span: TimeRange) -> str:
-    """Return GoAccess' page for technicians, or "". Raise ThemsError if it cannot be made."""
+    """Return the GoAccess HTML report, or "" if there is none. Raise ThemsError if it cannot be generated."""
     return open_logs(platform, clients).render_goaccess(build_visits_query(span), platform.time_zone)
 
 
 def send_report(platform: Platform, clients: Clients, subject: str, page: str) -> str:
-    """Send a page to all who want the report, as the shop sends its mails. Return why that was impossible, or ""."""
+    """Email the HTML report to `logs.report_to` through WordPress. Return the reason for a failure, or ""."""
     if not platform.logs or not platform.logs.report_to:
         return ""
-    asked = {"to": platform.logs.report_to, "subject": subject, "page": page}
-    answer = next(run_on_web_servers(platform, clients, "mail.php", asked), "no web machine answers.")
-    return "" if answer.strip() == "sent" else " ".join(answer.split())[-300:] or "WordPress does not say why."
+    arguments = {"to": platform.logs.report_to, "subject": subject, "page": page}
+    response = next(run_on_web_servers(platform, clients, "mail.php", arguments), "no web server is reachable.")
+    return "" if response.strip() == "sent" else " ".join(response.split())[-300:] or "WordPress gave no reason."
 
 
-def _paths(told: Mapping[str, Iterable[Line]]) -> list[str]:
-    return [*dict.fromkeys(line["path"] for name in ("wanted", "slow") for line in told[name])]
+def _paths(results: Mapping[str, Iterable[Line]]) -> list[str]:
+    return [*dict.fromkeys(line["path"] for name in ("wanted", "slow") for line in results[name])]
 
 
 def fetch_shop_data(
     platform: Platform, clients: Clients, spans: Sequence[TimeRange], paths: Collection[str]
 ) -> ShopData:
-    """Ask WooCommerce, on any web machine, for its sales and for names of pages. Without one, return an empty Shop."""
-    asked = {"spans": [[int(span.start), int(span.end)] for span in spans], "paths": [*paths]}
-    for answer in run_on_web_servers(platform, clients, "sales.php", asked):
+    """Query WooCommerce for sales and page titles. Return an empty ShopData if no web server can provide them."""
+    arguments = {"spans": [[int(span.start), int(span.end)] for span in spans], "paths": [*paths]}
+    for response in run_on_web_servers(platform, clients, "sales.php", arguments):
         with suppress(*SHAPE_ERRORS):
-            said = json.loads(answer)
-            common = {"currency": said["currency"], "hanging": said["hanging"]}
-            sales = {span: Sales(**one, **common) for span, one in zip(spans, said["spans"], strict=True)}
-            return ShopData(sales, {path: Page(**page) for path, page in said["pages"].items()})
+            data = json.loads(response)
+            common = {"currency": data["currency"], "hanging": data["hanging"]}
+            sales = {span: Sales(**one, **common) for span, one in zip(spans, data["spans"], strict=True)}
+            return ShopData(sales, {path: Page(**page) for path, page in data["pages"].items()})
     return ShopData()

@@ -1,4 +1,4 @@
-"""galera-health: is the database cluster healthy, and could it take a planned action? It changes nothing."""
+"""The `galera-health` command: check the Galera cluster, and whether a planned operation is safe. Read-only."""
 
 from dataclasses import dataclass
 from functools import partial
@@ -17,13 +17,13 @@ from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
 
 ACTIONS = ("remove", "restart", "add", "upgrade")
-# How long a member is away by default: for a clean restart, and for one with a package upgrade and a reboot.
+# Default downtime of a member: for a clean restart, and for a package upgrade with a reboot.
 OUTAGE_S = {"restart": 60.0, "upgrade": galera.UPGRADE_S}
 
 
 @dataclass(frozen=True)
 class Parameters:
-    """The planned action and its member; "" only checks the cluster's health. None means the action's default."""
+    """The planned operation and its member. An empty `action` only checks health; None selects the default."""
 
     action: str = ""
     name: str = ""
@@ -34,51 +34,53 @@ class Parameters:
 
 
 def validate(platform: Platform, parameters: Parameters) -> list[str]:
-    """Given parameters, return a sentence for each mistake in them."""
+    """Return a message for each invalid option."""
     cluster = get_cluster_config(platform)
     if cluster is None:
-        return ["The platform file names no database.cluster: there is nothing to check."]
-    wrong = []
+        return ["The platform file has no database.cluster: there is nothing to check."]
+    errors = []
     if parameters.action and parameters.action not in ACTIONS:
-        wrong.append(f"--for {parameters.action}: expected one of {', '.join(ACTIONS)}.")
+        errors.append(f"--for {parameters.action}: expected one of {', '.join(ACTIONS)}.")
     form = f"{platform.name}-{cluster.tier}-NUMBER"
     named = [("--for", parameters.name)] if parameters.action else []
     named += [("--accept-donor", name) for name in parameters.donors]
-    wrong += [
+    errors += [
         f"{option} {name}: a member's name is {form}."
         for option, name in named
         if find_tier(platform, name) != cluster.tier
     ]
     if parameters.outage_s is not None and not 0 <= parameters.outage_s <= 7 * 86400:
-        wrong.append(f"--outage {parameters.outage_s:g}: expected a number of seconds, at most a week.")
+        errors.append(f"--outage {parameters.outage_s:g}: expected a number of seconds, at most a week.")
     if parameters.outage_s is not None and parameters.action not in OUTAGE_S:
-        wrong.append("--outage: only restarting or upgrading a member causes an outage.")
+        errors.append("--outage: only restarting or upgrading a member causes an outage.")
     if parameters.target is not None and parameters.action not in ("add", "remove"):
-        wrong.append("--target: only with --for add or --for remove.")
-    return wrong
+        errors.append("--target: only with --for add or --for remove.")
+    return errors
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Given the facts, return a plan without steps: the checks, any refusals, and what would happen."""
+    """Return a plan without steps that holds the checks, any refusals and the rejoin forecast."""
     settings, cluster = get_cluster_config(platform), facts.get(DatabaseFacts).cluster
     if settings is None or cluster is None:
         raise ValueError("galera-health was run on a platform without a database cluster")
-    asked = build_operation(parameters)
-    if asked.action == "add":
-        cluster = galera.place_member(cluster, asked.name)
+    operation = build_operation(parameters)
+    if operation.action == "add":
+        cluster = galera.place_member(cluster, operation.name)
     allow = {("galera-not-synced", name) for name in parameters.donors}
     if parameters.accept_sst:
-        allow.add(("galera-outage-needs-sst", asked.name))
-    checks = galera.evaluate_conditions(settings, cluster, asked, allow)
+        allow.add(("galera-outage-needs-sst", operation.name))
+    checks = galera.evaluate_conditions(settings, cluster, operation, allow)
     rejoin = (
-        predict_rejoin(cluster, asked.name, asked.outage_s) if asked.action in ("restart", "upgrade", "add") else None
+        predict_rejoin(cluster, operation.name, operation.outage_s)
+        if operation.action in ("restart", "upgrade", "add")
+        else None
     )
     refusals = galera.collect_refusals(checks)
-    return Plan(refusals=refusals, checks=checks, rejoin=rejoin, finding=_finding(asked, cluster, rejoin))
+    return Plan(refusals=refusals, checks=checks, rejoin=rejoin, finding=_finding(operation, cluster, rejoin))
 
 
 def build_operation(parameters: Parameters) -> galera.PlannedOperation:
-    """Given parameters, return the question for the cluster's conditions."""
+    """Convert the options to the operation that the health conditions are evaluated for."""
     action: galera.Action = "none"
     for known in galera.ACTIONS:
         if known == parameters.action:
@@ -87,36 +89,34 @@ def build_operation(parameters: Parameters) -> galera.PlannedOperation:
     return galera.PlannedOperation(action, parameters.name, outage_s, parameters.target)
 
 
-def _finding(asked: galera.PlannedOperation, cluster: Cluster, rejoin: Rejoin | None) -> str:
-    """Return the sentences for a healthy cluster."""
-    if asked.action == "none":
-        well = f"The database cluster is healthy: {cluster.expected} members, all conditions are met."
-        return f"{well} {_gcache(cluster)}".rstrip()
-    return f"Safe: {asked.action} {asked.name}. {describe_rejoin(rejoin)}".rstrip()
+def _finding(operation: galera.PlannedOperation, cluster: Cluster, rejoin: Rejoin | None) -> str:
+    """Return the summary that is shown if all checks pass."""
+    if operation.action == "none":
+        summary = f"The database cluster is healthy: {cluster.expected} members, all conditions are met."
+        return f"{summary} {_gcache(cluster)}".rstrip()
+    return f"Safe: {operation.action} {operation.name}. {describe_rejoin(rejoin)}".rstrip()
 
 
 def _gcache(cluster: Cluster) -> str:
-    """Return how large the gcache should be for an upgrade's outage, or "" if it is large enough or unknown."""
+    """Return advice on the gcache size for an upgrade, or "" if the gcache is large enough or its use is unknown."""
     outage_s = OUTAGE_S["upgrade"]
     cache = compute_gcache_window(cluster, outage_s)
     if cache is None or cache.seconds >= outage_s:
         return ""
     return (
-        f"But its gcache keeps only {humanize.format_seconds(cache.seconds)} of writes at the current rate, and an upgrade "
-        f"takes {humanize.format_seconds(outage_s)}: gcache_mib should be at least {cache.needed_mib}."
+        f"However, its gcache holds only {humanize.format_seconds(cache.seconds)} of writes at the current rate, "
+        f"and an upgrade takes {humanize.format_seconds(outage_s)}: gcache_mib should be at least {cache.needed_mib}."
     )
 
 
 def describe_rejoin(rejoin: Rejoin | None) -> str:
-    """Given a forecast, return it as a sentence, or "" if there is none."""
+    """Format a rejoin forecast as a sentence; "" for None."""
     if rejoin is None:
         return ""
-    seconds = (
-        f"about {humanize.format_seconds(rejoin.seconds)}" if rejoin.seconds is not None else "for an unknown time"
-    )
-    return f"It comes back by {rejoin.by}, {seconds}: {rejoin.why}."
+    duration = "duration unknown" if rejoin.seconds is None else f"about {humanize.format_seconds(rejoin.seconds)}"
+    return f"It will rejoin by {rejoin.by}, {duration}: {rejoin.why}."
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
+    """Build the job for the runner."""
     return build_job("galera-health", platform, clients, observe, partial(plan, platform, parameters), lambda *_: {})

@@ -1,4 +1,4 @@
-"""galera-recover: after a full crash, restart the cluster from the machine with the newest data, named by a person."""
+"""The `galera-recover` command: bootstrap Galera after a full outage, from the node that the operator names."""
 
 from dataclasses import dataclass, replace
 from functools import partial
@@ -19,43 +19,41 @@ from thems_jobs.ops.roles.database import read_member_states
 
 @dataclass(frozen=True)
 class Parameters:
-    """The machine that a person has named to start the cluster; "" only shows the state."""
+    """The database node to bootstrap from, which must have the latest data; "" only shows the state."""
 
     bootstrap: str = ""
 
 
 def validate(platform: Platform, parameters: Parameters) -> list[str]:
-    """Given parameters, return a sentence for each mistake in them."""
+    """Return a message for each invalid option."""
     settings = get_cluster_config(platform)
     if settings is None:
-        return ["The platform file names no database.cluster: there is nothing to recover."]
+        return ["The platform file has no database.cluster: there is nothing to recover."]
     if parameters.bootstrap and find_tier(platform, parameters.bootstrap) != settings.tier:
         form = f"{platform.name}-{settings.tier}-NUMBER"
-        return [f"--bootstrap {parameters.bootstrap}: a database machine's name is {form}."]
+        return [f"--bootstrap {parameters.bootstrap}: a database node's name is {form}."]
     return []
 
 
-def observe_job(platform: Platform, clients: Clients, previous: Facts | None, asked: RefreshScope) -> Facts:
-    """Given the previous facts, return the current ones; a full look also reads each machine's last transaction."""
-    facts = observe(platform, clients, previous, asked)
+def observe_job(platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope) -> Facts:
+    """Return the current facts. A full refresh also reads each database node's last committed transaction."""
+    facts = observe(platform, clients, previous, scope)
     settings = get_cluster_config(platform)
-    if settings is None or not (previous is None or asked.full):
+    if settings is None or not (previous is None or scope.full):
         return facts
-    told, known = (
-        read_member_states(clients, recovery.list_unqueried_machines(facts, settings.tier)),
-        facts.get(DatabaseFacts),
-    )
-    standings = {**known.member_states, **told, **recovery.find_unreadable_machines(facts, settings.tier)}
-    return facts.updated(replace(known, member_states=standings))
+    states = read_member_states(clients, recovery.list_unqueried_machines(facts, settings.tier))
+    known = facts.get(DatabaseFacts)
+    member_states = {**known.member_states, **states, **recovery.find_unreadable_machines(facts, settings.tier)}
+    return facts.updated(replace(known, member_states=member_states))
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Given the facts, return the remaining steps until all machines are members again."""
+    """Plan the remaining steps until all database nodes have rejoined the cluster."""
     return recovery.plan(platform, facts, parameters.bootstrap)
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
+    """Build the job for the runner."""
     return build_job(
         "galera-recover", platform, clients, observe_job, partial(plan, platform, parameters), perform_steps
     )

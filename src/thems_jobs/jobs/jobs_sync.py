@@ -1,6 +1,6 @@
-"""jobs-sync: update Jenkins' jobs to match their definitions in git. Nothing is ever deleted.
+"""The `jobs-sync` command: sync Jenkins jobs with their definitions in git. It never deletes a job.
 
-It works without a platform, and so without a record and a lease; docs/decisions.md says why that is enough.
+It runs without a platform file, so it has no record and no lease. See docs/decisions.md for the reasons.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -30,17 +30,17 @@ from thems_jobs.core.plan import Action, Plan, Refusal, Step, estimate_step_s
 from thems_jobs.core.runs import approval
 from thems_jobs.errors import Refused, StepFailed, ThemsError, Transient, Unreachable, UsageError
 
-ATTEMPTS = 3  # for a write whose answer is lost; the job is checked before each
-PAUSE_S = 1.0  # before that check
-EXAMPLE_GIT = "//git.example.com/"  # in jobs/defaults.yaml, until somebody has edited it
+ATTEMPTS = 3  # for a write whose response is lost; the job is read again before each attempt
+PAUSE_S = 1.0  # between attempts
+EXAMPLE_GIT = "//git.example.com/"  # the placeholder in jobs/defaults.yaml
 
 
 @dataclass(frozen=True)
 class Parameters:
-    """`disable_left`: also disable jobs that are no longer in git."""
+    """Options of `jobs-sync`. `disable_orphans` also disables jobs that are no longer in git."""
 
     definitions: Definitions
-    disable_left: bool = False
+    disable_orphans: bool = False
 
 
 @dataclass(frozen=True)
@@ -52,37 +52,37 @@ class Options:
     approve: Callable[[SyncPlan], bool]
     on_step: Callable[[StepRun], None]
     plan_only: bool = False
-    detailed: bool = False  # if only the plan is wanted, drift means CHANGES
+    detailed: bool = False  # with plan_only: exit with CHANGES if there is drift
     expect_plan: str = ""
 
 
 def validate(definitions: Definitions) -> list[str]:
-    """Given definitions, return a sentence for each mistake in them."""
+    """Return an error message if the definitions still contain the placeholder git URL."""
     if EXAMPLE_GIT not in definitions.folder.xml:
         return []
     return ["defaults.yaml: git-url is still the example, expected the URL from which Jenkins fetches this repository."]
 
 
 def open_jenkins(url: str, ca_file: Path | None, environment: Mapping[str, str]) -> Jenkins:
-    """Given Jenkins' URL, return its client, not yet connected. Raise UsageError if URL, user or token is missing."""
+    """Return a Jenkins client without connecting. Raise UsageError if the URL, user or token is missing."""
     user, token_file = environment.get("THEMS_JENKINS_USER"), environment.get("THEMS_JENKINS_TOKEN_FILE")
     named = {
         "--jenkins-url (or THEMS_JENKINS_URL)": url,
         "THEMS_JENKINS_USER": user,
         "THEMS_JENKINS_TOKEN_FILE": token_file,
     }
-    wrong = [f"{name} is missing." for name, value in named.items() if not value]
-    if wrong or not user or not token_file:
+    errors = [f"{name} is missing." for name, value in named.items() if not value]
+    if errors or not user or not token_file:
         raise UsageError(
-            "usage", "jobs-sync", wrong, "The token file must contain one line, an API token of that user."
+            "usage", "jobs-sync", errors, "The token file must contain one line, an API token of that user."
         )
     if ca_file:
-        check_ca_file(ca_file, "Name the certificate of the authority that signed Jenkins' own, in PEM.")
+        check_ca_file(ca_file, "Give the PEM certificate of the CA that signed Jenkins' certificate.")
     return Jenkins(url, user, read_token(Path(token_file)), ca_file)
 
 
 def list_token_warnings(environment: Mapping[str, str], now: float) -> list[str]:
-    """Return a sentence for each of our API tokens in Jenkins that ends soon, if the environment says how to log in."""
+    """Return a warning for each Jenkins API token that expires soon; [] if Jenkins cannot be queried."""
     url, ca_file = environment.get("THEMS_JENKINS_URL", ""), environment.get("THEMS_JENKINS_CA_FILE")
     try:
         return describe_expiring_tokens(
@@ -93,7 +93,7 @@ def list_token_warnings(environment: Mapping[str, str], now: float) -> list[str]
 
 
 def observe(jenkins: Jenkins, definitions: Definitions, now: float) -> LiveJobs:
-    """Return the jobs in our folder. Raise ThemsError if Jenkins fails; if a single job fails, it is Unknown."""
+    """Read the jobs in the managed folder. An unreadable job is Unknown; other failures raise ThemsError."""
     jenkins.fetch_user_id()
     names = jenkins.list_jobs(definitions.folder.name)
     jobs = dict[str, str | Unknown]()
@@ -109,7 +109,7 @@ def observe(jenkins: Jenkins, definitions: Definitions, now: float) -> LiveJobs:
 
 
 def _folder_xml(jenkins: Jenkins, definitions: Definitions) -> str:
-    """Return the folder's own config.xml, which is only for a warning, or "" if it is hidden from us."""
+    """Return the folder's config.xml, or "" if it is not readable. It is only used for a warning."""
     try:
         return jenkins.fetch_config(definitions.folder.name) or ""
     except (StepFailed, Refused):
@@ -117,17 +117,17 @@ def _folder_xml(jenkins: Jenkins, definitions: Definitions) -> str:
 
 
 def plan(parameters: Parameters, live: LiveJobs) -> SyncPlan:
-    """Given the jobs in Jenkins, return the remaining work."""
-    return plan_sync(parameters.definitions, live, parameters.disable_left)
+    """Plan the changes that make the live jobs match their definitions."""
+    return plan_sync(parameters.definitions, live, parameters.disable_orphans)
 
 
-# Doing
+# Steps
 
 
 def perform(jenkins: Jenkins, definitions: Definitions, step: Step, clock: Clock) -> str:
-    """Carry out one step; return what Jenkins did not keep of it, or "". Raise ThemsError if it failed.
+    """Perform one step. Return a diff of the settings that Jenkins dropped, or "". Raise ThemsError on failure.
 
-    If the answer to a write is lost, check the job before trying again.
+    If the response to a write is lost, the job is read again before the retry.
     """
     wanted = {job.name: job for job in (definitions.folder, *definitions.jobs)}
     for attempt in range(1, ATTEMPTS + 1):
@@ -141,7 +141,7 @@ def perform(jenkins: Jenkins, definitions: Definitions, step: Step, clock: Clock
 
 
 def _sync_job(jenkins: Jenkins, definitions: Mapping[str, Definition], step: Step) -> str:
-    """Check the job and write it if necessary. Jenkins has no digests, so somebody may still save it in between."""
+    """Read the job and write it if needed. Jenkins has no conditional write, so a concurrent edit is possible."""
     if step.action is Action.MAKE_FOLDER:
         if jenkins.list_jobs(step.target) is None:
             jenkins.create(step.target, definitions[step.target].xml)
@@ -160,8 +160,8 @@ def _sync_job(jenkins: Jenkins, definitions: Mapping[str, Definition], step: Ste
         jenkins.update(step.target, wanted.xml)
     else:
         raise StepFailed(
-            step.target, "somebody has changed it in Jenkins since the plan was made, so it was left as it is.",
-            "Read the new plan, then run this again.", "job-moved",
+            step.target, "it was changed in Jenkins after the plan was made, so it was not updated.",
+            "Read the new plan, then run this again.", "job-changed-concurrently",
         )  # fmt: skip
     return _describe_drift(wanted, jenkins.fetch_config(step.target))
 
@@ -176,7 +176,7 @@ def _disable(jenkins: Jenkins, name: str, found: str | None) -> str:
 
 
 def _describe_drift(wanted: Definition, found: str | None) -> str:
-    """Given what was sent and what Jenkins has now, return what differs, usually because a plugin is missing."""
+    """Return a diff between the submitted and the stored job, or "". The usual cause is a missing plugin."""
     if found is None:
         raise StepFailed(wanted.name, "Jenkins accepted it, but has no such job.")
     if is_in_sync(wanted, found):
@@ -189,7 +189,7 @@ def _describe_drift(wanted: Definition, found: str | None) -> str:
 
 @dataclass
 class _Run:
-    """The state of one run in memory. Losing it does no harm."""
+    """The in-memory state of one run. Nothing needs to be persisted."""
 
     jenkins: Jenkins
     clock: Clock
@@ -203,9 +203,9 @@ class _Run:
 
 
 def run(jenkins: Jenkins, parameters: Parameters, clock: Clock, options: Options) -> Outcome:
-    """Compare Jenkins' jobs with their definitions and, unless only the plan is wanted, update them.
+    """Compare the Jenkins jobs with their definitions and update them, unless `plan_only` is set.
 
-    This raises only for bugs. A signal may raise KeyboardInterrupt in here; the outcome still says what was done.
+    Errors are reported in the outcome; only bugs raise. After KeyboardInterrupt, the outcome lists the finished steps.
     """
     state = _Run(jenkins, clock, options, clock.now())
     try:
@@ -223,42 +223,41 @@ def run(jenkins: Jenkins, parameters: Parameters, clock: Clock, options: Options
     if options.plan_only:
         return _end(state, *_comparison_result(state))
     if state.sync.plan.steps and not options.approve(state.sync):
-        code, text = (
-            (ExitCode.ABORTED, "Aborted on request") if clock.is_stopping() else (ExitCode.REFUSED, "Not approved")
-        )
-        return _end(state, code, f"{text}, nothing was changed.")
-    with suppress(KeyboardInterrupt):  # a write under way may still succeed; the next run checks
+        if clock.is_stopping():
+            return _end(state, ExitCode.ABORTED, "Aborted on request, nothing was changed.")
+        return _end(state, ExitCode.REFUSED, "Not approved, nothing was changed.")
+    with suppress(KeyboardInterrupt):  # a write in flight may still succeed; the next run checks
         _perform_all(state, parameters.definitions)
     state.refusals += [_as_refusal(error) for error in state.errors]
     return _end(state, *_apply_result(state))
 
 
 def _perform_all(state: _Run, definitions: Definitions) -> None:
-    """Carry out all steps in order. A failed step stops those that wait for it; if Jenkins is gone, stop all."""
-    clock, undone = state.clock, set[str]()
+    """Perform all steps in order. Skip the dependents of a failed step, and stop if Jenkins is unreachable."""
+    clock, failed = state.clock, set[str]()
     for step in state.sync.plan.steps:
         if clock.is_stopping() or any(isinstance(error, Unreachable) for error in state.errors):
             return
-        if step.after & undone:
-            undone.add(step.key)
+        if step.after & failed:
+            failed.add(step.key)
             continue
         expected, assumed = estimate_step_s(step, {})
-        going = StepRun(step.key, step.action, step.target, "", expected, assumed, clock.now())
-        state.options.on_step(going)
+        started = StepRun(step.key, step.action, step.target, "", expected, assumed, clock.now())
+        state.options.on_step(started)
         try:
             if not_kept := perform(state.jenkins, definitions, step, clock):
                 state.not_kept[step.target] = not_kept
-            ended = replace(going, ended_at=clock.now(), outcome="ok")
+            ended = replace(started, ended_at=clock.now(), outcome="ok")
         except ThemsError as error:
             state.errors.append(error)
-            undone.add(step.key)
-            ended = replace(going, ended_at=clock.now(), outcome="failed", detail=str(error))
+            failed.add(step.key)
+            ended = replace(started, ended_at=clock.now(), outcome="failed", detail=str(error))
         state.steps.append(ended)
         state.options.on_step(ended)
 
 
 def _comparison_result(state: _Run) -> tuple[ExitCode, str]:
-    """Return the outcome of a comparison."""
+    """Return the exit code and message of a plan-only run."""
     steps = _counted(state.sync.plan.steps, "to ")
     others = [*(f"{name} is no longer in git" for name in _remaining_orphans(state)), *state.sync.manual_fixes]
     if state.sync.plan.refusals:
@@ -277,7 +276,7 @@ def _comparison_result(state: _Run) -> tuple[ExitCode, str]:
 
 
 def _apply_result(state: _Run) -> tuple[ExitCode, str]:
-    """Return the outcome of a run that was to change something."""
+    """Return the exit code and message of an apply run."""
     total, done = len(state.sync.plan.steps), [step for step in state.steps if step.outcome == "ok"]
     first = state.errors[0] if state.errors else None
     if first and not done and isinstance(first, Refused | Unreachable):
@@ -293,7 +292,7 @@ def _apply_result(state: _Run) -> tuple[ExitCode, str]:
 
 
 def _counted(steps: Sequence[Step], to: str = "") -> list[str]:
-    """Given steps, return how many of each kind there are: `2 to update`, or `2 updated`."""
+    """Return the number of steps of each kind, such as `2 to update` or `2 updated`."""
     verbs = {
         Action.MAKE_FOLDER: ("create the folder", "folder created"), Action.CREATE_JOB: ("create", "created"),
         Action.UPDATE_JOB: ("update", "updated"), Action.DISABLE_JOB: ("disable", "disabled"),
@@ -303,9 +302,9 @@ def _counted(steps: Sequence[Step], to: str = "") -> list[str]:
 
 
 def _items(state: _Run) -> str:
-    """Return a sentence for each job that was skipped, was not kept as sent, is no longer in git, or needs a person."""
+    """Describe skipped, altered and orphaned jobs, required manual fixes, and expiring tokens."""
     parts = [f"{refusal.subject} was skipped: {refusal.measured}" for refusal in state.sync.plan.refusals]
-    parts += [f"{name} differs from what was sent: Jenkins did not keep all of it" for name in state.not_kept]
+    parts += [f"{name} differs from what was sent: Jenkins dropped some settings" for name in state.not_kept]
     parts += [f"{name} is no longer in git, but still enabled" for name in _remaining_orphans(state)]
     parts += [*state.sync.manual_fixes, *state.sync.expiring_tokens]
     return " ".join(f"{part.rstrip('.')}." for part in parts)
@@ -322,11 +321,12 @@ def _as_refusal(error: ThemsError) -> Refusal:
 
 def _end(state: _Run, code: ExitCode, message: str) -> Outcome:
     options, sync = state.options, state.sync
-    not_kept = {f"{name} (not kept)": text for name, text in state.not_kept.items()}
+    not_kept = {f"{name} (dropped by Jenkins)": text for name, text in state.not_kept.items()}
+    retry = options.command if code in (ExitCode.REFUSED, ExitCode.HALTED, ExitCode.ABORTED) else ""
     return Outcome(
         command=options.command, platform=state.jenkins.url, started_by=options.started_by,
         started_at=state.started_at, ended_at=state.clock.now(), exit=code, message=message,
-        next=options.command if code in (ExitCode.REFUSED, ExitCode.HALTED, ExitCode.ABORTED) else "", plan=sync.plan, measured={},
+        next=retry, plan=sync.plan, measured={},
         steps=tuple(state.steps), refusals=tuple(state.refusals), warnings=sync.plan.warnings,
         about="job", differences={**sync.differences, **not_kept},
     )  # fmt: skip

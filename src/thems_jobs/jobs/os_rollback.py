@@ -1,4 +1,4 @@
-"""os-rollback: go back to the machines from before the last OS upgrade, which are kept for some hours."""
+"""The `os-rollback` command: return to the previous VMs, which are retained for some hours after an OS upgrade."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -20,16 +20,16 @@ from thems_jobs.ops.perform import perform
 
 @dataclass(frozen=True)
 class Parameters:
-    """An empty `tiers` means all whose machines an OS upgrade replaces."""
+    """Options of `os-rollback`. An empty `tiers` selects every tier whose VMs an OS upgrade replaces."""
 
     tiers: tuple[str, ...] = ()
 
 
 def validate(platform: Platform, parameters: Parameters) -> list[ConfigError]:
-    """Given parameters, return the mistakes in them."""
+    """Return an error for each tier that cannot be rolled back."""
     able = ", ".join(_list_eligible_tiers(platform))
     return [
-        ConfigError("TIERS", repr(name), f"a tier whose machines an OS upgrade replaces: {able}")
+        ConfigError("TIERS", repr(name), f"a tier whose VMs an OS upgrade replaces: {able}")
         for name in parameters.tiers
         if name not in _list_eligible_tiers(platform)
     ]
@@ -40,15 +40,15 @@ def _list_eligible_tiers(platform: Platform) -> list[str]:
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Given the facts, return the remaining steps until the machines from before the upgrade serve."""
+    """Plan the remaining steps until the previous VMs serve traffic again."""
     return plan_os_rollback(platform, facts, parameters.tiers or _list_eligible_tiers(platform))
 
 
 def perform_steps(
     platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
 ) -> Mapping[str, StepResult]:
-    """Given a batch of steps with the same action, carry them out and return the result of each."""
-    if steps[0].action is not Action.SET_ASIDE:
+    """Perform a batch of steps with the same action. Return the results by step key."""
+    if steps[0].action is not Action.REVERT_TEMPLATE:
         return perform(platform, clients, steps, facts)
     try:
         for step in steps:
@@ -59,7 +59,7 @@ def perform_steps(
 
 
 def _revert_template(platform: Platform, clients: Clients, name: str, since: int) -> None:
-    """Write to all builds of a template since then, and their copies, that nobody clones them any more."""
+    """Mark all builds of a template from `since` (Unix time) on as rolled back, so that they are no longer cloned."""
     resources = clients.proxmox.fetch_resources()
     tiers = [tier for tier, declared in platform.tiers.items() if declared.template.name == name]
     images = [image for tier in tiers for image in find_images(platform, tier, resources, clients.proxmox)]
@@ -71,5 +71,5 @@ def _revert_template(platform: Platform, clients: Clients, name: str, since: int
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
+    """Build the job for the runner."""
     return build_job("os-rollback", platform, clients, observe, partial(plan, platform, parameters), perform_steps)

@@ -1,4 +1,4 @@
-"""provision: bring tiers, or the whole platform, to their declared state; replace single machines."""
+"""The `provision` command: bring tiers or the whole platform to the declared state, or replace single VMs."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -21,42 +21,40 @@ from thems_jobs.ops.perform import perform
 
 @dataclass(frozen=True)
 class Parameters:
-    """An empty `tiers` means all; `replace` names machines to replace without losing capacity.
+    """Options of `provision`. An empty `tiers` selects all; `replace` names VMs to replace without losing capacity.
 
-    No machine is created on the node `avoid`.
+    No VM is created on the node `excluded_node`.
     """
 
     tiers: tuple[str, ...] = ()
     replace: tuple[str, ...] = ()
-    avoid: str = ""
+    excluded_node: str = ""
 
 
 def validate(platform: Platform, parameters: Parameters) -> list[ConfigError]:
-    """Given parameters, return the mistakes in them."""
-    wrong = validate_tier_names(platform, parameters.tiers)
+    """Return an error for each invalid tier, VM or node name."""
+    errors = validate_tier_names(platform, parameters.tiers)
     for name in parameters.replace:
         tier = find_tier(platform, name)
         if tier is None:
-            expected = (
-                f"a machine's name, {platform.name}-TIER-NUMBER with one of the tiers {', '.join(platform.tiers)}"
-            )
-            wrong.append(ConfigError("--replace", repr(name) if name else "nothing", expected))
+            expected = f"a VM name, {platform.name}-TIER-NUMBER with one of the tiers {', '.join(platform.tiers)}"
+            errors.append(ConfigError("--replace", repr(name) if name else "nothing", expected))
         elif parameters.tiers and tier not in parameters.tiers:
-            wrong.append(ConfigError("--replace", f"{name} of tier {tier}", "a machine of one of the tiers you named"))
-    if parameters.avoid and parameters.avoid not in platform.proxmox.nodes:
+            errors.append(ConfigError("--replace", f"{name} of tier {tier}", "a VM of one of the tiers you named"))
+    if parameters.excluded_node and parameters.excluded_node not in platform.proxmox.nodes:
         expected = f"a node that the platform uses: {', '.join(platform.proxmox.nodes)}"
-        wrong.append(ConfigError("--avoid", repr(parameters.avoid), expected))
-    return wrong
+        errors.append(ConfigError("--exclude-node", repr(parameters.excluded_node), expected))
+    return errors
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Given the facts, return the remaining steps until the tiers are as declared."""
+    """Plan the remaining steps until the tiers match the platform file."""
     wanted = compute_targets(platform, facts)
     tiers: Mapping[str, int] = {n: wanted[n] for n in parameters.tiers if n != EDGE} if parameters.tiers else wanted
     if parameters.replace and not parameters.tiers:
         tiers = {name: wanted[name] for name in {find_tier(platform, machine) or "" for machine in parameters.replace}}
     remaining = plan_with_warm_pool(
-        exclude_node(platform, parameters.avoid), facts, tiers, frozenset(parameters.replace)
+        exclude_node(platform, parameters.excluded_node), facts, tiers, frozenset(parameters.replace)
     )
     if EDGE in parameters.tiers or not (parameters.tiers or parameters.replace):
         remaining = add_edge_steps(platform, facts, remaining)
@@ -69,19 +67,19 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
 
 
 def _describe_missing(platform: Platform, parameters: Parameters, facts: Facts) -> list[str]:
-    """Given the machines to replace, return a remark on each that does not exist: replaced already, or misspelt."""
+    """Return a note for each VM to replace that does not exist, because it is already replaced or misspelled."""
     seen = {name for name, machine in facts.machines.items() if not machine.idle}
     seen |= {vm.name for vm in facts.unreachable_vms}
     remarks = list[str]()
     for name in parameters.replace:
         if name not in seen:
             tier = find_tier(platform, name) or ""
-            there = ", ".join(machine.name for machine in facts.list_machines(tier)) or "no machine"
+            there = ", ".join(machine.name for machine in facts.list_machines(tier)) or "no VMs"
             remarks.append(f"{name} does not exist: it was replaced, or has another name ({tier} has {there})")
     return remarks
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
-    look, do = edges.with_edge_facts(observe), edges.with_edge_steps(perform)
-    return build_job("provision", platform, clients, look, partial(plan, platform, parameters), do)
+    """Build the job for the runner."""
+    observe_job, perform_steps = edges.with_edge_facts(observe), edges.with_edge_steps(perform)
+    return build_job("provision", platform, clients, observe_job, partial(plan, platform, parameters), perform_steps)

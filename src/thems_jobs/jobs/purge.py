@@ -1,6 +1,6 @@
-"""forget: remove pictures and pages wherever they are, then ask every machine whether visitors still get them.
+"""The `purge` command: delete media, purge cached pages, then verify that no cache still serves them.
 
-It takes no turn: it changes nothing that a run relies on, and what must be gone must not wait for one.
+It does not take the run lock: other runs do not depend on what it changes, and a takedown must not wait.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,54 +13,55 @@ from thems_jobs.core.facts import Unknown
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.roles.balancer import list_certificate_domains
 from thems_jobs.core.roles.store import get_replica, list_endpoints
-from thems_jobs.core.schema.platform import Platform, Store
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.store import Store
 from thems_jobs.core.shop.purge import PurgeResult, PurgeTarget, build_purge_results
 from thems_jobs.errors import ThemsError, UsageError
 from thems_jobs.ops import edges
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.monitoring.logs import find_reachable
 
-URL_SAFE_CHARACTERS = "/~!$&'()*+,;=:@"  # which stand for themselves in a path
+URL_SAFE_CHARACTERS = "/~!$&'()*+,;=:@"  # not percent-encoded in a path (RFC 3986, section 3.3)
 
 
 @dataclass(frozen=True)
 class ObjectVersions:
-    """What the store has of the wanted pictures: versions by bucket and name."""
+    """The purge targets, and the number of stored versions by (bucket, object name)."""
 
     wanted: tuple[PurgeTarget, ...]
     versions: Mapping[tuple[str, str], int]
 
 
 def read(platform: Platform, texts: Sequence[str]) -> tuple[PurgeTarget, ...]:
-    """Given addresses as people write them, return what is meant. Raise UsageError with a sentence for each mistake."""
+    """Parse URLs or paths into purge targets. Raise UsageError with a message for each invalid one."""
     if not list_certificate_domains(platform):
-        raise UsageError("usage", "", ["The platform file has no shop, so there is nothing to forget."])
-    meant = [_parse_target(platform, text) for text in texts]
-    if wrong := [one for one in meant if isinstance(one, str)]:
-        raise UsageError("usage", "", wrong, "Nothing was changed.")
-    return tuple(one for one in meant if isinstance(one, PurgeTarget))
+        raise UsageError("usage", "", ["The platform file has no shop, so there is nothing to purge."])
+    parsed = [_parse_target(platform, text) for text in texts]
+    if errors := [one for one in parsed if isinstance(one, str)]:
+        raise UsageError("usage", "", errors, "Nothing was changed.")
+    return tuple(one for one in parsed if isinstance(one, PurgeTarget))
 
 
 def _parse_target(platform: Platform, text: str) -> PurgeTarget | str:
-    """Given an address as people copy it from a browser, return what is meant, or a sentence about what is wrong."""
+    """Parse a URL or path as copied from a browser. Return the target, or an error message."""
     url = urlsplit(text)
     names = list_certificate_domains(platform)
     if url.scheme and (url.scheme not in ("http", "https") or url.hostname not in names):
-        return f"{text}: expected an address of the shop ({', '.join(names) or 'it has none'})."
+        return f"{text}: expected a URL of the shop ({', '.join(names) or 'it has none'})."
     path = "/" + unquote(url.path).lstrip("/")
     if path == "/" and not url.scheme:
-        return f"{text!r}: expected the path of a picture or a page, as /wp-content/uploads/2026/12/hat.jpg."
+        return f"{text!r}: expected the path of an image or a page, such as /wp-content/uploads/2026/12/hat.jpg."
     address = quote(path, safe=URL_SAFE_CHARACTERS)
     for name, bucket in (platform.store.buckets if platform.store else {}).items():
         if bucket.path and path.startswith(bucket.path):
             if path.endswith("/"):
-                return f"{text}: this is a folder. Name each picture."
+                return f"{text}: this is a directory. Name each file."
             return PurgeTarget(address, name, path.removeprefix(bucket.path))
     return PurgeTarget(address)
 
 
 def find_versions(platform: Platform, wanted: Sequence[PurgeTarget]) -> ObjectVersions:
-    """Return what the store has of these pictures, sizes and old versions included."""
+    """Find the targets in object storage, including resized images and noncurrent versions."""
     found = dict[tuple[str, str], int]()
     for one in wanted:
         if one.bucket and platform.store:
@@ -70,68 +71,66 @@ def find_versions(platform: Platform, wanted: Sequence[PurgeTarget]) -> ObjectVe
 
 
 def purge(platform: Platform, clients: Clients, found: ObjectVersions) -> list[PurgeResult]:
-    """Remove what was found from the store, then from the memory of all balancers and edges; return what each says."""
+    """Delete the objects, then purge the caches of all load balancers and edges. Return the results."""
     tier = platform.balancing.balancer_tier
     hosts = find_reachable(platform, clients, tier)
-    silent = [
-        PurgeResult(vm.name, "", None, "runs, but does not answer")
+    unreachable = [
+        PurgeResult(vm.name, "", None, "is running but unreachable")
         for vm in clients.proxmox.fetch_resources().vms
         if vm.pool == platform.proxmox.pool and not vm.template and vm.status == "running"
         and find_tier(platform, vm.name) == tier and vm.name not in hosts
     ]  # fmt: skip
-    answers = purge_at(platform, clients.balancers, {**hosts, **edges.trust_edges(platform, clients)}, found) + silent
-    return (
-        answers if hosts or silent else [PurgeResult("the balancers", "", None, "do not run, so nobody could be asked")]
+    results = (
+        purge_at(platform, clients.balancers, {**hosts, **edges.trust_edges(platform, clients)}, found) + unreachable
     )
+    return results if hosts or unreachable else [PurgeResult("the load balancers", "", None, "are not running")]
 
 
 def purge_at(
     platform: Platform, balancers: Balancers, hosts: Mapping[str, str], found: ObjectVersions
 ) -> list[PurgeResult]:
-    """Do that with these balancers, given their addresses by name."""
-    told = list[PurgeResult]()
+    """Delete the objects and purge the caches of `hosts`, which maps names to IP addresses."""
+    results = list[PurgeResult]()
     for bucket, name in found.versions:
         if platform.store:
             objects = _objects(platform, platform.store, bucket)
             objects.remove(name)
             if left := objects.count_versions(name).get(name):
-                told.append(
-                    PurgeResult("the store", name, True, f"keeps {left} versions that are locked, for who has a key")
-                )
-    told += _purge_replica(platform, found)
+                note = f"retains {left} versions under Object Lock, readable only with credentials"
+                results.append(PurgeResult("object storage", name, True, note))
+    results += _purge_replica(platform, found)
     paths, buckets = dict[str, str](), platform.store.buckets if platform.store else {}
     for one in found.wanted:
         if not one.bucket:
             paths[one.address] = ""
             continue
-        for name in {name for bucket, name in found.versions if bucket == one.bucket and one.includes(name)} | {
-            one.name
-        }:
+        stored = {name for bucket, name in found.versions if bucket == one.bucket and one.includes(name)}
+        for name in stored | {one.name}:
             paths[quote(buckets[one.bucket].path + name, safe=URL_SAFE_CHARACTERS)] = f"{one.bucket}/{name}"
-    pictures = {path: name for path, name in paths.items() if name}
-    seen = balancers.purge(hosts, list_certificate_domains(platform)[0], [*pictures.values()], [*paths])
-    for who, statuses in seen.items():
+    media = {path: name for path, name in paths.items() if name}
+    seen = balancers.purge(hosts, list_certificate_domains(platform)[0], [*media.values()], [*paths])
+    for host, statuses in seen.items():
         if isinstance(statuses, Unknown):
-            told.append(PurgeResult(who, "", None, f"cannot be asked: {statuses.reason}"))
+            results.append(PurgeResult(host, "", None, f"is unreachable: {statuses.reason}"))
         else:
-            told += build_purge_results(who, statuses, pictures)
-    return told
+            results += build_purge_results(host, statuses, media)
+    return results
 
 
 def _purge_replica(platform: Platform, found: ObjectVersions) -> list[PurgeResult]:
-    """Delete the pictures in the store's copy, if it has one. Old versions stay there: our key cannot remove them."""
-    copy = get_replica(platform.store) if platform.store else None
-    pictures = [one for one in found.wanted if one.bucket]
-    if copy is None or not pictures:
+    """Delete the objects from the offsite replica, if any. Its key cannot delete noncurrent versions."""
+    replica = get_replica(platform.store) if platform.store else None
+    media = [one for one in found.wanted if one.bucket]
+    if replica is None or not media:
         return []
     try:
-        side = ReplicationEndpoint(copy, [copy.endpoint])
-        for one in pictures:
+        side = ReplicationEndpoint(replica, [replica.endpoint])
+        for one in media:
             for name in filter(one.includes, side.list_objects(one.bucket, [one.stem]) or {}):
                 side.remove(one.bucket, name)
     except ThemsError as error:
-        return [PurgeResult("the copy", "", None, f"may still have it: {error.detail}")]
-    return [PurgeResult("the copy", "", False)]
+        return [PurgeResult("the replica", "", None, f"may still have it: {error.detail}")]
+    return [PurgeResult("the replica", "", False)]
 
 
 def _objects(platform: Platform, store: Store, bucket: str) -> Objects:

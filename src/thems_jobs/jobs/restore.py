@@ -1,4 +1,4 @@
-"""restore: give the whole database cluster the data of a backup that a person has named."""
+"""The `restore` command: restore the Galera cluster from a backup that the operator names."""
 
 from dataclasses import dataclass, replace
 from functools import partial
@@ -18,38 +18,38 @@ from thems_jobs.ops.roles.database import read_member_states
 
 @dataclass(frozen=True)
 class Parameters:
-    """The name of a backup, "" to list them all; `since`: go back to it again unless that was done after this time."""
+    """The backup to restore ("" lists all). A restore of it after `since` (Unix time) is not repeated."""
 
     name: str = ""
     since: float = 0.0
 
 
 def validate(platform: Platform) -> list[str]:
-    """Given a platform, return why it has no backups to go back to."""
+    """Return an error message if the platform has no database backups."""
     settings = get_cluster_config(platform)
     if settings is None or settings.backup is None:
-        return ["The platform file names no database.cluster.backup: there are no backups."]
+        return ["The platform file has no database.cluster.backup: there are no backups."]
     return []
 
 
-def observe_job(platform: Platform, clients: Clients, previous: Facts | None, asked: RefreshScope) -> Facts:
-    """Given the previous facts, return the current ones, with the state that every database's own program tells."""
-    facts, settings = observe(platform, clients, previous, asked), get_cluster_config(platform)
-    if settings and (previous is None or asked.full or asked.touched):
+def observe_job(platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope) -> Facts:
+    """Return the current facts, including the backups and the state that thems-galera reports on each node."""
+    facts, settings = observe(platform, clients, previous, scope), get_cluster_config(platform)
+    if settings and (previous is None or scope.full or scope.touched):
         there = [machine for machine in facts.list_machines(settings.tier) if machine.exists]
-        told = read_member_states(clients, [machine for machine in there if machine.reachable])
+        states = read_member_states(clients, [machine for machine in there if machine.reachable])
         backups = require_database_clients(clients).backups
         known = facts.get(DatabaseFacts)
-        copies = backups.list_backups() if backups and not isinstance(known.backup, Unknown) else ()
-        facts = facts.updated(replace(known, all_member_states=told, backups=copies))
+        available = backups.list_backups() if backups and not isinstance(known.backup, Unknown) else ()
+        facts = facts.updated(replace(known, all_member_states=states, backups=available))
     return facts
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Given the facts, return the remaining steps until all members have the backup's data."""
+    """Plan the remaining steps until all members have the backup's data."""
     return restore.plan(platform, facts, parameters.name, parameters.since)
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
+    """Build the job for the runner."""
     return build_job("restore", platform, clients, observe_job, partial(plan, platform, parameters), perform_steps)

@@ -1,4 +1,4 @@
-"""restore-test: start a database from the newest backup on a spare machine, and check all its tables."""
+"""The `restore-test` command: restore the latest backup on a temporary VM and check all its tables."""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -18,8 +18,8 @@ from thems_jobs.ops.perform import perform
 def perform_steps(
     platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
 ) -> Mapping[str, StepResult]:
-    """Given a batch of steps with the same action, carry them out and return the result of each."""
-    if steps[0].action is not Action.PROVE:
+    """Perform a batch of steps with the same action. Return the results by step key."""
+    if steps[0].action is not Action.VERIFY_BACKUP:
         return perform(platform, clients, steps, facts)
     try:
         return {step.key: StepResult(message=_verify_backup(clients, facts, step)) for step in steps}
@@ -28,7 +28,7 @@ def perform_steps(
 
 
 def _verify_backup(clients: Clients, facts: Facts, step: Step) -> str:
-    """Have the spare machine start a database from the newest backup; write down that it is good."""
+    """Restore and check the latest backup on the temporary VM, then mark it as verified."""
     databases, machine = require_database_clients(clients), facts.machines[step.target]
     newest = facts.get(DatabaseFacts).backup
     if databases.backups is None or not isinstance(newest, Backup) or newest.name != step.note:
@@ -36,9 +36,9 @@ def _verify_backup(clients: Clients, facts: Facts, step: Step) -> str:
     with databases.backups.open_backup(newest) as content:
         tables = databases.machines.verify_backup(machine.name, machine.address, content)
     databases.backups.mark_verified(newest, tables)
-    return f"all {tables} tables of {newest.name} are sound"
+    return f"all {tables} tables of {newest.name} are intact"
 
 
 def job(platform: Platform, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
+    """Build the job for the runner."""
     return build_job("restore-test", platform, clients, observe, partial(restore_test.plan, platform), perform_steps)

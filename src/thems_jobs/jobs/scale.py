@@ -1,4 +1,4 @@
-"""scale: claim capacity for an event, extend it, end it, and return to the baseline when it is over."""
+"""The `scale` command: create, extend or end a capacity claim, and scale back in when it expires."""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -24,21 +24,21 @@ from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
 
-MAX_LISTED_CLAIMS = 3  # of the events that remain
+MAX_LISTED_CLAIMS = 3  # in the note about other active claims
 WARN_AHEAD_S = 14 * 86400  # how long before an event to warn that it would not fit
-# The gates that close because too many machines are asked for.
-CAPACITY = frozenset({"node-capacity", "storage-full", "addresses-used-up", "vmids-used-up"}).union(
+# The gates that fail when too many VMs are requested.
+CAPACITY = frozenset({"node-capacity", "storage-full", "ip-range-exhausted", "vmid-range-exhausted"}).union(
     *(rules.capacity for rules in RULES.values())
 )
 
 
 @dataclass(frozen=True)
 class Parameters:
-    """One of: a claim (`event`, `tiers`, `until`), an extension, an end, a calendar, or none of these.
+    """One request: a claim (`event`, `tiers`, `until`), an extension, an end, a calendar, or none of these.
 
-    With none, claims that are over are removed, and the tiers return to their targets. `at` is the time of the request:
-    whatever begins or ends while the run is at work is left to the next one (0: always use the current time). `zone` is
-    the user's time zone.
+    With none, expired claims are removed and the tiers return to their targets. `at` is the Unix time of the request
+    (0: always use the current time); events that start or end during the run are left to the next run. `zone` is the
+    user's time zone.
     """
 
     tiers: Mapping[str, int] | None = None
@@ -54,29 +54,29 @@ class Parameters:
 
 
 def validate(platform: Platform, parameters: Parameters, now: float) -> list[ConfigError]:
-    """Given parameters, return the mistakes in them. Events that are over are ignored."""
-    wrong = []
+    """Return an error for each invalid VM count or end time. Past events are ignored."""
+    errors = []
     for path, tiers in [("--tier", parameters.tiers or {})] + [
         (f"event {event.name},", event.tiers) for event in parameters.calendar or () if event.ends_at > now
     ]:
         for name, count in tiers.items():
             expected = _count_expected(platform, name, count)
             if expected:
-                wrong.append(ConfigError(f"{path} {name}", str(count), expected))
+                errors.append(ConfigError(f"{path} {name}", str(count), expected))
     until, zone = parameters.until, platform.time_zone
     if until is not None and until <= now:
-        wrong.append(
+        errors.append(
             ConfigError(
                 "--until", format_time(until, zone), f"a time in the future: it is {format_time(now, zone)} now"
             )
         )
-    return wrong
+    return errors
 
 
 def _count_expected(platform: Platform, name: str, count: int) -> str:
-    """Given a number of machines for a tier, return "" if it is allowed, or else what is expected."""
+    """Return "" if the tier may have `count` VMs, otherwise a description of the allowed values."""
     if name not in platform.tiers:
-        return f"a tier that the platform has: {', '.join(platform.tiers)}"
+        return f"one of the platform's tiers: {', '.join(platform.tiers)}"
     tier = platform.tiers[name]
     limits = f"from {tier.minimum} to {tier.maximum}, the limits of tier {name}"
     odd = RULES[tier.role].odd_size_reason
@@ -86,7 +86,7 @@ def _count_expected(platform: Platform, name: str, count: int) -> str:
 
 
 def plan_claims(parameters: Parameters, record: Record, now: float) -> tuple[Record, list[Step]]:
-    """Given the record, return it with the claims as requested, and the steps that write the changes."""
+    """Return the record with the requested claim changes applied, and the steps that store them."""
     after = _apply_request(parameters, record, now)
     if parameters.calendar is not None:
         after = claims.sync_with_calendar(after, parameters.calendar, now)
@@ -103,7 +103,7 @@ def _by_name(record: Record) -> dict[str, Claim]:
 
 
 def _requested_claim(parameters: Parameters) -> Claim | None:
-    """Given the parameters, return the requested claim, if there is one."""
+    """Return the requested claim, or None."""
     if not parameters.tiers or not parameters.until:
         return None
     claim = Claim(parameters.event, parameters.tiers, parameters.until, parameters.by, parameters.reason)
@@ -111,7 +111,7 @@ def _requested_claim(parameters: Parameters) -> Claim | None:
 
 
 def _apply_request(parameters: Parameters, record: Record, now: float) -> Record:
-    """Given a person's request, return the record with it. The claim names that person, and keeps its event."""
+    """Return the record with a manual request applied. The claim names the requester and keeps its event."""
     held = _by_name(record)
     if wanted := _requested_claim(parameters):
         there = held.get(wanted.name)
@@ -130,11 +130,11 @@ def _apply_request(parameters: Parameters, record: Record, now: float) -> Record
 
 
 def _step(name: str, old: Claim | None, new: Claim | None, now: float, zone: str) -> Step:
-    """Given a claim before and after, return the step that writes the change, with a note about both."""
+    """Return the step that stores a claim change, with a note on the new and old values."""
     is_live = old is not None and old.until > now
     was = f", was {_describe_claim(old, zone)} by {old.by}" if old and is_live else ""
     if new is None or new.until <= now:
-        action, note = (Action.CLAIM, f"ended{was}") if is_live else (Action.FORGET, "")
+        action, note = (Action.CLAIM, f"ended{was}") if is_live else (Action.DROP_CLAIM, "")
     else:
         action = Action.CLAIM
         note = _describe_claim(new, zone) + (was if old and claims.reduces_others_claim(new, old, now) else "")
@@ -147,66 +147,66 @@ def _describe_claim(claim: Claim, zone: str) -> str:
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Given the facts, return the remaining steps until the tiers have as many machines as the claims ask for."""
-    asked = _facts_at_request(parameters, facts)
-    record, claiming = plan_claims(parameters, facts.known_record, asked.at)
-    live = list_active_claims(record, asked.at)
+    """Plan the remaining steps until the tiers have as many VMs as the claims require."""
+    requested = _facts_at_request(parameters, facts)
+    record, claiming = plan_claims(parameters, facts.known_record, requested.at)
+    live = list_active_claims(record, requested.at)
     tiers = {platform.balancing.web_tier} | {tier for claim in record.claims for tier in claim.tiers}
     tiers |= {tier for claim in facts.known_record.claims for tier in claim.tiers}
     wanted = {name: compute_target(name, tier, live) for name, tier in platform.tiers.items()}
     surplus = {name for name, count in wanted.items() if len(facts.list_machines(name)) > count}
     named = _named(parameters, facts.known_record)
-    # What an ended claim left goes by the timer. Who asks for more machines is asked about these alone: there may be a
-    # machine too many only because another run tries something on it.
-    # The timer also replaces what has died in tiers that keep machines ready for that.
-    ready = {name for name, tier in platform.tiers.items() if tier.ready}
+    # Scheduled runs remove the VMs of ended claims. A manual request only covers the tiers that it names, because
+    # a surplus VM elsewhere may be another run's temporary VM.
+    # Scheduled runs also replace failed VMs in tiers that have a warm pool.
+    ready = {name for name, tier in platform.tiers.items() if tier.warm_pool}
     tiers = tiers - (surplus - named) if named else tiers | surplus | ready
     targets = {name: wanted[name] for name in sorted(tiers & set(platform.tiers))}
-    # Before a show, nothing that serves well is touched.
-    tiers_plan = allow_old_templates(_plan_asked(platform, ignore_config_drift(facts), targets, named))
+    # Ignore configuration drift: healthy VMs are not touched before an event.
+    tiers_plan = allow_old_templates(_plan_requested(platform, ignore_config_drift(facts), targets, named))
     first = frozenset(step.key for step in claiming)
     steps = tuple(
-        replace(step, after=step.after | first) if step.action is not Action.RESTORE else step
+        replace(step, after=step.after | first) if step.action is not Action.UNDRAIN else step
         for step in tiers_plan.steps
     )
-    refusals = tiers_plan.refusals + tuple(_claims_refused(parameters, asked))
-    warnings = (*tiers_plan.warnings, *_events_that_do_not_fit(platform, parameters, asked, record))
-    remarks, written = _remarks(parameters, asked, record), {step.target for step in claiming}
+    refusals = tiers_plan.refusals + tuple(_claims_refused(parameters, requested))
+    warnings = (*tiers_plan.warnings, *_events_that_do_not_fit(platform, parameters, requested, record))
+    remarks, written = _remarks(parameters, requested, record), {step.target for step in claiming}
     others = [claim for claim in live if claim.name not in written]
-    makes = any(change.kind in ("make", "finish", "start") for change in tiers_plan.changes)
+    creates = any(change.kind in ("create", "finish", "start") for change in tiers_plan.changes)
     return replace(
         tiers_plan, steps=(*claiming, *steps), refusals=refusals, warnings=warnings,
         finding=f"Nothing to do: {'; '.join(remarks)}." if remarks else "",
         notes=(
-            *_when(parameters, written, asked.at), *_raised(parameters, asked, claiming),
+            *_describe_end(parameters, written, requested.at), *_describe_raised(parameters, requested, claiming),
             *(remarks if claiming or steps else ()), *_describe_other_claims(others, parameters.zone),
         ),
-        for_event=parameters.calendar is not None and (makes or any(s.action is Action.CLAIM for s in claiming)),
+        for_event=parameters.calendar is not None and (creates or any(s.action is Action.CLAIM for s in claiming)),
     )  # fmt: skip
 
 
-def _plan_asked(platform: Platform, facts: Facts, targets: Mapping[str, int], named: Collection[str]) -> Plan:
-    """Given the targets, and the tiers for which a person asks for machines, return the steps that are about these.
+def _plan_requested(platform: Platform, facts: Facts, targets: Mapping[str, int], named: Collection[str]) -> Plan:
+    """Plan the tiers to their targets. `named` are the tiers of a manual request.
 
-    Machines that another run makes for a piece of work are its own. If it leaves them, they are used if they are
-    needed; otherwise the timer removes them, and nobody is asked about them.
+    Another run's temporary VMs are excluded. If that run abandons them, they are reused where needed. Otherwise a
+    scheduled run removes them without asking for approval.
     """
     facts, approved = exclude_other_runs_vms(facts), facts.known_record.approved
     plan = plan_with_warm_pool(platform, facts, targets)
     gone = {change.machine for change in plan.changes if change.kind == "remove"}
-    spare = {name for name in gone & (approval.list_temporary_vms(approved) | approval.list_leftover_vms(approved))
+    temporary = {name for name in gone & (approval.list_temporary_vms(approved) | approval.list_leftover_vms(approved))
              if find_tier(platform, name) in named}  # fmt: skip
-    return plan_with_warm_pool(platform, exclude_unfinished(facts, spare), targets) if spare else plan
+    return plan_with_warm_pool(platform, exclude_unfinished(facts, temporary), targets) if temporary else plan
 
 
 def _named(parameters: Parameters, record: Record) -> set[str]:
-    """Return the tiers of the claim that a person makes or extends; none if claims end, or come from the calendar."""
+    """Return the tiers of a manually created or extended claim; empty for an end or a calendar run."""
     extended = _by_name(record).get(parameters.extend)
     return {*(parameters.tiers or (extended.tiers if extended else ()))}
 
 
 def _describe_other_claims(others: Sequence[Claim], zone: str) -> list[str]:
-    """Given the claims that stay as they are, return one sentence about them."""
+    """Return a note about the claims that stay unchanged; [] if there are none."""
     if len(others) < 2:
         return [f"{claim.name}: {_describe_claim(claim, zone)} by {claim.by} remains" for claim in others]
     names = [claim.name for claim in others[:MAX_LISTED_CLAIMS]]
@@ -214,31 +214,30 @@ def _describe_other_claims(others: Sequence[Claim], zone: str) -> list[str]:
     return [f"{len(others)} other events remain: {', '.join([*names, *more])}"]
 
 
-def _raised(parameters: Parameters, facts: Facts, claiming: Sequence[Step]) -> list[str]:
-    """Given the steps that write claims, return the previous values of claims that are only raised."""
+def _describe_raised(parameters: Parameters, facts: Facts, claiming: Sequence[Step]) -> list[str]:
+    """Return a note with the previous value of each claim that is only raised."""
     kept = {step.target for step in claiming if ", was " not in step.note}
     live = [claim for claim in list_active_claims(facts.known_record, facts.at) if claim.name in kept]
     return [f"{claim.name} was {_describe_claim(claim, parameters.zone)} by {claim.by}" for claim in live]
 
 
-def _when(parameters: Parameters, written: Collection[str], now: float) -> list[str]:
-    """Given the claims that will be written, return when the requested one ends, as it was understood."""
+def _describe_end(parameters: Parameters, written: Collection[str], now: float) -> list[str]:
+    """Return a note that confirms when the requested claim ends, if it is about to be stored."""
     wanted = _requested_claim(parameters)
     name = wanted.name if wanted else parameters.extend
     if parameters.until is None or name not in written:
         return []
-    return [
-        f"The event ends in {format_duration(parameters.until - now)}, on {format_weekday(parameters.until, parameters.zone)}"
-    ]
+    remaining, day = format_duration(parameters.until - now), format_weekday(parameters.until, parameters.zone)
+    return [f"The event ends in {remaining}, on {day}"]
 
 
 def _facts_at_request(parameters: Parameters, facts: Facts) -> Facts:
-    """Return the facts as of the time of the request, by which claims and events are judged."""
+    """Return the facts with the time of the request, against which claims and events are evaluated."""
     return replace(facts, at=parameters.at or facts.at)
 
 
 def _claims_refused(parameters: Parameters, facts: Facts) -> list[Refusal]:
-    """Given the parameters, return why the claim cannot be changed like this."""
+    """Return the refusals for an unknown claim, or for reducing another user's claim."""
     held = _by_name(facts.known_record)
     refusals = []
     if parameters.extend and parameters.extend not in held:
@@ -250,16 +249,17 @@ def _claims_refused(parameters: Parameters, facts: Facts) -> list[Refusal]:
     there = held.get(wanted.name) if wanted else None
     if wanted and there and claims.reduces_others_claim(wanted, there, facts.at):
         refusals.append(
-            Refusal("claim-of-another", f"claim {there.name}", f"{_describe_claim(there, parameters.zone)}, by {there.by}",
-                    f"at least that, and no earlier end, from {wanted.by}",
-                    "Claim under another name: the larger number counts. Then, if they agree that theirs is over, "
+            Refusal("claim-conflict", f"claim {there.name}",
+                    f"{_describe_claim(there, parameters.zone)}, by {there.by}",
+                    f"at least as many VMs, and no earlier end, from {wanted.by}",
+                    "Use another claim name: the larger count applies. If the owner agrees that their event is over, "
                     f"end it: thems-jobs scale --end {there.name}.")
         )  # fmt: skip
     return refusals
 
 
 def _remarks(parameters: Parameters, facts: Facts, record: Record) -> list[str]:
-    """Given the claims before (facts) and after (record), return remarks on requests that have no effect."""
+    """Return notes on requests that have no effect. `facts` has the claims before the change, `record` after."""
     live = _by_name(Record(claims=list_active_claims(facts.known_record, facts.at)))
     remarks = []
     if parameters.end and parameters.end not in live:
@@ -270,21 +270,19 @@ def _remarks(parameters: Parameters, facts: Facts, record: Record) -> list[str]:
         there_is = after.get(event.name)
         if not event.begins_at <= facts.at < event.ends_at or not there_is or there_is.by == claims.CALENDAR:
             continue
-        asked, held = (
-            _describe_claim(claims.build_event_claim(event), parameters.zone),
-            _describe_claim(there_is, parameters.zone),
-        )
+        requested = _describe_claim(claims.build_event_claim(event), parameters.zone)
+        held = _describe_claim(there_is, parameters.zone)
         if there_is.until <= facts.at:
-            remarks.append(f"{event.name} was ended by {there_is.by}, but the calendar asks for {asked}")
-        elif held != asked:
-            remarks.append(f"{event.name} was set to {held} by {there_is.by}, but the calendar asks for {asked}")
+            remarks.append(f"{event.name} was ended by {there_is.by}, but the calendar asks for {requested}")
+        elif held != requested:
+            remarks.append(f"{event.name} was set to {held} by {there_is.by}, but the calendar asks for {requested}")
     return remarks
 
 
 def _events_that_do_not_fit(platform: Platform, parameters: Parameters, facts: Facts, record: Record) -> list[str]:
-    """Given the calendar, return a warning for each coming event that would not fit.
+    """Return a warning for each upcoming calendar event that would exceed the capacity.
 
-    This counts the claims and other events at the time when its machines are to be created.
+    Claims and other events that are active when its VMs are due to be created are included.
     """
     warnings = []
     for event in parameters.calendar or ():
@@ -296,8 +294,8 @@ def _events_that_do_not_fit(platform: Platform, parameters: Parameters, facts: F
             for other in parameters.calendar or ()
             if other != event and facts.at < other.begins_at <= event.begins_at < other.ends_at
         ]
-        asked = [claims.build_event_claim(event), *others]
-        targets = {name: compute_target(name, tier, asked) for name, tier in platform.tiers.items()}
+        requested = [claims.build_event_claim(event), *others]
+        targets = {name: compute_target(name, tier, requested) for name, tier in platform.tiers.items()}
         beside = f" beside {', '.join(sorted({other.name for other in others} - {event.name}))}" if others else ""
         warnings += [
             f"Event {event.name} ({format_time(event.starts_at, platform.time_zone)}) would not fit{beside}: {refusal}"
@@ -308,7 +306,7 @@ def _events_that_do_not_fit(platform: Platform, parameters: Parameters, facts: F
 
 
 def _without_leaving(platform: Platform, facts: Facts, targets: Mapping[str, int]) -> Facts:
-    """Return the facts as they will be once surplus machines are gone and have freed their room."""
+    """Return the facts as they will be after the surplus VMs are removed."""
     changes = plan_tiers(platform, facts, targets).changes
     gone = {change.machine for change in changes if change.kind == "remove"}
     machines = {name: machine for name, machine in facts.machines.items() if name not in gone}
@@ -318,7 +316,7 @@ def _without_leaving(platform: Platform, facts: Facts, targets: Mapping[str, int
 def _perform(
     parameters: Parameters, platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
 ) -> Mapping[str, StepResult]:
-    if steps[0].action not in (Action.CLAIM, Action.FORGET):
+    if steps[0].action not in (Action.CLAIM, Action.DROP_CLAIM):
         return perform(platform, clients, steps, facts)
     try:
         at = _facts_at_request(parameters, facts).at
@@ -330,7 +328,7 @@ def _perform(
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
+    """Build the job for the runner."""
     return build_job(
         "scale", platform, clients, observe, partial(plan, platform, parameters), partial(_perform, parameters)
     )

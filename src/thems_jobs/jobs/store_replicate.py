@@ -1,7 +1,7 @@
-"""store-copy: bring the copy of the object store in another place up to date, and say whether it is whole.
+"""The `store-replicate` command: replicate object storage to the offsite replica and report whether it is in sync.
 
-It lists both sides and copies what differs, so whatever stopped an earlier run, the next one finds what is left. It
-takes no turn, as it changes nothing that other runs rely on.
+Each pass lists both sides and copies the differences, so an interrupted run is completed by the next one. It does not
+take the run lock, because other runs do not depend on what it changes.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -18,175 +18,174 @@ from thems_jobs.core import replication
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.replication import BucketResult, Listing, ReplicationResult, SyncMarker
 from thems_jobs.core.roles.store import get_replica, get_store_cluster, list_endpoints
-from thems_jobs.core.schema.platform import Platform, Store
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.store import Store
 from thems_jobs.errors import ThemsError
 
-CONCURRENCY, LARGE, LARGE_CONCURRENCY = 16, 8 << 20, 2  # objects under way; of more bytes than this, only so many
-PAUSE_S = 60.0  # from the beginning of one look to the next
-MAX_FAILURES = 10  # failures in a row: then the other side takes nothing any more
+CONCURRENCY, LARGE, LARGE_CONCURRENCY = 16, 8 << 20, 2  # parallel transfers; fewer for objects over LARGE bytes
+PAUSE_S = 60.0  # from the start of one pass to the start of the next
+MAX_FAILURES = 10  # consecutive failures after which the target is considered down
 
 
 @dataclass(frozen=True)
 class Parameters:
-    """`lately`: only new objects, unless all are due. `back`: from the copy to our store. `delete`: so many may go."""
+    """Options: only recent objects unless a full sync is due; failback from the replica; the deletion limit."""
 
-    lately: bool = False
-    back: bool = False
-    delete: int = 0
+    incremental: bool = False
+    from_replica: bool = False
+    max_delete: int = 0
 
 
 def validate(platform: Platform, parameters: Parameters = Parameters()) -> list[str]:
-    """Given a platform and the options, return a sentence for each mistake."""
-    if platform.store is None or platform.store.copy is None:
-        return ["The platform file has no store.copy, so there is no other place to copy to."]
-    if parameters.back and (parameters.lately or parameters.delete):
-        return ["--back brings everything home and deletes nothing: leave out --lately and --delete."]
+    """Return an error message if there is no replica or the options conflict."""
+    if platform.store is None or platform.store.replica is None:
+        return ["The platform file has no store.replica, so there is nowhere to replicate to."]
+    if parameters.from_replica and (parameters.incremental or parameters.max_delete):
+        return ["--from-replica copies everything and deletes nothing: omit --incremental and --max-delete."]
     return []
 
 
 class ReplicationPair:
-    """Our store and its copy. Raise Unreachable if one of them is not there."""
+    """The endpoints of the primary object storage and its replica. Raise Unreachable if either is down."""
 
     def __init__(self, platform: Platform) -> None:
         store = platform.store
-        copy = get_replica(store) if store else None
-        if store is None or copy is None:
-            raise ValueError("a copy of the store on a platform that has none")
+        replica = get_replica(store) if store else None
+        if store is None or replica is None:
+            raise ValueError("replication on a platform without a replica")
         self.platform, self.store = platform, store
-        self.home, self.away = (
-            ReplicationEndpoint(store, list_endpoints(platform)),
-            ReplicationEndpoint(copy, [copy.endpoint]),
-        )
+        self.primary = ReplicationEndpoint(store, list_endpoints(platform))
+        self.replica = ReplicationEndpoint(replica, [replica.endpoint])
 
 
-def replicate(platform: Platform, wanted: Parameters, clock: Clock, for_s: float = 0.0) -> ReplicationResult:
-    """Copy what differs, and return how that ended. Look again every minute for so long, unless something is wrong.
+def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: float = 0.0) -> ReplicationResult:
+    """Replicate and return the result. Repeat every minute for `for_s` seconds, or until a pass has a problem.
 
-    Raise Unreachable if one side is not there, and Stopped on a request to stop.
+    Raise Unreachable if either side is down, and Stopped on a stop request.
     """
     until, done = clock.now() + for_s, list[BucketResult]()
     while True:
         began = clock.now()
-        seen, everything = _replicate_once(ReplicationPair(platform), wanted, began, clock.is_stopping)
+        seen, everything = _replicate_once(ReplicationPair(platform), options, began, clock.is_stopping)
         done = replication.merge_bucket_results(done, seen)
         if clock.is_stopping():
             raise Stopped
-        told = replication.summarize_replication(done, everything, wanted.back)
-        if told.exit is not ExitCode.OK or began + PAUSE_S > until:
-            return told
+        summary = replication.summarize_replication(done, everything, options.from_replica)
+        if summary.exit is not ExitCode.OK or began + PAUSE_S > until:
+            return summary
         clock.wait((), max(0.0, began + PAUSE_S - clock.now()))
 
 
 def _replicate_once(
-    sides: ReplicationPair, wanted: Parameters, now: float, stopping: Callable[[], bool]
+    pair: ReplicationPair, options: Parameters, now: float, stopping: Callable[[], bool]
 ) -> tuple[list[BucketResult], bool]:
-    """Bring all buckets; return what became of each, and whether everything was compared."""
-    notes = replication.select_marker_bucket(sides.store)
-    everything = not wanted.lately or replication.is_full_sync_due(
-        _read_marker(sides.away, sides.store), now, sides.platform.time_zone
+    """Replicate all buckets. Return their results, and whether this was a full sync."""
+    marker_bucket = replication.select_marker_bucket(pair.store)
+    everything = not options.incremental or replication.is_full_sync_due(
+        _read_marker(pair.replica, pair.store), now, pair.platform.time_zone
     )
-    results = [
-        _replicate_bucket(
-            sides,
-            bucket,
-            ("",) if everything else replication.recent_prefixes(sides.platform, bucket, now),
-            wanted,
-            stopping,
-        )
-        for bucket in sides.store.buckets
-    ]
-    if not everything or wanted.back or stopping():
+    results = list[BucketResult]()
+    for bucket in pair.store.buckets:
+        prefixes = ("",) if everything else replication.recent_prefixes(pair.platform, bucket, now)
+        results.append(_replicate_bucket(pair, bucket, prefixes, options, stopping))
+    if not everything or options.from_replica or stopping():
         return results, everything
     results = [
-        replace(one, unguarded=sides.away.find_protection_gap(one.bucket)) if one.there else one for one in results
+        replace(one, unguarded=pair.replica.find_protection_gap(one.bucket)) if one.there else one for one in results
     ]
-    if sides.away.list_objects(notes, [replication.METADATA_PREFIX]) is not None:
-        _replicate_metadata(sides, notes)
+    if pair.replica.list_objects(marker_bucket, [replication.METADATA_PREFIX]) is not None:
+        _replicate_metadata(pair, marker_bucket)
         text = replication.write_sync_marker(replication.build_sync_marker(results, now))
-        sides.away.write_internal(notes, replication.SYNC_MARKER_KEY, BytesIO(text), len(text))
+        pair.replica.write_internal(marker_bucket, replication.SYNC_MARKER_KEY, BytesIO(text), len(text))
     return results, everything
 
 
 def fetch_sync_marker(platform: Platform) -> SyncMarker | str | None:
-    """Return what the copy says of itself, or why it cannot be asked; None if the platform has no copy."""
+    """Return the replica's sync marker, or the reason why it is unavailable; None if there is no replica."""
     store = platform.store
-    copy = get_replica(store) if store else None
-    if store is None or copy is None:
+    replica = get_replica(store) if store else None
+    if store is None or replica is None:
         return None
     try:
-        return _read_marker(ReplicationEndpoint(copy, [copy.endpoint]), store) or "everything has never been compared"
+        return _read_marker(ReplicationEndpoint(replica, [replica.endpoint]), store) or "no full sync has completed yet"
     except ThemsError as error:
         return error.detail
 
 
-def _read_marker(away: ReplicationEndpoint, store: Store) -> SyncMarker | None:
-    text = away.read_internal(replication.select_marker_bucket(store), replication.SYNC_MARKER_KEY)
+def _read_marker(replica: ReplicationEndpoint, store: Store) -> SyncMarker | None:
+    text = replica.read_internal(replication.select_marker_bucket(store), replication.SYNC_MARKER_KEY)
     with suppress(ValueError):
         return replication.read_sync_marker(text) if text else None
     return None
 
 
 def _replicate_bucket(
-    sides: ReplicationPair, bucket: str, prefixes: Sequence[str], wanted: Parameters, stopping: Callable[[], bool]
+    pair: ReplicationPair, bucket: str, prefixes: Sequence[str], options: Parameters, stopping: Callable[[], bool]
 ) -> BucketResult:
-    """Bring one bucket, or what begins like this in it, from one side to the other."""
-    source, target = (sides.away, sides.home) if wanted.back else (sides.home, sides.away)
+    """Replicate the objects of one bucket that have one of these prefixes."""
+    source, target = (pair.replica, pair.primary) if options.from_replica else (pair.primary, pair.replica)
     with ThreadPoolExecutor(2) as both:
-        there, here = both.map(lambda side: side.list_objects(bucket, prefixes), (target, source))
-    if there is None:
+        at_target, at_source = both.map(lambda side: side.list_objects(bucket, prefixes), (target, source))
+    if at_target is None:
         return BucketResult(
-            bucket, len(here or {}), 0, failures=(f"there is no bucket {bucket} at {target.endpoint}: make it.",)
+            bucket, len(at_source or {}), 0, failures=(f"there is no bucket {bucket} at {target.endpoint}: create it.",)
         )
-    here = {name: entry for name, entry in (here or {}).items() if not name.startswith(replication.METADATA_PREFIX)}
-    seen = replication.compare(here, there)
-    other = [*seen.other, *_find_differing(source, target, bucket, here, there, seen.doubtful)]
-    if wanted.back:  # what was written there in the meantime is newer; all else is as it was here
-        other = [name for name in other if here[name].written_at > there[name].written_at]
-    lacking = {name: here[name].size for name in (*seen.missing, *other)}
-    failures, done = _run_parallel(partial(_copy, source, target, bucket), lacking, stopping)
+    at_source = {
+        name: entry for name, entry in (at_source or {}).items() if not name.startswith(replication.METADATA_PREFIX)
+    }
+    seen = replication.compare(at_source, at_target)
+    other = [*seen.other, *_find_differing(source, target, bucket, at_source, at_target, seen.doubtful)]
+    if options.from_replica:  # only objects that are newer on the replica are copied back
+        other = [name for name in other if at_source[name].written_at > at_target[name].written_at]
+    missing = {name: at_source[name].size for name in (*seen.missing, *other)}
+    failures, done = _run_parallel(partial(_copy, source, target, bucket), missing, stopping)
     deleted, held_back = 0, 0
-    if not wanted.back and seen.extra:
-        if replication.exceeds_delete_limit(len(seen.extra), len(there)) and len(seen.extra) > wanted.delete:
+    if not options.from_replica and seen.extra:
+        if replication.exceeds_delete_limit(len(seen.extra), len(at_target)) and len(seen.extra) > options.max_delete:
             held_back = len(seen.extra)
         else:
-            wrong, deleted = _run_parallel(
+            errors, deleted = _run_parallel(
                 partial(_delete, source, target, bucket), dict.fromkeys(seen.extra, 0), stopping
             )
-            failures += wrong
-    return BucketResult(bucket, len(here), len(here) - len(lacking) + done, done, deleted, held_back, tuple(failures))
+            failures += errors
+    return BucketResult(
+        bucket, len(at_source), len(at_source) - len(missing) + done, done, deleted, held_back, tuple(failures)
+    )
 
 
 def _find_differing(
     source: ReplicationEndpoint,
     target: ReplicationEndpoint,
     bucket: str,
-    here: Listing,
-    there: Listing,
+    at_source: Listing,
+    at_target: Listing,
     doubtful: Sequence[str],
 ) -> Iterator[str]:
-    """Return those objects of which neither side has noted that they were copied from the other."""
+    """Yield the objects for which neither side's source ETag shows that it was copied from the other."""
 
     def differs(name: str) -> bool:
-        return (
-            target.fetch_source_etag(bucket, name) != here[name].etag and source.fetch_source_etag(bucket, name) != there[name].etag
-        )  # fmt: skip
+        if target.fetch_source_etag(bucket, name) == at_source[name].etag:
+            return False
+        return source.fetch_source_etag(bucket, name) != at_target[name].etag
 
     with ThreadPoolExecutor(CONCURRENCY) as pool:
-        yield from (name for name, unlike in zip(doubtful, pool.map(differs, doubtful), strict=True) if unlike)
+        yield from (
+            name for name, is_different in zip(doubtful, pool.map(differs, doubtful), strict=True) if is_different
+        )
 
 
 def _run_parallel(
     act: Callable[[str], None], names: Mapping[str, int], stopping: Callable[[], bool]
 ) -> tuple[list[str], int]:
-    """Do this with all objects, given their sizes; return the failures, and how many succeeded.
+    """Call `act` for each object in `names` (name: size in bytes). Return the errors and the number of successes.
 
-    After some failures in a row nothing more is tried.
+    After MAX_FAILURES consecutive failures, the remaining objects are skipped.
     """
     failures, done, in_a_row = list[str](), 0, 0
 
     def attempt(name: str) -> str:
         if in_a_row >= MAX_FAILURES or stopping():
-            return "left for next time"
+            return "skipped until the next run"
         try:
             act(name)
         except ThemsError as error:
@@ -196,9 +195,9 @@ def _run_parallel(
     small = [name for name, size in names.items() if size <= LARGE]
     for some, at_once in ((small, CONCURRENCY), ([name for name in names if names[name] > LARGE], LARGE_CONCURRENCY)):
         with ThreadPoolExecutor(at_once) as pool:
-            for why in pool.map(attempt, some):
-                done, in_a_row = (done, in_a_row + 1) if why else (done + 1, 0)
-                failures += [why] if why else []
+            for failure in pool.map(attempt, some):
+                done, in_a_row = (done, in_a_row + 1) if failure else (done + 1, 0)
+                failures += [failure] if failure else []
     return failures, done
 
 
@@ -208,30 +207,32 @@ def _copy(source: ReplicationEndpoint, target: ReplicationEndpoint, bucket: str,
             target.write(bucket, name, content)
     except ThemsError:
         if source.has_object(bucket, name):
-            raise  # otherwise it was deleted since the lists were made
+            raise  # otherwise it was deleted after the listing
 
 
 def _delete(source: ReplicationEndpoint, target: ReplicationEndpoint, bucket: str, name: str) -> None:
-    """Delete an object there, unless it has come here since the lists were made."""
+    """Delete an object from the target, unless it appeared at the source after the listing."""
     if not source.has_object(bucket, name):
         target.remove(bucket, name)
 
 
-def _replicate_metadata(sides: ReplicationPair, bucket: str) -> None:
-    """Copy the list of all names, which the job `backup` keeps on this machine, and forget those it has removed."""
-    cluster = get_store_cluster(sides.platform)
-    folder = Path(cluster.names_folder) if cluster and cluster.names_folder else None
+def _replicate_metadata(pair: ReplicationPair, bucket: str) -> None:
+    """Mirror the object metadata backups, which `backup` stores on the control node, to the replica."""
+    cluster = get_store_cluster(pair.platform)
+    folder = Path(cluster.metadata_backup_folder) if cluster and cluster.metadata_backup_folder else None
     if folder is None or not folder.is_dir():
         return
-    ours = f"{sides.platform.name}-{cluster.tier if cluster else ''}-"
-    kept = {path.name: path for path in folder.glob(f"{ours}*") if not path.name.endswith(".partial")}
-    there = sides.away.list_objects(bucket, [replication.METADATA_BACKUP_PREFIX]) or {}
+    prefix = f"{pair.platform.name}-{cluster.tier if cluster else ''}-"
+    kept = {path.name: path for path in folder.glob(f"{prefix}*") if not path.name.endswith(".partial")}
+    at_target = pair.replica.list_objects(bucket, [replication.METADATA_BACKUP_PREFIX]) or {}
     for name, path in kept.items():
-        entry = there.get(replication.METADATA_BACKUP_PREFIX + name)
+        entry = at_target.get(replication.METADATA_BACKUP_PREFIX + name)
         if entry is None or entry.size != path.stat().st_size:
             with path.open("rb") as file:
-                sides.away.write_internal(bucket, replication.METADATA_BACKUP_PREFIX + name, file, path.stat().st_size)
-    gone = there.keys() - {replication.METADATA_BACKUP_PREFIX + name for name in kept}
-    if not replication.exceeds_delete_limit(len(gone), len(there)):  # a new machine for the jobs has none yet
+                pair.replica.write_internal(
+                    bucket, replication.METADATA_BACKUP_PREFIX + name, file, path.stat().st_size
+                )
+    gone = at_target.keys() - {replication.METADATA_BACKUP_PREFIX + name for name in kept}
+    if not replication.exceeds_delete_limit(len(gone), len(at_target)):  # a new control node has no backups yet
         for name in gone:
-            sides.away.remove(bucket, name)
+            pair.replica.remove(bucket, name)

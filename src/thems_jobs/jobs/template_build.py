@@ -1,4 +1,4 @@
-"""template build: build the templates that machines are cloned from, from each tier's image and Ansible role."""
+"""The `template build` command: build each tier's VM template from its cloud image and Ansible role."""
 
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -54,22 +54,22 @@ from thems_jobs.ops.inventory.templates import (
 )
 from thems_jobs.ops.packages import distribute_package_list, fetch_latest_update_time
 
-IN_USE = re.compile(r"base volume '.*' is still in use")  # Proxmox' message when it refuses before removing anything
+IN_USE = re.compile(r"base volume '.*' is still in use")  # Proxmox's error; nothing has been removed yet
 
 
 @dataclass(frozen=True)
 class Pending:
-    """By tier: since when the latest upgrade has been pending on its machines, if they were asked."""
+    """The Unix time since which the latest package update has been pending, for each tier that was queried."""
 
     since: Mapping[str, float] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
 class Parameters:
-    """An empty `tiers` means all.
+    """Options of `template build`. An empty `tiers` selects all.
 
-    `asked_at`: build new templates unless they are newer than this; None accepts any that is fresh and up to date.
-    `for_upgrade`: build one if updates are pending. Only os-upgrade clones from it until its first machine has passed.
+    `asked_at`: rebuild templates older than this Unix time; None accepts any template that is fresh and up to date.
+    `for_upgrade`: build if updates are pending. Only os-upgrade clones the new template until its canary has passed.
     """
 
     tiers: tuple[str, ...] = ()
@@ -78,20 +78,20 @@ class Parameters:
 
 
 def validate(platform: Platform, parameters: Parameters) -> list[str]:
-    """Given parameters, return a sentence for each mistake in them."""
+    """Return a message for each unknown tier."""
     unknown = [tier for tier in parameters.tiers if tier not in platform.tiers]
     return [f"Unknown tier {tier!r}: the platform has {', '.join(platform.tiers)}." for tier in unknown]
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
+    """Build the job for the runner."""
     return build_job(
         "template-build", platform, clients, partial(observe, parameters), partial(plan, platform, parameters), perform
     )
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Given the facts, return the remaining steps until there are such templates."""
+    """Plan the remaining steps until the selected tiers have current templates."""
     updates_at = facts.get(Pending).since
     since = {
         tier: _since(platform, parameters, tier, facts.at, updates_at.get(tier))
@@ -104,7 +104,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
 
 
 def _tiers(platform: Platform, parameters: Parameters) -> list[str]:
-    """Return the tiers whose templates to build. Tiers that share one need it once."""
+    """Return the tiers to build templates for, with only one tier per shared template."""
     by_template = dict[str, str]()
     for tier in parameters.tiers or platform.tiers:
         by_template.setdefault(platform.tiers[tier].template.name, tier)
@@ -116,25 +116,25 @@ def _since(platform: Platform, parameters: Parameters, tier: str, now: float, up
     return max(compute_fresh_since(platform.tiers[tier], now), updates_at or 0) if asked_at is None else asked_at
 
 
-# Looking
+# Observation
 
 
 def observe(
-    parameters: Parameters, platform: Platform, clients: Clients, previous: Facts | None, look: RefreshScope
+    parameters: Parameters, platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope
 ) -> Facts:
-    """Given the previous facts and what to look at again, return the current facts.
+    """Return the current facts, refreshing only the requested scope.
 
-    While a step is under way and there is nothing to wait for, read nothing, so that its changes are not seen
-    half-done. Raise EffectFailed if a task that this run started has failed.
+    VMs with a step in progress are not read, so partial changes are never observed. Raise StepFailed if a Proxmox task
+    started by this run has failed.
     """
-    if previous is None or look.full:
+    if previous is None or scope.full:
         return _observe_tiers(platform, parameters, clients, previous, _tiers(platform, parameters))
     facts = replace(previous, at=clients.clock.now())
-    names = sorted({*look.touched, *(step.target for step in look.waits)} & set(facts.machines))
-    seen_again = clients.clock.map_parallel(
+    names = sorted({*scope.touched, *(step.target for step in scope.waits)} & set(facts.machines))
+    refreshed = clients.clock.map_parallel(
         lambda name: _refresh_machine(platform, clients, facts.machines[name]), names
     )
-    machines = dict(zip(names, seen_again, strict=True))
+    machines = dict(zip(names, refreshed, strict=True))
     copied = {m.tier for name, m in machines.items() if facts.machines[name].power == "copying" and not m.run.task}
     ended = {machine.tier for machine in machines.values() if machine.image and not machine.exists}  # or is a template
     facts = replace(facts, machines={**facts.machines, **machines})
@@ -146,11 +146,11 @@ def observe(
 def _observe_tiers(
     platform: Platform, parameters: Parameters, clients: Clients, before: Facts | None, tiers: Sequence[str]
 ) -> Facts:
-    """Look at everything that concerns these tiers. What is known of the others stays: they may be half changed."""
+    """Observe these tiers. Keep the previous facts of the others, which may be in the middle of a step."""
     resources, record = clients.proxmox.fetch_resources(), clients.read_record()
     known = _without_tiers(platform, before, tiers) if before else Facts(clients.clock.now(), record)
-    look = partial(_observe_tier, platform, parameters, clients, resources, record, before)
-    parts = [known, *clients.clock.map_parallel(look, tiers)]
+    scope = partial(_observe_tier, platform, parameters, clients, resources, record, before)
+    parts = [known, *clients.clock.map_parallel(scope, tiers)]
     machines = {name: machine for facts in parts for name, machine in facts.machines.items()}
     return Facts(
         at=clients.clock.now(),
@@ -172,7 +172,7 @@ def _observe_tiers(
 
 
 def _without_tiers(platform: Platform, facts: Facts, tiers: Sequence[str]) -> Facts:
-    """Return the facts without those about these tiers."""
+    """Return the facts with these tiers removed."""
     addresses = {get_build_address(platform.tiers[tier]) for tier in tiers}
     return replace(
         facts,
@@ -186,15 +186,14 @@ def _observe_tier(
     platform: Platform, parameters: Parameters, clients: Clients, resources: Resources, record: Record | Unknown,
     before: Facts | None, tier: str,
 ) -> Facts:  # fmt: skip
-    """Return what concerns one tier. VMs that cannot be finished are listed by id, one that can be by the template's
-    name."""
+    """Observe one tier. A resumable build VM is keyed by the template's name, any other by its VMID."""
     now, address = clients.clock.now(), get_build_address(platform.tiers[tier])
     images = [*find_images(platform, tier, resources, clients.proxmox)]
     updates_at = before.get(Pending).since.get(tier) if before else None
     if parameters.for_upgrade and updates_at is None:
         updates_at = fetch_latest_update_time(platform, tier, clients, resources)
     since = _since(platform, parameters, tier, now, updates_at)
-    # Once a template was rejected, do not build the same packages again: wait for the next upgrade, or for --anew.
+    # After a template is rejected, do not rebuild with the same packages: wait for the next update, or for --force.
     newest = select_newest_templates(images, (*Promotion,) if parameters.for_upgrade else (Promotion.DONE,))
     roles = _roles(platform, parameters, tier, clients, newest, since)
     templates = select_current_templates(newest, platform.tiers[tier], roles, since)
@@ -205,31 +204,31 @@ def _observe_tier(
     for key, old in find_old_templates(platform, tier, images, resources, clients.proxmox).items():
         known = before.machines.get(key) if before else None
         if known and known.run.task:
-            machines[key] = known  # it is being removed, which `_again` follows
+            machines[key] = known  # being destroyed; `_refresh_machine` tracks the task
         elif not old.locked:
             machines[key] = old.updated(in_use=known.run.in_use) if known else old
     here = is_shared(platform.tiers[tier], resources.storages)
-    needed = not templates or (not here and len(templates) < COPIES)  # a machine will be started from the image
-    # On a second look, only our own machine can have just left the address.
-    knock = clients.ssh.is_reachable if before else clients.ssh.is_reachable_after_arp
-    taken = needed and not begun and knock(address)
+    needed = not templates or (not here and len(templates) < COPIES)  # a VM will be started from the image
+    # On later observations, only the build VM can have just released the IP address.
+    probe = clients.ssh.is_reachable if before else clients.ssh.is_reachable_after_arp
+    taken = needed and not begun and probe(address)
     image = platform.tiers[tier].template.image or ""
     return Facts(
         now, record, machines=machines, templates={tier: newest} if newest else {},
         image_nodes={image: find_image_nodes(platform, tier, resources, clients.proxmox)} if needed else {},
-        taken_addresses={address: "a machine answers there"} if taken else {},
+        taken_addresses={address: "another host responds there"} if taken else {},
         configurations={tier: roles}, seen={Pending: Pending({} if updates_at is None else {tier: updates_at})},
     )  # fmt: skip
 
 
 def _refresh_machine(platform: Platform, clients: Clients, machine: Machine) -> Machine:
-    """Given a machine, return its current state. Raise EffectFailed if the task that we were waiting for has failed."""
+    """Return the VM's current state. Raise StepFailed if its pending Proxmox task has failed."""
     if machine.run.task:
         task = clients.proxmox.fetch_task(machine.run.task)
         if task.ended_at is None:
             return machine
         if machine.template and IN_USE.search(task.error):
-            return machine.updated(task="", power="", in_use="a VM that is not ours still depends on it")
+            return machine.updated(task="", power="", in_use="an unmanaged VM still depends on it")
         if task.error:
             raise StepFailed(
                 machine.name, f"{task.kind} of VM {machine.vmid} on {task.node} failed: {task.error}.",
@@ -251,10 +250,10 @@ def _roles(
     platform: Platform, parameters: Parameters, tier_name: str, clients: Clients, newest: Sequence[TemplateImage],
     since: float,
 ) -> str:  # fmt: skip
-    """Return from which roles a tier's template is to be made.
+    """Return the digest of the Ansible roles that the tier's template must have.
 
-    For an OS upgrade, new roles alone are no reason to build one if its machines keep data: `provision` brings them the
-    roles where they are, and each would leave its cluster for nothing.
+    In an OS upgrade, changed roles alone do not trigger a build for a stateful tier. `provision` applies them in place,
+    and an upgrade would take each member out of its cluster needlessly.
     """
     tier = platform.tiers[tier_name]
     for template in newest if parameters.for_upgrade and RULES[tier.role].keeps_data else ():
@@ -263,11 +262,11 @@ def _roles(
     return get_roles_digest(clients.configurations[tier_name])
 
 
-# Doing
+# Steps
 
 
 def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> Mapping[str, StepResult]:
-    """Given a step, carry it out and return the result."""
+    """Perform the first step and return its result by step key. These steps are never batched."""
     step = steps[0]
     try:
         learned = _EFFECTS[step.action](platform, clients, facts, step)
@@ -277,13 +276,13 @@ def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: 
 
 
 def _verify_identity(clients: Clients, machine: Machine) -> tuple[VmConfig, ImageStamp]:
-    """Given a machine, return its current configuration. Raise IdentityMismatch if it is not the VM that we made."""
+    """Return the VM's current configuration and stamp. Raise IdentityMismatch if it is not the expected VM."""
     config = clients.proxmox.fetch_config(machine.node, machine.vmid)
     if config is None:
         raise Transient(machine.name, f"VM {machine.vmid} does not exist.")
     stamp = read_image_stamp(config.description)
     if stamp is None or stamp != machine.image or config.is_template != machine.template:
-        raise IdentityMismatch(machine.name, f"VM {machine.vmid} is not the one we saw before.", "It was left alone.")
+        raise IdentityMismatch(machine.name, f"VM {machine.vmid} is not the expected VM.", "It was not modified.")
     return config, stamp
 
 
@@ -322,15 +321,13 @@ def _create(platform: Platform, clients: Clients, facts: Facts, step: Step) -> M
 
 
 def _copy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Make a full clone of the template on another node. Its stamp is the same except for the id."""
+    """Create a full clone of the template on another node, with the same stamp except for the VMID."""
     machine = facts.machines[step.target]
     tier, template = platform.tiers[machine.tier], facts.templates[machine.tier][0]
     config = clients.proxmox.fetch_config(template.node, template.vmid)
     stamp = read_image_stamp(config.description) if config else None
     if stamp is None or stamp.vmid != template.vmid:
-        raise IdentityMismatch(
-            step.target, f"VM {template.vmid} is not the template we saw before.", "It was left alone."
-        )
+        raise IdentityMismatch(step.target, f"VM {template.vmid} is not the expected template.", "It was not modified.")
 
     def begin(vmid: int) -> str:
         return clients.proxmox.clone(
@@ -344,11 +341,11 @@ def _copy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
 def _with_free_vmid(
     clients: Clients, tier: Tier, step: Step, power: str, begin: Callable[[int], str]
 ) -> Mapping[str, Any]:
-    """Start creating a VM with a free id. Raise Transient if somebody else takes the id first."""
+    """Start creating a VM with a free VMID. Raise Transient if another client takes the VMID first."""
     vmid = choose_image_vmid(tier, {row.vmid for row in clients.proxmox.fetch_resources().vms})
     if vmid is None:
         raise StepFailed(
-            step.target, f"there is no free id in {tier.vmids}.", "Widen the tier's vmids.", "vmids-used-up"
+            step.target, f"there is no free VMID in {tier.vmids}.", "Widen the tier's vmids.", "vmid-range-exhausted"
         )
     try:
         task = begin(vmid)
@@ -364,7 +361,7 @@ def _begun(clients: Clients, power: str, task: str) -> dict[str, Any]:
 
 
 def _resize_disk(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Enlarge the disk to the size for machines, which linked clones inherit."""
+    """Resize the disk to the tier's size, which linked clones inherit."""
     machine = facts.machines[step.target]
     _verify_identity(clients, machine)
     size_gib = platform.tiers[machine.tier].disk_gib
@@ -372,7 +369,7 @@ def _resize_disk(platform: Platform, clients: Clients, facts: Facts, step: Step)
 
 
 def _start(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Tag and start it. We may tag it only once it is in our pool, which it is not when it is created."""
+    """Tag and start the VM. Tagging needs the pool's privileges, which do not apply yet during creation."""
     del platform
     machine = facts.machines[step.target]
     config, _ = _verify_identity(clients, machine)
@@ -382,10 +379,11 @@ def _start(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
 
 
 def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Install everything that machines of the tier share."""
+    """Install everything that the tier's VMs have in common."""
     machine, roles = facts.machines[step.target], facts.configurations[facts.machines[step.target].tier]
     variables = {
-        **collect_variables(platform, machine.tier), **collect_secrets(platform, machine.tier), "thems_roles_digest": roles
+        **collect_variables(platform, machine.tier), **collect_secrets(platform, machine.tier),
+        "thems_roles_digest": roles,
     }  # fmt: skip
     _expect_done(clients, step, clients.ansible.bake({machine.name: (machine.address, machine.host_key)}, variables))
     _stamp(clients, machine, TemplateStage.BAKED, roles=roles)
@@ -393,7 +391,7 @@ def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
 
 
 def _seal(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Remove its identity. Record that first, because afterwards nobody can log in to see how far this got."""
+    """Remove the VM's identity. Stamp it first, because SSH login is impossible afterwards."""
     machine, tier = facts.machines[step.target], platform.tiers[facts.machines[step.target].tier]
     copied = facts.templates[machine.tier][0].built_at if machine.name == format_copy_name(tier) else 0
     built_at = copied or clients.clock.now()  # a copy is as old as the original
@@ -410,13 +408,13 @@ def _expect_done(clients: Clients, step: Step, errors: Mapping[str, str]) -> Non
         raise StepFailed(step.target, f"{error}.", clients.ansible.log_hint, f"{step.action}-failed")
 
 
-def _stamp(clients: Clients, machine: Machine, making: TemplateStage, **changes: Any) -> ImageStamp:
-    """Write to the VM's description how far along it is, and return its stamp."""
+def _stamp(clients: Clients, machine: Machine, stage: TemplateStage, **changes: Any) -> ImageStamp:
+    """Store the build stage in the VM's description and return the new stamp."""
     config, stamp = _verify_identity(clients, machine)
-    stamp = replace(stamp, making=making, **changes)
+    stamp = replace(stamp, making=stage, **changes)
     clients.proxmox.configure(
         machine.node, machine.vmid, config.digest, {"description": write_image_stamp(stamp)},
-        delete=["ipconfig0"] if making is TemplateStage.SEALED else (),  # a clone must not start with this address
+        delete=["ipconfig0"] if stage is TemplateStage.SEALED else (),  # a clone must not start with this address
     )  # fmt: skip
     return stamp
 
@@ -436,7 +434,7 @@ def _convert(platform: Platform, clients: Clients, facts: Facts, step: Step) -> 
 
 
 def _destroy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Remove a leftover of an earlier build, or an old template, but never the one that machines are cloned from."""
+    """Destroy an abandoned build VM or an old template, but never the current template."""
     machine = facts.machines[step.target]
     config, _ = _verify_identity(clients, machine)
     if machine.template:
@@ -445,22 +443,22 @@ def _destroy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> 
 
 
 def _expect_old(platform: Platform, clients: Clients, machine: Machine, config: VmConfig) -> None:
-    """Raise IdentityMismatch unless pool, name, tag and age still show that this is an old template of ours."""
+    """Raise IdentityMismatch unless pool, name, tag and age confirm that this is an old managed template."""
     resources, name = clients.proxmox.fetch_resources(), platform.tiers[machine.tier].template.name
     row = next((row for row in resources.vms if row.vmid == machine.vmid), None)
     newest = select_newest_templates(find_images(platform, machine.tier, resources, clients.proxmox))
-    ours = row is not None and is_image(platform, machine.vmid, row.pool, config.description)
+    managed = row is not None and is_image(platform, machine.vmid, row.pool, config.description)
     tagged = config.name == name and TAG in config.tags and not config.protection
-    if not ours or not tagged or machine.vmid in {template.vmid for template in newest} or not newest:
+    if not managed or not tagged or machine.vmid in {template.vmid for template in newest} or not newest:
         raise IdentityMismatch(
-            machine.name, f"VM {machine.vmid} is no longer an old template of ours.", "It was left alone."
+            machine.name, f"VM {machine.vmid} is no longer an old managed template.", "It was not modified."
         )
 
 
 _EFFECTS: Mapping[Action, Callable[[Platform, Clients, Facts, Step], Mapping[str, Any]]] = {
     Action.CREATE: _create,
     Action.COPY: _copy,
-    Action.GROW: _resize_disk,
+    Action.RESIZE_DISK: _resize_disk,
     Action.START: _start,
     Action.BAKE: _bake,
     Action.SEAL: _seal,

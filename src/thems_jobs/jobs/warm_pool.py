@@ -1,4 +1,4 @@
-"""make-ready: make the machines that wait, switched off, until an event or a failure needs them."""
+"""The `warm-pool` command: create the standby VMs that stay powered off until an event or a failure needs them."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -13,6 +13,6 @@ from thems_jobs.ops.perform import perform
 
 
 def job(platform: Platform, events: Sequence[Event], clients: Clients) -> Job:
-    """Given a platform, the events of its calendar and its clients, return the job for the runner."""
+    """Build the job for the runner. `events` are the calendar's events."""
     plan = partial(plan_warm_pool, platform, events=events, at=clients.clock.now())
-    return build_job("make-ready", platform, clients, observe, plan, perform)
+    return build_job("warm-pool", platform, clients, observe, plan, perform)

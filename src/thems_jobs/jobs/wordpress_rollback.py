@@ -1,4 +1,4 @@
-"""wordpress-rollback: give all visitors the release from before the last update."""
+"""The `wordpress-rollback` command: roll the shop back to the previous release."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -15,28 +15,28 @@ from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
 from thems_jobs.ops.roles.web import restore_cron_events
 
-OBSERVED_ROLES = ("balancer", "web")  # visitors wait: nobody else has to answer first
+OBSERVED_ROLES = ("balancer", "web")  # a rollback is urgent: do not wait for other tiers
 
 
 def plan(platform: Platform, facts: Facts) -> Plan:
-    """Given the facts, return the remaining steps until all web machines have the release from before.
+    """Plan the remaining steps until all web servers run the previous release.
 
-    The database stays as it is: WordPress and its plugins are made to work with newer tables.
+    The database is not rolled back: WordPress and its plugins are designed to work with a newer schema.
     """
     delivered = facts.known_record.delivered
     target = delivered.before or (delivered.release if delivered.undone else "")
     if not target:
         return Plan(refusals=(Refusal(
-            "nothing-to-go-back-to", "the shop", "there was no update since it was installed", "an earlier release",
-            "Change the site's list, and run thems-jobs wordpress-update.",
+            "no-rollback-target", "the shop", "no update since the installation", "an earlier release",
+            "Change the site manifest and run thems-jobs wordpress-update.",
         ),))  # fmt: skip
-    return deploy.plan(platform, facts, target, "somebody goes back")
+    return deploy.plan(platform, facts, target, "rollback requested")
 
 
 def perform_steps(
     platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
 ) -> Mapping[str, StepResult]:
-    """Carry out steps; the platform's record first says that this release is the one."""
+    """Perform a batch of steps. The publish step stores the rollback target in the record and restores WP-Cron."""
     if steps[0].action is not Action.PUBLISH:
         return perform(platform, clients, steps, facts)
     release, undone = steps[0].note, facts.known_record.delivered.release
@@ -51,12 +51,6 @@ def perform_steps(
 
 
 def job(platform: Platform, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
-    return build_job(
-        "wordpress-rollback",
-        platform,
-        clients,
-        partial(observe, asked=OBSERVED_ROLES),
-        partial(plan, platform),
-        perform_steps,
-    )
+    """Build the job for the runner."""
+    observe_job = partial(observe, roles=OBSERVED_ROLES)
+    return build_job("wordpress-rollback", platform, clients, observe_job, partial(plan, platform), perform_steps)

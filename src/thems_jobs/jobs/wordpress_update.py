@@ -1,4 +1,4 @@
-"""wordpress-update: bring the shop to what its list in git says; the first run installs it."""
+"""The `wordpress-update` command: test and deploy the site manifest's release. The first run installs the shop."""
 
 import os
 import secrets
@@ -17,7 +17,8 @@ from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.plan import Action, Plan, Refusal, Step
 from thems_jobs.core.planners import staging
 from thems_jobs.core.record import Record, ReleaseState, describe_current_event
-from thems_jobs.core.schema.platform import Platform, ShopConfig
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.shop import ShopConfig
 from thems_jobs.core.shop import deploy
 from thems_jobs.core.shop.deploy import ReleaseFacts
 from thems_jobs.core.shop.lockfile import (
@@ -48,78 +49,77 @@ from thems_jobs.ops.shop.error_watch import watch_fatal_errors
 from thems_jobs.ops.shop.repository import SiteFiles
 from thems_jobs.ops.shop.staging import StagingEnvironment, is_release_broken, run_staging_test
 
-STALE_S = 2 * 86400  # a list of known holes that is older is of little use
-REASON_LIMIT = 200  # characters of why a version is left out
-LONG_S = 5.0  # all orders wait while tables are changed
-NO_SHOP = "Nothing to do: there is no shop yet. A person installs it: thems-jobs wordpress-update"
-NOTHING_NEW = "Nothing to do: there is no newer version that the shop could take now."
+STALE_S = 2 * 86400  # warn if the vulnerability feed is older
+REASON_LIMIT = 200  # maximum length of the reason stored for a blocked version
+LONG_S = 5.0  # migrations block all orders; longer ones wait for the maintenance window
+NO_SHOP = "Nothing to do: the shop is not installed yet. Install it manually: thems-jobs wordpress-update"
+NOTHING_NEW = "Nothing to do: no eligible updates."
 WAITING_FOR_WINDOW = (
-    "The new release waits for {}: bringing the database up to date stops all orders for {:.0f} s. "
-    "When few people buy: thems-jobs wordpress-update"
+    "The new release waits for {}: its database migrations block all orders for {:.0f} s. "
+    "To deploy it at a quiet time, run: thems-jobs wordpress-update"
 )
 
 
 @dataclass(frozen=True)
 class Parameters:
-    """The release that the shop is to have, what changes with it, and the site. `anew`: even if it was taken back."""
+    """The manifest, the release to deploy and its changes, and the options of `wordpress-update`."""
 
     site: Manifest
     lock: Lock
     changed: tuple[str, ...] = ()
-    anew: bool = False
-    waiting: tuple[str, ...] = ()  # newer versions that are not taken yet, and why
-    hourly: bool = False  # then nothing new begins during an event, or holds up all orders for long
-    looks_right: bool = False  # somebody has compared the pictures of the new release
-    untried: bool = False  # it must be quick: visitors are the first to see the new release
-    warnings: tuple[str, ...] = ()  # about known holes
-    workshop: ReleaseBuilder | None = None  # which made the release, and can make others
-    unmended: tuple[str, ...] = ()  # changes that somebody went back from, and that are still there
+    force: bool = False
+    waiting: tuple[str, ...] = ()  # newer versions that are deferred, with reasons
+    scheduled: bool = False  # deploy nothing during an event; defer long migrations
+    accept_visual_changes: bool = False  # the operator has reviewed the screenshots
+    skip_staging: bool = False  # deploy without the staging test
+    warnings: tuple[str, ...] = ()  # about vulnerabilities
+    builder: ReleaseBuilder | None = None  # built this release; builds others for bisection
+    unfixed: tuple[str, ...] = ()  # rolled-back changes that this release still contains
 
     @property
     def old(self) -> Lock:
-        """The lock before this update."""
-        return self.workshop.old if self.workshop else Lock()
+        """The lock file before this update."""
+        return self.builder.old if self.builder else Lock()
 
 
 def validate(platform: Platform) -> list[str]:
-    """Given a platform, return why it has no shop to update."""
+    """Return an error message if the platform has no shop."""
     if platform.shop is None:
         return ["The platform file has no section `shop`: there is nothing to update."]
     return []
 
 
-def prepare(platform: Platform, delivered: ReleaseState, anew: bool, say: Callable[[str], None]) -> Parameters:
-    """Given a shop's platform and releases, choose the versions of all parts, and make a release if anything is new.
+def prepare(platform: Platform, delivered: ReleaseState, force: bool, on_progress: Callable[[str], None]) -> Parameters:
+    """Resolve the versions of all components, and build a release if anything changed.
 
-    No machine is asked or changed; `say` tells a person what goes on. Raise UsageError, Refused or Unreachable if that
-    is impossible.
+    No VM is contacted. `on_progress` receives progress messages. Raise UsageError, Refused or Unreachable on failure.
     """
     shop = _shop_of(platform)
-    files, archives = SiteFiles(shop), open_archives(platform) or Archives(Path(shop.folder), None)
-    with files.lock_folder(say):
+    files, archives = SiteFiles(shop), open_archives(platform) or Archives(Path(shop.cache_folder), None)
+    with files.lock_folder(on_progress):
         path = files.fetch_manifest()
         site, last = read_manifest(path), read_lock(get_lock_path(path))
-        old, undone = _before_update(last, delivered, anew)
-        missing = not shop.bucket and not archives.is_cached(old.release)
-        holes, stale = _find_vulnerabilities(shop, [*site.components])
-        workshop = ReleaseBuilder(site, path.parent, archives, WordPressOrg(), old, say, holes)
-        new = workshop.resolve(anew or missing)
-    open_still = vulnerable_components(new.parts, holes).values()
+        old, undone = _before_update(last, delivered, force)
+        missing = not shop.release_bucket and not archives.is_cached(old.release)
+        vulnerabilities, stale = _find_vulnerabilities(shop, [*site.components])
+        builder = ReleaseBuilder(site, path.parent, archives, WordPressOrg(), old, on_progress, vulnerabilities)
+        new = builder.resolve(force or missing)
+    still_vulnerable = vulnerable_components(new.parts, vulnerabilities).values()
     warnings = (
         *stale,
-        *workshop.warnings,
-        *(f"A known hole stays open, as no newer version closes it: {hole}" for hole in open_still),
+        *builder.warnings,
+        *(f"Vulnerability without an available fix: {vulnerability}" for vulnerability in still_vulnerable),
     )
     return Parameters(
-        site, new, describe_changes(old, new) if new.release != old.release else (), anew, tuple(workshop.waiting),
-        warnings=warnings, workshop=workshop, unmended=unfixed_changes(undone, new),
+        site, new, describe_changes(old, new) if new.release != old.release else (), force, tuple(builder.waiting),
+        warnings=warnings, builder=builder, unfixed=unfixed_changes(undone, new),
     )  # fmt: skip
 
 
-def _before_update(last: Lock, delivered: ReleaseState, anew: bool) -> tuple[Lock, Lock]:
-    """Given the lock, return that of the shop's present release, and that of one which somebody went back from."""
-    if anew:
-        kept = {name: why for name, why in last.left_out.items() if why != ROLLED_BACK_REASON}
+def _before_update(last: Lock, delivered: ReleaseState, force: bool) -> tuple[Lock, Lock]:
+    """Return the lock of the deployed release, and that of a rolled-back release (empty if there is none)."""
+    if force:
+        kept = {name: reason for name, reason in last.left_out.items() if reason != ROLLED_BACK_REASON}
         return replace(last, left_out=kept), Lock()
     if last.before and last.release == delivered.undone:
         return roll_back_lock(last, delivered.release), last
@@ -127,62 +127,64 @@ def _before_update(last: Lock, delivered: ReleaseState, anew: bool) -> tuple[Loc
 
 
 def _find_vulnerabilities(shop: ShopConfig, keys: list[str]) -> tuple[list[Vulnerability], tuple[str, ...]]:
-    """Return the known holes of these parts, and a warning if the list of them is old."""
-    if shop.advisories is None:
+    """Return the vulnerabilities of these components, and a warning if the feed is stale."""
+    if shop.vulnerability_feed is None:
         return [], ()
-    known, why = VulnerabilityFeed(shop.advisories, Path(shop.folder)), ""
+    known, reason = VulnerabilityFeed(shop.vulnerability_feed, Path(shop.cache_folder)), ""
     try:
         known.refresh()
     except Unreachable as error:
-        why = str(error)
-    stale = (f"The list of known holes is out of date. {why}",) if known.get_age_s() > STALE_S else ()
+        reason = str(error)
+    stale = (f"The vulnerability feed is out of date. {reason}",) if known.get_age_s() > STALE_S else ()
     return known.find(keys), stale
 
 
 def observe_job(
-    parameters: Parameters, platform: Platform, clients: Clients, previous: Facts | None, asked: RefreshScope
+    parameters: Parameters, platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope
 ) -> Facts:
-    """Given the previous facts, return the current ones, with the releases that web machines have.
+    """Return the current facts, including the releases installed on the web servers.
 
-    If there is nothing new in this hour, the platform's record is enough.
+    A scheduled run without changes reads only the record.
     """
-    if previous is None and parameters.hourly and not parameters.changed:
+    if previous is None and parameters.scheduled and not parameters.changed:
         clients.proxmox.fetch_resources()  # also finds the record
         record = clients.read_record()
         if isinstance(record, Record) and deploy.is_deployed(record, parameters.lock.release):
             return Facts(clients.clock.now(), record)
-    facts = observe(platform, clients, previous, asked)
+    facts = observe(platform, clients, previous, scope)
     if previous is not None:
         facts = facts.updated(replace(facts.get(ReleaseFacts), altered=previous.get(ReleaseFacts).altered))
-    if not facts.known_record.delivered.release:  # otherwise they have been asked
-        facts = observe_releases(platform, clients, facts, None if previous is None or asked.full else asked)
+    if not facts.known_record.delivered.release:  # otherwise `observe` has already queried them
+        facts = observe_releases(platform, clients, facts, None if previous is None or scope.full else scope)
     return facts if previous else observe_modified_files(clients, facts)
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Given the facts, return the remaining steps until all web machines have the release."""
+    """Plan the remaining steps until all web servers run the release."""
     delivered, release = facts.known_record.delivered, parameters.lock.release
     if not facts.machines and deploy.is_deployed(facts.known_record, release):
         return Plan(finding=NOTHING_NEW, notes=parameters.waiting, warnings=parameters.warnings)
-    if (release == delivered.undone or parameters.unmended) and not parameters.anew:
-        back = deploy.plan(platform, facts, delivered.release, "it was taken back")
-        return back if back.steps else Plan(refusals=(_rolled_back_refusal(delivered.undone, parameters.unmended),))
-    if parameters.hourly and not delivered.release:
+    if (release == delivered.undone or parameters.unfixed) and not parameters.force:
+        rollback = deploy.plan(platform, facts, delivered.release, "the release was rolled back")
+        return (
+            rollback if rollback.steps else Plan(refusals=(_rolled_back_refusal(delivered.undone, parameters.unfixed),))
+        )
+    if parameters.scheduled and not delivered.release:
         return Plan(finding=NO_SHOP)
     event = describe_current_event(facts.known_record, facts.at, platform.time_zone)
-    if parameters.hourly and release != delivered.release and event:
+    if parameters.scheduled and release != delivered.release and event:
         return Plan(finding=f"Nothing is updated during {event}.")
-    hours = parameters.site.quiet_hours
-    holds_up = release == delivered.tried and delivered.locks_s > LONG_S
-    if parameters.hourly and holds_up and not times.is_within(hours, facts.at, platform.time_zone):
-        waits = Plan(finding=WAITING_FOR_WINDOW.format(hours or "a person", delivered.locks_s))
+    hours = parameters.site.maintenance_window
+    blocks_orders = release == delivered.tried and delivered.locks_s > LONG_S
+    if parameters.scheduled and blocks_orders and not times.is_within(hours, facts.at, platform.time_zone):
+        waits = Plan(finding=WAITING_FOR_WINDOW.format(hours or "a manual run", delivered.locks_s))
         return staging.prepend_staging_test(platform, facts, release, waits)
-    words = summarize_changes(parameters.changed)
-    remaining = deploy.plan(platform, facts, release, words or "it has an older release")
+    summary = summarize_changes(parameters.changed)
+    remaining = deploy.plan(platform, facts, release, summary or "it has an older release")
     remaining = deploy.add_error_watch(facts, release, remaining)
-    if not parameters.untried:
+    if not parameters.skip_staging:
         remaining = staging.prepend_staging_test(platform, facts, release, remaining)
-    notes = (*((f"New: {words}",) if words and remaining.steps else ()), *parameters.waiting)
+    notes = (*((f"New: {summary}",) if summary and remaining.steps else ()), *parameters.waiting)
     warnings = (
         *parameters.warnings,
         *remaining.warnings,
@@ -192,24 +194,26 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     return replace(remaining, notes=notes, warnings=warnings)
 
 
-def _rolled_back_refusal(release: str, unmended: Sequence[str]) -> Refusal:
+def _rolled_back_refusal(release: str, unfixed: Sequence[str]) -> Refusal:
     return Refusal(
-        "release-taken-back", f"release {release[:12]}",
-        f"it was taken back, and {summarize_changes(unmended) or 'all'} would be the same again", "a change",
-        "Mend what was wrong, or name another version in the site's list; or insist with --anew.",
-        deploy.VISITORS,  # nothing that happens during a run can open this gate, so none waits for it
+        "release-rolled-back", f"release {release[:12]}",
+        f"it was rolled back, and {summarize_changes(unfixed) or 'everything'} would be deployed again", "a change",
+        "Fix the cause or pin another version in the site manifest. To deploy it anyway, use --force.",
+        deploy.VISITORS,  # this gate cannot pass later in the run, so the runner does not wait for it
     )  # fmt: skip
 
 
 def perform_steps(
     parameters: Parameters, platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
 ) -> Mapping[str, StepResult]:
-    """Carry out steps; three of them only this job has: to try the release, to bring the database to it, to watch it.
+    """Perform a batch of steps, including this job's own: staging test, migration and error watch.
 
-    If a new version is the reason why the release fails, it is left out from now on.
+    If a new component version makes the release fail, that version is blocked.
     """
     done: Mapping[str, StepResult]
-    own = {Action.TRY: _test_release, Action.PUBLISH: _publish, Action.WATCH: _watch_errors}.get(steps[0].action)
+    own = {Action.TEST_RELEASE: _test_release, Action.PUBLISH: _publish, Action.WATCH_ERRORS: _watch_errors}.get(
+        steps[0].action
+    )
     if own is None:
         done = perform(platform, clients, steps, facts)
     else:
@@ -223,64 +227,66 @@ def perform_steps(
                 _shop_of(platform), find_faulty_version(parameters.old, parameters.lock, failed.detail), failed
             )
         except ThemsError as error:
-            failed.remedy += f" That could not be written down: {error}"
+            failed.remedy += f" The version could not be blocked: {error}"
     return done
 
 
 def _test_release(platform: Platform, parameters: Parameters, clients: Clients, facts: Facts, step: Step) -> StepResult:
-    """Try the release on a spare machine. If it fails and PHP names no part, find out which one it is."""
+    """Test the release on a temporary VM. If it fails and the PHP error names no component, bisect the updates."""
     site, web, shop = parameters.site, facts.machines[step.target], _shop_of(platform)
-    ground = StagingEnvironment(platform, clients, facts, web, site, _install_settings(shop, site))
-    done = run_staging_test(ground, facts.known_record.delivered.release, step.note, parameters.looks_right)
+    environment = StagingEnvironment(platform, clients, facts, web, site, _install_settings(shop, site))
+    done = run_staging_test(
+        environment, facts.known_record.delivered.release, step.note, parameters.accept_visual_changes
+    )
     failed = done.error if done.error and done.error.reference == "release-failed" else None
-    workshop, old, new = parameters.workshop, parameters.old, parameters.lock
-    if failed is None or workshop is None or find_faulty_version(old, new, failed.detail):
+    builder, old, new = parameters.builder, parameters.old, parameters.lock
+    if failed is None or builder is None or find_faulty_version(old, new, failed.detail):
         return done
 
     def breaks(taken: Sequence[str]) -> bool:
         with SiteFiles(shop).lock_folder():
-            release = workshop.build_release(select_updates(old, new, taken))
-        return is_release_broken(ground, release)
+            release = builder.build_release(select_updates(old, new, taken))
+        return is_release_broken(environment, release)
 
     suspects = list_updated_components(old, new)
     if not breaks(suspects):
-        return replace(done, error=Transient(failed.subject, f"{failed.detail} It did not happen again."))
+        return replace(done, error=Transient(failed.subject, f"{failed.detail} The failure was not reproducible."))
     if suspects and not breaks(()):
         _block_version(shop, format_component(new, bisect(suspects, breaks)), failed)
     return done
 
 
 def _block_version(shop: ShopConfig, name: str, error: ThemsError) -> None:
-    """Write down which new version broke a release, if any, and tell so: the next update goes on without it."""
+    """Block the faulty version, if known, in the lock file, and name it in the error's remedy."""
     if not name:
         return
-    files, words = SiteFiles(shop), name.partition("/")[2] or name
+    files, summary = SiteFiles(shop), name.partition("/")[2] or name
     with files.lock_folder():
         old = read_lock(get_lock_path(files.fetch_manifest()))
-        told = replace(old, left_out={**old.left_out, name: " ".join(error.detail.split())[:REASON_LIMIT]})
-        files.write_lockfile(told, f"Leave out {words}\n\n{error.detail}")
-    error.remedy = f"It is {words}, which is left out from now on. Run the same command again for all the others."
+        result = replace(old, left_out={**old.left_out, name: " ".join(error.detail.split())[:REASON_LIMIT]})
+        files.write_lockfile(result, f"Block {summary}\n\n{error.detail}")
+    error.remedy = f"The cause is {summary}, which is now blocked. Run the same command again for the other updates."
 
 
 def _publish(platform: Platform, parameters: Parameters, clients: Clients, facts: Facts, step: Step) -> StepResult:
     shop = _shop_of(platform)
     release = step.note
     machine = deploy.list_machines_with_release(platform, facts, release)[0]
-    told = clients.releases.migrate(machine.name, machine.address, release, _install_settings(shop, parameters.site))
-    _write_lockfile(shop, parameters, str(told["php"]))
+    result = clients.releases.migrate(machine.name, machine.address, release, _install_settings(shop, parameters.site))
+    _write_lockfile(shop, parameters, str(result["php"]))
     had = facts.known_record.delivered
     if clients.archives:
         clients.archives.upload(release, (had.release, had.before, had.undone, had.tried))
     now = clients.clock.now()
     change = guard_by_lease(facts, lambda r: replace(r, delivered=deploy.mark_published(r.delivered, release, now)))
     record = clients.proxmox.change_record(change)
-    person = shop.administrator
-    where = f"log in at {shop.address}/wp-admin/ as {person.name}; the password is in {person.password_file}"
-    return StepResult(record=record, message=where if told["installed"] else "")
+    admin = shop.administrator
+    where = f"log in at {shop.url}/wp-admin/ as {admin.name}; the password is in {admin.password_file}"
+    return StepResult(record=record, message=where if result["installed"] else "")
 
 
 def _watch_errors(platform: Platform, parameters: Parameters, clients: Clients, facts: Facts, step: Step) -> StepResult:
-    """See whether pages stop now that visitors use the release. If so, they get the one before again."""
+    """Watch for new fatal errors under live traffic, and roll back if there are any."""
     machines = {
         machine.name: machine.address for machine in deploy.list_machines_with_release(platform, facts, step.note)
     }
@@ -288,37 +294,37 @@ def _watch_errors(platform: Platform, parameters: Parameters, clients: Clients, 
     def is_new(error: str) -> bool:
         return bool(component_in_error(parameters.old, parameters.lock, error))
 
-    def somebody_waits() -> bool:
-        return parameters.hourly and isinstance(record := clients.read_record(), Record) and bool(record.asks)
+    def is_run_queued() -> bool:
+        return parameters.scheduled and isinstance(record := clients.read_record(), Record) and bool(record.asks)
 
     since = facts.known_record.delivered.since
-    error = watch_fatal_errors(clients, machines, since, is_new, somebody_waits)
+    error = watch_fatal_errors(clients, machines, since, is_new, is_run_queued)
     if error is None:
         return StepResult()
     if not error:
         change = guard_by_lease(facts, lambda r: replace(r, delivered=replace(r.delivered, since=0.0)))
         return StepResult(record=clients.proxmox.change_record(change))
-    if parameters.anew:  # somebody insists on it
-        remedy, record = "To go back: thems-jobs wordpress-rollback", None
+    if parameters.force:  # the operator insists on this release
+        remedy, record = "To roll back: thems-jobs wordpress-rollback", None
     else:
-        remedy, record = "They get the release before again. Mend what is wrong.", _roll_back(platform, clients, facts)
-    return StepResult(StepFailed(step.target, f"pages stop: {error}.", remedy, "release-failed"), record=record)
+        remedy, record = "Rolling back to the previous release. Fix the cause.", _roll_back(platform, clients, facts)
+    return StepResult(StepFailed(step.target, f"fatal errors: {error}.", remedy, "release-failed"), record=record)
 
 
 def _roll_back(platform: Platform, clients: Clients, facts: Facts) -> Record:
-    """Give visitors the release before; return the record. Where that fails now, the plan has it done again."""
+    """Activate the previous release and return the record. The next plan retries servers where this fails."""
     undone = facts.known_record.delivered
     change = guard_by_lease(facts, lambda r: replace(r, delivered=deploy.mark_published(r.delivered, undone.before)))
     record = clients.proxmox.change_record(change)
     for machine in deploy.list_machines_with_release(platform, facts, undone.before):
-        step = Step(Action.SWITCH, machine.name, note=undone.before)
+        step = Step(Action.ACTIVATE_RELEASE, machine.name, note=undone.before)
         perform(platform, clients, [step], replace(facts, record=record))
     restore_cron_events(platform, clients, facts, undone.before, undone.release)
     return record
 
 
 def _write_lockfile(shop: ShopConfig, parameters: Parameters, php: str) -> None:
-    """Write down what the shop has now, beside its list."""
+    """Write the lock file of the deployed release next to the manifest."""
     first = "Update the shop" if len(parameters.changed) != 1 else f"Update {parameters.changed[0]}"
     files, new = SiteFiles(shop), replace(record_previous_versions(parameters.old, parameters.lock), php=php)
     with files.lock_folder():
@@ -332,9 +338,9 @@ def _shop_of(platform: Platform) -> ShopConfig:
 
 
 def _install_settings(shop: ShopConfig, site: Manifest) -> dict[str, object]:
-    """Return what a first installation needs. The administrator's password is made if there is none."""
-    person = {"name": shop.administrator.name, "email": shop.administrator.email, "password": _password(shop)}
-    return {"title": site.title, "language": site.language, "administrator": person}
+    """Return the settings for the first installation. Generate the administrator's password if there is none."""
+    admin = {"name": shop.administrator.name, "email": shop.administrator.email, "password": _password(shop)}
+    return {"title": site.title, "language": site.language, "administrator": admin}
 
 
 def _password(shop: ShopConfig) -> str:
@@ -349,12 +355,12 @@ def _password(shop: ShopConfig) -> str:
             "unreadable-file", str(path), [f"the password cannot be written there ({error.strerror})."]
         ) from error
     if not (password := path.read_text().strip()):
-        raise UsageError("unreadable-file", str(path), ["this is to have the administrator's password, and is empty."])
+        raise UsageError("unreadable-file", str(path), ["it is empty; expected the administrator's password."])
     return password
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
-    """Given a platform and its clients, return the job for the runner."""
+    """Build the job for the runner."""
     return build_job(
         "wordpress-update",
         platform,
@@ -366,11 +372,13 @@ def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
 
 
 def list_vulnerability_warnings(platform: Platform) -> tuple[str, ...]:
-    """Return a sentence for each part of the shop with a known hole, as far as the machine that runs the jobs knows."""
+    """Return a warning for each vulnerable component, according to the control node's cached lock file and feed."""
     shop = platform.shop
-    if shop is None or shop.advisories is None:
+    if shop is None or shop.vulnerability_feed is None:
         return ()
     parts = read_lock(get_lock_path(SiteFiles(shop).get_cached_manifest())).parts
     return tuple(
-        vulnerable_components(parts, VulnerabilityFeed(shop.advisories, Path(shop.folder)).find([*parts])).values()
+        vulnerable_components(
+            parts, VulnerabilityFeed(shop.vulnerability_feed, Path(shop.cache_folder)).find([*parts])
+        ).values()
     )

@@ -1,4 +1,4 @@
-"""zabbix-sync: Zabbix knows all machines, and what only the jobs know of the platform. It changes nothing else."""
+"""The `zabbix-sync` command: register all VMs as Zabbix hosts and push the platform's status."""
 
 import json
 from collections.abc import Sequence
@@ -22,30 +22,35 @@ from thems_jobs.ops.shop.php_scripts import run_on_web_servers
 
 
 def run(
-    platform: Platform, clients: Clients, facts: Facts, holes: Sequence[str], soon: Sequence[str]
+    platform: Platform, clients: Clients, facts: Facts, vulnerabilities: Sequence[str], expiring: Sequence[str]
 ) -> tuple[Changes, dict[str, str], list[str]]:
-    """Given the facts, known holes and what ends soon, bring Zabbix up to date.
+    """Sync the hosts and push the status, including the given vulnerability and expiry warnings.
 
-    Return what was changed, what it was told, and what it did not take.
-
-    Raise ThemsError if it does not answer.
+    Return the host changes, the problem texts by key ("" means OK), and the values that Zabbix rejected.
+    Raise ThemsError if Zabbix is unreachable.
     """
     zabbix = open_zabbix(platform, clients)
     changes = sync_hosts(platform, clients, zabbix)
-    told = describe_problems(platform, facts, collect_extra_status(platform, clients, facts, holes, soon))
-    values = {f"thems[{key}]": text for key, text in told.items()} | {templates.HEARTBEAT_KEY: str(int(facts.at))}
-    return changes, told, zabbix.push(platform.name, values)
+    status = describe_problems(
+        platform, facts, collect_extra_status(platform, clients, facts, vulnerabilities, expiring)
+    )
+    values = {f"thems[{key}]": text for key, text in status.items()} | {templates.HEARTBEAT_KEY: str(int(facts.at))}
+    return changes, status, zabbix.push(platform.name, values)
 
 
 def collect_extra_status(
-    platform: Platform, clients: Clients, facts: Facts, holes: Sequence[str] = (), soon: Sequence[str] = ()
+    platform: Platform,
+    clients: Clients,
+    facts: Facts,
+    vulnerabilities: Sequence[str] = (),
+    expiring: Sequence[str] = (),
 ) -> ExtraStatus:
-    """Return what there is to know besides the facts."""
+    """Collect the status that is not part of the facts: backlog, disks, log shipping, orders, scheduled runs."""
     shop = _fetch_shop_activity(platform, clients, facts.at)
     return ExtraStatus(
-        vulnerabilities=holes,
+        vulnerabilities=vulnerabilities,
         backlog=fetch_backlog(clients, facts),
-        early_warnings=[*list_disk_warnings(platform, clients, facts), *soon],
+        early_warnings=[*list_disk_warnings(platform, clients, facts), *expiring],
         logs=find_shipping_problems(platform, clients, facts),
         orders=order_gap_warning(shop.get("hours", {}), shop.get("last", 0), facts.at, platform.time_zone),
         jobs=_check_scheduled_runs(platform, clients, facts.at),
@@ -55,7 +60,7 @@ def collect_extra_status(
 
 
 def _check_scheduled_runs(platform: Platform, clients: Clients, now: float) -> list[str]:
-    """Return what is to be said of the runs that a timer starts; nothing without logs, which others miss."""
+    """Describe failed or missed scheduled runs. Return [] if the logs are unavailable; that has its own alert."""
     try:
         lines = open_logs(platform, clients).find(missed_runs.QUERY)
         with parsing_response("VictoriaLogs", "the query for scheduled runs"):
@@ -65,21 +70,21 @@ def _check_scheduled_runs(platform: Platform, clients: Clients, now: float) -> l
 
 
 def _fetch_shop_activity(platform: Platform, clients: Clients, now: float) -> dict[str, Any]:
-    """Ask the shop for its orders and scheduled actions; return {} if it has no WooCommerce."""
-    for answer in run_on_web_servers(platform, clients, "pulse.php", {"since": int(now - WEEKS * WEEK_S)}):
-        with suppress(*SHAPE_ERRORS):  # the next web server may know
-            told = json.loads(answer)
-            hours = {int(hour): int(orders) for hour, orders in told.get("hours", ())}
-            return {"hours": hours, **{key: int(told.get(key) or 0) for key in ("last", "late", "late_since")}}
+    """Query the shop's order counts and overdue scheduled actions. Return {} if no web server provides them."""
+    for response in run_on_web_servers(platform, clients, "pulse.php", {"since": int(now - WEEKS * WEEK_S)}):
+        with suppress(*SHAPE_ERRORS):  # try the next web server
+            status = json.loads(response)
+            hours = {int(hour): int(orders) for hour, orders in status.get("hours", ())}
+            return {"hours": hours, **{key: int(status.get(key) or 0) for key in ("last", "late", "late_since")}}
     return {}
 
 
-def format_sync_result(changes: Changes, told: dict[str, str], refused: Sequence[str]) -> str:
-    """Return what was done, for people."""
-    wrong = [f"{PROBLEMS[key][0]}: {text}" for key, text in told.items() if text]
-    lines = [f"Zabbix knows the machines ({changes}), and was told of {humanize.format_count(len(wrong), 'problem')}."]
+def format_sync_result(changes: Changes, status: dict[str, str], refused: Sequence[str]) -> str:
+    """Format the result of `run` for the terminal."""
+    problems = [f"{PROBLEMS[key][0]}: {text}" for key, text in status.items() if text]
+    lines = [f"Zabbix hosts are in sync ({changes}); reported {humanize.format_count(len(problems), 'problem')}."]
     if changes.foreign:
-        lines.append(f"Somebody has made hosts by hand for {', '.join(changes.foreign)}: they were left alone.")
+        lines.append(f"Manually created hosts were not modified: {', '.join(changes.foreign)}.")
     if refused:
-        lines.append(f"It did not take all yet, as right after its first start: {'; '.join(refused)}")
-    return "\n".join([*lines, *wrong])
+        lines.append(f"Zabbix rejected some values, which is normal right after its first start: {'; '.join(refused)}")
+    return "\n".join([*lines, *problems])

@@ -1,4 +1,4 @@
-"""The authority that issues the lab's shop a certificate: Pebble, the test server of Let's Encrypt, from Debian."""
+"""The lab's ACME CA: Pebble, the test server of Let's Encrypt, from its Debian package."""
 
 import json
 import ssl
@@ -13,22 +13,22 @@ from thems_jobs.lab.network import enter_namespace
 from thems_jobs.lab.process import read_process
 from thems_jobs.lab.secrets import make_certificate
 
-PORT, MANAGEMENT = 14000, 15000  # lab.yaml has the first, too
+PORT, MANAGEMENT = 14000, 15000  # PORT must match lab.yaml
 START_S = 20.0
-# It visits at once, and refuses no request for fun.
+# Validate challenges without a delay, and do not reject nonces at random.
 SETTINGS = ("PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0")
 DOWNLOAD = "apt-get -q -o APT::Sandbox::User=root download pebble && dpkg-deb -x pebble_*.deb . && rm pebble_*.deb"
-# Among the lab's processes, it ends with them. Only for it, the shop's name leads to the balancers.
+# Pebble runs in the lab's PID namespace and ends with it. Its private /etc/hosts resolves the shop's name to the VIP.
 RUN = 'mount --bind hosts /etc/hosts && { env "$@" usr/bin/pebble -config pebble.json >pebble.log 2>&1 & }'
 
 
 def get_root_certificate_path(layout: LabLayout) -> Path:
-    """Return the file with the certificate that browsers have to trust."""
+    """Return the path of the root certificate that browsers must trust."""
     return layout.acme_folder / "shop-root.pem"
 
 
 def start(layout: LabLayout) -> None:
-    """Start the authority, unless it runs; this process is in the lab's network then. Raise LabError if that fails."""
+    """Start Pebble and move this process into the lab's network, unless Pebble runs. Raise LabError on failure."""
     folder = layout.acme_folder
     if not get_root_certificate_path(layout).exists():
         folder.mkdir(mode=0o700, exist_ok=True)
@@ -40,8 +40,8 @@ def start(layout: LabLayout) -> None:
 
 
 def _write_settings(folder: Path) -> None:
-    """Write its settings, its own certificate, and the key of our account."""
-    make_certificate("visitors' authority", folder / "ca.key", folder / "ca.pem", f"IP:{ROUTER_ADDRESS}")
+    """Write Pebble's configuration and TLS certificate, and the ACME account key."""
+    make_certificate("ACME CA", folder / "ca.key", folder / "ca.pem", f"IP:{ROUTER_ADDRESS}")
     _run(folder, "openssl", "ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", "account.key")
     (folder / "account.key").chmod(0o600)
     (folder / "hosts").write_text(f"127.0.0.1 localhost\n{BALANCERS[0]} {SHOP_NAME}\n")
@@ -59,22 +59,22 @@ def _run_inside(layout: LabLayout) -> None:
 
 
 def _root(folder: Path) -> bytes:
-    """Return the certificate of the authority that signs visitors' certificates, once it answers."""
-    trusting = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=str(folder / "ca.pem")))
-    ask = urllib.request.build_opener(urllib.request.ProxyHandler({}), trusting)
+    """Wait for Pebble to start, and return its root certificate."""
+    tls_handler = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=str(folder / "ca.pem")))
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), tls_handler)
     began = time.monotonic()
     while True:
         try:
-            with ask.open(f"https://{ROUTER_ADDRESS}:{MANAGEMENT}/roots/0", timeout=5) as answer:
-                return bytes(answer.read())
+            with opener.open(f"https://{ROUTER_ADDRESS}:{MANAGEMENT}/roots/0", timeout=5) as response:
+                return bytes(response.read())
         except OSError as error:
             if time.monotonic() - began > START_S:
                 log = (folder / "pebble.log").read_text()[-500:]
-                raise LabError(f"the authority does not start: {error}. Its log ends with: {log}") from error
+                raise LabError(f"the ACME CA (Pebble) did not start: {error}. Its log ends with: {log}") from error
             time.sleep(0.1)
 
 
 def _run(folder: Path, *command: str) -> None:
-    done = subprocess.run(command, cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise LabError(f"the authority cannot be started: {command[0]}: {done.stderr.strip()[-300:]}")
+    result = subprocess.run(command, cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    if result.returncode != 0:
+        raise LabError(f"cannot start the ACME CA (Pebble): {command[0]}: {result.stderr.strip()[-300:]}")

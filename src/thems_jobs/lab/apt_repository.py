@@ -1,6 +1,6 @@
-"""A small Debian archive over HTTP: the lab's, for OS updates without internet, and those of tests.
+"""A small APT repository over HTTP, for tests and for OS updates in a lab without internet access.
 
-As in Debian's, its lists name the newest version alone, and the files of older ones stay for a while.
+As in Debian, the package index lists only the newest version, and the files of older versions remain for a while.
 """
 
 import hashlib
@@ -16,24 +16,24 @@ from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-SUITES = {"stable": "Debian", "stable-security": "Debian-Security"}  # with the label by which apt knows each
-BACKPORTS = "stable-backports"  # packages as Debian has made them, which `lab monitor` brings
-UPDATE_PACKAGE = "lab-news"  # an empty package that all machines of a lab have, so that there can be updates
+SUITES = {"stable": "Debian", "stable-security": "Debian-Security"}  # suite: Label in its Release file
+BACKPORTS = "stable-backports"  # unmodified Debian packages, added by `lab zabbix`
+UPDATE_PACKAGE = "lab-news"  # an empty package on every lab VM, so that there is something to update
 
 
 @dataclass(frozen=True)
 class Package:
-    """A package: its files by path (`settings` are its configuration files), and what it runs when it is installed."""
+    """A Debian package. `files` and `settings` (its conffiles) map paths to content; `postinst` is shell code."""
 
     name: str
     version: str
     files: Mapping[str, str] = field(default_factory=dict)
     settings: Mapping[str, str] = field(default_factory=dict)
     postinst: str = ""
-    fields: Mapping[str, str] = field(default_factory=dict)  # more of them, such as Depends
+    fields: Mapping[str, str] = field(default_factory=dict)  # additional control fields, such as Depends
 
     def build(self, folder: Path) -> Path:
-        """Build it into the folder; return its file."""
+        """Build the package in `folder` and return the path of the .deb file."""
         with tempfile.TemporaryDirectory() as scratch:
             tree, control = Path(scratch, "tree"), Path(scratch, "tree", "DEBIAN")
             control.mkdir(parents=True)
@@ -59,10 +59,10 @@ class Package:
 
 
 class AptRepository:
-    """An archive in a folder. `url` is where it is served."""
+    """An APT repository in a directory, served at `url`."""
 
     def __init__(self, folder: Path, url: str = "") -> None:
-        """Given a folder, make an archive that lists no packages; files of earlier ones stay."""
+        """Create a repository with an empty index. Package files already in `folder` are kept."""
         self.folder, self.url = folder, url
         self._listed: dict[str, dict[str, str]] = {suite: {} for suite in SUITES}  # stanza by package
         (folder / "pool").mkdir(parents=True, exist_ok=True)
@@ -73,11 +73,11 @@ class AptRepository:
 
     @property
     def sources(self) -> str:
-        """The lines of a sources.list for it."""
+        """The sources.list lines for this repository."""
         return "".join(f"deb [trusted=yes] {self.url}/ {suite} main\n" for suite in (*SUITES, BACKPORTS))
 
     def publish(self, *packages: Package, security: bool = False, percentage: int | None = None) -> None:
-        """List these versions and no others of these packages; `percentage` of all machines shall take them now."""
+        """Publish these versions in place of the listed ones. `percentage` sets Phased-Update-Percentage."""
         suite = "stable-security" if security else "stable"
         for package in packages:
             stanza = _stanza(self.folder, package.build(self.folder / "pool"))
@@ -87,7 +87,7 @@ class AptRepository:
         self._write(suite)
 
     def remove(self, name: str, version: str) -> None:
-        """Remove the file of a version, as Debian does a day or two after there is a newer one."""
+        """Delete the file of a version, as Debian does a day or two after it is superseded."""
         (self.folder / "pool" / f"{name}_{version}_all.deb").unlink()
 
     def _write(self, suite: str) -> None:
@@ -95,16 +95,16 @@ class AptRepository:
 
 
 def publish_backports(folder: Path, packages: Iterable[Path]) -> None:
-    """Given an archive's folder and Debian's own packages, list these and no others among its backports."""
-    place = folder / "pool" / "backports"
-    place.mkdir(exist_ok=True)
-    # apt asks for files by addresses, in which %3a means a colon.
-    files = [Path(shutil.copy(package, place / package.name.replace("%3a", "-"))) for package in packages]
+    """Replace the backports index of the repository in `folder` with these .deb files."""
+    target = folder / "pool" / "backports"
+    target.mkdir(exist_ok=True)
+    # apt requests files by URL, where %3a would be decoded to a colon.
+    files = [Path(shutil.copy(package, target / package.name.replace("%3a", "-"))) for package in packages]
     _write_lists(folder, BACKPORTS, "Debian Backports", [_stanza(folder, file) for file in files])
 
 
 def _stanza(folder: Path, file: Path) -> str:
-    """Given a package in an archive's folder, return what the archive's list says of it."""
+    """Return the Packages stanza of a .deb file in the repository."""
     control = subprocess.run(["dpkg-deb", "--field", str(file)], check=True, capture_output=True, text=True).stdout
     content = file.read_bytes()
     size, digest = len(content), hashlib.sha256(content).hexdigest()
@@ -112,8 +112,8 @@ def _stanza(folder: Path, file: Path) -> str:
 
 
 def _write_lists(folder: Path, suite: str, label: str, stanzas: Iterable[str]) -> None:
-    machine = subprocess.run(["dpkg", "--print-architecture"], check=True, capture_output=True, text=True)
-    architecture = machine.stdout.strip()
+    result = subprocess.run(["dpkg", "--print-architecture"], check=True, capture_output=True, text=True)
+    architecture = result.stdout.strip()
     top, name = folder / "dists" / suite, f"main/binary-{architecture}/Packages"
     (top / name).parent.mkdir(parents=True, exist_ok=True)
     (top / name).write_text("\n".join(stanzas))
@@ -126,19 +126,19 @@ def _write_lists(folder: Path, suite: str, label: str, stanzas: Iterable[str]) -
     )
 
 
-class _Quiet(SimpleHTTPRequestHandler):
+class _RequestHandler(SimpleHTTPRequestHandler):
     def do_GET(self) -> None:
-        """Give the whole file: it may have changed twice in the second that its time tells."""
+        """Always send the file: Last-Modified has one-second resolution and can miss a change."""
         del self.headers["If-Modified-Since"]
         super().do_GET()
 
     def log_message(self, *_: object) -> None:
-        """Say nothing: what is asked for is no news."""
+        """Suppress the access log."""
 
 
 @contextmanager
 def serve_repository(folder: Path, address: str = "127.0.0.1") -> Iterator[AptRepository]:
-    """Make an archive in a folder and serve it at an address of this machine (of this thread's network) meanwhile."""
+    """Create a repository and serve it on an IP address of this thread's network namespace during the block."""
     server = serve(folder, address)
     try:
         yield AptRepository(folder, f"http://{address}:{server.server_address[1]}")
@@ -148,27 +148,27 @@ def serve_repository(folder: Path, address: str = "127.0.0.1") -> Iterator[AptRe
 
 
 def serve(folder: Path, address: str, port: int = 0) -> ThreadingHTTPServer:
-    """Serve a folder from now on, at any free port if none is given."""
-    server = ThreadingHTTPServer((address, port), partial(_Quiet, directory=str(folder)))
+    """Serve a directory in a background thread. Port 0 selects a free port."""
+    server = ThreadingHTTPServer((address, port), partial(_RequestHandler, directory=str(folder)))
     threading.Thread(target=server.serve_forever, daemon=True).start()
     return server
 
 
 def publish_update(archive: AptRepository) -> Path:
-    """Publish the next version of the package that all machines of the lab have; return its file."""
+    """Publish the next version of UPDATE_PACKAGE as a security update, and return its file."""
     version = str(len([*archive.folder.glob("pool/*.deb")]) + 1)
     archive.publish(Package(UPDATE_PACKAGE, version), security=True)
     return archive.folder / "pool" / f"{UPDATE_PACKAGE}_{version}_all.deb"
 
 
 def configure_image(archive: AptRepository, package: Path, disk: Path, root: Path) -> None:
-    """Given an image made from this root filesystem: it asks this archive alone, and has this (empty) package."""
+    """Make the image `disk`, based on `root`, use only this repository and list the empty `package` as installed."""
     sources, dpkg = Path("etc/apt/sources.list.d/0000sources.list"), Path("var/lib/dpkg")
     layer = disk / "upper"
     for folder in (layer, disk / "work"):
         folder.mkdir()
         folder.chmod(0o755)
-    # With the folders above them: the rights of a layer's folders hide those below.
+    # Copy the parent directories too: their permissions in the upper layer override those of the lower one.
     copy = ["cp", "-a", "--parents", str(sources), str(dpkg / "status"), str(dpkg / "info/dpkg.list"), str(layer)]
     subprocess.run(copy, cwd=root, check=True)
     (layer / sources).write_text(archive.sources)

@@ -1,7 +1,7 @@
-"""A lab's control groups: one folder for the lab, with one below it per machine, on every host alike.
+"""The lab's cgroups: one for the lab, with a child per VM.
 
-Inside the lab /sys/fs/cgroup is always the unified (v2) tree, so machines boot alike on unified and on hybrid hosts.
-Where the host has the memory controller in its v1 tree, machines are in that tree too.
+Inside the lab, /sys/fs/cgroup is always the unified (v2) hierarchy, so VMs boot the same way on unified and hybrid
+hosts. If the host has the memory controller in a v1 hierarchy, VMs join that one too. See cgroups(7).
 """
 
 import errno
@@ -20,32 +20,32 @@ UNIFIED = Path("/sys/fs/cgroup")
 
 @dataclass(frozen=True)
 class HostTrees:
-    """Where the host has mounted the unified tree and, if v1 counts memory, the v1 tree."""
+    """The host's mount points of the unified hierarchy and of the v1 memory controller (None if it has none)."""
 
     unified: Path
     v1_memory: Path | None
 
 
 def find_trees() -> HostTrees:
-    """Return the host's control group mounts. Raise LabError when it has no unified tree."""
+    """Return the host's cgroup mounts. Raise LabError if there is no unified hierarchy."""
     unified: Path | None = None
     v1_memory: Path | None = None
     for line in Path("/proc/self/mounts").read_text().splitlines():
-        _, place, kind, options, *_ = line.split()
+        _, mount_point, kind, options, *_ = line.split()
         if kind == "cgroup2" and unified is None:
-            unified = Path(place)
+            unified = Path(mount_point)
         if kind == "cgroup" and "memory" in options.split(","):
-            v1_memory = Path(place)
+            v1_memory = Path(mount_point)
     if unified is None:
         raise LabError(
-            "no cgroup2 file system is mounted, and lab machines run systemd, which needs one: "
+            "no cgroup2 file system is mounted, and lab VMs run systemd, which needs one: "
             "run `mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 none /sys/fs/cgroup/unified`, then try again"
         )
     return HostTrees(unified, v1_memory)
 
 
 def mount_unified(trees: HostTrees) -> None:
-    """In the lab's own mount namespace, put the unified tree where systemd looks for it."""
+    """Mount the unified hierarchy where systemd expects it. Call this in the lab's mount namespace."""
     if trees.v1_memory is not None:
         V1_MEMORY.mkdir(parents=True)
         subprocess.run(["mount", "--bind", str(trees.v1_memory), str(V1_MEMORY)], check=True)
@@ -54,7 +54,7 @@ def mount_unified(trees: HostTrees) -> None:
 
 
 def remove_lab_groups(name: str) -> None:
-    """Remove what a stopped lab left in the host's trees. Raise LabError if processes are still in them."""
+    """Remove the cgroups of a stopped lab. Raise LabError if they still contain processes."""
     trees = find_trees()
     for tree in (trees.unified, trees.v1_memory):
         if tree is not None and not _remove_tree(tree / name, within_s=5.0):
@@ -62,34 +62,34 @@ def remove_lab_groups(name: str) -> None:
 
 
 def kill_lab_groups(name: str) -> None:
-    """Kill whatever still runs in the lab's groups (nothing, unless the lab was cut off while it started)."""
+    """Kill all processes in the lab's cgroups. There are none unless `lab up` was interrupted."""
     _kill(find_trees().unified / name)
 
 
 class LabGroups:
-    """The lab's folder in both trees, seen from inside the lab."""
+    """The lab's cgroups in both hierarchies, as seen from inside the lab."""
 
     def __init__(self, name: str) -> None:
-        """Make the lab's groups and move this process into one of them."""
+        """Create the lab's cgroups and move this process into the supervisor's."""
         self._unified = UNIFIED / name
         self._v1_memory = V1_MEMORY / name if V1_MEMORY.is_dir() else None
         self._unified.mkdir(exist_ok=True)
         if self._v1_memory is not None:
             self._v1_memory.mkdir(exist_ok=True)
         self.enter("world")
-        # Without these (a container's root group that holds processes) machines run uncounted: memory is read as 0.
+        # This fails if a container's root cgroup contains processes. VMs then run without accounting and report 0.
         for group in (UNIFIED, self._unified):
             for controller in ("memory", "pids"):
                 with suppress(OSError):
                     (group / "cgroup.subtree_control").write_text(f"+{controller}")
 
     def enter(self, leaf: str) -> None:
-        """Move the calling process into the leaf."""
+        """Move the calling process into a leaf cgroup."""
         for folder in self.make(leaf):
             (folder / "cgroup.procs").write_text(str(os.getpid()))
 
     def make(self, leaf: str) -> list[Path]:
-        """Make the folders of a leaf, if need be, and return them."""
+        """Create a leaf cgroup in each hierarchy if it is missing, and return the directories."""
         folders = [self._unified / leaf]
         if self._v1_memory is not None:
             folders.append(self._v1_memory / leaf.split("/")[0])
@@ -98,7 +98,7 @@ class LabGroups:
         return folders
 
     def limit_memory(self, leaf: str, memory_mib: int) -> None:
-        """Limit a machine to its VM's memory. Where nothing counts memory, there is no limit."""
+        """Set a VM's memory limit. Do nothing if the memory controller is unavailable."""
         limit = str(memory_mib * 1024 * 1024)
         with suppress(OSError):
             if self._v1_memory is not None:
@@ -107,7 +107,7 @@ class LabGroups:
                 (self._unified / leaf / "memory.max").write_text(limit)
 
     def get_memory_used(self, leaf: str) -> int:
-        """Return the bytes a machine uses, except file cache that could be dropped; 0 where nothing counts memory."""
+        """Return a VM's memory use in bytes, excluding inactive file cache; 0 without the memory controller."""
         with suppress(OSError):
             if self._v1_memory is not None:
                 folder, usage, cache = self._v1_memory / leaf, "memory.usage_in_bytes", "total_inactive_file"
@@ -118,15 +118,15 @@ class LabGroups:
         return 0
 
     def kill(self, leaf: str) -> None:
-        """Kill every process of a machine, frozen or not. Do nothing if its group is gone."""
+        """Kill every process of a VM, even if frozen. Do nothing if its cgroup is gone."""
         _kill(self._unified / leaf)
 
     def freeze(self, leaf: str, frozen: bool) -> None:
-        """Freeze every process of a machine, or resume them."""
+        """Freeze or thaw every process of a VM."""
         (self._unified / leaf / "cgroup.freeze").write_text("1" if frozen else "0")
 
     def remove(self, leaf: str) -> bool:
-        """Remove a machine's groups; return False if processes are still in them after five seconds."""
+        """Remove a VM's cgroups. Return False if they still contain processes after five seconds."""
         trees = [tree for tree in (self._unified, self._v1_memory) if tree is not None]
         removed = [_remove_tree(tree / leaf, within_s=5.0) for tree in trees]  # all are tried, even if one fails
         return all(removed)
@@ -141,7 +141,7 @@ def _kill(group: Path) -> None:
 
 
 def _remove_tree(folder: Path, within_s: float) -> bool:
-    """Remove a control group and all below it, waiting for a last process that is just ending."""
+    """Remove a cgroup and its children. Return False if processes remain after `within_s`."""
     deadline = time.monotonic() + within_s
     while folder.is_dir():
         for inner, _, _ in os.walk(folder, topdown=False):

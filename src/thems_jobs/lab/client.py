@@ -1,4 +1,4 @@
-"""The few API calls the lab's own command line makes, as root@pam over HTTPS, with nothing but the standard library."""
+"""A minimal Proxmox API client for the `lab` commands. It logs in as root@pam and needs only the standard library."""
 
 import json
 import ssl
@@ -16,10 +16,10 @@ TASK_TIMEOUT_S = 60.0
 
 
 class RootClient:
-    """A session of root@pam at the lab's API, through the host's loopback."""
+    """A root@pam session with the lab's API on the host's loopback interface."""
 
     def __init__(self, layout: LabLayout, endpoint: str) -> None:
-        """Log in. Raise LabError when the API does not answer."""
+        """Log in. Raise LabError if the API is unreachable."""
         self._endpoint = endpoint
         self._tls = ssl.create_default_context(cafile=str(layout.api_ca))
         self._headers: dict[str, str] = {}
@@ -31,27 +31,27 @@ class RootClient:
         }
 
     def call(self, method: str, path: str, /, **params: str | int) -> Any:
-        """Return the `data` of the answer. Raise LabError with the API's own text when it refuses."""
+        """Send a request and return `data` from the response. Raise LabError, with the API's text, on failure."""
         data = urllib.parse.urlencode(params)
         url = f"{self._endpoint}/api2/json{path}"
         body = None if method == "GET" else data.encode()
         if method == "GET" and data:
             url += f"?{data}"
-        request = urllib.request.Request(url, body, self._headers, method=method)  # noqa: S310 (https, ours)
-        # Ignore the environment's proxy: the lab is on this machine.
+        request = urllib.request.Request(url, body, self._headers, method=method)  # noqa: S310 (the lab's HTTPS URL)
+        # Ignore the environment's proxy: the lab is on this host.
         opener = urllib.request.build_opener(
             urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self._tls)
         )
         try:
-            with opener.open(request, timeout=TIMEOUT_S) as answer:
-                return json.load(answer)["data"]
+            with opener.open(request, timeout=TIMEOUT_S) as response:
+                return json.load(response)["data"]
         except urllib.error.HTTPError as error:
             raise LabError(f"the lab's API refused {method} {path}: {error.code} {error.reason}") from error
         except (OSError, ValueError) as error:
-            raise LabError(f"the lab's API at {self._endpoint} does not answer: {error}") from error
+            raise LabError(f"the lab's API at {self._endpoint} is unreachable: {error}") from error
 
     def await_task(self, upid: str) -> None:
-        """Wait for a task's end. Raise LabError with its text when it failed."""
+        """Wait for a task to finish. Raise LabError if it fails or times out."""
         node = upid.split(":")[1]
         deadline = time.monotonic() + TASK_TIMEOUT_S
         while (task := self.call("GET", f"/nodes/{node}/tasks/{upid}/status"))["status"] == "running":

@@ -1,8 +1,8 @@
-"""Disks of lab machines: directories of overlay layers over the template's root filesystem.
+"""Disks of lab VMs: directories of overlayfs layers on top of a Debian root filesystem.
 
-A disk directory holds `lower` (one layer per line, top first; a name without a slash is a folder of the disk
-itself), `upper` (what this disk changed) and `work` (the kernel's). A linked clone lists its source's layers; a full
-copy takes them along, except a base image, which never changes. A base image is a folder with only `lower` in it.
+A disk directory contains `lower` (one layer per line, top first; a name without a slash is a subdirectory of the
+disk), `upper` (this disk's changes) and `work` (used by the kernel). A linked clone refers to its source's layers. A
+full clone copies them, except for the immutable base image. A base image is a directory that contains only `lower`.
 """
 
 import shutil
@@ -13,13 +13,13 @@ from thems_jobs.lab.hypervisor import GuestError
 
 
 def make_base_image(disk: Path, root: Path) -> None:
-    """Make a disk that is nothing but the root filesystem at `root`, which must never change."""
+    """Create a disk that consists only of the root filesystem at `root`, which must never change."""
     disk.mkdir(parents=True)
     (disk / "lower").write_text(f"{root}\n")
 
 
 def create_disk(disk: Path, source: Path | None, *, linked: bool) -> None:
-    """Make the disk: empty, a linked clone of the source, or a full copy. Raise GuestError when there is no source."""
+    """Create an empty disk (`source` None), a linked clone or a full clone. Raise GuestError if `source` is missing."""
     if source is not None and not (source / "lower").is_file():
         raise GuestError(f"volume '{source}' does not exist")
     disk.mkdir(parents=True)
@@ -28,18 +28,18 @@ def create_disk(disk: Path, source: Path | None, *, linked: bool) -> None:
         layers = [_copy_layer(layer, disk, number) for number, layer in enumerate(layers)]
     (disk / "upper").mkdir()
     (disk / "work").mkdir()
-    # Written last: a disk whose copy was cut off half-way is not a disk.
+    # Written last, so that an interrupted copy is not a valid disk.
     (disk / "lower").write_text("".join(f"{layer}\n" for layer in layers))
 
 
 def delete_disk(disk: Path) -> None:
-    """Remove the disk, if there is one."""
+    """Delete the disk if it exists."""
     if disk.is_dir():
         shutil.rmtree(disk)
 
 
 def mount_disk(disk: Path, root: Path) -> None:
-    """Mount the disk's merged layers at root. Raise GuestError when nothing can boot from it."""
+    """Mount the disk's merged layers at `root`. Raise GuestError if the disk is empty or the mount fails."""
     lower = _lower(disk)
     if not lower or not (disk / "upper").is_dir():
         raise GuestError(f"no bootable device: disk '{disk.name}' is empty")
@@ -52,7 +52,7 @@ def mount_disk(disk: Path, root: Path) -> None:
 
 
 def unmount_disk(root: Path) -> None:
-    """Unmount what is mounted there; a busy mount disappears with its last user."""
+    """Unmount `root`, lazily if it is busy."""
     if root.is_mount() and subprocess.run(["umount", str(root)], capture_output=True, check=False).returncode != 0:
         subprocess.run(["umount", "--lazy", str(root)], check=True)
 
@@ -69,7 +69,7 @@ def _lower(disk: Path) -> list[str]:
 
 
 def _copy_layer(layer: str, disk: Path, number: int) -> str:
-    """Copy a changed layer into the disk and return its name there; return a base image's root unchanged."""
+    """Copy a layer into the disk and return its new name. Return the root of a base image unchanged."""
     if not (Path(layer).parent / "lower").is_file():  # not part of a disk: the root of a base image
         return layer
     name = f"layer-{number}"

@@ -1,5 +1,5 @@
-"""What can go wrong while the lab is brought up, used or taken down."""
+"""The error type of the lab."""
 
 
 class LabError(Exception):
-    """One sentence for the terminal: what failed, where, and what to do next."""
+    """An error shown in the terminal: what failed, where, and what to do next."""

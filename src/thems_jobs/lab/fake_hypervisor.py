@@ -1,4 +1,4 @@
-"""A lab without machines, for computers that cannot make any. Its API answers as always; notes say what runs."""
+"""The hypervisor of a simulated lab, for hosts that cannot run VMs. Files represent the running VMs."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -8,26 +8,26 @@ from thems_jobs.lab.hypervisor import FakeHypervisor, GuestSpec
 
 @dataclass
 class FileHypervisor(FakeHypervisor):
-    """Keeps a note for each guest that runs, with its address as its name. Nothing else answers there."""
+    """A fake hypervisor that keeps a file in `notes` for each running guest, named after its IP address."""
 
     notes: Path = Path()
 
     def start(self, spec: GuestSpec, disk: Path) -> None:
-        """Start the guest, and write its note."""
+        """Start the guest and write its file."""
         super().start(spec, disk)
         for cidr in spec.addresses:
             note = self.notes / cidr.partition("/")[0]
-            new = note.with_name(f".{note.name}")  # nobody reads half a note
+            new = note.with_name(f".{note.name}")  # readers never see a partial file
             new.write_text("{}")
             new.rename(note)
 
     def kill(self, vmid: int) -> None:
-        """Power off hard, and remove the note."""
+        """Power the guest off hard and remove its file."""
         self._remove_file(vmid)
         super().kill(vmid)
 
     def shutdown(self, vmid: int) -> None:
-        """Power off, and remove the note."""
+        """Shut the guest down and remove its file."""
         self._remove_file(vmid)
         super().shutdown(vmid)
 

@@ -1,6 +1,6 @@
-"""Faults on demand: the active ones, and how to reach the API's control socket.
+"""Fault injection: the active faults, and a client for the API's control socket.
 
-The socket takes one JSON object per line and answers with one. `do` says what; see api/control.py for all of them.
+The socket reads one JSON object per line and replies with one. `do` names the command; api/control.py lists them.
 """
 
 import json
@@ -12,14 +12,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
-# What a node that runs on, with all its machines, may have lost: its statistics, because their daemon was stopped; its
-# storages, so that everything which asks for them hangs, the statistics' daemon first; its API; the cluster's network.
+# What a degraded node can lose while its VMs keep running: statistics (pvestatd is stopped), storage (every access to
+# it hangs, starting with pvestatd), its API, or the cluster network.
 Lost = Literal["statistics", "storage", "api", "cluster"]
 
 
 @dataclass(frozen=True)
 class CloneFault:
-    """What happens to one clone: it ends in `text`, takes seconds longer, never ends, or its worker dies."""
+    """A fault for one clone task: it fails with `text`, takes `seconds` longer, hangs, or loses its worker."""
 
     kind: Literal["fail", "slow", "hang", "lost"]
     text: str = "clone failed: copy failed: got signal 9"
@@ -28,7 +28,7 @@ class CloneFault:
 
 @dataclass(frozen=True)
 class AnswerFault:
-    """What happens to one request: the answer is lost, after or before the effect."""
+    """A fault for one request: its response is lost or delayed. `executed`: whether the request takes effect."""
 
     method: str  # regular expression
     path: str  # regular expression, searched in the path below /api2/json
@@ -39,14 +39,14 @@ class AnswerFault:
 
 
 class Faults:
-    """The active faults. Whoever takes one removes it, so a fault that is meant to happen once does."""
+    """The active faults. The take_* methods consume a fault, so a one-time fault happens exactly once."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self.clear()
 
     def clear(self) -> None:
-        """Disarm all."""
+        """Clear all faults."""
         self._clones: deque[CloneFault] = deque()
         self._answers: deque[AnswerFault] = deque()
         self._next_boots = 0
@@ -57,27 +57,27 @@ class Faults:
         self.quorum_lost = False
 
     def arm_clones(self, fault: CloneFault, times: int) -> None:
-        """Let this happen to the next clones."""
+        """Apply the fault to the next `times` clones."""
         with self._lock:
             self._clones.extend([fault] * times)
 
     def arm_answers(self, fault: AnswerFault, times: int) -> None:
-        """Let this happen to the next requests that match."""
+        """Apply the fault to the next `times` matching requests."""
         with self._lock:
             self._answers.extend([fault] * times)
 
     def arm_boots(self, times: int) -> None:
-        """Let the next VMs that start never boot."""
+        """Prevent the next `times` VMs that are started from booting."""
         with self._lock:
             self._next_boots += times
 
     def take_clone(self) -> CloneFault | None:
-        """Return the fault for this clone."""
+        """Consume and return the next clone fault, or None."""
         with self._lock:
             return self._clones.popleft() if self._clones else None
 
     def take_answer(self, method: str, path: str) -> AnswerFault | None:
-        """Return the fault for this request."""
+        """Consume and return the first fault that matches this request, or None."""
         with self._lock:
             for fault in self._answers:
                 if re.fullmatch(fault.method, method) and re.search(fault.path, path):
@@ -86,7 +86,7 @@ class Faults:
         return None
 
     def take_boot_fault(self, vmid: int, name: str) -> bool:
-        """Tell whether a fault keeps this VM from booting."""
+        """Return whether a fault prevents this VM from booting. A one-time fault is consumed."""
         with self._lock:
             if {str(vmid), name} & self.dead_boots:
                 return True
@@ -96,15 +96,15 @@ class Faults:
             return False
 
     def is_silent(self, vmid: int, name: str) -> bool:
-        """Tell whether a fault silences this VM's agent."""
+        """Return whether a fault makes this VM's guest agent unresponsive."""
         return bool({str(vmid), name} & self.silent_agents)
 
     def has_lost(self, node: str, *what: Lost) -> bool:
-        """Tell whether a node has lost any of these, or its power."""
+        """Return whether the node is offline or has lost any of these."""
         return node in self.offline_nodes or not self.half_there.get(node, set()).isdisjoint(what)
 
     def list_armed(self) -> dict[str, Any]:
-        """Return the active faults, for people."""
+        """Return the active faults by kind, as the control socket reports them."""
         with self._lock:
             return {
                 "clones": [fault.kind for fault in self._clones],
@@ -119,12 +119,12 @@ class Faults:
 
 
 def send_control_command(control: Path, command: dict[str, Any], timeout_s: float = 30.0) -> dict[str, Any]:
-    """Given the path of the control socket and a command, return the answer. Raise ValueError with its `error`."""
+    """Send a command to the control socket and return the response. Raise ValueError if that has an `error`."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(timeout_s)
         connection.connect(str(control))
         connection.sendall(json.dumps(command).encode() + b"\n")
-        answer: dict[str, Any] = json.loads(connection.makefile().readline())
-    if "error" in answer:
-        raise ValueError(answer["error"])
-    return answer
+        response: dict[str, Any] = json.loads(connection.makefile().readline())
+    if "error" in response:
+        raise ValueError(response["error"])
+    return response

@@ -1,4 +1,4 @@
-"""What cloud-init does on a clone's first boot, done on its disk before it boots: identity, user, keys."""
+"""An imitation of cloud-init: sets the identity, user and SSH keys on a clone's disk before its first boot."""
 
 import secrets
 import shlex
@@ -9,7 +9,7 @@ from thems_jobs.lab.hypervisor import GuestError, GuestSpec
 
 INSTANCE_FILE = "/var/lib/cloud/data/instance-id"
 
-# Runs in the guest's tree (chroot), so that no link in it can redirect a write to the host.
+# Runs in a chroot, so that a symlink in the guest cannot redirect a write to the host.
 SCRIPT = """
 set -e
 [ "$(cat {instance_file} 2>/dev/null)" != {instance} ] || exit 0
@@ -32,12 +32,12 @@ fi
 echo {instance} > {instance_file}
 """
 
-# Cloud-init upgrades packages last, long after SSH answers. So does this stand-in if it reaches the archives in its
-# sources; the lab's own images do not. Before that, it holds apt's locks for as long as is wished.
+# Cloud-init upgrades packages last, long after SSH is up. This fake holds apt's locks for `upgrade_s` seconds, then
+# upgrades if it can reach the repositories in the guest's apt sources.
 UPGRADE_FILE = "/var/lib/cloud/data/upgrade-s"
 UPGRADE_UNIT = f"""\
 [Unit]
-Description=Cloud-init: final stage (the lab's stand-in)
+Description=Cloud-init: final stage (simulated by the lab)
 ConditionPathExists={UPGRADE_FILE}
 [Service]
 ExecStart=/usr/bin/cloud-init modules --mode final
@@ -77,7 +77,7 @@ echo %s > {UPGRADE_FILE}
 
 
 def prepare(root: Path, spec: GuestSpec) -> None:
-    """Given a mounted disk, do its first boot unless it was done for this instance. Raise GuestError if that fails."""
+    """Initialize the disk mounted at `root`, once per instance id. Raise GuestError on failure."""
     keys = "".join(f"{key}\n" for key in spec.ssh_keys)
     script = SCRIPT.format(
         instance_file=INSTANCE_FILE,

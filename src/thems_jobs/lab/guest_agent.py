@@ -1,4 +1,4 @@
-"""Guest agent calls, answered from outside: commands run in the machine's own namespaces."""
+"""An imitation of the QEMU guest agent: commands enter the VM's namespaces from outside."""
 
 import subprocess
 from pathlib import Path
@@ -10,14 +10,14 @@ GUEST_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 def is_active(leader: int) -> bool:
-    """Given the guest's pid 1, tell whether its agent unit is active (the unit's runtime folder is there)."""
+    """Return whether the agent unit is active in the guest whose init process is `leader`."""
     return Path(f"/proc/{leader}/root/run/lab-agent").is_dir()
 
 
 def execute(leader: int, groups: list[Path], argv: list[str], input_data: bytes) -> tuple[int, bytes, bytes]:
-    """Run argv in the guest with that pid 1 and those control groups.
+    """Run argv in the namespaces of the guest's init process `leader`, in the cgroups `groups`.
 
-    Return exit code, stdout, stderr. Raise GuestError when the program is missing or the guest is gone.
+    Return (exit code, stdout, stderr). Raise GuestError if the executable is missing or the guest has stopped.
     """
     joins = "".join(f'echo $$ > "{folder}/cgroup.procs"; ' for folder in groups)
     enter = ["nsenter", "-t", str(leader), "-m", "-u", "-i", "-n", "-p", "-C", "--", *argv]
@@ -34,7 +34,7 @@ def execute(leader: int, groups: list[Path], argv: list[str], input_data: bytes)
 
 
 def read_file(leader: int, groups: list[Path], path: str) -> bytes:
-    """Return a file's content. Raise GuestError if it cannot be read."""
+    """Return the content of a guest file. Raise GuestError if it cannot be read."""
     code, content, errors = execute(leader, groups, ["cat", "--", path], b"")
     if code != 0:
         raise GuestError(f"failed to open file '{path}' (mode: 'r'): {_reason(errors)}")
@@ -42,7 +42,7 @@ def read_file(leader: int, groups: list[Path], path: str) -> bytes:
 
 
 def write_file(leader: int, groups: list[Path], path: str, content: bytes) -> None:
-    """Write a file. Raise GuestError if that fails."""
+    """Write a guest file. Raise GuestError on failure."""
     code, _, errors = execute(leader, groups, ["dd", "status=none", f"of={path}"], content)
     if code != 0:
         raise GuestError(f"failed to open file '{path}' (mode: 'w'): {_reason(errors)}")

@@ -1,4 +1,4 @@
-"""How people in the lab get to its shop, by HTTP or HTTPS: the name in its address leads nowhere there."""
+"""HTTP and HTTPS connections to the shop from inside the lab, where its host name does not resolve."""
 
 import http.client
 import socket
@@ -13,7 +13,7 @@ from thems_jobs.lab.layout import BALANCERS, SHOP_NAME
 
 
 def resolve_url(url: str) -> tuple[str, int]:
-    """Given the address of a page, return the address and port to connect to."""
+    """Return the (host, port) to connect to for a URL. The shop's name maps to the load balancers' VIP."""
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
     if parts.hostname != SHOP_NAME:
@@ -21,25 +21,25 @@ def resolve_url(url: str) -> tuple[str, int]:
     return BALANCERS[0], port if parts.scheme == "https" else BALANCERS[1]
 
 
-def create_connection(url: str, timeout_s: float, authority: Path | None) -> http.client.HTTPConnection:
-    """Return a connection for a page, which is made when it is first used.
+def create_connection(url: str, timeout_s: float, ca_file: Path | None) -> http.client.HTTPConnection:
+    """Return a connection for a URL. It opens on first use.
 
-    `authority`: the certificate of somebody to trust besides others, if there is one.
+    `ca_file` is a CA certificate to trust besides the system's. It is ignored if None or missing.
     """
-    machine = resolve_url(url)
+    endpoint = resolve_url(url)
     if urlsplit(url).scheme != "https":
-        return http.client.HTTPConnection(*machine, timeout=timeout_s)
-    return _TlsConnection(machine, timeout_s, urlsplit(url).hostname or "", authority)
+        return http.client.HTTPConnection(*endpoint, timeout=timeout_s)
+    return _TlsConnection(endpoint, timeout_s, urlsplit(url).hostname or "", ca_file)
 
 
 class _TlsConnection(http.client.HTTPConnection):
-    """A connection to a machine that has to show a certificate for a name of the shop's."""
+    """A TLS connection to an IP address that verifies the certificate against a host name."""
 
-    def __init__(self, machine: tuple[str, int], timeout_s: float, name: str, authority: Path | None) -> None:
-        super().__init__(*machine, timeout=timeout_s)
+    def __init__(self, endpoint: tuple[str, int], timeout_s: float, name: str, ca_file: Path | None) -> None:
+        super().__init__(*endpoint, timeout=timeout_s)
         self._name, self._trust = name, ssl.create_default_context()
-        if authority and authority.exists():
-            self._trust.load_verify_locations(authority)
+        if ca_file and ca_file.exists():
+            self._trust.load_verify_locations(ca_file)
 
     def connect(self) -> None:
         plain = socket.create_connection((self.host, self.port), self.timeout)
@@ -47,7 +47,7 @@ class _TlsConnection(http.client.HTTPConnection):
 
 
 class HostHeaderAdapter(HTTPAdapter):
-    """Lets `requests` ask a machine by its address for the shop, which has a certificate for its name alone."""
+    """A `requests` adapter that uses the shop's name for SNI and certificate checks when the URL has an IP address."""
 
     def init_poolmanager(self, *arguments: Any, **settings: Any) -> None:
         super().init_poolmanager(*arguments, **settings, server_hostname=SHOP_NAME, assert_hostname=SHOP_NAME)

@@ -1,4 +1,4 @@
-"""What the lab's API needs from a hypervisor, and a simulated one for tests without machines."""
+"""The hypervisor interface of the lab's API, and a fake implementation for tests without VMs."""
 
 import base64
 import os
@@ -14,7 +14,7 @@ HOST_KEY_PATH = "/etc/ssh/ssh_host_ed25519_key.pub"
 
 @dataclass(frozen=True)
 class GuestSpec:
-    """How a guest should run: hardware from the VM's config, the rest from its cloud-init keys."""
+    """The settings of a guest: hardware and cloud-init options from the VM's configuration."""
 
     vmid: int
     name: str  # hostname
@@ -26,71 +26,71 @@ class GuestSpec:
     user: str  # cloud-init ciuser
     ssh_keys: tuple[str, ...]
     instance_id: str  # if it differs from the one on the disk, this is a first boot
-    upgrade_s: float | None = None  # how long the first boot upgrades packages; None: not at all
+    upgrade_s: float | None = None  # duration of the package upgrade at first boot; None: no upgrade
 
 
 class GuestError(Exception):
-    """The guest or its disk refused something; the text is the one of a real hypervisor."""
+    """A failed guest or disk operation. The text imitates a real hypervisor's."""
 
 
 class Hypervisor(Protocol):
-    """Runs guests. Calls may come from any thread, several at once even for the same VMID."""
+    """A backend that runs guests. Methods may be called concurrently from any thread, even for the same VMID."""
 
     def create_disk(self, disk: Path, source: Path | None, *, linked: bool) -> None:
-        """Make the directory `disk`: empty, a copy of source, or an overlay over source (left unchanged)."""
+        """Create the directory `disk`: empty, a copy of `source`, or an overlay that leaves `source` unchanged."""
 
     def delete_disk(self, disk: Path) -> None:
-        """Remove the disk, if there is one."""
+        """Delete the disk if it exists."""
 
     def start(self, spec: GuestSpec, disk: Path) -> None:
-        """Start the guest; return when its pid 1 runs. Raise GuestError if it does not."""
+        """Start the guest and wait for its init process. Raise GuestError if it does not start."""
 
     def kill(self, vmid: int) -> None:
         """Power off hard. Idempotent."""
 
     def shutdown(self, vmid: int) -> None:
-        """Ask for a clean power off and return at once."""
+        """Request a clean shutdown without waiting for it."""
 
     def is_running(self, vmid: int) -> bool:
-        """Tell whether the guest has power."""
+        """Return whether the guest is powered on."""
 
     def ping_agent(self, vmid: int) -> bool:
-        """Tell whether the guest agent answers: whether systemd has come far enough to run commands."""
+        """Return whether the guest agent responds, that is, whether the guest has booted far enough to run commands."""
 
     def exec_in_guest(self, vmid: int, argv: list[str], input_data: bytes) -> tuple[int, bytes, bytes]:
         """Run argv in the guest; return exit code, stdout, stderr. Raise GuestError if argv[0] is missing."""
 
     def read_guest_file(self, vmid: int, path: str) -> bytes:
-        """Return the content of a file of the guest. Raise GuestError if it cannot be read."""
+        """Return the content of a guest file. Raise GuestError if it cannot be read."""
 
     def write_guest_file(self, vmid: int, path: str, content: bytes) -> None:
-        """Write a file of the guest. Raise GuestError if that fails."""
+        """Write a guest file. Raise GuestError on failure."""
 
     def list_guest_interfaces(self, vmid: int) -> list[dict[str, object]]:
-        """Return what qga guest-network-get-interfaces returns."""
+        """Return the interfaces in the format of the guest agent's guest-network-get-interfaces."""
 
     def cut_network(self, vmid: int, cut: bool) -> None:
-        """Unplug the guest's network cable, or plug it in again."""
+        """Disconnect the guest from the network, or reconnect it."""
 
     def freeze(self, vmid: int, frozen: bool) -> None:
-        """Freeze the guest's processors, or resume them."""
+        """Freeze or resume the guest."""
 
     def get_memory_used(self, vmid: int) -> int:
-        """Return the bytes the guest uses; 0 when it is off."""
+        """Return the guest's memory use in bytes; 0 if it is off."""
 
 
 @dataclass
 class _FakeGuest:
     spec: GuestSpec
     disk: Path
-    answers_at: float  # time.monotonic()
+    ready_at: float  # time.monotonic()
     frozen: bool = False
     cut: bool = False
 
 
 @dataclass
 class FakeHypervisor:
-    """No machines: guests "boot" after boot_delay_s and answer the agent with a generated host key."""
+    """An in-memory hypervisor. Guests "boot" after `boot_delay_s` and get a generated SSH host key."""
 
     boot_delay_s: float = 0.0
     shutdown_delay_s: float = 0.0
@@ -99,7 +99,7 @@ class FakeHypervisor:
     _lock: threading.RLock = field(default_factory=threading.RLock)
 
     def create_disk(self, disk: Path, source: Path | None, *, linked: bool) -> None:
-        """Make a directory with the source's files, except its host key. Linked or not makes no difference."""
+        """Create a disk with the source's files, except its host key. `linked` is ignored."""
         del linked
         if source is not None and not source.exists():
             raise GuestError(f"volume '{source}' does not exist")
@@ -117,7 +117,7 @@ class FakeHypervisor:
             self._files.pop(disk, None)
 
     def start(self, spec: GuestSpec, disk: Path) -> None:
-        """Note the guest as running; a new disk gets its host key now."""
+        """Record the guest as running, and generate a host key if the disk has none."""
         with self._lock:
             files = self._files.setdefault(disk, {})
             files.setdefault(HOST_KEY_PATH, _new_host_key(spec.name))
@@ -125,7 +125,7 @@ class FakeHypervisor:
             self._guests[spec.vmid] = _FakeGuest(spec, disk, time.monotonic() + self.boot_delay_s)
 
     def kill(self, vmid: int) -> None:
-        """Forget the guest."""
+        """Record the guest as stopped."""
         with self._lock:
             self._guests.pop(vmid, None)
 
@@ -143,16 +143,16 @@ class FakeHypervisor:
         timer.start()
 
     def is_running(self, vmid: int) -> bool:
-        """Tell whether the guest was started and has not been powered off."""
+        """Return whether the guest was started and has not been powered off."""
         return vmid in self._guests
 
     def ping_agent(self, vmid: int) -> bool:
-        """Answer once boot_delay_s has passed."""
+        """Return whether `boot_delay_s` has passed and the guest is not frozen."""
         guest = self._guests.get(vmid)
-        return guest is not None and not guest.frozen and time.monotonic() >= guest.answers_at
+        return guest is not None and not guest.frozen and time.monotonic() >= guest.ready_at
 
     def exec_in_guest(self, vmid: int, argv: list[str], input_data: bytes) -> tuple[int, bytes, bytes]:
-        """Run true, false, cat (of its input), hostname and sh (does nothing); all others are missing."""
+        """Simulate true, false, cat (echoes its input), hostname and sh (does nothing). Raise GuestError for others."""
         guest = self._require_agent(vmid)
         match argv[0].rsplit("/", 1)[-1]:
             case "true" | "sh":
@@ -174,7 +174,7 @@ class FakeHypervisor:
         return content
 
     def write_guest_file(self, vmid: int, path: str, content: bytes) -> None:
-        """Keep the file with the guest's disk."""
+        """Store the file with the guest's disk."""
         self._files[self._require_agent(vmid).disk][path] = content
 
     def list_guest_interfaces(self, vmid: int) -> list[dict[str, object]]:
@@ -185,20 +185,20 @@ class FakeHypervisor:
         return interfaces
 
     def cut_network(self, vmid: int, cut: bool) -> None:
-        """Note it."""
+        """Record whether the guest is disconnected."""
         self._guests[vmid].cut = cut
 
     def freeze(self, vmid: int, frozen: bool) -> None:
-        """A frozen guest keeps running but does not answer."""
+        """Freeze or resume the guest. A frozen guest counts as running but does not respond."""
         self._guests[vmid].frozen = frozen
 
     def get_memory_used(self, vmid: int) -> int:
-        """Half of its memory."""
+        """Return half of the guest's memory in bytes; 0 if it is off."""
         guest = self._guests.get(vmid)
         return guest.spec.memory_mib * 1024 * 1024 // 2 if guest else 0
 
     def get_spec(self, vmid: int) -> GuestSpec:
-        """Return what a running guest was started with."""
+        """Return the settings that a running guest was started with."""
         return self._guests[vmid].spec
 
     def _require_agent(self, vmid: int) -> _FakeGuest:

@@ -1,4 +1,4 @@
-"""Where a lab keeps its files, and the names derived from its folder."""
+"""The files in a lab directory, and the lab's fixed addresses and ports."""
 
 import hashlib
 import re
@@ -8,18 +8,19 @@ from pathlib import Path
 DEFAULT_DIRECTORY = Path("/var/lib/thems-lab")
 ROUTER_ADDRESS = "10.77.0.1"
 API_PORT = 8006
-ARCHIVE_PORT = 8079  # of the router: packages for the machines
-BALANCERS = ("10.77.0.10", 80)  # the VRRP address that visitors use
-FUSE = Path("/run/lab/fuse")  # the machines' device for file systems in programs, such as that of uploads in a store
-# The shop's address, inside the lab and outside. lab.yaml has the same ports; a lab beside another one takes free ones.
+ARCHIVE_PORT = 8079  # the APT repository, at ROUTER_ADDRESS
+BALANCERS = ("10.77.0.10", 80)  # the load balancers' VIP and HTTP port
+FUSE = Path("/run/lab/fuse")  # the VMs' /dev/fuse, needed to mount the upload buckets
+# The shop's URL is the same inside and outside the lab. The ports match lab.yaml; a second lab picks free ones.
 SHOP_NAME = "shop.localhost"
 SHOP_PORT = 8077  # on the host's loopback, for a browser
-SHOP_HTTPS_PORT = 8078  # the same, once the balancers speak HTTPS: there, too
-ADDRESS = re.compile(rf"(?<=^  address: )https?://{SHOP_NAME}:\d+$", re.MULTILINE)  # in the platform file
+SHOP_HTTPS_PORT = 8078  # on the host's loopback and on the load balancers, once they terminate TLS
+# The shop's URL in the platform file. Labs started before the key was renamed have `address`.
+ADDRESS = re.compile(rf"(?:(?<=^  url: )|(?<=^  address: ))https?://{SHOP_NAME}:\d+$", re.MULTILINE)
 
 
 def find_resource(*parts: str) -> Path:
-    """Given a path below resources/, return where it is: in the installed package, or in the checkout."""
+    """Return the path of a file below resources/, in the installed package or in the checkout."""
     package = Path(__file__).parent.parent
     packaged = package / "resources"
     return (packaged if packaged.is_dir() else package.parent.parent / "resources").joinpath(*parts)
@@ -27,53 +28,53 @@ def find_resource(*parts: str) -> Path:
 
 @dataclass(frozen=True)
 class LabLayout:
-    """The folder of a lab. All paths are absolute."""
+    """The paths in a lab directory. All are absolute. Running labs depend on the file names."""
 
     directory: Path
 
     @property
     def group(self) -> str:
-        """Name of its control group, which can be found without a record of its process."""
+        """The name of the lab's cgroup, derived from the directory so that it is known without a process record."""
         return f"thems-lab-{hashlib.sha256(str(self.directory).encode()).hexdigest()[:10]}"
 
     @property
     def cache(self) -> Path:
-        """The template's root filesystem, unless another folder is given; `lab down` keeps it."""
+        """The default cache of root filesystems and templates. `lab down` keeps it."""
         return self.directory / "cache"
 
     @property
     def state(self) -> Path:
-        """What the API keeps: configs, tasks, disks."""
+        """The API's state: VM configurations, tasks and disks."""
         return self.directory / "state"
 
     @property
     def images(self) -> Path:
-        """The disks that are offered for import: NAME as local:import/NAME.qcow2."""
+        """The disk images available for import: NAME appears as local:import/NAME.qcow2."""
         return self.state / "images"
 
     @property
     def fake_machines(self) -> Path:
-        """Notes on the machines of a lab that only pretends to have some; other labs have no such folder."""
-        return self.directory / "pretended"
+        """One file per running VM of a simulated lab. Other labs do not have this directory."""
+        return self.directory / "pretended"  # running labs have this name
 
     @property
     def log(self) -> Path:
-        """Logs: the world's and the machines' consoles."""
+        """The directory of the supervisor's log and the VMs' console logs."""
         return self.directory / "log"
 
     @property
     def supervisor_log(self) -> Path:
-        """The log of the API and of whatever starts the machines."""
+        """The log of the supervisor, including the API and the hypervisor."""
         return self.log / "world.log"
 
     @property
     def process(self) -> Path:
-        """Which process to kill: pid, its start in clock ticks, the host's boot id."""
+        """The supervisor's process record: PID, start time in clock ticks, and the host's boot id."""
         return self.directory / "process.json"
 
     @property
     def lock(self) -> Path:
-        """Locked by `lab up` and `lab down` while they work; it also marks the folder as a lab's."""
+        """The lock file of `lab up` and `lab down`. It also marks the directory as a lab directory."""
         return self.directory / "lock"
 
     @property
@@ -88,7 +89,7 @@ class LabLayout:
 
     @property
     def endpoint(self) -> Path:
-        """The API's address for use on the host."""
+        """The file with the API's URL on the host."""
         return self.directory / "endpoint"
 
     @property
@@ -98,108 +99,108 @@ class LabLayout:
 
     @property
     def shop(self) -> str:
-        """The shop's address, as the platform file has it now."""
+        """The shop's current URL, read from the platform file."""
         found = ADDRESS.search(self.platform.read_text()) if self.platform.exists() else None
         return found[0] if found else f"http://{SHOP_NAME}:{SHOP_PORT}"
 
     @property
     def database_ca(self) -> Path:
-        """Certificate that signs the database machines' certificates."""
+        """The CA certificate of the database nodes."""
         return self.directory / "database-ca.pem"
 
     @property
     def database_ca_key(self) -> Path:
-        """Its key: every new database machine gets a certificate."""
+        """The key of the database CA, which signs the certificate of each new database node."""
         return self.directory / "database-ca.key"
 
     @property
     def database_passwords(self) -> tuple[Path, ...]:
-        """Passwords of the jobs' and of the shop's accounts in the database."""
+        """The password files of two database accounts: that of the jobs, then that of the shop."""
         return self.directory / "database-password", self.directory / "shop-database-password"
 
     @property
     def store_ca(self) -> Path:
-        """Certificate that signs the certificates of the object store's machines."""
+        """The CA certificate of the object storage nodes."""
         return self.directory / "store-ca.pem"
 
     @property
     def store_ca_key(self) -> Path:
-        """Its key."""
+        """The key of the object storage CA."""
         return self.directory / "store-ca.key"
 
     @property
     def store_key(self) -> Path:
-        """The secret from which those of the store's users are made."""
+        """The secret from which the S3 users' keys are derived."""
         return self.directory / "store-key"
 
     @property
     def store_metadata(self) -> Path:
-        """Where backups save which names the store has."""
+        """The directory for backups of the object metadata."""
         return self.directory / "store-names"
 
     @property
     def acme_folder(self) -> Path:
-        """Folder of the authority that issues visitors' certificate, once `lab https` has asked for one."""
+        """The directory of the ACME CA. `lab https` creates it."""
         return self.directory / "authority"
 
     @property
     def shop_key(self) -> Path:
-        """What WordPress' keys are made from."""
+        """The secret from which the WordPress keys are derived."""
         return self.directory / "shop-key"
 
     @property
     def administrator_password(self) -> Path:
-        """Password of the shop's administrator, from the first wordpress-update on."""
+        """The password of the WordPress administrator. The first wordpress-update writes it."""
         return self.directory / "administrator-password"
 
     @property
     def site(self) -> Path:
-        """Folder of the list of what the shop consists of."""
+        """The directory of the site manifest."""
         return self.directory / "site"
 
     @property
     def mail(self) -> Path:
-        """All mails that the shop has sent."""
+        """The Maildir with all email that the shop has sent."""
         return self.directory / "mail"
 
     @property
     def apt_repository(self) -> Path:
-        """The packages that the machines can get."""
+        """The APT repository that the VMs use."""
         return self.directory / "archive"
 
     @property
     def releases(self) -> Path:
-        """The shop's releases, as archives."""
+        """The shop's release archives."""
         return self.directory / "releases"
 
     @property
     def logs_ca(self) -> Path:
-        """Certificate that signs those with which machines send their logs; `lab monitor` makes it."""
+        """The CA certificate for log shipping. `lab log-server` creates it."""
         return self.directory / "logs-ca.pem"
 
     @property
     def logs_ca_key(self) -> Path:
-        """Its key."""
+        """The key of the log shipping CA."""
         return self.directory / "logs-ca.key"
 
     @property
     def zabbix_key(self) -> Path:
-        """What the secrets of Zabbix' agents and accounts are made from; `lab zabbix` makes it."""
+        """The secret from which those of Zabbix agents and accounts are derived. `lab zabbix` creates it."""
         return self.directory / "zabbix-key"
 
     @property
     def token(self) -> Path:
-        """Secret of the API token."""
+        """The secret of the API token."""
         return self.directory / "token"
 
     @property
     def root_password(self) -> Path:
-        """Password of root@pam of the lab's API."""
+        """The password of root@pam in the lab's API."""
         return self.directory / "root-password"
 
     @property
     def api_ca(self) -> Path:
-        """Certificate that signed the API's."""
+        """The CA certificate of the API."""
         return self.directory / "ca.pem"
 
     @property
@@ -209,22 +210,22 @@ class LabLayout:
 
     @property
     def certificate_key(self) -> Path:
-        """Its key."""
+        """The key of the API's certificate."""
         return self.directory / "api.key"
 
     @property
     def ssh_key(self) -> Path:
-        """The operators' key; the public one is next to it, in .pub."""
+        """The operators' private SSH key. The public key has the suffix .pub."""
         return self.directory / "ssh_key"
 
     @property
     def backups(self) -> Path:
-        """Database backups made by runs on this lab; they only fit this lab's database."""
+        """The database backups of this lab. They cannot be used with another lab."""
         return self.directory / "backups"
 
     @property
     def generated_paths(self) -> tuple[Path, ...]:
-        """Everything that `lab up` and runs on the lab create here and `lab down` removes: all but cache and lock."""
+        """The paths that `lab up` and the jobs create and `lab down` removes: everything except cache and lock."""
         return (
             self.endpoint, self.process, self.netns, self.control, self.platform, self.token, self.root_password,
             self.api_ca, self.certificate, self.certificate_key, self.ssh_key, self.ssh_key.with_suffix(".pub"),

@@ -1,4 +1,4 @@
-"""Starts and stops a lab, wherever an earlier attempt was interrupted."""
+"""Starting and stopping a lab, including cleanup after an interrupted attempt."""
 
 import fcntl
 import json
@@ -35,8 +35,8 @@ TOOLS = {
     "mmdebstrap": "mmdebstrap", "systemd-nspawn": "systemd-container", "ip": "iproute2", "openssl": "openssl",
     "ssh-keygen": "openssh-client", "nsenter": "util-linux", "unshare": "util-linux", "mount": "mount",
 }  # fmt: skip
-SIMULATION_TOOLS = ("openssl", "ssh-keygen")  # where there are no machines, nothing else is needed
-SIMULATED_ENDPOINT = "https://127.0.0.1:8006"  # in the platform file of such a lab
+SIMULATION_TOOLS = ("openssl", "ssh-keygen")  # all that a simulated lab needs
+SIMULATED_ENDPOINT = "https://127.0.0.1:8006"  # placeholder in the platform file of a simulated lab
 SOCKET_PATH_LIMIT = 107  # bytes of a unix socket's address
 
 Report = Callable[[str], None]
@@ -44,35 +44,35 @@ Report = Callable[[str], None]
 
 @dataclass(frozen=True)
 class LabOptions:
-    """What the lab should be like."""
+    """The options of `lab up`."""
 
     cache: Path
     node_memory_gib: int
-    images: tuple[str, ...]  # to offer, see template.SUITES
-    platform: Path | None  # platform file to copy into the lab's folder
-    pretended: bool = False  # have no machines, only their API
-    templates: bool = True  # begin with those that an earlier lab has built
+    images: tuple[str, ...]  # images to offer for import; keys of template.SUITES
+    platform: Path | None  # platform file to copy into the lab directory
+    simulated: bool = False  # run only the API, without VMs
+    templates: bool = True  # reuse the templates cached by an earlier lab
 
 
-def start_lab(layout: LabLayout, wishes: LabOptions, report: Report) -> bool:
-    """Bring the lab up. Return False if it was up already. If that fails, remove everything and raise LabError."""
-    _check_host(layout, wishes)
+def start_lab(layout: LabLayout, options: LabOptions, report: Report) -> bool:
+    """Start the lab. Return False if it is already running. On failure, remove everything and raise LabError."""
+    _check_host(layout, options)
     layout.directory.mkdir(parents=True, exist_ok=True)
-    strangers = sorted({path.name for path in layout.directory.iterdir()} - {"cache"})
-    if strangers and not layout.lock.exists():
-        raise LabError(f"--dir {layout.directory}: this folder holds other things ({strangers[0]}); name an empty one")
+    unexpected = sorted({path.name for path in layout.directory.iterdir()} - {"cache"})
+    if unexpected and not layout.lock.exists():
+        raise LabError(f"--dir {layout.directory}: the directory is not empty ({unexpected[0]}); choose an empty one")
     with _locked(layout):
         if find_endpoint(layout) is not None:
             return False
         if any(path.exists() or path.is_symlink() for path in layout.generated_paths):
-            report("remains of a lab that was killed: removing them")
+            report("removing the leftovers of a killed lab")
             _remove(layout)
         try:
-            if not wishes.pretended:
+            if not options.simulated:
                 raise_limits(layout, report)
-            root_of = _no_root if wishes.pretended else template_root
-            roots = {image: root_of(wishes.cache, SUITES[image], report) for image in wishes.images}
-            _build(layout, wishes, roots, report)
+            root_of = _no_root if options.simulated else template_root
+            roots = {image: root_of(options.cache, SUITES[image], report) for image in options.images}
+            _build(layout, options, roots, report)
         except BaseException:
             _remove(layout)
             raise
@@ -80,7 +80,7 @@ def start_lab(layout: LabLayout, wishes: LabOptions, report: Report) -> bool:
 
 
 def stop_lab(layout: LabLayout, *, purge: bool) -> bool:
-    """Take the lab down; purge also removes the cache in its folder. Return False if there was no lab."""
+    """Stop and remove the lab; with `purge`, also the cache in its directory. Return False if there was no lab."""
     if not layout.lock.exists():
         return False
     with _locked(layout):
@@ -96,7 +96,7 @@ def stop_lab(layout: LabLayout, *, purge: bool) -> bool:
 
 
 def find_endpoint(layout: LabLayout) -> str | None:
-    """Return the API's address on the host when the lab is up, else None."""
+    """Return the API's URL on the host, or None if the lab is not running."""
     process = read_process(layout.process)
     if process is None or not process.is_alive() or not layout.endpoint.exists():
         return None
@@ -104,99 +104,99 @@ def find_endpoint(layout: LabLayout) -> str | None:
 
 
 def _no_root(_cache: Path, _suite: str, _report: Report) -> Path:
-    """Return what a pretended machine is made from."""
+    """Return a placeholder root filesystem for simulated VMs."""
     return Path("/nonexistent")
 
 
-def _check_host(layout: LabLayout, wishes: LabOptions) -> None:
+def _check_host(layout: LabLayout, options: LabOptions) -> None:
     limit = SOCKET_PATH_LIMIT - len("/control")
-    for option, path in (("--dir", layout.directory), ("--cache", wishes.cache)):
+    for option, path in (("--dir", layout.directory), ("--cache", options.cache)):
         if any(character in str(path) for character in ":,\\\n \t") or len(str(path)) > limit:
             raise LabError(
-                f"{option} {path}: expected a path of at most {limit} characters without blanks, colons, commas and "
-                "backslashes (it becomes part of mount options and of a socket's address)"
+                f"{option} {path}: expected a path of at most {limit} characters without spaces, colons, commas and "
+                "backslashes (it becomes part of mount options and of a socket path)"
             )
     if layout.directory.is_relative_to("/run"):
-        raise LabError(f"--dir {layout.directory}: /run does not keep files; choose another folder")
-    needed = SIMULATION_TOOLS if wishes.pretended else TOOLS
+        raise LabError(f"--dir {layout.directory}: the lab mounts its own /run; choose another directory")
+    needed = SIMULATION_TOOLS if options.simulated else TOOLS
     missing = sorted({TOOLS[tool] for tool in needed if shutil.which(tool) is None})
     if missing:
         raise LabError(
-            f"missing on this machine: {', '.join(missing)}; install with "
+            f"missing on this host: {', '.join(missing)}; install with "
             f"`apt-get install {' '.join(missing)}` (or `make demo`, which does it without starting any service)"
         )
-    if not wishes.pretended:
+    if not options.simulated:
         cgroups.find_trees()
 
 
 @contextmanager
 def _locked(layout: LabLayout) -> Iterator[None]:
-    """Let only one `lab up` or `lab down` at a time work on the folder."""
+    """Lock the lab directory against a concurrent `lab up` or `lab down`."""
     with layout.lock.open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise LabError(
-                f"another `lab up` or `lab down` is at work in {layout.directory}; try again later"
+                f"another `lab up` or `lab down` is running in {layout.directory}; try again later"
             ) from None
         yield
 
 
-def _build(layout: LabLayout, wishes: LabOptions, roots: dict[str, Path], report: Report) -> None:
+def _build(layout: LabLayout, options: LabOptions, roots: dict[str, Path], report: Report) -> None:
     report("keys and certificates")
     layout.log.mkdir(mode=0o700)
     layout.state.mkdir(mode=0o700)
-    if wishes.pretended:
+    if options.simulated:
         layout.fake_machines.mkdir()
     make_certificates(layout, NODES)
     make_ssh_key(layout)
     make_platform_secrets(layout)
     for image, root in roots.items():
         disks.make_base_image(layout.images / image, root)
-    if not wishes.pretended:
+    if not options.simulated:
         packages = apt_repository.AptRepository(layout.apt_repository, f"http://{ROUTER_ADDRESS}:{ARCHIVE_PORT}")
-        news = apt_repository.publish_update(packages)
+        update = apt_repository.publish_update(packages)
         for image, root in roots.items():
-            apt_repository.configure_image(packages, news, layout.images / image, root)
+            apt_repository.configure_image(packages, update, layout.images / image, root)
     templates = (
-        template_cache.restore_templates(layout, roots["debian"]) if wishes.templates and not wishes.pretended else []
+        template_cache.restore_templates(layout, roots["debian"]) if options.templates and not options.simulated else []
     )
     report("network, API")
     sockets = [_loopback_socket(port) for port in (API_PORT, SHOP_PORT, SHOP_HTTPS_PORT)]
     api, http, https = (each.getsockname()[1] for each in sockets)
     endpoint = f"https://127.0.0.1:{api}"
-    if wishes.platform is not None:
-        text = wishes.platform.read_text().replace(SIMULATED_ENDPOINT, endpoint)
+    if options.platform is not None:
+        text = options.platform.read_text().replace(SIMULATED_ENDPOINT, endpoint)
         text = text.replace(f"{SHOP_NAME}:{SHOP_PORT}", f"{SHOP_NAME}:{http}")
         layout.platform.write_text(text.replace(f"port: {SHOP_HTTPS_PORT}\n", f"port: {https}\n"))
-    if http != SHOP_PORT and not wishes.pretended:
-        report(f"another program has port {SHOP_PORT}: this lab's shop will be at {layout.shop}")
-    _start_supervisor(layout, wishes, sockets)
+    if http != SHOP_PORT and not options.simulated:
+        report(f"port {SHOP_PORT} is in use: this lab's shop will be at {layout.shop}")
+    _start_supervisor(layout, options, sockets)
     report("pool, role, token, record VM")
     client = RootClient(layout, endpoint)
-    prepare_cluster(client, layout, NODES[0], "pretend" if wishes.pretended else "shop")
+    prepare_cluster(client, layout, NODES[0], "pretend" if options.simulated else "shop")
     if templates:
         client.call("PUT", "/pools", poolid=POOL, vms=",".join(map(str, templates)))
-        report(f"templates of an earlier lab: {len(templates)}")
-    layout.endpoint.write_text(endpoint + "\n")  # written last: only now the lab is up
+        report(f"templates restored from the cache: {len(templates)}")
+    layout.endpoint.write_text(endpoint + "\n")  # written last: it marks the lab as running
 
 
-def _start_supervisor(layout: LabLayout, wishes: LabOptions, sockets: Sequence[socket.socket]) -> None:
-    """Start the lab's first process; return once its API answers. Raise LabError if it does not.
+def _start_supervisor(layout: LabLayout, options: LabOptions, sockets: Sequence[socket.socket]) -> None:
+    """Start the supervisor and wait until its API listens. Raise LabError if it fails to start.
 
-    The sockets listen on the host's loopback: for the API, and for the shop by HTTP and HTTPS.
+    `sockets` listen on the host's loopback interface: for the API, the shop's HTTP and the shop's HTTPS.
     """
     ready, ready_writer = os.pipe()
     # Only SIGKILL ends unshare, and that also ends its child, pid 1 of the lab.
-    apart = [
+    unshare = [
         "unshare", "--mount", "--pid", "--uts", "--ipc", "--net", "--fork", "--kill-child", "--mount-proc",
         "--propagation", "private",
     ]  # fmt: skip
-    command = [*([] if wishes.pretended else apart), sys.executable, "-m", "thems_jobs.lab.supervisor"]
-    order = {
-        "directory": str(layout.directory), "nodes": NODES, "node_memory_gib": wishes.node_memory_gib,
+    command = [*([] if options.simulated else unshare), sys.executable, "-m", "thems_jobs.lab.supervisor"]
+    config = {
+        "directory": str(layout.directory), "nodes": NODES, "node_memory_gib": options.node_memory_gib,
         "api_socket": sockets[0].fileno(), "shop_sockets": [each.fileno() for each in sockets[1:]],
-        "ready": ready_writer, "pretended": wishes.pretended,
+        "ready": ready_writer, "simulated": options.simulated,
     }  # fmt: skip
     with layout.supervisor_log.open("ab") as log:
         process = subprocess.Popen(
@@ -208,37 +208,37 @@ def _start_supervisor(layout: LabLayout, wishes: LabOptions, sockets: Sequence[s
         found.close()
     record_process(process.pid, layout.process)
     layout.netns.symlink_to(f"/proc/{process.pid}/ns/net")
-    assert process.stdin is not None  # noqa: S101 (for the type checker: PIPE was asked for)
-    # The world waits for its order, so it never runs unrecorded.
+    assert process.stdin is not None  # noqa: S101 (for the type checker: stdin is a pipe)
+    # The supervisor waits for its configuration, so it never runs without a process record.
     with process.stdin:
-        process.stdin.write(json.dumps(order).encode() + b"\n")
+        process.stdin.write(json.dumps(config).encode() + b"\n")
     with os.fdopen(ready) as listening:
         if listening.readline() != "ready\n":
             tail = layout.supervisor_log.read_text(errors="replace").strip().splitlines()[-8:]
-            raise LabError("the lab's API did not start; its last lines were:\n  " + "\n  ".join(tail))
+            raise LabError("the lab's API did not start; its log ends with:\n  " + "\n  ".join(tail))
 
 
 def _loopback_socket(port: int) -> socket.socket:
-    """Return a listening socket on the host's loopback: on this port if it is free, else on another one.
+    """Return a listening socket on the host's loopback, on the first free port of `port`, `port` + 100, and so on.
 
-    The lab's machines listen at the shop's ports, too. From 32768 on, they use ports for connections of their own.
+    The lab's VMs listen on the shop's ports too, so the search stops at 32768, where their ephemeral ports begin.
     """
     for candidate in range(port, 32768, 100):
         with suppress(OSError):
             return socket.create_server(("127.0.0.1", candidate))
-    raise LabError(f"no port like {port} is free on this computer")
+    raise LabError(f"no free port on this host: tried {port} and every 100th port above it, up to 32768")
 
 
 def _remove(layout: LabLayout) -> None:
-    """Kill what runs, and remove what `lab up` created: the lab's groups, files in its folder, a raised limit.
+    """Kill the lab, remove its cgroups and files, and restore the inotify limit.
 
-    Its templates are kept in the cache.
+    Its templates are saved in the cache.
     """
     process: ProcessRecord | None = read_process(layout.process)
     if process is not None:
         process.kill()
-    pretended = layout.fake_machines.is_dir()
-    if not pretended:
+    simulated = layout.fake_machines.is_dir()
+    if not simulated:
         cgroups.kill_lab_groups(layout.group)
         cgroups.remove_lab_groups(layout.group)
         template_cache.cache_templates(layout)
@@ -247,5 +247,5 @@ def _remove(layout: LabLayout) -> None:
             shutil.rmtree(path)
         else:
             path.unlink(missing_ok=True)
-    if not pretended:
+    if not simulated:
         restore_limits(layout)

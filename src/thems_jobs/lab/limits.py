@@ -1,4 +1,4 @@
-"""A kernel limit of the host that many systemds at once exceed: the first lab raises it, the last restores it."""
+"""The host's inotify limit, which many systemd instances exceed. The first lab raises it and the last restores it."""
 
 import fcntl
 import json
@@ -11,17 +11,17 @@ from pathlib import Path
 
 from thems_jobs.lab.layout import LabLayout
 
-# A machine's systemd, journald, logind, udev and services take some ten inotify instances; the kernel's default
-# is 128 for all of root's processes together, and without any, systemd does not boot.
+# A VM's systemd, journald, logind, udev and services use about ten inotify instances. The kernel's default is 128
+# for all of root's processes together (inotify(7)), and systemd does not boot once they are used up.
 INOTIFY_INSTANCES = 1024
 INOTIFY = Path("/proc/sys/fs/inotify/max_user_instances")
-# A temporary directory that all labs share. It is empty after a reboot, when the limit is reset as well.
+# Shared by all labs. A reboot clears /dev/shm and also resets the limit.
 RECORD = Path("/dev/shm/thems-lab-limits.json")  # noqa: S108 - see _read and _write
 
 
 @dataclass(frozen=True)
 class _Raised:
-    """The limit that the first lab found, and the folders of the labs that need a higher one."""
+    """The original limit, and the directories of the labs that need the raised one."""
 
     found: int
     labs: list[str]
@@ -30,45 +30,43 @@ class _Raised:
 def raise_limits(
     layout: LabLayout, report: Callable[[str], None], limit: Path = INOTIFY, record: Path = RECORD
 ) -> None:
-    """If the host's limit is too low for sixteen machines, raise it and say so. Record that this lab needs it."""
+    """Raise the limit if it is too low for sixteen VMs, report the change, and record that this lab needs it."""
     with _lock_limit(limit):
-        allowed, known = int(limit.read_text()), _read(record)
-        if allowed >= INOTIFY_INSTANCES and known is None:
-            return  # set by somebody else, or by an earlier version, which did not record the old limit
-        found = known.found if known and allowed >= INOTIFY_INSTANCES else allowed
-        _write(record, _Raised(found, sorted({*(known.labs if known else ()), str(layout.directory)})))
+        allowed, recorded = int(limit.read_text()), _read(record)
+        if allowed >= INOTIFY_INSTANCES and recorded is None:
+            return  # the host is already configured with a high enough limit
+        found = recorded.found if recorded and allowed >= INOTIFY_INSTANCES else allowed
+        _write(record, _Raised(found, sorted({*(recorded.labs if recorded else ()), str(layout.directory)})))
         if allowed < INOTIFY_INSTANCES:
             limit.write_text(str(INOTIFY_INSTANCES))
-            report(
-                f"fs.inotify.max_user_instances raised from {allowed} to {INOTIFY_INSTANCES}, until the last lab goes"
-            )
+            report(f"fs.inotify.max_user_instances raised from {allowed} to {INOTIFY_INSTANCES}, while any lab runs")
 
 
 def restore_limits(layout: LabLayout, limit: Path = INOTIFY, record: Path = RECORD) -> None:
-    """Given a lab that is gone, restore the limit unless another lab needs it or somebody has changed it since."""
+    """Restore the limit after a lab has stopped, unless another lab needs it or it was changed in the meantime."""
     with _lock_limit(limit):
-        known = _read(record)
-        if known is None:
+        recorded = _read(record)
+        if recorded is None:
             return
-        others = [lab for lab in known.labs if lab != str(layout.directory) and LabLayout(Path(lab)).lock.exists()]
+        others = [lab for lab in recorded.labs if lab != str(layout.directory) and LabLayout(Path(lab)).lock.exists()]
         if others:
-            _write(record, _Raised(known.found, others))
+            _write(record, _Raised(recorded.found, others))
             return
         if int(limit.read_text()) == INOTIFY_INSTANCES:
-            limit.write_text(str(known.found))
+            limit.write_text(str(recorded.found))
         record.unlink()
 
 
 @contextmanager
 def _lock_limit(limit: Path) -> Iterator[None]:
-    """Let one lab at a time change the limit. The lock is on the limit's own file, so no lock file is left behind."""
+    """Serialize changes to the limit. Locking the sysctl file itself leaves no lock file behind."""
     with limit.open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
 
 
 def _read(record: Path) -> _Raised | None:
-    """Return the record, unless it is missing or another user has put it there."""
+    """Return the record, or None if it is missing or owned by another user."""
     if not record.exists() or record.lstat().st_uid != os.geteuid():
         return None
     return _Raised(**json.loads(record.read_text()))

@@ -1,4 +1,4 @@
-"""Visitors of a shop: concurrent clients with keep-alive that record every failed request."""
+"""The load generator: concurrent keep-alive HTTP clients that record every failed request."""
 
 import http
 import http.client
@@ -8,7 +8,6 @@ import select
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -17,20 +16,20 @@ from urllib.parse import urlsplit
 
 from thems_jobs.lab.http_adapter import create_connection
 
-SAMPLES_KEPT = 50  # of failures, in full
+SAMPLES_KEPT = 50  # failures recorded in detail
 REDIRECTS = ("HTTP 301", "HTTP 308")
-SERVED_BY = "X-Served-By"  # header that names the machine, where the web role sets it
+SERVED_BY = "X-Served-By"  # names the web server, if the web role sets this header
 
 
 @dataclass(frozen=True)
 class LoadProfile:
-    """One kind of visitor."""
+    """A group of `count` identical clients."""
 
     count: int
     url: str
-    pause_s: float  # between an answer and the next request
+    pause_s: float  # between a response and the next request
     timeout_s: float
-    authority: Path | None = None  # whom they trust besides others, if they are sent to a page by HTTPS
+    ca_file: Path | None = None  # additional CA to trust for HTTPS
 
 
 @dataclass
@@ -42,7 +41,7 @@ class _Second:
 
 @dataclass
 class LoadStats:
-    """What the visitors saw so far. Every method may be called from any thread."""
+    """The request statistics so far. All methods are thread-safe."""
 
     began: float = field(default_factory=time.monotonic)
     began_at: datetime = field(default_factory=lambda: datetime.now(UTC))
@@ -54,7 +53,7 @@ class LoadStats:
     _seconds: dict[int, _Second] = field(default_factory=dict)
 
     def add(self, url: str, sent: float, failure: str | None, served_by: str | None) -> None:
-        """Note one request, sent at that monotonic time and answered (or given up) now."""
+        """Record a request that has just ended. `sent` is monotonic time; `failure` is None on success."""
         now = time.monotonic()
         latency_ms = (now - sent) * 1000
         with self._lock:
@@ -73,7 +72,7 @@ class LoadStats:
                 self._samples.append({"at_s": at_s, "url": url, "after_ms": round(latency_ms), "reason": failure})
 
     def summarize(self) -> dict[str, Any]:
-        """Return all numbers as a JSON object."""
+        """Return the statistics as a JSON object: totals, failures by reason, latency by URL, a per-second timeline."""
         with self._lock:
             failed = self._failures.total()
             served = sum(len(latencies) for latencies in self._latencies_ms.values())
@@ -94,10 +93,10 @@ class LoadStats:
 
 
 def format_load_summary(summary: dict[str, Any]) -> list[str]:
-    """Given a summary, return it as lines for people, the most important one last."""
+    """Format the result of LoadStats.summarize() as lines for the terminal, with the totals last."""
     lines = [
-        f"{url}: {found['count']:,} answers, half of them within {found['p50']:,.0f} ms, 95 % within "
-        f"{found['p95']:,.0f} ms, the slowest {found['max']:,.0f} ms"
+        f"{url}: {found['count']:,} responses, median {found['p50']:,.0f} ms, 95th percentile "
+        f"{found['p95']:,.0f} ms, maximum {found['max']:,.0f} ms"
         for url, found in summary["latency_ms"].items()
     ]
     lines += [f"{times:,} times: {reason}" for reason, times in summary["failures"].items()]
@@ -105,79 +104,77 @@ def format_load_summary(summary: dict[str, Any]) -> list[str]:
 
 
 def generate_load(
-    crowds: list[LoadProfile], stop: threading.Event, report: Path | None, every_s: float = 1.0
+    profiles: list[LoadProfile], stop: threading.Event, report: Path | None, every_s: float = 1.0
 ) -> dict[str, Any]:
-    """Let the crowds visit until stop is set, then until their last requests are answered; return the summary.
+    """Send requests until `stop` is set, wait for those in flight, and return the summary.
 
-    The report file is replaced every few seconds, always complete.
+    If `report` is given, that JSON file is replaced atomically every `every_s` seconds.
     """
-    tally = LoadStats()
+    stats = LoadStats()
     threads = [
-        threading.Thread(target=_run_client, args=(crowd, number / crowd.count, stop, tally.add), daemon=True)
-        for crowd in crowds
-        for number in range(crowd.count)
+        threading.Thread(target=_run_client, args=(profile, number / profile.count, stop, stats), daemon=True)
+        for profile in profiles
+        for number in range(profile.count)
     ]
     for thread in threads:
         thread.start()
     while not stop.wait(every_s):
-        _write(report, tally.summarize())
+        _write(report, stats.summarize())
     for thread in threads:
         thread.join()
-    summary = tally.summarize()
+    summary = stats.summarize()
     _write(report, summary)
     return summary
 
 
-def _run_client(
-    crowd: LoadProfile, share: float, stop: threading.Event, note: Callable[[str, float, str | None, str | None], None]
-) -> None:
-    """Be one visitor: request the page repeatedly over one connection, or a new one if the server closed it."""
-    url = crowd.url
-    connection = create_connection(url, crowd.timeout_s, crowd.authority)
-    stop.wait(share * crowd.pause_s)  # not all at the same moment
+def _run_client(profile: LoadProfile, fraction: float, stop: threading.Event, stats: LoadStats) -> None:
+    """Request the URL repeatedly over one connection, reconnecting if the server closes it."""
+    url = profile.url
+    connection = create_connection(url, profile.timeout_s, profile.ca_file)
+    stop.wait(fraction * profile.pause_s)  # stagger the clients
     while not stop.is_set():
         if connection.sock is not None and select.select([connection.sock], [], [], 0)[0]:
-            connection.close()  # closed by the server while idle: no visitor notices that
+            connection.close()  # the server closed the idle connection, which is not a failure
         sent = time.monotonic()
         failure, headers = _request(connection, url)
         if failure in REDIRECTS and (secure := headers.get("Location", "")).startswith("https:"):  # as all browsers do
             connection.close()
-            url, connection = secure, create_connection(secure, crowd.timeout_s, crowd.authority)
+            url, connection = secure, create_connection(secure, profile.timeout_s, profile.ca_file)
             continue
         if failure is not None:
             connection.close()
-        note(url, sent, failure, headers.get(SERVED_BY))
-        stop.wait(crowd.pause_s)
+        stats.add(url, sent, failure, headers.get(SERVED_BY))
+        stop.wait(profile.pause_s)
     connection.close()
 
 
 def _request(connection: http.client.HTTPConnection, url: str) -> tuple[str | None, http.client.HTTPMessage]:
-    """Request the page; return why that failed (or None), and the answer's headers."""
+    """Request the URL. Return the reason for failure (None on success) and the response headers."""
     parts = urlsplit(url)
     target = f"{parts.path or '/'}{f'?{parts.query}' if parts.query else ''}"
     try:
         connection.request("GET", target, headers={"Host": parts.netloc, "User-Agent": "thems-jobs-visitor"})
-        answer = connection.getresponse()
-        answer.read()
+        response = connection.getresponse()
+        response.read()
     except TimeoutError:
-        return "no answer in time", http.client.HTTPMessage()
+        return "timed out", http.client.HTTPMessage()
     except ConnectionRefusedError:
         return "connection refused", http.client.HTTPMessage()
     except http.client.IncompleteRead:
-        return "cut in the middle of the answer", http.client.HTTPMessage()
+        return "connection closed during the response", http.client.HTTPMessage()
     except (http.client.RemoteDisconnected, ConnectionError):
-        return "cut before the answer", http.client.HTTPMessage()
+        return "connection closed before the response", http.client.HTTPMessage()
     except (OSError, http.client.HTTPException) as error:
         return f"{type(error).__name__}: {error}", http.client.HTTPMessage()
-    return None if answer.status == http.HTTPStatus.OK else f"HTTP {answer.status}", answer.headers
+    return None if response.status == http.HTTPStatus.OK else f"HTTP {response.status}", response.headers
 
 
 def _percentiles(latencies: list[float]) -> dict[str, float]:
-    """Return count, p50, p95 and the largest; the list is not empty."""
+    """Return count, p50, p95 and max of a non-empty list."""
     ordered = sorted(latencies)
 
-    def at(share: float) -> float:
-        return round(ordered[max(math.ceil(share * len(ordered)) - 1, 0)], 1)
+    def at(fraction: float) -> float:
+        return round(ordered[max(math.ceil(fraction * len(ordered)) - 1, 0)], 1)
 
     return {"count": len(ordered), "p50": at(0.5), "p95": at(0.95), "max": at(1.0)}
 

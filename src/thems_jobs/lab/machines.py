@@ -1,6 +1,6 @@
-"""Real lab machines: systemd-nspawn on overlay disks, one network namespace and control group each.
+"""The lab's VMs: systemd-nspawn containers on overlay disks, each with its own network namespace and cgroup.
 
-Runs inside the lab's own namespaces only (see world.py): killing their first process removes all of it.
+This code runs only inside the lab's namespaces (see supervisor.py), so killing the supervisor removes everything.
 """
 
 import os
@@ -17,7 +17,7 @@ from thems_jobs.lab.cgroups import LabGroups
 from thems_jobs.lab.hypervisor import GuestError, GuestSpec
 from thems_jobs.lab.layout import FUSE
 
-REBOOT_STATUS = 133  # systemd-nspawn --keep-unit: "start me again"
+REBOOT_STATUS = 133  # exit status of systemd-nspawn --keep-unit when the guest reboots
 POWER_OFF_SIGNAL = signal.SIGRTMIN + 4  # systemd as pid 1: clean power off, as after an ACPI power button
 START_TIMEOUT_S = 30.0
 
@@ -35,10 +35,10 @@ class _Machine:
 
 
 class NspawnHypervisor:
-    """Real machines. Needs a folder for the consoles' output and the lab's control groups."""
+    """A hypervisor that runs guests with systemd-nspawn and writes their console output to `logs`."""
 
     def __init__(self, logs: Path, groups: LabGroups, mounts: Path = Path("/run/lab")) -> None:
-        """Mount points of running machines are made below `mounts`."""
+        """Use `mounts` as the parent directory of the running VMs' mount points."""
         self._logs = logs
         self._groups = groups
         self._mounts = mounts
@@ -46,15 +46,15 @@ class NspawnHypervisor:
         self._lock = threading.Lock()
 
     def create_disk(self, disk: Path, source: Path | None, *, linked: bool) -> None:
-        """Make the disk: empty, a linked clone, or a full copy that shares only a base image."""
+        """Create an empty disk, a linked clone, or a full clone that shares only the base image."""
         disks.create_disk(disk, source, linked=linked)
 
     def delete_disk(self, disk: Path) -> None:
-        """Remove the disk, if there is one."""
+        """Delete the disk if it exists."""
         disks.delete_disk(disk)
 
     def start(self, spec: GuestSpec, disk: Path) -> None:
-        """Boot the guest; return when its pid 1 runs. Raise GuestError when it does not."""
+        """Boot the guest and wait for its init process. Raise GuestError if it does not start."""
         machine = _Machine(spec, disk, self._mounts / str(spec.vmid), leaf=f"vm{spec.vmid}")
         with self._lock:
             if spec.vmid in self._machines:
@@ -78,7 +78,7 @@ class NspawnHypervisor:
                 raise GuestError(f"start failed: the guest's pid 1 did not start; see {self._console(machine)}")
 
     def kill(self, vmid: int) -> None:
-        """Cut the power and wait until nothing of the guest is left. Idempotent."""
+        """Power the guest off hard and wait for the cleanup. Idempotent."""
         machine = self._machines.get(vmid)
         if machine is None:
             return
@@ -88,18 +88,18 @@ class NspawnHypervisor:
             machine.off.wait(0.05)
 
     def shutdown(self, vmid: int) -> None:
-        """Press the power button and return at once."""
+        """Request a clean shutdown without waiting for it."""
         machine = self._machines.get(vmid)
         if machine is not None and machine.leader is not None:
             with suppress(ProcessLookupError):
                 os.kill(machine.leader, POWER_OFF_SIGNAL)
 
     def is_running(self, vmid: int) -> bool:
-        """Tell whether the guest has power."""
+        """Return whether the guest is powered on."""
         return vmid in self._machines
 
     def ping_agent(self, vmid: int) -> bool:
-        """Tell whether the guest has reached multi-user and is neither frozen nor shutting down."""
+        """Return whether the guest has reached multi-user.target and is neither frozen nor shutting down."""
         machine = self._machines.get(vmid)
         return (
             machine is not None
@@ -113,31 +113,31 @@ class NspawnHypervisor:
         return guest_agent.execute(*self._agent(vmid), argv, input_data)
 
     def read_guest_file(self, vmid: int, path: str) -> bytes:
-        """Return the content of a file of the guest. Raise GuestError if it cannot be read."""
+        """Return the content of a guest file. Raise GuestError if it cannot be read."""
         return guest_agent.read_file(*self._agent(vmid), path)
 
     def write_guest_file(self, vmid: int, path: str, content: bytes) -> None:
-        """Write a file of the guest. Raise GuestError if that fails."""
+        """Write a guest file. Raise GuestError on failure."""
         guest_agent.write_file(*self._agent(vmid), path, content)
 
     def list_guest_interfaces(self, vmid: int) -> list[dict[str, object]]:
-        """Return what qga guest-network-get-interfaces returns."""
+        """Return the interfaces in the format of the guest agent's guest-network-get-interfaces."""
         self._agent(vmid)
         return network.list_interfaces(vmid)
 
     def cut_network(self, vmid: int, cut: bool) -> None:
-        """Unplug the guest's network cables, or plug them in again."""
+        """Disconnect the guest from the network, or reconnect it."""
         self._powered(vmid)
         network.cut(vmid, cut)
 
     def freeze(self, vmid: int, frozen: bool) -> None:
-        """Freeze the guest's processors, or resume them."""
+        """Freeze or resume the guest."""
         machine = self._powered(vmid)
         self._groups.freeze(machine.leaf, frozen)
         machine.frozen = frozen
 
     def get_memory_used(self, vmid: int) -> int:
-        """Return the bytes the guest uses; 0 when it is off."""
+        """Return the guest's memory use in bytes; 0 if it is off."""
         machine = self._machines.get(vmid)
         return self._groups.get_memory_used(machine.leaf) if machine is not None else 0
 
@@ -178,7 +178,7 @@ class NspawnHypervisor:
             "systemd-nspawn", "-q", "-b", "-D", str(machine.root), "-M", f"vm{machine.spec.vmid}",
             f"--hostname={machine.spec.name}", "--register=no", "--keep-unit", "--console=read-only",
             f"--network-namespace-path=/run/netns/{network.format_namespace_name(machine.spec.vmid)}",
-            "--capability=CAP_NET_ADMIN",  # keepalived moves addresses
+            "--capability=CAP_NET_ADMIN",  # keepalived adds and removes VIPs
             *([f"--bind={FUSE}:/dev/fuse"] if FUSE.exists() else []),
             "--resolv-conf=off", "--timezone=off", "--link-journal=no",
         ]  # fmt: skip
@@ -195,7 +195,7 @@ class NspawnHypervisor:
             time.sleep(0.01)
 
     def _clean_up(self, machine: _Machine) -> None:
-        """Unmount the disk and remove the guest's namespace and groups; only then is the guest off."""
+        """Unmount the disk, remove the guest's namespace and cgroups, and then mark it as off."""
         vmid = machine.spec.vmid
         self._groups.kill(machine.leaf)
         self._groups.remove(machine.leaf)

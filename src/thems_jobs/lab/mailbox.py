@@ -1,4 +1,4 @@
-"""The lab's mail relay: it sends nothing anywhere, but keeps every mail where one can read it."""
+"""The lab's SMTP relay. It stores all email in a Maildir and delivers none."""
 
 import mailbox
 from collections.abc import Iterator
@@ -10,8 +10,8 @@ RELAY_PORT = 25
 
 
 def receive(address: str, folder: Path) -> None:
-    """Take mails at this address from now on."""
-    # Imported here, because only the lab's own process needs it.
+    """Start accepting email on this IP address in a background thread."""
+    # Imported here, because only the supervisor needs it.
     from aiosmtpd.controller import Controller
     from aiosmtpd.handlers import Mailbox
 
@@ -19,14 +19,14 @@ def receive(address: str, folder: Path) -> None:
 
 
 def read_emails(folder: Path) -> Iterator[EmailMessage]:
-    """Return all mails that came, the oldest first."""
+    """Yield all received emails, oldest first."""
     box = mailbox.Maildir(folder)
     for name in sorted(box.keys()):
         yield message_from_bytes(box.get_bytes(name), policy=policy.default)
 
 
 def format_email(mail: EmailMessage) -> str:
-    """Return a mail as people read it."""
+    """Format an email's recipient, subject and body for the terminal."""
     body = mail.get_body(("plain", "html"))
     text = body.get_content().strip() if body else ""
     return f"To: {mail['To']}\nSubject: {mail['Subject']}\n\n{text}\n"

@@ -1,4 +1,4 @@
-"""Adds a machine that keeps the logs of all to a lab's platform file, with all that it needs; and Zabbix."""
+"""Adding a log server and Zabbix to a lab's platform file, with the binaries and secrets that they need."""
 
 import secrets
 import shutil
@@ -15,11 +15,11 @@ PROGRAMS = ("victoria-logs", "vlagent")
 LOGS = """\
 logs:
   tier: monitor
-  address: 10.77.0.30
+  vip: 10.77.0.30
   router_id: 79
   ca_file: logs-ca.pem
   ca_key_file: logs-ca.key
-  programs: {programs}
+  binaries_folder: {programs}
   backup_folder: backups
 """
 TIER = """
@@ -39,25 +39,25 @@ TIER = """
 
 
 def add_log_server(layout: LabLayout, cache: Path) -> bool:
-    """Add the machine to the platform file. Return False if it is there already. Raise LabError if that fails."""
+    """Add the log server to the platform file. Return False if it is already there. Raise LabError on failure."""
     text = layout.platform.read_text()
     if "\nlogs:\n" in text:
         return False
     programs = cache / "victoria-logs"
     if not all((programs / name).is_file() for name in PROGRAMS):
         _build(programs)
-    make_certificate("logs authority", layout.logs_ca_key, layout.logs_ca)
+    make_certificate("logs CA", layout.logs_ca_key, layout.logs_ca)
     before, tiers = text.split("\ntiers:\n")
     layout.platform.write_text(f"{before}\n{LOGS.format(programs=programs)}\ntiers:\n{tiers.rstrip()}\n{TIER}")
     return True
 
 
 def enable_zabbix(layout: LabLayout, cache: Path) -> bool:
-    """Have Zabbix on that machine watch all others. Return False if it does already. Raise LabError if that fails."""
+    """Enable Zabbix on the log server. Return False if it is already enabled. Raise LabError on failure."""
     text = layout.platform.read_text()
     if "\nzabbix:" in text:
         return False
-    root = Path((layout.images / "debian" / "lower").read_text().splitlines()[-1])  # of the lab's machines
+    root = Path((layout.images / "debian" / "lower").read_text().splitlines()[-1])  # the VMs' root filesystem
     publish_backports(layout.apt_repository, zabbix_packages.fetch(root, cache / f"zabbix-{root.name}"))
     layout.zabbix_key.write_text(secrets.token_hex(32))
     layout.zabbix_key.chmod(0o600)
@@ -68,8 +68,8 @@ def enable_zabbix(layout: LabLayout, cache: Path) -> bool:
 def _build(folder: Path) -> None:
     if shutil.which("go") is None:
         raise LabError(
-            "`go` is not installed, and VictoriaLogs is in no package: install Go 1.21 or newer (on Debian 13: "
-            f"`apt-get install golang-go`), or put the makers' programs {' and '.join(PROGRAMS)} into {folder}"
+            "`go` is not installed, and VictoriaLogs has no Debian package: install Go 1.21 or newer (on Debian 13: "
+            f"`apt-get install golang-go`), or put the upstream binaries {' and '.join(PROGRAMS)} into {folder}"
         )
     script = find_resource("bootstrap", "victoria-logs.sh")
     done = subprocess.run(["sh", str(script), str(folder)], capture_output=True, text=True, check=False)

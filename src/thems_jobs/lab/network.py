@@ -1,4 +1,4 @@
-"""The lab's network: one bridge, and a network namespace per machine with a cable to it."""
+"""The lab's network: one bridge, and a network namespace per VM, connected to it by veth pairs."""
 
 import ctypes
 import itertools
@@ -15,7 +15,7 @@ ROUTER_CIDR = "10.77.0.1/16"
 
 
 def enter_namespace(file: Path) -> None:
-    """Move this process (its calling thread) into the network namespace of that file. Raise OSError if it cannot."""
+    """Move the calling thread into the network namespace that `file` refers to. Raise OSError on failure."""
     with file.open("rb") as namespace:
         libc = ctypes.CDLL(None, use_errno=True)  # os.setns came with Python 3.12
         if libc.setns(namespace.fileno(), CLONE_NEWNET) != 0:
@@ -24,7 +24,7 @@ def enter_namespace(file: Path) -> None:
 
 
 def make_bridge() -> None:
-    """Make the bridge in this (new, empty) network namespace, with the router's address on it."""
+    """Create the bridge with the router's IP address in the current, empty network namespace."""
     _ip(
         "link set lo up",
         f"link add {BRIDGE} type bridge forward_delay 0 mcast_snooping 0",
@@ -34,41 +34,41 @@ def make_bridge() -> None:
 
 
 def plug(spec: GuestSpec) -> None:
-    """Make the guest's network namespace with one card per address, cabled to the bridge."""
+    """Create the guest's network namespace, with one interface on the bridge per address."""
     namespace = format_namespace_name(spec.vmid)
     _ip(f"netns add {namespace}")
-    cables = [
-        f"link add {_cable(spec.vmid, card)} type veth peer name eth{card} netns {namespace}"
-        + (f" address {spec.mac}" if card == 0 and spec.mac else "")
-        for card in range(max(len(spec.addresses), 1))
+    veths = [
+        f"link add {_veth_name(spec.vmid, nic)} type veth peer name eth{nic} netns {namespace}"
+        + (f" address {spec.mac}" if nic == 0 and spec.mac else "")
+        for nic in range(max(len(spec.addresses), 1))
     ]
-    ends = [f"link set {_cable(spec.vmid, card)} master {BRIDGE} up" for card in range(max(len(spec.addresses), 1))]
-    _ip(*cables, *ends)
+    ends = [f"link set {_veth_name(spec.vmid, nic)} master {BRIDGE} up" for nic in range(max(len(spec.addresses), 1))]
+    _ip(*veths, *ends)
     inside = ["link set lo up"]
-    for card, address in enumerate(spec.addresses):
-        inside += [f"address add {address} dev eth{card}", f"link set eth{card} up"]
+    for nic, address in enumerate(spec.addresses):
+        inside += [f"address add {address} dev eth{nic}", f"link set eth{nic} up"]
     if spec.gateway is not None:
         inside.append(f"route add default via {spec.gateway}")
     _ip(*inside, namespace=namespace)
 
 
 def unplug(vmid: int) -> None:
-    """Remove the guest's cables and its namespace, if there are any.
+    """Remove the guest's veth pairs and network namespace, if they exist.
 
-    The cables go first: Linux removes them with their namespace, but later, when the next boot may need their names.
+    Linux would delete the pairs with the namespace, but asynchronously, and the next boot may need their names.
     """
-    for card in itertools.count():
-        command = ["ip", "link", "delete", _cable(vmid, card)]
+    for nic in itertools.count():
+        command = ["ip", "link", "delete", _veth_name(vmid, nic)]
         if subprocess.run(command, capture_output=True, check=False).returncode != 0:
             break
     subprocess.run(["ip", "netns", "delete", format_namespace_name(vmid)], capture_output=True, check=False)
 
 
 def cut(vmid: int, is_cut: bool) -> None:
-    """Pull the guest's cables out of the bridge, or put them back."""
+    """Take the guest's links to the bridge down, or bring them up again."""
     links = json.loads(_read("ip", "-j", "link", "show", "type", "veth"))
-    cables = [link["ifname"] for link in links if link["ifname"].startswith(f"v{vmid}.")]
-    _ip(*(f"link set {cable} {'down' if is_cut else 'up'}" for cable in cables))
+    veths = [link["ifname"] for link in links if link["ifname"].startswith(f"v{vmid}.")]
+    _ip(*(f"link set {veth} {'down' if is_cut else 'up'}" for veth in veths))
 
 
 def list_interfaces(vmid: int) -> list[dict[str, object]]:
@@ -82,16 +82,16 @@ def format_namespace_name(vmid: int) -> str:
     return f"vm{vmid}"
 
 
-def _cable(vmid: int, card: int) -> str:
-    return f"v{vmid}.{card}"  # 9 digits at most: fits the 15 characters of an interface name
+def _veth_name(vmid: int, nic: int) -> str:
+    return f"v{vmid}.{nic}"  # 9 digits at most: fits the 15 characters of an interface name
 
 
 def _to_agent_format(link: dict[str, object]) -> dict[str, object]:
     statistics = link.get("stats64", {})
     counted = {
-        f"{way}-{ours}": statistics.get(way, {}).get(theirs, 0)  # type: ignore[attr-defined]
-        for way in ("rx", "tx")
-        for ours, theirs in (("bytes", "bytes"), ("packets", "packets"), ("errs", "errors"), ("dropped", "dropped"))
+        f"{direction}-{key}": statistics.get(direction, {}).get(ip_key, 0)  # type: ignore[attr-defined]
+        for direction in ("rx", "tx")
+        for key, ip_key in (("bytes", "bytes"), ("packets", "packets"), ("errs", "errors"), ("dropped", "dropped"))
     }
     addresses = [
         {
@@ -110,15 +110,15 @@ def _to_agent_format(link: dict[str, object]) -> dict[str, object]:
 
 
 def _ip(*commands: str, namespace: str | None = None) -> None:
-    """Run ip commands in one batch. Raise GuestError with what ip said."""
+    """Run ip(8) commands as one batch. Raise GuestError with its error output on failure."""
     command = ["ip", *(("-n", namespace) if namespace else ()), "-batch", "-"]
     done = subprocess.run(command, input="\n".join(commands), capture_output=True, text=True, check=False)
     if done.returncode != 0:
-        raise GuestError(f"network of the guest cannot be set up: {done.stderr.strip()}")
+        raise GuestError(f"cannot set up the guest's network: {done.stderr.strip()}")
 
 
 def _read(*command: str) -> str:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
-        raise GuestError(f"network of the guest cannot be read: {done.stderr.strip()}")
+        raise GuestError(f"cannot read the guest's network state: {done.stderr.strip()}")
     return done.stdout

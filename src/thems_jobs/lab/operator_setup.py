@@ -1,4 +1,4 @@
-"""What an operator sets up once on a cluster for thems-jobs, done here through the lab's API."""
+"""The one-time Proxmox setup that an operator performs for thems-jobs, applied to the lab's API."""
 
 import os
 
@@ -9,7 +9,7 @@ POOL = "shop"
 USER, TOKEN = "thems@pve", "jobs"
 RECORD_VMID = 9000
 
-# The roles of docs/proxmox-role.md and the paths they apply to; a test compares them with what the jobs need.
+# As in docs/getting-started/first-platform.md. A test compares these roles with the privileges that the jobs need.
 ROLES = {
     "ThemsLook": ("Sys.Audit", "VM.Audit"),
     "ThemsMachines": (
@@ -30,7 +30,7 @@ GRANTS = {
 
 
 def prepare_cluster(client: RootClient, layout: LabLayout, node: str, platform: str = "shop") -> None:
-    """Make pool, roles, user, token and record VM; write the token's secret to its file."""
+    """Create the pool, roles, user, API token and record VM, and write the token's secret to its file."""
     client.call("POST", "/pools", poolid=POOL, comment="The shop platform")
     for role, privileges in ROLES.items():
         client.call("POST", "/access/roles", roleid=role, privs=",".join(privileges))

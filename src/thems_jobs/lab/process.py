@@ -1,4 +1,4 @@
-"""The lab's process on the host, identified by pid and start time, so that no other process is ever killed."""
+"""The supervisor's process record. It includes the start time, so that a reused PID is never killed."""
 
 import json
 import os
@@ -15,31 +15,31 @@ KILL_TIMEOUT_S = 10.0
 
 @dataclass(frozen=True)
 class ProcessRecord:
-    """A process of this host since its last boot."""
+    """The identity of a process on this host, stored as JSON in the lab directory."""
 
     pid: int
     started_ticks: int  # clock ticks after boot, from /proc/PID/stat
     boot_id: str
 
     def is_alive(self) -> bool:
-        """Tell whether this very process still runs (a zombie does not)."""
+        """Return whether this exact process still runs. A zombie does not count."""
         with suppress(OSError):
             return _boot_id() == self.boot_id and _state_and_start(self.pid) == ("alive", self.started_ticks)
         return False
 
     def kill(self) -> None:
-        """Kill it, if it is still the same process, and wait until it is gone. Raise LabError if it stays."""
+        """Kill the process if it still runs, and wait until it is gone. Raise LabError on timeout."""
         deadline = time.monotonic() + KILL_TIMEOUT_S
         while self.is_alive():
             with suppress(ProcessLookupError):
                 os.kill(self.pid, signal.SIGKILL)
             if time.monotonic() > deadline:
-                raise LabError(f"process {self.pid} of the lab does not die; look at /proc/{self.pid}/stack")
+                raise LabError(f"lab process {self.pid} survived SIGKILL; check /proc/{self.pid}/stack")
             time.sleep(0.02)
 
 
 def record_process(pid: int, file: Path) -> ProcessRecord:
-    """Record which process that is, and return it."""
+    """Write the record of a process to `file` and return it."""
     record = ProcessRecord(pid, _state_and_start(pid)[1], _boot_id())
     file.write_text(json.dumps(asdict(record)) + "\n")
     return record

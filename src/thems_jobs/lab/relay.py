@@ -1,4 +1,4 @@
-"""Lets a browser on this computer into the lab's shop: connections from the host's loopback go on to the balancers."""
+"""A TCP proxy from the host's loopback interface to the lab's load balancers, for a browser on the host."""
 
 import socket
 import threading
@@ -8,7 +8,7 @@ CONNECT_S = 10.0
 
 
 def relay(listener: socket.socket, balancers: tuple[str, int]) -> None:
-    """Pass on all connections, for as long as the lab is up."""
+    """Forward every connection on `listener` to `balancers` (IP address, port). Never returns."""
     while True:
         browser, _ = listener.accept()
         threading.Thread(target=_forward, args=(browser, balancers), daemon=True).start()
@@ -24,7 +24,7 @@ def _forward(browser: socket.socket, balancers: tuple[str, int]) -> None:
 
 
 def _copy(source: socket.socket, target: socket.socket) -> None:
-    """Copy until one side ends, and tell the other side."""
+    """Copy data until EOF or an error, then half-close the target."""
     with suppress(OSError):
         while data := source.recv(1 << 16):
             target.sendall(data)

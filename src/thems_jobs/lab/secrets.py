@@ -1,4 +1,4 @@
-"""A lab's secrets, created when it starts: certificate authorities, the API's certificate, an SSH key, passwords."""
+"""The secrets that a lab generates at startup: CAs, the API's certificate, an SSH key and passwords."""
 
 import os
 import secrets
@@ -31,31 +31,31 @@ subjectAltName = {names}
 
 
 def make_certificates(layout: LabLayout, nodes: Iterable[str]) -> None:
-    """Write the certificates of the authority and the API, and the API's key; discard the authority's key."""
+    """Write the API's CA certificate, server certificate and key. The CA key is discarded."""
     names = [f"IP:{ROUTER_ADDRESS}", "IP:127.0.0.1", "DNS:localhost", *(f"DNS:{node}" for node in nodes)]
     with tempfile.TemporaryDirectory(dir=layout.state) as scratch:
-        config, authority_key = Path(scratch) / "openssl.cnf", Path(scratch) / "ca.key"
+        config, ca_key = Path(scratch) / "openssl.cnf", Path(scratch) / "ca.key"
         config.write_text(OPENSSL_CONFIG.format(names=", ".join(names)))
         common = ["openssl", "req", "-x509", "-config", str(config), "-days", str(LIFE_DAYS), "-nodes",
                   "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"]  # fmt: skip
-        _run(*common, "-extensions", "authority", "-subj", "/CN=thems-jobs lab authority",
-             "-keyout", str(authority_key), "-out", str(layout.api_ca))  # fmt: skip
+        _run(*common, "-extensions", "authority", "-subj", "/CN=thems-jobs lab CA",
+             "-keyout", str(ca_key), "-out", str(layout.api_ca))  # fmt: skip
         _run(*common, "-extensions", "server", "-subj", "/CN=thems-jobs lab API",
-             "-CA", str(layout.api_ca), "-CAkey", str(authority_key),
+             "-CA", str(layout.api_ca), "-CAkey", str(ca_key),
              "-keyout", str(layout.certificate_key), "-out", str(layout.certificate))  # fmt: skip
 
 
 def make_platform_secrets(layout: LabLayout) -> None:
-    """Write the authorities of database and store machines with their keys, and passwords and keys of the shop."""
-    make_certificate("database authority", layout.database_ca_key, layout.database_ca)
-    make_certificate("store authority", layout.store_ca_key, layout.store_ca)
+    """Write the database and object storage CAs with their keys, and the platform's passwords and secrets."""
+    make_certificate("database CA", layout.database_ca_key, layout.database_ca)
+    make_certificate("store CA", layout.store_ca_key, layout.store_ca)
     for path in (*layout.database_passwords, layout.shop_key, layout.store_key):
         with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
             file.write(secrets.token_urlsafe(24) + "\n")
 
 
 def make_certificate(name: str, key: Path, certificate: Path, server: str = "") -> None:
-    """Write a key and a certificate that is signed by it: an authority's, or that of a `server` (as IP:10.77.0.1)."""
+    """Write a key and a self-signed certificate: for a CA, or for `server` (a subjectAltName such as IP:10.77.0.1)."""
     with tempfile.NamedTemporaryFile("w", dir=key.parent) as config:
         config.write(OPENSSL_CONFIG.format(names=server or "DNS:localhost"))
         config.flush()

@@ -1,4 +1,4 @@
-"""The lab's site: the list of a small shop. It is WooCommerce where wordpress.org can be reached."""
+"""The lab's site manifest: WooCommerce if wordpress.org is reachable, otherwise a small demo shop."""
 
 import shutil
 import subprocess
@@ -14,12 +14,12 @@ TIMEOUT_S = 5.0
 
 
 def write_site(folder: Path, parts: Path | None) -> str:
-    """Write the list and what it names to a folder, unless it is there: somebody may have changed it. Say what it is.
+    """Write the manifest and its local components to `folder`, unless that exists: it may have been edited.
 
-    `parts`: a folder with wordpress, woocommerce and storefront, for those who have them.
+    `parts` optionally holds wordpress/, woocommerce/ and storefront/. Return a message to print after the path.
     """
     if folder.exists():
-        return "was there already; nothing was changed"
+        return "already exists; nothing was changed"
     source, new = find_resource("wordpress"), folder.with_name(f".{folder.name}")
     shutil.rmtree(new, ignore_errors=True)
     shutil.copytree(source / "plugins", new / "plugins")
@@ -28,13 +28,13 @@ def write_site(folder: Path, parts: Path | None) -> str:
         for key, name in (("core", "wordpress"), ("woocommerce", "woocommerce"), ("storefront", "storefront")):
             text = text.replace(f'{key}: "*"', f"{key}: {{folder: {parts / name}}}") if parts else text
         (new / "site.yaml").write_text(text)
-        said = "is the list of a WooCommerce shop"
+        message = "is the manifest of a WooCommerce shop"
     else:
         shutil.copyfile(source / "lab-site.yaml", new / "site.yaml")
         _unpack_debian_wordpress(source / "from-debian.sh", new / "wordpress")
-        said = "is the list of a small shop of our own: wordpress.org cannot be reached, so there is no WooCommerce"
+        message = "is the manifest of a small demo shop: wordpress.org is unreachable, so there is no WooCommerce"
     new.rename(folder)
-    return said
+    return message
 
 
 def _is_wordpress_org_reachable() -> bool:
@@ -47,4 +47,4 @@ def _is_wordpress_org_reachable() -> bool:
 def _unpack_debian_wordpress(script: Path, folder: Path) -> None:
     done = subprocess.run(["sh", script, folder], capture_output=True, text=True, check=False)
     if done.returncode != 0:
-        raise LabError(f"Debian's wordpress package cannot be had: {done.stderr.strip()[-300:]}")
+        raise LabError(f"cannot download Debian's wordpress package: {done.stderr.strip()[-300:]}")

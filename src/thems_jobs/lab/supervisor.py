@@ -1,7 +1,7 @@
-"""The lab's own world: the first process of its private namespaces, with the API and the machines in it.
+"""The lab's supervisor: PID 1 of the lab's namespaces, which runs the API and the VMs.
 
-`lab up` starts it below unshare(1). Killing that process, with any signal, ends everything in here: processes,
-mounts, network. Only empty control groups and the lab's folder remain; `lab down` removes them.
+`lab up` starts it under unshare(1). Killing that process removes all of the lab's processes, mounts and network
+interfaces. Only empty cgroups and the lab directory remain; `lab down` removes them.
 """
 
 import json
@@ -29,12 +29,12 @@ if TYPE_CHECKING:
     from thems_jobs.lab.hypervisor import Hypervisor
 
 NODE_CORES = 16
-IMAGE_MIB = 2048  # what an image claims to need
+IMAGE_MIB = 2048  # the reported size of a disk image
 
 
 @dataclass(frozen=True)
 class SupervisorConfig:
-    """What `lab up` tells the world on its standard input."""
+    """The configuration that `lab up` writes to the supervisor's standard input, as one line of JSON."""
 
     directory: str
     nodes: tuple[str, ...]
@@ -42,22 +42,22 @@ class SupervisorConfig:
     api_socket: int  # file descriptors of listening sockets on the host's loopback: for the API,
     shop_sockets: list[int]  # and for the shop, by HTTP and HTTPS
     ready: int  # file descriptor: a line is written when everything listens
-    pretended: bool = False  # there are no machines, and no namespaces to have them in
+    simulated: bool = False  # run only the API, without VMs or namespaces
 
 
 def main() -> None:
-    """Read the order, set the namespaces up and run until killed."""
+    """Read the configuration, set up the namespaces and run until killed."""
     line = sys.stdin.readline()
     if not line:
-        sys.exit("`lab up` ended before it gave its order")
+        sys.exit("`lab up` exited before it sent the configuration")
     fields = json.loads(line)
-    order = SupervisorConfig(**{**fields, "nodes": tuple(fields["nodes"])})
-    layout = LabLayout(Path(order.directory))
-    if order.pretended:
-        _serve_simulated(order, layout)
+    config = SupervisorConfig(**{**fields, "nodes": tuple(fields["nodes"])})
+    layout = LabLayout(Path(config.directory))
+    if config.simulated:
+        _serve_simulated(config, layout)
         return
     trees = find_trees()
-    # Shared among machines, private to the host: an unmounted disk disappears for every machine, too.
+    # Shared among the VMs but private to the host, so that unmounting a disk propagates to every VM.
     subprocess.run(["mount", "--make-rshared", "/"], check=True)
     subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "lab-run", "/run"], check=True)
     Path("/run/lab").mkdir()
@@ -67,20 +67,20 @@ def main() -> None:
     network.make_bridge()
     child = os.fork()
     if child == 0:
-        _serve(order, layout, groups)
+        _serve(config, layout, groups)
     else:
         _reap_until_end_of(child)
 
 
 def _make_fuse() -> None:
-    """Make the device for file systems in programs, open to all accounts as on a VM; the host's own may not be."""
+    """Create a FUSE device that all users can open, as on a real VM. The host's own may be restricted."""
     with suppress(PermissionError):
         os.mknod(FUSE, stat.S_IFCHR, os.makedev(10, 229))
         FUSE.chmod(0o666)
 
 
 def _reap_until_end_of(child: int) -> None:
-    """As pid 1: collect every process whose parent has died; end when the server ends."""
+    """Reap orphaned processes, as PID 1 must, and exit when `child` exits."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     while True:
         ended, status = os.wait()
@@ -88,32 +88,32 @@ def _reap_until_end_of(child: int) -> None:
             sys.exit(os.waitstatus_to_exitcode(status))
 
 
-def _serve(order: SupervisorConfig, layout: LabLayout, groups: LabGroups) -> None:
+def _serve(config: SupervisorConfig, layout: LabLayout, groups: LabGroups) -> None:
     # Imported here, because pid 1 only reaps and should stay small.
     from thems_jobs.lab.api import Latencies
     from thems_jobs.lab.machines import NspawnHypervisor
 
     inner = socket.create_server((ROUTER_ADDRESS, API_PORT))
-    by_http, by_https = (socket.socket(fileno=number) for number in order.shop_sockets)
-    # By HTTPS, people see the balancers' own port.
+    by_http, by_https = (socket.socket(fileno=number) for number in config.shop_sockets)
+    # The load balancers listen for HTTPS on the same port as the host.
     for listener, port in ((by_http, BALANCERS[1]), (by_https, by_https.getsockname()[1])):
         threading.Thread(target=relay, args=(listener, (BALANCERS[0], port)), daemon=True).start()
     receive(ROUTER_ADDRESS, layout.mail)
     serve(layout.apt_repository, ROUTER_ADDRESS, ARCHIVE_PORT)
-    _serve_api(order, layout, NspawnHypervisor(layout.log, groups), [inner], Latencies())
+    _serve_api(config, layout, NspawnHypervisor(layout.log, groups), [inner], Latencies())
 
 
-def _serve_simulated(order: SupervisorConfig, layout: LabLayout) -> None:
-    """Answer for machines that are only pretended, about as slowly as real ones would."""
+def _serve_simulated(config: SupervisorConfig, layout: LabLayout) -> None:
+    """Serve the API for simulated VMs, with roughly realistic delays."""
     from thems_jobs.lab.api import Latencies
     from thems_jobs.lab.fake_hypervisor import FileHypervisor
 
     hypervisor = FileHypervisor(boot_delay_s=2.0, shutdown_delay_s=0.5, notes=layout.fake_machines)
-    _serve_api(order, layout, hypervisor, [], Latencies(clone_s=1.0))
+    _serve_api(config, layout, hypervisor, [], Latencies(clone_s=1.0))
 
 
 def _serve_api(
-    order: SupervisorConfig,
+    config: SupervisorConfig,
     layout: LabLayout,
     hypervisor: "Hypervisor",
     inside: list[socket.socket],
@@ -125,17 +125,17 @@ def _serve_api(
     server = create_api_server(
         layout.state,
         hypervisor,
-        [*inside, socket.socket(fileno=order.api_socket)],
+        [*inside, socket.socket(fileno=config.api_socket)],
         layout.certificate,
         layout.certificate_key,
         latencies,
         settings=Settings(
-            nodes=tuple(NodeSpec(name, order.node_memory_gib, NODE_CORES) for name in order.nodes),
-            # On one node, as after a download to it.
-            images={f"{disk.name}.qcow2": Image(disk, IMAGE_MIB, order.nodes[0]) for disk in layout.images.iterdir()},
+            nodes=tuple(NodeSpec(name, config.node_memory_gib, NODE_CORES) for name in config.nodes),
+            # Images exist on one node only, as after a download to local storage.
+            images={f"{disk.name}.qcow2": Image(disk, IMAGE_MIB, config.nodes[0]) for disk in layout.images.iterdir()},
         ),
     )
-    with os.fdopen(order.ready, "w") as ready:
+    with os.fdopen(config.ready, "w") as ready:
         ready.write("ready\n")
     server.serve_forever()
 

@@ -1,4 +1,4 @@
-"""The root filesystems that lab machines start from: releases of Debian, built once, kept in a cache folder."""
+"""The Debian root filesystems that lab VMs start from. Each is built once and cached."""
 
 import fcntl
 import hashlib
@@ -12,8 +12,8 @@ from pathlib import Path
 
 from thems_jobs.lab.errors import LabError
 
-# The images that a lab can offer for import, by name: what machines are made from today, and for rehearsals of the move
-# the release before. The names are no releases: platform files stay as they are when these change.
+# Image name: Debian release. The previous release serves to test distribution upgrades. The image names contain no
+# release name, so platform files stay valid when the releases change.
 SUITES = {"debian": "trixie", "debian-previous": "bookworm"}
 
 BASE_PACKAGES = (
@@ -33,18 +33,18 @@ DISABLED_UNITS = (
     "nginx.service", "keepalived.service", "rsyslog.service", "rsync.service", "cron.service", "etcd.service",
     "nftables.service",
 )  # fmt: skip
-# Units that need hardware, a console or a network route that a lab machine does not have.
+# Units that need hardware, a console or a network route that a lab VM does not have.
 MASKED_UNITS = (
     "console-getty.service", "getty@.service", "systemd-networkd-wait-online.service",
     "systemd-timesyncd.service", "apt-daily.timer", "apt-daily-upgrade.timer", "e2scrub_all.timer", "fstrim.timer",
     "dpkg-db-backup.timer", "man-db.timer",
 )  # fmt: skip
 
-# The lab answers guest agent calls from outside; this unit says when: it is up from multi-user on, as the
-# agent of a real guest would be, and a machine that shuts down stops answering.
+# The lab handles guest agent calls from outside while this unit is active: from multi-user.target until shutdown,
+# like the agent of a real guest.
 AGENT_UNIT = """\
 [Unit]
-Description=QEMU Guest Agent (the lab's stand-in: calls are answered from outside while this is active)
+Description=QEMU Guest Agent (simulated: the lab handles calls from outside while this unit is active)
 [Service]
 Type=oneshot
 RemainAfterExit=yes
@@ -54,7 +54,7 @@ ExecStart=/bin/true
 WantedBy=multi-user.target
 """
 
-# Runs inside the finished tree (chroot). Each machine creates its host keys and machine-id at its first boot.
+# Runs inside the finished tree (chroot). Each VM creates its host keys and machine-id at its first boot.
 # Manuals and locales are removed here: with path-exclude, mmdebstrap filters each package in Python (20 s).
 FINISH_SCRIPT = f"""\
 set -e
@@ -79,10 +79,10 @@ ENVIRONMENT = {
     "DEBIAN_FRONTEND": "noninteractive", "LC_ALL": "C.UTF-8",
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
 }  # fmt: skip
-# These stand in front of Debian's programs while packages are installed. PHP's packages call them hundreds of times,
-# which would take a third of the whole time.
-QUICK = {
-    # For a new file, ucf has nothing to ask, and need not start debconf to find out.
+# Wrappers that shadow Debian's tools during package installation. The PHP packages call these tools hundreds of
+# times, which would take a third of the build time.
+WRAPPERS = {
+    # A new file needs no prompt, so skip ucf, which would start debconf.
     "ucf": """\
 if [ $# -eq 2 ] && [ ! -e "$2" ]; then cp -p "$1" "$2" && md5sum "$2" >> /var/lib/ucf/hashfile && exit; fi
 exec /usr/bin/ucf "$@"
@@ -91,28 +91,28 @@ exec /usr/bin/ucf "$@"
 [ "$1" = --force ] || exec /usr/bin/ucfr "$@"
 printf '%s \\t %s\\n' "$2" "$3" >> /var/lib/ucf/registry
 """,
-    # All modules are enabled at once, in the end.
+    # FINISH_SCRIPT enables all modules at once.
     "phpenmod": "exit 0\n",
     "phpquery": 'case " $* " in *" -m "*) exit 1 ;; esac\nexec /usr/sbin/phpquery "$@"\n',
-    # Its package does this twice.
+    # Its package calls it twice.
     "update-ca-certificates": '[ "$1" = --hooksdir ] || exec /usr/sbin/update-ca-certificates "$@"\n',
 }
 
 
 def compute_recipe_digest() -> str:
-    """Return 16 hex digits that change whenever anything that shapes the root filesystems changes."""
-    recipe = (BASE_PACKAGES, SHOP_PACKAGES, QUICK, FINISH_SCRIPT)
+    """Return a digest (16 hex digits) of all inputs of the root filesystem build."""
+    recipe = (BASE_PACKAGES, SHOP_PACKAGES, WRAPPERS, FINISH_SCRIPT)
     return hashlib.sha256(repr(recipe).encode()).hexdigest()[:16]
 
 
 def template_root(cache: Path, suite: str, report: Callable[[str], None]) -> Path:
-    """Given the cache folder, return the root filesystem of a release, building it first if necessary.
+    """Return the cached root filesystem of a Debian release, building it first if necessary.
 
-    Nothing writes to the tree again: machines use it through overlays. Raise LabError if it cannot be built.
+    The tree is never written again: VMs use it through overlays. Raise LabError if the build fails.
     """
-    cache.mkdir(mode=0o700, parents=True, exist_ok=True)  # nobody else may run its sudo and su
+    cache.mkdir(mode=0o700, parents=True, exist_ok=True)  # keeps other users away from its setuid binaries
     root = cache / f"{suite}-{compute_recipe_digest()}"
-    if root.is_dir():  # whoever holds the lock may be building another one
+    if root.is_dir():  # skip the lock: its holder may be building another release
         return root
     with (cache / "lock").open("w") as lock:  # labs that share a cache build it once
         try:
@@ -136,23 +136,23 @@ def _build(target: Path, suite: str, report: Callable[[str], None]) -> None:
         finish = Path(scratch) / "finish"
         finish.write_text(f"#!/bin/sh\nexec chroot \"$1\" /bin/sh -s <<'FINISH'\n{FINISH_SCRIPT}FINISH\n")
         finish.chmod(0o755)
-        quick = Path(scratch) / "quick"
-        quick.mkdir()
-        for name, text in QUICK.items():
-            (quick / name).write_text(f"#!/bin/sh\n{text}")
-            (quick / name).chmod(0o755)
+        wrappers = Path(scratch) / "quick"
+        wrappers.mkdir()
+        for name, text in WRAPPERS.items():
+            (wrappers / name).write_text(f"#!/bin/sh\n{text}")
+            (wrappers / name).chmod(0o755)
         options = Path(scratch) / "apt.conf"
         options.write_text(_apt_options())
         source_list = Path(scratch) / "sources.list"
         source_list.write_text("".join(f"{line}\n" for line in sources))
-        # mmdebstrap mounts /proc and friends in the tree: in a mount and pid namespace of its own, which dies
-        # with this process, nothing stays mounted or running when either is killed.
+        # mmdebstrap mounts /proc and others in the tree. Its private mount and PID namespaces end with this process,
+        # so nothing stays mounted or running if either is killed.
         command = [
             "setpriv", "--pdeathsig", "KILL",
             "unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private",
             "mmdebstrap", "--mode=root", "--variant=apt", f"--include={','.join(BASE_PACKAGES + SHOP_PACKAGES)}",
-            f"--aptopt={options}", f'--essential-hook=cp {quick}/* "$1/usr/local/bin"',
-            f'--customize-hook=cd "$1/usr/local/bin" && rm {" ".join(QUICK)}', f"--customize-hook={finish}",
+            f"--aptopt={options}", f'--essential-hook=cp {wrappers}/* "$1/usr/local/bin"',
+            f'--customize-hook=cd "$1/usr/local/bin" && rm {" ".join(WRAPPERS)}', f"--customize-hook={finish}",
             "--skip=check/empty",
             "--dpkgopt=force-unsafe-io",
             suite, str(target), str(source_list),
@@ -169,7 +169,7 @@ def _run_showing_progress(command: list[str], scratch: str, report: Callable[[st
         command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         errors="replace", env=environment,
     ) as build:  # fmt: skip
-        assert build.stdout is not None  # noqa: S101 (for the type checker: PIPE was asked for)
+        assert build.stdout is not None  # noqa: S101 (for the type checker: stdout is a pipe)
         try:
             for line in build.stdout:
                 tail = [*tail[-14:], line.rstrip()]
@@ -182,14 +182,14 @@ def _run_showing_progress(command: list[str], scratch: str, report: Callable[[st
         raise LabError(
             f"the template could not be built: mmdebstrap exited with {build.returncode}; its last lines:\n  "
             + "\n  ".join(tail)
-            + "\nCheck that `apt-get update` works on this machine, then run `thems-jobs lab up` again."
+            + "\nCheck that `apt-get update` works on this host, then run `thems-jobs lab up` again."
         )
 
 
 def list_debian_sources(suite: str) -> list[str]:
-    """Return sources.list lines for a release, from the Debian archives that this machine uses.
+    """Return sources.list lines for a release, using this host's Debian mirrors.
 
-    Raise LabError when it has none.
+    Raise LabError if the host has none.
     """
     fields = "$(ORIGIN)|$(CODENAME)|$(REPO_URI)|$(COMPONENT)"
     listing = subprocess.run(
@@ -199,16 +199,16 @@ def list_debian_sources(suite: str) -> list[str]:
     sources = build_sources(suite, listing)
     if not any(f" {suite} " in line for line in sources):
         raise LabError(
-            "no Debian archive among this machine's apt sources: the lab builds its machines from the one that this "
-            "machine uses, which runs Debian 12 or 13 and has its package lists (run `apt-get update`)"
+            "no Debian mirror in this host's apt sources: the lab builds its VMs from the host's mirror, so the host "
+            "must run Debian 12 or 13 and have its package lists (run `apt-get update`)"
         )
     return sources
 
 
 def build_sources(suite: str, listing: str) -> list[str]:
-    """Given what apt uses, a line ORIGIN|CODENAME|URI|COMPONENT each, return the same archives' lines for a release.
+    """Return sources.list lines for a release from the host's sources, given as ORIGIN|CODENAME|URI|COMPONENT lines.
 
-    The archives that have updates for the host's release have them for this one, too.
+    A mirror that has updates for the host's release is assumed to have them for this release too.
     """
     archives: dict[tuple[str, str], list[str]] = {}
     for line in listing.splitlines():
@@ -222,13 +222,13 @@ def build_sources(suite: str, listing: str) -> list[str]:
 
 
 def _apt_options() -> str:
-    """Return this machine's own apt settings for downloading: proxies, retries, validity of archive dates."""
+    """Return the host's apt download settings (proxies, retries, date checks) plus those of the build."""
     dump = subprocess.run(["apt-config", "dump", "Acquire"], capture_output=True, text=True, check=True).stdout
     wanted = ("Acquire::http", "Acquire::https", "Acquire::Retries", "Acquire::Check-", "Acquire::ForceIPv")
     lines = [line for line in dump.splitlines() if line.startswith(wanted)]
     lines += [
         'Acquire::Languages "none";', 'APT::Install-Recommends "false";',
-        f'DPkg::Path "{ENVIRONMENT["PATH"]}";',  # apt's own leaves out /usr/local, where QUICK is
-        "#clear DPkg::Pre-Install-Pkgs;",  # debconf would look for questions in all packages, but nobody is asked
+        f'DPkg::Path "{ENVIRONMENT["PATH"]}";',  # apt's default omits /usr/local, where the wrappers are
+        "#clear DPkg::Pre-Install-Pkgs;",  # skips debconf's scan of all packages for prompts
     ]  # fmt: skip
     return "\n".join([*lines, ""])

@@ -1,4 +1,4 @@
-"""Gets Zabbix, or other packages, from Debian for a lab, whose machines reach the lab's own archive alone."""
+"""Downloading Debian packages, Zabbix by default, for lab VMs, which can reach only the lab's APT repository."""
 
 import subprocess
 import tempfile
@@ -8,26 +8,26 @@ from pathlib import Path
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.template import SUITES, list_debian_sources
 
-WANTED = ("zabbix-server-mysql", "zabbix-frontend-php", "zabbix-agent2")
-# As the Ansible role `agent` says it on machines: all else stays as the release has it.
+PACKAGES = ("zabbix-server-mysql", "zabbix-frontend-php", "zabbix-agent2")
+# The same pinning as in the Ansible role zabbix_agent: only Zabbix comes from backports.
 PREFERENCES = "Package: zabbix-*\nPin: release a=*-backports\nPin-Priority: 500\n"
 
 
-def fetch(root: Path, folder: Path, wanted: Sequence[str] = WANTED) -> list[Path]:
-    """Given the root filesystem of a lab's machines, download what they lack into a folder, once; return the files.
+def fetch(root: Path, folder: Path, packages: Sequence[str] = PACKAGES) -> list[Path]:
+    """Download the packages and the dependencies that `root` lacks into `folder`, once, and return the .deb files.
 
-    Raise LabError if that fails.
+    `root` is the root filesystem of the lab's VMs. Raise LabError on failure.
     """
     done = folder / "complete"
     if not done.is_file():
         folder.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory() as scratch:
-            _download(root, folder, Path(scratch), wanted)
+            _download(root, folder, Path(scratch), packages)
         done.touch()
     return sorted(folder.glob("*.deb"))
 
 
-def _download(root: Path, folder: Path, scratch: Path, wanted: Sequence[str]) -> None:
+def _download(root: Path, folder: Path, scratch: Path, packages: Sequence[str]) -> None:
     suite = SUITES["debian"]
     sources = list_debian_sources(suite)
     sources += [line.replace(f" {suite} ", f" {suite}-backports ") for line in sources if f" {suite} " in line]
@@ -42,8 +42,8 @@ def _download(root: Path, folder: Path, scratch: Path, wanted: Sequence[str]) ->
         "APT::Install-Recommends": "0",
     }  # fmt: skip
     apt = ["apt-get", "-q", "--yes", *(word for key, value in settings.items() for word in ("-o", f"{key}={value}"))]
-    for command in ([*apt, "update"], [*apt, "--download-only", "install", *wanted]):
-        said = subprocess.run(command, capture_output=True, text=True, check=False)
-        if said.returncode:
-            why = (said.stderr or said.stdout).strip()[-300:]
-            raise LabError(f"{wanted[0]} cannot be had from Debian: {why}")
+    for command in ([*apt, "update"], [*apt, "--download-only", "install", *packages]):
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+        if result.returncode:
+            reason = (result.stderr or result.stdout).strip()[-300:]
+            raise LabError(f"cannot download {packages[0]} from Debian: {reason}")

@@ -1,4 +1,4 @@
-"""The Ansible variables for a tier's machines, and a digest that shows whether a machine is up to date."""
+"""The Ansible variables of a tier, and the digests that show whether a VM's configuration is current."""
 
 import hashlib
 import json
@@ -18,22 +18,27 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.zabbix import get_server_address
 from thems_jobs.ops.roles.registry import get_effects
 
-OWN_ROLE = "{{ thems_role }}"  # how playbooks include the role of the machine's tier
+OWN_ROLE = "{{ thems_role }}"  # how playbooks include the role of the VM's tier
+# The secrets digest keeps the former variable names. Otherwise every VM would appear to have outdated secrets.
+_DIGEST_NAMES = {
+    "log_shipper_secrets": "logs_secrets", "telegram_alerts_secrets": "alerts_secrets",
+    "watchdog_secrets": "watch_secrets", "zabbix_agent_secrets": "agent_secrets",
+}  # fmt: skip
 
 
 def collect_variables(platform: Platform, tier: str) -> dict[str, Any]:
-    """Given a tier, return the variables for its role, which are the same for all its machines."""
+    """Return the variables for a tier's Ansible role. They are the same for all its VMs."""
     found: dict[str, Any] = {"thems_role": platform.tiers[tier].role, "thems_platform": platform.name}
     for other in platform.tiers:
         found |= get_effects(platform, other).variables_for_all(platform, other)
     if platform.zabbix:
-        found["agent_server"] = get_server_address(platform.zabbix, platform.logs.address if platform.logs else "")
-        found["agent_health"] = asdict(platform.tiers[tier].health)
+        found["zabbix_agent_server"] = get_server_address(platform.zabbix, platform.logs.vip if platform.logs else "")
+        found["zabbix_agent_health"] = asdict(platform.tiers[tier].health)
     return found | get_effects(platform, tier).variables(platform, tier)
 
 
 def collect_secrets(platform: Platform, tier: str) -> dict[str, Any]:
-    """Given a tier, return the paths of the secrets for its role.
+    """Return the variables that hold the paths of a tier's secrets on the control node.
 
     They are separate from the variables, because their paths differ between checkouts and must not change the digest.
     """
@@ -41,23 +46,24 @@ def collect_secrets(platform: Platform, tier: str) -> dict[str, Any]:
     for other in platform.tiers:
         found |= get_effects(platform, other).secrets_for_all(platform, other)
     if platform.zabbix:
-        found["agent_secrets"] = {"key_file": platform.zabbix.key_file}
+        found["zabbix_agent_secrets"] = {"key_file": platform.zabbix.key_file}
     return found | get_effects(platform, tier).secrets(platform, tier)
 
 
 def compute_config_digest(platform: Platform, tier: str) -> str:
-    """Given a tier, return in one word what its machines should have: everything, with all passwords and keys."""
+    """Return the digest of a tier's full configuration, including its passwords and keys."""
     return join_digests(compute_tier_digest(platform, tier), _secrets_digest(platform, tier))
 
 
 def _secrets_digest(platform: Platform, tier: str) -> str:
-    """Return a digest that changes with any secret of a tier's machines, and with the SSH key that they let in.
+    """Return a digest that changes with any of the tier's secrets and with the SSH key.
 
-    It stands where others may read it. Nobody can guess at a password with it, as all go in together, that private key
-    among them.
+    Other Proxmox users can read the digest. It cannot be used to guess a password, because all secrets are hashed
+    together with the SSH private key.
     """
-    secrets = {name: mine for name, mine in collect_secrets(platform, tier).items() if name.endswith("_secrets")}
-    # Several have an authority of their own.
+    found = collect_secrets(platform, tier)
+    secrets = {_DIGEST_NAMES.get(name, name): paths for name, paths in found.items() if name.endswith("_secrets")}
+    # Prefix with the variable name: several roles have their own CA under the same key.
     files = {f"{name} {key}": path for name, mine in secrets.items() for key, path in mine.items() if path}
     files |= {"ssh": platform.ssh.key_file}
     contents = {key: read_text(Path(path), "secret", SECRET_LIMIT).strip() for key, path in files.items()}
@@ -65,16 +71,15 @@ def _secrets_digest(platform: Platform, tier: str) -> str:
 
 
 def compute_tier_digest(platform: Platform, tier: str, ansible: Path | None = None) -> str:
-    """Given a tier, return the digest of what its machines are made from, and of nothing else.
+    """Return the digest of a tier's variables, the playbooks, its role and the roles they include; not of secrets.
 
-    That is its variables, the playbooks, its role, and the roles that these include. `ansible` is the folder that has
-    them, if it is not our own.
+    `ansible` is the directory with the playbooks and roles; None selects the bundled one.
     """
     return compute_role_digest(platform.tiers[tier].role, collect_variables(platform, tier), ansible)
 
 
 def compute_role_digest(role: str, variables: Mapping[str, Any], ansible: Path | None = None) -> str:
-    """Given a role and its variables, return the digest of what machines are made from that have both."""
+    """Return the digest (12 hex digits) of a role's files and variables."""
     root = ansible or resources.find_resource("ansible")
     total = hashlib.sha256(json.dumps(variables, sort_keys=True).encode())
     for path in _sources(root, role, variables):
@@ -83,11 +88,10 @@ def compute_role_digest(role: str, variables: Mapping[str, Any], ansible: Path |
 
 
 def _sources(root: Path, role: str, variables: Collection[str]) -> list[Path]:
-    """Given the folder of playbooks and roles, return the files that machines with this role and variables are made
-    from."""
+    """Return the files below `root` that are used to configure a VM with this role and these variables."""
     files = [*resources.find_files(root, "*.yml"), *resources.find_files(root, "tasks/*.yml"), *_files(root, role)]
     known = {OWN_ROLE, role}
-    for path in files:  # which grows meanwhile
+    for path in files:  # grows during the iteration
         for name in {*_included(_parsed(path.read_bytes()), variables)} - known if path.suffix == ".yml" else ():
             known.add(name)
             files += _files(root, name)
@@ -95,14 +99,14 @@ def _sources(root: Path, role: str, variables: Collection[str]) -> list[Path]:
 
 
 def _files(root: Path, role: str) -> list[Path]:
-    """Given a role's name, return its files. Raise ValueError if it has none: then something is missed."""
+    """Return a role's files. Raise ValueError if it has none, because the digest would be incomplete."""
     if found := resources.find_files(root / "roles" / role, "**/*"):
         return found
     raise ValueError(f"an Ansible file includes the role {role!r}, which is not in {root / 'roles'}")
 
 
 def _content(path: Path) -> bytes:
-    """Given a file, return what counts of it: YAML without its comments and layout, which no machine ever sees."""
+    """Return the bytes to hash for a file. YAML comments and layout are ignored, because they do not affect a VM."""
     content = path.read_bytes()
     return json.dumps(_parsed(content), default=str).encode() if path.suffix == ".yml" else content
 
@@ -113,7 +117,7 @@ def _parsed(content: bytes) -> Any:
 
 
 def _included(part: Any, variables: Collection[str]) -> Iterator[str]:
-    """Given a file of Ansible as plain values, return the names of the roles that it includes with these variables."""
+    """Yield the names of the roles that a parsed Ansible file includes when these variables are defined."""
     if isinstance(part, list):
         for each in part:
             yield from _included(each, variables)

@@ -1,4 +1,4 @@
-"""All outside systems that jobs use."""
+"""The clients for all external systems that jobs use."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -32,7 +32,7 @@ HOST_KEY = "/etc/ssh/ssh_host_ed25519_key.pub"
 class DatabaseClients:
     """The clients for the database tier.
 
-    `proxysql` is None if the proxies are HAProxy; `backups` is None if the platform file names no backup folder.
+    `proxysql` is None if the proxies are HAProxy; `backups` is None if the platform file configures no backups.
     """
 
     members: Databases
@@ -43,7 +43,7 @@ class DatabaseClients:
 
 @dataclass(frozen=True)
 class Clients:
-    """All clients that a job on machines needs. `databases` is None if we run no database cluster."""
+    """All clients that a job needs. `databases` is None if the platform has no database cluster."""
 
     proxmox: Proxmox
     ssh: Ssh
@@ -52,59 +52,59 @@ class Clients:
     pages: WebCheck
     packages: MachinePackages
     clock: Clock
-    configurations: Mapping[str, str]  # by tier: digest of the one that its machines should have
+    configurations: Mapping[str, str]  # by tier: digest of the desired configuration
     databases: DatabaseClients | None = None
-    authorities: Mapping[str, float] = field(default_factory=dict)  # see Facts
-    names: Backups | None = None  # of all objects in the store; None: they are kept nowhere else
-    log_copies: Backups | None = None  # of the logs of all machines; None: there are none
-    archives: Archives | None = None  # of the shop's releases; None: the platform has no shop
-    report: Path | None = None  # the report's folder, for what people may want to see; None: there is no report
+    authorities: Mapping[str, float] = field(default_factory=dict)  # see Facts.ca_expiries
+    names: Backups | None = None  # object metadata backups; None if not configured
+    log_copies: Backups | None = None  # log backups; None if not configured
+    archives: Archives | None = None  # release archives; None if the platform has no shop
+    report: Path | None = None  # directory for the report's attachments; None if no report is written
 
     @property
     def releases(self) -> WebReleases:
-        """The releases on web machines."""
+        """The client for releases on the web servers."""
         return WebReleases(self.ssh)
 
     @property
     def store(self) -> StoreMachines:
-        """The machines of the object store."""
+        """The client for the object storage nodes."""
         return StoreMachines(self.ssh)
 
     def read_record(self) -> Record | Unknown:
-        """Return the platform's record, or why it cannot be read."""
+        """Return the platform's record, or Unknown with the reason if Proxmox refuses to provide it."""
         try:
             return self.proxmox.read_record()[0]
         except Refused as error:
             return Unknown(error.detail)
 
     def read_host_key(self, node: str, vmid: int) -> str:
-        """Return a machine's SSH host key, read through its guest agent, or "" while the agent does not answer."""
+        """Return a VM's SSH host key, read through the guest agent; "" if the agent is not responding yet."""
         key = self.proxmox.read_guest_file(node, vmid, HOST_KEY)
         return " ".join(key.split()[:2]) if key else ""
 
     def cancel(self) -> None:
-        """Soon end whatever takes long."""
+        """Cancel running Ansible playbooks and backups."""
         self.ansible.cancel()
-        for copies in (self.names, self.log_copies, self.databases.backups if self.databases else None):
-            if copies:
-                copies.cancel()
+        for backups in (self.names, self.log_copies, self.databases.backups if self.databases else None):
+            if backups:
+                backups.cancel()
 
 
 def build_job(
     name: str,
     platform: Platform,
     clients: Clients,
-    look: Callable[[Platform, Clients, Facts | None, RefreshScope], Facts],
+    observe: Callable[[Platform, Clients, Facts | None, RefreshScope], Facts],
     plan: Callable[[Facts], Plan],
-    do: Callable[[Platform, Clients, Sequence[Step], Facts], Mapping[str, StepResult]],
+    perform: Callable[[Platform, Clients, Sequence[Step], Facts], Mapping[str, StepResult]],
 ) -> Job:
-    """Given what a job looks at, plans and does, return it for the runner, with its platform and clients bound."""
-    see, carry_out = partial(look, platform, clients), partial(do, platform, clients)
-    return Job(name, platform, see, plan, carry_out, clients.proxmox.change_record, clients.cancel)
+    """Build a job for the runner, binding the platform and clients to its `observe` and `perform` functions."""
+    observe_job, perform_steps = partial(observe, platform, clients), partial(perform, platform, clients)
+    return Job(name, platform, observe_job, plan, perform_steps, clients.proxmox.change_record, clients.cancel)
 
 
 def require_database_clients(clients: Clients) -> DatabaseClients:
-    """Given the clients, return those for the database tier, in a step that needs them."""
+    """Return the database clients. Raise ValueError if the platform has no database cluster."""
     if clients.databases is None:
-        raise ValueError("a step on the database of a platform that has none")
+        raise ValueError("database step on a platform without a database cluster")
     return clients.databases

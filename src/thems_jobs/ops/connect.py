@@ -1,4 +1,4 @@
-"""Creates the clients for a platform."""
+"""Construction of a platform's clients."""
 
 from pathlib import Path
 
@@ -25,11 +25,10 @@ from thems_jobs.ops.fake_clients import FakeAnsible, FakeMachines, FakePages, Fa
 
 
 def open_clients(platform: Platform, base: Path, run_dir: Path, clock: Clock, logs: Path | None = None) -> Clients:
-    """Given the platform, its file's folder and a private folder for this run, return the clients, not yet connected.
+    """Create the platform's clients without connecting.
 
-    `logs` is the report's folder, for Ansible's logs and for pictures, or None to keep none.
-
-    Raise UsageError if a secret that the platform file names cannot be read.
+    `base` is the platform file's directory and `run_dir` a private directory for this run. `logs` is the report
+    directory for Ansible logs and screenshots; None discards them. Raise UsageError if a secret cannot be read.
     """
     proxmox = Proxmox(platform.proxmox, platform.name, base, platform.timeouts.api_s)
     ssh, ansible, pages = _machines(platform, base, run_dir, logs)
@@ -52,51 +51,50 @@ def open_clients(platform: Platform, base: Path, run_dir: Path, clock: Clock, lo
 
 
 def _machines(platform: Platform, base: Path, run_dir: Path, logs: Path | None) -> tuple[Ssh, Ansible, WebCheck]:
-    """Return what speaks to machines, or pretends to."""
+    """Return the clients that connect to VMs, or fakes for a simulated platform."""
     user, key_file = platform.ssh.user, base / platform.ssh.key_file
-    if platform.reach.pretended:
-        notes = FakeMachines(base / platform.reach.pretended, platform.balancing.address)
-        pretended = FakeSsh(user, key_file, run_dir, notes)
-        return pretended, FakeAnsible(pretended, notes), FakePages(notes, platform.balancing.address)
+    if platform.reach.simulated:
+        states = FakeMachines(base / platform.reach.simulated, platform.balancing.vip)
+        fake_ssh = FakeSsh(user, key_file, run_dir, states)
+        return fake_ssh, FakeAnsible(fake_ssh, states), FakePages(states, platform.balancing.vip)
     old = platform.ssh.old_key_file
     ssh = Ssh(user, key_file, run_dir, base / old if old else None)
     return ssh, Ansible(ssh, logs, platform.timeouts.converge_s), WebCheck()
 
 
 def open_archives(platform: Platform) -> Archives | None:
-    """Return where the shop's releases are kept, or None if there is no shop."""
+    """Return the storage for release archives, or None if the platform has no shop."""
     shop, store = platform.shop, platform.store
     if shop is None:
         return None
-    return Archives(
-        Path(shop.folder), Objects(store, shop.bucket, list_endpoints(platform)) if shop.bucket and store else None
-    )
+    objects = Objects(store, shop.release_bucket, list_endpoints(platform)) if shop.release_bucket and store else None
+    return Archives(Path(shop.cache_folder), objects)
 
 
 def _backups(platform: Platform, base: Path) -> Backups | None:
     settings = get_cluster_config(platform)
-    kept = settings.backup if settings else None
-    if settings is None or kept is None:
+    backup = settings.backup if settings else None
+    if settings is None or backup is None:
         return None
     prefix = f"{platform.name}-{settings.tier}-"
-    if kept.bucket and platform.store:
-        objects = Objects(platform.store, kept.bucket, list_endpoints(platform))
-        return Backups(Bucket(objects, prefix, base / kept.key_file), prefix, retention_policy(kept))
-    return Backups(Folder(base / kept.folder), prefix, retention_policy(kept))
+    if backup.bucket and platform.store:
+        objects = Objects(platform.store, backup.bucket, list_endpoints(platform))
+        return Backups(Bucket(objects, prefix, base / backup.encryption_key_file), prefix, retention_policy(backup))
+    return Backups(Folder(base / backup.folder), prefix, retention_policy(backup))
 
 
 def _metadata_backups(platform: Platform, base: Path) -> Backups | None:
     cluster = get_store_cluster(platform)
-    if cluster is None or not cluster.names_folder:
+    if cluster is None or not cluster.metadata_backup_folder:
         return None
-    return Backups(Folder(base / cluster.names_folder), f"{platform.name}-{cluster.tier}-", RetentionPolicy())
+    return Backups(Folder(base / cluster.metadata_backup_folder), f"{platform.name}-{cluster.tier}-", RetentionPolicy())
 
 
 def _log_backups(platform: Platform, base: Path) -> Backups | None:
     logs = platform.logs
     if logs is None or not logs.backup_folder:
         return None
-    # Each has the lines of the last weeks, so the latest two suffice.
+    # Each backup contains the logs of the last weeks, so the latest two are enough.
     keep = RetentionPolicy(latest=2, daily=0, weekly=0, monthly=0)
     return Backups(Folder(base / logs.backup_folder), f"{platform.name}-{logs.tier}-", keep)
 
@@ -105,8 +103,8 @@ def _databases(platform: Platform, base: Path, ssh: Ssh) -> DatabaseClients | No
     settings = get_cluster_config(platform)
     if platform.database is None or settings is None:
         return None
-    room = platform.database.max_connections - platform.database.reserved_connections
-    proxysql = ProxySql(settings, base, room, ssh.open_tunnel) if settings.proxy == "proxysql" else None
+    connections = platform.database.max_connections - platform.database.reserved_connections
+    proxysql = ProxySql(settings, base, connections, ssh.open_tunnel) if settings.proxy == "proxysql" else None
     machines = GaleraMachines(ssh)
     members = Databases(settings, base, machines.read_passwords, ssh.open_tunnel)
     return DatabaseClients(members, machines, proxysql, _backups(platform, base))

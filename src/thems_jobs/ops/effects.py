@@ -1,6 +1,6 @@
-"""What each kind of machine does in its own way: the counterpart of `core/rules.py`, with side effects.
+"""Role-specific side effects: the counterpart of `core/rules.py`.
 
-The defaults are for a machine that stands alone, is configured by its Ansible role, and has an HTTP health check.
+The defaults suit a standalone VM that is configured by its Ansible role and has an HTTP health check.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -14,11 +14,11 @@ from thems_jobs.core.planners.rolling_upgrade import CanaryComparison
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.clients import Clients
 
-# Given one step, carry it out and return what was learned about its machine (see `Machine.learning`).
+# Performs one step and returns the changes to its VM's facts (see `Machine.updated`).
 Effect = Callable[[Platform, Clients, Facts, Step], Mapping[str, Any]]
 
 
-def _observe_nothing(_platform: Platform, _clients: Clients, facts: Facts, _again: RefreshScope | None) -> Facts:
+def _observe_nothing(_platform: Platform, _clients: Clients, facts: Facts, _scope: RefreshScope | None) -> Facts:
     return facts
 
 
@@ -54,32 +54,31 @@ def _never(_platform: Platform) -> bool:
 
 @dataclass(frozen=True)
 class Effects:
-    """One role's own actions. Any of them may raise a ThemsError: then the step fails and the error is shown."""
+    """The side effects of one role. If any of them raises ThemsError, the step fails with that error."""
 
-    # Given the facts so far and what to look at again (None: everything), return the facts with what this role sees.
-    look: Callable[[Platform, Clients, Facts, RefreshScope | None], Facts] = _observe_nothing
-    # Given a tier, return the variables for its Ansible role. Secrets are paths on the machine that runs the jobs.
+    # Add this role's observations to the facts. A scope of None means a full refresh.
+    observe: Callable[[Platform, Clients, Facts, RefreshScope | None], Facts] = _observe_nothing
+    # Return the variables for a tier's Ansible role. Secrets are paths on the control node.
     variables: Callable[[Platform, str], dict[str, Any]] = _no_variables
     secrets: Callable[[Platform, str], dict[str, Any]] = _no_variables
-    # The same for the Ansible roles of all tiers: what every machine must know of this one, such as where logs go.
+    # Variables that this role contributes to all tiers, such as the log server's address.
     variables_for_all: Callable[[Platform, str], dict[str, Any]] = _no_variables
     secrets_for_all: Callable[[Platform, str], dict[str, Any]] = _no_variables
-    # Check a machine before it serves. Its health check has passed.
+    # Verify a VM after its health check has passed and before it gets traffic.
     check: Callable[[Platform, Clients, Facts, Machine], None] = _do_nothing
-    # A machine of any tier is about to leave for good: have it write its last log lines, and return what they say.
-    sign_off: Callable[[Platform, Clients, Facts, Machine], tuple[str, ...]] = _no_final_entries
-    # It is about to be stopped: return a sentence about what is lost with it, or "".
-    lost_with: Callable[[Platform, Clients, Facts, Machine], str] = _no_loss
-    # Set the weight of these steps' machines in the lists in front of them; None removes them. Return what people
-    # should know about it, or "".
-    share: Callable[[Platform, Clients, Facts, Sequence[Step], int | None], str] = _set_no_weight
-    # Prepare machines just before they are marked as serving.
-    begin: Callable[[Platform, Clients, Facts, Sequence[Machine]], None] = _prepare_nothing
-    # Compare a canary with its peers. None: it only has to stay well for a while.
+    # Make a VM of any tier write final log entries before its removal. Return their markers.
+    flush_logs: Callable[[Platform, Clients, Facts, Machine], tuple[str, ...]] = _no_final_entries
+    # Describe the data that will be lost by stopping a VM, or return "".
+    describe_loss: Callable[[Platform, Clients, Facts, Machine], str] = _no_loss
+    # Set the backend weight of the steps' VMs; None removes them. Return a message for the user, or "".
+    set_weight: Callable[[Platform, Clients, Facts, Sequence[Step], int | None], str] = _set_no_weight
+    # Prepare VMs just before they are marked as serving.
+    prepare: Callable[[Platform, Clients, Facts, Sequence[Machine]], None] = _prepare_nothing
+    # Compare a canary with its peers. None: it only has to stay healthy for a while.
     compare: Callable[[Platform, Clients, Facts, Machine], CanaryComparison] | None = None
-    # Hand the VRRP address of a machine to a peer.
-    hand_over: Callable[[Platform, Clients, Facts, Machine], None] = _do_nothing
-    # True if it is drained with a switch that anybody may set; then its phase is written down first, to show it was us.
+    # Move the VIP from a VM to a peer.
+    switch_over: Callable[[Platform, Clients, Facts, Machine], None] = _do_nothing
+    # True if draining uses a switch that an administrator can also set. The phase is then stamped first, as proof.
     drained_by_switch: Callable[[Platform], bool] = _never
     # Steps that only this role has.
     steps: Mapping[Action, Effect] = field(default_factory=dict)

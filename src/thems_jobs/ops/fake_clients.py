@@ -1,7 +1,7 @@
-"""Clients for machines that the lab only pretends to have, because this computer cannot make any.
+"""Fake clients for the simulated lab, which runs where real VMs cannot be created.
 
-Proxmox's API is spoken to as always. Whoever logs in to a machine finds a note with its address as its name, which the
-lab writes when the machine starts. It says what the machine was configured for, and a balancer's list of servers.
+The Proxmox API is used as usual. Instead of SSH, these clients use a state file named after the VM's IP address, which
+the lab creates when the VM starts. It holds the VM's role and, for a load balancer, its backend list.
 """
 
 import hashlib
@@ -16,17 +16,17 @@ from thems_jobs.clients.http_check import WebCheck
 from thems_jobs.clients.ssh import CommandResult, Ssh
 from thems_jobs.errors import Transient, Unreachable
 
-CONFIGURING_S = 1.5  # long enough to be seen
+CONFIGURING_S = 1.5  # long enough to show in the progress output
 
 
 class FakeMachines:
-    """What there is to know of each machine that runs, by address."""
+    """The state files of the running simulated VMs, by IP address."""
 
     def __init__(self, folder: Path, shared_address: str) -> None:
         self._folder, self._shared_address = folder, shared_address
 
     def read(self, address: str) -> dict[str, Any] | None:
-        """Return a machine's note, or None if no machine answers there."""
+        """Return a VM's state, or None if no VM has this address."""
         try:
             found: dict[str, Any] = json.loads((self._folder / address).read_text())
         except FileNotFoundError:
@@ -34,16 +34,16 @@ class FakeMachines:
         return found
 
     def write(self, address: str, **changes: Any) -> None:
-        """Change a machine's note. Raise Unreachable if there is none."""
+        """Update a VM's state. Raise Unreachable if no VM has this address."""
         known = self.read(address)
         if known is None:
-            raise Unreachable(address, "no machine answers there.")
+            raise Unreachable(address, "no VM responds at this address.")
         new = self._folder / f".{address}"
         new.write_text(json.dumps(known | changes))
         new.rename(self._folder / address)
 
     def get_balancer_state(self, address: str) -> dict[str, Any]:
-        """Return what the program `thems-balancer` would show on a machine."""
+        """Return what `thems-balancer` would report on this VM."""
         table = (self.read(address) or {}).get("list", {})
         holders = [each.name for each in sorted(self._folder.glob("[0-9]*")) if self.has_role(each.name, "balancer")]
         return {
@@ -56,7 +56,7 @@ class FakeMachines:
         }
 
     def has_role(self, address: str, role: str) -> bool:
-        """True if a machine runs and was configured for the role."""
+        """Return whether a VM is running and configured for the role."""
         return (self.read(address) or {}).get("role") == role
 
     def _server(self, address: str) -> dict[str, Any]:
@@ -64,73 +64,73 @@ class FakeMachines:
 
 
 class FakeSsh(Ssh):
-    """Answers for machines, without any connection."""
+    """An SSH client that simulates responses without connecting."""
 
-    def __init__(self, user: str, key_file: Path, run_dir: Path, notes: FakeMachines) -> None:
+    def __init__(self, user: str, key_file: Path, run_dir: Path, states: FakeMachines) -> None:
         super().__init__(user, key_file, run_dir)
-        self._notes = notes
+        self._states = states
 
     def is_reachable(self, address: str, connect_s: float = 0.0) -> bool:
-        """Return whether there is such a machine."""
+        """Return whether a simulated VM has this address."""
         del connect_s
-        return self._notes.read(address) is not None
+        return self._states.read(address) is not None
 
     def is_reachable_after_arp(self, address: str) -> bool:
-        """Return the same."""
+        """Return the same as `is_reachable`; there is no ARP delay."""
         return self.is_reachable(address)
 
     def run(
         self, address: str, command: Sequence[str], stdin: str | IO[bytes] = "", timeout_s: float = 30.0
     ) -> CommandResult:
-        """Answer as a balancer's list of servers does. Everything else is missing there."""
+        """Simulate `thems-balancer`. Any other command exits with 127."""
         del timeout_s
         if not self.is_reachable(address):
-            raise Unreachable(address, "no machine answers there.")
+            raise Unreachable(address, "no VM responds at this address.")
         words = [Path(word).name for word in command if word != "sudo"]
-        if words[0] != "thems-balancer" or not self._notes.has_role(address, "balancer"):
-            return CommandResult(127, "", f"{words[0]}: this machine is only pretended")
+        if words[0] != "thems-balancer" or not self._states.has_role(address, "balancer"):
+            return CommandResult(127, "", f"{words[0]}: not available on a simulated VM")
         if words[1] == "apply" and isinstance(stdin, str):
-            self._notes.write(address, list=json.loads(stdin)["servers"])
-        return CommandResult(0, json.dumps(self._notes.get_balancer_state(address)), "")
+            self._states.write(address, list=json.loads(stdin)["servers"])
+        return CommandResult(0, json.dumps(self._states.get_balancer_state(address)), "")
 
 
 class FakeAnsible(Ansible):
-    """Notes what machines would be configured for."""
+    """An Ansible client that only records each VM's role."""
 
-    def __init__(self, ssh: Ssh, notes: FakeMachines) -> None:
+    def __init__(self, ssh: Ssh, states: FakeMachines) -> None:
         super().__init__(ssh, None, 0.0)
-        self._notes, self._stop = notes, Event()
+        self._states, self._stop = states, Event()
 
     def cancel(self) -> None:
-        """Wait no longer."""
+        """Cancel the simulated playbook run."""
         self._stop.set()
 
     def play(
         self, playbook: str, hosts: Mapping[str, tuple[str, str]], variables: Mapping[str, Any], long: bool = False
     ) -> dict[str, str]:
-        """Let the time pass in which one could watch Ansible."""
+        """Wait briefly, then record the hosts' role. Return errors by host name."""
         del playbook, long
         if self._stop.wait(CONFIGURING_S):
             return dict.fromkeys(hosts, "cancelled")
         for address, _ in hosts.values():
-            self._notes.write(address, role=variables.get("thems_role", ""))
+            self._states.write(address, role=variables.get("thems_role", ""))
         return {}
 
 
 class FakePages(WebCheck):
-    """Finds pages wherever a machine was configured."""
+    """An HTTP check that passes on every configured VM and on the VIP."""
 
-    def __init__(self, notes: FakeMachines, shared_address: str) -> None:
-        self._notes, self._shared_address = notes, shared_address
+    def __init__(self, states: FakeMachines, shared_address: str) -> None:
+        self._states, self._shared_address = states, shared_address
 
     def check(self, name: str, address: str, port: int, path: str, status: int = 200) -> float:
-        """Raise Transient if no such machine was configured."""
+        """Raise Transient unless the address belongs to a configured VM or is the VIP."""
         del port, path, status
-        if address != self._shared_address and not (self._notes.read(address) or {}).get("role"):
-            raise Transient(name, "no configured machine answers there.")
+        if address != self._shared_address and not (self._states.read(address) or {}).get("role"):
+            raise Transient(name, "no configured VM responds at this address.")
         return 0.0
 
     def warm(self, name: str, address: str, port: int, site: str = "") -> tuple[float, ...]:
-        """Nothing gets any faster."""
+        """Run the check once; there is no cache to warm."""
         del site
         return (self.check(name, address, port, "/"),)

@@ -1,4 +1,4 @@
-"""Steps on database machines whose databases are stopped, or are to be: for a recovery, and to go back to a backup."""
+"""Steps on stopped database nodes, shared by `galera-recover` and `restore`."""
 
 from collections.abc import Callable, Mapping, Sequence
 
@@ -16,7 +16,7 @@ from thems_jobs.ops.roles.database import ensure_passwords, save_backup
 def perform_steps(
     platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
 ) -> Mapping[str, StepResult]:
-    """Given a batch of steps with the same action, carry them out and return the result of each."""
+    """Perform a batch of steps with the same action. Return the results by step key."""
     effect = _EFFECTS.get(steps[0].action)
     if effect is None:
         return perform(platform, clients, steps, facts)
@@ -43,13 +43,13 @@ def _save(databases: DatabaseClients, facts: Facts, step: Step) -> StepResult:
 
 
 def _bootstrap(databases: DatabaseClients, facts: Facts, step: Step) -> StepResult:
-    """Start the cluster from exactly the data that was read and approved; the machine refuses if that has changed."""
+    """Bootstrap the cluster from the approved position. The node refuses if its data has changed since."""
     machine = facts.machines[step.target]
     others = [
         other.address for other in facts.list_machines(machine.tier) if other.exists and other.name != machine.name
     ]
     databases.machines.bootstrap(machine.name, machine.address, _parse_position(step.note), others)
-    ensure_passwords(databases, machine)  # the data's may be older than what all others have
+    ensure_passwords(databases, machine)  # the data may contain outdated passwords
     return StepResult()
 
 
@@ -59,30 +59,30 @@ def _stop_db(databases: DatabaseClients, facts: Facts, step: Step) -> StepResult
 
 
 def _wipe_db(databases: DatabaseClients, facts: Facts, step: Step) -> StepResult:
-    """Remove exactly the data that was read, to make room for that of a copy."""
-    position, _, copy = step.note.partition(" for ")
-    databases.machines.wipe(step.target, facts.machines[step.target].address, _parse_position(position), copy)
+    """Wipe the data directory for a restore. The node refuses if its data has changed since it was read."""
+    position, _, backup = step.note.partition(" for ")
+    databases.machines.wipe(step.target, facts.machines[step.target].address, _parse_position(position), backup)
     return StepResult()
 
 
 def _restore_db(databases: DatabaseClients, facts: Facts, step: Step) -> StepResult:
-    """Give a machine without data that of a copy."""
+    """Restore a backup on a node with an empty data directory."""
     machine, backups = facts.machines[step.target], databases.backups
-    copy = next((copy for copy in backups.list_backups() if copy.name == step.note), None) if backups else None
-    if backups is None or copy is None:
-        raise StepFailed(step.note, "this backup has disappeared.", "Choose another one.", "restore-not-named")
-    with backups.open_backup(copy) as content:
+    backup = next((backup for backup in backups.list_backups() if backup.name == step.note), None) if backups else None
+    if backups is None or backup is None:
+        raise StepFailed(step.note, "this backup no longer exists.", "Choose another one.", "backup-not-specified")
+    with backups.open_backup(backup) as content:
         databases.machines.restore(machine.name, machine.address, content)
     return StepResult()
 
 
 def _parse_position(position: str) -> MemberState:
-    """Given `uuid:seqno`, return the state of a stopped database that ends there."""
+    """Parse `uuid:seqno` into the state of a database that is stopped at that position."""
     uuid, _, seqno = position.partition(":")
     return MemberState(running=False, uuid=uuid, seqno=int(seqno), view="none")
 
 
 _EFFECTS: Mapping[Action, Callable[[DatabaseClients, Facts, Step], StepResult]] = {
-    Action.FORBID_BOOTSTRAP: _forbid, Action.BACKUP: _save, Action.BOOTSTRAP: _bootstrap, Action.HALT: _stop_db,
-    Action.EMPTY: _wipe_db, Action.LOAD: _restore_db,
+    Action.FORBID_BOOTSTRAP: _forbid, Action.BACKUP: _save, Action.BOOTSTRAP: _bootstrap, Action.STOP_DB: _stop_db,
+    Action.WIPE_DB: _wipe_db, Action.RESTORE_DB: _restore_db,
 }  # fmt: skip

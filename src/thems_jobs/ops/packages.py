@@ -1,4 +1,4 @@
-"""Reads the packages of a platform's machines, and changes them where machines keep data."""
+"""Package queries on all VMs, and in-place upgrades of stateful VMs."""
 
 from collections.abc import Mapping
 
@@ -17,27 +17,27 @@ from thems_jobs.ops.inventory.ownership import classify_vms, select_candidate_ro
 
 
 def fetch_security_updates(clients: Clients, facts: Facts) -> dict[str, Mapping[str, float] | Unknown]:
-    """Return by tier the security updates pending on its machines, and since when; all are asked at the same time."""
+    """Return the pending security updates by tier, as {package: pending since}. VMs are queried in parallel."""
 
-    def ask(machine: Machine) -> Packages | Unknown:
+    def query(machine: Machine) -> Packages | Unknown:
         try:
             return clients.packages.show(machine.name, machine.address)
         except ThemsError as error:
             return Unknown(error.detail)
 
     machines = [machine for machine in facts.machines.values() if machine.ssh_open and machine.host_key]
-    answers = clients.clock.map_parallel(ask, machines)
+    responses = clients.clock.map_parallel(query, machines)
     tiers: dict[str, list[Packages | Unknown]] = {}
-    for machine, answer in zip(machines, answers, strict=True):
-        tiers.setdefault(machine.tier, []).append(answer)
+    for machine, response in zip(machines, responses, strict=True):
+        tiers.setdefault(machine.tier, []).append(response)
     return {tier: find_security_updates(seen, facts.at) for tier, seen in sorted(tiers.items())}
 
 
 def fetch_latest_update_time(platform: Platform, tier: str, clients: Clients, resources: Resources) -> float:
-    """Given a tier, have one of its machines ask its archive; return since when the latest upgrade has been pending.
+    """Refresh the package index on one VM of the tier. Return the Unix time since which the latest update is pending.
 
-    The oldest machine is asked first, because it has known the longest. Return 0 if no upgrade is pending, or if no
-    machine serves yet. If no machine gets an answer, raise the first error.
+    The oldest VM is tried first, because it has the longest history. Return 0 if no update is pending or no VM is
+    serving. Raise the first error if the refresh fails on all VMs.
     """
     errors = list[ThemsError]()
     for machine in _serving(platform, tier, clients, resources):
@@ -54,7 +54,7 @@ def fetch_latest_update_time(platform: Platform, tier: str, clients: Clients, re
 
 
 def _serving(platform: Platform, tier: str, clients: Clients, resources: Resources) -> list[Machine]:
-    """Return a tier's serving machines, the oldest first."""
+    """Return a tier's serving VMs, oldest first."""
     rows, _ = select_candidate_rows(platform, resources, Record())
     mine = [row for row in rows if find_tier(platform, row.name) == tier]
     machines, _, _ = classify_vms(
@@ -65,10 +65,9 @@ def _serving(platform: Platform, tier: str, clients: Clients, resources: Resourc
 
 
 def distribute_package_list(platform: Platform, clients: Clients, machine: Machine, build: str) -> None:
-    """Given a machine that is becoming a template, give its list of packages to the tier's serving machines.
+    """Copy the package list of a template being built to the tier's serving VMs.
 
-    They keep data and are upgraded from that list, wherever the template is then. Raise the first error if none of them
-    could take it.
+    Stateful VMs are upgraded in place from that list. Raise the first error if no VM could store it.
     """
     made = clients.packages.record(machine.name, machine.address, build)
     errors = list[ThemsError]()
@@ -84,7 +83,7 @@ def distribute_package_list(platform: Platform, clients: Clients, machine: Machi
 
 
 def download_packages(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
-    """Have a machine download its template's packages while it still serves."""
+    """Download the template's packages to a VM while it is still serving."""
     del platform
     machine = facts.machines[step.target]
     wanted = _list_of(clients, facts, machine, facts.templates[machine.tier][0].build)
@@ -93,9 +92,9 @@ def download_packages(platform: Platform, clients: Clients, facts: Facts, step: 
 
 
 def upgrade(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
-    """Give a machine exactly the packages of its tier's template, and restart it if any have changed.
+    """Upgrade a VM in place to exactly its template's packages, and reboot it if any changed.
 
-    If that fails, say so as the canary's result: then it serves again with its previous packages.
+    A failure is reported as a failed canary, so that the VM returns to service with its previous packages.
     """
     del platform
     machine = facts.machines[step.target]
@@ -112,18 +111,17 @@ def upgrade(platform: Platform, clients: Clients, facts: Facts, step: Step) -> S
 
 
 def revert(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
-    """Give a machine the packages back that it had before this run upgraded it, and restart it."""
+    """Roll back this run's package upgrade on a VM and reboot it."""
     del platform
     machine = facts.machines[step.target]
     done = clients.packages.revert(machine.name, machine.address)
     _restart(clients, machine, done)
-    return StepResult(
-        learned={"packages": "", "warm": False}, message=_describe_upgrade(done)
-    )  # its stamp names those from before
+    # The VM's stamp still names the previous build.
+    return StepResult(learned={"packages": "", "warm": False}, message=_describe_upgrade(done))
 
 
 def find_package_lists(platform: Platform, clients: Clients, facts: Facts) -> dict[str, str]:
-    """Return the builds of templates whose list of packages a machine keeps, each with its release of Debian."""
+    """Return {build: Debian release} for each template build whose package list is stored on a VM."""
     offered = clients.clock.map_parallel(
         lambda machine: _fetch_stored_list(clients, machine), _stateful_machines(platform, facts)
     )
@@ -131,17 +129,17 @@ def find_package_lists(platform: Platform, clients: Clients, facts: Facts) -> di
 
 
 def fetch_debian_releases(platform: Platform, clients: Clients, facts: Facts) -> dict[str, str]:
-    """Return the release of Debian of each machine that keeps data and answers."""
+    """Return {VM name: Debian release} for the reachable stateful VMs."""
 
-    def ask(machine: Machine) -> str:
+    def query(machine: Machine) -> str:
         try:
             return clients.packages.show(machine.name, machine.address).release
         except ThemsError:
             return ""
 
     machines = _stateful_machines(platform, facts)
-    told = clients.clock.map_parallel(ask, machines)
-    return {machine.name: release for machine, release in zip(machines, told, strict=True) if release}
+    results = clients.clock.map_parallel(query, machines)
+    return {machine.name: release for machine, release in zip(machines, results, strict=True) if release}
 
 
 def _stateful_machines(platform: Platform, facts: Facts) -> list[Machine]:
@@ -156,13 +154,13 @@ def _fetch_stored_list(clients: Clients, machine: Machine) -> TemplatePackages |
 
 
 def _list_of(clients: Clients, facts: Facts, machine: Machine, build: str) -> TemplatePackages:
-    """Given a template's build, return its list of packages, from this machine or one of its peers."""
+    """Return a build's package list from this VM or a peer. Raise Transient if none has it."""
     peers = [other for other in facts.list_machines(machine.tier) if other.reachable and other.name != machine.name]
     for other in [machine, *peers]:
         found = _fetch_stored_list(clients, other)
         if found and found.build == build:
             return found
-    raise Transient(machine.name, f"none of its peers that answer has the list of packages of {build}.")
+    raise Transient(machine.name, f"no reachable peer has the package list of {build}.")
 
 
 def _restart(clients: Clients, machine: Machine, done: UpgradeResult) -> None:
@@ -170,10 +168,10 @@ def _restart(clients: Clients, machine: Machine, done: UpgradeResult) -> None:
         return
     errors = clients.ansible.restart({machine.name: (machine.address, machine.host_key)})
     if error := errors.get(machine.name):
-        raise StepFailed(machine.name, f"it did not come back from its restart: {error}.")
+        raise StepFailed(machine.name, f"it did not come back after the reboot: {error}.")
 
 
 def _describe_upgrade(done: UpgradeResult) -> str:
-    """Return how many packages have changed, and the old versions that cannot be restored."""
+    """Describe how many packages changed, and which previous versions can no longer be restored."""
     changed = f"{len(done.changed)} packages changed" if len(done.changed) != 1 else "1 package changed"
     return f"{changed}; the archive no longer has {', '.join(done.lost)}" if done.lost else changed

@@ -1,4 +1,4 @@
-"""Carries out the steps of a plan. Before anything irreversible, the machine's identity is checked again."""
+"""Execution of plan steps. A VM's identity is verified again before any irreversible change."""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -18,6 +18,7 @@ from thems_jobs.core.machines.identity import (
     read_stamp,
     write_stamp,
 )
+from thems_jobs.core.machines.lifecycle import cannot_start
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.record import Intent, Record
 from thems_jobs.core.roles import registry
@@ -30,21 +31,19 @@ from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effect, Effects
 from thems_jobs.ops.roles.registry import get_effects
 
-HELD_FOR_LOGS = (
-    "{} has log lines that nobody takes now: it stays on, without visitors, until a later run finds them sent."
-)
+HELD_FOR_LOGS = "{} has unshipped logs: it keeps running without traffic until a later run finds them shipped."
 
 
 def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts) -> dict[str, StepResult]:
-    """Given a batch of steps with the same action, carry them out and return the result of each."""
+    """Perform a batch of steps with the same action. Return the results, including errors, by step key."""
     action = steps[0].action
     try:
         if action in _RECORDED:
             return {step.key: StepResult(record=_RECORDED[action](platform, clients, facts, step)) for step in steps}
         if action in _BATCHED:
             return _BATCHED[action](platform, clients, facts, steps)
-        if action in _TELLING:
-            return {step.key: _TELLING[action](platform, clients, facts, step) for step in steps}
+        if action in _WITH_MESSAGE:
+            return {step.key: _WITH_MESSAGE[action](platform, clients, facts, step) for step in steps}
         return {
             step.key: StepResult(learned=_SINGLE.get(action, _perform_role_step)(platform, clients, facts, step))
             for step in steps
@@ -54,10 +53,10 @@ def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: 
 
 
 class VmLocked(Transient):
-    """Proxmox is working on the VM, as for a backup, and refuses to change it; the plan waits until that is over."""
+    """Proxmox has locked the VM, for example for a backup. The plan waits until the lock is released."""
 
     def __init__(self, machine: str, lock: str) -> None:
-        super().__init__(machine, f"Proxmox is working on it ({lock}).", "The run waits until that is over.")
+        super().__init__(machine, f"Proxmox has locked it ({lock}).", "The run waits for the lock to be released.")
         self.lock = lock
 
 
@@ -66,15 +65,13 @@ def _failed(error: ThemsError) -> StepResult:
 
 
 def guard_by_lease(facts: Facts, change: Callable[[Record], Record]) -> Callable[[Record], Record]:
-    """Given a change to the record, make it fail if the lease is no longer the same as in the facts."""
-    ours = facts.known_record.lease
+    """Wrap a record change so that it raises LeaseLost if this run no longer holds the lease."""
+    lease = facts.known_record.lease
 
     def checked(record: Record) -> Record:
-        if ours is None or record.lease is None or record.lease.token != ours.token:
-            holder = record.lease.holder if record.lease else "nobody"
-            raise LeaseLost(
-                "lease", f"it is held by {holder} now.", "Wait for that run to end, then run this command again."
-            )
+        if lease is None or record.lease is None or record.lease.token != lease.token:
+            detail = f"it is held by {record.lease.holder} now." if record.lease else "it has been released."
+            raise LeaseLost("lease", detail, "Wait for any other run to end, then run this command again.")
         return change(record)
 
     return checked
@@ -84,9 +81,9 @@ def guard_by_lease(facts: Facts, change: Callable[[Record], Record]) -> Callable
 
 
 def _reserve(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Record:
-    """Record which machines are about to be created, with their ids, before any of them is.
+    """Reserve a VMID in the record for each VM before any is created.
 
-    If somebody else takes an id in the meantime, Proxmox refuses the clone, and another id is reserved.
+    If another client takes a VMID first, Proxmox refuses the clone and a new one is reserved.
     """
     names = [name.strip() for name in step.note.split(",")]
 
@@ -99,7 +96,7 @@ def _reserve(platform: Platform, clients: Clients, facts: Facts, step: Step) -> 
             free = choose_vmids(tier, used, 1)
             if not free:
                 raise StepFailed(
-                    name, f"there is no free id in {tier.vmids}.", "Widen the tier's vmids.", "vmids-used-up"
+                    name, f"there is no free VMID in {tier.vmids}.", "Widen the tier's vmids.", "vmid-range-exhausted"
                 )
             intents[name] = Intent(free[0], attempt, facts.at)
             used.add(free[0])
@@ -109,7 +106,7 @@ def _reserve(platform: Platform, clients: Clients, facts: Facts, step: Step) -> 
 
 
 def _clear_reservations(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Record:
-    """Remove from the record what is no longer needed."""
+    """Remove all VMID reservations from the record."""
     del platform, step
     return clients.proxmox.change_record(guard_by_lease(facts, lambda record: replace(record, intents={})))
 
@@ -137,9 +134,9 @@ def _clone(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
 
 
 def _configure(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Set a new clone's size, network, access and tags.
+    """Set a new clone's CPU, memory, network, SSH access and tags.
 
-    The digest is that of the configuration we have just identified, so that nothing else can be changed.
+    Passing the digest of the verified configuration ensures that no other VM is modified.
     """
     machine = facts.machines[step.target]
     tier, stamp = platform.tiers[machine.tier], machine.stamp
@@ -156,7 +153,7 @@ def _configure(platform: Platform, clients: Clients, facts: Facts, step: Step) -
     }
     try:
         clients.proxmox.configure(machine.node, machine.vmid, machine.digest, options)
-    except Transient:  # it has changed since, or no answer came: check it and try once more
+    except Transient:  # stale digest or lost response: verify the VM and retry once
         digest = _verify_unlocked(platform, clients, machine).digest
         clients.proxmox.configure(machine.node, machine.vmid, digest, options)
     return {"configured": True, "digest": ""}
@@ -170,19 +167,19 @@ def _start(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
 
 
 def _flush_logs(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Have a machine that leaves write its last log lines. An earlier run may have stopped it a moment ago."""
+    """Make a VM write its final log entries. An earlier run may have just stopped it."""
     machine = facts.machines[step.target]
     try:
-        said = [get_effects(platform, tier).sign_off(platform, clients, facts, machine) for tier in platform.tiers]
+        markers = [get_effects(platform, tier).flush_logs(platform, clients, facts, machine) for tier in platform.tiers]
     except Unreachable:
         return {"ssh_open": False}
-    return {"last_words": tuple(word for words in said for word in words), "signed_off_at": clients.clock.now()}
+    return {"log_markers": tuple(word for words in markers for word in words), "signed_off_at": clients.clock.now()}
 
 
 def _hold_for_logs(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
-    """Leave a machine on that has log lines which nobody takes now. It takes no address from those that serve."""
+    """Keep a VM with unshipped logs running. Mask keepalived so that it cannot take a VIP from a serving VM."""
     machine = facts.machines[step.target]
-    with suppress(Unreachable):  # then it has none
+    with suppress(Unreachable):  # an unreachable VM holds no VIP
         clients.ssh.run(machine.address, ["sudo", "systemctl", "mask", "--now", "keepalived.service"])
     learned = _enter_phase(platform, clients, facts, machine, Phase.SENDING)
     return StepResult(learned=learned, message=HELD_FOR_LOGS.format(machine.name))
@@ -191,32 +188,33 @@ def _hold_for_logs(platform: Platform, clients: Clients, facts: Facts, step: Ste
 def _stop(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
     machine = facts.machines[step.target]
     _verify_unlocked(platform, clients, machine)
-    lost = [get_effects(platform, tier).lost_with(platform, clients, facts, machine) for tier in platform.tiers]
+    lost = [get_effects(platform, tier).describe_loss(platform, clients, facts, machine) for tier in platform.tiers]
     task = clients.proxmox.shutdown(machine.node, machine.vmid, platform.timeouts.stop_s / 2)
     learned = {"power": "stopping", "task": task, "task_at": clients.clock.now()}
     return StepResult(learned=learned, message=" ".join(filter(None, lost)))
 
 
 def _destroy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Destroy a machine that serves nobody. A serving one is protected in Proxmox, and we never remove that here."""
+    """Destroy a VM that is out of service. A serving VM has Proxmox's protection flag, which is never cleared here."""
     machine = facts.machines[step.target]
     dying = {"power": "destroying", "locked": "destroyed", "task_at": clients.clock.now()}
+    dying["rebuilding"] = cannot_start(machine)
     try:
         config = _verify_unlocked(platform, clients, machine)
     except VmLocked:
         raise
-    except Transient:  # it no longer exists: the answer to an earlier attempt was lost
+    except Transient:  # it no longer exists: the response to an earlier attempt was lost
         return dying
     stamp = read_stamp(config.description)
     if stamp is None or stamp.phase is Phase.SERVING or config.protection:
         raise IdentityMismatch(
-            machine.name, "it serves visitors again, so it was not destroyed.", "Find out who changed that."
+            machine.name, "it is serving again, so it was not destroyed.", "Find out who changed that."
         )
     return {**dying, "task": clients.proxmox.destroy(machine.node, machine.vmid)}
 
 
-# A machine that is called back is to be finished, like any other that does not serve yet.
-_PHASES = {Action.KEEP: Phase.KEPT, Action.STAND_BY: Phase.READY, Action.RECALL: Phase.BUILDING}
+# A woken VM returns to the building phase and is finished like a new one.
+_PHASES = {Action.RETAIN: Phase.KEPT, Action.PARK: Phase.READY, Action.WAKE: Phase.BUILDING}
 
 
 def _mark(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
@@ -225,7 +223,7 @@ def _mark(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
 
 
 def _destroy_idle(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Destroy a machine that was idle, unless it has been brought back or started since."""
+    """Destroy an idle VM, unless it has been woken or started in the meantime."""
     machine = facts.machines[step.target]
     config = clients.proxmox.fetch_config(machine.node, machine.vmid)
     stamp = read_stamp(config.description) if config else None
@@ -235,22 +233,24 @@ def _destroy_idle(platform: Platform, clients: Clients, facts: Facts, step: Step
 
 
 def _verify_identity(platform: Platform, clients: Clients, machine: Machine) -> VmConfig:
-    """Given a machine, return its current configuration. Raise IdentityMismatch if it is a different machine."""
+    """Return a VM's current configuration. Raise IdentityMismatch if its VMID now belongs to a different VM."""
     config = clients.proxmox.fetch_config(machine.node, machine.vmid)
     if config is None:
         raise Transient(machine.name, f"VM {machine.vmid} does not exist.")
-    why = ownership_problem(platform, machine.vmid, config.name, platform.proxmox.pool, read_stamp(config.description))
-    if why or config.name != machine.name:
+    reason = ownership_problem(
+        platform, machine.vmid, config.name, platform.proxmox.pool, read_stamp(config.description)
+    )
+    if reason or config.name != machine.name:
         raise IdentityMismatch(
             machine.name,
-            f"VM {machine.vmid} is not this machine: {why or f'its name is {config.name}'}.",
-            "It was left alone.",
+            f"VM {machine.vmid} is not the expected VM: {reason or f'its name is {config.name}'}.",
+            "It was not modified.",
         )
     return config
 
 
 def _verify_unlocked(platform: Platform, clients: Clients, machine: Machine) -> VmConfig:
-    """Like _identified, before changes that Proxmox refuses while it works on the VM; raise Occupied in that case."""
+    """Verify a VM's identity and return its configuration. Raise VmLocked if Proxmox has locked it."""
     config = _verify_identity(platform, clients, machine)
     _check_unlocked(machine, config)
     return config
@@ -264,14 +264,13 @@ def _check_unlocked(machine: Machine, config: VmConfig) -> None:
 def _enter_phase(
     platform: Platform, clients: Clients, facts: Facts, machine: Machine, phase: Phase
 ) -> Mapping[str, Any]:
-    """Write a machine's new phase to its stamp and tags; a serving machine is also protected against removal, and one
-    that is switched off on purpose does not start with its node.
+    """Store a VM's new phase in its stamp and tags. Protect a serving VM, and disable `onboot` on a powered-off one.
 
-    If the phase is already written, do nothing, so that a machine that is being backed up can get its visitors back.
+    Nothing is written if the phase is unchanged, so a VM that Proxmox is backing up can still be undrained.
     """
     config = _verify_identity(platform, clients, machine)
     old = read_stamp(config.description)
-    assert old is not None  # noqa: S101 - _identified found no doubt, so there is a stamp
+    assert old is not None  # noqa: S101 - `_verify_identity` requires a stamp
     stamp = replace(
         old, phase=phase, host_key=machine.host_key or old.host_key, converged=machine.converged or old.converged,
         image=machine.build if phase is Phase.SERVING else old.image,
@@ -290,11 +289,11 @@ def _enter_phase(
     return {"stamp": stamp, "digest": "", "renewed": False}
 
 
-# Several machines at once
+# Batches
 
 
 def _each(facts: Facts, steps: Sequence[Step], effect: Callable[[Machine], Mapping[str, Any]]) -> dict[str, StepResult]:
-    """Given steps and what to do to each machine, return the result of each; a failure does not stop the others."""
+    """Apply `effect` to each step's VM and return the results by step key. A failure does not stop the others."""
     results = {}
     for step in steps:
         try:
@@ -305,7 +304,7 @@ def _each(facts: Facts, steps: Sequence[Step], effect: Callable[[Machine], Mappi
 
 
 def _converge(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
-    """Configure machines of one tier with Ansible, all at once."""
+    """Configure VMs of one tier in a single Ansible run."""
     machines = [facts.machines[step.target] for step in steps]
     tier = machines[0].tier
     variables = {
@@ -317,8 +316,8 @@ def _converge(platform: Platform, clients: Clients, facts: Facts, steps: Sequenc
         variables["thems_ssh_keys"] = {"old": old.split()[1], "known": new.split()[1], "new": new}
     template = facts.get_template(tier)
     baked_from = {get_roles_digest(machine.converged) or (template.roles if template else "") for machine in machines}
-    anew = bool(baked_from - {variables["thems_roles_digest"]})
-    errors = clients.ansible.converge({m.name: (m.address, m.host_key) for m in machines}, variables, anew)
+    rebake = bool(baked_from - {variables["thems_roles_digest"]})
+    errors = clients.ansible.converge({m.name: (m.address, m.host_key) for m in machines}, variables, rebake)
     converged = facts.configurations.get(tier, "")
     learned = {"renewed": True, "warm": False, "converged": converged, "health": "", "certified_until": 0.0}
     return {
@@ -330,7 +329,7 @@ def _converge(platform: Platform, clients: Clients, facts: Facts, steps: Sequenc
 
 
 def _check(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Check a machine directly before anybody uses it."""
+    """Check a VM directly before it gets traffic."""
     machine = facts.machines[step.target]
     health = platform.tiers[machine.tier].health
     clients.pages.check(machine.name, machine.address, health.port, health.path, health.status)
@@ -339,54 +338,54 @@ def _check(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
 
 
 def _perform_role_step(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Carry out a step that only this role has."""
+    """Perform a role-specific step."""
     return get_effects(platform, facts.machines[step.target].tier).steps[step.action](platform, clients, facts, step)
 
 
-# Each machine's share of the traffic
+# Backend weights
 
 
 def _effects(platform: Platform, steps: Sequence[Step]) -> Effects:
-    """Given a batch, return the actions of its tier's role. A step's machine may no longer exist."""
+    """Return the effects of the batch's role. The steps' VMs may no longer exist."""
     return get_effects(platform, find_tier(platform, steps[0].target) or "")
 
 
 def _add_backend(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
     use = registry.compute_tier_usages(platform, facts)[find_tier(platform, steps[0].target) or ""]
-    _effects(platform, steps).share(platform, clients, facts, steps, use.first_weight or FULL_WEIGHT)
+    _effects(platform, steps).set_weight(platform, clients, facts, steps, use.first_weight or FULL_WEIGHT)
     return {step.key: StepResult() for step in steps}
 
 
 def _raise_weight(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
-    """Give canaries a full share before they count as serving: with fewer visitors, they would look faster."""
-    _effects(platform, steps).share(platform, clients, facts, steps, FULL_WEIGHT)
+    """Give canaries the full weight before they count as serving. With less traffic they would appear faster."""
+    _effects(platform, steps).set_weight(platform, clients, facts, steps, FULL_WEIGHT)
     return {step.key: StepResult() for step in steps}
 
 
 def _serve(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
-    """Give machines their full share, then mark them as serving."""
+    """Give VMs the full weight, then mark them as serving."""
     effects, machines = _effects(platform, steps), [facts.machines[step.target] for step in steps]
-    effects.share(platform, clients, facts, steps, FULL_WEIGHT)
-    effects.begin(platform, clients, facts, machines)
+    effects.set_weight(platform, clients, facts, steps, FULL_WEIGHT)
+    effects.prepare(platform, clients, facts, machines)
     return _each(facts, steps, lambda machine: _enter_phase(platform, clients, facts, machine, Phase.SERVING))
 
 
 def _drain(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
-    """Drain machines, except those that Proxmox is working on: they keep their visitors until they can go."""
+    """Drain VMs, except those that Proxmox has locked: they keep their traffic until they can be removed."""
 
-    def look(machine: Machine) -> Mapping[str, Any]:
+    def verify(machine: Machine) -> Mapping[str, Any]:
         _verify_unlocked(platform, clients, machine)
         return {}
 
-    seen = _each(facts, steps, look)
+    seen = _each(facts, steps, verify)
     free = [step for step in steps if not seen[step.key].error]
     return {**seen, **(_start_draining(platform, clients, facts, free) if free else {})}
 
 
 def _start_draining(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
-    """Send new visitors elsewhere, then mark the machines as draining.
+    """Set the VMs' weight to 0, then mark them as draining.
 
-    If they are drained with a switch that anybody may set, mark them first, to show that it was us.
+    If draining uses a switch that an administrator can also set, mark them first to show that thems-jobs set it.
     """
     effects = _effects(platform, steps)
 
@@ -397,48 +396,48 @@ def _start_draining(platform: Platform, clients: Clients, facts: Facts, steps: S
     if any(done.error for done in entered.values()):
         return entered
     try:
-        told = effects.share(platform, clients, facts, steps, 0)
+        message = effects.set_weight(platform, clients, facts, steps, 0)
         for step in steps:
-            effects.hand_over(platform, clients, facts, facts.machines[step.target])
+            effects.switch_over(platform, clients, facts, facts.machines[step.target])
     except ThemsError as error:
         return {step.key: StepResult(error, entered[step.key].learned if entered else {}) for step in steps}
-    return {key: replace(done, message=told) for key, done in (entered or enter()).items()}
+    return {key: replace(done, message=message) for key, done in (entered or enter()).items()}
 
 
 def _remove_backend(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
-    _effects(platform, steps).share(platform, clients, facts, steps, None)
+    _effects(platform, steps).set_weight(platform, clients, facts, steps, None)
     return {step.key: StepResult() for step in steps}
 
 
 _RECORDED: Mapping[Action, Callable[[Platform, Clients, Facts, Step], Record]] = {
-    Action.RESERVE: _reserve,
-    Action.SETTLE: _clear_reservations,
+    Action.RESERVE_VMID: _reserve,
+    Action.CLEAR_RESERVATIONS: _clear_reservations,
 }
-# Those that may have something to tell.
-_TELLING: Mapping[Action, Callable[[Platform, Clients, Facts, Step], StepResult]] = {
-    Action.HOLD: _hold_for_logs,
+# Steps that can return a message.
+_WITH_MESSAGE: Mapping[Action, Callable[[Platform, Clients, Facts, Step], StepResult]] = {
+    Action.HOLD_FOR_LOGS: _hold_for_logs,
     Action.STOP: _stop,
     Action.SWITCH_OFF: _stop,
-    Action.PREPARE: packages.download_packages,
+    Action.DOWNLOAD_PACKAGES: packages.download_packages,
     Action.UPGRADE: packages.upgrade,
-    Action.REVERT: packages.revert,
+    Action.REVERT_PACKAGES: packages.revert,
 }
 _SINGLE: Mapping[Action, Effect] = {
     Action.CLONE: _clone,
-    Action.CONFIGURE: _configure,
+    Action.SET_HARDWARE: _configure,
     Action.START: _start,
     Action.CHECK: _check,
-    Action.SIGN_OFF: _flush_logs,
+    Action.FLUSH_LOGS: _flush_logs,
     Action.DESTROY: _destroy,
     **dict.fromkeys(_PHASES, _mark),
-    Action.DISCARD: _destroy_idle,
+    Action.DESTROY_IDLE: _destroy_idle,
 }
 _BATCHED: Mapping[Action, Callable[[Platform, Clients, Facts, Sequence[Step]], dict[str, StepResult]]] = {
     Action.CONVERGE: _converge,
-    Action.ADMIT: _add_backend,
-    Action.WIDEN: _raise_weight,
+    Action.ADD_BACKEND: _add_backend,
+    Action.RAISE_WEIGHT: _raise_weight,
     Action.SERVE: _serve,
-    Action.RESTORE: _serve,
-    Action.WITHDRAW: _drain,
-    Action.RETIRE: _remove_backend,
+    Action.UNDRAIN: _serve,
+    Action.DRAIN: _drain,
+    Action.REMOVE_BACKEND: _remove_backend,
 }

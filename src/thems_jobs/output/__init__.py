@@ -1,1 +1,1 @@
-"""What people read: in a terminal, in Jenkins, in the report."""
+"""Output for the terminal and Jenkins: text, JSON and HTML reports."""

@@ -1,4 +1,4 @@
-"""A day or an event of the shop as one page for its owner: pictures, and each number beside those of earlier days."""
+"""The shop owner's report for a day or an event: charts, and key figures compared with earlier days."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -27,27 +27,27 @@ from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.output.report import write_atomically, write_message
 
-Earlier = Mapping[int, tuple[Traffic, Sales | None]]  # by how many days before
-SLOW_MS = 1000  # what people notice
-GOACCESS_FILE = "visits.html"  # GoAccess' page, beside ours
-MARKS = 5  # of the time, below a chart
-# What a run did, by its command. Whatever is not here changes nothing that an owner cares for.
+Earlier = Mapping[int, tuple[Traffic, Sales | None]]  # by number of days earlier
+SLOW_MS = 1000  # visitors notice delays from here on
+GOACCESS_FILE = "visits.html"  # written next to the daily report
+MARKS = 5  # time labels below a chart
+# Non-technical labels by command. Other commands are listed only if they fail.
 COMMAND_LABELS = {
-    "scale": "Machines for an event",
-    "provision": "Machines set up",
-    "os-upgrade": "Updates of the operating system",
-    "os-rollback": "Updates of the operating system taken back",
-    "wordpress-update": "A new version of the shop",
-    "wordpress-rollback": "Back to the version of the shop before",
-    "galera-recover": "The database started again",
-    "restore": "Back to a copy of the database",
-    "certificate": "A new certificate",
+    "scale": "Servers scaled for an event",
+    "provision": "Servers set up",
+    "os-upgrade": "Operating system updated",
+    "os-rollback": "Operating system update undone",
+    "wordpress-update": "Shop updated",
+    "wordpress-rollback": "Shop update undone",
+    "galera-recover": "Database restarted",
+    "restore": "Database restored from a backup",
+    "certificate": "Certificate renewed",
 }
 
 
 @dataclass(frozen=True)
 class Number:
-    """One of the numbers on top, and sentences that compare it with earlier days."""
+    """A key figure, with sentences that compare it with earlier days."""
 
     name: str
     shown: str
@@ -56,7 +56,7 @@ class Number:
 
 @dataclass(frozen=True)
 class Bar:
-    """A bar of a chart; `length` is percent of the longest."""
+    """A horizontal chart bar. `length` is a percentage of the longest; `shown` is the formatted value."""
 
     name: str
     length: float
@@ -65,24 +65,24 @@ class Bar:
 
 @dataclass(frozen=True)
 class Column:
-    """A column of a chart: how high it is, and what stands behind it, in percent of the highest; its mark may be ""."""
+    """A chart column: foreground and background heights in percent of the highest, axis label (or "") and tooltip."""
 
     front: float
     back: float
     mark: str
-    said: str
+    tooltip: str
 
 
-# Words
+# Text
 
 
 def format_summary(day: Day, zone: str) -> str:
-    """Given a day, return its most important numbers as a sentence that can be read aloud."""
+    """Return the period, visitors, orders and revenue as one sentence."""
     traffic, sales = day.traffic, day.sales
     orders = sales.orders if sales else traffic.orders
-    people = humanize.format_count(traffic.visitors, "person", "people") if traffic.visitors else "Nobody"
+    people = humanize.format_count(traffic.visitors, "person", "people") if traffic.visitors else "No one"
     if len(traffic.silent) == len(day.span.columns):
-        visited = "How many people visited the shop is not known"
+        visited = "The number of visitors is unknown"
     else:
         visited = f"{people} visited the shop"
     if not _knows_orders(traffic, sales):
@@ -93,7 +93,7 @@ def format_summary(day: Day, zone: str) -> str:
 
 
 def _knows_orders(traffic: Traffic, sales: Sales | None) -> bool:
-    """Without WooCommerce, nobody knows whether there were none."""
+    """Return whether the order count is known. Without WooCommerce data, zero is inconclusive."""
     return sales is not None or traffic.orders > 0
 
 
@@ -111,12 +111,12 @@ def format_period(day: Day, zone: str) -> str:
 
 
 def format_revenue(sales: Sales) -> str:
-    """Return a turnover: 12,300 PLN."""
+    """Format the revenue, for example "12,300 PLN"."""
     return f"{sales.turnover:,.0f} {sales.currency}".replace("-", "−")
 
 
 def format_comparison(now: float, before: float, than: str, countable: bool = True) -> str:
-    """Given a number and an earlier one, return how they differ: 12 % more than on Monday. "" if there was none."""
+    """Compare two numbers, for example "12 % more than on Monday". Return "" if the earlier one is not positive."""
     if before <= 0:
         return ""
     percent, word = round(100 * (now / before - 1)), "many" if countable else "much"
@@ -128,15 +128,15 @@ def format_comparison(now: float, before: float, than: str, countable: bool = Tr
 
 
 def build_key_figures(day: Day, earlier: Earlier, zone: str) -> list[Number]:
-    """Return visitors, orders and turnover, each compared with the earlier days."""
+    """Return visitors, orders and revenue, each compared with the earlier days."""
     names = {days: _day_named(day.span, days, zone) for days in earlier}
 
     def against(now: float, value: Callable[[Traffic, Sales | None], float], countable: bool = True) -> tuple[str, ...]:
-        said = (format_comparison(now, value(*then), names[days], countable) for days, then in earlier.items())
-        return tuple(filter(None, said))
+        sentences = (format_comparison(now, value(*then), names[days], countable) for days, then in earlier.items())
+        return tuple(filter(None, sentences))
 
     def visitors(traffic: Traffic, _sales: Sales | None) -> float:
-        return 0 if traffic.silent else traffic.visitors  # what is only known in part is compared with nothing
+        return 0 if traffic.silent else traffic.visitors  # incomplete counts are not compared
 
     def orders(traffic: Traffic, sales: Sales | None) -> float:
         return sales.orders if sales else 0 if traffic.silent else traffic.orders
@@ -149,13 +149,13 @@ def build_key_figures(day: Day, earlier: Earlier, zone: str) -> list[Number]:
     if sales:
         found.append(
             Number(
-                "Turnover", format_revenue(sales), against(sales.turnover, lambda _, s: s.turnover if s else 0, False)
+                "Revenue", format_revenue(sales), against(sales.turnover, lambda _, s: s.turnover if s else 0, False)
             )
         )
         if sales.orders and sales.turnover > 0:
             average = f"{sales.turnover / sales.orders:,.0f} {sales.currency}"
             rate = f"1 in {people / sales.orders:,.0f} visitors ordered" if people > sales.orders else ""
-            found.append(Number("An order, on average", average, (rate,) if rate else ()))
+            found.append(Number("Average order", average, (rate,) if rate else ()))
     return found
 
 
@@ -166,37 +166,37 @@ def _day_named(span: TimeRange, days: int, zone: str) -> str:
 
 
 def list_remarks(day: Day, platform: Platform) -> list[str]:
-    """Return a sentence for all that an owner may want to know of how the shop worked."""
-    traffic, sales, said = day.traffic, day.sales, list[str]()
+    """Return non-technical remarks on errors, waiting visitors, payments, bots and attacks."""
+    traffic, sales, sentences = day.traffic, day.sales, list[str]()
     if traffic.silent:
-        said.append(
-            f"Nothing was written down {_hours(day, platform.time_zone)}, so there were more visitors than shown."
+        sentences.append(
+            f"No visits were recorded {_hours(day, platform.time_zone)}, so there were more visitors than shown."
         )
     if traffic.requests:
         unlucky = humanize.format_count(traffic.unlucky, "visitor") if traffic.unlucky else "No visitor"
-        said.append(f"{unlucky} saw an error. Half of all pages came within {format_seconds(traffic.half_ms)}.")
+        sentences.append(f"{unlucky} saw an error. Half of all pages loaded within {format_seconds(traffic.half_ms)}.")
     if traffic.waited:
-        said.append(
-            f"{humanize.format_count(traffic.waited, 'visitor')} had to wait: the shop was full, or they asked too often."
-        )
+        waited = humanize.format_count(traffic.waited, "visitor")
+        sentences.append(f"{waited} had to wait because the shop was overloaded or they sent too many requests.")
     if sales and sales.hanging:
-        said.append(f"Payments through PayU that hang: {sales.hanging}. WordPress' start page for staff names them.")
+        sentences.append(f"Stuck PayU payments: {sales.hanging}. They are listed on the WordPress dashboard.")
     if sales and sales.foreign:
-        said.append(f"{humanize.format_count(sales.foreign, 'order')} in other currencies, not part of the turnover.")
-    if traffic.by_robots:
-        said.append(f"{100 * traffic.by_robots / traffic.requests:.0f} % of all requests came from robots.")
-    if traffic.guesses:
-        said.append(
-            f"{humanize.format_count(traffic.guesses, 'time')}, somebody tried passwords, or looked for holes in the shop."
+        sentences.append(
+            f"{humanize.format_count(sales.foreign, 'order')} in other currencies, not included in the revenue."
         )
-    return said
+    if traffic.by_bots:
+        sentences.append(f"{100 * traffic.by_bots / traffic.requests:.0f} % of all requests came from bots.")
+    if traffic.guesses:
+        attempts = humanize.format_count(traffic.guesses, "attempt")
+        sentences.append(f"{attempts} to guess passwords or find security flaws in the shop.")
+    return sentences
 
 
 def _hours(day: Day, zone: str) -> str:
-    """Return when nothing was written down: from 3:00 to 5:00."""
+    """Describe the gaps in the access log, for example "from 3:00 to 5:00"."""
     silent, step, parts = set(day.traffic.silent), day.span.step_s, list[str]()
     if len(silent) == len(day.span.columns):
-        return "in all this time"
+        return "during this period"
     for at in sorted(silent):
         if at - step not in silent:
             end = next(later for later in range(int(at), int(day.span.end) + step + 1, step) if later not in silent)
@@ -206,59 +206,57 @@ def _hours(day: Day, zone: str) -> str:
 
 
 def format_seconds(ms: float) -> str:
-    """Given milliseconds, return 0.2 s or 3 s."""
+    """Format milliseconds as seconds, for example "0.2 s" or "12 s"."""
     return f"{ms / 1000:.1f} s" if ms < 9_950 else f"{ms / 1000:.0f} s"
 
 
 def describe_web_usage(day: Day, platform: Platform) -> str:
-    """Return in a sentence how many web machines were needed, so that the next event is planned from facts."""
+    """Return a sentence on how many web servers were needed at the peak, to help plan the next event."""
     busiest = max(day.work, key=lambda work: work.pages, default=None)
     if busiest is None or not busiest.pages:
-        return "The web machines had nothing to do."
+        return "The web servers were idle."
     tier = platform.tiers[platform.balancing.web_tier]
-    needed, there = (
-        count_machines_needed(busiest.pages, tier.php_workers),
-        humanize.format_count(busiest.machines, "web machine"),
-    )
-    begin = f"When it was busiest, at {datetime.fromtimestamp(busiest.at, ZoneInfo(platform.time_zone)):%-H:%M},"
+    needed = count_machines_needed(busiest.pages, tier.php_workers)
+    available = humanize.format_count(busiest.machines, "web server")
+    begin = f"At the peak, at {datetime.fromtimestamp(busiest.at, ZoneInfo(platform.time_zone)):%-H:%M},"
     if needed > busiest.machines:
-        return f"{begin} {needed} web machines would have been right, not {busiest.machines}: some people waited."
+        return f"{begin} {needed} web servers were needed instead of {busiest.machines}, so some visitors waited."
     if needed < busiest.machines and tier.minimum < busiest.machines:
-        return f"{begin} {max(needed, tier.minimum)} of {there} would have done."
-    return f"{begin} {there} had enough to do." if needed == busiest.machines else f"{begin} {there} had little to do."
+        return f"{begin} {max(needed, tier.minimum)} of {available} would have been enough."
+    return f"{begin} the load on {available} was {'about right' if needed == busiest.machines else 'low'}."
 
 
 def describe_other_usage(day: Day, platform: Platform) -> str:
-    """Return how busy the balancers, the database and its proxies were, or "".
+    """Return sentences on the peak load of the load balancers, the database and its proxies; "" without data.
 
-    One machine of each does all the work, and the others stand by: more of them make nothing quicker.
+    In these tiers one VM does all the work and the others are on standby, so adding VMs does not add speed.
     """
     cluster = platform.database.cluster if platform.database else None
     names = {cluster.tier: "the database", cluster.proxy_tier: "its proxies"} if cluster else {}
-    names[platform.balancing.balancer_tier] = "the balancers"
+    names[platform.balancing.balancer_tier] = "the load balancers"
     busy = {tier: [day.busy[name] for name in day.busy if find_tier(platform, name) == tier] for tier in names}
     most = {names[tier]: max(percents) for tier, percents in busy.items() if percents}
-    said = [f"Busy at most: {', '.join(f'{name} {percent} %' for name, percent in most.items())}."] if most else []
-    said += [
-        f"Larger machines would have been right for {name}." for name, percent in most.items() if is_saturated(percent)
-    ]
-    there, minimum = (len(busy[cluster.tier]), platform.tiers[cluster.tier].minimum) if cluster else (0, 0)
-    if there > minimum:
-        said.append(f"{minimum} of {there} database machines would have done: one works, and the others stand by.")
-    return " ".join(said)
+    sentences = [f"Peak load: {', '.join(f'{name} {percent} %' for name, percent in most.items())}."] if most else []
+    sentences += [f"Larger servers were needed for {name}." for name, percent in most.items() if is_saturated(percent)]
+    available, minimum = (len(busy[cluster.tier]), platform.tiers[cluster.tier].minimum) if cluster else (0, 0)
+    if available > minimum:
+        sentences.append(
+            f"{minimum} of {available} database servers would have been enough: only one is active at a time."
+        )
+    return " ".join(sentences)
 
 
-# Pictures
+# Charts
 
 
 def build_bars(values: Mapping[str, float], show: Callable[[float], str] = "{:,}".format) -> list[Bar]:
-    """Given numbers by name, return a bar for each."""
+    """Return a bar for each named value, formatted by `show`."""
     most = max(values.values(), default=0) or 1
     return [Bar(name, round(100 * value / most, 1), show(value)) for name, value in values.items()]
 
 
 def build_product_bars(day: Day) -> list[Bar]:
-    """Return the products that most people looked at, with what was sold. Without WooCommerce, their addresses tell."""
+    """Return the most viewed products with their sales. Without WooCommerce data, find products by URL."""
     pages = day.shop.pages
     if pages:
         found = {path: people for path, people in day.wanted.items() if path in pages and pages[path].product}
@@ -274,25 +272,27 @@ def build_product_bars(day: Day) -> list[Bar]:
 
 
 def get_page_title(path: str, day: Day) -> str:
-    """Return what people call a page."""
+    """Return a page's WordPress title, or a title derived from its path."""
     if path == "/":
-        return "Start page"
+        return "Home page"
     title = day.shop.pages[path].title if path in day.shop.pages else ""
     return title or unquote(path).strip("/").removeprefix("product/").replace("-", " ").capitalize()
 
 
-def build_columns(span: TimeRange, zone: str, front: Sequence[float], back: Sequence[float], said: str) -> list[Column]:
-    """Given two numbers for each column of a span, return the columns. `said` has places for time, front and back."""
+def build_columns(
+    span: TimeRange, zone: str, front: Sequence[float], back: Sequence[float], tooltip: str
+) -> list[Column]:
+    """Return a span's chart columns. `tooltip` is a format string for the time, front value and back value."""
     most, found, marks = max((*front, *back), default=0) or 1, list[Column](), _marks(span, zone)
     for at, now, then in zip(span.columns, front, back, strict=True):
         clock = f"{datetime.fromtimestamp(at, ZoneInfo(zone)):%-H:%M}"
-        text = said.format(clock, f"{now:,.0f}", f"{then:,.0f}")
+        text = tooltip.format(clock, f"{now:,.0f}", f"{then:,.0f}")
         found.append(Column(round(100 * now / most, 1), round(100 * then / most, 1), marks.get(at, ""), text))
     return found
 
 
 def _marks(span: TimeRange, zone: str) -> dict[float, str]:
-    """Return which columns have the time below them: every six hours of a day, or some of a shorter time."""
+    """Return the axis labels by column time: every six hours for a day, otherwise up to MARKS evenly spaced."""
     clocks = {at: datetime.fromtimestamp(at, ZoneInfo(zone)) for at in span.columns}
     every = -(-len(clocks) // MARKS)
     if span.step_s == 3600:
@@ -302,7 +302,7 @@ def _marks(span: TimeRange, zone: str) -> dict[float, str]:
 
 
 def build_visitors_chart(day: Day, earlier: Earlier, zone: str) -> list[Column]:
-    """Return visitors by hour and those of the day before, by the clock on the wall: days may have 23 or 25 hours."""
+    """Return visitors over time against the previous day, aligned by local time: days may have 23 or 25 hours."""
     then = earlier[1][0] if 1 in earlier else Traffic()
     hours = dict[tuple[int, str], int]()
     before = shift_days_back(day.span, 1, zone)
@@ -321,18 +321,18 @@ def _wall_clock_key(at: float, span: TimeRange, zone: str) -> tuple[int, str]:
 
 
 def build_machines_chart(day: Day, platform: Platform) -> list[Column]:
-    """Return how many web machines each column needed, before how many there were."""
+    """Return the number of web servers needed over time, against the number available."""
     workers = platform.tiers[platform.balancing.web_tier].php_workers
     needed = [count_machines_needed(work.pages, workers) if work.pages else 0 for work in day.work]
-    there = [work.machines for work in day.work]
-    return build_columns(day.span, platform.time_zone, needed, there, "{}: {} needed, {} there")
+    available = [work.machines for work in day.work]
+    return build_columns(day.span, platform.time_zone, needed, available, "{}: {} needed, {} available")
 
 
-# The page
+# Rendering
 
 
 def list_changes(day: Day, zone: str) -> list[tuple[str, str, str]]:
-    """Return what was changed, or went wrong: the time, what it was about, and how it ended."""
+    """Return (local time, label, result message) for each run that changed the shop or failed."""
     return [
         (
             f"{datetime.fromtimestamp(change.at, ZoneInfo(zone)):%-H:%M}",
@@ -349,50 +349,52 @@ def _about(change: LoggedRun) -> str:
 
 
 def build_context(day: Day, earlier: Earlier, platform: Platform, details: str = "") -> dict[str, Any]:
-    """Return all that the page shows, for its templates. `details`: the file with GoAccess' report, if there is one."""
+    """Return the template context. `details` is the file name of the GoAccess report, or ""."""
     zone = platform.time_zone
     date, _, sentence = format_summary(day, zone).partition(": ")
     slow = {get_page_title(path, day): ms for path, ms in day.slow.items() if ms >= SLOW_MS}
     visitors = build_visitors_chart(day, earlier, zone)
     return {
-        "day": day, "shop": _shop(platform), "date": date, "said": sentence, "numbers": build_key_figures(day, earlier, zone),
+        "day": day, "shop": _shop(platform), "date": date, "said": sentence,
+        "numbers": build_key_figures(day, earlier, zone),
         "visitors": visitors, "before": _day_named(day.span, 1, zone), "compares": any(one.back for one in visitors),
         "machines": build_machines_chart(day, platform) if any(work.pages for work in day.work) else [],
-        "used": f"{describe_web_usage(day, platform)} {describe_other_usage(day, platform)}".strip(), "wanted": build_product_bars(day),
-        "slow": build_bars(slow, format_seconds),
+        "used": f"{describe_web_usage(day, platform)} {describe_other_usage(day, platform)}".strip(),
+        "wanted": build_product_bars(day), "slow": build_bars(slow, format_seconds),
         "known": list_remarks(day, platform), "changes": list_changes(day, zone), "errors": build_bars(day.errors),
         "details": details, "version": __version__,
     }  # fmt: skip
 
 
 def _shop(platform: Platform) -> str:
-    return platform.shop.address.partition("://")[2] if platform.shop else platform.name
+    return platform.shop.url.partition("://")[2] if platform.shop else platform.name
 
 
-def render_html(shown: Mapping[str, Any], template: str = "day.html.j2") -> str:
-    """Given what a page shows, return it. It loads nothing from elsewhere, and nothing that visitors sent runs."""
+def render_html(context: Mapping[str, Any], template: str = "day.html.j2") -> str:
+    """Render a template as a self-contained page. Text from visitors is escaped."""
     templates = Environment(
         loader=FileSystemLoader(resources.find_resource("report")), autoescape=True, undefined=StrictUndefined,
-        finalize=lambda value: humanize.strip_control_chars(value) if type(value) is str else value,  # not what macros made
+        # Exact type check: macro output is Markup, a subclass of str, and must stay so.
+        finalize=lambda value: humanize.strip_control_chars(value) if type(value) is str else value,
         trim_blocks=True, lstrip_blocks=True,
     )  # fmt: skip
-    return templates.get_template(template).render(shown)
+    return templates.get_template(template).render(context)
 
 
-def render_email(shown: Mapping[str, Any], address: str) -> str:
-    """Return the page for mail programs, which show no SVG. `address`: where the whole page is, or ""."""
-    return render_html({**shown, "address": address}, "day-mail.html.j2")
+def render_email(context: Mapping[str, Any], address: str) -> str:
+    """Render the report for email clients, which do not show SVG. `address` is the full report's URL, or ""."""
+    return render_html({**context, "address": address}, "day-mail.html.j2")
 
 
-def write_day(shown: Mapping[str, Any], folder: Path, name: str = "report", visits: str = "") -> None:
-    """Write the page into a folder, with GoAccess' page and its style beside it: Jenkins allows no other."""
+def write_day(context: Mapping[str, Any], folder: Path, name: str = "report", visits: str = "") -> None:
+    """Write the report, its stylesheet and the GoAccess page (`visits`). Jenkins blocks inline styles."""
     folder.mkdir(parents=True, exist_ok=True)
     write_atomically(folder / "day.css", resources.find_resource("report", "day.css").read_text())
     if visits:
         write_atomically(folder / GOACCESS_FILE, visits)
-    write_atomically(folder / f"{name}.html", render_html(shown))
+    write_atomically(folder / f"{name}.html", render_html(context))
 
 
-def write_summary(said: str, folder: Path) -> None:
-    """Write what Jenkins shows on the build's page."""
-    write_message(said, folder)
+def write_summary(summary: str, folder: Path) -> None:
+    """Write the summary that Jenkins shows on the build page."""
+    write_message(summary, folder)

@@ -1,4 +1,4 @@
-"""The progress of a run: one line per machine on a terminal, one line per finished step anywhere else."""
+"""Run progress: a live line per VM on a terminal, otherwise a log line per finished step."""
 
 import threading
 import time
@@ -14,17 +14,13 @@ from thems_jobs.core.outcome import StepRun
 from thems_jobs.core.plan import Action
 from thems_jobs.output.terminal import make_text
 
-RECORD_ACTIONS = (Action.CLAIM, Action.FORGET, Action.RESERVE, Action.SETTLE)
-DURATION_WIDTH, TEXT_WIDTH, BAR_WIDTH = (
-    10,
-    34,
-    16,
-)  # widths in characters: the longest duration, the longest of `About.doing`, the bar
+RECORD_ACTIONS = (Action.CLAIM, Action.DROP_CLAIM, Action.RESERVE_VMID, Action.CLEAR_RESERVATIONS)
+DURATION_WIDTH, TEXT_WIDTH, BAR_WIDTH = 10, 34, 16  # characters: longest duration, longest `ActionInfo.doing`, bar
 LATE_S = 5.0  # a step is shown as late after twice the expected time plus this
 
 
 class LineProgress:
-    """One plain line for each finished step, for logs; and who we are waiting for, if anybody."""
+    """Progress for logs: one line per finished step, and one when waiting for another run."""
 
     def __init__(self, print_line: Callable[[str], None]) -> None:
         self._print_line = print_line
@@ -36,7 +32,7 @@ class LineProgress:
         """Nothing to do: every line has been printed already."""
 
     def on_step(self, run: StepRun) -> None:
-        """Given a step that began or ended, print it if it ended, or if it is a wait for another run."""
+        """Print a step that has finished, or the start of a wait for another run."""
         if run.action == Action.AWAIT_TURN and run.ended_at is None:
             at = humanize.format_utc(run.started_at)[11:19]
             self._print_line(humanize.strip_control_chars(f"{at} waiting for {run.target}: {run.detail}"))
@@ -45,16 +41,16 @@ class LineProgress:
         at = humanize.format_utc(run.ended_at)[11:19]
         took, expected = humanize.format_seconds(run.ended_at - run.started_at), humanize.format_seconds(run.expected_s)
         line = f"{at} {run.target} {run.action} {run.outcome}, {took} (expected {expected})"
-        more = run.told if run.outcome == "ok" else run.detail
+        more = run.message if run.outcome == "ok" else run.detail
         self._print_line(humanize.strip_control_chars(f"{line}: {more}" if more else line))
 
 
 class LiveProgress:
-    """One line per machine, redrawn while steps begin and end."""
+    """Progress for terminals: one line per VM, redrawn as steps start and finish."""
 
     def __init__(self, console: Console, steps: int, expected_s: float) -> None:
         self._latest: dict[str, StepRun] = {}
-        self._under_way: dict[str, StepRun] = {}
+        self._running: dict[str, StepRun] = {}
         self._ended = 0
         self._steps, self._expected_s = steps, expected_s
         self._started_at = time.time()
@@ -70,22 +66,22 @@ class LiveProgress:
         self._live.stop()
 
     def on_step(self, run: StepRun) -> None:
-        """Given a step that began or ended, remember it for the next redraw."""
+        """Record a started or finished step for the next redraw."""
         with self._lock:
             self._latest["record" if run.action in RECORD_ACTIONS else run.target] = run
             if run.ended_at is None:
-                self._under_way[run.key] = run
+                self._running[run.key] = run
             else:
-                self._under_way.pop(run.key, None)
+                self._running.pop(run.key, None)
                 self._ended += run.action != Action.AWAIT_TURN
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         with self._lock:
             latest, ended = list(self._latest.items()), self._ended
         now = time.time()
-        room = max(3, options.size.height - 3)
-        if len(latest) > room:  # those that are idle have nothing new to show
-            latest = sorted(latest, key=lambda item: item[1].ended_at is not None)[:room]
+        max_lines = max(3, options.size.height - 3)
+        if len(latest) > max_lines:  # prefer VMs with a running step
+            latest = sorted(latest, key=lambda item: item[1].ended_at is not None)[:max_lines]
         width = max((len(name) for name, _ in latest), default=0)
         for name, run in latest:
             line = Text.assemble(humanize.strip_control_chars(name).ljust(width), "  ", *self._line(run, now))
@@ -95,7 +91,7 @@ class LiveProgress:
         yield Text(f"{ended} of {self._steps} steps, {took} of about {expected}", "dim")
 
     def _line(self, run: StepRun, now: float) -> list[Text]:
-        """Given a machine's latest step, return how long it has taken, what it is doing, and how far along it is."""
+        """Render a VM's latest step: elapsed time, description and progress bar."""
         about = run.action.about
         took = humanize.format_seconds((run.ended_at or now) - run.started_at).rjust(DURATION_WIDTH)
         if run.ended_at is None:
@@ -104,7 +100,7 @@ class LiveProgress:
             late = "yellow" if past > 2 * run.expected_s + LATE_S else ""
             spin = self._spinner.render(now)
             mark = spin if isinstance(spin, Text) else Text("-")
-            if run.action == Action.AWAIT_TURN:  # nobody knows for how long
+            if run.action == Action.AWAIT_TURN:  # no bar: the duration is unknown
                 return [Text(took), Text("  "), mark, make_text(f" {about.doing}: {run.detail}")]
             bar = Text.assemble(("━" * full, "cyan"), ("━" * (BAR_WIDTH - full), "bright_black"))
             return [Text(took, late), Text("  "), mark, Text(f" {about.doing}".ljust(TEXT_WIDTH)), bar]

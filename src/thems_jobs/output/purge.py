@@ -1,4 +1,4 @@
-"""What `forget` shows: what will be removed, and who still has it afterwards."""
+"""Output of `purge`: what will be removed, and where it is still served afterwards."""
 
 from collections.abc import Mapping, Sequence
 
@@ -11,52 +11,48 @@ from thems_jobs.output.terminal import make_text
 
 
 def render_targets(wanted: Sequence[PurgeTarget], versions: Mapping[tuple[str, str], int]) -> RenderableType:
-    """Given what people want gone and the versions of it that the store has, return both in words."""
+    """Render the purge targets. `versions` is the number of stored versions by (bucket, key)."""
     lines = list[RenderableType]()
     for one in wanted:
         if not one.bucket:
-            lines.append(make_text(f"{one.address}: a page, which the balancers will forget"))
+            lines.append(make_text(f"{one.address}: a page, to be purged from the cache"))
             continue
-        mine = {
+        matching = {
             name: count for (bucket, name), count in versions.items() if bucket == one.bucket and one.includes(name)
         }
-        sizes, kept = len(mine.keys() - {one.name}), sum(mine.values())
-        told = (
-            f"{humanize.format_count(kept, 'version')}, of which {sizes} are its sizes"
-            if sizes
-            else humanize.format_count(kept, "version")
-        )
-        lines.append(make_text(f"{one.address}: {told if mine else 'the store has it no more; balancers may'}"))
-        lines += [make_text(f"  {name}") for name in sorted(mine)]
+        sizes, kept = len(matching.keys() - {one.name}), sum(matching.values())
+        summary = humanize.format_count(kept, "version") + (f", of which {sizes} are resized images" if sizes else "")
+        lines.append(make_text(f"{one.address}: {summary if matching else 'not in object storage, but may be cached'}"))
+        lines += [make_text(f"  {name}") for name in sorted(matching)]
         if one.original:
             lines.append(
-                make_text(f"  If this is a size of {one.original}, name that one, to remove all of it.", "yellow")
+                make_text(f"  If this was resized from {one.original}, purge that to remove all sizes.", "yellow")
             )
     return Group(*lines)
 
 
-def render_results(answers: Sequence[PurgeResult]) -> RenderableType:
-    """Given all answers, return a line for each machine, and the result last."""
+def render_results(results: Sequence[PurgeResult]) -> RenderableType:
+    """Render one line per host, with the overall result last."""
     lines = list[RenderableType]()
-    for who in dict.fromkeys(answer.who for answer in answers):
-        against = [answer for answer in answers if answer.who == who and answer.has is not False]
-        if not against:
-            lines.append(make_text(f"✓ {who}: visitors no longer get it there", "green"))
+    for who in dict.fromkeys(result.who for result in results):
+        remaining = [result for result in results if result.who == who and result.has is not False]
+        if not remaining:
+            lines.append(make_text(f"✓ {who}: no longer served", "green"))
         lines += [
-            make_text(f"✗ {' '.join(filter(None, (who, answer.address)))}: {answer.why}", "bold red")
-            for answer in against
+            make_text(f"✗ {' '.join(filter(None, (who, result.address)))}: {result.why}", "bold red")
+            for result in remaining
         ]
     ending = {
-        ExitCode.OK: "Gone: no machine shows it any more. Browsers that have seen it may keep it for a week.",
-        ExitCode.DEGRADED: "All have forgotten it, and made it anew. To be rid of a page, delete it in WordPress first.",
-        ExitCode.HALTED: "Not gone everywhere yet. Run the same command again.",
+        ExitCode.OK: "Purged: it is no longer served. Browsers may keep it cached for a week.",
+        ExitCode.DEGRADED: "Purged, but WordPress generated it again. To remove a page, delete it in WordPress first.",
+        ExitCode.HALTED: "Not purged everywhere yet. Run the same command again.",
     }
-    return Group(*lines, make_text(ending[choose_exit_code(answers)], "bold"))
+    return Group(*lines, make_text(ending[choose_exit_code(results)], "bold"))
 
 
-def choose_exit_code(answers: Sequence[PurgeResult]) -> ExitCode:
-    """Given all answers, return the exit code: only pages that WordPress still makes are no failure."""
-    against = [answer for answer in answers if answer.has is not False]
-    if not against:
+def choose_exit_code(results: Sequence[PurgeResult]) -> ExitCode:
+    """Return OK if all is purged, DEGRADED if only pages that WordPress regenerates remain, else HALTED."""
+    remaining = [result for result in results if result.has is not False]
+    if not remaining:
         return ExitCode.OK
-    return ExitCode.DEGRADED if all(answer.made for answer in against) else ExitCode.HALTED
+    return ExitCode.DEGRADED if all(result.made for result in remaining) else ExitCode.HALTED

@@ -1,6 +1,6 @@
-"""Report of a run: report.json for programs, gates.xml for Jenkins' history, report.html and .css for people.
+"""Run reports: report.json for scripts, gates.xml (JUnit) for Jenkins, and report.html with report.css for people.
 
-Pipelines cannot read JSON, so for them there are also plan.txt, message.txt, digest.txt and question.txt.
+Jenkins pipelines cannot parse JSON without a plugin, so they read plan.txt, message.txt, digest.txt and question.txt.
 """
 
 import json
@@ -29,15 +29,15 @@ from thems_jobs.output import report_canary
 from thems_jobs.output.approval_prompt import format_approval_prompt
 from thems_jobs.output.report_timeline import build_timeline
 
-NAMED_GATES = KNOWN | JOB_GATES.keys()  # gates, as opposed to changes that failed
-SCHEMA = 1  # of report.json; changes when a key changes its meaning
+NAMED_GATES = KNOWN | JOB_GATES.keys()  # gates, as opposed to failed steps
+SCHEMA = 2  # of report.json; changes when a key changes its meaning
 WRITE_LOCK = threading.Lock()  # held while writing a report
 
 
 def write_report(outcome: Outcome, folder: Path, outdated: Callable[[], bool] = lambda: False) -> None:
-    """Given an outcome, write its whole report into a folder; readers never see half a file.
+    """Write all report files to a directory, each atomically.
 
-    Reports are written one after the other, except for those that are `outdated` by the time it is their turn.
+    Writers take a lock. Nothing is written if `outdated()` is true once the lock is acquired.
     """
     with WRITE_LOCK:
         if outdated():
@@ -52,21 +52,21 @@ def write_report(outcome: Outcome, folder: Path, outdated: Callable[[], bool] = 
         )
 
 
-def write_message(message: str, folder: Path, plan: str = "", digest: str = "", asked: str = "") -> None:
-    """Given the most important line, write the files with what a pipeline shows and asks; `plan` may be empty.
+def write_message(message: str, folder: Path, plan: str = "", digest: str = "", prompt: str = "") -> None:
+    """Write the text files for Jenkins: the result line, and optionally the plan, its digest and the approval prompt.
 
-    The message is written last: if it is there, the others are too.
+    message.txt is written last, so its presence implies the others.
     """
     folder.mkdir(parents=True, exist_ok=True)
     write_atomically(folder / "plan.txt", plan)
     write_atomically(folder / "digest.txt", digest + "\n")
-    write_atomically(folder / "question.txt", asked + "\n")
+    write_atomically(folder / "question.txt", prompt + "\n")
     lines = [" ".join(line.split()) for line in humanize.strip_control_chars(message).splitlines()]
     write_atomically(folder / "message.txt", "\n".join(lines) + "\n")
 
 
 def write_atomically(path: Path, text: str) -> None:
-    """Given a file's new text, replace the old one atomically; a crash leaves the old text."""
+    """Replace a file atomically. A crash leaves the old content."""
     handle, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
     try:
         with os.fdopen(handle, "w", encoding="utf-8") as file:
@@ -81,7 +81,7 @@ def write_atomically(path: Path, text: str) -> None:
 
 
 def build_report_json(outcome: Outcome) -> dict[str, Any]:
-    """Given an outcome, return report.json as plain values."""
+    """Return the content of report.json."""
     return {
         "schema": SCHEMA,
         "outcome": format_outcome(outcome),
@@ -108,14 +108,14 @@ def build_report_json(outcome: Outcome) -> dict[str, Any]:
         "before": [asdict(row) for row in outcome.before],
         "after": [asdict(row) for row in outcome.after],
         "served": asdict(outcome.served) if outcome.served else None,
-        "turned_away": dict(outcome.turned_away),
+        "rate_limited": dict(outcome.rate_limited),
         "canary": report_canary.build_canary_json(outcome.canary) if outcome.canary else None,
     }
 
 
 def build_plan_json(plan: Plan, outcome: Outcome) -> dict[str, Any]:
-    """Given a plan, return it as plain values; `begins_s` is when a step should begin, in seconds from the start."""
-    whole, spans = forecast.estimate_plan(plan, outcome.measured), simulate_timeline(plan, outcome.measured)
+    """Return a plan as JSON-serializable values. `begins_s` is a step's expected start, in seconds into the run."""
+    estimate, spans = forecast.estimate_plan(plan, outcome.measured), simulate_timeline(plan, outcome.measured)
     steps = []
     for step in plan.steps:
         seconds, assumed = estimate_step_s(step, outcome.measured)
@@ -128,8 +128,8 @@ def build_plan_json(plan: Plan, outcome: Outcome) -> dict[str, Any]:
         )  # fmt: skip
     return {
         "digest": plan.digest,
-        "expected_s": round(whole.seconds, 1),
-        "assumed": whole.assumed,
+        "expected_s": round(estimate.seconds, 1),
+        "assumed": estimate.assumed,
         "changes": [asdict(change) for change in plan.changes],
         "notes": list(plan.notes),
         "steps": steps,
@@ -138,7 +138,7 @@ def build_plan_json(plan: Plan, outcome: Outcome) -> dict[str, Any]:
 
 
 def render_text(outcome: Outcome) -> str:
-    """Given an outcome, return its plan in plain lines: changes, claims, refusals, warnings, and the total last."""
+    """Render the plan as plain text: changes, claims, refusals, warnings, and the total last."""
     plan, lines = outcome.plan, list[str]()
     for change in plan.changes:
         where = f" on {change.node or 'no node yet'}" if outcome.about == "machine" else ""
@@ -148,10 +148,10 @@ def render_text(outcome: Outcome) -> str:
     lines += [f"Closed: {refusal}" for refusal in outcome.refusals]
     lines += [f"Warning: {warning}" for warning in outcome.warnings]
     if plan.steps:
-        whole = forecast.estimate_plan(plan, outcome.measured)
-        assumed = ", partly assumed" if whole.assumed else ""
+        estimate = forecast.estimate_plan(plan, outcome.measured)
+        assumed = ", partly assumed" if estimate.assumed else ""
         number = humanize.format_count(len(plan.steps), "step")
-        lines.append(f"{number}, {humanize.format_seconds(whole.seconds)} in all{assumed}. Plan {plan.digest}")
+        lines.append(f"{number}, {humanize.format_seconds(estimate.seconds)} in all{assumed}. Plan {plan.digest}")
     return "".join(" ".join(humanize.strip_control_chars(line).split()) + "\n" for line in lines)
 
 
@@ -161,7 +161,7 @@ def _checks_as_json(plan: Plan) -> dict[str, Any]:
 
 
 def build_health_json(plan: Plan, at: float) -> dict[str, Any]:
-    """Given a plan without steps, and its time, return what it found as plain values."""
+    """Return a check-only plan's results as JSON-serializable values. `at` is their Unix time."""
     refusals = [asdict(refusal) for refusal in plan.refusals]
     return {"at": humanize.format_iso(at), "safe": not refusals, "refusals": refusals, **_checks_as_json(plan)}
 
@@ -187,7 +187,7 @@ def _state(gate: GateState) -> str:
 
 
 def render_junit(outcome: Outcome) -> str:
-    """Given an outcome, return each gate as a test case: failed if closed, skipped if not checked."""
+    """Render the gates as JUnit test cases: failed if closed, skipped if not checked."""
     gates = _gates(outcome)
     suite = Xml.Element(
         "testsuite",
@@ -215,11 +215,11 @@ def render_junit(outcome: Outcome) -> str:
 
 def _in_full(refusal: Refusal) -> str:
     lines = [refusal.subject, f"measured: {refusal.measured}", f"required: {refusal.required}"]
-    return "\n".join([*lines, f"remedy:   {refusal.remedy}", f"runbook:  docs/runbooks/{refusal.reference}.md", ""])
+    return "\n".join([*lines, f"remedy:   {refusal.remedy}", f"runbook:  thems-jobs explain {refusal.reference}", ""])
 
 
 def render_html(outcome: Outcome) -> str:
-    """Given an outcome, return the page for people. It can be sent on its own; Jenkins also needs report.css."""
+    """Render report.html. It is self-contained, except in Jenkins, which also needs report.css."""
     templates = Environment(
         loader=FileSystemLoader(resources.find_resource("report")),
         autoescape=True,
@@ -233,16 +233,16 @@ def render_html(outcome: Outcome) -> str:
         "moment": humanize.format_utc,
         "grouped": lambda n: f"{n:,}",
     }
-    whole = forecast.estimate_plan(outcome.plan, outcome.measured)
+    estimate = forecast.estimate_plan(outcome.plan, outcome.measured)
     return templates.get_template("report.html.j2").render(
         outcome=outcome,
         word=format_outcome(outcome),
         seconds=outcome.ended_at - outcome.started_at,
-        whole=whole,
+        whole=estimate,
         machines=forecast.estimate_machines(outcome.plan, outcome.measured),
         picture=build_timeline(outcome),
-        turned_away=humanize.rate_limit_summary(outcome.turned_away),
-        shown=[page for step in outcome.steps for page in step.shown],
+        rate_limited=humanize.rate_limit_summary(outcome.rate_limited),
+        shown=[page for step in outcome.steps for page in step.screenshots],
         canary=outcome.canary,
         canary_words=report_canary.RESULT_TEXTS,
         charts=report_canary.build_charts(outcome.canary) if outcome.canary else (),
@@ -257,7 +257,7 @@ def render_html(outcome: Outcome) -> str:
 def compare_machines(
     before: Sequence[MachineRow], after: Sequence[MachineRow]
 ) -> list[tuple[str, MachineRow | None, MachineRow | None, str]]:
-    """Given the machines before and after, return a row for each: name, before, after, and whether it changed."""
+    """Return (name, before, after, status) per VM. The status is "new", "gone", "changed" or ""."""
     first, last = {row.name: row for row in before}, {row.name: row for row in after}
     names = list(dict.fromkeys([*[row.name for row in after], *first]))
     order = {name: ((last.get(name) or first[name]).tier, _number(name)) for name in names}
@@ -275,7 +275,7 @@ def _number(name: str) -> int:
 
 
 def count_serving_by_tier(before: Sequence[MachineRow], after: Sequence[MachineRow]) -> dict[str, tuple[int, int]]:
-    """Given the machines before and after, return how many of each tier were serving then and are now."""
+    """Return the number of serving VMs as (before, after), by tier."""
     tiers = sorted({row.tier for row in (*before, *after)})
 
     def serving(rows: Sequence[MachineRow], tier: str) -> int:

@@ -1,4 +1,4 @@
-"""How the first machine with new packages did, for the report: a chart for each measure, and the numbers in words."""
+"""The canary section of the report: a chart per metric, with captions."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -8,12 +8,12 @@ from typing import Any
 from thems_jobs.core.canary import CanaryResult, Pair, ResponseStats, Verdict, sum_stats
 
 RESULT_TEXTS: Mapping[CanaryResult, str] = {
-    CanaryResult.PASSED: "It is as good as the others.",
-    CanaryResult.FAILED: "It is worse than the others, so no other machine got these packages.",
-    CanaryResult.INCONCLUSIVE: "It is too early to tell whether it is as good as the others.",
+    CanaryResult.PASSED: "It performs as well as the others.",
+    CanaryResult.FAILED: "It performs worse than the others, so no other VM was upgraded.",
+    CanaryResult.INCONCLUSIVE: "There is not enough data for a verdict yet.",
 }
-SERIES = (("others", "#8a94a6"), ("canary", "#5b8def"))  # drawn in this order; colours as in report_picture.py
-POINTS = 40  # the most that can be told apart
+SERIES = (("others", "#8a94a6"), ("canary", "#5b8def"))  # drawn in this order; colours as in report_timeline.py
+POINTS = 40  # more cannot be distinguished in the chart
 TOP, BOTTOM = 18, 106  # where a chart's highest value and zero are, in pixels
 
 
@@ -28,7 +28,7 @@ class Point:
 
 @dataclass(frozen=True)
 class Line:
-    """One side of a chart. `parts` are the pairs of points to connect."""
+    """One series of a chart. `parts` are its segments."""
 
     side: str
     colour: str
@@ -41,7 +41,7 @@ class Line:
 
 @dataclass(frozen=True)
 class Chart:
-    """A measure over the whole comparison. `top` is the value at its upper edge; the lower one is zero."""
+    """One metric over the whole comparison. The y axis runs from zero to `top`."""
 
     title: str
     top: str
@@ -50,7 +50,7 @@ class Chart:
 
 
 def build_charts(verdict: Verdict) -> tuple[Chart, ...]:
-    """Given a comparison, return its charts; none if there were too few answers to draw one."""
+    """Return the response time and failure rate charts; () if there are fewer than two periods."""
     periods = _downsample(verdict.periods)
     if len(periods) < 2:
         return ()
@@ -59,19 +59,19 @@ def build_charts(verdict: Verdict) -> tuple[Chart, ...]:
     lost = [_percent(_failure_ratio(answers)) for answers in both]
     return (
         _chart(
-            "How long a page took", periods, lambda answers: answers.compute_quantile_ms(0.5), _milliseconds, 10,
-            f"Half of its pages came within {half[0]}, 95 % within {most[0]}. The others': {half[1]}, {most[1]}."
+            "Response time", periods, lambda answers: answers.compute_quantile_ms(0.5), _milliseconds, 10,
+            f"Canary: median {half[0]}, 95th percentile {most[0]}. Others: {half[1]}, {most[1]}."
             + _by_machine(verdict),
         ),
         _chart(
-            "Answers that failed, were refused or came too late", periods, _failure_ratio, _percent, 0.05,
-            f"{lost[0]} of all its answers, {lost[1]} of the others'.",
+            "Failed, rejected or timed-out requests", periods, _failure_ratio, _percent, 0.05,
+            f"Canary: {lost[0]} of all requests. Others: {lost[1]}.",
         ),
     )  # fmt: skip
 
 
 def build_canary_json(verdict: Verdict) -> dict[str, Any]:
-    """Given a comparison, return its result and numbers as plain values."""
+    """Return the canary's verdict and metrics as JSON-serializable values."""
     return {
         "machine": verdict.machine,
         "finding": str(verdict.finding),
@@ -86,12 +86,12 @@ def build_canary_json(verdict: Verdict) -> dict[str, Any]:
 
 
 def _by_machine(verdict: Verdict) -> str:
-    """Return what the logs tell of each machine, "" without them."""
+    """Return a sentence with each VM's median and 95th percentile from the logs; "" without logs."""
     times = [
         f"{name} {_milliseconds(half)} and {_milliseconds(most)}"
         for name, (half, most) in sorted(verdict.by_machine.items())
     ]
-    return f" By machine, as the logs have it: {', '.join(times)}." if times else ""
+    return f" By VM, from the logs: {', '.join(times)}." if times else ""
 
 
 def _numbers(answers: ResponseStats) -> dict[str, float]:
@@ -110,7 +110,7 @@ def _failure_ratio(answers: ResponseStats) -> float:
 
 
 def _downsample(periods: Sequence[Pair]) -> list[Pair]:
-    """Join neighbours if there are more periods than can be drawn."""
+    """Merge adjacent periods so that at most POINTS remain."""
     each = -(-len(periods) // POINTS) or 1
     groups = [periods[start : start + each] for start in range(0, len(periods), each)]
     return [(sum_stats(canary for canary, _ in group), sum_stats(others for _, others in group)) for group in groups]

@@ -1,4 +1,4 @@
-"""The timeline of a run: a lane per machine, with outlines for what was expected and bars for what happened."""
+"""The report's timeline: one lane per VM, with outlines for expected durations and bars for actual ones."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -8,8 +8,7 @@ from thems_jobs.core.outcome import Outcome
 from thems_jobs.core.plan import Action
 from thems_jobs.core.runs.timeline import simulate_timeline
 
-# By kind of work (see `About`). They are set as attributes, not as style: Jenkins may strip all style, and the bars
-# must still be visible.
+# By `ActionInfo.work`. Set as SVG attributes, so that the bars stay visible if Jenkins blocks styles.
 COLOURS: Mapping[str, str] = {
     "record": "#8a94a6", "clone": "#5b8def", "boot": "#2fa8b8", "configure": "#8f6fd8",
     "join": "#c2549b", "copy": "#7c8a3a", "admit": "#3fa66a",
@@ -17,7 +16,7 @@ COLOURS: Mapping[str, str] = {
     "failed": "#d64545",
 }  # fmt: skip
 TICKS_S = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14400, 43200)
-TICKS = 6  # the most whose labels fit on a phone
+TICKS = 6  # more labels do not fit on a phone
 MIN_BAR_WIDTH = 0.35  # percent; anything narrower would be invisible
 
 
@@ -35,7 +34,7 @@ class Bar:
 
 @dataclass
 class Lane:
-    """One machine."""
+    """The steps of one VM."""
 
     name: str
     expected: list[Bar] = field(default_factory=list)
@@ -53,7 +52,7 @@ class Timeline:
 
 
 def build_timeline(outcome: Outcome) -> Timeline | None:
-    """Given an outcome, return its picture, or None if nothing was planned and nothing was done."""
+    """Return a run's timeline, or None if no step was planned or executed."""
     spans = simulate_timeline(outcome.plan, outcome.measured)
     if not spans and not outcome.steps:
         return None

@@ -1,4 +1,4 @@
-"""A run as a person, or a log, follows it: the plan, the question, the progress."""
+"""Interactive output of a run: the plan, the approval prompt and progress."""
 
 import os
 import select
@@ -23,29 +23,29 @@ from thems_jobs.run.invocation import Invocation
 
 
 class Screen:
-    """What a person, or a log, sees of a run: the plan, the question, the progress."""
+    """The display of one run, on a terminal or in a log."""
 
     def __init__(self, invocation: Invocation, clock: SystemClock, console: Console, platform: str) -> None:
         self._invocation, self._clock, self._console, self._platform = invocation, clock, console, platform
         self._progress: LiveProgress | LineProgress | None = None
         self._report: PartialReport | None = None
-        self.unapproved = ""  # digest of the plan that nobody approved
+        self.unapproved = ""  # digest of the plan that was not approved
 
     def approve(self, plan: Plan, facts: Facts) -> bool:
-        """Given the plan, show it, and return whether it is approved."""
+        """Show the plan and return whether it is approved."""
         measured = facts.seconds
         return self._confirm(plan, terminal.render_plan(plan, measured, plan.refusals), measured, "machine")
 
     def show(self, plan: Plan, measured: Mapping[str, float]) -> None:
-        """Given the current plan, which is not the approved one, show it."""
+        """Show the current plan, which differs from the approved one."""
         self._console.print(terminal.render_plan(plan, measured, plan.refusals))
 
     def approve_jobs(self, sync: SyncPlan) -> bool:
-        """Given a plan for Jenkins' jobs, show it, and return whether it is approved."""
+        """Show a jobs-sync plan and return whether it is approved."""
         return self._confirm(sync.plan, terminal.render_jobs(sync.plan, sync.differences), {}, "job")
 
     def _confirm(self, plan: Plan, view: RenderableType, measured: Mapping[str, float], about: str) -> bool:
-        self.close()  # in case another run overtook the first plan
+        self.close()  # another run may have invalidated an earlier plan
         self._console.print(view)
         approved = self._invocation.yes or bool(self._invocation.expect_plan) or self._prompt_approval()
         if self._clock.is_stopping() or not approved:
@@ -63,7 +63,7 @@ class Screen:
         return True
 
     def _begun(self, plan: Plan, measured: Mapping[str, float], about: str) -> Outcome:
-        """Given a plan that is about to be carried out, return its outcome so far."""
+        """Return the initial outcome for a plan that is about to run."""
         invocation, now = self._invocation, self._clock.now()
         return Outcome(
             command=invocation.command, platform=self._platform, started_by=invocation.started_by, started_at=now,
@@ -73,7 +73,7 @@ class Screen:
         )  # fmt: skip
 
     def _prompt_approval(self) -> bool:
-        """Ask for approval, if there is somebody to answer. A signal is an answer too."""
+        """Prompt for approval. Return False without a terminal, or on SIGINT or SIGTERM."""
         if self._clock.is_stopping() or not (sys.stdin.isatty() and self._console.is_terminal):
             return False
 
@@ -83,7 +83,7 @@ class Screen:
 
         before = {number: signal.signal(number, leave) for number in (signal.SIGTERM, signal.SIGINT)}
         try:
-            self._console.print("\nDo this? Type yes: ", end="")
+            self._console.print("\nApply this plan? Type yes: ", end="")
             _wait_for_line()
             return input().strip().lower() in ("yes", "y")
         except EOFError:
@@ -94,18 +94,18 @@ class Screen:
                 signal.signal(number, handler)
 
     def _print_line(self, line: str) -> None:
-        with suppress(OSError):  # nobody reads the log any more, but that is no reason to stop half-way
+        with suppress(OSError):  # a closed output pipe must not abort the run
             self._console.out(line, highlight=False)
 
     def on_step(self, run: StepRun) -> None:
-        """Given a step that began or ended, show it."""
+        """Show a started or finished step."""
         if self._report:
             self._report.on_step(run)
         if self._progress:
             self._progress.on_step(run)
 
     def close(self) -> None:
-        """Restore the terminal, and leave the report to whoever knows how the run ended."""
+        """Restore the terminal and stop the interim reports. The caller writes the final report."""
         if self._report:
             self._report.close()
         if self._progress:
@@ -114,7 +114,7 @@ class Screen:
 
 
 def _wait_for_line() -> None:
-    """Wait until somebody has typed a line. A signal ends that, also one of the moment before, which input() misses."""
+    """Wait for a line of input or a signal. input() alone misses a signal that arrives just before it blocks."""
     woken, wake = os.pipe()
     os.set_blocking(wake, False)
     earlier = signal.set_wakeup_fd(wake)

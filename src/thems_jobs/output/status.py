@@ -1,4 +1,4 @@
-"""The platform's current state, for people and programs: machines, balancers, claims, and who started what."""
+"""Output of `status`, as text and JSON: VMs, load balancers, certificates, backups, claims and active runs."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -34,8 +34,10 @@ from thems_jobs.core.shop.deploy import InstalledReleases, get_all_installed, wa
 from thems_jobs.core.times import format_duration, format_time
 from thems_jobs.output.terminal import make_table, make_text
 
-REPLICA_MAX_AGE_S = 30 * 3600.0  # everything in the store's copy is compared once a night
-Updates = Mapping[str, Mapping[str, float] | Unknown]  # by tier and package: pending security updates, and since when
+REPLICA_MAX_AGE_S = 30 * 3600.0  # a full sync of the offsite replica runs every night
+Updates = Mapping[
+    str, Mapping[str, float] | Unknown
+]  # by tier and package: Unix time since a security update is pending
 
 
 def build_status_json(
@@ -43,19 +45,19 @@ def build_status_json(
     facts: Facts,
     plan: Plan,
     updates: Updates,
-    holes: Sequence[str] = (),
+    vulnerabilities: Sequence[str] = (),
     waiting: Backlog = EMPTY_BACKLOG,
     soon: Sequence[str] = (),
     copy: SyncMarker | str | None = None,
 ) -> dict[str, Any]:
-    """Given the facts and the plan to reach the declared state, return both as plain values."""
-    record, there = facts.known_record, {name: count_serving(platform, facts, name) for name in platform.tiers}
+    """Return the status as JSON-serializable values. `plan` leads to the declared state."""
+    record, serving = facts.known_record, {name: count_serving(platform, facts, name) for name in platform.tiers}
     return {
         "platform": platform.name,
         "at": humanize.format_iso(facts.at),
         "tiers": {
             name: {
-                "serving": there[name],
+                "serving": serving[name],
                 "target": target,
                 "baseline": platform.tiers[name].baseline,
             }
@@ -66,12 +68,12 @@ def build_status_json(
         "ready": {
             name: [machine.name for machine in facts.list_standby(name) if is_usable(platform, facts, machine)]
             for name, tier in platform.tiers.items()
-            if tier.ready
+            if tier.warm_pool
         },
         "balancers": {
             name: {"unknown": view.reason}
             if isinstance(view, Unknown)
-            else {"holds": list(view.holds), "turned_away": dict(view.rate_limited)}
+            else {"holds": list(view.holds), "rate_limited": dict(view.rate_limited)}
             for name, view in facts.get(BalancerFacts).serving.items()
         },
         "edges": {name: describe_edge_state(edge)[0] for name, edge in facts.get(EdgeFacts).machines.items()},
@@ -80,9 +82,9 @@ def build_status_json(
         if record.lease
         else None,
         "waiting": [
-            {"holder": ask.holder, "since": humanize.format_iso(ask.since)}
-            for ask in record.asks
-            if ask.until > facts.at
+            {"holder": query.holder, "since": humanize.format_iso(query.since)}
+            for query in record.asks
+            if query.until > facts.at
         ],
         "certificate": _certificate_json(facts),
         "backup": _backup_json(facts),
@@ -92,18 +94,18 @@ def build_status_json(
         if copy
         else None,
         "release": _release_json(facts),
-        "known_holes": list(holes),
+        "vulnerabilities": list(vulnerabilities),
         "mails": _since_json(waiting.mails),
         "payments": _since_json(waiting.payments),
         "security_updates": {tier: _updates_json(pending) for tier, pending in updates.items()},
         "claims": [_claim_json(claim) for claim in record.claims],
-        "strangers": [asdict(stranger) for stranger in facts.unmanaged_vms],
-        "ending_soon": expiry_warnings(platform, facts),
-        "soon": list(soon),
+        "unmanaged_vms": [asdict(stranger) for stranger in facts.unmanaged_vms],
+        "expiring": expiry_warnings(platform, facts),
+        "warnings": list(soon),
         "nodes": {node.name: node.problem for node in list_unhealthy_nodes(platform, facts)},
-        "cut_off": [asdict(vm) for vm in facts.unreachable_vms],
-        "remains": [asdict(vm) for vm in facts.orphaned_vms],
-        "steps_to_be_as_declared": len(plan.steps),
+        "unreachable_vms": [asdict(vm) for vm in facts.unreachable_vms],
+        "orphaned_vms": [asdict(vm) for vm in facts.orphaned_vms],
+        "pending_steps": len(plan.steps),
         "refusals": [asdict(refusal) for refusal in plan.refusals],
     }
 
@@ -156,12 +158,12 @@ def _backup_json(facts: Facts) -> dict[str, Any] | None:
 
 
 def _release_json(facts: Facts) -> dict[str, Any] | None:
-    """Return the shop's release, and the one that each web machine has, or null if the platform has no shop yet."""
+    """Return the deployed release and each web server's active one, or None if none has been deployed."""
     if not (release := facts.known_record.delivered.release):
         return None
     machines = {
-        name: told.current if isinstance(told, InstalledReleases) else None
-        for name, told in get_all_installed(facts).items()
+        name: installed.current if isinstance(installed, InstalledReleases) else None
+        for name, installed in get_all_installed(facts).items()
     }
     return {"name": release, "machines": machines, "slow": list(warn_slow_machines(facts))}
 
@@ -173,7 +175,7 @@ def _health(facts: Facts, row: MachineRow) -> str:
         return f"its clone failed: {machine.clone}"
     if not machine.exists:
         return "does not exist yet"
-    return describe_problem(machine) or f"{machine.health or 'answers'}{old}"
+    return describe_problem(machine) or f"{machine.health or 'reachable'}{old}"
 
 
 def render_status(
@@ -181,14 +183,14 @@ def render_status(
     facts: Facts,
     plan: Plan,
     updates: Updates,
-    holes: Sequence[str] = (),
+    vulnerabilities: Sequence[str] = (),
     waiting: Backlog = EMPTY_BACKLOG,
     soon: Sequence[str] = (),
     copy: SyncMarker | str | None = None,
 ) -> RenderableType:
-    """Given the facts and the plan to reach the declared state, return both for the terminal, the summary last."""
+    """Render the status for the terminal, with the summary last. `plan` leads to the declared state."""
     table = make_table(
-        "machine", "id", "node", "address", "phase", "share", "now", "state", right=["id", "share", "now"]
+        "VM", "VMID", "node", "address", "phase", "weight", "conns", "state", right=["VMID", "weight", "conns"]
     )
     for row in build_machine_rows(facts):
         health = _health(facts, row)
@@ -196,22 +198,25 @@ def render_status(
             make_text(row.name, "bold"), str(facts.machines[row.name].vmid or "–"), make_text(row.node or "–"),
             make_text(row.address), make_text(row.phase, "" if row.phase == "serving" else "yellow"),
             "–" if row.weight is None else f"{row.weight} %", "–" if row.connections is None else str(row.connections),
-            make_text(health, "green" if health in ("ok", "answers") else "red"),
+            make_text(health, "green" if health in ("ok", "reachable") else "red"),
         )  # fmt: skip
     parts: list[RenderableType] = [table, Text()]
     parts += _balancer_lines(platform, facts)
     parts += _certificate_lines(platform, facts) + _mtls_certificate_lines(platform, facts)
     for name, edge in facts.get(EdgeFacts).machines.items():
-        said, well = describe_edge_state(edge)
-        parts.append(make_text(f"{name} {said}", "" if well else "bold red"))
+        description, healthy = describe_edge_state(edge)
+        parts.append(make_text(f"{name} {description}", "" if healthy else "bold red"))
     parts += _release_lines(facts)
-    parts += [make_text(f"known hole: {hole}. Close it: thems-jobs wordpress-update", "bold red") for hole in holes]
+    parts += [
+        make_text(f"vulnerability: {vulnerability}. To fix it: thems-jobs wordpress-update", "bold red")
+        for vulnerability in vulnerabilities
+    ]
     parts += [make_text(text, "bold red") for text in _backlog_lines(waiting, platform)]
     parts += _backup_lines(platform, facts) + _replica_lines(facts, copy)
     parts += _update_lines(facts, updates)
     parts += _retained_lines(platform, facts) + _warm_pool_lines(platform, facts)
     parts += _record_lines(platform, facts)
-    parts += [make_text(f"VM {s.vmid} ({s.name}) is in the way: {s.why}", "yellow") for s in facts.unmanaged_vms]
+    parts += [make_text(f"VM {s.vmid} ({s.name}) is unmanaged: {s.why}", "yellow") for s in facts.unmanaged_vms]
     parts += [make_text(text, "yellow") for text in expiry_warnings(platform, facts)]
     parts += [make_text(text, "bold yellow") for text in soon]
     parts += [
@@ -229,15 +234,13 @@ def render_status(
 def _backlog_lines(waiting: Backlog, platform: Platform) -> list[str]:
     lines = []
     if mails := waiting.mails:
-        count = f"{mails.waiting} mails wait" if mails.waiting > 1 else "a mail waits"
+        count = f"{mails.waiting} emails" if mails.waiting > 1 else "1 email"
         since = format_time(mails.since, platform.time_zone)
-        lines.append(f"{count} for the relay since {since}, and will be tried again: {mails.why}")
+        lines.append(f"{count} queued for the SMTP relay since {since}, to be retried: {mails.why}")
     if payments := waiting.payments:
-        count = (
-            f"{payments.hanging} payments through PayU hang" if payments.hanging > 1 else "a payment through PayU hangs"
-        )
+        count = humanize.format_count(payments.hanging, "PayU payment")
         since = format_time(payments.since, platform.time_zone)
-        lines.append(f"{count} since {since}: open the shop's admin area, which says what to do")
+        lines.append(f"{count} stuck since {since}: see the WordPress dashboard for what to do")
     return lines
 
 
@@ -245,7 +248,7 @@ def _balancer_lines(platform: Platform, facts: Facts) -> list[Text]:
     lines = []
     for name, view in facts.get(BalancerFacts).serving.items():
         if isinstance(view, BackendList):
-            holds = f"; holds {platform.balancing.address}" if platform.balancing.address in view.holds else ""
+            holds = f"; holds {platform.balancing.vip}" if platform.balancing.vip in view.holds else ""
             requests = humanize.format_count(view.counters.requests, "request")
             failed = f"{view.counters.failed:,} failed"
             lines.append(make_text(f"{name}: {requests} since it started, {failed}{holds}"))
@@ -256,7 +259,7 @@ def _balancer_lines(platform: Platform, facts: Facts) -> list[Text]:
 
 
 def _certificate_lines(platform: Platform, facts: Facts) -> list[Text]:
-    """Return when visitors' certificate ends, if the balancers speak HTTPS; in red if that needs somebody at once."""
+    """Return the public TLS certificate's expiry, in red if it is urgent; [] without HTTPS."""
     if platform.balancing.https is None:
         return []
     first = find_first_expiring(facts.get(BalancerFacts).certificates)
@@ -266,39 +269,37 @@ def _certificate_lines(platform: Platform, facts: Facts) -> list[Text]:
     style = "bold red" if left_s < EXPIRY_CRITICAL_S else "yellow" if left_s < EXPIRY_WARNING_S else ""
     return [
         make_text(
-            f"the certificate for {', '.join(first.names)} ends on {format_time(first.ends_at, platform.time_zone)}",
+            f"the certificate for {', '.join(first.names)} expires on {format_time(first.ends_at, platform.time_zone)}",
             style,
         )
     ]
 
 
 def _mtls_certificate_lines(platform: Platform, facts: Facts) -> list[Text]:
-    """Return when the first certificate ends that machines show one another, if they have any."""
+    """Return the earliest expiry of the VMs' mTLS certificates; [] if they have none."""
     known = [machine for machine in facts.machines.values() if machine.certified_until]
     if not known:
         return []
     first = min(known, key=lambda machine: machine.certified_until)
     end = format_time(first.certified_until, platform.time_zone)
-    return [
-        make_text(f"the first certificate of a machine ends on {end} ({first.name}); it is renewed nine months before")
-    ]
+    return [make_text(f"the first mTLS certificate expires on {end} ({first.name}); it is renewed nine months before")]
 
 
 def _release_lines(facts: Facts) -> list[Text]:
-    """Return the shop's release, and a line for each web machine that does not have it."""
+    """Return the deployed release, and a line for each web server that does not run it."""
     if not (release := facts.known_record.delivered.release):
         return []
     lines = [make_text(f"the shop's release: {release[:12]}")]
-    for name, told in get_all_installed(facts).items():
-        if isinstance(told, Unknown):
-            lines.append(make_text(f"{name}: its release is unknown: {told.reason}", "bold red"))
-        elif told.current != release:
-            lines.append(make_text(f"{name}: has release {told.current[:12]}, not the shop's", "yellow"))
+    for name, installed in get_all_installed(facts).items():
+        if isinstance(installed, Unknown):
+            lines.append(make_text(f"{name}: its release is unknown: {installed.reason}", "bold red"))
+        elif installed.current != release:
+            lines.append(make_text(f"{name}: has release {installed.current[:12]}, not the shop's", "yellow"))
     return lines + [make_text(line, "yellow") for line in warn_slow_machines(facts)]
 
 
 def _backup_lines(platform: Platform, facts: Facts) -> list[Text]:
-    """Given the facts, return the age of the newest database backup, if backups are made."""
+    """Return the age of the latest database backup; [] if backups are not configured."""
     settings = get_cluster_config(platform)
     if settings is None or settings.backup is None:
         return []
@@ -312,16 +313,14 @@ def _backup_lines(platform: Platform, facts: Facts) -> list[Text]:
 
 
 def _replica_lines(facts: Facts, copy: SyncMarker | str | None) -> list[Text]:
-    """Given what the store's copy says of itself, return it in words; in red if it may not be whole."""
+    """Return the offsite replica's state, in red if it is incomplete or stale. A str is an error message."""
     if copy is None:
         return []
     if isinstance(copy, str):
-        return [make_text(f"the store's copy: {copy}", "bold red")]
-    well = copy.whole and facts.at - copy.at < REPLICA_MAX_AGE_S
+        return [make_text(f"offsite replica: {copy}", "bold red")]
+    healthy = copy.whole and facts.at - copy.at < REPLICA_MAX_AGE_S
     age = humanize.format_seconds(max(0.0, facts.at - copy.at))
-    return [
-        make_text(f"the store's copy was {copy}, when everything was compared {age} ago", "" if well else "bold red")
-    ]
+    return [make_text(f"offsite replica: {copy}; last full sync {age} ago", "" if healthy else "bold red")]
 
 
 def _update_lines(facts: Facts, updates: Updates) -> list[Text]:
@@ -343,17 +342,15 @@ def _update_lines(facts: Facts, updates: Updates) -> list[Text]:
 
 
 def _retained_lines(platform: Platform, facts: Facts) -> list[Text]:
-    """Return a line for each tier whose old machines are kept since an OS upgrade, and one for each that runs."""
+    """Return a line per tier with VMs retained for rollback, and a warning for each of them that is running."""
     lines = []
     for tier in platform.tiers:
         if kept := facts.list_retained(tier):
             names = ", ".join(machine.name for machine in kept)
             until = format_time(max(compute_retention_end(platform, machine) for machine in kept), platform.time_zone)
-            lines.append(make_text(f"{tier}: {names} kept until {until}, to go back: thems-jobs os-rollback {tier}"))
+            lines.append(make_text(f"{tier}: {names} retained until {until} for: thems-jobs os-rollback {tier}"))
         lines += [
-            make_text(
-                f"{machine.name} is only kept, but somebody has started it: stop it, or it stays for good", "yellow"
-            )
+            make_text(f"{machine.name} is retained for rollback but running: stop it, or it is never removed", "yellow")
             for machine in kept
             if machine.running
         ]
@@ -361,22 +358,20 @@ def _retained_lines(platform: Platform, facts: Facts) -> list[Text]:
 
 
 def _warm_pool_lines(platform: Platform, facts: Facts) -> list[Text]:
-    """Return a line for each tier that should have machines ready, and one for each of these that runs."""
+    """Return a line per tier with a warm pool, the IST window of standby members, and warnings for running VMs."""
     lines = []
     for name, tier in platform.tiers.items():
         ready = facts.list_standby(name)
         good = [machine for machine in ready if is_usable(platform, facts, machine)]
-        if tier.ready:
-            more = "" if len(good) >= tier.ready else "; to make the others: thems-jobs make-ready"
-            lines.append(make_text(f"{name}: {len(good)} of {tier.ready} machines wait, ready and switched off{more}"))
+        if tier.warm_pool:
+            more = "" if len(good) >= tier.warm_pool else "; to refill it: thems-jobs warm-pool"
+            lines.append(make_text(f"{name}: {len(good)} of {tier.warm_pool} standby VMs in the warm pool{more}"))
         for machine in good:
             if (left_s := compute_max_standby_s(platform, facts, machine)) < math.inf:
-                kept = (
-                    f"is kept for {format_duration(left_s)} more" if left_s else "is gone, so it would need a full copy"
-                )
-                lines.append(make_text(f"{machine.name} waits; what it misses {kept}", "" if left_s else "yellow"))
+                window = f"can rejoin by IST for {format_duration(left_s)} more" if left_s else "would need an SST"
+                lines.append(make_text(f"standby {machine.name} {window}", "" if left_s else "yellow"))
         lines += [
-            make_text(f"{machine.name} should wait, switched off, but somebody has started it: stop it", "yellow")
+            make_text(f"{machine.name} is in the warm pool but running: stop it", "yellow")
             for machine in ready
             if machine.running
         ]
@@ -384,14 +379,14 @@ def _warm_pool_lines(platform: Platform, facts: Facts) -> list[Text]:
 
 
 def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
-    """Given the facts, return the claims, who is at work or waiting, and any approved plan that is not finished."""
+    """Return lines for the claims, the active and queued runs, and an approved but unfinished plan."""
     if isinstance(facts.record, Unknown):
         return [make_text(f"record VM {platform.proxmox.record_vmid}: {facts.record.reason}", "bold red")]
     lines, record, zone = [], facts.record, platform.time_zone
     for claim in record.claims:
         tiers = " ".join(f"{tier}={number}" for tier, number in sorted(claim.tiers.items()))
         over = (
-            ", which is over; to release its machines: thems-jobs scale --expire" if is_expired(claim, facts.at) else ""
+            ", which has expired; to release its VMs: thems-jobs scale --expire" if is_expired(claim, facts.at) else ""
         )
         if claim.until <= facts.at < claim.event_until:
             over = f", ended early: the calendar's event lasts until {format_time(claim.event_until, zone)}"
@@ -404,13 +399,13 @@ def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
     if record.lease and record.lease.until > facts.at:
         lines.append(
             make_text(
-                f"a run by {record.lease.holder} is under way: {queue.describe_lease(record.lease, zone)}", "cyan"
+                f"a run by {record.lease.holder} is in progress: {queue.describe_lease(record.lease, zone)}", "cyan"
             )
         )
     lines += [
-        make_text(f"a run by {ask.holder} waits for its turn: {queue.describe_lease(ask, zone)}", "cyan")
-        for ask in record.asks
-        if ask.until > facts.at
+        make_text(f"a run by {query.holder} is queued: {queue.describe_lease(query, zone)}", "cyan")
+        for query in record.asks
+        if query.until > facts.at
     ]
     if record.approved:
         approved = record.approved
@@ -420,11 +415,9 @@ def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
 
 
 def _summary(platform: Platform, facts: Facts, plan: Plan) -> Text:
-    wanted, there = (
-        compute_targets(platform, facts),
-        {name: count_serving(platform, facts, name) for name in platform.tiers},
-    )
-    tiers = [f"{name} {there[name]} of {target} serving" for name, target in wanted.items()]
+    wanted = compute_targets(platform, facts)
+    serving = {name: count_serving(platform, facts, name) for name in platform.tiers}
+    tiers = [f"{name} {serving[name]} of {target} serving" for name, target in wanted.items()]
     text = f"{platform.name}: {', '.join(tiers)}"
     if plan.refusals:
         return make_text(
@@ -432,5 +425,5 @@ def _summary(platform: Platform, facts: Facts, plan: Plan) -> Text:
         )
     if plan.steps:
         number = humanize.format_count(len(plan.steps), "step")
-        return make_text(f"{text}; {number} away from its declared state: thems-jobs provision --plan", "bold yellow")
+        return make_text(f"{text}; {number} from its declared state: thems-jobs provision --dry-run", "bold yellow")
     return make_text(f"{text}; everything is as declared.", "bold green")

@@ -1,4 +1,4 @@
-"""What the terminal shows, as rich renderables; only cli prints them. Text from outside is cleaned first."""
+"""Rich renderables for the terminal; only `cli` prints them. Control characters are stripped from external text."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
@@ -17,15 +17,15 @@ from thems_jobs.core.planners.gate_registry import CONDITIONS, GateState, list_g
 from thems_jobs.core.runs import forecast
 
 if TYPE_CHECKING:
-    from thems_jobs.jobs.doctor import Check
+    from thems_jobs.ops.checks import Check
 
 EXIT_STYLES = {
-    ExitCode.OK: "bold green", ExitCode.CHANGES: "bold yellow", ExitCode.REFUSED: "bold yellow", ExitCode.DEGRADED: "bold yellow",
-    ExitCode.ABORTED: "bold yellow",
+    ExitCode.OK: "bold green", ExitCode.CHANGES: "bold yellow", ExitCode.REFUSED: "bold yellow",
+    ExitCode.DEGRADED: "bold yellow", ExitCode.ABORTED: "bold yellow",
 }  # fmt: skip
-WIDE = 5  # most columns with full details; with more, only failures are spelled out
+WIDE = 5  # with more subject columns than this, only failures show details
 CHANGE_STYLES = {
-    "make": "green",
+    "create": "green",
     "finish": "green",
     "restore": "green",
     "repair": "cyan",
@@ -38,12 +38,12 @@ CHANGE_STYLES = {
 
 
 def make_text(text: str, style: str = "") -> Text:
-    """Given any text, return it for display exactly as it is: without markup or control characters."""
+    """Return literal text: markup is not interpreted and control characters are stripped."""
     return Text(humanize.strip_control_chars(text), style)
 
 
 def make_table(*columns: str, right: Iterable[str] = ()) -> Table:
-    """Given column headings, return a plain table; columns in `right` are right-aligned."""
+    """Return a plain table with these headings. Columns in `right` are right-aligned."""
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, show_edge=False, header_style="dim")
     for column in columns:
         table.add_column(column, justify="right" if column in right else "left", overflow="fold")
@@ -51,11 +51,11 @@ def make_table(*columns: str, right: Iterable[str] = ()) -> Table:
 
 
 def render_plan(plan: Plan, measured: Mapping[str, float], refusals: Sequence[Refusal] = ()) -> RenderableType:
-    """Given a plan, return what a person needs to decide on it: changes, gates, seconds, digest."""
+    """Render a plan for approval: changes, gates, duration and digest. `measured` holds past step durations."""
     parts: list[RenderableType] = []
     takes = forecast.estimate_machines(plan, measured)
     if plan.changes:
-        table = make_table("machine", "change", "node", "why", "expected", right=["expected"])
+        table = make_table("VM", "change", "node", "reason", "expected", right=["expected"])
         for change in plan.changes:
             style = CHANGE_STYLES.get(change.kind, "")
             expected = takes.get(change.machine)
@@ -80,20 +80,20 @@ def render_plan(plan: Plan, measured: Mapping[str, float], refusals: Sequence[Re
     if refusals:
         parts.append(render_refusals(refusals))
     if plan.steps:
-        whole = forecast.estimate_plan(plan, measured)
-        assumed = ", partly assumed" if whole.assumed else ""
+        estimate = forecast.estimate_plan(plan, measured)
+        assumed = ", partly assumed" if estimate.assumed else ""
         number = humanize.format_count(len(plan.steps), "step")
         parts.append(
-            Text(f"{number}, {humanize.format_seconds(whole.seconds)} in all{assumed}. Plan {plan.digest}", "bold")
+            Text(f"{number}, {humanize.format_seconds(estimate.seconds)} in all{assumed}. Plan {plan.digest}", "bold")
         )
     return _stack(parts)
 
 
 def render_jobs(plan: Plan, differences: Mapping[str, str]) -> RenderableType:
-    """Given a plan for Jenkins' jobs, return what a person needs to decide on it: changes, differences, digest."""
+    """Render a jobs-sync plan for approval: changes, diffs and digest."""
     parts = list[RenderableType]()
     if plan.changes:
-        table = make_table("job", "change", "why")
+        table = make_table("job", "change", "reason")
         for change in plan.changes:
             table.add_row(make_text(change.machine, "bold"), change.kind, make_text(change.why))
         parts.append(table)
@@ -108,7 +108,7 @@ def render_jobs(plan: Plan, differences: Mapping[str, str]) -> RenderableType:
 
 
 def render_differences(differences: Mapping[str, str]) -> RenderableType:
-    """Given a diff for each name, return them in colour."""
+    """Render unified diffs, by name, in colour."""
     styles = {"+": "green", "-": "red", "@": "dim"}
     parts: list[RenderableType] = []
     for name, text in differences.items():
@@ -125,7 +125,7 @@ def _expectation(expected: forecast.Estimate | None) -> Text:
 
 
 def _stack(parts: Sequence[RenderableType]) -> Group:
-    """Given parts, return them one below the other, with an empty line around those longer than one line."""
+    """Stack parts vertically, with a blank line around every part that is not plain text."""
     spaced: list[RenderableType] = []
     for part in parts:
         if spaced and not (isinstance(part, Text) and isinstance(spaced[-1], Text)):
@@ -135,7 +135,7 @@ def _stack(parts: Sequence[RenderableType]) -> Group:
 
 
 def render_gates(gates: Sequence[GateState]) -> RenderableType:
-    """Given gates, return those that were checked, each with a tick or a cross."""
+    """Render the checked gates, each with a tick or a cross."""
     lines = [
         make_text(f"✗ {gate.title}", "bold red")
         if gate.refusals
@@ -149,7 +149,7 @@ def render_gates(gates: Sequence[GateState]) -> RenderableType:
 
 
 def render_conditions(checks: Sequence[Condition]) -> RenderableType:
-    """Given checks, return tables of condition × subject with the requirements; similar subjects share a table."""
+    """Render checks as tables of condition × subject. Conditions on the same subjects share a table."""
     tables: dict[tuple[str, ...], dict[str, dict[str, Condition]]] = {}
     rows: dict[str, dict[str, Condition]] = {}
     for check in checks:
@@ -162,7 +162,7 @@ def render_conditions(checks: Sequence[Condition]) -> RenderableType:
 
 
 def render_health(plan: Plan, at: float) -> RenderableType:
-    """Given a plan without steps, and its time, return what it found, with the verdict last."""
+    """Render a check-only plan's results, with the verdict and the time (`at`, Unix seconds) last."""
     closed = humanize.format_count(len(plan.refusals), "condition is", "conditions are")
     verdict = (
         Text(f"Not safe: {closed} not met.", "bold yellow") if plan.refusals else make_text(plan.finding, "bold green")
@@ -172,11 +172,9 @@ def render_health(plan: Plan, at: float) -> RenderableType:
 
 
 def _conditions_table(subjects: Sequence[str], rows: Mapping[str, Mapping[str, Condition]]) -> Table:
-    """Given subjects and rows by condition, return the table. Without subjects, each row names its own."""
+    """Return a table with a row per condition. Without `subjects`, each row names its own subject."""
     wide = len(subjects) > WIDE
-    headings = [
-        "-".join(name.split("-")[-2:]) if wide else name for name in subjects
-    ]  # if there is little room, shop-db-7 is shown as db-7
+    headings = ["-".join(name.split("-")[-2:]) if wide else name for name in subjects]  # shop-db-7 becomes db-7
     table = make_table("condition", *map(humanize.strip_control_chars, headings or ["measured"]), "required")
     for column in table.columns[: -1 if wide else 1]:
         column.no_wrap = True
@@ -192,7 +190,7 @@ def _conditions_table(subjects: Sequence[str], rows: Mapping[str, Mapping[str, C
 
 
 def _cell(check: Condition | None, wide: bool) -> Text:
-    """Given a check, return its mark and what was measured; if the table is `wide`, details only for failures."""
+    """Render a check's mark and measured value. In a `wide` table, only failures show the value."""
     if check is None or check.ok is None:
         return Text("–", "dim")
     if check.ok:
@@ -201,7 +199,7 @@ def _cell(check: Condition | None, wide: bool) -> Text:
 
 
 def render_refusals(refusals: Sequence[Refusal]) -> RenderableType:
-    """Given refusals, return for each what was found, what is required and what to do."""
+    """Render each refusal as found / required / to do."""
     parts: list[RenderableType] = []
     for refusal in refusals:
         table = Table.grid(padding=(0, 1))
@@ -211,20 +209,21 @@ def render_refusals(refusals: Sequence[Refusal]) -> RenderableType:
         table.add_row("required", make_text(refusal.required))
         if refusal.remedy:
             table.add_row("to do", make_text(refusal.remedy, "bold"))
+        table.add_row("runbook", make_text(f"thems-jobs explain {refusal.reference}"))
         heading = Text.assemble(make_text(refusal.subject, "bold yellow"), (f"  {refusal.reference}", "dim"))
         parts.append(Group(heading, Padding(table, (0, 0, 0, 2))))
     return _stack(parts)
 
 
 def render_command(line: str) -> Text:
-    """Given a command, return it for copying: the terminal may wrap it, but we do not."""
+    """Render a command without line breaks, so that it can be copied."""
     text = make_text(f"  {line}", "bold")
     text.no_wrap, text.overflow = True, "ignore"
     return text
 
 
 def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType:
-    """Given an outcome, return what is worth reading, with the most important line last."""
+    """Render a run's outcome, with the result line last. `plan_shown` omits what the plan already showed."""
     parts: list[RenderableType] = []
     if outcome.plan.checks and not plan_shown and not outcome.plan.steps:
         parts += [render_conditions(outcome.plan.checks), Text()]
@@ -238,7 +237,7 @@ def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType
         parts.append(Text(f"{served} served meanwhile, {failed:,} failed.", "bold red" if failed else ""))
     if outcome.lines:
         parts += [
-            Text("What the machines noted meanwhile:"),
+            Text("Log entries during the run:"),
             *(make_text(f"  {line}", "dim") for line in outcome.lines),
         ]
     if outcome.next:
@@ -248,14 +247,14 @@ def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType
     return Group(*parts)
 
 
-def render_validation_errors(subject: str, mistakes: Sequence[str], remedy: str = "") -> RenderableType:
-    """Given the mistakes in some input, return one line for each."""
-    lines = [make_text(mistake if mistake.startswith(subject) else f"{subject}: {mistake}") for mistake in mistakes]
+def render_validation_errors(subject: str, errors: Sequence[str], remedy: str = "") -> RenderableType:
+    """Render one line per validation error, then the remedy."""
+    lines = [make_text(error if error.startswith(subject) else f"{subject}: {error}") for error in errors]
     return Group(*(Text.assemble(("✗ ", "bold red"), line) for line in lines), *([make_text(remedy)] if remedy else []))
 
 
 def render_checks(checks: "Sequence[Check]") -> RenderableType:
-    """Given doctor's checks, return them, with a remedy for each failure and the result last."""
+    """Render the checks of `doctor`, with a remedy for each failure and the result last."""
     table = Table.grid(padding=(0, 2))
     table.add_column(no_wrap=True)
     table.add_column(overflow="fold")
@@ -269,10 +268,10 @@ def render_checks(checks: "Sequence[Check]") -> RenderableType:
             wanted = "required: " if check.needed else "recommended: "
             table.add_row("", Text.assemble((wanted, "dim"), make_text(check.required)))
             table.add_row("", Text.assemble(("to do: ", "dim"), make_text(check.remedy, "bold")))
-    wrong, advice = (sum(not check.ok for check in checks if check.needed is needed) for needed in (True, False))
+    failed, advice = (sum(not check.ok for check in checks if check.needed is needed) for needed in (True, False))
     last = Text(f"All {humanize.format_count(len(checks), 'check')} passed.", "bold green")
-    if wrong:
-        last = Text(f"{wrong} of {humanize.format_count(len(checks), 'check')} failed.", "bold yellow")
+    if failed:
+        last = Text(f"{failed} of {humanize.format_count(len(checks), 'check')} failed.", "bold yellow")
     elif advice:
         last = Text(
             f"All required checks passed; {humanize.format_count(advice, 'recommendation')} above.", "bold green"

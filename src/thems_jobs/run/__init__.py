@@ -1,1 +1,1 @@
-"""One run of a job: its loop, its lease, whose turn it is, how it ends."""
+"""One run of a job: the reconcile loop, the lease, the run queue and the result."""

@@ -1,4 +1,4 @@
-"""How a run ends: it lets unfinished steps end, releases the lease, and reports what happened."""
+"""The end of a run: wait for running steps, release the lease, and build the outcome."""
 
 import logging
 from dataclasses import dataclass, replace
@@ -13,15 +13,15 @@ from thems_jobs.run.run_state import Run
 
 log = logging.getLogger(__name__)
 
-# The time from SIGTERM to the end: 10 s, 2 s, 3 s for a report, and what cli.leave waits. Jenkins kills after 20 s.
-STOP_S = 10.0  # for steps that are still under way
+# Budget from SIGTERM to exit: 10 s, 2 s, 3 s for the report, and the CLI's wait on exit. Jenkins kills after 20 s.
+STOP_S = 10.0  # for steps that are still running
 RELEASE_TIMEOUT_S = 2.0  # for releasing the lease in the platform's record
 POLL_S = 0.2  # how often to check whether something has ended
 
 
 @dataclass(frozen=True)
 class RunResult:
-    """How a run ended: the exit code, the most important line, and why."""
+    """The result of a run: its exit code, summary line and refusals."""
 
     exit: ExitCode
     message: str
@@ -33,18 +33,18 @@ class RunResult:
         return self.exit in (ExitCode.OK, ExitCode.DEGRADED)
 
 
-# The words
+# Results
 
 
 def build_failed_result(run: Run, error: ThemsError) -> RunResult:
-    """Given an error that stops a run, return how the run ends."""
+    """Return the result of a run that `error` has stopped."""
     if run.has_begun:
         return RunResult(ExitCode.HALTED, f"Halted: {error}", (_as_refusal(error),))
     return RunResult(ExitCode.REFUSED, f"Refused, nothing was changed: {error}", (_as_refusal(error),))
 
 
 def build_aborted_result(run: Run, ending: RunResult | None) -> RunResult:
-    """Given how a run ended by itself, or None if it did not, return its ending after a request to stop."""
+    """Return the result after a stop request. `ending` is the run's own result, or None if it had not ended."""
     if ending and ending.is_success:
         return replace(ending, exit=ExitCode.ABORTED, message=f"{ending.message} Then it was aborted on request.")
     text = "Aborted on request. Run the same command again to continue."
@@ -53,7 +53,7 @@ def build_aborted_result(run: Run, ending: RunResult | None) -> RunResult:
 
 
 def build_refused_result(run: Run, plan: Plan) -> RunResult:
-    """Given a plan whose gates stayed closed, return how the run ends."""
+    """Return the result of a run whose gates stayed closed."""
     first = plan.refusals[0]
     if not run.has_begun:
         return RunResult(ExitCode.REFUSED, f"Refused, nothing was changed: {first}", plan.refusals)
@@ -61,15 +61,16 @@ def build_refused_result(run: Run, plan: Plan) -> RunResult:
 
 
 def build_finished_result(run: Run, plan: Plan) -> RunResult:
-    """Given that nothing is under way and no step can begin, return how the run ended."""
+    """Return the result of a run in which no step is running and none can start."""
     if run.yielding_to:
-        run.failed = {key: error for key, error in run.failed.items() if not key.startswith(Action.BACKUP)}  # cut short
+        run.failed = {key: error for key, error in run.failed.items() if not key.startswith(Action.BACKUP)}  # cancelled
     refusals = (*plan.refusals, *(_as_refusal(error) for error in run.failed.values()))
     if run.failed or plan.refusals or plan.steps:
         first = next(iter(run.failed.values()), None) or (plan.refusals[0] if plan.refusals else "")
         return RunResult(ExitCode.HALTED, f"Halted: {first}", refusals)
     if run.yielding_to:
-        message = f"Gave way to {run.yielding_to.holder} ({run.yielding_to.work}). Everything serves; the next run does the rest."
+        other = run.yielding_to
+        message = f"Yielded to {other.holder} ({other.work}). Everything serves; the next run does the rest."
         return RunResult(ExitCode.OK, message, (), False)
     text = _describe_tier_sizes(run.before, run.facts) or "everything is as declared"
     exit_code = ExitCode.DEGRADED if plan.warnings else ExitCode.OK
@@ -77,7 +78,7 @@ def build_finished_result(run: Run, plan: Plan) -> RunResult:
 
 
 def _describe_tier_sizes(before: Facts | None, after: Facts | None) -> str:
-    """Given the facts before and after, return how many machines serve now in each tier that changed."""
+    """Describe how many VMs serve in each tier that changed; "" if none changed."""
     if before is None or after is None:
         return ""
     parts = []
@@ -99,14 +100,14 @@ def _as_refusal(error: ThemsError) -> Refusal:
     return Refusal(error.reference, error.subject, error.detail, "success", error.remedy)
 
 
-# The end itself
+# Shutdown
 
 
 def wait_for_steps(run: Run, cancel: bool = False) -> None:
-    """Start nothing new; keep the lease and wait until everything under way has ended.
+    """Keep renewing the lease and wait until all running steps have ended. Start no new ones.
 
-    If a stop is requested or the lease is lost, cancel what takes long and give the rest STOP_S. Whatever has not ended
-    by then is noted as aborted, and stays in `calls`.
+    On a stop request or a lost lease, cancel long-running steps and give the others STOP_S. Steps that have not ended
+    by then are recorded as aborted, and stay in `calls`.
     """
     for call in [call for call in run.calls if call.cancel()]:  # it had not begun
         _mark_aborted(run, run.calls.pop(call))
@@ -124,7 +125,7 @@ def wait_for_steps(run: Run, cancel: bool = False) -> None:
 
 
 def has_pending_changes(run: Run) -> bool:
-    """True while a change of ours may still take effect."""
+    """Return whether a change that this run started may still take effect."""
     return bool(run.calls) or run.lease.being_taken
 
 
@@ -134,19 +135,19 @@ def _mark_aborted(run: Run, steps: tuple[Step, ...]) -> None:
 
 
 def release_lease(run: Run, done: bool) -> None:
-    """Given whether the run converged, release the lease, unless a change of ours may still take effect."""
+    """Release the lease, unless a change may still take effect. `done` is True if the run converged."""
     if has_pending_changes(run):
-        log.warning("Something we started may still take effect, so the lease is not released; it will expire.")
+        log.warning("A step may still take effect, so the lease is not released; it will expire.")
         return
-    answer, stopped_at = run.clock.detach(lambda: run.lease.release(done, _measured(run))), 0.0
-    while not answer.done():
+    release, stopped_at = run.clock.detach(lambda: run.lease.release(done, _measured(run))), 0.0
+    while not release.done():
         if run.clock.is_stopping():
             stopped_at = stopped_at or run.clock.now()
             if run.clock.now() - stopped_at > RELEASE_TIMEOUT_S:
-                log.warning("The platform's record does not answer, so the lease is not released; it will expire.")
+                log.warning("The platform's record is unreachable, so the lease is not released; it will expire.")
                 return
-        run.clock.wait([answer], POLL_S)
-    answer.result()
+        run.clock.wait([release], POLL_S)
+    release.result()
 
 
 def _measured(run: Run) -> dict[str, float]:
@@ -162,7 +163,7 @@ def _measured(run: Run) -> dict[str, float]:
 
 
 def build_outcome(run: Run, started_at: float, plan: Plan, after: Facts | None, ending: RunResult) -> Outcome:
-    """Given the plan that was shown, the facts at the end and how the run ended, return its outcome."""
+    """Build the outcome from the plan that was shown, the final facts and the run's result."""
     before = run.before
     return Outcome(
         command=run.options.command,
@@ -181,6 +182,6 @@ def build_outcome(run: Run, started_at: float, plan: Plan, after: Facts | None, 
         before=build_machine_rows(before) if before else (),
         after=build_machine_rows(after) if after else (),
         served=count_served(before, after) if before and after else None,
-        turned_away=count_rate_limited(after) if after else {},
+        rate_limited=count_rate_limited(after) if after else {},
         canary=after.get(Soak).verdict if after else None,
     )

@@ -1,4 +1,4 @@
-"""What a run takes from this host: who started it, which network to use, and where to write a crash report."""
+"""What a run needs from the control node: the user's name, the network namespace and a place for crash reports."""
 
 import ctypes
 import errno
@@ -18,7 +18,7 @@ NAME_LIMIT = 60  # characters; a name is kept in the record, which is small
 
 
 def identify_user(environment: Mapping[str, str] = os.environ) -> str:
-    """Return who started the run, as ACCOUNT@HOST: the person behind Jenkins or sudo if known, or else the account."""
+    """Return USER@HOST for this run: the user behind Jenkins or sudo if known, or else the Unix account."""
     person = next((environment[key] for key in ("BUILD_USER", "SUDO_USER", "USER") if environment.get(key)), "")
     if not person:
         try:
@@ -29,9 +29,9 @@ def identify_user(environment: Mapping[str, str] = os.environ) -> str:
 
 
 def enter_network(path: str) -> None:
-    """Given a network namespace's file, enter it with this thread and all it starts. Raise UsageError if that fails."""
+    """Move this thread, and all that it starts, into the network namespace at `path`. Raise UsageError on failure."""
     subject, lab = f"reach.netns {path}", "For the lab: thems-jobs lab up."
-    needs_root = "the machines are in a network namespace that only root may enter: run it as root (sudo)."
+    needs_root = "the VMs are in a network namespace that only root may enter: run it as root (sudo)."
     try:
         with Path(path).open("rb") as namespace:
             libc = ctypes.CDLL(None, use_errno=True)  # os.setns came with Python 3.12
@@ -41,7 +41,7 @@ def enter_network(path: str) -> None:
     except PermissionError as error:
         raise UsageError("network-unreachable", subject, [needs_root]) from error
     except OSError as error:
-        sentence = f"the machines' network namespace cannot be opened ({error.strerror})."
+        sentence = f"the VMs' network namespace cannot be opened ({error.strerror})."
         raise UsageError("network-unreachable", subject, [sentence], lab) from error
     if number == errno.EPERM:
         raise UsageError("network-unreachable", subject, [needs_root])
@@ -50,13 +50,13 @@ def enter_network(path: str) -> None:
 
 
 def get_state_dir() -> Path:
-    """Return where our account keeps what may be lost."""
+    """Return the directory for this user's non-essential state (XDG Base Directory Specification)."""
     state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111 - must not raise
     return Path(state) / "thems-jobs"
 
 
 def write_crash(error: BaseException, folder: Path | None) -> Path | None:
-    """Given an unexpected error, write its traceback to a file; return the file, or None if none can be written."""
+    """Write an unexpected error's traceback to a file. Return its path, or None if no directory is writable."""
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     for place in [folder, get_state_dir(), Path(tempfile.gettempdir())]:
         if place is None:

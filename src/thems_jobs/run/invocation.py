@@ -8,7 +8,7 @@ from pathlib import Path
 
 @dataclass(frozen=True)
 class Invocation:
-    """The command line of a run, as it was understood."""
+    """The parsed command line of a run."""
 
     arguments: tuple[str, ...]
     plan_only: bool
@@ -20,24 +20,25 @@ class Invocation:
     started_by: str
     platform_file: Path | None = None
     reason: str = ""  # what the run is for, in the user's words
-    approved_by: str = ""  # if that was somebody else than who started it
+    approved_by: str = ""  # set if the approver is not the user who started the run
 
     @property
     def command(self) -> str:
-        """The command as written, for showing and running again."""
+        """The command as typed, for display and for re-running."""
         return shlex.join(["thems-jobs", *self.arguments])
 
     def format_approved_command(self, digest: str) -> str:
-        """Given a plan's digest, return the command that carries out that plan and no other."""
-        kept = [word for word in self._without("--expect-plan") if word not in ("--plan", "--detailed-exitcode")]
+        """Return the command that applies the plan with this digest, and no other."""
+        dry_run = ("--dry-run", "--plan", "--detailed-exitcode")
+        kept = [word for word in self._without("--expect-plan") if word not in dry_run]
         return shlex.join(["thems-jobs", *kept, "--expect-plan", digest])
 
     def pin_option(self, option: str, value: str) -> "Invocation":
-        """Given how an option was understood, return it written like that, so that it means the same next time."""
+        """Return the invocation with `option` set to its resolved value, so that it means the same when repeated."""
         return replace(self, arguments=(*self._without(option), option, value))
 
     def inline_parameters(self, options: Mapping[str, object]) -> "Invocation":
-        """Given what a parameter file contains, return it with that instead of the file, which may soon be gone.
+        """Return the invocation with the parameter file's contents as arguments, because the file is temporary.
 
         `options` has values by option; those under "" are positional. The command line overrides the file.
         """

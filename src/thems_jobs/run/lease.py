@@ -1,4 +1,4 @@
-"""A run's lease in the platform's record: taken when it is the run's turn, renewed while it works, then released."""
+"""A run's lease (the run lock) in the platform's record: acquiring, renewing and releasing it."""
 
 import logging
 from collections.abc import Callable, Mapping
@@ -13,15 +13,15 @@ from thems_jobs.errors import LeaseLost, ThemsError
 log = logging.getLogger(__name__)
 
 MARGIN_S = 5.0  # do not rely on a lease that expires sooner than this
-RETRY_S = 2.0  # between attempts to renew it; if the record's node is away, asking more often does not help
-QUEUE_POLL_S = 3.0  # how often a run that gives way checks whether another is waiting
+RETRY_S = 2.0  # between renewal attempts; if the record's node is down, faster retries do not help
+QUEUE_POLL_S = 3.0  # how often a scheduled run checks whether another run is queued
 
 
 @dataclass
 class HeldLease:
-    """One run's lease on the platform. `lost` says why nothing more may be started; None while it is valid.
+    """One run's lease on the platform. `lost` is the reason why no more steps may start; None while it is valid.
 
-    `asking` is the first run that waits for it; a run that gives way checks this every LOOK_S.
+    `first_waiter` is the first queued run. With `polls_queue`, it is refreshed every QUEUE_POLL_S.
     """
 
     change_record: Callable[[Callable[[Record], Record]], Record]
@@ -30,31 +30,31 @@ class HeldLease:
     holder: str
     lease_s: float
     is_run_dead: Callable[[str], bool]  # whether the run with a token is certainly dead
-    work: str = ""  # what it is for, shown to others
-    polls_queue: bool = False  # whether it checks who is waiting
-    queued_at: float = 0.0  # since when we are in the queue
-    until: float = 0.0  # 0: not taken yet, or given back
-    being_taken: bool = False  # taking it may hang, and still succeed late
-    renewal: "Future[Record] | None" = None  # under way
+    work: str = ""  # the job's name, shown to other runs
+    polls_queue: bool = False
+    queued_at: float = 0.0  # when this run joined the queue
+    until: float = 0.0  # 0: not acquired yet, or released
+    being_taken: bool = False  # the request to acquire it may hang, and still succeed late
+    renewal: "Future[Record] | None" = None  # in progress
     renewal_error: str = ""  # why the last renewal failed
-    tried_at: float = 0.0  # when we last tried to renew it
-    found: Record | None = None  # the record just before the lease was taken
-    record: Record | None = None  # and just after
+    tried_at: float = 0.0  # when the last renewal started
+    found: Record | None = None  # the record just before the lease was acquired
+    record: Record | None = None  # the record just after
     first_waiter: Lease | None = None
     lost: ThemsError | None = None
 
     def _is_alive(self, lease: Lease) -> bool:
-        """True if the run that holds or waits for a lease is alive, as far as we can tell."""
+        """Return False if the lease or queue entry has expired, or its run is known to be dead."""
         return lease.until > self.clock.now() and not self.is_run_dead(lease.token)
 
     def find_run_ahead(self, record: Record) -> Lease | None:
-        """Given the record, return the run that comes before ours, or None if it is our turn."""
+        """Return the run ahead of this one, or None if this one may take the lease."""
         return queue.find_run_ahead(record, self.token, self._is_alive)
 
     def acquire(self, approved: Approval, gives_way: bool) -> Lease | None:
-        """Given the approval, write it with our lease if it is our turn; otherwise return whose turn it is.
+        """Write the lease and the approval to the record and return None, or return the run that is ahead.
 
-        In that case, join the queue, unless this is a run that gives way.
+        In the latter case, join the queue unless `gives_way` is set.
         """
         others: list[Lease] = []
         self.queued_at = self.queued_at or float(int(self.clock.now()))
@@ -62,14 +62,14 @@ class HeldLease:
         def change(record: Record) -> Record:
             self.found, now = record, self.clock.now()
             others[:] = [lease for lease in [self.find_run_ahead(record)] if lease]
-            ours = Lease(self.token, self.holder, now + self.lease_s, now, self.work, gives_way)
+            own = Lease(self.token, self.holder, now + self.lease_s, now, self.work, gives_way)
             if not others:
                 return replace(
                     queue.remove_run(record, self.token),
-                    lease=ours,
+                    lease=own,
                     approved=approval.inherit_leftovers(approved, record.approved),
                 )
-            ask = replace(ours, until=now + queue.QUEUE_ENTRY_TTL_S, since=self.queued_at)
+            ask = replace(own, until=now + queue.QUEUE_ENTRY_TTL_S, since=self.queued_at)
             return record if gives_way else queue.enqueue(record, ask, self._is_alive)
 
         self.being_taken = True
@@ -82,7 +82,7 @@ class HeldLease:
         return others[0] if others else None
 
     def save_approval(self, approved: Approval) -> None:
-        """Given a new approval, write it in place of the one that the lease was taken with."""
+        """Replace the approval that was written with the lease."""
 
         def change(record: Record) -> Record:
             if not holds_lease(record, self.token, self.clock.now()):
@@ -93,14 +93,14 @@ class HeldLease:
 
     @property
     def renew_at(self) -> float:
-        """When `keep` has something to do next: renew the lease at half-time, or check the queue, but not too often."""
+        """When `keep_alive` is next due: to renew the lease at half its lifetime, or to poll the queue."""
         if self.renewal:
             return self.until - MARGIN_S
         due = self.until - self.lease_s / 2
         return max(min(due, self.tried_at + QUEUE_POLL_S) if self.polls_queue else due, self.tried_at + RETRY_S)
 
     def clear_stale_lease(self, is_finished: Callable[[Approval], bool]) -> None:
-        """Remove what a run that died after its last step left in the record: its lease, and its finished approval."""
+        """Clean up after a run that died after its last step: remove its lease, and its approval if finished."""
 
         def change(record: Record) -> Record:
             if self.find_run_ahead(record):
@@ -111,12 +111,12 @@ class HeldLease:
         try:
             self.change_record(change)
         except ThemsError as error:
-            log.warning("What a dead run left in the record could not be removed: %s", error)
+            log.warning("A dead run's lease could not be removed from the record: %s", error)
 
     def keep_alive(self) -> None:
-        """Renew the lease at half-time, in the background. If it is lost, `lost` says so, and nothing more may start.
+        """Renew the lease in the background at half its lifetime. If it is lost, set `lost`.
 
-        Wait for the answer only if the lease is about to expire, and no longer than RETRY_S.
+        Block only if the lease is about to expire, and for at most RETRY_S.
         """
         if self.lost or not self.until:
             return
@@ -129,7 +129,7 @@ class HeldLease:
             self.clock.wait([self.renewal], RETRY_S)
         self._collect_renewal()
         if not self.lost and self.clock.now() >= self.until - MARGIN_S:
-            why = self.renewal_error or "The platform's record does not answer."
+            why = self.renewal_error or "The platform's record is unreachable."
             self.lost = LeaseLost("lease", f"it could not be renewed in time: {why}", "Run the command again.")
 
     def _renew(self) -> Record:
@@ -137,7 +137,7 @@ class HeldLease:
 
         def change(record: Record) -> Record:
             if not record.lease or record.lease.token != self.token:
-                holder = record.lease.holder if record.lease else "nobody"
+                holder = record.lease.holder if record.lease else "no run"
                 raise LeaseLost(
                     "lease", f"it is held by {holder} now.", "Wait for that run to end, then run this command again."
                 )
@@ -148,7 +148,7 @@ class HeldLease:
         return self.change_record(change)
 
     def _collect_renewal(self) -> None:
-        """If the renewal has ended, note its result."""
+        """Store the result of a finished renewal."""
         if self.renewal is None or not self.renewal.done():
             return
         renewal, self.renewal = self.renewal, None
@@ -176,7 +176,7 @@ class HeldLease:
                 record = replace(record, seconds={**record.seconds, **seconds}, approved=approved)
             return queue.remove_run(record, self.token)
 
-        self.until = 0.0  # whoever looks once more afterwards has nothing to renew
+        self.until = 0.0  # the final observation must not renew it
         try:
             self.change_record(change)
         except ThemsError as error:

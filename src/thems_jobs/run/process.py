@@ -1,16 +1,16 @@
-"""Identifies a process, to tell later whether the run that holds a lease is still alive."""
+"""Process identities, used to detect that the run holding a lease has died."""
 
 import os
 from pathlib import Path
 
 
 def identify() -> str:
-    """Return what identifies this process among all that ever ran: boot, pid namespace, pid, start time."""
+    """Return a globally unique id of this process: boot id, PID namespace, PID and start time."""
     return f"{_host_identity()}.{os.getpid()}.{_read_start_time(os.getpid())}"
 
 
 def is_dead(identity: str) -> bool:
-    """Given an identity, return True only if it was a process of this boot and pid namespace, and is gone."""
+    """Return True only if `identity` is a process of this boot and PID namespace that no longer exists."""
     here, _, rest = identity.partition(".")
     pid, _, started = rest.partition(".")
     return here == _host_identity() and pid.isdigit() and _read_start_time(int(pid)) != started

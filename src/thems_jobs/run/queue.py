@@ -1,4 +1,4 @@
-"""How a run waits for its turn, and how a scheduled run gives way. The rules are in `core/runs/turns.py`."""
+"""Waiting for the run lock, and yielding it in a scheduled run. The rules are in `core/runs/queue.py`."""
 
 import logging
 import math
@@ -17,32 +17,32 @@ from thems_jobs.run.run_state import Run
 
 log = logging.getLogger(__name__)
 
-POLL_S = 3.0  # how often a waiting run checks whether it is its turn
+POLL_S = 3.0  # how often a queued run tries to take the lease
 
 
 def should_yield(state: Run, plan: Plan) -> bool:
-    """True if people come before this run: it is scheduled, and not for an event."""
+    """Return whether manual runs take priority over this one: it is scheduled, and not for an event."""
     return state.options.scheduled and not plan.for_event
 
 
 def wait_for_lease(state: Run, approved: Approval) -> Lease | None:
-    """Wait for our turn and take the lease; return None, or, if we gave up waiting, whose turn it is.
+    """Wait for the lease and take it. Return None on success, or the run ahead after a timeout.
 
-    Each run that we wait for is shown as a step. A scheduled run does not wait at all.
+    Each run that is waited for is shown as a step. A run that yields does not wait at all.
     """
     skips, other, platform = should_yield(state, state.plan), None, state.job.platform
-    end = state.clock.now() + (0.0 if skips else platform.timeouts.turn_s)
+    end = state.clock.now() + (0.0 if skips else platform.timeouts.lock_wait_s)
     while True:
         try:
             other = state.call_interruptibly(lambda: state.lease.acquire(approved, skips))
         except (Transient, Unreachable) as error:
             if other is None:
                 raise
-            log.warning("While waiting for it: %s", error)
+            log.warning("While waiting for the run lock: %s", error)
         if other is None or state.clock.now() >= end:
             state.end_waits(Plan())
             return other
-        if state.clock.is_stopping():  # asked for while we looked whose turn it is
+        if state.clock.is_stopping():  # requested during the attempt above
             raise Stopped
         step = Step(
             Action.AWAIT_TURN,
@@ -55,7 +55,7 @@ def wait_for_lease(state: Run, approved: Approval) -> Lease | None:
 
 
 def build_missed_result(state: Run, lease: Lease) -> RunResult:
-    """Given whose turn it is, return how this run ends."""
+    """Return the result of a run that did not get the lock, because `lease` is ahead of it."""
     refusal = gates.refuse_held_lease(lease, state.clock.now(), state.job.platform.time_zone)
     if should_yield(state, state.plan):
         return RunResult(ExitCode.OK, f"Skipped: the platform is {refusal.measured}.", (), False)
@@ -64,7 +64,7 @@ def build_missed_result(state: Run, lease: Lease) -> RunResult:
 
 
 def plan_remaining(state: Run, facts: Facts) -> Plan:
-    """Given the facts, return the remaining plan. If we are giving way, that is only what restores capacity."""
+    """Return the remaining plan. While the run is yielding, that is only the steps that restore capacity."""
     in_flight = [step for steps in state.calls.values() for step in steps]
     if not state.yielding_to:
         plan = state.job.plan(facts)

@@ -1,4 +1,4 @@
-"""The state of one run in memory: what is under way, and what has ended and how. Losing it does no harm."""
+"""The in-memory state of one run: its running and finished steps. Losing it is harmless."""
 
 import math
 from collections import Counter
@@ -11,7 +11,7 @@ from thems_jobs.clock import Clock, call_interruptibly
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.outcome import ScreenshotPair, StepRun
-from thems_jobs.core.plan import Action, Plan, Step, estimate_step_s
+from thems_jobs.core.plan import Action, Plan, Step, estimate_step_s, get_timeout_reference
 from thems_jobs.core.record import Lease
 from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.run.lease import HeldLease
@@ -25,22 +25,22 @@ BACKOFF_S = 1.0  # before the second attempt, then doubled
 class Options:
     """The options of a run. `approve` is called with the plan before anything is changed.
 
-    It is called again if another run has overtaken that plan, and `any_plan` was approved.
+    If `any_plan` is set and another run has outdated that plan, it is called again with the new plan.
     """
 
-    command: str  # as written, for showing and running again
+    command: str  # as typed, for display and for re-running
     started_by: str
     approve: Callable[[Plan, Facts], bool]
     token: str  # identifies this run in the lease
-    is_run_dead: Callable[[str], bool] = lambda _token: False  # whether the run of a token is certainly dead
-    approved_by: str = ""  # if that is somebody else than who started it
+    is_run_dead: Callable[[str], bool] = lambda _token: False  # True only if the token's run has certainly died
+    approved_by: str = ""  # set if the approver is not the user who started the run
     expect_plan: str = ""
     any_plan: bool = False  # any plan is approved, not just the one shown
-    scheduled: bool = False  # started by a timer: it never waits, and gives way to people
+    scheduled: bool = False  # a scheduled run never queues, and yields to manual runs
 
     @property
     def approver(self) -> str:
-        """Who approved the plan."""
+        """The user who approved the plan."""
         return self.approved_by or self.started_by
 
 
@@ -56,12 +56,12 @@ class Run:
     calls: dict["Future[dict[str, StepResult]]", tuple[Step, ...]] = field(default_factory=dict)
     runs: dict[str, StepRun] = field(default_factory=dict)
     ended: list[StepRun] = field(default_factory=list)
-    attempts: dict[str, int] = field(default_factory=dict)  # by key, since it last went well
-    successes: Counter[tuple[str, str]] = field(default_factory=Counter)  # by key and note, which says for whom
+    attempts: dict[str, int] = field(default_factory=dict)  # failures by step key since the last success
+    successes: Counter[tuple[str, str]] = field(default_factory=Counter)  # by step key and note
     not_before: dict[str, float] = field(default_factory=dict)
     failed: dict[str, ThemsError] = field(default_factory=dict)
     closed_since: float = 0.0
-    yielding_to: Lease | None = None  # the run that it gives way to
+    yielding_to: Lease | None = None  # the run that this one yields to
     plan: Plan = field(default_factory=Plan)  # the plan that was shown and approved
     before: Facts | None = None
     facts: Facts | None = None  # the latest
@@ -77,12 +77,12 @@ class Run:
         """True if anything has been changed, or is being changed."""
         return bool(self.calls) or any(run.action != Action.AWAIT_TURN for run in self.ended)
 
-    def call_interruptibly(self, question: Callable[[], T]) -> T:
-        """Given a question that may hang, return its answer; keep the lease while waiting.
+    def call_interruptibly(self, query: Callable[[], T]) -> T:
+        """Call `query`, which may hang, and return its result. Keep renewing the lease meanwhile.
 
-        Raise Stopped on a request to stop, or LeaseLost if the lease is lost, before there is an answer.
+        Raise Stopped on a stop request, or LeaseLost if the lease is lost, before it returns.
         """
-        return call_interruptibly(self.clock, question, self.renew_lease)
+        return call_interruptibly(self.clock, query, self.renew_lease)
 
     def renew_lease(self) -> None:
         """Renew the lease if necessary. Raise LeaseLost if it is lost."""
@@ -105,10 +105,10 @@ class Run:
         step: Step,
         error: ThemsError | None,
         outcome: str = "",
-        told: str = "",
-        shown: tuple[ScreenshotPair, ...] = (),
+        message: str = "",
+        screenshots: tuple[ScreenshotPair, ...] = (),
     ) -> None:
-        """Note that a step ended. After a transient error it is tried again; after any other, not in this run."""
+        """Record the end of a step. A transient error is retried with backoff; any other is final for this run."""
         run, now = self.runs.pop(step.key, None), self.clock.now()
         if error:
             attempts = self.attempts[step.key] = self.attempts.get(step.key, 0) + 1
@@ -124,39 +124,41 @@ class Run:
         if run:
             outcome = outcome or ("failed" if error else "ok")
             detail = str(error) if error else run.detail
-            self.ended.append(replace(run, ended_at=now, outcome=outcome, detail=detail, told=told, shown=shown))
+            self.ended.append(
+                replace(run, ended_at=now, outcome=outcome, detail=detail, message=message, screenshots=screenshots)
+            )
             self.on_step(self.ended[-1])
 
     def collect_finished(self) -> list[tuple[Step, StepResult]]:
-        """Note the steps that have ended since the last call, and return them with their results."""
+        """Record the steps that have ended since the last call, and return them with their results."""
         results = []
         for call in [call for call in self.calls if call.done()]:
             for step in self.calls.pop(call):
                 done = call.result().get(step.key) or StepResult()
-                self.end(step, done.error, told=done.message, shown=done.screenshots)
+                self.end(step, done.error, message=done.message, screenshots=done.screenshots)
                 results.append((step, done))
         return results
 
     def start_waits(self, waits: Sequence[Step]) -> None:
-        """Given the current waits, note which are new, and which have reached their deadline.
+        """Start the waits that are new, and fail those that have timed out.
 
-        If a wait is interrupted by something that must come first, such as a backup of the machine, its time starts
-        again.
+        A wait that is interrupted by a more urgent step, such as a backup of the VM, starts its timeout again.
         """
-        turn = {step.key for step in waits}
-        self.runs = {key: run for key, run in self.runs.items() if key in turn or not run.action.startswith("await-")}
+        keys = {step.key for step in waits}
+        self.runs = {key: run for key, run in self.runs.items() if key in keys or not run.action.startswith("await-")}
         for step in waits:
             if step.key not in self.runs:
                 self.begin(step)
             if step.wait and self.clock.now() - self.runs[step.key].started_at > step.wait.deadline_s:
                 waited = StepFailed(
-                    step.target, f"gave up after {step.wait.deadline_s:g} s: {step.wait.reason}.",
-                    "It was left as it is; check it, then run the same command again.", f"{step.action}-deadline",
+                    step.target, f"timed out after {step.wait.deadline_s:g} s: {step.wait.reason}.",
+                    "It was left as it is; check it, then run the same command again.",
+                    get_timeout_reference(step.action),
                 )  # fmt: skip
                 self.end(step, waited)
 
     def end_waits(self, plan: Plan, outcome: str = "") -> None:
-        """Note which waits are over, because they are no longer in the plan."""
+        """End the waits that are no longer in the plan."""
         remaining = {step.key for step in plan.steps}
         in_flight = {step.key for steps in self.calls.values() for step in steps}
         for key, run in list(self.runs.items()):

@@ -1,4 +1,4 @@
-"""The loop: look, plan everything, carry out the steps that are ready, and look again until nothing remains."""
+"""The reconcile loop: observe, plan, perform the steps that are ready, and repeat until none remain."""
 
 import logging
 from collections.abc import Callable
@@ -11,7 +11,7 @@ from thems_jobs.core.outcome import ExitCode, Outcome, StepRun
 from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
 from thems_jobs.core.record import Approval
 from thems_jobs.core.runs import approval
-from thems_jobs.core.runs import queue as turns
+from thems_jobs.core.runs.queue import format_queue_note
 from thems_jobs.errors import StepFailed, ThemsError, Transient, Unreachable
 from thems_jobs.run import queue
 from thems_jobs.run.finish import (
@@ -30,24 +30,24 @@ __all__ = ["Options", "preview", "run"]
 
 log = logging.getLogger(__name__)
 
-BATCHES = 2  # batches of one kind that run at once; meanwhile, later steps gather for the next one
-GATHER_S = 5.0  # how long a machine that has booted waits for others that boot, as one playbook configures them all
-COALESCE_S = 0.1  # how long to wait for the next step like one that has just ended; a look takes longer
-CLOSED_POLL_S = 2.0  # how often to check a gate again that closed during the run
+BATCHES = 2  # concurrent batches of one kind; later steps accumulate for the next batch
+GATHER_S = 5.0  # how long a booted VM waits for others that are booting, so that one playbook run configures them all
+COALESCE_S = 0.1  # how long to wait for more steps of a kind after one has ended; an observation takes longer
+CLOSED_POLL_S = 2.0  # how often to recheck a gate that closed during the run
 CHANGED = "Refused, nothing was changed: the plan is no longer the one that was approved."
-OBSERVATION_TTL_S = 10.0  # how long after a look we need not repeat the parts that cannot have changed
+OBSERVATION_TTL_S = 10.0  # for this long, the parts of an observation that cannot have changed are reused
 
 
 def preview(job: Job) -> tuple[Plan, Facts]:
-    """Given a job, return its plan and the facts behind it. Nothing is changed."""
+    """Return a job's plan and the facts that it is based on. Change nothing."""
     facts = job.observe(None, RefreshScope())
     return job.plan(facts), facts
 
 
 def run(job: Job, clock: Clock, options: Options, on_step: Callable[[StepRun], None]) -> Outcome:
-    """Given a job, carry out its plan until nothing remains, and return the outcome.
+    """Perform a job's plan until no steps remain, and return the outcome.
 
-    This raises only for bugs: any outside failure becomes an outcome, and a request to stop becomes ABORTED.
+    Raise only for bugs: any external failure becomes an outcome, and a stop request becomes ABORTED.
     """
     state, started_at = Run(job, clock, options, on_step), clock.now()
     ending: RunResult | None = None
@@ -58,7 +58,7 @@ def run(job: Job, clock: Clock, options: Options, on_step: Callable[[StepRun], N
     except ThemsError as error:
         ending = build_failed_result(state, error)
     except Stopped:
-        log.info("Told to stop before anything was changed.")
+        log.info("Stop requested before anything was changed.")
     after = _observe_final(state)
     if ending is None or clock.is_stopping():
         ending = build_aborted_result(state, ending)
@@ -66,7 +66,7 @@ def run(job: Job, clock: Clock, options: Options, on_step: Callable[[StepRun], N
 
 
 def _observe_final(state: Run) -> Facts | None:
-    """Return the facts at the end of a run. The machines are known already, so only the roles look again."""
+    """Return the facts at the end of a run. The VMs are known already, so only the roles' facts are refreshed."""
     facts = state.facts
     if facts is None:
         return state.before
@@ -82,14 +82,14 @@ def _observe_final(state: Run) -> Facts | None:
 
 
 def _refusal_before(state: Run, facts: Facts) -> RunResult | None:
-    """Given the facts, return why the run must end before it changes anything, or None if it may continue.
+    """Return the result if the run must end before it changes anything, or None if it may continue.
 
-    While another run is at work, its changes may be what closes gates or alters the plan, so both are checked only once
-    it is our turn.
+    Another active run may be what closes gates or alters the plan. In that case, both are checked only after this run
+    has the lease.
     """
     plan = state.plan
     if not plan.steps and not plan.refusals:
-        _tidy(state, facts)
+        _clean_record(state, facts)
         exit_code = ExitCode.DEGRADED if plan.warnings else ExitCode.OK
         return RunResult(
             exit_code,
@@ -100,7 +100,7 @@ def _refusal_before(state: Run, facts: Facts) -> RunResult | None:
     if other := state.lease.find_run_ahead(facts.known_record):
         if queue.should_yield(state, plan):
             return queue.build_missed_result(state, other)
-        state.plan = replace(plan, notes=(*plan.notes, turns.format_queue_note(other, state.job.platform.time_zone)))
+        state.plan = replace(plan, notes=(*plan.notes, format_queue_note(other, state.job.platform.time_zone)))
     elif refused := _refused(state, facts):
         return refused
     if not state.options.approve(state.plan, facts):
@@ -109,9 +109,9 @@ def _refusal_before(state: Run, facts: Facts) -> RunResult | None:
 
 
 def _refused(state: Run, facts: Facts) -> RunResult | None:
-    """Given the facts, return how the run ends if gates are closed, or if the plan is not the approved one."""
+    """Return a refusal result if gates are closed or the plan is not the approved one, otherwise None."""
     plan = state.plan
-    if plan.refusals and not any(step.action is Action.RESTORE for step in plan.steps):
+    if plan.refusals and not any(step.action is Action.UNDRAIN for step in plan.steps):
         count = len(plan.refusals)
         gates_closed = "1 gate is" if count == 1 else f"{count} gates are"
         return RunResult(ExitCode.REFUSED, f"Refused, nothing was changed: {gates_closed} closed.", plan.refusals)
@@ -119,8 +119,8 @@ def _refused(state: Run, facts: Facts) -> RunResult | None:
     return RunResult(ExitCode.REFUSED, CHANGED, tuple(changed)) if changed else None
 
 
-def _tidy(state: Run, facts: Facts) -> None:
-    """Nothing is left to do: remove from the record whatever a run left that died after its last step."""
+def _clean_record(state: Run, facts: Facts) -> None:
+    """Remove from the record what a run left behind that died after its last step."""
     record = facts.known_record
     if (record.lease or record.approved or record.asks) and state.lease.find_run_ahead(record) is None:
         state.call_interruptibly(
@@ -129,12 +129,11 @@ def _tidy(state: Run, facts: Facts) -> None:
 
 
 def _apply(state: Run, before: Facts) -> RunResult:
-    """Given an approved plan and the facts behind it, wait for our turn, take the lease, and work until nothing
-    remains."""
+    """Wait for the lease, apply the approved plan, and release the lease."""
     plan, options = state.plan, state.options
-    is_it = not approval.check_approval(plan, options.expect_plan, before.known_record.approved)
+    is_approved = not approval.check_approval(plan, options.expect_plan, before.known_record.approved)
     digest = options.expect_plan or plan.digest
-    approved = approval.approve(plan if is_it else Plan(), options.approver, state.clock.now(), digest)
+    approved = approval.approve(plan if is_approved else Plan(), options.approver, state.clock.now(), digest)
     try:
         other = queue.wait_for_lease(state, approved)
         if other:
@@ -146,7 +145,7 @@ def _apply(state: Run, before: Facts) -> RunResult:
         ending = build_failed_result(state, error)
     except Stopped:
         ending = build_aborted_result(state, None)
-    except Exception:  # a bug: nothing looks after the steps that are under way
+    except Exception:  # a bug: the running steps would be left unsupervised
         wait_for_steps(state, cancel=True)
         release_lease(state, done=False)
         raise
@@ -156,22 +155,22 @@ def _apply(state: Run, before: Facts) -> RunResult:
 
 
 def _observe_under_lease(state: Run, before: Facts) -> Facts:
-    """Given the facts behind the plan, look at everything again, now that no other run can change it.
+    """Observe everything again, now that no other run can change it.
 
-    If the last look was only a moment ago and no run has been at work since, skip what Proxmox lists as unchanged.
-    Before each change, the machine's own configuration is checked anyway.
+    If `before` is only moments old and no run has been active since, skip what Proxmox lists as unchanged. Each VM's
+    configuration is checked again before every change anyway.
     """
-    lease, moments = state.lease, state.clock.now() - before.at
-    if lease.record is None or lease.found != before.record or moments > OBSERVATION_TTL_S:
+    lease, age_s = state.lease, state.clock.now() - before.at
+    if lease.record is None or lease.found != before.record or age_s > OBSERVATION_TTL_S:
         return state.call_interruptibly(lambda: state.job.observe(None, RefreshScope()))
     again = replace(before, record=lease.record)
     return state.call_interruptibly(lambda: state.job.observe(again, RefreshScope(full=True)))
 
 
 def _reconcile(state: Run, approved: Approval, facts: Facts) -> RunResult:
-    """Given the facts, plan, carry out the steps that are ready and look again, until the end; return how it ended.
+    """Plan, perform the ready steps and observe again until the run ends. Return its result.
 
-    Raise Stopped on a request to stop, LeaseLost if the lease is lost, and any lasting error of looking.
+    Raise Stopped on a stop request, LeaseLost if the lease is lost, and ThemsError if observing fails permanently.
     """
     while True:
         state.facts, plan = facts, queue.plan_remaining(state, facts)
@@ -199,7 +198,7 @@ def _reconcile(state: Run, approved: Approval, facts: Facts) -> RunResult:
 
 
 def _unapproved_result(state: Run, approved: Approval, plan: Plan) -> RunResult:
-    """Given a plan that goes beyond what was approved, return how the run ends."""
+    """Return the result for a plan that exceeds its approval."""
     refusals = (*plan.refusals, *approval.check_approval(plan, approved.digest, approved))
     if state.has_begun:
         message = "The platform changed during the run: the remaining plan is not what was approved."
@@ -209,8 +208,7 @@ def _unapproved_result(state: Run, approved: Approval, plan: Plan) -> RunResult:
 
 
 def _reapprove(state: Run, plan: Plan, facts: Facts) -> Approval:
-    """Given the current plan, which is covered by the approval although it is not the one that was shown, show it and
-    return the approval for it."""
+    """Show a plan that has changed before the first step but is still acceptable, and save its approval."""
     state.plan = plan
     state.options.approve(plan, facts)
     approved = approval.approve(plan, state.options.approver, state.clock.now(), plan.digest)
@@ -219,36 +217,36 @@ def _reapprove(state: Run, plan: Plan, facts: Facts) -> Approval:
 
 
 def _ready(state: Run, plan: Plan) -> list[Step]:
-    """Given the plan, return the steps that may begin now, and the waits that continue.
+    """Return the steps that may start now, and the waits that continue.
 
     While a gate is closed, only steps that restore capacity begin; waits continue.
     """
     now = state.clock.now()
     closed = any(not refusal.machine for refusal in plan.refusals)
     state.closed_since = (state.closed_since or now) if closed else 0.0
-    under_way = {step.key: step.target for steps in state.calls.values() for step in steps}
-    # What a step does can be seen before its call ends. Until then, it may still write what the machine was before.
-    ending = {under_way[key] for key in under_way.keys() - {step.key for step in plan.steps}}
+    running = {step.key: step.target for steps in state.calls.values() for step in steps}
+    # A step's effect can be observed before its call returns. Until then, the call may still write the VM's old state.
+    ending = {running[key] for key in running.keys() - {step.key for step in plan.steps}}
     ready = []
-    for step in find_ready_steps(plan, frozenset(under_way)):
+    for step in find_ready_steps(plan, frozenset(running)):
         if not step.wait and step.target in ending:
             continue
         if not step.wait and state.successes[step.key, step.note] >= ATTEMPTS:
             state.failed.setdefault(step.key, _no_effect_error(step))
         if step.key in state.failed or state.not_before.get(step.key, 0) > now:
             continue
-        if closed and not step.wait and step.action is not Action.RESTORE:
+        if closed and not step.wait and step.action is not Action.UNDRAIN:
             continue
         ready.append(step)
     busy = [steps[0].batch for steps in state.calls.values()]
     full = {batch for batch in busy if busy.count(batch) >= BATCHES} | _gathering(state, plan, ready)
     ready = [step for step in ready if not step.batch or step.batch not in full]
-    turn = _select_backend_batch(state, ready)
-    return [step for step in ready if not step.action.about.changes_backends or step.batch == turn]
+    backend_batch = _select_backend_batch(state, ready)
+    return [step for step in ready if not step.action.about.changes_backends or step.batch == backend_batch]
 
 
 def _gathering(state: Run, plan: Plan, ready: list[Step]) -> set[str]:
-    """Given the steps that are ready, return the batches that other machines are about to join."""
+    """Return the batches to delay because VMs that are still booting will soon join them."""
     now, found = state.clock.now(), set[str]()
     booted = {run.target: run.ended_at or now for run in state.ended if run.action == Action.AWAIT_BOOT}
     booting = {
@@ -264,14 +262,14 @@ def _gathering(state: Run, plan: Plan, ready: list[Step]) -> set[str]:
 
 
 def _select_backend_batch(state: Run, ready: list[Step]) -> str | None:
-    """Return which batch may change the lists in front now. Two at once would trip over each other's changes."""
+    """Return the batch that may change the backend lists now, if any. Two at once would conflict."""
     if any(steps[0].action.about.changes_backends for steps in state.calls.values()):
         return None
     return next((step.batch for step in ready if step.action.about.changes_backends), None)
 
 
 def _no_effect_error(step: Step) -> StepFailed:
-    """Given a step that has succeeded repeatedly but is still in the plan, return that as its failure."""
+    """Return the error for a step that has succeeded repeatedly but is still in the plan."""
     return StepFailed(
         step.target, f"{step.action} succeeded {ATTEMPTS} times, but is still needed.",
         "Find out what undoes it, then run the same command again.",
@@ -279,7 +277,7 @@ def _no_effect_error(step: Step) -> StepFailed:
 
 
 def _retry_times(state: Run, plan: Plan) -> list[float]:
-    """Return when steps that failed temporarily may be tried again, if their predecessors are done."""
+    """Return the retry times of steps that failed transiently and whose predecessors are done."""
     now = state.clock.now()
     times = [
         state.not_before.get(step.key, 0)
@@ -290,7 +288,7 @@ def _retry_times(state: Run, plan: Plan) -> list[float]:
 
 
 def _batches(steps: list[Step]) -> list[tuple[Step, ...]]:
-    """Given steps that are ready, group those of the same batch, as they are performed together."""
+    """Group steps by batch. Each group is performed in one call."""
     groups: dict[str, list[Step]] = {}
     for step in steps:
         groups.setdefault(step.batch or step.key, []).append(step)
@@ -306,10 +304,10 @@ def _start(state: Run, batch: tuple[Step, ...], facts: Facts) -> None:
 
 
 def _wait_and_observe(state: Run, facts: Facts, waits: list[Step], later: list[float]) -> Facts:
-    """Wait until something ends or is due, take in the results, and look again at what was touched."""
+    """Wait until a step ends or a poll is due, collect the results, and observe the affected VMs again."""
     now = state.clock.now()
     polls = [step.wait.poll_s for step in waits if step.wait] + [at - now for at in later]
-    if state.closed_since:  # this looks at everything, so do not do it more often
+    if state.closed_since:  # each poll then observes everything, so limit the rate
         polls = [max(CLOSED_POLL_S, poll) for poll in (CLOSED_POLL_S, *polls)]
     renewal = state.lease.renew_at - now
     state.clock.wait(list(state.calls), max(0.05, min([*polls, renewal, 5.0])))
@@ -322,19 +320,19 @@ def _wait_and_observe(state: Run, facts: Facts, waits: list[Step], later: list[f
         if step.target in machines and done.learned:
             machines[step.target] = machines[step.target].updated(**done.learned)
     facts = replace(facts, machines=machines)
-    look = RefreshScope(frozenset(touched), tuple(waits), record)
+    scope = RefreshScope(frozenset(touched), tuple(waits), record)
     if state.closed_since:
-        look = RefreshScope(frozenset(facts.machines), tuple(waits))
+        scope = RefreshScope(frozenset(facts.machines), tuple(waits))
     try:
-        return state.call_interruptibly(lambda: state.job.observe(facts, look))
+        return state.call_interruptibly(lambda: state.job.observe(facts, scope))
     except (Transient, Unreachable) as error:
         if not state.closed_since:
-            log.warning("Looking again: %s", error)
+            log.warning("Observation failed, retrying: %s", error)
         return replace(facts, at=state.clock.now())
 
 
 def _coalesce_results(state: Run) -> None:
-    """Let steps of one kind that end within moments share one look, so that their machines go on together."""
+    """Wait briefly for other steps of the kinds that just ended, so that their VMs share one observation."""
     kinds = {steps[0].action for call, steps in state.calls.items() if call.done()}
     while rest := [call for call, steps in state.calls.items() if steps[0].action in kinds and not call.done()]:
         state.clock.wait(rest, COALESCE_S)
@@ -343,6 +341,6 @@ def _coalesce_results(state: Run) -> None:
 
 
 def _has_gate_timed_out(state: Run) -> bool:
-    """True if a gate has been closed for too long. Capacity that is being restored may open it."""
-    patience_s = state.job.platform.timeouts.patience_s if state.has_begun else 0.0
-    return state.clock.now() - state.closed_since > patience_s
+    """Return whether a gate has been closed for too long. Until then, restored capacity may open it."""
+    gate_s = state.job.platform.timeouts.gate_s if state.has_begun else 0.0
+    return state.clock.now() - state.closed_since > gate_s

@@ -31,9 +31,9 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Every night, copies all data of the shop's database while the shop is open. If somebody else needs the platform, the copy is given up, and made later in the night.
+  <description>Backs up the database every night while the shop stays online. It yields to other runs and retries later that night.
 
-Defined in git: jobs/backup.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/backup.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
   <displayName>Backup</displayName>

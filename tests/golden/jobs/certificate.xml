@@ -31,12 +31,12 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Every night, renews the certificate for HTTPS if a third of its time is left or less, and brings it to all balancers. No visitor is cut off. It fails if a certificate from a file ends within three days. Machines get new certificates long before theirs end.
+  <description>Runs every night. Renews the public TLS certificate once a third of its lifetime or less is left, and installs it on all load balancers without dropping connections. Fails if a certificate from a file expires within three days. Also renews the VMs' mTLS certificates well before they expire.
 
-Defined in git: jobs/certificate.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/certificate.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
-  <displayName>Certificate</displayName>
+  <displayName>Renew certificates</displayName>
   <properties>
     <org.jenkinsci.plugins.workflow.job.properties.DisableConcurrentBuildsJobProperty/>
     <jenkins.model.BuildDiscarderProperty>

@@ -31,9 +31,9 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Every morning, a page for the shop's owner about the day before: visitors, orders, turnover, what people looked at, slow pages and errors; and one for technicians. It changes nothing. Start it by hand for another day, or for an event.
+  <description>Every morning, reports to the shop owner on the previous day: visitors, orders, revenue, viewed products, slow pages and errors. Adds a GoAccess report. Changes nothing. Start it manually for another day or an event.
 
-Defined in git: jobs/daily-report.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/daily-report.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
   <displayName>Daily report</displayName>
@@ -60,7 +60,7 @@ Defined in git: jobs/daily-report.yaml. Changes made here show up as drift in Jo
         </hudson.model.StringParameterDefinition>
         <hudson.model.StringParameterDefinition>
           <name>EVENT</name>
-          <description>The name of an event, instead of a day. The page is about the time for which it had its machines.</description>
+          <description>The name of an event, instead of a day. The report covers the time it was scaled out.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>

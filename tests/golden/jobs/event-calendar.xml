@@ -31,9 +31,9 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Makes machines for the events of the calendar in git, as long before each start as the calendar says, and takes them away when the event is over. Runs by itself every ten minutes and does nothing most of the time. Red says what is wrong with the calendar; yellow, up to two weeks ahead, which event there would be no room for.
+  <description>Scales out ahead of each event in the calendar in git, and back in when it ends. Runs every ten minutes and usually has nothing to do. Red: the calendar is invalid. Yellow: an event in the next two weeks would exceed the free capacity.
 
-Defined in git: jobs/event-calendar.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/event-calendar.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
   <displayName>Event calendar</displayName>

@@ -6,9 +6,9 @@
   <primaryView>All</primaryView>
   <healthMetrics/>
   <actions/>
-  <description>Everything that is done to the shop's machines. The definitions are in git (jobs/): what is changed here by hand is shown as drift by Jobs sync.
+  <description>The jobs that operate the shop's platform. They are defined in git (jobs/); Sync Jenkins jobs reports manual changes as drift.
 
-Defined in git: jobs/folder.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/folder.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <displayName>Shop</displayName>
   <blockBuildWhenDownstreamBuilding>false</blockBuildWhenDownstreamBuilding>

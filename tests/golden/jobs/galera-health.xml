@@ -31,9 +31,9 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Asks the database cluster every five minutes whether all of it is well and would bear something risky. It changes nothing. Green says yes; yellow lists what stands in the way, and what to do about it.
+  <description>Checks every five minutes that the Galera cluster is healthy enough for risky operations. Changes nothing. Yellow: the build lists the failed checks and how to fix them.
 
-Defined in git: jobs/galera-health.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/galera-health.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
   <displayName>Galera health</displayName>

@@ -31,12 +31,12 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Every hour, brings WordPress, its plugins and its themes to the newest versions that the shop's list in git allows. Each new release is tried on a spare machine first, with a copy of the database. Visitors notice nothing. It turns red if a new version does not work; that version is then left out. What needs a person is left to WordPress update.
+  <description>Every hour, updates WordPress core, plugins and themes to the latest versions that the site manifest allows, with zero downtime. Each release is first tested on a staging VM with a copy of the database. Red: a new version failed and is now blocked. Updates that need a decision are left to WordPress update.
 
-Defined in git: jobs/hourly-update.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/hourly-update.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
-  <displayName>Hourly update</displayName>
+  <displayName>WordPress auto-update</displayName>
   <properties>
     <org.jenkinsci.plugins.workflow.job.properties.DisableConcurrentBuildsJobProperty/>
     <jenkins.model.BuildDiscarderProperty>

@@ -31,12 +31,12 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Compares the jobs of this folder with their definitions in git, every night. Yellow means that somebody changed a job by hand, or that git has changes that are not here yet: the build shows which. It deletes nothing, ever.
+  <description>Compares the jobs in this folder with their definitions in git every night. Yellow: a job was changed manually, or git has changes that are not applied yet; the build shows the diff. It never deletes a job.
 
-Defined in git: jobs/jobs-sync.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/jobs-sync.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
-  <displayName>Jobs sync</displayName>
+  <displayName>Sync Jenkins jobs</displayName>
   <properties>
     <org.jenkinsci.plugins.workflow.job.properties.DisableConcurrentBuildsJobProperty/>
     <jenkins.model.BuildDiscarderProperty>
@@ -54,7 +54,7 @@ Defined in git: jobs/jobs-sync.yaml. Changes made here show up as drift in Jobs 
       <parameterDefinitions>
         <hudson.model.BooleanParameterDefinition>
           <name>APPLY</name>
-          <description>Bring the jobs to what git says. Changes made here by hand are lost. The histories of builds stay, and so does what somebody switched off.</description>
+          <description>Update the jobs from git. Manual changes are lost. Build histories are kept, and disabled jobs stay disabled.</description>
           <defaultValue>false</defaultValue>
         </hudson.model.BooleanParameterDefinition>
       </parameterDefinitions>

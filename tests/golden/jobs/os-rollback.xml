@@ -31,9 +31,9 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Goes back to the machines from before the last OS upgrade, if the shop has had trouble since. They are kept for 20 hours, switched off, and serve again within a minute or two. Visitors notice nothing. The plan is shown first, and done when somebody agrees to it.
+  <description>Rolls back the last OS upgrade with zero downtime. The previous VMs are retained, powered off, for 20 hours and serve again within a minute or two. The plan is applied after approval.
 
-Defined in git: jobs/os-rollback.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/os-rollback.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
   <displayName>OS rollback</displayName>
@@ -53,13 +53,13 @@ Defined in git: jobs/os-rollback.yaml. Changes made here show up as drift in Job
       <parameterDefinitions>
         <hudson.model.StringParameterDefinition>
           <name>TIERS</name>
-          <description>Which groups of machines, separated by spaces, for example &quot;web balancer&quot;. Empty means all.</description>
+          <description>Tiers, separated by spaces, for example &quot;web balancer&quot;. Empty means all stateless tiers.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
         <hudson.model.BooleanParameterDefinition>
           <name>DRY_RUN</name>
-          <description>Only show what would be done, how long it would take and whether it is safe. Nothing is changed.</description>
+          <description>Show the plan, its expected duration and the safety checks. Nothing is changed.</description>
           <defaultValue>false</defaultValue>
         </hudson.model.BooleanParameterDefinition>
       </parameterDefinitions>

@@ -31,9 +31,9 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Brings the shop's machines to what is declared: makes those that are missing, finishes what an earlier run left half-made, repairs what does not serve. Visitors notice nothing. The plan is shown first, and done when somebody agrees to it.
+  <description>Makes the VMs match the platform file, with zero downtime: creates missing VMs, finishes interrupted work and repairs VMs that do not serve. The plan is applied after approval.
 
-Defined in git: jobs/provision.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/provision.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
   <displayName>Provision</displayName>
@@ -53,13 +53,13 @@ Defined in git: jobs/provision.yaml. Changes made here show up as drift in Jobs 
       <parameterDefinitions>
         <hudson.model.StringParameterDefinition>
           <name>TIERS</name>
-          <description>Which groups of machines, separated by spaces, for example &quot;web balancer&quot;. Empty means all of them.</description>
+          <description>Tiers, separated by spaces, for example &quot;web balancer&quot;. Empty means all.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
         <hudson.model.BooleanParameterDefinition>
           <name>DRY_RUN</name>
-          <description>Only show what would be done, how long it would take and whether it is safe. Nothing is changed.</description>
+          <description>Show the plan, its expected duration and the safety checks. Nothing is changed.</description>
           <defaultValue>false</defaultValue>
         </hudson.model.BooleanParameterDefinition>
       </parameterDefinitions>

@@ -31,12 +31,12 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Replaces one machine. The new one serves before the old one goes, so the shop is never smaller and visitors notice nothing. For a machine that behaves oddly, or to give it what its template has now.
+  <description>Replaces one VM with a new clone of its template. The new VM serves before the old one is removed, so no capacity is lost. Use it for a VM that misbehaves or is out of date.
 
-Defined in git: jobs/redeploy-machine.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/redeploy-machine.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
-  <displayName>Redeploy machine</displayName>
+  <displayName>Replace VM</displayName>
   <properties>
     <jenkins.model.BuildDiscarderProperty>
       <strategy class="hudson.tasks.LogRotator">
@@ -53,13 +53,13 @@ Defined in git: jobs/redeploy-machine.yaml. Changes made here show up as drift i
       <parameterDefinitions>
         <hudson.model.StringParameterDefinition>
           <name>MACHINE</name>
-          <description>The machine's name, for example shop-web-2. The report of any job lists them.</description>
+          <description>The VM's name, for example shop-web-2. Every job's report lists the VMs.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
         <hudson.model.BooleanParameterDefinition>
           <name>DRY_RUN</name>
-          <description>Only show what would be done, how long it would take and whether it is safe. Nothing is changed.</description>
+          <description>Show the plan, its expected duration and the safety checks. Nothing is changed.</description>
           <defaultValue>false</defaultValue>
         </hudson.model.BooleanParameterDefinition>
       </parameterDefinitions>

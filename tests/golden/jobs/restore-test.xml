@@ -31,12 +31,12 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Every Sunday, starts a database from the newest backup on a machine made for that, checks all its tables, and removes the machine again. If this job is red, do not rely on that backup.
+  <description>Every Sunday, restores the latest backup on a temporary VM, checks every table and destroys the VM. Red: do not rely on that backup.
 
-Defined in git: jobs/restore-test.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/restore-test.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
-  <displayName>Restore test</displayName>
+  <displayName>Verify backup</displayName>
   <properties>
     <org.jenkinsci.plugins.workflow.job.properties.DisableConcurrentBuildsJobProperty/>
     <jenkins.model.BuildDiscarderProperty>

@@ -31,12 +31,12 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Gives the database the data of a backup, when what it has now is lost or damaged. The shop is down for some minutes, and whatever was ordered since the backup leaves it. A backup of the present data is made first. The plan is shown, and done when somebody agrees to it.
+  <description>Restores the database from a backup after data loss or corruption. The shop is down for several minutes, and orders placed since the backup are removed from it. The current data is backed up first. The plan is applied after approval.
 
-Defined in git: jobs/restore.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/restore.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
-  <displayName>Restore</displayName>
+  <displayName>Restore database</displayName>
   <properties>
     <jenkins.model.BuildDiscarderProperty>
       <strategy class="hudson.tasks.LogRotator">
@@ -53,13 +53,13 @@ Defined in git: jobs/restore.yaml. Changes made here show up as drift in Jobs sy
       <parameterDefinitions>
         <hudson.model.StringParameterDefinition>
           <name>BACKUP</name>
-          <description>The backup's name, for example shop-db-3-20261201T010000Z. If you leave it empty, all are listed.</description>
+          <description>The backup's name, for example shop-db-3-20261201T010000Z. Leave it empty to list backups.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
         <hudson.model.BooleanParameterDefinition>
           <name>DRY_RUN</name>
-          <description>Only show what would be done, how long it would take and whether it is safe. Nothing is changed.</description>
+          <description>Show the plan, its expected duration and the safety checks. Nothing is changed.</description>
           <defaultValue>false</defaultValue>
         </hudson.model.BooleanParameterDefinition>
       </parameterDefinitions>

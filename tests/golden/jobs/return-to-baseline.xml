@@ -31,9 +31,9 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Takes away the machines of events that are over, after their last visitor has left. Runs by itself every ten minutes and does nothing most of the time. Switch it off only if machines must stay although their event is over.
+  <description>Drains and removes the VMs of events that have ended. Runs every ten minutes and usually has nothing to do. Disable it only if those VMs must stay.
 
-Defined in git: jobs/return-to-baseline.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/return-to-baseline.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
   <displayName>Return to baseline</displayName>

@@ -31,9 +31,9 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>More machines for a fashion show, a sale, a campaign. Say how many and until when; the plan is shown with how long it takes and whether it is safe, and it is done when somebody agrees to it. When the time is over the shop goes back to its usual size by itself, without losing a visitor.
+  <description>Adds servers for a fashion show, a sale or a campaign. Enter how many and until when. The plan shows the expected duration and the safety checks, and is applied after approval. Afterwards the shop scales back in automatically, with zero downtime.
 
-Defined in git: jobs/scale-for-event.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/scale-for-event.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
   <displayName>Scale for event</displayName>
@@ -53,37 +53,37 @@ Defined in git: jobs/scale-for-event.yaml. Changes made here show up as drift in
       <parameterDefinitions>
         <hudson.model.StringParameterDefinition>
           <name>WEB</name>
-          <description>How many web machines there should be, for example 6. Empty leaves them as they are.</description>
+          <description>Total number of web servers, for example 6. Empty means no change.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
         <hudson.model.StringParameterDefinition>
           <name>DB</name>
-          <description>How many database machines there should be: an odd number, for example 5, because more than half of them must always agree. Empty leaves them as they are.</description>
+          <description>Total number of database nodes, for example 5. It must be odd, because the cluster needs a majority. Empty means no change.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
         <hudson.model.StringParameterDefinition>
           <name>UNTIL</name>
-          <description>When the event is over: 23:00, 11pm, tomorrow 2:00, 25 Dec 23:00, friday, or 6 hours. The plan shows which moment was understood. To change the end of an event, fill in only this and EVENT; now ends it.</description>
+          <description>When the event ends: 23:00, 11pm, tomorrow 2:00, 25 Dec 23:00, friday, or 6 hours. The plan shows the exact time. To change the end of an event, fill in only this and EVENT; enter now to end it.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
         <hudson.model.StringParameterDefinition>
           <name>EVENT</name>
-          <description>A short name for the event, without spaces, for example autumn-gala. Events may overlap: the larger number counts. Use the name of your own event again to change its numbers; what somebody else asked for can only be raised. Empty makes a new event, named after you and the time.</description>
+          <description>A short name without spaces, for example autumn-gala. If events overlap, the larger number applies. Reuse the name of your own event to change its numbers; another user's can only be raised. Empty creates an event named after you and the time.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
         <hudson.model.StringParameterDefinition>
           <name>REASON</name>
-          <description>What it is for, in your own words. It stands in the report, with your name.</description>
+          <description>Why the capacity is needed. It appears in the report, with your name.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
         <hudson.model.BooleanParameterDefinition>
           <name>DRY_RUN</name>
-          <description>Only show what would be done, how long it would take and whether it is safe. Nothing is changed.</description>
+          <description>Show the plan, its expected duration and the safety checks. Nothing is changed.</description>
           <defaultValue>false</defaultValue>
         </hudson.model.BooleanParameterDefinition>
       </parameterDefinitions>

@@ -31,9 +31,9 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Takes the last WordPress update back, if the shop has had trouble since. It takes seconds. Orders and everything else in the database stay. The plan is shown first, and done when somebody agrees to it.
+  <description>Rolls back to the release before the last WordPress update, within seconds. Orders and all other data in the database are kept. The plan is applied after approval.
 
-Defined in git: jobs/wordpress-rollback.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/wordpress-rollback.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
   <displayName>WordPress rollback</displayName>
@@ -53,7 +53,7 @@ Defined in git: jobs/wordpress-rollback.yaml. Changes made here show up as drift
       <parameterDefinitions>
         <hudson.model.BooleanParameterDefinition>
           <name>DRY_RUN</name>
-          <description>Only show what would be done, how long it would take and whether it is safe. Nothing is changed.</description>
+          <description>Show the plan, its expected duration and the safety checks. Nothing is changed.</description>
           <defaultValue>false</defaultValue>
         </hudson.model.BooleanParameterDefinition>
       </parameterDefinitions>

@@ -31,9 +31,9 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Brings WordPress, its plugins and its themes to the newest versions that the shop's list in git allows. The first build installs the shop; afterwards, Hourly update does this by itself, but for what needs a person. What would change is shown first, and done when somebody agrees to it. Visitors notice nothing.
+  <description>Updates WordPress core, plugins and themes to the latest versions that the site manifest allows, with zero downtime. The first build installs the shop. After that, use it for updates that WordPress auto-update leaves for a decision. The plan is applied after approval.
 
-Defined in git: jobs/wordpress-update.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/wordpress-update.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
   <displayName>WordPress update</displayName>
@@ -53,12 +53,12 @@ Defined in git: jobs/wordpress-update.yaml. Changes made here show up as drift i
       <parameterDefinitions>
         <hudson.model.BooleanParameterDefinition>
           <name>DRY_RUN</name>
-          <description>Only show what would be done, how long it would take and whether it is safe. Nothing is changed.</description>
+          <description>Show the plan, its expected duration and the safety checks. Nothing is changed.</description>
           <defaultValue>false</defaultValue>
         </hudson.model.BooleanParameterDefinition>
         <hudson.model.BooleanParameterDefinition>
-          <name>LOOKS_RIGHT</name>
-          <description>A new release was held because a page looks different. I have compared its pictures in the report, and they are right.</description>
+          <name>ACCEPT_VISUAL_CHANGES</name>
+          <description>Deploy a release that was held for a visual regression. Compare its screenshots first.</description>
           <defaultValue>false</defaultValue>
         </hudson.model.BooleanParameterDefinition>
       </parameterDefinitions>

@@ -31,9 +31,9 @@
     <lightweight>true</lightweight>
   </definition>
   <actions/>
-  <description>Every three minutes, Zabbix is told which machines there are, and what only the jobs know of the platform: orders that do not come, backups that are too old, known holes, mails that wait. It changes nothing else. Red says that nobody hears of problems: Zabbix, the store of logs, or the way to Telegram is dead.
+  <description>Every three minutes, sends Zabbix the list of VMs and the status that only the jobs can check: missing orders, old backups, vulnerabilities and stuck email. Changes nothing else. Red: alerts are not being delivered, because Zabbix, the log server or the Telegram notifier is down.
 
-Defined in git: jobs/zabbix-sync.yaml. Changes made here show up as drift in Jobs sync.</description>
+Defined in git: jobs/zabbix-sync.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
   <disabled>false</disabled>
   <displayName>Zabbix sync</displayName>

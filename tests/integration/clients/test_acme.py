@@ -24,7 +24,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AcmeConfig]:
     (folder / "certificates").mkdir()  # without one, nobody can visit by HTTPS, but the authority comes by HTTP
     balancer = BalancerLab(
         folder, balancer_https_port=free_port(), balancer_certificates=str(folder / "certificates"),
-        balancer_authority_account=compute_thumbprint(AcmeConfig(str(key_file))),
+        balancer_acme_thumbprint=compute_thumbprint(AcmeConfig(str(key_file))),
     )  # fmt: skip
     balancer.start()
     with pebble(folder, key_file, "127.0.0.1", balancer.address, balancer.port) as authority:
@@ -42,16 +42,18 @@ def test_a_certificate_for_all_names(authority: AcmeConfig, tmp_path: Path) -> N
 
 
 def test_a_name_that_leads_elsewhere_is_named(authority: AcmeConfig) -> None:
-    with pytest.raises(StepFailed, match=r"elsewhere\.example: .*Each name must lead to this platform") as caught:
+    with pytest.raises(StepFailed, match=r"elsewhere\.example: .*Each domain must resolve to this platform") as caught:
         request_certificate(authority, ["shop.example", ELSEWHERE])
-    assert caught.value.reference == "authority-refused"
+    assert caught.value.reference == "acme-failed"
 
 
 def test_an_authority_that_is_away_or_has_another_certificate(authority: AcmeConfig) -> None:
-    with pytest.raises(Unreachable, match="no useful answer"):
-        request_certificate(AcmeConfig(authority.key_file, f"https://127.0.0.1:{free_port()}/dir"), ["shop.example"])
+    with pytest.raises(Unreachable, match="no valid response"):
+        request_certificate(
+            AcmeConfig(authority.account_key_file, f"https://127.0.0.1:{free_port()}/dir"), ["shop.example"]
+        )
     with pytest.raises(Unreachable, match="certificate verify failed"):
-        request_certificate(AcmeConfig(authority.key_file, authority.url), ["shop.example"])
+        request_certificate(AcmeConfig(authority.account_key_file, authority.directory_url), ["shop.example"])
 
 
 def test_a_file_without_a_key(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from thems_jobs.clients.advisories import VulnerabilityFeed
-from thems_jobs.core.schema.platform import VulnerabilityFeedConfig
+from thems_jobs.core.schema.shop import VulnerabilityFeedConfig
 from thems_jobs.core.shop.lockfile import Locked
 from thems_jobs.core.shop.vulnerabilities import vulnerable_components
 from thems_jobs.errors import Unreachable
@@ -111,7 +111,7 @@ def test_while_it_cannot_be_loaded_the_old_one_stays(known: VulnerabilityFeed, f
     feed.status, feed.half = 503 if trouble == "away" else 200, trouble == "half"
     if trouble == "no list":
         feed.records = {"x": {"title": "of something else"}}
-    said = "'software' is missing" if trouble == "no list" else "the list of known holes cannot be loaded"
+    said = "'software' is missing" if trouble == "no list" else "the vulnerability feed cannot be downloaded"
     with pytest.raises(Unreachable, match=said):
         known.refresh()
     assert known.find(["plugins/hats"])

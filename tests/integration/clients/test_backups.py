@@ -86,10 +86,14 @@ def test_a_copy_stands_there_whole_with_its_note_and_for_nobody_else(folder: Pat
         ('echo \'{"error": "the database is running"}\' >&2; exit 9', Transient, "the database is running"),
         ('head -c 2M /dev/zero; echo \'{"error": "tar exited with 2"}\' >&2; exit 11', StepFailed, "tar exited"),
         ("echo 'usage: thems-galera' >&2; exit 2", StepFailed, "older version"),
-        ("head -c 2M /dev/zero; echo 'Connection reset' >&2; exit 255", Unreachable, "copied: Connection reset"),
+        (
+            "head -c 2M /dev/zero; echo 'Connection reset' >&2; exit 255",
+            Unreachable,
+            "during the backup: Connection reset",
+        ),
         ("echo '{\"scratch\": 1}' >&2; echo 'Killed' >&2; exit 137", StepFailed, "shop-db-3: Killed"),
         ("head -c 2M /dev/zero; kill -KILL $$", StepFailed, "exited with -9"),
-        ("head -c 2M /dev/zero", StepFailed, "without its note"),
+        ("head -c 2M /dev/zero", StepFailed, "without metadata"),
     ],
 )
 def test_nothing_remains_of_a_copy_that_was_not_given_whole(
@@ -219,14 +223,14 @@ def hanging(folder: Path) -> Iterator[Callable[[], None]]:
 
 
 def test_a_share_that_hangs_is_said_and_waited_for_once(folder: Path, hanging: Callable[[], None]) -> None:
-    client = Backups(Folder(folder), "shop-db-", KEEP, answers_s=0.5)
+    client = Backups(Folder(folder), "shop-db-", KEEP, timeout_s=0.5)
     began = time.monotonic()
     for _ in range(20):
         told = client.find_latest()
         assert isinstance(told, Unknown)
-        assert "did not answer within 0.5 s" in told.reason
+        assert "did not respond within 0.5 s" in told.reason
     assert time.monotonic() - began < 20 * 0.5
-    with pytest.raises(StepFailed, match="did not answer") as caught:
+    with pytest.raises(StepFailed, match="did not respond") as caught:
         client.save("shop-db-3", giving(whole()))
     assert caught.value.reference == "backup-folder"
     assert client.estimate_shortfall() == 0
@@ -248,7 +252,7 @@ def test_two_weeks_of_copies_that_will_not_fit_are_known_before(folder: Path) ->
 
 def test_whoever_looks_while_another_does_gets_the_same_answer(folder: Path, hanging: Callable[[], None]) -> None:
     """As a run that looks does, while a backup begins on a share that is slow."""
-    client = Backups(Folder(folder), "shop-db-", KEEP, answers_s=60)
+    client = Backups(Folder(folder), "shop-db-", KEEP, timeout_s=60)
     with ThreadPoolExecutor() as threads:
         looks = [threads.submit(client.find_latest) for _ in range(2)]
         done, _ = wait(looks, timeout=1, return_when=FIRST_COMPLETED)

@@ -16,7 +16,7 @@ from thems_jobs.clients.s3 import Objects
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Backup
 from thems_jobs.core.roles.database.retention import RetentionPolicy
-from thems_jobs.core.schema.platform import BucketConfig as Declared
+from thems_jobs.core.schema.store import BucketConfig as Declared
 from thems_jobs.errors import StepFailed
 
 
@@ -33,7 +33,7 @@ class Kept:
     endpoint: str
     folder: Path
     bucket: str
-    locked_days: int | None = None
+    object_lock_days: int | None = None
 
     def __post_init__(self) -> None:
         self.new_key()
@@ -43,7 +43,7 @@ class Kept:
         (self.folder / "key").write_text(f"# public key: {key.to_public()}\n{key}\n")
 
     def backups(self, keep: RetentionPolicy = KEEP, endpoint: str = "") -> Backups:
-        store = store_in(self.folder, **{self.bucket: Declared(locked_days=self.locked_days)})
+        store = store_in(self.folder, **{self.bucket: Declared(object_lock_days=self.object_lock_days)})
         objects = Objects(store, self.bucket, [f"http://{endpoint or self.endpoint}"])
         return Backups(Bucket(objects, "shop-db-", self.folder / "key"), "shop-db-", keep)
 
@@ -79,7 +79,7 @@ def test_a_person_opens_one_by_hand(endpoint: str, tmp_path: Path) -> None:
     ("script", "words"),
     [
         ('head -c 2M /dev/zero; echo \'{"error": "tar exited with 2"}\' >&2; exit 11', "tar exited with 2"),
-        ("head -c 2M /dev/zero", "without its note"),
+        ("head -c 2M /dev/zero", "without metadata"),
     ],
 )
 def test_nothing_counts_that_was_not_given_whole(script: str, words: str, endpoint: str, tmp_path: Path) -> None:
@@ -131,8 +131,8 @@ def test_a_store_that_is_away_is_said_before_and_while_it_is_tried(tmp_path: Pat
     kept = Kept("127.0.0.1:1", tmp_path, "away")
     told = kept.backups().find_latest()
     assert isinstance(told, Unknown)
-    assert "nothing answers at http://127.0.0.1:1" in told.reason
-    with pytest.raises(StepFailed, match="nothing answers") as caught:
+    assert "no endpoint responds at http://127.0.0.1:1" in told.reason
+    with pytest.raises(StepFailed, match="no endpoint responds") as caught:
         kept.backups().save("shop-db-3", giving(whole()))
     assert caught.value.reference == "backup-bucket"
     assert not isinstance(told, Backup)

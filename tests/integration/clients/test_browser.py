@@ -74,11 +74,11 @@ def visitor() -> Iterator[browser.BrowserSession]:
 
 
 def test_what_cannot_be_loaded_or_stops_is_a_fault_but_not_what_others_serve(visitor: browser.BrowserSession) -> None:
-    assert visitor.capture("/").faults == {"/wp-content/uploads/hat.png answers 404"}
+    assert visitor.capture("/").faults == {"/wp-content/uploads/hat.png returns 404"}
     faults = sorted(visitor.capture("/broken/").faults)
-    assert faults == ["/broken/: nobodyWroteThis is not defined", "/gone.png answers 404"]
+    assert faults == ["/broken/: nobodyWroteThis is not defined", "/gone.png returns 404"]
     cut = visitor.capture("/cut/")
-    assert "/cut/ does not answer" in cut.faults
+    assert "/cut/ does not respond" in cut.faults
     assert visitor.compute_diff_ratio(cut, cut) == 0
     assert not visitor.capture("/shy/").faults, "a connection that was closed as it was used is no fault"
 
@@ -99,8 +99,8 @@ def test_what_looks_different_each_time_does_not_count(visitor: browser.BrowserS
 def test_an_order_is_made_or_a_fault_says_how_far_it_went(
     visitor: browser.BrowserSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert not visitor.place_order().faults - {"/wp-content/uploads/hat.png answers 404"}
+    assert not visitor.place_order().faults - {"/wp-content/uploads/hat.png returns 404"}
     monkeypatch.setattr(Shop, "sells", False)
     monkeypatch.setattr(browser, "STEP_MS", 3000.0)
     (fault,) = (fault for fault in visitor.place_order().faults if "order" in fault)
-    assert fault.startswith("no order can be made: at /cart/")
+    assert fault.startswith("the test order failed: at /cart/")

@@ -15,13 +15,13 @@ from tests.support.s3_server import login, s3_server, store_in
 from thems_jobs.clients.releases import Archives
 from thems_jobs.clients.releases.archives import RETAINED, RETAINED_IN_BUCKET
 from thems_jobs.clients.s3 import Buckets, Objects
-from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.errors import Transient
 
 pytestmark = pytest.mark.python313
 
 DECLARED = {
-    "uploads": BucketConfig(public=True, old_versions_days=30), "releases": BucketConfig(), "backups": BucketConfig(locked_days=14),
+    "uploads": BucketConfig(public=True, version_retention_days=30), "releases": BucketConfig(), "backups": BucketConfig(object_lock_days=14),
 }  # fmt: skip
 
 
@@ -48,7 +48,7 @@ def test_arranging_again_changes_nothing_and_follows_the_platform_file(endpoint:
         jobs.ensure(DECLARED)
     assert {bucket.name for bucket in own.list_buckets()} >= DECLARED.keys()
     assert own.get_bucket_versioning("uploads").status == ENABLED
-    jobs.ensure({"drafts": BucketConfig(public=True, old_versions_days=3)})
+    jobs.ensure({"drafts": BucketConfig(public=True, version_retention_days=3)})
     rules = own.get_bucket_lifecycle("drafts")
     assert rules is not None
     assert [rule.noncurrent_version_expiration.noncurrent_days for rule in rules.rules] == [3]  # type: ignore[union-attr]

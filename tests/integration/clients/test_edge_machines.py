@@ -13,7 +13,8 @@ from thems_jobs.clock import SystemClock
 from thems_jobs.core.edges.edges import EdgeFacts
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.schema.edges import EDGE, Dns, Edges, Host
-from thems_jobs.core.schema.platform import Administrator, Https, ShopConfig
+from thems_jobs.core.schema.platform import Https
+from thems_jobs.core.schema.shop import Administrator, ShopConfig
 from thems_jobs.ops import edges
 from thems_jobs.ops.ansible_vars import compute_role_digest
 from thems_jobs.ops.clients import Clients

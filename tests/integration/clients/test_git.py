@@ -75,9 +75,9 @@ def test_a_repository_that_takes_nothing_is_told_in_its_own_words(house: House, 
     hook = house.bare / "hooks" / "pre-receive"
     hook.write_text("#!/bin/sh\necho 'trunk is protected'; exit 1\n")
     hook.chmod(0o755)
-    with pytest.raises(StepFailed, match=r"did not take site\.lock\.json: .*trunk is protected") as caught:
+    with pytest.raises(StepFailed, match=r"the push of site\.lock\.json was rejected: .*trunk is protected") as caught:
         Repository(house.url, tmp_path / "ours").push("site.lock.json", "{}\n", "Update the shop")
-    assert caught.value.reference == "not-pushed"
+    assert caught.value.reference == "git-push-failed"
 
 
 def test_one_that_is_missing_is_out_of_reach(tmp_path: Path) -> None:

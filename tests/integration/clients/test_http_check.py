@@ -47,7 +47,7 @@ def test_a_page_is_told_without_its_markup(port: int) -> None:
     with pytest.raises(Transient) as error:
         WebCheck().check("shop-web-1", "127.0.0.1", port, "/apache")
     assert str(error.value) == (
-        f"shop-web-1: http://127.0.0.1:{port}/apache answered 503, expected 200: 503 Service Unavailable "
+        f"shop-web-1: http://127.0.0.1:{port}/apache returned 503, expected 200: 503 Service Unavailable "
         "Service Unavailable The server is temporarily unable to service your request."
     )
     with pytest.raises(Transient, match=r'expected 200: {"ready":false,"missing":\["no release"\]}$'):

@@ -13,7 +13,7 @@ from thems_jobs.clients.mysql import Databases, mariadb
 from thems_jobs.clients.mysql import connection as wire_module
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Member
-from thems_jobs.core.schema.platform import Application, DatabaseCluster
+from thems_jobs.core.schema.database import Application, DatabaseCluster
 from thems_jobs.errors import Unreachable, UsageError
 
 pytestmark = pytest.mark.python313
@@ -194,8 +194,8 @@ def test_galeras_word_for_none_is_none(wires: Wires) -> None:
         ((20, "admin", "Query", "", "INSERT LOW_PRIORITY IGNORE INTO _a_new /*pt-online-schema-change 7*/"), "schema"),
         ((20, "root", "Query", "", "BACKUP STAGE BLOCK_COMMIT"), "backup"),
         ((20, "root", "Query", "Sending data", "SELECT /*!40001 SQL_NO_CACHE */ `id` FROM `wp_posts`"), "backup"),
-        ((20, "mysql", "Sleep", "", None), "copy or backup"),
-        ((20, "thems_backup", "Sleep", "", None), "copy or backup"),
+        ((20, "mysql", "Sleep", "", None), "SST or full backup"),
+        ((20, "thems_backup", "Sleep", "", None), "SST or full backup"),
         ((20, "shop", "Query", "", "ALTER ONLINE IGNORE TABLE wp_posts ADD COLUMN x INT"), "schema change"),
         ((20, "shop", "Query", "", "alter ignore table wp_posts add unique (x)"), "schema change"),
         ((20, "shop", "Query", "", "CREATE OR REPLACE UNIQUE INDEX a ON wp_posts (x)"), "schema change"),
@@ -242,7 +242,7 @@ def test_what_is_seen_in_two_ways_is_said_once(wires: Wires) -> None:
     altering, copying = (20, "shop", "Query", "", "ALTER TABLE t FORCE"), (21, "mysql", "Sleep", "", None)
     member.sessions = [*member.sessions, altering, copying, (22, "mysql", "Sleep", "", None)]
     assert look(wires, member).busy == (
-        "schema change (ALTER TABLE t FORCE)", "a copy or backup of the whole machine, by mysql",
+        "schema change (ALTER TABLE t FORCE)", "SST or full backup, by mysql",
     )  # fmt: skip
 
 
@@ -268,7 +268,7 @@ def test_a_member_that_shows_no_locks_is_judged_by_its_sessions(wires: Wires, fl
     member = Galera(flavour=flavour, locks=None)
     assert look(wires, member, flavour=flavour).busy == ()
     member.sessions = [*member.sessions, (20, "mysql", "Sleep", "", None)]
-    assert look(wires, member, flavour=flavour).busy == ("a copy or backup of the whole machine, by mysql",)
+    assert look(wires, member, flavour=flavour).busy == ("SST or full backup, by mysql",)
 
 
 @pytest.mark.parametrize(
@@ -314,7 +314,7 @@ def test_a_wrong_password_is_named_but_not_told(wires: Wires) -> None:
 def test_a_stranger_s_certificate_is_refused(wires: Wires) -> None:
     member = Galera()
     text = reason(wires, wires.serve(member.answer, PASSWORDS, by=trustme.CA()))
-    assert "its certificate is not one of ours" in text
+    assert "its certificate is not trusted" in text
     assert member.asked == []
 
 
@@ -430,7 +430,7 @@ def test_a_change_that_is_not_confirmed_is_unreachable(wires: Wires) -> None:
         ({"wp_orders": orders(4999)}, ("table wp_orders ends at row 4999 instead of 5000",)),
         ({"wp_orders": orders(0)}, ("table wp_orders ends at row 0 instead of 5000",)),
         ({}, ("table wp_orders is missing",)),
-        ({"wp_orders": Table([("id", "int(11)", "auto_increment")], 5000)}, ("table wp_orders has other columns",)),
+        ({"wp_orders": Table([("id", "int(11)", "auto_increment")], 5000)}, ("table wp_orders has different columns",)),
     ],
 )
 def test_data_that_did_not_arrive_is_seen(wires: Wires, tables: dict[str, Table], wrong: tuple[str, ...]) -> None:

@@ -99,7 +99,7 @@ def test_who_was_not_told_is_named_without_his_secrets(chat: Chat, tmp_path: Pat
 
 def test_a_wrong_address_is_said_without_showing_it(tmp_path: Path) -> None:
     (tmp_path / "messages").write_text("json://127.0.0.1\ntelegramm://TOKEN\n")
-    with pytest.raises(UsageError, match="line 2: this is no address") as caught:
+    with pytest.raises(UsageError, match="line 2: expected an Apprise URL") as caught:
         notifications.send(str(tmp_path / "messages"), "a", "b")
     assert "TOKEN/CHAT" in str(caught.value)
     assert "telegramm" not in str(caught.value)
@@ -108,7 +108,7 @@ def test_a_wrong_address_is_said_without_showing_it(tmp_path: Path) -> None:
 def test_a_timer_s_trouble_is_told_once(chat: Chat, tmp_path: Path) -> None:
     """Its cluster cannot be reached, so the run cannot even begin."""
     text = without_database().replace("10.77.0.1:8006", "127.0.0.1:9").replace("reach:\n  netns: netns\n", "")
-    text = text.replace("api_s: 15", "api_s: 1") + "messages: {addresses_file: messages}\n"
+    text = text.replace("api_s: 15", "api_s: 1") + "notifications: {urls_file: messages}\n"
     (tmp_path / "platform.yaml").write_text(text)
     trustme.CA().cert_pem.write_to_path(tmp_path / "ca.pem")
     for name in ("token", "ssh_key"):

@@ -213,7 +213,7 @@ def test_an_id_that_is_taken_is_told_from_other_failures(lab: Lab) -> None:
     assert created.value.reference == "vmid-taken"
     with pytest.raises(StepFailed) as bad_name:
         proxmox.clone(IMAGE, vmid=202, name="no_name", pool="shop", description="", target_node="pve1")
-    assert bad_name.value.reference == "effect-failed"
+    assert bad_name.value.reference == "step-failed"
     assert "DNS" in bad_name.value.detail
 
 
@@ -240,7 +240,7 @@ def test_a_missing_privilege_is_refused_with_path_and_privilege(lab: Lab) -> Non
 def test_a_refused_token_names_its_file_and_is_not_tried_again(lab: Lab) -> None:
     (lab.directory / "token").write_text("00000000-0000-0000-0000-000000000000\n")
     proxmox = connect(lab)
-    with pytest.raises(Unreachable, match=r"refuses the token.*token and") as refused:
+    with pytest.raises(Unreachable, match=r"rejects the token.*token and") as refused:
         proxmox.fetch_resources()
     assert refused.value.reference == "token-refused"
     assert str(lab.directory / "token") in refused.value.remedy
@@ -357,7 +357,7 @@ def test_a_lost_answer_is_asked_again_if_it_was_a_read_and_looked_at_if_it_was_a
             alone.fetch_version()
         sent = alone.request_count
         assert sent == 3
-        with pytest.raises(Transient, match="may have been made all the same"):
+        with pytest.raises(Transient, match="may have been applied anyway"):
             alone.start("pve1", 100)
 
 

@@ -221,12 +221,12 @@ def run_command(replay: Replay, base: Path, *arguments: str) -> tuple[int, Any]:
     """Run thems-jobs on the recorded cluster, with simulated VMs; return its exit code and its JSON."""
     document = yaml.safe_load(without_database())
     document["proxmox"] |= {"endpoints": [replay.url], "record_vmid": RECORD, "nodes": ["pve1", "pve2", "pve3"]}
-    document["reach"] = {"pretended": "simulated"}
+    document["reach"] = {"simulated": "simulated"}
     document["timeouts"]["api_s"] = 60
     for number, tier in enumerate(document["tiers"].values(), 1):
         tier["template"] |= {"storage": "ceph-vm", "image": "local:import/debian-13-genericcloud-amd64.qcow2"}
         tier["network"] |= {"addresses": f"127.77.{number}.11-127.77.{number}.30", "gateway": "127.77.0.1"}
-    document["balancing"]["address"] = "127.77.0.10"
+    document["balancing"]["vip"] = "127.77.0.10"
     (base / "platform.yaml").write_text(yaml.safe_dump(document, sort_keys=False))
     (base / "simulated").mkdir()
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", base / "ssh_key"], check=True)
@@ -254,7 +254,7 @@ def test_doctor_only_warns_if_it_cannot_read_the_expiry(replay: Replay, base: Pa
 
 
 @pytest.mark.parametrize("damaged", [(), ("GET access/users?full", "GET cluster/tasks")], ids=["real", "damaged"])
-@pytest.mark.parametrize("command", ["status", "provision --plan"])
+@pytest.mark.parametrize("command", ["status", "provision --dry-run"])
 def test_a_command_observes_the_real_cluster_even_without_optional_information(
     command: str, damaged: tuple[str, ...], replay: Replay, base: Path
 ) -> None:
@@ -267,4 +267,4 @@ def test_a_command_observes_the_real_cluster_even_without_optional_information(
         return
     assert ("repair", "shop-balancer-1") in {(one["kind"], one["machine"]) for one in report["plan"]["changes"]}
     # The configurations of two VMs and of the web template were not recorded, so these gates are closed.
-    assert (code, {one["reference"] for one in report["refusals"]}) == (4, {"foreign-machine", "template-missing"})
+    assert (code, {one["reference"] for one in report["refusals"]}) == (4, {"unmanaged-vm", "template-missing"})

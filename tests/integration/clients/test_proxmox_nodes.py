@@ -75,5 +75,5 @@ def test_the_record_on_a_node_that_hangs_is_said_to_be_there(half: Lab) -> None:
     proxmox.fetch_resources()
     half.fault("half-node", node="pve1", lost="api")
     assert not proxmox.is_node_reachable("pve1")
-    with pytest.raises(Refused, match="its node pve1 does not answer"):
+    with pytest.raises(Refused, match="its node pve1 does not respond"):
         proxmox.read_record()

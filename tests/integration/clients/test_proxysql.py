@@ -12,7 +12,7 @@ from tests.support.mysql_wire import Served, Wires, open_wires
 from thems_jobs.clients.mysql import ProxySql, proxysql
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Proxy
-from thems_jobs.core.schema.platform import Application, DatabaseCluster
+from thems_jobs.core.schema.database import Application, DatabaseCluster
 from thems_jobs.errors import StepFailed, Transient, Unreachable
 from thems_jobs.ops.roles.proxy import require_other_members
 
@@ -191,7 +191,7 @@ def test_a_change_after_our_own_is_no_change_by_somebody_else(pair: Pair) -> Non
 
 def test_a_proxy_is_ready_when_it_lets_us_in_and_has_its_hostgroups(pair: Pair) -> None:
     name, address = next(iter(pair.hosts.items()))
-    with pytest.raises(Transient, match="repeats statements"):
+    with pytest.raises(Transient, match="retries queries"):
         pair.client.check(name, address)
     pair.servers[0].file = pair.folder / "new.cnf"
     pair.servers[0].answer("LOAD MYSQL VARIABLES FROM CONFIG")
@@ -240,7 +240,7 @@ def test_a_proxy_that_a_restart_would_change_is_told_before_that(pair: Pair) -> 
         "UPDATE disk.mysql_servers SET weight = 5000 WHERE hostname = '10.77.3.12'",
     ):
         pair.servers[1].answer(statement)
-        assert [view.wrong for view in pair.show().values()] == ["", "a restart would give it another list of members"]
+        assert [view.wrong for view in pair.show().values()] == ["", "a restart would change its backend list"]
         pair.client.set_backends(pair.hosts, ADDRESSES)
         assert {view.wrong for view in pair.show().values()} == {""}
 
@@ -283,7 +283,7 @@ def test_a_list_that_somebody_else_changed_is_left_alone(pair: Pair) -> None:
     generations = {name: view.generation for name, view in pair.show().items()}
     pair.servers[1].answer("UPDATE mysql_servers SET weight = 5 WHERE hostname = '10.77.3.12'")
     before = [server.servers("") for server in pair.servers]
-    with pytest.raises(Transient, match="somebody else has just changed"):
+    with pytest.raises(Transient, match="changed concurrently"):
         pair.client.set_backends(pair.hosts, {"shop-db-1": ADDRESSES["shop-db-1"]}, generations)
     assert [server.servers("") for server in pair.servers] == before
 
@@ -302,7 +302,7 @@ def test_a_proxy_that_does_not_do_as_told_is_a_failure(
     """The writes cannot go to a member that its monitor finds ill, whatever the weights."""
     monkeypatch.setattr(proxysql, "FOLLOW_S", 0.5)
     members["10.77.3.13:3306"].variables["wsrep_desync"] = "ON"
-    with pytest.raises(StepFailed, match=r"writer shop-db-1.*not writer shop-db-3"):
+    with pytest.raises(StepFailed, match=r"writer shop-db-1.*expected writer shop-db-3"):
         pair.client.switch_over(pair.hosts, ADDRESSES, "shop-db-3")
 
 

@@ -17,7 +17,7 @@ from tests.support.sample_platforms import make_platform
 from tests.support.sampling import WHOLE
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3.contract import ALL_CHECKS, QUICK_CHECKS, ConformanceCheck, run_checks
-from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.jobs.doctor import check_store
 
 pytestmark = [pytest.mark.timeout(900)]  # the second server is compiled first
@@ -57,11 +57,11 @@ def buckets(client: Minio) -> list[str]:
     return [bucket.name for bucket in client.list_buckets()]
 
 
-BROUGHT_BACK = "what is replaced or deleted can be brought back"  # Versity's list of versions is not as S3 writes it
+BROUGHT_BACK = "versioning retains replaced objects"  # Versity's list of versions is not as S3 writes it
 
 
 # To compile the second one takes minutes of a processor, so only the rehearsals have it.
-SERVERS = [(s3_server, set()), (versity, {"old versions are removed by a rule", BROUGHT_BACK})]
+SERVERS = [(s3_server, set()), (versity, {"lifecycle rules are stored", BROUGHT_BACK})]
 
 
 @pytest.mark.parametrize(("server", "lacking"), SERVERS if WHOLE else SERVERS[:1])
@@ -84,7 +84,7 @@ def test_a_server_is_told_what_it_lacks(
 def test_doctor_says_how_the_store_is(tmp_path: Path) -> None:
     def checks(endpoint: str, key: str = KEY) -> list[tuple[bool, bool, str]]:
         store = replace(
-            store_in(tmp_path, key, uploads=BucketConfig(), backups=BucketConfig(locked_days=3)), endpoint=endpoint
+            store_in(tmp_path, key, uploads=BucketConfig(), backups=BucketConfig(object_lock_days=3)), endpoint=endpoint
         )
         return [(c.ok, c.needed, c.measured) for c in check_store(replace(make_platform(), store=store))]
 
@@ -92,9 +92,9 @@ def test_doctor_says_how_the_store_is(tmp_path: Path) -> None:
         endpoint = f"http://{server}"
         assert checks(endpoint) == [(False, False, f"{endpoint} has no bucket 'uploads'")]
         login(server, "thems").make_bucket("uploads")
-        assert checks(endpoint) == [(True, True, f"{endpoint} does what we rely on")]
+        assert checks(endpoint) == [(True, True, f"{endpoint} supports the required features")]
         ((ok, needed, measured),) = checks(endpoint, key="wrong")
         assert (ok, needed) == (False, True)
         assert "uploads" in measured
     ((ok, needed, measured),) = checks(endpoint)
-    assert (ok, needed, measured) == (False, True, f"the object store: nothing answers at {endpoint}.")
+    assert (ok, needed, measured) == (False, True, f"the object store: no endpoint responds at {endpoint}.")

@@ -7,10 +7,11 @@ import pytest
 import trustme
 
 from tests.support.ports import free_port
-from tests.support.smtp_relay import Relay, mail_relay
+from tests.support.smtp_relay import Relay, smtp_relay
 from thems_jobs import resources
 from thems_jobs.config.platform_file import read_platform
-from thems_jobs.core.schema.platform import Platform, SmtpLogin
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.shop import SmtpLogin
 from thems_jobs.jobs.doctor import check_mail
 
 pytestmark = pytest.mark.python313
@@ -27,18 +28,18 @@ def test_doctor_tries_the_mail_relay(tmp_path: Path, monkeypatch: pytest.MonkeyP
     platform = read_platform(resources.find_resource("platforms", "lab.yaml"), {})
     shop = platform.shop
     assert shop
-    platform = replace(platform, shop=replace(shop, mail_relay=f"localhost:{port}"))
+    platform = replace(platform, shop=replace(shop, smtp_relay=f"localhost:{port}"))
     assert "refused" in told(platform)
-    with mail_relay(port, relay):
-        assert told(platform) == f"ok: localhost:{port} answers, encrypted"
+    with smtp_relay(port, relay):
+        assert told(platform) == f"ok: localhost:{port} is reachable, encrypted"
     password, login = tmp_path / "password", SmtpLogin("shop", str(tmp_path / "password"))
-    platform = replace(platform, shop=replace(shop, mail_relay=f"localhost:{port}", mail_login=login))
+    platform = replace(platform, shop=replace(shop, smtp_relay=f"localhost:{port}", smtp_login=login))
     password.write_text("secret\n")
-    with mail_relay(port, relay, authority=authority):
+    with smtp_relay(port, relay, authority=authority):
         assert "CERTIFICATE_VERIFY_FAILED" in told(platform)
         authority.cert_pem.write_to_path(str(tmp_path / "ca.pem"))
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
-        assert told(platform) == f"ok: localhost:{port} answers, encrypted, and knows shop"
+        assert told(platform) == f"ok: localhost:{port} is reachable, encrypted, login shop accepted"
         password.write_text("of last year")
         assert "wrong: " in told(platform)
         assert "of last year" not in told(platform)

@@ -21,15 +21,15 @@ def telegram() -> Iterator[Telegram]:
 def test_a_bot_that_may_write_is_named(telegram: Telegram) -> None:
     assert check(telegram.url, CHAT, TOKEN) == "@watch_bot writes to On call"
     telegram.grow()
-    assert "The chat's id is -1001234567890 now" in check(telegram.url, CHAT, TOKEN)
+    assert "The chat ID has changed to -1001234567890" in check(telegram.url, CHAT, TOKEN)
     assert telegram.messages == []
 
 
 @pytest.mark.parametrize(
     ("token", "chat", "status", "said"),
     [
-        ("123456:AAF-wrong", CHAT, "administrator", "it does not know the bot's token"),
-        ("AAF-wrong", CHAT, "administrator", "it has no bot with such a token"),
+        ("123456:AAF-wrong", CHAT, "administrator", "rejects the bot token"),
+        ("AAF-wrong", CHAT, "administrator", "bot token is malformed"),
         (TOKEN, -7, "administrator", "does not let the bot write to chat -7"),
         (TOKEN, CHAT, "kicked", "bot was kicked from the group chat"),
     ],
@@ -46,5 +46,5 @@ def test_what_is_wrong_is_a_sentence_without_secrets(
 
 def test_a_telegram_that_is_away_is_said_too(telegram: Telegram) -> None:
     telegram.away = 502
-    with pytest.raises(Unreachable, match="answers 502"):
+    with pytest.raises(Unreachable, match="returned HTTP 502"):
         check(telegram.url, CHAT, TOKEN)

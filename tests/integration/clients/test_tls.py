@@ -21,7 +21,7 @@ from cryptography import x509
 
 from tests.support.mysql_wire import open_wires
 from tests.support.ports import free_port
-from tests.support.smtp_relay import Relay, mail_relay
+from tests.support.smtp_relay import Relay, smtp_relay
 from thems_jobs import resources
 from thems_jobs.clients import telegram
 from thems_jobs.clients.acme import request_certificate
@@ -34,7 +34,9 @@ from thems_jobs.clients.s3.connection import connect, translate_s3_errors
 from thems_jobs.clients.s3.contract import TestLocation
 from thems_jobs.clients.wordpress_org import WordPressOrg
 from thems_jobs.config.platform_file import read_platform
-from thems_jobs.core.schema.platform import AcmeConfig, ProxmoxConfig, Store, VulnerabilityFeedConfig
+from thems_jobs.core.schema.platform import AcmeConfig, ProxmoxConfig
+from thems_jobs.core.schema.shop import VulnerabilityFeedConfig
+from thems_jobs.core.schema.store import Store
 from thems_jobs.core.schema.zabbix import ZabbixConfig
 from thems_jobs.errors import ThemsError, Unreachable
 from thems_jobs.ops.monitoring.zabbix import open_zabbix
@@ -184,12 +186,12 @@ def test_mysql_ca_needs_no_key_usage(ca: trustme.CA, secret: Path, tmp_path: Pat
 
 def test_smtp_ca_needs_no_key_usage(ca: trustme.CA, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
-    watchdog = runpy.run_path(str(resources.find_resource("ansible", "roles", "watch", "files", "thems-watch")))
+    watchdog = runpy.run_path(str(resources.find_resource("ansible", "roles", "watchdog", "files", "thems-watch")))
     port = free_port()
     settings = {"platform": "shop", "from": "a@example.com", "to": "b@example.com", "user": "shop"}
-    with mail_relay(port, Relay(), authority=ca) as relay:
-        assert "knows shop" in check_relay(f"localhost:{port}", "shop", "secret")
-        watchdog["write"](settings | {"relay": f"localhost:{port}", "password": "secret"}, "subject", "text")
+    with smtp_relay(port, Relay(), authority=ca) as relay:
+        assert "login shop accepted" in check_relay(f"localhost:{port}", "shop", "secret")
+        watchdog["send_email"](settings | {"relay": f"localhost:{port}", "password": "secret"}, "subject", "text")
     assert len(relay.mails) == 1
 
 

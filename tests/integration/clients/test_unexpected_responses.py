@@ -33,7 +33,8 @@ from thems_jobs.core.facts import Unknown
 from thems_jobs.core.machines.disk_usage import list_early_warnings
 from thems_jobs.core.machines.packages import Packages
 from thems_jobs.core.roles.store import StoreNode
-from thems_jobs.core.schema.platform import Store, VulnerabilityFeedConfig
+from thems_jobs.core.schema.shop import VulnerabilityFeedConfig
+from thems_jobs.core.schema.store import Store
 from thems_jobs.core.shop.manifest import CORE
 from thems_jobs.errors import ThemsError, Transient, Unreachable
 

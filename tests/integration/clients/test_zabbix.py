@@ -70,7 +70,7 @@ def test_hosts_follow_the_machines(platform: Platform, zabbix: Zabbix, server: S
     (same,) = server.ask("host.get", filter={"host": "shop-web-1"}, selectInterfaces=["ip"])
     assert (same["hostid"], [each["ip"] for each in same["interfaces"]]) == (host["hostid"], ["10.77.1.11"])
 
-    assert str(bring(platform, zabbix, replace(WEB, phase=Phase.KEPT, runs=False))) == "forgotten: shop-web-1"
+    assert str(bring(platform, zabbix, replace(WEB, phase=Phase.KEPT, runs=False))) == "removed: shop-web-1"
     assert server.ask("host.get", hostids=by_hand, output=["host"]), "hosts of others are left alone"
 
 
@@ -159,7 +159,7 @@ def test_a_machine_can_be_forgotten_while_work_on_it_alone_is_announced(
     zabbix.end_maintenances(["", work, work, "999"])
     assert [one["maintenanceid"] for one in server.ask("maintenance.get")] == [more]
 
-    assert str(bring(platform, zabbix)) == "forgotten: shop-web-1, shop-web-5"
+    assert str(bring(platform, zabbix)) == "removed: shop-web-1, shop-web-5"
     zabbix.delete_expired_maintenances(platform.name, now)
     assert server.ask("maintenance.get", countOutput=True) == "1"
     zabbix.delete_expired_maintenances(platform.name, now + 3600)
@@ -175,5 +175,5 @@ def test_what_zabbix_refuses_and_its_silence_are_said(zabbix: Zabbix, server: Se
     with pytest.raises(StepFailed, match=r"Connection to Zabbix server .* failed\.$"):  # only its pages run here
         zabbix.push("shop", {"thems[test]": "1"})
     server.stop("pages")
-    with pytest.raises(Unreachable, match=r"no answer to host\.get"):
+    with pytest.raises(Unreachable, match=r"no response to host\.get"):
         zabbix.list_hosts("shop", [])

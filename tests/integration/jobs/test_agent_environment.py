@@ -1,4 +1,4 @@
-"""What an agent makes before it runs a command, with the real installer: once, by one of two, whole or not at all."""
+"""A Jenkins agent's Python environment, with the real installer: it is created once, atomically, under a lock."""
 
 import os
 import shutil
@@ -14,7 +14,7 @@ from thems_jobs import __version__
 
 CHECKOUT = Path(__file__).parents[3]
 SCRIPT = CHECKOUT / "resources" / "bootstrap" / "agent.sh"
-MAKING = "installing what version"
+MAKING = "installing the dependencies of version"
 DOWNLOADS = CHECKOUT / ".cache" / "uv"  # an agent keeps none
 WEEK_S = 7 * 86400
 
@@ -23,12 +23,12 @@ pytestmark = [pytest.mark.timeout(600)]
 
 @pytest.fixture(scope="module")
 def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a checkout that nobody changes meanwhile; its environments are made beside it."""
+    """Return a private copy of the checkout. Its environments are created beside it."""
     here = tmp_path_factory.mktemp("agent") / "checkout"
     here.mkdir()
     for name in ("pyproject.toml", "uv.lock", "README.md"):
         shutil.copy(CHECKOUT / name, here)
-    for name in ("jobs", "resources", "src"):
+    for name in ("docs/runbooks", "jobs", "resources", "src"):
         shutil.copytree(CHECKOUT / name, here / name, ignore=shutil.ignore_patterns("__pycache__"))
     return here
 
@@ -55,10 +55,10 @@ def end(run: "subprocess.Popen[str]") -> tuple[int, str, str]:
     return run.returncode, out, err
 
 
-def test_one_of_two_makes_it_and_a_killed_one_is_made_again(checkout: Path) -> None:
+def test_one_of_two_runs_creates_the_environment_and_a_killed_install_is_redone(checkout: Path) -> None:
     made = checkout.parent / "environments"
     killed = start(checkout, "version")
-    eventually(lambda: list(made.glob("*/bin/python")), "it began to make the environment", 60)
+    eventually(lambda: list(made.glob("*/bin/python")), "the install does not start", 60)
     os.killpg(killed.pid, signal.SIGKILL)
     end(killed)
     assert not list(made.glob("*/complete"))
@@ -70,10 +70,10 @@ def test_one_of_two_makes_it_and_a_killed_one_is_made_again(checkout: Path) -> N
 
     code, out, err = end(start(checkout, "version"))
     assert (code, out, err) == (0, f"thems-jobs {__version__}\n", "")
-    assert len(list(made.glob("*/complete"))) == 2, "what it needs, and itself"
+    assert len(list(made.glob("*/complete"))) == 2, "one for the dependencies, one for the package"
 
 
-def test_the_next_version_shares_what_it_needs_and_old_ones_go(checkout: Path) -> None:
+def test_the_next_version_shares_the_dependencies_and_old_environments_are_removed(checkout: Path) -> None:
     assert end(start(checkout, "version"))[0] == 0
     made = checkout.parent / "environments"
     long_ago, lately = made / "0.1.0-long-ago", made / "0.1.0-lately"

@@ -1,4 +1,4 @@
-"""A release is made from a site's list and what wordpress.org offers, whatever mood that is in."""
+"""Building a release from the site manifest and wordpress.org, also when wordpress.org fails."""
 
 import io
 import json
@@ -18,7 +18,7 @@ from thems_jobs.clients.releases import Archives, read_zip
 from thems_jobs.clients.wordpress_org import WordPressOrg
 from thems_jobs.config.site_file import get_lock_path, read_lock, read_manifest, write_lock
 from thems_jobs.core.record import ReleaseState
-from thems_jobs.core.schema.platform import Administrator, ShopConfig
+from thems_jobs.core.schema.shop import Administrator, ShopConfig
 from thems_jobs.core.shop.lockfile import (
     Lock,
     describe_changes,
@@ -58,11 +58,11 @@ def org() -> Iterator[WordPressServer]:
 
 
 class Site:
-    """A list in a folder, and the lock beside it."""
+    """A site manifest and its lock file in a folder."""
 
     def __init__(self, home: Path, org: WordPressServer) -> None:
         self.home, self._org, self.path = home, org, home / "site.yaml"
-        self.archives, self.holes = Archives(home / "releases", None), list[Vulnerability]()
+        self.archives, self.vulnerabilities = Archives(home / "releases", None), list[Vulnerability]()
         (home / "ours").mkdir()
         self.edit_ours("1.0")
         self.path.write_text(LIST)
@@ -71,12 +71,14 @@ class Site:
         files = plugin("our-checkout", version, Requires_Plugins="woocommerce")
         (self.home / "ours" / "checkout.php").write_text(files["our-checkout.php"])
 
-    def lock(self, anew: bool = False) -> Lock:
-        """Do what wordpress-update does before it asks any machine, and keep the lock as after a success."""
+    def lock(self, force: bool = False) -> Lock:
+        """Resolve versions as wordpress-update does, and write the lock file as after a successful deployment."""
         old = read_lock(get_lock_path(self.path))
         client = WordPressOrg(self._org.url, self._org.url, pause_s=0.01)
-        workshop = ReleaseBuilder(read_manifest(self.path), self.home, self.archives, client, old, holes=self.holes)
-        new, self.waiting, self.workshop = workshop.resolve(anew), workshop.waiting, workshop
+        builder = ReleaseBuilder(
+            read_manifest(self.path), self.home, self.archives, client, old, vulnerabilities=self.vulnerabilities
+        )
+        new, self.waiting, self.builder = builder.resolve(force), builder.waiting, builder
         write_lock(get_lock_path(self.path), new)
         return new
 
@@ -90,7 +92,7 @@ def site(tmp_path: Path, org: WordPressServer) -> Site:
     return Site(tmp_path, org)
 
 
-def test_a_release_has_what_the_list_names_and_nothing_else(site: Site) -> None:
+def test_a_release_has_exactly_the_components_in_the_manifest(site: Site) -> None:
     made = site.lock()
     assert {key: part.version for key, part in made.parts.items() if key != "thems-jobs"} == {
         "wordpress": "6.9", "plugins/woocommerce": "10.10.0", "plugins/our-checkout": "1.0", "themes/storefront": "4.6"
@@ -98,14 +100,14 @@ def test_a_release_has_what_the_list_names_and_nothing_else(site: Site) -> None:
     files = site.files(made.release)
     assert {"wp-load.php", "wp-content/plugins/woocommerce/woocommerce.php", "wp-content/themes/storefront/style.css",
             "wp-content/plugins/our-checkout/checkout.php", "wp-config.php"} <= files.keys()  # fmt: skip
-    assert "wp-content/plugins/hello.php" not in files, "WordPress' own plugins are not on the list"
+    assert "wp-content/plugins/hello.php" not in files, "bundled plugins are not in the manifest"
     told = json.loads(files[MANIFEST])
     assert told["plugins"] == ["woocommerce/woocommerce.php", "our-checkout/checkout.php"]
     assert (told["stylesheet"], told["template"]) == ("storefront", "storefront")
 
 
-def test_new_versions_wait_as_long_as_the_list_says(site: Site, org: WordPressServer) -> None:
-    site.path.write_text(f"{LIST}wait_hours: 24\n")
+def test_new_versions_wait_for_the_minimum_release_age(site: Site, org: WordPressServer) -> None:
+    site.path.write_text(f"{LIST}min_release_age_hours: 24\n")
     assert site.lock().parts["plugins/woocommerce"].version == "10.10.0", "a new shop takes the newest"
     hour = 3600
     for key, version, files, age_h in (
@@ -118,42 +120,44 @@ def test_new_versions_wait_as_long_as_the_list_says(site: Site, org: WordPressSe
     parts = site.lock().parts
     assert parts["plugins/woocommerce"].version == "10.10.0"
     assert parts["themes/storefront"].version == "4.7"
-    assert parts["wordpress"].version == "6.9.1", "WordPress' own corrections do not wait"
-    assert [text.rpartition(" for ")[0] for text in site.waiting] == ["woocommerce 10.10.1 is new, and waits"]
+    assert parts["wordpress"].version == "6.9.1", "core patch releases do not wait"
+    assert [text.rpartition(" for ")[0] for text in site.waiting] == ["woocommerce 10.10.1 is too new and waits"]
 
 
-def test_what_closes_a_known_hole_does_not_wait(site: Site, org: WordPressServer) -> None:
-    site.path.write_text(f"{LIST}wait_hours: 24\n")
+def test_a_security_fix_does_not_wait(site: Site, org: WordPressServer) -> None:
+    site.path.write_text(f"{LIST}min_release_age_hours: 24\n")
     site.lock()
     org.offer("plugins/woocommerce", "10.10.1", plugin("woocommerce", "10.10.1"))
     org.published["plugins/woocommerce@10.10.1"] = time.time()
     assert site.lock().parts["plugins/woocommerce"].version == "10.10.0"
-    site.holes = [Vulnerability("plugins/woocommerce", "Anybody may read orders", (VersionRange("*", "10.10.0"),))]
+    site.vulnerabilities = [
+        Vulnerability("plugins/woocommerce", "Anybody may read orders", (VersionRange("*", "10.10.0"),))
+    ]
     assert site.lock().parts["plugins/woocommerce"].version == "10.10.1"
 
 
-def test_what_is_unfinished_or_newer_than_the_stable_version_is_not_taken(site: Site, org: WordPressServer) -> None:
+def test_pre_releases_and_versions_newer_than_stable_are_not_used(site: Site, org: WordPressServer) -> None:
     for version in ("10.9.0-rc.1", "10.10.1-beta1", "10.11.0"):
         org.offer("plugins/woocommerce", version, plugin("woocommerce", version))
     org.stable["plugins/woocommerce"] = "10.10.0"
     assert site.lock().parts["plugins/woocommerce"].version == "10.10.0"
     site.path.write_text(LIST.replace("woocommerce: 10.*", "woocommerce: 10.9.*"))
-    with pytest.raises(Refused, match=r"a version that fits 10\.9"):
+    with pytest.raises(Refused, match=r"a version that matches 10\.9"):
         site.lock()
 
 
-def test_a_release_that_waits_is_made_once(site: Site, org: WordPressServer) -> None:
+def test_a_postponed_release_is_built_only_once(site: Site, org: WordPressServer) -> None:
     old = site.lock()
     org.offer("themes/storefront", "4.7", theme("Storefront", "4.7"))
     new = site.lock()
     assert new.release != old.release
-    write_lock(get_lock_path(site.path), old)  # it did not come to visitors: there is an event
+    write_lock(get_lock_path(site.path), old)  # it was not deployed, because of an event
     org.asked.clear()
     assert site.lock() == new
     assert not [path for path in org.asked if path.endswith(".zip")]
 
 
-def test_after_somebody_went_back_the_next_update_brings_only_what_is_new_since(tmp_path: Path) -> None:
+def test_after_a_rollback_the_next_update_has_only_newer_versions(tmp_path: Path) -> None:
     home = Home(tmp_path, plugins=("hats", "bags"))
     first = home.update(ReleaseState())
     home.tag("hats", "2.0")
@@ -163,13 +167,13 @@ def test_after_somebody_went_back_the_next_update_brings_only_what_is_new_since(
     assert (hour.lock.release, hour.changed) == (first.lock.release, ())
     home.tag("bags", "2.0")
     third = home.update(back)
-    assert (third.changed, third.unmended) == (("bags 1.0 → 2.0",), ())
-    assert "hats 2.0 is left out: its release was taken back" in home.prepare(ReleaseState(third.lock.release)).waiting
-    assert home.prepare(back, anew=True).lock.parts["plugins/hats"].version == "2.0"
+    assert (third.changed, third.unfixed) == (("bags 1.0 → 2.0",), ())
+    assert "hats 2.0 is blocked: its release was rolled back" in home.prepare(ReleaseState(third.lock.release)).waiting
+    assert home.prepare(back, force=True).lock.parts["plugins/hats"].version == "2.0"
 
 
 class Home:
-    """A shop whose plugins come from repositories in a folder; wordpress.org is asked for nothing."""
+    """A shop whose plugins come from local git repositories. It does not use wordpress.org."""
 
     def __init__(self, folder: Path, plugins: Sequence[str]) -> None:
         for name, files in {"core": core("6.9"), "storefront": theme("Storefront", "1")}.items():
@@ -200,18 +204,18 @@ class Home:
         self.git(name, "commit", "--quiet", "--message", version)
         self.git(name, "tag", version)
 
-    def prepare(self, delivered: ReleaseState, anew: bool = False) -> Parameters:
-        return prepare(self.platform, delivered, anew, lambda _: None)
+    def prepare(self, delivered: ReleaseState, force: bool = False) -> Parameters:
+        return prepare(self.platform, delivered, force, lambda _: None)
 
     def update(self, delivered: ReleaseState) -> Parameters:
-        """Do what wordpress-update does, up to the moment at which the database is ready for the release."""
+        """Prepare a release and write the lock file, as wordpress-update does once the database is migrated."""
         made = self.prepare(delivered)
         assert self.platform.shop
         SiteFiles(self.platform.shop).write_lockfile(record_previous_versions(made.old, made.lock), "Update")
         return made
 
 
-def test_what_broke_a_release_is_left_out_until_there_is_a_newer_version(site: Site, org: WordPressServer) -> None:
+def test_a_version_that_broke_a_release_is_blocked_until_a_newer_one_exists(site: Site, org: WordPressServer) -> None:
     old = site.lock()
     org.offer("plugins/woocommerce", "10.11.0", plugin("woocommerce", "10.11.0"))
     new = site.lock()
@@ -219,24 +223,24 @@ def test_what_broke_a_release_is_left_out_until_there_is_a_newer_version(site: S
     assert find_faulty_version(old, new, error) == "plugins/woocommerce 10.11.0"
     assert find_faulty_version(new, new, error) == "", "it is not new"
     assert find_faulty_version(old, new, error.replace("woocommerce", "our-checkout")) == "", (
-        "ours are mended, not left out"
+        "in-house plugins are never blocked"
     )
     write_lock(get_lock_path(site.path), replace(old, left_out={"plugins/woocommerce 10.11.0": "PHP cannot parse it"}))
     assert site.lock() == read_lock(get_lock_path(site.path))
-    assert site.waiting == ["woocommerce 10.11.0 is left out: PHP cannot parse it"]
+    assert site.waiting == ["woocommerce 10.11.0 is blocked: PHP cannot parse it"]
     org.offer("plugins/woocommerce", "10.11.1", plugin("woocommerce", "10.11.1"))
     assert site.lock().parts["plugins/woocommerce"].version == "10.11.1"
 
 
-def test_the_same_list_gives_the_same_release_and_downloads_nothing_twice(site: Site, org: WordPressServer) -> None:
+def test_the_same_manifest_gives_the_same_release_and_downloads_nothing_twice(site: Site, org: WordPressServer) -> None:
     first = site.lock()
     org.asked.clear()
     assert site.lock() == first
     assert not [path for path in org.asked if path.endswith(".zip")]
-    assert site.lock(anew=True) == first, "made again, of new downloads"
+    assert site.lock(force=True) == first, "rebuilt from new downloads"
 
 
-def test_a_change_of_our_own_plugin_is_a_new_release(site: Site) -> None:
+def test_a_change_to_an_in_house_plugin_is_a_new_release(site: Site) -> None:
     old = site.lock()
     site.edit_ours("1.1")
     new = site.lock()
@@ -257,7 +261,7 @@ def test_a_plugin_waits_for_the_wordpress_that_it_needs(site: Site, org: WordPre
     assert b"Version: 10.2.0" in site.files(made.release)["wp-content/plugins/woocommerce/woocommerce.php"]
     org.asked.clear()
     assert site.lock() == made
-    assert not [path for path in org.asked if path.endswith(".zip")], "what has to wait was downloaded again"
+    assert not [path for path in org.asked if path.endswith(".zip")], "a postponed version was downloaded again"
     site.path.write_text(LIST)
     assert {"woocommerce 10.2.0 → 10.10.0", "wordpress 6.8.1 → 6.9"} <= {*describe_changes(made, site.lock())}
 
@@ -266,7 +270,7 @@ def test_a_plugin_waits_for_the_php_that_it_needs(site: Site, org: WordPressServ
     write_lock(get_lock_path(site.path), replace(site.lock(), php="8.4.16"))
     org.offer("plugins/woocommerce", "10.11.0", plugin("woocommerce", "10.11.0", Requires_PHP="8.5"))
     assert site.lock().parts["plugins/woocommerce"].version == "10.10.0"
-    assert site.waiting == ["woocommerce 10.11.0 needs PHP 8.5, and the web machines have 8.4.16"]
+    assert site.waiting == ["woocommerce 10.11.0 needs PHP 8.5, and the web servers have 8.4.16"]
 
 
 def test_a_release_may_have_only_some_of_the_new_versions(site: Site, org: WordPressServer) -> None:
@@ -275,20 +279,20 @@ def test_a_release_may_have_only_some_of_the_new_versions(site: Site, org: WordP
     org.offer("themes/storefront", "4.7", theme("Storefront", "4.7"))
     new = site.lock()
     assert list_updated_components(old, new) == ("plugins/woocommerce", "themes/storefront")
-    mixed = site.files(site.workshop.build_release(select_updates(old, new, ["themes/storefront"])))
+    mixed = site.files(site.builder.build_release(select_updates(old, new, ["themes/storefront"])))
     assert b"Version: 4.7" in mixed["wp-content/themes/storefront/style.css"]
     assert b"Version: 10.10.0" in mixed["wp-content/plugins/woocommerce/woocommerce.php"]
 
 
 @pytest.mark.parametrize("moods", [["busy", "broken"], ["half", "busy", "half"], ["", "", "half", "broken", "busy"]])
-def test_bad_moods_pass(site: Site, org: WordPressServer, moods: list[str]) -> None:
+def test_transient_failures_are_retried(site: Site, org: WordPressServer, moods: list[str]) -> None:
     org.moods += moods
     assert site.lock().release
 
 
-def test_if_it_stays_away_the_shop_goes_on_with_what_it_has(site: Site, org: WordPressServer) -> None:
+def test_the_shop_keeps_its_release_if_wordpress_org_stays_down(site: Site, org: WordPressServer) -> None:
     org.moods += ["broken"] * 50
-    with pytest.raises(Unreachable, match=r"wordpress\.org: wordpress: .*502.*The shop goes on"):
+    with pytest.raises(Unreachable, match=r"wordpress\.org: wordpress: .*502.*The shop keeps its current release"):
         site.lock()
     assert not get_lock_path(site.path).exists()
 
@@ -298,14 +302,14 @@ def test_if_it_stays_away_the_shop_goes_on_with_what_it_has(site: Site, org: Wor
     [
         (("woocommerce: 10.*", "woocomerce: 10.*"), r"plugins/woocomerce: wordpress\.org does not have it"),
         (("woocommerce: 10.*", "woocommerce: 12.*"), r"there are 10\.2\.0, 10\.10\.0, 11\.0\.0.*fits 12\.\*"),
-        (("  woocommerce: 10.*\n", ""), r"plugins/our-checkout: .*woocommerce is not on the list"),
+        (("  woocommerce: 10.*\n", ""), r"plugins/our-checkout: .*woocommerce is not in the manifest"),
         (
             ("10.*", "10.10.*"),
             r"plugins/woocommerce: WordPress is 6\.8\.1; required: .*10\.10\.0 waits for WordPress 6\.9",
         ),
     ],
 )
-def test_what_does_not_fit_is_refused_by_name(
+def test_an_unsatisfiable_manifest_is_refused_with_the_component_name(
     site: Site, org: WordPressServer, change: tuple[str, str], said: str
 ) -> None:
     org.insecure |= {"6.9"} if change[1] == "10.10.*" else set()
@@ -314,13 +318,13 @@ def test_what_does_not_fit_is_refused_by_name(
         site.lock()
 
 
-def test_a_slip_in_a_name_is_met_with_the_right_one(site: Site) -> None:
+def test_a_misspelled_plugin_name_gets_a_suggestion(site: Site) -> None:
     site.path.write_text(LIST.replace("woocommerce:", "woocomerce:"))
     with pytest.raises(Refused, match=r"Did you mean woocommerce\?"):
         site.lock()
 
 
-def test_a_polish_shop_speaks_polish(site: Site, org: WordPressServer) -> None:
+def test_translations_for_the_language_of_the_shop_are_included(site: Site, org: WordPressServer) -> None:
     pack = io.BytesIO()
     with zipfile.ZipFile(pack, "w") as archive:
         archive.writestr("woocommerce-pl_PL.mo", "koszyk")
@@ -344,10 +348,10 @@ def test_a_plugin_comes_from_its_own_repository_by_tag(site: Site, tmp_path: Pat
     made = site.lock()
     assert made.parts["plugins/stamps"].version == "1.1"
     assert "wp-content/plugins/stamps/stamps.php" in site.files(made.release)
-    assert site.lock(anew=True) == made
+    assert site.lock(force=True) == made
 
 
-def test_the_key_of_a_bought_plugin_is_never_said(tmp_path: Path, org: WordPressServer) -> None:
+def test_the_license_key_of_a_paid_plugin_is_not_in_errors(tmp_path: Path, org: WordPressServer) -> None:
     client = WordPressOrg(org.url, org.url, pause_s=0.01)
     org.offer("plugins/sesame", "1.0", plugin("bought", "1.0"))
     assert client.download("plugins/bought", f"{org.url}/get/plugins/{{key}}@1.0.zip", tmp_path / "a.zip", "sesame")
@@ -363,7 +367,7 @@ def test_a_plugin_that_was_closed_is_refused_with_the_reason(site: Site, org: Wo
         site.lock()
 
 
-def test_one_part_that_cannot_be_had_keeps_no_other_waiting(site: Site, org: WordPressServer) -> None:
+def test_an_unavailable_component_does_not_block_the_others(site: Site, org: WordPressServer) -> None:
     old = site.lock()
     site.path.write_text(LIST.replace("plugins:\n", "plugins:\n  new-hats: '*'\n"))
     org.closed |= {"plugins/woocommerce", "plugins/new-hats"}
@@ -375,20 +379,22 @@ def test_one_part_that_cannot_be_had_keeps_no_other_waiting(site: Site, org: Wor
     files = site.files(new.release)
     assert b"10.10.0" in files["wp-content/plugins/woocommerce/woocommerce.php"]
     assert json.loads(files[MANIFEST])["plugins"] == ["woocommerce/woocommerce.php", "our-checkout/checkout.php"]
-    told = " ".join(site.workshop.warnings)
+    told = " ".join(site.builder.warnings)
     assert "woocommerce stays at 10.10.0" in told
-    assert "new-hats is not there yet" in told
+    assert "new-hats is not installed yet" in told
     assert told.count("closed as of May 3, 2026") == 2
 
 
-def test_a_server_that_answers_for_some_parts_only(site: Site, org: WordPressServer) -> None:
+def test_a_partial_outage_of_wordpress_org_postpones_only_the_affected_components(
+    site: Site, org: WordPressServer
+) -> None:
     old = site.lock()
     org.offer("themes/storefront", "4.7", theme("Storefront", "4.7"))
     org.offer("wordpress", "6.9.1", core("6.9.1"))
-    org.moods += ["broken"] * 4  # all questions about WordPress itself
+    org.moods += ["broken"] * 4  # all requests for core
     new = site.lock()
     assert describe_changes(old, new) == ("storefront 4.6 → 4.7",)
-    assert "wordpress stays at 6.9: wordpress: it answers 502." in site.waiting
+    assert "wordpress stays at 6.9: wordpress: it returned 502." in site.waiting
     org.moods += ["broken"] * 50
     with pytest.raises(Unreachable):
         site.lock()
@@ -396,7 +402,7 @@ def test_a_server_that_answers_for_some_parts_only(site: Site, org: WordPressSer
     assert describe_changes(new, site.lock()) == ("wordpress 6.9 → 6.9.1",)
 
 
-def test_a_version_that_needs_what_is_not_there_waits(site: Site, org: WordPressServer) -> None:
+def test_a_version_with_a_missing_dependency_waits(site: Site, org: WordPressServer) -> None:
     old = site.lock()
     files = plugin("woocommerce", "10.11.0", Requires_Plugins="more-hats")
     org.offer("plugins/woocommerce", "10.11.0", files)
@@ -405,7 +411,7 @@ def test_a_version_that_needs_what_is_not_there_waits(site: Site, org: WordPress
     assert site.waiting == ["woocommerce 10.11.0 waits: it needs the plugin more-hats"]
 
 
-def test_wordpress_never_waits_for_its_translators(site: Site, org: WordPressServer) -> None:
+def test_a_core_update_does_not_wait_for_translations(site: Site, org: WordPressServer) -> None:
     def packed(text: str) -> bytes:
         file = io.BytesIO()
         with zipfile.ZipFile(file, "w") as archive:
@@ -428,15 +434,15 @@ def test_other_bytes_under_the_same_version_are_refused(site: Site, org: WordPre
     site.lock()
     org.offer("plugins/woocommerce", "10.10.0", plugin("woocommerce", "10.10.0") | {"new.php": "<?php evil();"})
     with pytest.raises(Refused, match=r"plugins/woocommerce.*digest") as caught:
-        site.lock(anew=True)
-    assert caught.value.reference == "package-altered"
+        site.lock(force=True)
+    assert caught.value.reference == "checksum-mismatch"
 
 
 @pytest.mark.parametrize(
     ("mistake", "said"),
     [("theme: storefrnt", "theme"), ("plugin: {}", "plugin"), ("core: newest", "core"), ("title: [a", "line")],
 )
-def test_a_list_with_a_mistake_is_refused_at_its_line(site: Site, mistake: str, said: str) -> None:
+def test_an_invalid_manifest_is_refused_with_the_location_of_the_error(site: Site, mistake: str, said: str) -> None:
     key = mistake.split(":")[0]
     kept = [line for line in LIST.splitlines() if not line.startswith(f"{key}:")]
     site.path.write_text("\n".join([*kept, mistake]))
@@ -445,7 +451,7 @@ def test_a_list_with_a_mistake_is_refused_at_its_line(site: Site, mistake: str, 
 
 
 def hostile(name: str, data: str = "<?php", mode: int = 0o100644) -> bytes:
-    """Return an archive with an entry that an honest one would not have."""
+    """Return an archive with one malicious entry."""
     file = io.BytesIO(zipped("plugin", {"plugin.php": "<?php"}))
     with zipfile.ZipFile(file, "a") as archive:
         entry = zipfile.ZipInfo(name)
@@ -462,15 +468,15 @@ def hostile(name: str, data: str = "<?php", mode: int = 0o100644) -> bytes:
         zipped("plugin", {"plugin.php": "<?php"})[:-30],
     ],
 )  # fmt: skip
-def test_archives_that_nobody_should_unpack(tmp_path: Path, archive: bytes) -> None:
+def test_malicious_and_corrupt_archives_are_not_unpacked(tmp_path: Path, archive: bytes) -> None:
     path = tmp_path / "a.zip"
     path.write_bytes(archive)
     with pytest.raises(StepFailed, match=r"its archive was not used") as caught:
         read_zip(path, "plugins/plugin")
-    assert caught.value.reference == "package-altered"
+    assert caught.value.reference == "checksum-mismatch"
 
 
-def test_a_bomb_is_not_unpacked(tmp_path: Path) -> None:
+def test_a_zip_bomb_is_not_unpacked(tmp_path: Path) -> None:
     path = tmp_path / "a.zip"
     with (
         zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive,
@@ -478,5 +484,5 @@ def test_a_bomb_is_not_unpacked(tmp_path: Path) -> None:
     ):
         for _ in range(1100):
             file.write(bytes(1 << 20))
-    with pytest.raises(ThemsError, match=r"too large to be true"):
+    with pytest.raises(ThemsError, match=r"exceeds the size or file count limit"):
         read_zip(path, "plugins/plugin")

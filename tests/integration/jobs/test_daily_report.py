@@ -1,4 +1,4 @@
-"""The owner's page about a day, from the real VictoriaLogs to a real browser."""
+"""The daily report, from a real VictoriaLogs to a real browser."""
 
 import http.client
 import json
@@ -22,7 +22,7 @@ from tests.support.platform_files import whole_example
 from tests.support.sample_access_log import BusyDay
 from tests.support.victorialogs_server import LogStore, clients_of, log_store
 from thems_jobs.cli import app, execute
-from thems_jobs.cli.machines import _with_events
+from thems_jobs.cli.machines import _add_event_reports
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.daily_report import (
     Day,
@@ -48,14 +48,14 @@ from thems_jobs.output.goaccess import add_static_tables
 needs_goaccess = pytest.mark.skipif(not shutil.which("goaccess"), reason="goaccess is not installed")
 ZONE = "Europe/Warsaw"
 CHROMIUM = "/usr/bin/chromium"
-# What Jenkins sends with the files of a build: no script, and no style but that of a file beside the page.
+# Jenkins' policy for build artifacts: no scripts, and styles only from files of the same origin.
 JENKINS_CSP = "sandbox; default-src 'none'; img-src 'self'; style-src 'self';"
 HOSTILE = "<img src=x onerror=alert(1)><script>alert(2)</script>\u202e\x1b[31m"
 
 
 @pytest.fixture(scope="module")
 def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LogStore]:
-    with log_store(tmp_path_factory.mktemp("logs"), monitor_kept_days=3650) as store:
+    with log_store(tmp_path_factory.mktemp("logs"), monitor_retention_days=3650) as store:
         yield store
 
 
@@ -74,7 +74,7 @@ def browser() -> Iterator[Browser]:
 
 
 def opened(browser: Browser, folder: Path, name: str, csp: str, wrong: list[str]) -> Page:
-    """Open a page on a phone, as it is served with this policy. `wrong` gets what its scripts pop up."""
+    """Open a page in a phone-sized viewport under this CSP. Append the text of script dialogs to `wrong`."""
     page = browser.new_page(viewport={"width": 390, "height": 800})
     page.on("dialog", lambda dialog: wrong.append(dialog.message))
 
@@ -97,8 +97,8 @@ def headline_in(store: LogStore, span: TimeRange) -> Traffic:
     return parse_traffic(span, {name: store.find(query) for name, query in build_traffic_queries(span).items()})
 
 
-def test_a_day_is_told_as_it_was(store: LogStore) -> None:
-    """Also if a balancer has sent all its lines twice. Robots, staff, attackers and payments are no visitors."""
+def test_the_figures_of_a_day_match_its_traffic(store: LogStore) -> None:
+    """Duplicate log entries count once. Bots, staff, attackers and payment notifications are not visitors."""
     span = compute_day_range(date(2026, 12, 22), ZONE)
     busy = BusyDay(span.start, 30_000)
     lines = [*busy.lines()]
@@ -116,7 +116,7 @@ def test_a_day_is_told_as_it_was(store: LogStore) -> None:
     assert headline_in(store, span).visitors == traffic.visitors
 
 
-def test_the_logs_tell_how_long_pages_take_on_each_machine(store: LogStore) -> None:
+def test_the_logs_give_page_latencies_per_web_server(store: LogStore) -> None:
     at = compute_day_range(date(2026, 12, 22), ZONE).start
     told = {"_time": f"{int(at)}000", "app": "request", "_msg": "GET", "status": 200}
     pages = [(f"/product/{ms}/", machine, ms * machine) for ms in range(1, 100) for machine in (8, 9)]
@@ -137,7 +137,7 @@ def test_the_logs_tell_how_long_pages_take_on_each_machine(store: LogStore) -> N
         (date(2026, 7, 1), "Asia/Kolkata", 24, ["0:00", "6:00", "12:00", "18:00"]),
     ],
 )
-def test_each_hour_is_that_of_the_clock_on_the_wall(
+def test_hours_follow_local_time(
     store: LogStore, platform: Platform, day: date, zone: str, hours: int, marks: list[str]
 ) -> None:
     span = compute_day_range(day, zone)
@@ -160,22 +160,22 @@ def test_each_hour_is_that_of_the_clock_on_the_wall(
     assert columns[-1].said.startswith(f"23:00: {hours} visitors, 123 ")
 
 
-def test_what_was_not_written_down_is_said(store: LogStore, platform: Platform) -> None:
+def test_gaps_in_the_logs_are_reported(store: LogStore, platform: Platform) -> None:
     span = compute_day_range(date(2026, 11, 3), ZONE)
     store.take(BusyDay(span.start, 4_000, seconds=43_200).lines())
-    # Each machine notes something every ten minutes, also if nobody visits the shop.
+    # Each VM logs something every ten minutes, even without traffic.
     notes = (
         {"_time": f"{int(span.start) + 3600 * hour}000", "app": "systemd", "_msg": "Started"} for hour in range(12)
     )
     store.take(map(json.dumps, notes), "shop-web-1")
     day = day_in(store, span)
     known = " ".join(build_context(day, {}, platform)["known"])
-    assert "Nothing was written down from 12:00 to 0:00, so there were more visitors than shown." in known
+    assert "No visits were recorded from 12:00 to 0:00, so there were more visitors than shown." in known
     nothing = day_in(store, compute_day_range(date(2026, 11, 5), ZONE))
-    assert "is not known" in format_summary(nothing, ZONE)
+    assert "is unknown" in format_summary(nothing, ZONE)
 
 
-def test_what_jobs_and_strangers_do_on_machines_is_no_error_of_the_shop(store: LogStore) -> None:
+def test_maintenance_and_ssh_probes_are_not_reported_as_errors(store: LogStore) -> None:
     span = compute_day_range(date(2026, 11, 17), ZONE)
     said = {
         "sshd-session": "error: kex_exchange_identification: read: Connection reset by peer",
@@ -187,9 +187,7 @@ def test_what_jobs_and_strangers_do_on_machines_is_no_error_of_the_shop(store: L
     assert [*day_in(store, span).errors] == ["haproxy-2: Server web/shop-web-<N> is DOWN, reason: Layer4 timeout."]
 
 
-def test_what_visitors_send_is_shown_as_text(
-    store: LogStore, platform: Platform, browser: Browser, tmp_path: Path
-) -> None:
+def test_visitor_input_is_escaped(store: LogStore, platform: Platform, browser: Browser, tmp_path: Path) -> None:
     span = compute_day_range(date(2026, 11, 10), ZONE)
     at = {"_time": f"{int(span.start) + 60}000"}
     request = {
@@ -223,10 +221,10 @@ def test_what_visitors_send_is_shown_as_text(
         page.close()
 
 
-def test_balancers_tell_visitors_from_all_others(tmp_path: Path) -> None:
+def test_the_access_log_distinguishes_visitors_from_bots_and_staff(tmp_path: Path) -> None:
     shop, balancer = (
         WebMachine("web"),
-        BalancerLab(tmp_path, logs_to="127.0.0.1:1", balancer_limits={"login": 60, "checkout": 60}),
+        BalancerLab(tmp_path, log_shipper_to="127.0.0.1:1", balancer_rate_limits={"login": 60, "checkout": 60}),
     )
     config = balancer.config.read_text()
     balancer.config.write_text(
@@ -264,10 +262,10 @@ def clients(store: LogStore, platform: Platform, tmp_path: Path, monkeypatch: py
 
 
 @needs_goaccess
-def test_technicians_get_the_same_day_from_goaccess(
+def test_goaccess_reports_the_same_day(
     store: LogStore, platform: Platform, clients: Clients, browser: Browser, tmp_path: Path
 ) -> None:
-    """Although lines came twice, in any order, its day is none in UTC, and Jenkins lets it run no scripts."""
+    """It copes with duplicate and unordered entries, a time zone other than UTC, and Jenkins' ban on scripts."""
     span = compute_day_range(date(2026, 11, 17), ZONE)
     busy = BusyDay(span.start, 3_000)
     lines = [*busy.lines()]
@@ -283,7 +281,7 @@ def test_technicians_get_the_same_day_from_goaccess(
     }  # fmt: skip
     assert "<script>alert" not in page
     both = add_static_tables(page)
-    assert re.sub("<noscript>.*</noscript>", "", both, flags=re.DOTALL) == page, "with scripts, it is as it was"
+    assert re.sub("<noscript>.*</noscript>", "", both, flags=re.DOTALL) == page, "the scripted page changed"
     write_day(build_context(day_in(store, span), {}, platform), tmp_path, visits=both)
     shown = opened(browser, tmp_path, "visits.html", JENKINS_CSP, [])
     assert shown.locator("td:visible", has_text="/product/linen-dress/").count() == 1
@@ -292,7 +290,7 @@ def test_technicians_get_the_same_day_from_goaccess(
     assert render_goaccess(platform, clients, compute_day_range(date(2026, 11, 19), ZONE)) == ""
 
 
-def test_an_event_has_its_own_page_and_its_owner_gets_it_by_mail(
+def test_an_event_has_its_own_report_which_is_emailed_to_the_owner(
     store: LogStore, platform: Platform, clients: Clients, browser: Browser, tmp_path: Path
 ) -> None:
     begin = compute_day_range(date(2026, 11, 24), ZONE).start + 18 * 3600
@@ -319,12 +317,12 @@ def test_an_event_has_its_own_page_and_its_owner_gets_it_by_mail(
     assert shown["date"] == "gala, Tuesday, 24 November 2026, 18:00 to 22:00"
     assert shown["said"].endswith("visited the shop and placed 5 orders for 900 PLN.")
     assert shown["before"] == "on Monday"
-    assert "of 4 web machines would have done" in shown["used"]
+    assert "of 4 web servers would have been enough" in shown["used"]
     assert (
-        "Busy at most: the database 34 %, the balancers 81 %. Larger machines would have been right for the balancers."
+        "Peak load: the database 34 %, the load balancers 81 %. Larger servers were needed for the load balancers."
         in shown["used"]
     )
-    assert "3 of 4 database machines would have done" in shown["used"]
+    assert "3 of 4 database servers would have been enough" in shown["used"]
     assert [bar.name for bar in shown["wanted"]] == ["Linen <b>dress</b>"]
     logs = platform.logs
     assert logs
@@ -346,9 +344,9 @@ def test_an_event_has_its_own_page_and_its_owner_gets_it_by_mail(
 def test_the_command_writes_all_pages_and_says_what_is_missing(
     store: LogStore, platform: Platform, clients: Clients, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Of a day whose logs are there, of one without, and of an event that a run has just ended."""
-    monkeypatch.setattr(execute, "platform_of", lambda _invocation: platform)
-    monkeypatch.setattr(execute, "opened_clients", lambda *_: nullcontext((clients, clients.clock)))
+    """Covers a day with logs, a day without, and an event that a run has just ended."""
+    monkeypatch.setattr(execute, "load_platform", lambda _invocation: platform)
+    monkeypatch.setattr(execute, "connect", lambda *_: nullcontext((clients, clients.clock)))
     sales = {"orders": 5, "turnover": 900.5, "foreign": 0}
     (tmp_path / "answer").write_text(json.dumps({"currency": "PLN", "hanging": 0, "spans": [sales] * 3, "pages": {}}))
     begin = compute_day_range(date(2026, 12, 1), ZONE).start
@@ -368,7 +366,7 @@ def test_the_command_writes_all_pages_and_says_what_is_missing(
     )
     run = StepRun(claim.key, Action.CLAIM, "fair", "", 1, False, begin, begin + 1, "ok")
     outcome = replace(sample_outcomes.done(), plan=Plan((claim,)), steps=(run,), ended_at=begin + 7200)
-    told = _with_events(platform, folder, clients, outcome)
+    told = _add_event_reports(platform, folder, clients, outcome)
     assert told.pages == ("event-fair.html",)
     assert (folder / "event-fair.html").exists()
-    assert re.search(r"fair, Tuesday, .* When it was busiest, at .* web machine", told.message)
+    assert re.search(r"fair, Tuesday, .* At the peak, at .* web server", told.message)

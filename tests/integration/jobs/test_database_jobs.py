@@ -1,7 +1,7 @@
-"""The jobs themselves on Percona's cluster behind a pair of ProxySQL, with everything but the machines.
+"""The jobs on a simulated Percona XtraDB Cluster behind two ProxySQL instances.
 
-What stands for ProxySQL is as unkind as it is: it does nothing before LOAD, forgets without SAVE, moves members by
-their own switches some time later, sets OFFLINE_SOFT back, and finds a member ill that its monitor cannot log in to.
+The fake ProxySQL has the real one's pitfalls: changes need LOAD and SAVE, members change hostgroups with a delay,
+OFFLINE_SOFT is reset, and a member is unhealthy if the monitor cannot log in.
 """
 
 import json
@@ -21,14 +21,14 @@ pytestmark = [
     pytest.mark.timeout(600),
 ]
 PROGRAM = Path(__file__).parents[2] / "support" / "database_world.py"
-CHANGED = (0, 5)  # 5: nothing is copied before machines leave, on a platform without a folder for it
+CHANGED = (0, 5)  # 5: no backup is taken before members leave, because none is configured
 
 
 class Running(World):
-    """The world, and thems-jobs in it."""
+    """The simulated platform."""
 
     def order(self, **order: Any) -> dict[str, Any]:
-        """Give the world an order, and return what there is."""
+        """Send a command to the platform and return its state."""
         told: dict[str, Any] = json.loads(self.tell(**order))
         return told
 
@@ -36,7 +36,7 @@ class Running(World):
         return super().start(*arguments, "--json", "--yes")
 
     def run(self, *arguments: str) -> dict[str, Any]:
-        """Run thems-jobs to its good end, and return its report."""
+        """Run thems-jobs, assert success, and return its report."""
         process = self.start(*arguments)
         output, error = process.communicate()
         report: dict[str, Any] = json.loads(output or "{}")
@@ -44,14 +44,14 @@ class Running(World):
         return report
 
     def about(self, node: str) -> dict[str, Any]:
-        """Return what thems-jobs says about rebooting a Proxmox node."""
-        output, error = World.start(self, "node", node, "--json").communicate()
+        """Return the report of node-check for a Proxmox node."""
+        output, error = World.start(self, "node-check", node, "--json").communicate()
         assert output, error[-6000:]
         found: dict[str, Any] = json.loads(output)
         return found
 
     def expect_tables(self, proxies: list[str], members: list[str]) -> None:
-        """Every proxy has these members in every layer, and one and the same of them writes, at the latest soon."""
+        """Assert that every proxy has these members in every layer, and that all agree on one writer."""
         seen = self.order()
         names = [f"shop-db-{address.rpartition('.')[2].removeprefix('1')}" for address in members]
         assert seen["members"] == members
@@ -64,7 +64,7 @@ class Running(World):
 
 @pytest.fixture(scope="module")
 def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
-    """The tier as provision makes it of nothing: three members behind two proxies."""
+    """A newly provisioned tier: three members behind two proxies."""
     with running(Running, PROGRAM, tmp_path_factory.mktemp("world")) as world:
         world.run("provision")
         yield world
@@ -75,13 +75,13 @@ THREE = [f"10.77.3.{number}" for number in (11, 12, 13)]
 FIVE = [*THREE, "10.77.3.14", "10.77.3.15"]
 
 
-def test_the_tier_is_provisioned_and_nothing_remains(world: Running) -> None:
+def test_the_tier_is_provisioned_and_a_second_run_has_no_steps(world: Running) -> None:
     world.expect_tables(PAIR, THREE)
     assert world.run("provision", "db", "proxy")["steps"] == []
 
 
 def test_each_node_may_be_rebooted_if_it_has_one_member(world: Running) -> None:
-    """Here, one web machine and one balancer are all there are."""
+    """This platform has only one web server and one load balancer, so those tiers may object."""
     for node in ("pve1", "pve2", "pve3"):
         found = world.about(node)
         assert found["missing"] == []
@@ -90,19 +90,19 @@ def test_each_node_may_be_rebooted_if_it_has_one_member(world: Running) -> None:
         assert len([name for name in work if "-db-" in name]) == 1, work
 
 
-def test_a_writer_that_the_proxies_do_not_share_becomes_the_one_that_is_in_use(world: Running) -> None:
+def test_proxies_that_disagree_converge_on_the_active_writer(world: Running) -> None:
     weight = "UPDATE mysql_servers SET weight = 5000 WHERE hostname = '10.77.3.12'"
     for statement in (weight, "LOAD MYSQL SERVERS TO RUNTIME", "SAVE MYSQL SERVERS TO DISK"):
         world.order(change=[PAIR[0], statement])
     eventually(lambda: len({*map(tuple, world.order()["writers"].values())}) == 2, "their writers do not differ", 10)
     used = world.order()["writers"][world.order()["holder"]]
     steps = {step["key"] for step in world.run("provision", "proxy")["steps"]}
-    assert f"restore {used[0]}" in steps
+    assert f"undrain {used[0]}" in steps
     world.expect_tables(PAIR, THREE)
 
 
-def test_what_a_proxy_lost_or_never_had_is_mended_before_its_next_start(world: Running) -> None:
-    """It has lost its list on disk, repeats statements, and has an old password, so that it finds all members ill."""
+def test_a_misconfigured_proxy_is_repaired_before_its_next_restart(world: Running) -> None:
+    """Its disk layer has no servers, query retries are on, and an old monitor password makes all members unhealthy."""
     for layer in ("", "runtime_", "disk."):
         for name, value in (("query_retries_on_failure", "1"), ("monitor_password", "of last year")):
             row = f"('mysql-{name}', '{value}')"
@@ -114,12 +114,12 @@ def test_what_a_proxy_lost_or_never_had_is_mended_before_its_next_start(world: R
     assert world.run("provision", "db", "proxy")["steps"] == []
 
 
-def test_members_come_and_go_and_no_session_is_cut(world: Running) -> None:
-    """Also where a run is killed just after it has switched a member out: the next one knows that it was us."""
+def test_scaling_out_and_in_terminates_no_session(world: Running) -> None:
+    """Also if a run is killed just after it put a member into maintenance mode: the next run takes over."""
     world.run("scale", "--tier", "db=5", "--event", "show", "--until", "2099-01-01T00:00Z")
     world.expect_tables(PAIR, FIVE)
     first = world.start("scale", "--end", "show")
-    eventually(lambda: "MAINTENANCE" in world.order()["switches"].values(), "no member is switched out", 60)
+    eventually(lambda: "MAINTENANCE" in world.order()["switches"].values(), "no member enters maintenance mode", 60)
     first.kill()
     first.communicate()
     assert world.order()["members"] == FIVE
@@ -128,7 +128,7 @@ def test_members_come_and_go_and_no_session_is_cut(world: Running) -> None:
     assert world.order()["cut"] == []
 
 
-def test_a_member_is_replaced_the_writer_too(world: Running) -> None:
+def test_the_writer_is_replaced_without_terminating_sessions(world: Running) -> None:
     writer = world.order()["writers"][PAIR[0]][0]
     report = world.run("provision", "db", "--replace", writer)
     assert [step["outcome"] for step in report["steps"] if step["key"] == f"leave {writer}"] == ["ok"]
@@ -148,11 +148,11 @@ def test_a_dead_member_is_replaced(world: Running) -> None:
     assert len(world.order()["members"]) == 3
 
 
-def test_a_proxy_is_replaced_and_hands_over_first(world: Running) -> None:
+def test_the_vip_fails_over_before_its_proxy_is_replaced(world: Running) -> None:
     holder = world.order()["holder"]
     name = f"shop-proxy-{holder[-1]}"
     world.run("provision", "proxy", "--replace", name)
-    seen = eventually(lambda: (told := world.order())["holder"] != holder and told, "the address does not move", 5)
+    seen = eventually(lambda: (told := world.order())["holder"] != holder and told, "the VIP does not move", 5)
     assert seen
     assert len(seen["tables"]) == 2
     assert holder not in seen["tables"]

@@ -1,7 +1,7 @@
-"""A member joins and leaves, as the jobs let it: databases answer by their protocol, `thems-galera` by a stand-in.
+"""Members joining and leaving the cluster. The fake databases speak the MySQL protocol.
 
-The stand-in is found as `ssh`: it writes down what it is told to do and tells that the database does not run. Proxies
-always tell the same.
+A fake `ssh` plays `thems-galera`: it records each command and reports that the database is stopped. The proxies'
+response is fixed.
 """
 
 import json
@@ -51,12 +51,12 @@ OURS = (13, "thems", "Query", "", "SELECT ID FROM information_schema.PROCESSLIST
 
 @dataclass
 class World:
-    """Members that answer, and what their programs were told. One that is told to leave is gone from all views."""
+    """Fake members, and the commands that they received. After `leave`, the cluster size drops in all views."""
 
     folder: Path
     wires: Wires
     members: dict[str, Galera]
-    falls_by: int = 1  # the others' size when one leaves
+    falls_by: int = 1  # how much the cluster size drops when a member leaves
     backups: Backups | None = None
     facts: Facts = field(default_factory=lambda: facts_with_databases(PLATFORM))
 
@@ -76,13 +76,13 @@ class World:
         return member.answer(text)
 
     def told(self, command: str) -> list[str]:
-        """Return the command lines of this kind that programs on machines were given."""
+        """Return the recorded command lines of this `thems-galera` subcommand."""
         path = self.folder / "told"
         lines = path.read_text().splitlines() if path.exists() else []
         return [line.partition("thems-galera ")[2] for line in lines if f"thems-galera {command}" in line]
 
     def clients(self) -> Clients:
-        settings, nobody = get_cluster_config(PLATFORM), dict[str, Any]()
+        settings, unused = get_cluster_config(PLATFORM), dict[str, Any]()
         assert settings is not None
         files: dict[str, Any] = {"ca_file": self.wires.ca_file.name, "password_file": "password"}
         files["application"] = replace(settings.application, password_file="password")
@@ -90,10 +90,10 @@ class World:
         ssh.trust_host_keys({machine.address: "ssh-ed25519 AAAA" for machine in self.facts.machines.values()})
         answering = Databases(replace(settings, **files), self.wires.folder)
         of_databases = DatabaseClients(answering, GaleraMachines(ssh), None, self.backups)
-        return Clients(nobody, ssh, Balancers(ssh), nobody, nobody, nobody, SystemClock(), {}, of_databases)  # type: ignore[arg-type]
+        return Clients(unused, ssh, Balancers(ssh), unused, unused, unused, SystemClock(), {}, of_databases)  # type: ignore[arg-type]
 
     def leaves(self, name: str) -> ThemsError | None:
-        """Let a member leave; return why it did not, if it did not."""
+        """Run the `leave` step. Return its error, or None."""
         try:
             database.leave(PLATFORM, self.clients(), self.facts, Step(Action.LEAVE, name))
         except ThemsError as error:
@@ -101,7 +101,7 @@ class World:
         return None
 
     def joins(self, name: str) -> str:
-        """Let a member join, and return the donors that its program is given."""
+        """Run the `join` step, and return the donors passed to `thems-galera`."""
         database.join(PLATFORM, self.clients(), self.facts, Step(Action.JOIN, name))
         (told,) = self.told("join")
         return told.split("--donor ")[1].split("--members")[0].strip().strip("'")
@@ -132,25 +132,25 @@ def world(tmp_path: Path, wires: Wires, monkeypatch: pytest.MonkeyPatch) -> Worl
 
 
 def without(facts: Facts, *names: str) -> Facts:
-    """Given facts, return them with databases that are no members."""
+    """Return the facts with these databases stopped."""
     cluster = cluster_in(facts)
     assert cluster is not None
     members = {name: Unknown("it is not running") if name in names else told for name, told in cluster.members.items()}
     return seeing(facts, cluster=replace(cluster, members=members))
 
 
-def test_any_but_the_writer_may_give_its_data_to_one_that_joins(world: World) -> None:
+def test_any_member_but_the_writer_may_be_a_donor(world: World) -> None:
     world.facts = without(facts_with_databases(PLATFORM, count=4), "shop-db-4")
     assert world.joins("shop-db-4") == "shop-db-2,shop-db-3"
 
 
-def test_the_writer_gives_its_data_where_nobody_else_can(world: World) -> None:
+def test_the_writer_is_the_donor_if_there_is_no_other(world: World) -> None:
     world.facts = without(facts_with_databases(PLATFORM), "shop-db-2", "shop-db-3")
     assert world.joins("shop-db-2") == ""
 
 
 def of_releases(world: World, joining: str, *members: str) -> None:
-    """Let a fourth machine have a database of this version and no data, and the members have theirs."""
+    """Add an empty fourth node of version `joining`, and set the versions of the three members."""
     facts = without(facts_with_databases(PLATFORM, count=4), "shop-db-4")
     cluster = cluster_in(facts)
     assert cluster is not None
@@ -159,13 +159,13 @@ def of_releases(world: World, joining: str, *members: str) -> None:
         name: replace(member, version=told[name]) if isinstance(member, Member) else member
         for name, member in cluster.members.items()
     }
-    machines = {**facts.machines, **{name: world.facts.machines[name] for name in told}}  # where they answer
+    machines = {**facts.machines, **{name: world.facts.machines[name] for name in told}}  # with the fakes' addresses
     world.facts = seeing(facts, machines=machines, cluster=replace(cluster, members=versions))
     nothing = {**STANDING, "uuid": NIL_UUID, "seqno": -1, "version": joining}
     (world.folder / "standing").write_text(json.dumps(nothing))
 
 
-def test_a_member_takes_the_files_of_its_own_release_alone_and_if_it_must_of_the_writer(world: World) -> None:
+def test_the_donor_has_the_same_version_even_if_it_is_the_writer(world: World) -> None:
     of_releases(world, "11.8.9-MariaDB", "10.11.19-MariaDB", "10.11.19-MariaDB", "11.8.3-MariaDB-log")
     assert world.joins("shop-db-4") == "shop-db-3"
     (world.folder / "told").unlink()
@@ -177,20 +177,20 @@ def test_a_member_takes_the_files_of_its_own_release_alone_and_if_it_must_of_the
     ("joining", "members", "why"),
     [
         ("10.11.19-MariaDB", "11.8.9-MariaDB", "an older release cannot read a newer one's data"),
-        ("11.8.9-MariaDB", "10.11.19-MariaDB", "that takes a copy, but there is no folder for it"),
+        ("11.8.9-MariaDB", "10.11.19-MariaDB", "it must be seeded from a backup, but none is configured"),
     ],
 )
-def test_a_member_of_another_release_than_all_others_is_not_started_on_their_files(
+def test_a_joiner_is_not_started_if_no_donor_has_its_version(
     world: World, joining: str, members: str, why: str
 ) -> None:
     of_releases(world, joining, *[members] * 3)
     with pytest.raises(StepFailed, match=why) as refused:
         world.joins("shop-db-4")
-    assert refused.value.reference == "database-release"
+    assert refused.value.reference == "database-version-mismatch"
     assert world.told("join") == []
 
 
-def test_the_first_member_of_a_newer_release_gets_a_copy_that_an_older_one_has_finished(world: World) -> None:
+def test_the_first_member_of_a_newer_version_is_seeded_from_a_backup(world: World) -> None:
     world.backups = Backups(Folder(world.folder / "backups"), "shop-db-", RetentionPolicy())
     seqno = int(world.members["shop-db-2"].status["wsrep_last_committed"])
     note = {**STANDING, "seqno": seqno, "version": "11.8.9", "member": "shop-db-2", "stopped": False}
@@ -208,7 +208,7 @@ def test_the_first_member_of_a_newer_release_gets_a_copy_that_an_older_one_has_f
     assert [word for word in asked if word != "show"] == ["backup", "restore", "join"]
 
 
-def test_a_member_takes_no_queries_before_it_is_stopped(world: World) -> None:
+def test_a_member_rejects_queries_before_it_is_stopped(world: World) -> None:
     assert world.leaves("shop-db-3") is None
     assert world.told("leave") == ["leave"]
     assert world.rejected_before_leave
@@ -216,9 +216,7 @@ def test_a_member_takes_no_queries_before_it_is_stopped(world: World) -> None:
 
 
 @pytest.mark.parametrize("phase", [Phase.DRAINING, Phase.SERVING])
-def test_a_member_that_stays_after_all_takes_queries_again_and_one_that_a_person_switched_does_not(
-    world: World, phase: Phase
-) -> None:
+def test_undrain_accepts_queries_again_unless_an_operator_disabled_them(world: World, phase: Phase) -> None:
     name, cluster, facts = "shop-db-3", cluster_in(world.facts), world.facts
     assert cluster is not None
     servers = {n: {"address": "10.77.3.1:3306", "weight": 0, "state": "down", "connections": 0} for n in world.members}
@@ -235,7 +233,7 @@ def test_a_member_that_stays_after_all_takes_queries_again_and_one_that_a_person
         cluster=replace(cluster, members={**cluster.members, name: rejecting}),
     )  # fmt: skip
     world.members[name].variables["wsrep_reject_queries"] = "ALL"
-    proxy.update_backends(PLATFORM, world.clients(), world.facts, [Step(Action.RESTORE, name)], 100)
+    proxy.update_backends(PLATFORM, world.clients(), world.facts, [Step(Action.UNDRAIN, name)], 100)
     switched_back = phase is Phase.DRAINING
     assert (world.members[name].variables["wsrep_reject_queries"] == "NONE") is switched_back
 
@@ -252,10 +250,10 @@ def change(world: World, names: Sequence[int], **status: str) -> None:
         ([1], {"wsrep_cluster_conf_id": "8"}, "are not all in one view"),
         ([2], {"wsrep_cluster_state_uuid": "6c1d5a34-c9e1-11f0-9f5b-0242ac110002"}, "are not all in one view"),
         ([1], {"wsrep_cluster_size": "2"}, "are not all in one view"),
-        ([1, 2, 3], {"wsrep_cluster_size": "5"}, "only 2 of the 4 others answer"),
+        ([1, 2, 3], {"wsrep_cluster_size": "5"}, "only 2 of the 4 others respond"),
     ],
 )
-def test_a_member_that_the_others_cannot_go_on_without_is_not_stopped(
+def test_a_member_is_not_stopped_if_the_others_would_lose_quorum(
     world: World, numbers: list[int], status: dict[str, str], why: str
 ) -> None:
     change(world, numbers, **status)
@@ -266,8 +264,8 @@ def test_a_member_that_the_others_cannot_go_on_without_is_not_stopped(
     assert not world.rejected_before_leave
 
 
-def test_a_member_is_not_stopped_while_another_one_is_silent(world: World) -> None:
-    address = world.wires.serve_openly(world.members["shop-db-1"].answer, {}).address  # nobody we may speak to
+def test_a_member_is_not_stopped_while_another_is_unreachable(world: World) -> None:
+    address = world.wires.serve_openly(world.members["shop-db-1"].answer, {}).address  # no TLS, no accounts
     machines = world.facts.machines
     world.facts = replace(
         world.facts, machines={**machines, "shop-db-1": replace(machines["shop-db-1"], address=address)}
@@ -276,22 +274,22 @@ def test_a_member_is_not_stopped_while_another_one_is_silent(world: World) -> No
     assert world.told("leave") == []
 
 
-def test_a_session_past_the_proxies_keeps_a_member_from_being_stopped(world: World) -> None:
+def test_a_session_that_bypasses_the_proxies_keeps_a_member_from_being_stopped(world: World) -> None:
     world.members["shop-db-3"].sessions.append((21, "shop", "Sleep", "", None))
     assert "the shop is connected to it (1)" in str(world.leaves("shop-db-3"))
     assert world.told("leave") == []
     assert not world.rejected_before_leave
 
 
-def test_the_size_is_held_against_what_it_was_right_before(world: World) -> None:
-    for member in world.members.values():  # one more than we know of: it joins just now
+def test_the_cluster_size_is_compared_with_its_value_just_before_leaving(world: World) -> None:
+    for member in world.members.values():  # a fourth member, not yet in the facts, is joining
         member.size = 4
         member.status["wsrep_cluster_size"] = "4"
     change(world, [1, 2, 3], wsrep_cluster_size="4")
     assert world.leaves("shop-db-3") is None
 
 
-def test_a_size_that_falls_by_more_than_one_is_told(world: World) -> None:
+def test_a_cluster_size_that_drops_by_more_than_one_is_an_error(world: World) -> None:
     world.falls_by = 2
     error = world.leaves("shop-db-3")
     assert isinstance(error, StepFailed)
@@ -300,7 +298,7 @@ def test_a_size_that_falls_by_more_than_one_is_told(world: World) -> None:
 
 
 @pytest.mark.parametrize("inside", [True, False])
-def test_one_that_never_became_a_member_may_be_counted_or_not(world: World, inside: bool) -> None:
+def test_a_node_that_never_finished_joining_may_or_may_not_count_in_the_size(world: World, inside: bool) -> None:
     world.falls_by = int(inside)
     world.facts = without(world.facts, "shop-db-3")
     size = 3 if inside else 2
@@ -318,7 +316,7 @@ def test_one_that_never_became_a_member_may_be_counted_or_not(world: World, insi
     assert not world.rejected_before_leave
 
 
-def test_who_is_asked_by_a_session_past_the_proxies_is_not_quiet(world: World) -> None:
+def test_a_session_that_bypasses_the_proxies_counts_as_a_session(world: World) -> None:
     assert has_no_sessions(world.facts, "shop-db-3")
     cluster = cluster_in(world.facts)
     assert cluster is not None
@@ -328,9 +326,9 @@ def test_who_is_asked_by_a_session_past_the_proxies_is_not_quiet(world: World) -
     assert not has_no_sessions(seeing(world.facts, cluster=used), "shop-db-3")
 
 
-@pytest.mark.parametrize(("falls_by", "well"), [(0, True), (1, True), (2, False)])
-def test_one_on_its_way_may_arrive_while_another_leaves(world: World, falls_by: int, well: bool) -> None:
+@pytest.mark.parametrize(("falls_by", "succeeds"), [(0, True), (1, True), (2, False)])
+def test_a_joiner_may_arrive_while_another_member_leaves(world: World, falls_by: int, succeeds: bool) -> None:
     facts = without(facts_with_databases(PLATFORM, count=4), "shop-db-4")
     fourth = replace(facts.machines["shop-db-4"], joining=True)
     world.facts, world.falls_by = replace(facts, machines={**world.facts.machines, fourth.name: fourth}), falls_by
-    assert (world.leaves("shop-db-3") is None) is well
+    assert (world.leaves("shop-db-3") is None) is succeeds

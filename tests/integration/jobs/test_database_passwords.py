@@ -1,4 +1,4 @@
-"""Passwords of a real MariaDB, changed as the jobs do it; instead of a connection, commands are run here."""
+"""Password rotation on a real MariaDB. A fake ssh runs the commands locally."""
 
 import os
 import subprocess
@@ -17,7 +17,7 @@ from thems_jobs.clients.galera_machines import GaleraMachines
 from thems_jobs.clients.mysql import Databases
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.roles.database.facts import Member, PasswordState
-from thems_jobs.core.schema.platform import Application, DatabaseCluster
+from thems_jobs.core.schema.database import Application, DatabaseCluster
 
 SSH = """#!/bin/sh
 case "$*" in *" -W 127.0.0.1:"*) to="${*#* -W }"; exec socat - "TCP:${to%% *}";; esac
@@ -33,7 +33,7 @@ NEW = {"thems": "the jobs' n\\ew one", "shop": "the shop's new one"}
 
 
 class Server:
-    """A database of its own with TLS, whose accounts are those of a cluster."""
+    """A standalone database with TLS and the accounts of a cluster."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, authority = folder, trustme.CA()
@@ -119,10 +119,10 @@ def test_a_password_is_changed_while_both_are_accepted(server: Server) -> None:
     member = ("shop-db-1", "127.0.0.1")
     assert members.check_passwords(*member) == PasswordState(refused=frozenset(NEW))
     assert isinstance(members.fetch_members(dict([member]))["shop-db-1"], Member), (
-        "without the old password, nothing is seen"
+        "the client does not fall back to the old password"
     )
 
-    for _ in range(2):  # it was killed, and is done again
+    for _ in range(2):  # repeated, as after a killed run
         machines.add_passwords(*member, NEW)
     assert all(server.lets_in(user, each[user]) for user in NEW for each in (OLD, NEW))
     assert not server.lets_in("thems", NEW["thems"], ssl=False)
@@ -135,8 +135,8 @@ def test_a_password_is_changed_while_both_are_accepted(server: Server) -> None:
     assert members.check_passwords(*member) == PasswordState()
 
 
-def test_older_data_accepts_what_machines_have_and_what_they_will_get(server: Server) -> None:
-    """After a restore, the accounts have the passwords of back then; a change was under way when the power went."""
+def test_a_restored_database_accepts_the_current_and_the_new_passwords(server: Server) -> None:
+    """The restored accounts have the backup's passwords, and a rotation was in progress at the time of the outage."""
     for user in OLD:
         server.ask(f"ALTER USER '{user}'@'%' IDENTIFIED BY 'of long ago'")
     _, machines = clients(server, NEW)
@@ -144,8 +144,8 @@ def test_older_data_accepts_what_machines_have_and_what_they_will_get(server: Se
     assert all(server.lets_in(user, each[user]) for user in NEW for each in (OLD, NEW))
 
 
-def test_a_member_with_a_certificate_of_another_authority_is_asked_through_ssh(server: Server) -> None:
-    """As after a change of the authority, or when all certificates have ended: or nobody could bring new ones."""
+def test_a_member_with_an_untrusted_certificate_is_queried_through_ssh(server: Server) -> None:
+    """This happens after a CA change or when all certificates have expired. Without it, they could not be renewed."""
     trustme.CA().cert_pem.write_to_path(str(server.folder / "ca.pem"))
     members, _ = clients(server, OLD)
     seen = members.fetch_members({"shop-db-1": "127.0.0.1"})["shop-db-1"]

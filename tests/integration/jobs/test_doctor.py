@@ -1,4 +1,4 @@
-"""doctor against the lab's API: with exactly the documented role a machine's whole life works, and no less will do."""
+"""doctor against the lab's API. The documented privileges are sufficient and necessary for a VM's lifecycle."""
 
 import socket
 import threading
@@ -20,8 +20,9 @@ from thems_jobs.core.facts import TemplateImage
 from thems_jobs.core.machines import privileges as role
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused, StepFailed, ThemsError, Unreachable
-from thems_jobs.jobs.doctor import Check, run_checks
+from thems_jobs.jobs.doctor import run_checks
 from thems_jobs.lab import operator_setup
+from thems_jobs.ops.checks import Check
 
 USER = "doctor@pve"
 STRANGER = 150
@@ -30,7 +31,7 @@ MISSING = [(grant, privilege) for grant in role.ROLE for privilege in grant.priv
 
 @dataclass
 class Site:
-    """A cluster that has what an administrator made for us as the documentation says, and our platform on it."""
+    """A cluster prepared as documented, and the platform on it."""
 
     lab: Lab
     platform: Platform
@@ -61,7 +62,7 @@ def site(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
         (base / name).write_text("a secret")
         (base / name).chmod(0o600)
     tiers = {
-        # 127.0.0.0/8 is this host's own: what answers there is known to the tests
+        # 127.0.0.0/8 is local, so the tests control what responds there
         name: replace(tier, network=replace(tier.network, addresses=f"127.77.{number}.11-127.77.{number}.30"))
         for number, (name, tier) in enumerate(platform.tiers.items())
     }
@@ -93,7 +94,7 @@ def admin(lab: Lab, platform: Platform, base: Path) -> None:
 
 
 def live(site: Site, number: int) -> None:
-    """Lead a template and a machine through their lives. Raise what the first call that fails raises."""
+    """Take a template and a VM through their lifecycles. Raise the error of the first call that fails."""
     proxmox, tier, pool = site.connect(), site.platform.tiers["web"], site.platform.proxmox.pool
     template, vmid = 200 + 2 * number, 201 + 2 * number
 
@@ -133,7 +134,7 @@ def live(site: Site, number: int) -> None:
     assert {storage.name for storage in seen.storages} >= {tier.template.storage}
     assert proxmox.has_volume("pve1", tier.template.image or "")
     if not any(vm.vmid == STRANGER for vm in seen.vms):
-        raise Refused("privilege-missing", "foreign VM", "it cannot be seen.")
+        raise Refused("privilege-missing", "unmanaged VM", "it cannot be seen.")
 
 
 def test_a_site_made_as_documented_lacks_only_its_templates(site: Site) -> None:
@@ -143,32 +144,32 @@ def test_a_site_made_as_documented_lacks_only_its_templates(site: Site) -> None:
     assert site.checks()["image of shop-web"].ok
 
 
-def test_one_command_mends_a_token_that_was_made_with_privilege_separation(site: Site) -> None:
+def test_one_command_fixes_a_token_with_privilege_separation(site: Site) -> None:
     """It is the default of `pveum user token add`, and granting more to the user changes nothing."""
     token, command = site.lab.root.access.users(USER).token("jobs"), f"pveum user token modify {USER} jobs --privsep 0"
     token.put(privsep=1)
     before = {name: check for name, check in site.wrong().items() if "privilege" in name or name == "token"}
     assert set(before) == {"privileges"}
     assert before["privileges"].remedy.startswith(command)
-    site.lab.root.access.acl.put(path="/", roles=role.AUDIT.role, tokens=f"{USER}!jobs")  # somebody began by hand
+    site.lab.root.access.acl.put(path="/", roles=role.AUDIT.role, tokens=f"{USER}!jobs")  # a partial manual fix
     before = {name: check for name, check in site.wrong().items() if "privilege" in name or name == "token"}
     assert {name: check.remedy for name, check in before.items()} == {"token": command}
     token.put(privsep=0)  # what the command does
     assert not {"privileges", "token"} & site.wrong().keys()
 
 
-def test_a_token_that_ends_soon_is_told_before_it_takes_all_jobs_with_it(site: Site) -> None:
+def test_a_token_that_expires_soon_is_reported(site: Site) -> None:
     token = site.lab.root.access.users(USER).token("jobs")
     for days, told in ((3, True), (90, False)):
         token.put(expire=int(time.time()) + days * 86400)
         assert ("token expiry" in site.wrong()) is told
     token.put(expire=1)
-    with pytest.raises(Unreachable, match="refuses the token") as refused:
+    with pytest.raises(Unreachable, match="rejects the token") as refused:
         site.connect().fetch_resources()
     assert f"pveum user token modify {USER} jobs --expire 0" in refused.value.remedy
 
 
-def test_a_record_that_ha_does_not_keep_is_told_and_is_no_reason_to_wait(site: Site) -> None:
+def test_a_record_that_is_not_under_ha_is_only_a_warning(site: Site) -> None:
     record, ha = site.platform.proxmox.record_vmid, site.lab.root.cluster.ha.resources
     name = f"record {record} under HA"
     assert site.checks()[name].ok
@@ -197,14 +198,14 @@ def test_a_network_that_a_node_lacks_is_named_and_a_vnet_has_its_zone(site: Site
     live(vnet, 1)
 
 
-def test_what_a_killed_clone_left_is_no_stranger_and_is_named_with_what_removes_it(site: Site) -> None:
+def test_a_failed_clone_is_reported_with_a_cleanup_command_and_not_as_unmanaged(site: Site) -> None:
     site.lab.template()
     site.lab.fault("clone", kind="lost")
     assert site.lab.clone(1101, "shop-web-2") == "unexpected status"
     wrong = site.wrong()
-    assert "strangers" not in wrong
-    assert "qm unlock 1101 && qm destroy 1101 --destroy-unreferenced-disks 1" in wrong["lost clones"].remedy
-    assert not wrong["lost clones"].needed
+    assert "unmanaged VMs" not in wrong
+    assert "qm unlock 1101 && qm destroy 1101 --destroy-unreferenced-disks 1" in wrong["failed clones"].remedy
+    assert not wrong["failed clones"].needed
 
 
 def test_tags_that_only_administrators_may_set_are_named(site: Site) -> None:
@@ -214,7 +215,7 @@ def test_tags_that_only_administrators_may_set_are_named(site: Site) -> None:
     assert "user-allow-list=" in wrong.remedy
 
 
-def test_with_exactly_the_documented_privileges_a_machine_lives_and_without_any_of_them_it_does_not(site: Site) -> None:
+def test_the_documented_privileges_are_sufficient_and_each_is_necessary(site: Site) -> None:
     live(site, 0)
     for number, (grant, privilege) in enumerate(MISSING, 1):
         site.set_role(grant, set(grant.privileges) - {privilege})
@@ -227,7 +228,7 @@ def test_with_exactly_the_documented_privileges_a_machine_lives_and_without_any_
         pytest.fail(f"{privilege} of {grant.role} is documented and not needed")
 
 
-def test_doctor_finds_every_privilege_that_is_left_out(site: Site) -> None:
+def test_doctor_finds_every_missing_privilege(site: Site) -> None:
     for path, grant in role.list_granted_paths(site.platform):
         for privilege in grant.privileges:
             site.set_role(grant, set(grant.privileges) - {privilege})
@@ -238,39 +239,39 @@ def test_doctor_finds_every_privilege_that_is_left_out(site: Site) -> None:
     assert not [name for name in site.wrong() if name.startswith("privileges")]
 
 
-def test_what_a_cluster_lacks_is_named_with_what_to_do(site: Site) -> None:
+def test_missing_cluster_prerequisites_are_reported_with_remedies(site: Site) -> None:
     record = site.platform.proxmox.record_vmid
     assert site.lab.ended(site.lab.root.nodes("pve1").qemu(record).delete(purge=1)) == "OK"
     assert site.lab.ended(site.lab.root.nodes("pve1").qemu.post(vmid=1100, name="mine", memory=16)) == "OK"
     proxmox = replace(site.platform.proxmox, nodes=("pve1", "pve7"))
     site = replace(site, platform=replace(site.platform, proxmox=proxmox))
-    eventually(lambda: "1100 (mine" in site.wrong()["strangers"].measured, "the stranger has a name", 5)
+    eventually(lambda: "1100 (mine" in site.wrong()["unmanaged VMs"].measured, "the VM's name is missing", 5)
     wrong = site.wrong()
     assert wrong[f"record {record}"].remedy.endswith(role.format_record_command(site.platform))
     assert wrong["node pve7"].measured == "unknown; the cluster has pve1, pve2"
     assert wrong["storage shared"].measured == "not active on pve7"
 
 
-def test_a_machine_that_the_platform_file_has_no_place_for_is_a_stranger(site: Site) -> None:
-    """Its tier has fewer addresses than it had when the machine was made."""
+def test_a_vm_outside_the_address_range_of_its_tier_is_unmanaged(site: Site) -> None:
+    """The tier's address range has shrunk since the VM was created."""
     machine = {"name": "shop-web-21", "pool": site.platform.proxmox.pool, "memory": 16, "tags": "thems;tier-web"}
     assert site.lab.ended(site.lab.root.nodes("pve1").qemu.post(vmid=1120, **machine)) == "OK"
 
     def named() -> bool:
-        found = site.wrong().get("strangers")
+        found = site.wrong().get("unmanaged VMs")
         return found is not None and "1120 (shop-web-21" in found.measured
 
-    eventually(named, "the machine is not found", 15)  # the list of all VMs knows no name of it for ten seconds
+    eventually(named, "the VM is not found", 15)  # /cluster/resources lacks a new VM's name for ten seconds
 
 
-def test_an_endpoint_that_is_down_is_found_though_another_answers(site: Site) -> None:
+def test_an_endpoint_that_is_down_is_found_though_another_responds(site: Site) -> None:
     endpoints = ("https://127.0.0.1:1", *site.platform.proxmox.endpoints)
     site = replace(site, platform=replace(site.platform, proxmox=replace(site.platform.proxmox, endpoints=endpoints)))
     assert "refused" in site.wrong()["endpoint https://127.0.0.1:1"].measured
     assert site.checks()["quorum"].ok
 
 
-def test_a_refused_token_is_a_check_that_fails_and_not_the_end_of_doctor(site: Site) -> None:
+def test_a_rejected_token_fails_a_check_and_doctor_continues(site: Site) -> None:
     (site.base / "token").write_text("wrong")
     wrong = site.wrong()
     assert set(wrong) == {"token"}
@@ -279,19 +280,19 @@ def test_a_refused_token_is_a_check_that_fails_and_not_the_end_of_doctor(site: S
     assert "readable by others" in site.wrong()["ssh ssh_key"].measured
 
 
-def test_an_address_that_answers_is_found(site: Site) -> None:
+def test_an_address_that_is_in_use_is_found(site: Site) -> None:
     with socket.create_server(("127.77.1.12", ssh.PORT)) as listening:
         threading.Thread(target=_greet, args=(listening,), daemon=True).start()
-        assert site.wrong()["addresses"].measured == "SSH answers at 127.77.1.12"
+        assert site.wrong()["addresses"].measured == "SSH responds at 127.77.1.12"
 
 
 def _greet(listening: socket.socket) -> None:
     connection, _ = listening.accept()
     with connection:
-        connection.sendall(b"SSH-2.0-somebody\r\n")
+        connection.sendall(b"SSH-2.0-fake\r\n")
 
 
-def test_the_lab_lets_its_platform_in_with_the_documented_roles() -> None:
+def test_the_lab_grants_the_documented_roles() -> None:
     assert {name: set(held) for name, held in operator_setup.ROLES.items()} == {
         grant.role: set(grant.privileges) for grant in role.ROLE
     }
@@ -300,7 +301,7 @@ def test_the_lab_lets_its_platform_in_with_the_documented_roles() -> None:
 
 
 def test_the_documentation_has_every_privilege_with_its_reason_and_every_command() -> None:
-    text = (Path(__file__).parents[3] / "docs" / "proxmox-role.md").read_text()
+    text = (Path(__file__).parents[3] / "docs" / "getting-started" / "first-platform.md").read_text()
     for grant in role.ROLE:
         for privilege, why in grant.privileges.items():
             assert f"| `{grant.role}` | {grant.where} | `{privilege}` | {why} |" in text

@@ -1,4 +1,4 @@
-"""Every run first looks whether the addresses that it may give to new machines are free."""
+"""The check that the IP addresses for new VMs are free, which every run does first."""
 
 import os
 import subprocess
@@ -28,7 +28,7 @@ exec "$@"
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root")
-def test_an_address_that_nobody_in_the_network_claims_is_given_up_before_the_time_is_over() -> None:
+def test_an_address_without_an_arp_reply_is_found_free_before_the_timeout() -> None:
     command = ["unshare", "--net", "sh", "-ec", NETWORK, "sh", sys.executable, "-c", ASK]
     asked = subprocess.run(command, capture_output=True, text=True, check=False)
     assert asked.returncode == 0, asked.stderr

@@ -1,4 +1,4 @@
-"""galera-health as it is run: the command, a Proxmox API, three database machines and two proxies that answer it."""
+"""The galera-health command against a simulated Proxmox API, three database nodes and two proxies."""
 
 import json
 import os
@@ -21,7 +21,7 @@ PROGRAM = Path(__file__).parents[2] / "support" / "galera_world.py"
 
 
 class Running(World):
-    """The world, and the command in it."""
+    """The simulated platform."""
 
     def change(self, **order: Any) -> None:
         assert self.tell(**order) == "done\n"
@@ -35,7 +35,7 @@ class Running(World):
         return subprocess.CompletedProcess(arguments, process.returncode, output, error)
 
     def closed(self, *arguments: str) -> list[str]:
-        """Return the references of the conditions that do not hold; the exit code agrees."""
+        """Return the references of the closed gates, and assert that the exit code matches."""
         done = self.health("--json", *arguments)
         assert done.returncode in (0, 4), done.stdout[-2000:] + done.stderr[-2000:]
         refusals = json.loads(done.stdout)["refusals"]
@@ -54,11 +54,11 @@ def gates(folder: Path) -> dict[str, Xml.Element]:
     return {str(case.get("name")): case for case in suite}
 
 
-def test_a_cluster_that_is_well_ends_0_with_every_condition(world: Running, tmp_path: Path) -> None:
+def test_a_healthy_cluster_exits_0_and_lists_every_gate(world: Running, tmp_path: Path) -> None:
     done = world.health("--report-dir", str(tmp_path))
     assert done.returncode == 0, done.stdout + done.stderr
     last = " ".join(done.stdout.split()).rpartition("The database cluster")[2]
-    assert last.startswith(" is healthy: 3 members, all conditions are met. But its gcache keeps only"), last
+    assert last.startswith(" is healthy: 3 members, all conditions are met. However, its gcache holds only"), last
     assert any(line.startswith("synced") and line.count("✓ Synced (4)") == 3 for line in done.stdout.splitlines())
     cases = gates(tmp_path)
     assert cases["galera-views-differ"].find("failure") is None
@@ -66,11 +66,11 @@ def test_a_cluster_that_is_well_ends_0_with_every_condition(world: Running, tmp_
     assert "correct horse" not in done.stdout + done.stderr + (tmp_path / "report.json").read_text()
 
 
-def test_what_is_wrong_ends_4_and_is_all_told(world: Running, tmp_path: Path) -> None:
+def test_an_unhealthy_cluster_exits_4_and_lists_every_problem(world: Running, tmp_path: Path) -> None:
     world.change(member="shop-db-2", variables={"wsrep_desync": "ON"})
     world.change(proxy="shop-proxy-2", writer="shop-db-3", holds=["10.77.0.20"])
     try:
-        assert world.closed() == ["galera-maintenance", "proxies-disagree", "vrrp-holder"]
+        assert world.closed() == ["galera-maintenance", "proxies-disagree", "vip-holder"]
         done = world.health("--report-dir", str(tmp_path))
         assert "✗ wsrep_desync ON" in done.stdout
         assert sum(case.find("failure") is not None for case in gates(tmp_path).values()) == 3
@@ -80,7 +80,7 @@ def test_what_is_wrong_ends_4_and_is_all_told(world: Running, tmp_path: Path) ->
     assert world.closed() == []
 
 
-def test_a_split_that_looks_well_from_each_side_is_refused(world: Running) -> None:
+def test_a_split_brain_that_looks_healthy_from_each_side_is_refused(world: Running) -> None:
     world.change(member="shop-db-3", status={"wsrep_cluster_conf_id": "9", "wsrep_cluster_size": "1"})
     try:
         assert world.closed() == ["galera-size", "galera-views-differ"]
@@ -88,7 +88,7 @@ def test_a_split_that_looks_well_from_each_side_is_refused(world: Running) -> No
         world.change(member="shop-db-3", status={"wsrep_cluster_conf_id": "7", "wsrep_cluster_size": "3"})
 
 
-def test_a_proxy_that_cannot_be_asked_closes_the_gate(world: Running) -> None:
+def test_an_unreachable_proxy_closes_the_gate(world: Running) -> None:
     world.change(proxy="shop-proxy-2", code=1)
     try:
         assert world.closed() == ["proxy-unreachable"]
@@ -96,7 +96,7 @@ def test_a_proxy_that_cannot_be_asked_closes_the_gate(world: Running) -> None:
         world.change(proxy="shop-proxy-2", code=0)
 
 
-def test_what_is_asked_for_is_answered_with_its_forecast(world: Running) -> None:
+def test_a_planned_operation_is_checked_and_its_rejoin_is_predicted(world: Running) -> None:
     done = world.health("--for", "restart", "shop-db-3", "--json")
     told = json.loads(done.stdout)
     assert (done.returncode, told["plan"]["rejoin"]["by"]) == (0, "IST")
@@ -114,7 +114,7 @@ def test_parameters_can_come_in_a_file(world: Running, tmp_path: Path) -> None:
     assert world.closed("--parameters", str(path)) == ["galera-outage-needs-sst"]
 
 
-def test_a_watch_tells_of_each_look_until_it_is_ended_with_the_last_verdict(world: Running) -> None:
+def test_watch_reports_each_observation_and_exits_with_the_last_verdict(world: Running) -> None:
     watch = world.start("--watch", "--json")
     assert watch.stdout is not None
     try:
@@ -130,13 +130,13 @@ def test_a_watch_tells_of_each_look_until_it_is_ended_with_the_last_verdict(worl
         watch.communicate()
 
 
-def test_behind_proxysql_the_admin_interfaces_and_the_machines_addresses_are_asked(tmp_path: Path) -> None:
+def test_with_proxysql_the_admin_interfaces_and_ip_addresses_are_queried(tmp_path: Path) -> None:
     with running(Running, PROGRAM, tmp_path, "proxysql") as world:
         assert world.closed() == []
         assert world.closed("--for", "restart", "shop-db-1") == ["galera-writer"]
         world.change(proxy="shop-proxy-2", holds=["10.77.0.20"])
         world.change(member="shop-db-3", variables={"wsrep_desync": "ON"})
-        assert world.closed() == ["galera-maintenance", "proxies-disagree", "vrrp-holder"]
+        assert world.closed() == ["galera-maintenance", "proxies-disagree", "vip-holder"]
         world.change(member="shop-db-3", variables={"wsrep_desync": "OFF"})
         world.change(proxy="shop-proxy-2", code=1, holds=[])
-        assert world.closed() == ["proxy-unreachable"], "who holds the address is not known"
+        assert world.closed() == ["proxy-unreachable"], "the VIP holder is unknown"

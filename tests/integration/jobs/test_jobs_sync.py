@@ -1,4 +1,4 @@
-"""jobs-sync against a server that speaks as Jenkins does: drift, errors of every kind, and being killed."""
+"""jobs-sync against a fake Jenkins: drift, errors of every kind, and killed runs."""
 
 import json
 import os
@@ -27,8 +27,8 @@ from thems_jobs.core.jenkins import job_xml
 pytestmark = pytest.mark.timeout(120)
 JOBS = (
     "backup", "certificate", "daily-report", "event-calendar", "galera-health", "hourly-update", "jobs-sync",
-    "make-ready", "os-rollback", "os-upgrade", "provision", "redeploy-machine", "restore", "restore-test",
-    "return-to-baseline", "scale-for-event", "store-copy", "wordpress-rollback", "wordpress-update", "zabbix-sync",
+    "os-rollback", "os-upgrade", "provision", "redeploy-machine", "restore", "restore-test", "return-to-baseline",
+    "scale-for-event", "store-replicate", "warm-pool", "wordpress-rollback", "wordpress-update", "zabbix-sync",
 )  # fmt: skip
 BEFORE = JOBS.index("provision") + 1  # what is created before that job: the others, and their folder
 Sync = Callable[..., tuple[int, dict[str, Any], str]]
@@ -36,7 +36,7 @@ Sync = Callable[..., tuple[int, dict[str, Any], str]]
 
 @pytest.fixture
 def definitions(tmp_path: Path) -> Path:
-    """Return a copy of our own definitions, with the address of a repository."""
+    """Return a copy of the shipped job definitions, with a repository URL filled in."""
     folder = tmp_path / "jobs"
     shutil.copytree(resources.find_jobs_dir(), folder)
     common = folder / "defaults.yaml"
@@ -69,9 +69,9 @@ def sync(
     jenkins: JenkinsServer, definitions: Path, environment: dict[str, str], tmp_path: Path,
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch,
 ) -> Iterator[Sync]:  # fmt: skip
-    """Return what runs the command line in this process: exit code, report.json ({} if there is none), all printed.
+    """Return a function that runs the command in-process and returns exit code, report.json (or {}) and output.
 
-    The controller has been restarted since the last time.
+    The controller is restarted before each run.
     """
     signals = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
     for name in ("THEMS_JENKINS_URL", "JENKINS_URL", "THEMS_JENKINS_CA_FILE"):
@@ -109,7 +109,7 @@ IN_ORDER = dict[str, str]()
 
 @pytest.fixture
 def in_order(sync: Sync, jenkins: JenkinsServer) -> JenkinsServer:
-    """The controller with all jobs as git says; they are made once for all tests."""
+    """The controller with all jobs in sync with git. They are created once for all tests."""
     if not IN_ORDER:
         synced(sync)
         IN_ORDER.update(jenkins.items)
@@ -118,7 +118,7 @@ def in_order(sync: Sync, jenkins: JenkinsServer) -> JenkinsServer:
     return jenkins
 
 
-# An empty controller, and one that is in order
+# An empty controller, and one that is in sync
 
 
 def test_an_empty_controller_gets_the_folder_and_every_job(sync: Sync, jenkins: JenkinsServer) -> None:
@@ -140,7 +140,7 @@ def test_what_jenkins_rewrites_when_it_saves_is_no_drift(sync: Sync, jenkins: Je
     assert "Nothing to do: all jobs match git." in printed
 
 
-def test_a_plan_changes_nothing_and_says_how_to_go_on(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_a_plan_changes_nothing_and_gives_the_next_command(sync: Sync, jenkins: JenkinsServer) -> None:
     code, report, printed = sync("plan")
     assert (code, jenkins.writes, jenkins.items) == (0, [], {})
     assert report["next"].startswith("thems-jobs jobs-sync apply ")
@@ -162,7 +162,7 @@ def test_a_plan_changes_nothing_and_says_how_to_go_on(sync: Sync, jenkins: Jenki
         ("provision", "MAX_SURVIVABILITY", "PERFORMANCE_OPTIMIZED", "+      <hint>MAX_SURVIVABILITY</hint>"),
     ],
 )
-def test_what_somebody_changed_is_shown_and_taken_back(
+def test_a_manual_change_is_shown_and_reverted(
     sync: Sync, jenkins: JenkinsServer, job: str, old: str, new: str, shown: str
 ) -> None:
     jenkins.edit(f"shop/{job}", old, new)
@@ -178,13 +178,13 @@ def test_what_somebody_changed_is_shown_and_taken_back(
 
 
 @pytest.mark.usefixtures("in_order")
-def test_what_a_person_switched_off_stays_off_and_is_named(sync: Sync, jenkins: JenkinsServer) -> None:
-    job, off = "shop/return-to-baseline", "shop/return-to-baseline is switched off in Jenkins, and stays so."
+def test_a_manually_disabled_job_stays_disabled_and_is_reported(sync: Sync, jenkins: JenkinsServer) -> None:
+    job, off = "shop/return-to-baseline", "shop/return-to-baseline was disabled in Jenkins and stays disabled."
     jenkins.edit(job, "<disabled>false</disabled>", "<disabled>true</disabled>")
     code, report, _ = sync("plan", "--detailed-exitcode")
     assert (code, report["message"]) == (0, f"No drift: all jobs match git. {off}")
     assert report["warnings"] == [off]
-    jenkins.edit(job, "H/10", "H/20")  # besides, somebody changed it
+    jenkins.edit(job, "H/10", "H/20")  # it was also edited
     assert sync("plan", "--detailed-exitcode")[0] == 3
     code, report, _ = sync("apply", "--yes")
     assert (code, report["message"]) == (0, f"Done: 1 updated. {off}")
@@ -192,7 +192,7 @@ def test_what_a_person_switched_off_stays_off_and_is_named(sync: Sync, jenkins: 
     assert "<disabled>true</disabled>" in jenkins.items[job]
 
 
-def test_an_api_token_that_ends_soon_is_told_by_every_run(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_every_run_reports_an_api_token_that_expires_soon(sync: Sync, jenkins: JenkinsServer) -> None:
     today = datetime.now(UTC).date()
     jenkins.tokens = {
         "of a person": None,
@@ -202,14 +202,14 @@ def test_an_api_token_that_ends_soon_is_told_by_every_run(sync: Sync, jenkins: J
     assert sync("apply", "--yes")[0] == 5
     code, report, _ = sync("plan", "--detailed-exitcode")
     assert code == 5
-    assert f"The API token 'jobs & more' in Jenkins ends on {today + timedelta(10)}" in report["message"]
+    assert f"The API token 'jobs & more' in Jenkins expires on {today + timedelta(10)}" in report["message"]
     assert report["message"].count("The API token") == 1
     jenkins.tokens["jobs &amp; more"] = None
     assert sync("plan", "--detailed-exitcode")[0] == 0
 
 
 @pytest.mark.usefixtures("in_order")
-def test_a_parameter_in_another_place_is_drift(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_reordered_parameters_are_drift(sync: Sync, jenkins: JenkinsServer) -> None:
     text = jenkins.items["shop/scale-for-event"]
     root = read(text)
     (parameters,) = root.iter("parameterDefinitions")
@@ -219,7 +219,7 @@ def test_a_parameter_in_another_place_is_drift(sync: Sync, jenkins: JenkinsServe
 
 
 @pytest.mark.usefixtures("in_order")
-def test_secrets_that_people_put_into_a_job_are_not_shown(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_secrets_in_a_job_are_masked(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.edit(
         "shop/provision", "<disabled>false</disabled>", "<disabled>false</disabled><authToken>s3cr3t</authToken>"
     )
@@ -229,44 +229,44 @@ def test_secrets_that_people_put_into_a_job_are_not_shown(sync: Sync, jenkins: J
     assert "<authToken>********</authToken>" in report["differences"]["shop/provision"]
 
 
-# Jobs that are no longer in git, and those of others
+# Orphaned and unmanaged jobs
 
 
 @pytest.mark.usefixtures("in_order")
-def test_a_job_that_left_the_code_is_reported_and_disabled_on_request_alone(
+def test_an_orphaned_job_is_reported_and_disabled_only_on_request(
     sync: Sync, jenkins: JenkinsServer, definitions: Path
 ) -> None:
     (definitions / "redeploy-machine.yaml").unlink()
     code, report, _ = sync("plan", "--detailed-exitcode")
     assert (code, report["warnings"]) == (
         3,
-        ["shop/redeploy-machine is no longer in git, but still enabled; --disable-left disables it."],
+        ["shop/redeploy-machine is no longer in git, but still enabled; --disable-orphans disables it."],
     )
     code, report, _ = sync("apply", "--yes")
     assert code == 5
     assert "shop/redeploy-machine is no longer in git, but still enabled." in report["message"]
     assert "<disabled>false" in jenkins.items["shop/redeploy-machine"]
-    assert sync("apply", "--yes", "--disable-left")[0] == 0
+    assert sync("apply", "--yes", "--disable-orphans")[0] == 0
     assert "<disabled>true" in jenkins.items["shop/redeploy-machine"]
-    assert sync("plan", "--detailed-exitcode")[0] == 0, "a disabled job is at rest"
+    assert sync("plan", "--detailed-exitcode")[0] == 0, "a disabled orphan is not drift"
     assert not [request for request in jenkins.requests if "oDelete" in request]
 
 
 @pytest.mark.usefixtures("in_order")
-def test_a_job_of_somebody_else_in_our_folder_is_left_alone(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_an_unmanaged_job_in_the_folder_is_left_alone(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.save("shop/theirs", "<project><description>mine</description><disabled>false</disabled></project>")
     theirs = jenkins.items["shop/theirs"]
-    code, report, _ = sync("apply", "--yes", "--disable-left")
+    code, report, _ = sync("apply", "--yes", "--disable-orphans")
     assert (code, jenkins.items["shop/theirs"]) == (0, theirs)
     assert report["warnings"] == [
-        "shop/theirs is in the folder, but neither in git nor marked as ours: it is left alone."
+        "shop/theirs is in the folder, but is neither in git nor marked as managed: it is left unchanged."
     ]
 
 
 @pytest.mark.usefixtures("in_order")
-def test_a_multibranch_job_in_our_folder_is_nothing_to_speak_of(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_a_multibranch_job_in_the_folder_causes_no_warning(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.save("shop/thems-jobs", f"<{MULTIBRANCH}><description>CI</description></{MULTIBRANCH}>")
-    code, report, _ = sync("apply", "--yes", "--disable-left")
+    code, report, _ = sync("apply", "--yes", "--disable-orphans")
     assert (code, report["warnings"]) == (0, [])
 
 
@@ -292,11 +292,11 @@ def test_a_folder_with_another_library_is_drift_and_left_alone(sync: Sync, jenki
 
 @pytest.mark.usefixtures("in_order")
 def test_without_credentials_for_git_none_are_named(jenkins: JenkinsServer) -> None:
-    """Jenkins would look for one without a name, and complain in the log of every build."""
+    """Jenkins would look up an empty credential id, and warn in every build log."""
     assert [name for name, text in jenkins.items.items() if "credentialsId" in text] == []
 
 
-# Definitions that cannot be done
+# Invalid definitions
 
 
 def test_a_broken_definition_stops_no_other_and_is_named(sync: Sync, jenkins: JenkinsServer, definitions: Path) -> None:
@@ -306,20 +306,21 @@ def test_a_broken_definition_stops_no_other_and_is_named(sync: Sync, jenkins: Je
     code, report, printed = sync("apply", "--yes")
     assert code == 5, printed
     assert set(jenkins.items) == {"shop", *(f"shop/{job}" for job in JOBS if job != "provision")}
-    assert [refusal["reference"] for refusal in report["refusals"]] == ["definition-broken"]
+    assert [refusal["reference"] for refusal in report["refusals"]] == ["job-definition-invalid"]
     assert {gate["reference"]: gate["state"] for gate in report["gates"]} == {
-        "definition-broken": "closed", "job-unreadable": "open", "job-of-other-kind": "open", "job-moved": "open",
+        "job-definition-invalid": "closed", "job-unreadable": "open", "job-type-conflict": "open",
+        "job-changed-concurrently": "open",
     }  # fmt: skip
     assert "jobs/provision.yaml was skipped:" in report["message"]
     assert "dry-runn" in report["message"]
     broken.write_text(whole)
     synced(sync)
     broken.write_text("- job: [")
-    assert sync("apply", "--yes", "--disable-left")[0] == 5
-    assert "<disabled>false" in jenkins.items["shop/provision"], "broken is not gone from the code"
+    assert sync("apply", "--yes", "--disable-orphans")[0] == 5
+    assert "<disabled>false" in jenkins.items["shop/provision"], "an invalid job is not an orphan"
 
 
-def test_without_the_common_part_nothing_is_asked(sync: Sync, jenkins: JenkinsServer, definitions: Path) -> None:
+def test_without_valid_defaults_jenkins_is_not_contacted(sync: Sync, jenkins: JenkinsServer, definitions: Path) -> None:
     (definitions / "defaults.yaml").write_text("- defaults: {name: global}\n")
     assert sync("apply", "--yes")[0] == 2
     (definitions / "defaults.yaml").unlink()
@@ -328,41 +329,41 @@ def test_without_the_common_part_nothing_is_asked(sync: Sync, jenkins: JenkinsSe
     assert "defaults.yaml is missing" in printed
 
 
-def test_the_example_address_is_no_address(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_the_example_git_url_is_rejected(sync: Sync, jenkins: JenkinsServer) -> None:
     code, _, printed = sync("apply", "--yes", "--definitions", str(resources.find_jobs_dir()))
     assert (code, jenkins.requests) == (2, [])
     assert "git-url is still the example" in printed
 
 
-def test_a_job_of_another_kind_is_skipped(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_a_job_of_another_type_is_skipped(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.save("shop", "<com.cloudbees.hudson.plugins.folder.Folder/>")
     jenkins.save("shop/provision", "<project><description>old</description></project>")
     code, report, _ = sync("apply", "--yes")
     assert code == 5
-    assert [refusal["reference"] for refusal in report["refusals"]] == ["job-of-other-kind"]
+    assert [refusal["reference"] for refusal in report["refusals"]] == ["job-type-conflict"]
     assert len(jenkins.items) == len(JOBS) + 1
 
 
-def test_what_jenkins_does_not_keep_is_said(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_settings_that_jenkins_drops_are_reported(sync: Sync, jenkins: JenkinsServer) -> None:
     hint = "org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty"
     jenkins.missing_plugins.add(hint)
     code, report, _ = sync("apply", "--yes")
     assert code == 5
-    assert "shop/provision differs from what was sent: Jenkins did not keep all of it." in report["message"]
-    assert f"+    <{hint}>" in report["differences"]["shop/provision (not kept)"]
+    assert "shop/provision differs from what was sent: Jenkins dropped some settings." in report["message"]
+    assert f"+    <{hint}>" in report["differences"]["shop/provision (dropped by Jenkins)"]
 
 
-# A Jenkins that will not
+# Jenkins errors
 
 
 @pytest.mark.parametrize(
     ("fault", "code", "sentence"),
     [
         (Fault("GET /me", 9, 503, "<h1>Jenkins is getting ready to work</h1>"), 4, "Jenkins is getting ready to work"),
-        (Fault("GET /me", 9, 502, "Bad Gateway", {"X-Jenkins": ""}), 4, "answers 502: Bad Gateway"),
-        (Fault("GET /me", 9, 200, "<html>Sign in</html>", {"X-Jenkins": ""}), 4, "200, but not as Jenkins would"),
-        (Fault("GET /me", 9, 200, "<html>Sign in</html>"), 4, "makes no sense"),
-        (Fault("GET /me", 9, 404, "nginx", {"X-Jenkins": ""}), 4, "404, but not as Jenkins would"),
+        (Fault("GET /me", 9, 502, "Bad Gateway", {"X-Jenkins": ""}), 4, "returned 502: Bad Gateway"),
+        (Fault("GET /me", 9, 200, "<html>Sign in</html>", {"X-Jenkins": ""}), 4, "200 and no X-Jenkins header"),
+        (Fault("GET /me", 9, 200, "<html>Sign in</html>"), 4, "with malformed data"),
+        (Fault("GET /me", 9, 404, "nginx", {"X-Jenkins": ""}), 4, "404 and no X-Jenkins header"),
         (Fault("GET /me", 9, 302, "", {"Location": "https://sso.test/login"}), 4, "a redirect to https://sso.test"),
         (Fault("GET /me", 9, cut="before"), 4, "dropped the connection"),
         (Fault("GET /job/shop/api", 9, 200, "<html>"), 4, "a web page instead of data"),
@@ -370,7 +371,7 @@ def test_what_jenkins_does_not_keep_is_said(sync: Sync, jenkins: JenkinsServer) 
     ],
     ids=lambda value: value.match + str(value.status) if isinstance(value, Fault) else None,
 )  # fmt: skip
-def test_a_jenkins_that_cannot_be_asked_is_a_refusal(
+def test_an_unusable_response_from_jenkins_is_a_refusal(
     sync: Sync, jenkins: JenkinsServer, fault: Fault, code: int, sentence: str
 ) -> None:
     jenkins.faults.append(fault)
@@ -401,7 +402,7 @@ def test_a_wrong_token_is_a_refusal_that_says_so(sync: Sync, environment: dict[s
         ({"THEMS_JENKINS_CA_FILE": "/etc/hostname"}, "no CA certificate can be read"),
     ],
 )
-def test_credentials_that_are_not_there_are_usage(
+def test_missing_credentials_are_a_usage_error(
     sync: Sync, jenkins: JenkinsServer, changed: dict[str, str], sentence: str
 ) -> None:
     code, _, printed = sync("apply", "--yes", **changed)
@@ -412,14 +413,14 @@ def test_credentials_that_are_not_there_are_usage(
 @pytest.mark.parametrize(
     "url", ["jenkins", "ftp://jenkins/", "http://jobs:secret@jenkins/", "http://[::1/", "https://"]
 )
-def test_an_address_that_is_none_is_usage(sync: Sync, url: str) -> None:
+def test_an_invalid_url_is_a_usage_error(sync: Sync, url: str) -> None:
     assert sync("plan", "--jenkins-url", url)[0] == 2
 
 
-def test_a_token_that_goes_in_the_clear_is_warned_of(sync: Sync) -> None:
+def test_an_unencrypted_token_causes_a_warning(sync: Sync) -> None:
     code, _, printed = sync("plan", "--jenkins-url", "http://127.0.0.2:9/")
     assert code == 4
-    assert "anybody on the network path can read the API token" in " ".join(printed.split())
+    assert "the API token is sent unencrypted" in " ".join(printed.split())
 
 
 def test_one_permission_missing_is_named(sync: Sync, jenkins: JenkinsServer) -> None:
@@ -431,11 +432,11 @@ def test_one_permission_missing_is_named(sync: Sync, jenkins: JenkinsServer) -> 
 
 
 @pytest.mark.usefixtures("in_order")
-def test_a_job_that_is_not_shown_to_us_is_not_made_twice(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_a_hidden_job_is_not_created_twice(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.hidden.add("shop/provision")
     code, report, _ = sync("apply", "--yes")
     assert code == 6
-    assert "It may exist but be hidden from us: grant Job/Read." in report["message"]
+    assert "It may exist but be hidden from this user: grant Job/Read." in report["message"]
 
 
 @pytest.mark.usefixtures("in_order")
@@ -448,24 +449,24 @@ def test_one_job_that_jenkins_cannot_read_stops_no_other(sync: Sync, jenkins: Je
     assert "H/5" in jenkins.items["shop/galera-health"]
 
 
-def test_one_job_that_jenkins_does_not_take_stops_no_other(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_one_job_that_jenkins_rejects_stops_no_other(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.faults.append(Fault("POST .*name=provision", 9, 500, "<h2>Oops!</h2> java.io.IOException: disk full"))
     code, report, printed = sync("apply", "--yes")
     assert code == 6
     assert len(jenkins.items) == len(JOBS)
     assert report["message"].startswith(
-        f"Halted, {len(JOBS)} of {len(JOBS) + 1} done: shop/provision: Jenkins answers 500: Oops! java.io.IO"
+        f"Halted, {len(JOBS)} of {len(JOBS) + 1} done: shop/provision: Jenkins returned 500: Oops! java.io.IO"
     )
     assert "To continue, run:" in printed
     jenkins.faults.clear()
     synced(sync)
 
 
-# Answers that are slow or lost, crumbs, other hands
+# Slow and lost responses, crumbs, concurrent changes
 
 
 @pytest.mark.parametrize("cut", ["before", "after"])
-def test_a_write_whose_answer_is_lost_is_looked_at(sync: Sync, jenkins: JenkinsServer, cut: str) -> None:
+def test_a_write_whose_response_is_lost_is_verified(sync: Sync, jenkins: JenkinsServer, cut: str) -> None:
     jenkins.faults += [Fault("POST .*createItem", 2, cut=cut)]
     synced(sync)
     assert len(jenkins.items) == len(JOBS) + 1
@@ -474,13 +475,13 @@ def test_a_write_whose_answer_is_lost_is_looked_at(sync: Sync, jenkins: JenkinsS
     synced(sync)
 
 
-def test_a_slow_answer_is_waited_for(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_a_slow_response_is_waited_for(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.faults += [Fault("GET /me", 1, slow_s=1.5), Fault("POST .*createItem", 1, slow_s=1.5)]
     synced(sync)
 
 
 @pytest.mark.python313
-def test_reads_are_asked_again(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_reads_are_retried(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.faults += [Fault("GET /me", 1, cut="before"), Fault("GET .*config.xml", 1, 503), Fault("GET .*api", 1, 504)]
     synced(sync)
 
@@ -497,7 +498,7 @@ def test_a_crumb_is_sent_and_an_old_one_replaced(sync: Sync, jenkins: JenkinsSer
 
 
 @pytest.mark.usefixtures("in_order")
-def test_a_job_that_somebody_saves_meanwhile_is_left_as_it_is(sync: Sync, jenkins: JenkinsServer) -> None:
+def test_a_job_that_is_saved_concurrently_is_left_unchanged(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.edit("shop/galera-health", "H/5", "H/7")
     jenkins.edit("shop/provision", "MAX_S", "MIN_S")
 
@@ -507,14 +508,14 @@ def test_a_job_that_somebody_saves_meanwhile_is_left_as_it_is(sync: Sync, jenkin
     jenkins.faults.append(Fault("POST .*galera-health/config.xml", 1, act=save))
     code, report, _ = sync("apply", "--yes")
     assert code == 6
-    assert report["refusals"][0]["reference"] == "job-moved"
+    assert report["refusals"][0]["reference"] == "job-changed-concurrently"
     assert "SOME_SURVIVABILITY" in jenkins.items["shop/provision"]
 
 
 def test_a_restart_is_waited_for(
     sync: Sync, jenkins: JenkinsServer, environment: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What it answers leads to a page that is 503 by then: tests/jenkins, where the controller is real, bears that."""
+    """The restart redirects to a page that returns 503 by then. The helper of tests/jenkins must tolerate that."""
     for name in ("THEMS_JENKINS_USER", "THEMS_JENKINS_TOKEN_FILE"):
         monkeypatch.setenv(name, environment[name])
     Controller(jenkins.url).restart()
@@ -534,12 +535,12 @@ def test_without_a_yes_nothing_is_done(sync: Sync, jenkins: JenkinsServer) -> No
 def test_an_approval_is_for_what_was_shown(sync: Sync, jenkins: JenkinsServer) -> None:
     jenkins.edit("shop/provision", "MAX_S", "MIN_S")
     digest = sync("plan")[1]["plan"]["digest"]
-    jenkins.edit("shop/provision", "MIN_S", "SOME_S")  # somebody's change that nobody agreed to lose
+    jenkins.edit("shop/provision", "MIN_S", "SOME_S")  # an edit that the approval does not cover
     before = len(jenkins.writes)
     code, report, _ = sync("apply", "--expect-plan", digest)
     assert (code, len(jenkins.writes)) == (4, before)
     assert report["refusals"][0]["reference"] == "plan-changed"
-    assert report["next"] == "", "nobody has seen the new plan yet"
+    assert report["next"] == "", "the new plan has not been reviewed"
     digest = sync("plan")[1]["plan"]["digest"]
     assert sync("apply", "--expect-plan", digest)[0] == 0
 
@@ -549,7 +550,7 @@ def test_options_come_as_a_file_from_jenkins(sync: Sync, jenkins: JenkinsServer,
     asked.write_text(json.dumps({"detailed-exitcode": True, "started-by": "anna"}))
     code, report, _ = sync("plan", "--parameters", str(asked))
     assert (code, report["started_by"]) == (3, "anna")
-    asked.write_text(json.dumps({"yes": True, "disable-left": True}))
+    asked.write_text(json.dumps({"yes": True, "disable-orphans": True}))
     assert sync("apply", "--parameters", str(asked), THEMS_JENKINS_URL=jenkins.url)[0] == 0
 
 
@@ -578,7 +579,7 @@ def test_the_certificate_is_verified(definitions: Path, environment: dict[str, s
             assert code == 0 or not server.requests
 
 
-# Being killed
+# Killed runs
 
 
 @pytest.mark.parametrize(
@@ -606,7 +607,7 @@ def test_killed_at_any_write_the_next_run_finishes(
     assert all(job_xml.normalize(jenkins.items[job.name]) == job_xml.normalize(job.xml) for job in wanted.jobs)
 
 
-def test_a_run_that_is_lost_leaves_what_it_had_begun(
+def test_a_killed_run_leaves_a_partial_report(
     jenkins: JenkinsServer, definitions: Path, environment: dict[str, str], tmp_path: Path
 ) -> None:
     jenkins.faults.append(Fault("POST .*name=provision", 1, slow_s=60))
@@ -620,7 +621,7 @@ def test_a_run_that_is_lost_leaves_what_it_had_begun(
 
     message = folder / "message.txt"  # written last
     eventually(
-        lambda: f"{BEFORE} of {len(JOBS) + 1} steps done" in message.read_text(), "the report says how far it is", 60
+        lambda: f"{BEFORE} of {len(JOBS) + 1} steps done" in message.read_text(), "the report shows no progress", 60
     )
     run.kill()
     run.wait()
@@ -633,13 +634,13 @@ def test_a_run_that_is_lost_leaves_what_it_had_begun(
     assert message.read_text().strip() in page
 
 
-def test_a_stop_is_soon_and_leaves_a_report(
+def test_sigterm_stops_the_run_promptly_and_leaves_a_report(
     sync: Sync, jenkins: JenkinsServer, definitions: Path, environment: dict[str, str], tmp_path: Path
 ) -> None:
     jenkins.faults.append(Fault("POST .*name=provision", 1, slow_s=60))
     line = command(jenkins, definitions, "apply", "--yes", "--report-dir", str(tmp_path / "stopped"))
     run = subprocess.Popen(line, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    eventually(lambda: any("name=provision" in write for write in jenkins.writes), "the write is under way", 30)
+    eventually(lambda: any("name=provision" in write for write in jenkins.writes), "the write does not start", 30)
     run.terminate()
     printed, _ = run.communicate(timeout=15)
     assert run.returncode == 143, printed
@@ -650,9 +651,9 @@ def test_a_stop_is_soon_and_leaves_a_report(
 
 
 @pytest.mark.usefixtures("in_order")
-def test_what_is_wrong_with_a_platform_does_not_concern_it(sync: Sync, tmp_path: Path) -> None:
-    """It only leaves a line in the logs of the platform's machines."""
+def test_an_invalid_platform_file_does_not_fail_the_run(sync: Sync, tmp_path: Path) -> None:
+    """jobs-sync uses the platform only to log its run."""
     (tmp_path / "platform.yaml").write_text("name: shop\n")
     for platform, said in {"platform.yaml": True, "nowhere.yaml": False}.items():
         code, _, printed = sync("plan", "--detailed-exitcode", THEMS_PLATFORM=str(tmp_path / platform))
-        assert (code, "This run is not in the logs" in printed) == (0, said), printed
+        assert (code, "This run was not recorded" in printed) == (0, said), printed

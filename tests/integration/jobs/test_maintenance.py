@@ -1,6 +1,6 @@
-"""Runs and the real API of Zabbix: what is worked on is announced first, and machines are known as they come and go.
+"""Runs against the real Zabbix API: maintenance windows open before work starts, and hosts follow the VMs.
 
-The machines are pretended, so a run takes seconds.
+The VMs are simulated, so a run takes seconds.
 """
 
 import json
@@ -32,36 +32,36 @@ from thems_jobs.lab.layout import LabLayout
 from thems_jobs.ops.monitoring.zabbix import sync_templates
 
 MAIN = "from thems_jobs.cli import main; main()"
-HURRIES = f"from thems_jobs.jobs import alert; alert.STEADY_S = 1.0; {MAIN}"
+IMPATIENT = f"from thems_jobs.jobs import alert; alert.RESTART_GRACE_S = 1.0; {MAIN}"
 RECORD = 9000
 
 
-class House:
-    """A house with a Zabbix, behind HTTPS, and a platform that it watches."""
+class Site:
+    """An existing Zabbix server behind HTTPS, and a platform that it monitors."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.layout = folder, LabLayout(folder / "lab")
         (folder / "of-zabbix").mkdir()
         self.zabbix = Zabbix(folder / "of-zabbix")
-        self.asked: Callable[[str, Any], None] = lambda *_: None  # is told of each request before Zabbix
+        self.asked: Callable[[str, Any], None] = lambda *_: None  # called before each request is forwarded
         self._door = self._open_door()
-        self.run("lab", "up", "--pretended")
+        self.run("lab", "up", "--simulated")
         sync_templates(Client("Zabbix", partial(HTTPConnection, "127.0.0.1", self.zabbix.port), self._write_settings()))
         self.run("template", "build", "--yes")
         self.run("provision", "--yes")
 
     def _open_door(self) -> ThreadingHTTPServer:
-        house = self
+        site = self
 
         class Passes(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["Content-Length"]))
                 asked = json.loads(body)
-                house.asked(asked["method"], asked["params"])
+                site.asked(asked["method"], asked["params"])
                 headers = {name: self.headers[name] for name in ("Content-Type", "Authorization")}
                 try:
-                    said = requests.post(house.zabbix.url, body, headers=headers, timeout=60)
-                except requests.ConnectionError:  # it is away
+                    said = requests.post(site.zabbix.url, body, headers=headers, timeout=60)
+                except requests.ConnectionError:  # Zabbix is down
                     self.send_error(503)
                     return
                 self.send_response(said.status_code)
@@ -69,7 +69,7 @@ class House:
                 self.wfile.write(said.content)
 
             def log_message(self, *_: object) -> None:
-                """Say nothing."""
+                """Suppress the request log."""
 
         authority, context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         authority.issue_cert("127.0.0.1").configure_cert(context)
@@ -80,7 +80,7 @@ class House:
         return door
 
     def _write_settings(self) -> str:
-        """Have the platform file name the Zabbix, and return the token for it."""
+        """Add Zabbix to the platform file, and return its API token."""
         (made,) = self.zabbix.ask("token.create", name="jobs", userid="1")["tokenids"]
         secrets = {"key": "a long random text", "token": self.zabbix.ask("token.generate", made)[0]["token"]}
         for name, text in secrets.items():
@@ -88,7 +88,7 @@ class House:
             (self.folder / name).chmod(0o600)
         with self.layout.platform.open("a") as file:
             file.write(
-                f"\nzabbix:\n  address: https://127.0.0.1:{self._door.server_port}\n  key_file: {self.folder}/key\n"
+                f"\nzabbix:\n  url: https://127.0.0.1:{self._door.server_port}\n  key_file: {self.folder}/key\n"
                 f"  token_file: {self.folder}/token\n  ca_file: {self.folder}/zabbix-ca.pem\n"
             )
         return secrets["token"]
@@ -112,7 +112,7 @@ class House:
         return " ".join(said.split())
 
     def take_lease(self, work: str) -> None:
-        """Let somebody be at work."""
+        """Write a lease for this command into the record, as another run would."""
         client = RootClient(self.layout, self.layout.endpoint.read_text().strip())
         (node,) = [vm["node"] for vm in client.call("GET", "/cluster/resources", type="vm") if vm["vmid"] == RECORD]
         known = read(client.call("GET", f"/nodes/{node}/qemu/{RECORD}/config")["description"], "pretend")
@@ -122,7 +122,7 @@ class House:
 
     @property
     def serving(self) -> set[str]:
-        """The machines that serve now, as their tags say it."""
+        """The VMs that are tagged as serving."""
         client = RootClient(self.layout, self.layout.endpoint.read_text().strip())
         vms = client.call("GET", "/cluster/resources", type="vm")
         found = [vm for vm in vms if "phase-serving" in vm.get("tags", "")]
@@ -131,13 +131,13 @@ class House:
 
     @property
     def hosts(self) -> set[str]:
-        """The machines that Zabbix has a host for."""
+        """The VMs that have a host in Zabbix."""
         ours = self.zabbix.ask("host.get", output=["host"], tags=[{"tag": "thems-jobs", "value": "pretend"}])
         return {host["host"].removeprefix("pretend-") for host in ours} - {"pretend"}
 
     @property
     def announced(self) -> dict[str, int]:
-        """The machines that are worked on, and when that ends at the latest."""
+        """The hosts in a maintenance window, each with the window's end."""
         works = self.zabbix.ask("maintenance.get", output=["active_till"], selectHosts=["host"])
         return {host["host"]: int(work["active_till"]) for work in works for host in work["hosts"]}
 
@@ -148,49 +148,49 @@ class House:
 
 
 @pytest.fixture(scope="module")
-def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    house = House(tmp_path_factory.mktemp("house"))
-    yield house
-    house.close()
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    site = Site(tmp_path_factory.mktemp("site"))
+    yield site
+    site.close()
 
 
-def test_work_is_announced_before_it_begins_and_ends_with_the_run(house: House) -> None:
-    assert house.hosts == house.serving == {"balancer-1", "balancer-2", "web-1", "web-2"}
+def test_a_maintenance_window_opens_before_the_work_and_closes_with_the_run(site: Site) -> None:
+    assert site.hosts == site.serving == {"balancer-1", "balancer-2", "web-1", "web-2"}
     served = list[bool]()
 
     def asked(method: str, parameters: Any) -> None:
         if method.startswith("maintenance.") and "hosts" in parameters and parameters["hosts"]:
-            served.append("web-1" in house.serving)
+            served.append("web-1" in site.serving)
 
-    house.asked = asked
-    house.run("provision", "--replace", "pretend-web-1", "--yes")
-    assert served[0], "it was worked on before anybody knew"
-    assert house.announced == {}
-    assert house.hosts == house.serving == {"balancer-1", "balancer-2", "web-2", "web-3"}
+    site.asked = asked
+    site.run("provision", "--replace", "pretend-web-1", "--yes")
+    assert served[0], "the work began before the maintenance window"
+    assert site.announced == {}
+    assert site.hosts == site.serving == {"balancer-1", "balancer-2", "web-2", "web-3"}
 
 
-def test_the_announcement_of_a_run_that_dies_ends_by_itself(house: House) -> None:
-    run = house.start("provision", "--replace", "pretend-web-2", "--yes")
-    eventually(lambda: house.announced.get("pretend-web-2"), "nothing is announced", 60)
+def test_the_maintenance_window_of_a_killed_run_expires(site: Site) -> None:
+    run = site.start("provision", "--replace", "pretend-web-2", "--yes")
+    eventually(lambda: site.announced.get("pretend-web-2"), "no maintenance window opens", 60)
     run.send_signal(signal.SIGKILL)
     run.communicate()
-    assert time.time() < house.announced["pretend-web-2"] <= time.time() + 360
+    assert time.time() < site.announced["pretend-web-2"] <= time.time() + 360
 
 
-def test_events_do_not_wait_for_a_zabbix_that_is_away(house: House) -> None:
-    house.zabbix.stop("pages")
-    said = house.run("scale", "--tier", "web=4", "--event", "show", "--until", "3 hours", "--yes")
-    assert "Zabbix does not know of the changes yet" in said
-    house.zabbix.start()
-    assert house.hosts != house.serving
-    house.run("scale", "--end", "show", "--yes")
-    assert house.hosts == house.serving
+def test_scaling_does_not_wait_for_a_zabbix_that_is_down(site: Site) -> None:
+    site.zabbix.stop("pages")
+    said = site.run("scale", "--tier", "web=4", "--event", "show", "--until", "3 hours", "--yes")
+    assert "Zabbix is not updated yet" in said
+    site.zabbix.start()
+    assert site.hosts != site.serving
+    site.run("scale", "--end", "show", "--yes")
+    assert site.hosts == site.serving
 
 
-def test_jenkins_turns_red_when_zabbix_is_dead_but_not_while_that_is_upgraded(house: House) -> None:
-    house.zabbix.stop("pages")
-    said = house.run("zabbix-sync", exit_code=6, program=HURRIES)
-    assert "Nobody hears of problems: https://127.0.0.1" in said
-    assert "it answers 503 to template.get. docs/monitoring.md says what to do" in said
-    house.take_lease("os-upgrade monitor")
-    assert "An OS upgrade is at work. Until it is over: " in house.run("zabbix-sync", program=HURRIES)
+def test_zabbix_sync_fails_when_zabbix_is_down_except_during_its_upgrade(site: Site) -> None:
+    site.zabbix.stop("pages")
+    said = site.run("zabbix-sync", exit_code=6, program=IMPATIENT)
+    assert "Alerts are not being delivered: https://127.0.0.1" in said
+    assert "it returned 503 for template.get. To troubleshoot alerting, see docs/how-to/monitoring.md" in said
+    site.take_lease("os-upgrade monitor")
+    assert "An OS upgrade is running. Until it ends: " in site.run("zabbix-sync", program=IMPATIENT)

@@ -1,8 +1,8 @@
-"""A node dies, with the record, the first templates and half of the machines: an event is scaled for all the same.
+"""Proxmox node failures: a degraded node, a planned reboot, and scaling while a node is down.
 
-One is only half there, and its machines serve. And an administrator reboots one.
+The lost node has the record, the first templates and half of the VMs.
 
-Everything is there but the machines. On real ones it is rehearsed by tests/lab/test_node_down.py.
+The VMs are simulated. tests/lab/test_node_down.py covers the same on lab VMs.
 """
 
 import json
@@ -27,10 +27,10 @@ FENCE_S = 1  # a real cluster takes two minutes
 
 
 class Running(World):
-    """The platform without machines, and thems-jobs on it."""
+    """The simulated platform."""
 
     def run(self, *arguments: str, code: int = 0) -> dict[str, Any]:
-        """Run thems-jobs to its end, which must be of this code, and return its report."""
+        """Run thems-jobs with --yes, assert the exit code, and return its report."""
         return self.ask(*arguments, "--yes", code=code)
 
     def ask(self, *arguments: str, code: int = 0) -> dict[str, Any]:
@@ -42,18 +42,18 @@ class Running(World):
         return report
 
     def about(self, node: str, code: int) -> dict[str, Any]:
-        """Return what thems-jobs says about a node, with this exit code."""
-        return self.ask("node", node, code=code)
+        """Return the report of node-check, and assert the exit code."""
+        return self.ask("node-check", node, code=code)
 
     def follow(self, commands: list[str]) -> None:
-        """Run the commands that it gave."""
+        """Run the suggested commands."""
         for command in commands:
             program, *arguments = shlex.split(command)
             assert program == "thems-jobs"
             self.run(*arguments)
 
     def balancer(self, node: str) -> str:
-        """Return the name of the balancer on a node; which of two it is differs."""
+        """Return the name of the load balancer on a node. Placement varies between runs."""
         (name,) = [name for name in self.machines(node) if re.fullmatch(r"shop-balancer-\d+", name)]
         return name
 
@@ -65,8 +65,8 @@ class Running(World):
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
-    """A web machine and a balancer on each of two nodes, and a copy of the template. Each test leaves it so; the last
-    loses a node."""
+    """A web server, a load balancer and a template copy on each of two nodes. Every test restores this, except the
+    last, which loses a node."""
     with running(Running, PROGRAM, tmp_path_factory.mktemp("shop")) as shop:
         shop.run("template", "build", "web")
         assert all("shop-web" in shop.machines(node) for node in ("pve1", "pve2")), "the template has no copy"
@@ -74,41 +74,41 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
         yield shop
 
 
-def test_what_serves_is_counted_whatever_is_said_of_its_node(shop: Running) -> None:
-    """Half of all machines are on pve2. Each state was seen on a real cluster, and in none has a machine stopped."""
-    event = ("scale", "--tier", "web=4", "--event", "show", "--until", "2099-01-01T00:00Z", "--plan")
+def test_vms_on_a_degraded_node_still_count_as_serving(shop: Running) -> None:
+    """Half of the VMs are on pve2. Each state was observed on a real cluster, where the VMs kept running."""
+    event = ("scale", "--tier", "web=4", "--event", "show", "--until", "2099-01-01T00:00Z", "--dry-run")
     for lost, said in (
-        ("storage", "sends no statistics"), ("api", "does not answer"), ("cluster", "has lost the cluster"),
+        ("storage", "sends no statistics"), ("api", "does not respond"), ("cluster", "is partitioned from the cluster"),
     ):  # fmt: skip
         shop.control("half-node", node="pve2", lost=lost)
         now = shop.ask("status")
         assert now["tiers"]["web"]["serving"] == now["tiers"]["balancer"]["serving"] == 2, now
         assert said in now["nodes"]["pve2"]
-        assert not now["strangers"]
+        assert not now["unmanaged_vms"]
         about = shop.about("pve1", code=4)
         assert said in json.dumps(about["missing"])
         plan = shop.ask(*event, code=4 if lost == "api" else 0)
         advice = json.dumps([now["refusals"], about, plan])
-        assert "nobody" not in advice
-        assert "remove the machine" not in advice
-        if lost == "api":  # nobody could tell the balancer there about new machines
+        assert "held by no VM" not in advice
+        assert "remove the VM" not in advice
+        if lost == "api":  # the load balancer on that node could not get the new backends
             assert f"({shop.balancer('pve2')})" in json.dumps(plan["refusals"])
             assert "Leave it alone" in advice
         else:
-            made = [change["node"] for change in plan["plan"]["changes"] if change["kind"] == "make"]
+            made = [change["node"] for change in plan["plan"]["changes"] if change["kind"] == "create"]
             assert made == ["pve1", "pve1"], plan["plan"]
         shop.control("half-node", node="pve2", lost=lost, back=True)
 
 
 def test_a_node_is_rebooted_as_the_command_says(shop: Running) -> None:
-    """Two web machines must always serve, and there is one on each node."""
+    """The minimum is two web servers, and each node has one."""
     before = shop.about("pve2", code=4)
     assert [refusal["reference"] for refusal in before["refusals"]] == ["below-minimum"]
     shop.follow(before["first"])
     ready = shop.about("pve2", code=0)
     assert [machine["name"] for machine in ready["machines"]] == [shop.balancer("pve2")]
     shop.control("node", node="pve2", offline=True)
-    waiting = shop.start("node", "pve2", "--wait", "--json")
+    waiting = shop.start("node-check", "pve2", "--wait", "--json")
     assert waiting.stderr is not None
     assert "node pve2: it is offline" in waiting.stderr.readline()
     shop.control("node", node="pve2", offline=False)
@@ -119,7 +119,7 @@ def test_a_node_is_rebooted_as_the_command_says(shop: Running) -> None:
         "shop-balancer", "shop-web",
     ]  # fmt: skip
     assert shop.about("pve2", code=4)["whole"]
-    unknown = shop.start("node", "pve9")
+    unknown = shop.start("node-check", "pve9")
     assert "found 'pve9', expected one of pve1, pve2" in unknown.communicate()[1]
     assert unknown.returncode == 2
 
@@ -128,13 +128,13 @@ def test_an_event_is_scaled_for_while_a_node_is_down(shop: Running) -> None:
     lost = shop.machines("pve1")
     tiers = {name.rpartition("-")[0] for name in lost}
     assert "shop-record" in lost
-    assert {"shop-web", "shop-balancer"} <= tiers, f"no machine of each tier is there: {sorted(lost)}"
+    assert {"shop-web", "shop-balancer"} <= tiers, f"the node lacks a VM of each tier: {sorted(lost)}"
     shop.control("latencies", fence_s=FENCE_S)
     shop.control("node", node="pve1", offline=True)
     eventually(lambda: "shop-record" in shop.machines("pve2"), "HA does not move the record", 20)
     report = shop.run("scale", "--tier", "web=4", "--event", "show", "--until", "2099-01-01T00:00Z", code=5)
-    made = {change["machine"] for change in report["plan"]["changes"] if change["kind"] == "make"}
+    made = {change["machine"] for change in report["plan"]["changes"] if change["kind"] == "create"}
     assert len(made) == 3, report["plan"]["changes"]
     assert made <= shop.machines("pve2")
-    assert not made & lost, "a machine that comes back with its node would meet its double"
-    assert "is out of reach: node pve1 is offline" in json.dumps(report)
+    assert not made & lost, "the name would be a duplicate when the node returns"
+    assert "is unreachable: node pve1 is offline" in json.dumps(report)

@@ -1,4 +1,4 @@
-"""Reports: read by programs, by Jenkins, and by people in a real browser."""
+"""Run reports: JSON, JUnit and text files for Jenkins, and HTML in a real browser."""
 
 import itertools
 import json
@@ -17,12 +17,12 @@ from thems_jobs.output import report
 
 pytestmark = pytest.mark.timeout(120)
 CHROMIUM = "/usr/bin/chromium"
-# What Jenkins sends with the files of a build: no script, and no style but that of a file beside the page.
+# Jenkins' policy for build artifacts: no scripts, and styles only from files of the same origin.
 JENKINS_CSP = "sandbox; default-src 'none'; img-src 'self'; style-src 'self';"
 KINDS = {".html": "text/html; charset=utf-8", ".css": "text/css"}
 OUTCOMES = [
-    sample_outcomes.done, sample_outcomes.refused, sample_outcomes.halted, sample_outcomes.lost, lambda: sample_outcomes.done(40), sample_outcomes.drift,
-    sample_outcomes.upgraded,
+    sample_outcomes.done, sample_outcomes.refused, sample_outcomes.halted, sample_outcomes.lost,
+    lambda: sample_outcomes.done(40), sample_outcomes.drift, sample_outcomes.upgraded,
 ]  # fmt: skip
 
 
@@ -39,9 +39,9 @@ Open = Callable[..., Page]
 
 @pytest.fixture
 def opened(browser: Browser, tmp_path: Path) -> Iterator[Open]:
-    """Return what opens an outcome's report, and fails afterwards if the page complained or asked for anything else.
+    """Return a function that opens an outcome's report. Fail afterwards on console errors or unexpected requests.
 
-    `alone`: as in a mail, without the files beside it.
+    `alone` serves the page without its stylesheet file, as in an email.
     """
     pages: list[Page] = []
     wrong: list[str] = []
@@ -93,7 +93,7 @@ def test_nothing_is_cut_off_or_overlaps(opened: Open, make: Callable[[], Outcome
     assert outside == []
 
 
-def test_the_picture_shows_every_step_where_it_was(opened: Open) -> None:
+def test_the_timeline_shows_every_step_at_its_time(opened: Open) -> None:
     outcome = sample_outcomes.done()
     page = opened(outcome)
     assert page.locator("rect.bar").count() == len(outcome.steps)
@@ -124,7 +124,7 @@ def test_the_outcome_comes_first_and_every_refusal_has_its_remedy(opened: Open) 
     assert page.locator(".gates .closed").count() == 2
 
 
-def test_requests_served_and_failed_are_said(opened: Open) -> None:
+def test_served_and_failed_requests_are_shown(opened: Open) -> None:
     text = opened(sample_outcomes.halted()).locator(".tile.bad").inner_text()
     assert "9,407" in text
     assert "3 failed" in text
@@ -133,17 +133,17 @@ def test_requests_served_and_failed_are_said(opened: Open) -> None:
 
 def test_the_canary_is_drawn_beside_the_others(opened: Open) -> None:
     page = opened(sample_outcomes.upgraded(slower_ratio=2.0))
-    figure = page.locator("figure", has_text="How long a page took")
-    assert "Half of its pages came within" in figure.inner_text()
+    figure = page.locator("figure", has_text="Response time")
+    assert "Canary: median" in figure.inner_text()
     canary, others = (figure.locator(f"line.s-{side}").first.bounding_box() for side in ("canary", "others"))
     assert canary
     assert others
     assert canary["y"] + canary["height"] < others["y"], "it took longer"
     assert page.locator(".checks .closed").count() == 1
-    assert "no other machine got these packages" in page.locator(".canary").inner_text()
+    assert "no other VM was upgraded" in page.locator(".canary").inner_text()
 
 
-def test_strange_text_stays_text(opened: Open) -> None:
+def test_markup_in_messages_is_escaped(opened: Open) -> None:
     page = opened(sample_outcomes.halted())
     assert page.locator(".gates .closed").count() == 0  # what failed was no gate
     assert "<script>alert(1)</script>" in page.locator("h1").inner_text()
@@ -166,7 +166,7 @@ def looks(page: Page) -> object:
     return page.eval_on_selector_all("main *", script)
 
 
-def test_it_looks_the_same_in_jenkins_on_disk_and_in_a_mail(opened: Open, browser: Browser, tmp_path: Path) -> None:
+def test_it_looks_the_same_in_jenkins_on_disk_and_in_an_email(opened: Open, browser: Browser, tmp_path: Path) -> None:
     plain = opened(sample_outcomes.halted())
     expected = looks(plain)
     assert plain.locator(".facts").evaluate("e => getComputedStyle(e).display") == "grid"
@@ -202,7 +202,7 @@ def test_a_report_without_any_step_can_be_read(opened: Open) -> None:
     assert page.locator(".timeline").count() == 0
 
 
-def test_a_run_that_was_lost_shows_what_it_had_begun_and_claims_nothing_else(opened: Open) -> None:
+def test_a_partial_report_shows_the_started_steps_and_claims_nothing_else(opened: Open) -> None:
     page = opened(sample_outcomes.lost())
     assert page.locator("td", has_text="running").first.is_visible()
     text = page.locator("main").inner_text()
@@ -210,18 +210,18 @@ def test_a_run_that_was_lost_shows_what_it_had_begun_and_claims_nothing_else(ope
     assert not [words for words in ("Before and after", "not comparable", "Ended") if words in text]
 
 
-# For programs
+# Machine-readable output
 
 
-def test_json_holds_the_run_for_programs() -> None:
+def test_the_json_report_has_the_whole_run() -> None:
     outcome = sample_outcomes.halted()
     data = json.loads(json.dumps(report.build_report_json(outcome)))
     assert (data["outcome"], data["exit"], data["next"]) == ("halted", 6, sample_outcomes.COMMAND)
     assert data["plan"]["digest"] == outcome.plan.digest
     assert len(data["plan"]["steps"]) == len(outcome.plan.steps)
     assert data["served"] == {"requests": 9410, "failed": 3}
-    assert data["turned_away"] == {"login/192.0.2.66": 412}
-    assert "too much login, turned away since yesterday: 192.0.2.66 (412)" in report.render_html(outcome)
+    assert data["rate_limited"] == {"login/192.0.2.66": 412}
+    assert "Rate-limited since yesterday (login): 192.0.2.66, 412 requests" in report.render_html(outcome)
     failed = [step for step in data["steps"] if step["outcome"] == "failed"]
     assert [step["target"] for step in failed] == ["shop-web-5"]
     assert failed[0]["seconds"] > 0
@@ -230,7 +230,7 @@ def test_json_holds_the_run_for_programs() -> None:
 
 
 @pytest.mark.parametrize("exit_code", list(ExitCode))
-def test_every_exit_has_a_word(exit_code: ExitCode) -> None:
+def test_every_exit_code_has_a_name(exit_code: ExitCode) -> None:
     outcome = replace(sample_outcomes.done(), exit=exit_code)
     assert report.build_report_json(outcome)["outcome"] in report.render_html(outcome)
 
@@ -240,7 +240,7 @@ def test_junit_has_every_gate_closed_ones_as_failures() -> None:
     cases = {case.get("name"): case for case in suite}
     failed = [name for name, case in cases.items() if case.find("failure") is not None]
     skipped = [name for name, case in cases.items() if case.find("skipped") is not None]
-    assert sorted(map(str, failed)) == ["storage-full", "vrrp-holder"]
+    assert sorted(map(str, failed)) == ["storage-full", "vip-holder"]
     assert skipped == ["lease-held", "below-minimum", "image-missing"]
     assert (suite.get("tests"), suite.get("failures"), suite.get("skipped")) == (str(len(cases)), "2", "3")
     text = cases["storage-full"].find("failure")
@@ -250,12 +250,12 @@ def test_junit_has_every_gate_closed_ones_as_failures() -> None:
 
 def test_junit_can_be_read_whatever_an_error_says() -> None:
     suite = Xml.fromstring(report.render_junit(sample_outcomes.halted()))  # noqa: S314 - our own text
-    case = next(case for case in suite if case.get("name") == "await-boot-deadline")
+    case = next(case for case in suite if case.get("name") == "boot-timeout")
     assert case.get("classname") == "effects"
     assert "<script>" in (case.find("failure").text or "")  # type: ignore[union-attr]
 
 
-def test_files_are_replaced_at_once(tmp_path: Path) -> None:
+def test_files_are_replaced_atomically(tmp_path: Path) -> None:
     path = tmp_path / "report.json"
     report.write_atomically(path, "old")
     before = path.stat().st_ino
@@ -273,7 +273,7 @@ def test_files_are_replaced_at_once(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("make", OUTCOMES)
 def test_what_a_pipeline_reads_is_plain_text(make: Callable[[], Outcome], tmp_path: Path) -> None:
-    """A pipeline in Jenkins' sandbox has no JSON to read: it reads these three."""
+    """A sandboxed Jenkins pipeline cannot parse JSON, so it reads these three files."""
     outcome = make()
     report.write_report(outcome, tmp_path)
     plan, message, digest = (
@@ -296,14 +296,14 @@ def test_a_job_is_on_no_node() -> None:
     )
 
 
-def test_drift_of_jobs_is_shown_as_a_difference_and_without_machines(opened: Open) -> None:
+def test_job_drift_is_shown_as_a_diff_without_vm_details(opened: Open) -> None:
     text = opened(sample_outcomes.drift()).locator("main").inner_text()
     assert "+<script>alert(1)</script>" in text
     assert "Jenkins https://jenkins.example.com/" in text
     assert "every job in Jenkins can be read" in text
-    assert not [word for word in ("Node", "Machine", "Proxmox", "Requests served") if word in text]
+    assert not [word for word in ("Node", "VM", "Proxmox", "Requests served") if word in text]
     suite = Xml.fromstring(report.render_junit(sample_outcomes.drift()))  # noqa: S314 - our own text
     assert [(case.get("classname"), case.get("name")) for case in suite if case.find("failure") is not None] == [
-        ("gates", "definition-broken")
+        ("gates", "job-definition-invalid")
     ]
     assert suite.get("tests") == "4"

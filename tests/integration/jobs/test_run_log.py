@@ -1,4 +1,4 @@
-"""Runs in the logs of all machines: each leaves a line, and one that halted shows what explains it."""
+"""Runs in the central logs: each run logs an entry, and a halted run shows the entries that explain it."""
 
 import json
 import time
@@ -19,8 +19,8 @@ from thems_jobs.core.plan import Refusal
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.monitoring.logs import fetch_page_latencies, log_outcome
 
-# What a web machine notes when somebody has broken Apache's settings: only systemd calls it an error. The first two
-# lines and the last explain nothing.
+# A web server's log with an invalid Apache configuration. Only systemd logs it as an error. The first two entries
+# and the last are irrelevant.
 BROKEN = (
     ("info", "sshd-session", "Accepted publickey for thems"),
     ("info", "ansible-ansible.legacy.command", "Invoked with _raw_params=systemctl start apache2"),
@@ -45,7 +45,7 @@ def platform(tmp_path: Path) -> Platform:
 
 
 def halted_at(machine: str) -> Outcome:
-    """A run that ended a moment ago."""
+    """Return a run that halted at this VM a moment ago."""
     now = time.time()
     why = Refusal("converge-failed", machine, "Ansible failed", "success", "")
     return replace(sample_outcomes.halted(), started_at=now - 60, ended_at=now, refusals=(why,))
@@ -64,17 +64,17 @@ def test_a_halted_run_shows_what_explains_it_and_can_be_found(
     outcome = log_outcome(platform, clients, halted_at("shop-web-1"))
     told = [line.partition(": ")[2] for line in outcome.lines]
     assert told == [f"{text} (shop-web-1)" for _, _, text in BROKEN[2:-1]]
-    assert log_outcome(platform, clients, halted_at("lease")).lines == (), "it halted at no machine"
+    assert log_outcome(platform, clients, halted_at("lease")).lines == (), "it halted at no VM"
     store.take(())
     found = store.find(build_filter(LogQuery("halted", ("jobs",), errors=True)))
     assert len(found) == 2
     assert {line["command"] for line in found} == {outcome.command}
 
 
-def test_what_happened_is_not_hidden_among_runs_of_timers_that_found_nothing_to_do(
+def test_idle_scheduled_runs_are_hidden_from_log_searches(
     store: LogStore, platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """There are hundreds of these a day. Whoever names one finds it."""
+    """There are hundreds a day. A search for their command still finds them."""
     clients = clients_of(store, platform, tmp_path, monkeypatch)
     busy = replace(halted_at("lease"), exit=ExitCode.OK, started_by="Started by timer")
     idle = replace(busy, steps=())
@@ -91,10 +91,10 @@ def test_what_happened_is_not_hidden_among_runs_of_timers_that_found_nothing_to_
     assert len(store.find(build_filter(LogQuery("zabbix-sync", ("jobs",))))) == 1
 
 
-def test_nobody_needs_the_machine_that_keeps_them(
+def test_runs_do_not_depend_on_the_log_server(
     platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A run ends as it did, and a canary is judged without the times of its pages."""
+    """The run's outcome is unchanged, and canary analysis continues without page latencies."""
     clients, outcome = clients_of(LogStore(1, 0), platform, tmp_path, monkeypatch), halted_at("shop-web-1")
     assert log_outcome(platform, clients, outcome) == outcome
     assert fetch_page_latencies(platform, clients, ["shop-web-1"], 0.0) == {}

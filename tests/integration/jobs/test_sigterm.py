@@ -1,4 +1,4 @@
-"""A command that is asked to stop while the API takes its request and never answers, or the folder of its reports."""
+"""SIGTERM while the Proxmox API or the report directory hangs."""
 
 import json
 import os
@@ -19,7 +19,7 @@ from thems_jobs import resources
 
 JENKINS_S = 20.0  # then Jenkins kills
 PROGRAM = (str(Path(sys.executable).parent / "thems-jobs"),)
-# As on a share whose server is away: what was written does not get there, for a pipe that nobody writes into.
+# Simulates an unresponsive network share: fsync blocks forever on a pipe that has no writer.
 HANGING_SHARE = """
 import os, sys
 from thems_jobs.cli import main
@@ -30,7 +30,7 @@ main()
 
 
 class SilentServer:
-    """Takes TLS connections and requests, and answers none."""
+    """A server that accepts TLS connections and requests, and never responds."""
 
     def __init__(self, certificates: Path) -> None:
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -77,10 +77,10 @@ def platform_file(silent: SilentServer, certificates: Path, tmp_path: Path) -> P
 
 
 def stop(silent: SilentServer, *command: str) -> str:
-    """Run a command, ask it to stop while it waits for the API, and return what it printed; it has ended with 143."""
+    """Send SIGTERM to a command while it waits for the API. Assert a prompt exit with 143, and return its output."""
     run = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     try:
-        eventually(lambda: silent.requests, "the API is asked", 60)
+        eventually(lambda: silent.requests, "the API gets no request", 60)
         run.terminate()
         asked_at = time.monotonic()
         printed, _ = run.communicate(timeout=60)
@@ -92,8 +92,8 @@ def stop(silent: SilentServer, *command: str) -> str:
     return printed
 
 
-@pytest.mark.parametrize("how", ["--yes", "--plan"])
-def test_a_stop_is_soon_and_leaves_a_report_when_the_api_hangs(
+@pytest.mark.parametrize("how", ["--yes", "--dry-run"])
+def test_sigterm_stops_promptly_and_leaves_a_report_when_the_api_hangs(
     silent: SilentServer, platform_file: Path, tmp_path: Path, how: str
 ) -> None:
     folder = tmp_path / "stopped"
@@ -104,7 +104,7 @@ def test_a_stop_is_soon_and_leaves_a_report_when_the_api_hangs(
     assert report["next"].startswith("thems-jobs provision")
 
 
-def test_a_watch_that_has_seen_nothing_yet_is_stopped_as_soon(silent: SilentServer, platform_file: Path) -> None:
+def test_a_watch_stops_promptly_before_its_first_observation(silent: SilentServer, platform_file: Path) -> None:
     stop(silent, *PROGRAM, "galera-health", "--watch", "--platform", str(platform_file))
 
 
@@ -114,16 +114,16 @@ def on_hanging_share(tmp_path: Path) -> tuple[str, ...]:
     return (sys.executable, "-c", HANGING_SHARE, str(tmp_path / "pipe"))
 
 
-def test_a_stop_is_as_soon_if_the_report_s_folder_hangs_too(
+def test_sigterm_stops_promptly_if_the_report_directory_hangs_too(
     silent: SilentServer, platform_file: Path, on_hanging_share: tuple[str, ...], tmp_path: Path
 ) -> None:
     line = ("provision", "--yes", "--platform", str(platform_file), "--report-dir", str(tmp_path / "stopped"))
     printed = stop(silent, *on_hanging_share, *line)
-    assert "The report could not be written: its folder does not answer" in printed
+    assert "The report could not be written: the directory does not respond" in printed
     assert "Aborted on request, nothing was changed." in printed
 
 
-def test_a_refusal_is_said_if_the_report_s_folder_hangs(
+def test_an_error_is_printed_if_the_report_directory_hangs(
     platform_file: Path, on_hanging_share: tuple[str, ...], tmp_path: Path
 ) -> None:
     line = ("provision", "wbe", "--platform", str(platform_file), "--report-dir", str(tmp_path / "refused"))

@@ -1,4 +1,4 @@
-"""The store's copy in another place: two real SeaweedFS, and the command as a timer runs it."""
+"""The store-replicate command between two real SeaweedFS servers."""
 
 import gzip
 import io
@@ -23,33 +23,36 @@ from tests.support.s3_server import KEY, USERS, key_of, login, s3_server, store_
 from tests.support.sampling import WHOLE
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.config.platform_file import read_platform
-from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.core.shop.purge import PurgeResult
 from thems_jobs.jobs.purge import find_versions, purge_at, read
 
 pytestmark = pytest.mark.timeout(300)
-in_rehearsals = pytest.mark.skipif(not WHOLE, reason="takes a minute: the rehearsals play it")
-BUCKETS = {"uploads": BucketConfig(public=True, old_versions_days=9), "backups": BucketConfig(old_versions_days=9)}
+nightly_only = pytest.mark.skipif(not WHOLE, reason="takes a minute, so it runs only in the nightly tests")
+BUCKETS = {
+    "uploads": BucketConfig(public=True, version_retention_days=9),
+    "backups": BucketConfig(version_retention_days=9),
+}
 FILM = bytes(range(256)) * (9 << 12)  # 9 MiB
 
 
 @dataclass
 class Places:
-    """The store at home and its copy, whose key is that of the user `shop`: it cannot remove old versions."""
+    """The primary store and its replica, whose key (user `shop`) cannot delete noncurrent versions."""
 
     home: Minio
     away: Minio
     platform: Path
 
     def run(self, *options: str, exit_code: int = 0) -> str:
-        """Run the command; return what it says."""
+        """Run the command and return its output."""
         done = subprocess.run(self.command(*options), capture_output=True, text=True, check=False, timeout=200)
         assert done.returncode == exit_code, done.stdout + done.stderr
         return done.stdout
 
     def command(self, *options: str) -> list[str]:
         program = Path(sys.executable).with_name("thems-jobs")
-        return [str(program), "store-copy", "--platform", str(self.platform), *options]
+        return [str(program), "store-replicate", "--platform", str(self.platform), *options]
 
 
 def put(
@@ -85,14 +88,14 @@ def places(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Places]:
 
 
 def platform_with(folder: Path, home: str, away: str) -> Path:
-    """Write a platform file with a store at home and its copy, and the secrets that it names."""
+    """Write a platform file with a primary store and its replica, and the secrets that it names."""
     document = yaml.safe_load(without_database())
     document.pop("reach", None)
     document["proxmox"].pop("ca_file", None)
     document["store"] = {
         "key_file": "store-key", "endpoint": f"http://{home}",
-        "buckets": {"uploads": {"public": True, "old_versions_days": 9}, "backups": {"old_versions_days": 9}},
-        "copy": {"endpoint": f"http://{away}", "user": "shop", "key_file": "copy-key"},
+        "buckets": {"uploads": {"public": True, "version_retention_days": 9}, "backups": {"version_retention_days": 9}},
+        "replica": {"endpoint": f"http://{away}", "user": "shop", "key_file": "copy-key"},
     }  # fmt: skip
     for name in re.findall(r"_file: (\S+)", yaml.safe_dump(document)):
         if not (folder / name).exists():
@@ -102,7 +105,7 @@ def platform_with(folder: Path, home: str, away: str) -> Path:
     return folder / "platform.yaml"
 
 
-def test_the_copy_follows_the_store_and_says_that_it_is_whole(places: Places) -> None:
+def test_the_replica_follows_the_store_and_is_reported_in_sync(places: Places) -> None:
     month = time.strftime("%Y/%m", time.gmtime())
     old = {f"2019/0{number % 9 + 1}/hat {number} é.jpg" for number in range(40)}
     for name in old:
@@ -110,8 +113,8 @@ def test_the_copy_follows_the_store_and_says_that_it_is_whole(places: Places) ->
     put(places.home, "uploads", f"{month}/film.mp4", FILM, "video/mp4", **{"Cache-Control": "max-age=9"})
     put(places.home, "uploads", f"{month}/page.css", gzip.compress(b"a {}"), "text/css", **{"Content-Encoding": "gzip"})
     put(places.home, "backups", "shop-db-1-20261201T010000Z", b"sealed", "application/octet-stream", Member="shop-db-1")
-    assert "The copy is whole: 43 of 43; 43 copied now." in places.run()
-    assert "The copy is whole: 43 of 43.\n" in places.run(), "something was copied again"
+    assert "The replica is in sync: 43 of 43; 43 copied." in places.run()
+    assert "The replica is in sync: 43 of 43.\n" in places.run(), "something was copied again"
     assert names(places.away, "uploads") == names(places.home, "uploads")
     film = places.away.stat_object("uploads", f"{month}/film.mp4")
     assert (film.content_type, (film.metadata or {})["cache-control"]) == ("video/mp4", "max-age=9")
@@ -124,61 +127,61 @@ def test_the_copy_follows_the_store_and_says_that_it_is_whole(places: Places) ->
     replaced = min(old)
     put(places.home, "uploads", replaced, replaced.encode()[::-1])
     places.home.remove_object("uploads", f"{month}/film.mp4")
-    assert "has what is new: 42 of 42; 2 copied now; 1 deleted there." in places.run("--lately")
+    assert "objects in the replica: 42 of 42; 2 copied; 1 deleted." in places.run("--incremental")
     assert content(places.away, "uploads", replaced) == replaced.encode()[::-1]
     kept = places.away.list_objects("uploads", f"{month}/film", include_version=True)
     (version,) = [one.version_id for one in kept if not one.is_delete_marker]
-    assert content(places.away, "uploads", f"{month}/film.mp4", version) == FILM, "what was deleted is gone for ever"
+    assert content(places.away, "uploads", f"{month}/film.mp4", version) == FILM, "the deleted version is lost"
 
 
-@in_rehearsals
-def test_home_is_away_and_back_and_no_upload_is_lost_in_either_place(places: Places, tmp_path: Path) -> None:
-    """As docs/second-place.md says it: the copy is where both meet."""
+@nightly_only
+def test_failover_and_failback_lose_no_upload_at_either_site(places: Places, tmp_path: Path) -> None:
+    """Follows docs/how-to/disaster-recovery.md: both sites exchange uploads through the replica."""
     put(places.home, "uploads", "2026/11/old.jpg")
     places.run()
-    put(places.home, "uploads", "2026/12/last-minute.jpg")  # home is cut off before this is copied
+    put(places.home, "uploads", "2026/12/last-minute.jpg")  # the primary fails before this is replicated
     with s3_server(tmp_path) as endpoint:
         Buckets(store_in(tmp_path), f"http://{endpoint}").ensure(BUCKETS)
         (tmp_path / "copy-key").write_text(key_of("shop"))
-        copy = yaml.safe_load(places.platform.read_text())["store"]["copy"]["endpoint"]
+        copy = yaml.safe_load(places.platform.read_text())["store"]["replica"]["endpoint"]
         platform = platform_with(tmp_path, endpoint, copy.removeprefix("http://"))
         second = Places(login(endpoint, "thems"), places.away, platform)
-        second.run("--back")
+        second.run("--from-replica")
         assert "2026/11/old.jpg" in names(second.home, "uploads")
         put(second.home, "uploads", "2026/12/from-there.jpg")
         second.run()
-        places.run("--back")  # home is back, while people still upload in the second place
+        places.run("--from-replica")  # the primary is back, while uploads continue at the DR site
         put(second.home, "uploads", "2026/12/from-there-too.jpg")
         second.run()
-    places.run("--back")
-    assert "The copy is whole" in places.run()
+    places.run("--from-replica")
+    assert "The replica is in sync" in places.run()
     uploaded = {"last-minute.jpg", "from-there.jpg", "from-there-too.jpg"}
     for place in (places.home, places.away):
         assert names(place, "uploads", "2026/12/") >= {f"2026/12/{name}" for name in uploaded}
 
 
-def test_a_store_that_was_lost_deletes_nothing_in_its_copy_and_is_filled_from_there(places: Places) -> None:
-    places.run(exit_code=places_are_whole(places))
+def test_a_lost_store_deletes_nothing_in_its_replica_and_is_restored_from_it(places: Places) -> None:
+    places.run(exit_code=seed_objects(places))
     before = {name: content(places.away, "uploads", name) for name in names(places.away, "uploads")}
     for bucket in BUCKETS:
         for name in names(places.home, bucket):
             places.home.remove_object(bucket, name)
     put(places.home, "uploads", "2026/12/new.jpg")  # the shop goes on
     told = places.run(exit_code=5)
-    assert f"our store no longer has {len(before)} objects" in " ".join(told.split())
+    assert f"replication would delete {len(before)} objects" in " ".join(told.split())
     assert names(places.away, "uploads") == {*before, "2026/12/new.jpg"}
     assert names(places.away, "backups")
 
     put(places.away, "uploads", "2026/12/from-abroad.jpg")
-    told = places.run("--back")
-    assert "Our store has" in told
+    told = places.run("--from-replica")
+    assert "Object storage has" in told
     assert {name: content(places.home, "uploads", name) for name in before} == before
     assert names(places.home, "uploads") == {*before, "2026/12/new.jpg", "2026/12/from-abroad.jpg"}
-    assert "copied" not in places.run(), "what came back is taken for something else"
+    assert "copied" not in places.run(), "restored objects were replicated again"
 
 
-def places_are_whole(places: Places) -> int:
-    """Make sure that there is something to lose, whatever test came before."""
+def seed_objects(places: Places) -> int:
+    """Upload some objects, whichever tests ran before, and return the expected exit code."""
     for number in range(10):
         put(places.home, "uploads", f"2020/01/{number}.jpg")
     put(places.home, "backups", "shop-db-1-20261202T010000Z")
@@ -186,7 +189,7 @@ def places_are_whole(places: Places) -> int:
     return 0
 
 
-def test_what_must_be_gone_is_gone_in_the_copy_too(places: Places, tmp_path: Path) -> None:
+def test_purge_deletes_from_the_replica_too(places: Places, tmp_path: Path) -> None:
     for s3 in (places.home, places.away):
         for name in ("2023/01/hat.jpg", "2023/01/hat-300x200.jpg", "2023/01/hatter.jpg"):
             put(s3, "uploads", name)
@@ -195,7 +198,7 @@ def test_what_must_be_gone_is_gone_in_the_copy_too(places: Places, tmp_path: Pat
     assert store
     platform = replace(read_platform(tmp_path / "platform.yaml", {}), store=replace(store, buckets=buckets))
     found = find_versions(platform, read(platform, ["/pictures/2023/01/hat.jpg"]))
-    assert purge_at(platform, log_in_to([], tmp_path), {}, found) == [PurgeResult("the copy", "", False)]
+    assert purge_at(platform, log_in_to([], tmp_path), {}, found) == [PurgeResult("the replica", "", False)]
     for s3 in (places.home, places.away):
         assert names(s3, "uploads", "2023/01/") == {"2023/01/hatter.jpg"}
 
@@ -207,33 +210,31 @@ def test_killed_anywhere_the_next_run_finishes(places: Places) -> None:
         with subprocess.Popen(places.command(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as run:
             time.sleep(after_s)
             run.send_signal(signal.SIGKILL)
-    assert "whole" in places.run()
+    assert "The replica is in sync" in places.run()
     for name in names(places.home, "uploads", "2021/"):
         assert content(places.away, "uploads", name) == content(places.home, "uploads", name)
 
 
-def test_a_key_that_could_destroy_the_copy_is_told(places: Places) -> None:
+def test_a_key_that_could_destroy_the_replica_is_reported(places: Places) -> None:
     document = yaml.safe_load(places.platform.read_text())
-    document["store"]["copy"] |= {"user": "thems", "key_file": "store-key"}
+    document["store"]["replica"] |= {"user": "thems", "key_file": "store-key"}
     other = places.platform.with_name("unguarded.yaml")
     other.write_text(yaml.safe_dump(document))
     told = Places(places.home, places.away, other).run("--json", exit_code=5)
-    assert "may remove old versions in bucket uploads" in json.dumps(json.loads(told)["warnings"])
+    assert "can delete object versions in bucket uploads" in json.dumps(json.loads(told)["warnings"])
 
 
-def test_the_copy_s_machine_is_away(places: Places) -> None:
+def test_an_unreachable_replica_is_a_refusal(places: Places) -> None:
     document = yaml.safe_load(places.platform.read_text())
-    document["store"]["copy"]["endpoint"] = "http://127.0.0.1:9"
+    document["store"]["replica"]["endpoint"] = "http://127.0.0.1:9"
     other = places.platform.with_name("away.yaml")
     other.write_text(yaml.safe_dump(document))
     Places(places.home, places.away, other).run(exit_code=4)
 
 
-@in_rehearsals
+@nightly_only
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for a disk of its own")
-def test_while_the_copy_s_disk_is_full_it_says_what_is_missing_and_goes_on_when_there_is_room(
-    places: Places, tmp_path: Path
-) -> None:
+def test_a_full_replica_is_reported_and_replication_resumes_when_there_is_space(places: Places, tmp_path: Path) -> None:
     for number in range(4):
         put(places.home, "uploads", f"2020/01/{number}.mp4", os.urandom(12 << 20))
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=40m", "copy", tmp_path], check=True)
@@ -241,12 +242,12 @@ def test_while_the_copy_s_disk_is_full_it_says_what_is_missing_and_goes_on_when_
         with s3_server(tmp_path) as full:
             Buckets(store_in(tmp_path), f"http://{full}").ensure(BUCKETS)
             document = yaml.safe_load(places.platform.read_text())
-            document["store"]["copy"]["endpoint"] = f"http://{full}"
+            document["store"]["replica"]["endpoint"] = f"http://{full}"
             other = places.platform.with_name("full.yaml")
             other.write_text(yaml.safe_dump(document))
             copy = Places(places.home, login(full, "thems"), other)
-            assert "The copy is not whole" in copy.run(exit_code=6)
+            assert "The replica is out of sync" in copy.run(exit_code=6)
             subprocess.run(["mount", "-o", "remount,size=400m", tmp_path], check=True)
-            assert "The copy is whole" in copy.run()
+            assert "The replica is in sync" in copy.run()
     finally:
         subprocess.run(["umount", "--lazy", tmp_path], check=True)

@@ -1,4 +1,4 @@
-"""Building a template on the lab's API, with the documented privileges: as far as a machine without a body comes."""
+"""Template builds on the lab's API with the documented privileges. The guests are fake, so builds end at boot."""
 
 import socket
 import subprocess
@@ -38,7 +38,7 @@ BOOT_S = 1.0
 
 @dataclass
 class Yard:
-    """A cluster prepared as documented, and what builds the web tier's template there."""
+    """A cluster prepared as documented, and the clients that build templates on it."""
 
     lab: Lab
     platform: Platform
@@ -93,7 +93,7 @@ def prepared_yard(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def found(yard: Yard, name: str = "shop-web") -> list[tuple[int, str, bool]]:
-    """Every VM that has the template's name: its id, its node, whether it can be cloned."""
+    """Return the VMID, node and template flag of every VM with this name."""
     vms = []
     for row in yard.lab.root.cluster.resources.get(type="vm"):
         config = yard.lab.root.nodes(row["node"]).qemu(row["vmid"]).config.get()
@@ -103,7 +103,7 @@ def found(yard: Yard, name: str = "shop-web") -> list[tuple[int, str, bool]]:
 
 
 def old_template(yard: Yard, tier: str = "web", roles: str = "roles") -> None:
-    """A template of today's roles as the version before made it: one, on one node."""
+    """Create a template as the previous version did: on one node, without a copy."""
     vmid, name = yard.platform.tiers[tier].template.vmid, f"shop-{tier}"
     stamp = ImageStamp("shop", name, vmid, tier, TemplateStage.SEALED, roles, time.time())
     values = {
@@ -119,7 +119,7 @@ def steps(outcome: Outcome) -> list[str]:
     return [f"{run.action} {run.outcome}" for run in outcome.steps]
 
 
-def test_a_template_is_made_and_tagged_with_rights_on_the_pool_alone(yard: Yard) -> None:
+def test_a_template_is_created_and_tagged_with_privileges_on_the_pool_only(yard: Yard) -> None:
     outcome = yard.build()
     assert steps(outcome)[-2:] == ["start ok", "await-boot failed"], outcome
     vmid = yard.platform.tiers["web"].template.vmid
@@ -143,22 +143,22 @@ def test_it_is_built_on_the_node_that_has_the_image(
         assert [refusal.reference for refusal in yard.build().refusals] == ["image-missing"]
 
 
-def test_an_image_without_a_guest_agent_is_named_as_what_is_wrong(yard: Yard) -> None:
+def test_an_image_without_a_guest_agent_is_reported_as_the_cause(yard: Yard) -> None:
     yard.lab.fault("agent", vm=9011, silent=True)
-    assert "gave up after" in yard.build().message
+    assert "timed out after" in yard.build().message
     with socket.create_server((get_build_address(yard.platform.tiers["web"]), ssh.PORT)) as listening:
         threading.Thread(target=_greet, args=(listening,), daemon=True).start()
         outcome = yard.build()
-    assert "SSH answers, but its guest agent does not" in outcome.message, outcome
+    assert "SSH responds, but its guest agent does not" in outcome.message, outcome
 
 
-def test_what_is_being_made_a_template_is_no_stranger(yard: Yard) -> None:
+def test_a_template_under_construction_is_not_unmanaged(yard: Yard) -> None:
     yard.build()
     with socket.create_server((get_build_address(yard.platform.tiers["web"]), ssh.PORT)) as listening:
         threading.Thread(target=_greet, args=(listening,), daemon=True).start()
         checks = {check.name: check for check in doctor.run_checks(yard.platform, yard.base, yard.proxmox)}
     assert checks["addresses"].ok, checks["addresses"]
-    assert checks["strangers"].ok, checks["strangers"]
+    assert checks["unmanaged VMs"].ok, checks["unmanaged VMs"]
     assert checks["image of shop-web"].measured == "local:import/debian.qcow2 is on pve1, pve2"
 
 
@@ -169,10 +169,10 @@ def _greet(listening: socket.socket) -> None:
         except OSError:
             return
         with connection:
-            connection.sendall(b"SSH-2.0-somebody\r\n")
+            connection.sendall(b"SSH-2.0-fake\r\n")
 
 
-def test_a_template_of_the_version_before_gets_its_copy_on_another_node(yard: Yard) -> None:
+def test_a_template_of_the_previous_version_gets_its_copy_on_another_node(yard: Yard) -> None:
     old_template(yard)
     outcome = yard.build()
     assert outcome.exit is ExitCode.OK, outcome
@@ -185,13 +185,13 @@ def test_a_template_of_the_version_before_gets_its_copy_on_another_node(yard: Ya
     assert (template.vmid, template.node) == (1199, "pve2")
 
 
-def test_new_roles_alone_give_no_work_to_machines_that_keep_data(yard: Yard) -> None:
-    """Every night, a new template would have each of them leave its cluster, and come back with the same packages."""
+def test_changed_roles_alone_do_not_rebuild_stateful_tiers_for_an_upgrade(yard: Yard) -> None:
+    """Otherwise each node would leave its cluster in the nightly upgrade, only to return with the same packages."""
     for tier in ("web", "db"):
         old_template(yard, tier, "roles of before")
     assert yard.first_step(template_build.Parameters(("web",), for_upgrade=True)) == "create"
     assert yard.first_step(template_build.Parameters(("db",), for_upgrade=True)) == "copy"  # it has none yet
-    assert yard.first_step(template_build.Parameters(("db",))) == "create", "somebody asks for one with the new roles"
+    assert yard.first_step(template_build.Parameters(("db",))) == "create", "an explicit build uses the new roles"
     long_ago = replace(yard.platform.tiers["db"].template, max_age_days=0)
     yard.platform = replace(
         yard.platform, tiers={**yard.platform.tiers, "db": replace(yard.platform.tiers["db"], template=long_ago)}

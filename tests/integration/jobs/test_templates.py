@@ -1,4 +1,4 @@
-"""Finding templates on the lab's API: the newest of ours, at once, and nobody else's."""
+"""Finding templates on the lab's API: the newest managed one, without delay, and never an unmanaged one."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -42,7 +42,7 @@ def look(lab: Lab, tmp_path: Path) -> tuple[Platform, Proxmox]:
 
 
 def make(lab: Lab, vmid: int, built_at: float, *, template: bool = True, **changes: object) -> None:
-    """Make a VM with the stamp of a template, as root."""
+    """Create a VM with a template's stamp, as root."""
     stamp = ImageStamp("shop", NAME, vmid, "web", TemplateStage.SEALED, "roles", built_at)
     values = {
         "name": NAME, "pool": "shop", "memory": 16, "description": write_image_stamp(stamp), "tags": "thems-template",
@@ -53,7 +53,7 @@ def make(lab: Lab, vmid: int, built_at: float, *, template: bool = True, **chang
         assert lab.ended(lab.root.nodes("pve1").qemu(vmid).template.post()) == "OK"
 
 
-def test_the_newest_template_is_cloned_though_the_list_of_all_vms_lags(lab: Lab, tmp_path: Path) -> None:
+def test_the_newest_template_is_cloned_though_cluster_resources_lag(lab: Lab, tmp_path: Path) -> None:
     platform, proxmox = look(lab, tmp_path)
     make(lab, 9011, 100.0)
     make(lab, 1199, 300.0)
@@ -65,7 +65,7 @@ def test_the_newest_template_is_cloned_though_the_list_of_all_vms_lags(lab: Lab,
     assert sorted(building) == [1197, 1198, 1199, 9011]
 
 
-def test_a_copy_a_namesake_and_a_template_in_another_pool_are_not_cloned(lab: Lab, tmp_path: Path) -> None:
+def test_a_copied_stamp_a_duplicate_name_and_another_pool_are_not_cloned(lab: Lab, tmp_path: Path) -> None:
     platform, proxmox = look(lab, tmp_path)
     lab.root.pools.post(poolid="other")
     copied = write_image_stamp(ImageStamp("shop", NAME, 9011, "web", TemplateStage.SEALED, "roles", 900.0))
@@ -78,14 +78,14 @@ def test_a_copy_a_namesake_and_a_template_in_another_pool_are_not_cloned(lab: La
 def test_a_template_made_by_other_means_is_cloned_if_it_has_the_declared_name_and_id(lab: Lab, tmp_path: Path) -> None:
     platform, proxmox = look(lab, tmp_path)
     make(lab, 9011, 0.0, description="made by hand")
-    make(lab, 9010, 0.0, name="somebody-elses")
+    make(lab, 9010, 0.0, name="unmanaged")
     (newest,) = select_newest_templates(find_images(platform, "web", proxmox.fetch_resources(), proxmox))
     assert (newest.vmid, newest.roles) == (9011, "")
     assert newest.built_at > 0
     assert select_newest_templates(find_images(platform, "balancer", proxmox.fetch_resources(), proxmox)) == ()
 
 
-def test_the_result_of_a_trial_counts_for_all_copies(lab: Lab, tmp_path: Path) -> None:
+def test_the_promotion_state_applies_to_all_copies(lab: Lab, tmp_path: Path) -> None:
     """The run may have been killed between two of them, or one's node was offline."""
     platform, proxmox = look(lab, tmp_path)
     copies = (
@@ -104,11 +104,11 @@ def test_the_result_of_a_trial_counts_for_all_copies(lab: Lab, tmp_path: Path) -
     }
 
 
-# Old ones
+# Removing old templates
 
 
 def build(platform: Platform, proxmox: Proxmox, tmp_path: Path) -> Outcome:
-    """Ask for a template where a fresh one is there: what is left to do is to remove old ones."""
+    """Run `template build` with a fresh template present, so that it only removes old ones."""
     clock, ssh = SystemClock(), Ssh("nobody", tmp_path / "no-key", tmp_path)
     roles = dict.fromkeys(platform.tiers, "roles")
     clients = Clients(
@@ -132,7 +132,7 @@ def there(lab: Lab) -> set[int]:
     return {row["vmid"] for row in lab.root.nodes("pve1").qemu.get()} & {9011, 1199, 1198, 1197}
 
 
-def test_old_templates_that_nothing_rests_on_are_removed_and_no_other(lab: Lab, tmp_path: Path) -> None:
+def test_only_old_templates_without_linked_clones_are_removed(lab: Lab, tmp_path: Path) -> None:
     platform, proxmox = four_templates(lab, tmp_path)
     clone = lab.root.nodes("pve1").qemu(1199).clone.post(newid=201, name="shop-web-1", pool="shop")
     assert lab.ended(clone) == "OK"
@@ -147,19 +147,19 @@ def test_old_templates_that_nothing_rests_on_are_removed_and_no_other(lab: Lab, 
     assert build(platform, proxmox, tmp_path).message.startswith("Nothing to do")
 
 
-def test_a_template_that_a_foreign_vm_rests_on_is_kept_and_the_run_says_so(lab: Lab, tmp_path: Path) -> None:
+def test_a_template_with_an_unmanaged_linked_clone_is_kept_and_reported(lab: Lab, tmp_path: Path) -> None:
     platform, proxmox = four_templates(lab, tmp_path)
     assert lab.ended(lab.root.nodes("pve1").qemu(9011).clone.post(newid=201, name="mine")) == "OK"
     done = build(platform, proxmox, tmp_path)
     assert done.exit is ExitCode.DEGRADED, done.message
-    assert "Template VM 9011 is kept: a VM that is not ours still depends on it." in done.message
+    assert "Template VM 9011 is kept: an unmanaged VM still depends on it." in done.message
     assert there(lab) == {9011, 1198, 1197}
 
 
 @pytest.mark.parametrize(
     "changes", [{"tags": ""}, {"protection": 1}, {"name": "another"}, {"description": "by hand"}], ids=str
 )
-def test_an_old_template_that_is_not_surely_ours_is_left_alone(
+def test_an_old_template_of_uncertain_ownership_is_left_alone(
     lab: Lab, tmp_path: Path, changes: dict[str, object]
 ) -> None:
     platform, proxmox = four_templates(lab, tmp_path)
@@ -168,7 +168,7 @@ def test_an_old_template_that_is_not_surely_ours_is_left_alone(
     assert there(lab) == {1199, 1198, 1197}
 
 
-def test_a_template_that_changed_hands_since_it_was_seen_is_left_alone(lab: Lab, tmp_path: Path) -> None:
+def test_a_template_whose_ownership_changed_since_it_was_observed_is_left_alone(lab: Lab, tmp_path: Path) -> None:
     platform, proxmox = four_templates(lab, tmp_path)
     clock, ssh = SystemClock(), Ssh("nobody", tmp_path / "no-key", tmp_path)
     roles = dict.fromkeys(platform.tiers, "roles")

@@ -60,9 +60,9 @@ def test_it_issues_the_certificate_that_the_platform_file_asks_for(layout: LabLa
         acme_server.start(layout)
         https = read_platform(layout.platform, {}).balancing.https
         assert https
-        assert isinstance(https.authority, AcmeConfig)
-        (layout.directory / "thumbprint").write_text(compute_thumbprint(https.authority))
-        return request_certificate(https.authority, ["shop.localhost"])
+        assert isinstance(https.acme, AcmeConfig)
+        (layout.directory / "thumbprint").write_text(compute_thumbprint(https.acme))
+        return request_certificate(https.acme, ["shop.localhost"])
 
     with ThreadPoolExecutor(1) as pool:
         (layout.directory / "shop.pem").write_text(pool.submit(get).result())

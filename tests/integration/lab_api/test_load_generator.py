@@ -113,7 +113,11 @@ def test_a_connection_closed_between_requests_is_no_failure(shop: Shop, path: st
 
 @pytest.mark.parametrize(
     ("path", "reason"),
-    [("/busy", "HTTP 503"), ("/cut", "cut before the answer"), ("/half", "cut in the middle of the answer")],
+    [
+        ("/busy", "HTTP 503"),
+        ("/cut", "connection closed before the response"),
+        ("/half", "connection closed during the response"),
+    ],
 )
 def test_every_request_that_was_not_served_is_counted_with_its_reason(shop: Shop, path: str, reason: str) -> None:
     summary = visit_some(shop, path)

@@ -30,7 +30,7 @@ def run(folder: Path, *arguments: str) -> str:
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[Path]:
     folder = tmp_path / "lab"
-    run(folder, "lab", "up", "--pretended")
+    run(folder, "lab", "up", "--simulated")
     yield folder
     run(folder, "lab", "down")
     assert not folder.exists()
@@ -45,6 +45,6 @@ def test_an_event_is_planned_carried_out_and_reported_without_any_machine(lab: P
     assert {row["name"] for row in report["after"] if row["phase"] == "serving"} == {
         "pretend-balancer-1", "pretend-balancer-2", *(f"pretend-web-{number}" for number in range(1, 5)),
     }  # fmt: skip
-    assert "These machines are pretended." in (tmp_path / "report.html").read_text()
+    assert "These VMs are simulated." in (tmp_path / "report.html").read_text()
     copy_all(run(lab, "lab"), POWERLESS)
     assert "everything is as declared" in " ".join(run(lab, "status").split())

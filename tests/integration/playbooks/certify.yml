@@ -8,8 +8,8 @@
         name: base
         tasks_from: "{{ part | default('certificate') }}"
       vars:
-        base_authority: "{{ target }}/authority.pem"
-        base_authority_key: "{{ target }}/authority.key"
+        base_ca_file: "{{ target }}/authority.pem"
+        base_ca_key_file: "{{ target }}/authority.key"
         base_certificate_folder: "{{ target }}"
         base_certificate_group: root
         base_certificate_links: "{{ target }}/links"

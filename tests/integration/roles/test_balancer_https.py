@@ -1,4 +1,4 @@
-"""HTTPS at the balancers, with a real haproxy: who gets a connection, and what the web machines are told."""
+"""TLS termination in a real HAProxy: accepted handshakes, redirects, and the headers sent to web servers."""
 
 import http.client
 import socket
@@ -13,10 +13,7 @@ from tests.support.balancer_lab import BalancerLab, WebMachine
 from tests.support.ports import free_port
 
 SHOP = "shop.example.com"
-PACKET, FIRST_FLIGHT = (
-    1448,
-    14480,
-)  # bytes that a packet has room for, and that a new connection sends before any answer
+PACKET, FIRST_FLIGHT = 1448, 14480  # TCP payload of one packet and of the initial congestion window, in bytes
 pytestmark = pytest.mark.timeout(60)
 
 
@@ -47,29 +44,29 @@ def connect(
     balancer: BalancerLab, authority: trustme.CA, name: str = SHOP, protocols: Sequence[str] = ("h2", "http/1.1"),
     newest: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3,
 ) -> ssl.SSLSocket:  # fmt: skip
-    """Return a connection as a browser makes it, or one that knows nothing newer."""
+    """Open a TLS connection like a browser whose newest protocol version is `newest`."""
     context = ssl.create_default_context()
     authority.configure_trust(context)
     context.set_alpn_protocols(protocols)
     if newest < ssl.TLSVersion.TLSv1_2:
-        context.set_ciphers("ALL:@SECLEVEL=0")  # otherwise our own side refuses
+        context.set_ciphers("ALL:@SECLEVEL=0")  # otherwise the client itself refuses
         context.minimum_version = newest
     context.maximum_version = newest
     return context.wrap_socket(socket.create_connection(("127.0.0.1", https_port(balancer)), 5), server_hostname=name)
 
 
 def ask(balancer: BalancerLab, path: str, host: str, connection: ssl.SSLSocket | None = None) -> tuple[int, str, str]:
-    """Return the status, where it leads to, and the body."""
+    """Return the status, the Location header and the body."""
     client = http.client.HTTPConnection("127.0.0.1", balancer.port, timeout=5)
     client.sock = connection or client.sock
     client.request("GET", path, headers={"Host": host, "X-Forwarded-Proto": "gopher"})
     answer = client.getresponse()
-    told = answer.status, answer.headers.get("Location", ""), answer.read().decode()
+    result = answer.status, answer.headers.get("Location", ""), answer.read().decode()
     client.close()
-    return told
+    return result
 
 
-def test_a_browser_gets_http_2_and_the_shop_knows_that_it_speaks_https(
+def test_a_browser_gets_http_2_and_the_web_server_gets_x_forwarded_proto(
     balancer: BalancerLab, authority: trustme.CA
 ) -> None:
     with connect(balancer, authority) as connection:
@@ -80,25 +77,23 @@ def test_a_browser_gets_http_2_and_the_shop_knows_that_it_speaks_https(
     assert "gopher" not in headers
 
 
-def test_browsers_that_were_here_come_by_https_alone_for_a_while(balancer: BalancerLab, authority: trustme.CA) -> None:
+def test_hsts_is_enabled_for_five_minutes(balancer: BalancerLab, authority: trustme.CA) -> None:
     client = http.client.HTTPConnection("127.0.0.1", balancer.port, timeout=5)
     client.sock = connect(balancer, authority, protocols=["http/1.1"])
     client.request("GET", "/", headers={"Host": SHOP})
     assert client.getresponse().headers["Strict-Transport-Security"] == "max-age=300"
 
 
-def test_a_far_visitor_can_read_what_a_new_connection_brings_at_once(
-    balancer: BalancerLab, authority: trustme.CA
-) -> None:
-    """Far away, whatever does not fit into the first ten packets costs another journey there and back."""
+def test_the_first_tls_records_fit_into_one_packet_each(balancer: BalancerLab, authority: trustme.CA) -> None:
+    """A record that extends beyond the first ten packets costs the client another round trip."""
     sizes = records_of(balancer, authority, "/long")
     assert sum(sizes) > 200_000
     assert max(sizes[: FIRST_FLIGHT // PACKET]) <= PACKET, sizes[:20]
-    assert max(sizes) > 10 * PACKET, "small ones to the end cost computing"
+    assert max(sizes) > 10 * PACKET, "records never grow, which wastes CPU"
 
 
 def records_of(balancer: BalancerLab, authority: trustme.CA, path: str) -> list[int]:
-    """Return the length of each TLS record in which an answer comes."""
+    """Return the length of each TLS record of the response."""
     context, came, sent, sizes = ssl.create_default_context(), ssl.MemoryBIO(), ssl.MemoryBIO(), list[int]()
     authority.configure_trust(context)
     tls = context.wrap_bio(came, sent, server_hostname=SHOP)
@@ -127,16 +122,16 @@ def records_of(balancer: BalancerLab, authority: trustme.CA, path: str) -> list[
                 return sizes
 
 
-def test_who_comes_without_https_is_sent_there(balancer: BalancerLab) -> None:
+def test_http_is_redirected_to_https(balancer: BalancerLab) -> None:
     there = f"https://{SHOP}:{https_port(balancer)}/cart/?product=hat"
     assert ask(balancer, "/cart/?product=hat", SHOP)[:2] == (301, there)
-    status, _, headers = ask(balancer, "/headers", f"127.0.0.1:{balancer.port}")  # a check, which knows no name
+    status, _, headers = ask(balancer, "/headers", f"127.0.0.1:{balancer.port}")  # a health check by IP address
     assert status == 200
     assert "x-forwarded-proto: http\n" in headers
 
 
-def test_without_a_certificate_visitors_stay_with_http(tmp_path: Path) -> None:
-    """It comes some time after the balancers know that there will be one."""
+def test_without_a_certificate_http_is_not_redirected(tmp_path: Path) -> None:
+    """The certificate is issued some time after HTTPS is configured."""
     (tmp_path / "certificates").mkdir()
     early = BalancerLab(tmp_path, balancer_https_port=free_port(), balancer_certificates=str(tmp_path / "certificates"))
     early.start()

@@ -1,4 +1,4 @@
-"""Pictures, films and files through an edge: a real nginx, before a real haproxy and a real SeaweedFS."""
+"""Media through an edge cache: real nginx in front of real HAProxy and SeaweedFS."""
 
 import io
 import os
@@ -18,7 +18,7 @@ from tests.support.ports import free_port
 from tests.support.s3_server import login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
-from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig
 
 PATH = "/wp-content/uploads/"
 pytestmark = pytest.mark.timeout(180)
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.timeout(180)
 
 @dataclass
 class Pictures:
-    """The store, the balancer before it, and the edge before that."""
+    """Object storage behind a load balancer behind an edge."""
 
     store: Minio
     balancer: BalancerLab
@@ -46,12 +46,12 @@ def pictures(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pictures]:
         Buckets(store_in(folder), f"http://{endpoint}").ensure({"uploads": BucketConfig(public=True, path=PATH)})
         balancer = BalancerLab(
             folder / "balancer", balancer_https_port=(port := free_port()),
-            balancer_certificates=str(folder / "certificates"), balancer_in_front=["127.0.0.1"],
-            balancer_pictures={PATH: "uploads"}, balancer_pictures_from=[endpoint],
+            balancer_certificates=str(folder / "certificates"), balancer_trusted_proxies=["127.0.0.1"],
+            balancer_media={PATH: "uploads"}, balancer_store_nodes=[endpoint],
             balancer_uploads_port=(uploads := free_port()), balancer_uploads_for=["127.0.0.1"],
         )  # fmt: skip
         balancer.start()
-        edge = Edge(folder / "us", f"127.0.0.1:{port}", authority, edge_pictures=[PATH])
+        edge = Edge(folder / "us", f"127.0.0.1:{port}", authority, edge_media_paths=[PATH])
         try:
             yield Pictures(login(f"127.0.0.1:{uploads}", "shop"), balancer, edge)
         finally:
@@ -59,23 +59,23 @@ def pictures(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pictures]:
             balancer.stop()
 
 
-def test_a_picture_stays_at_the_edge_until_it_is_replaced_or_deleted(pictures: Pictures) -> None:
+def test_an_image_is_cached_at_the_edge_until_it_is_replaced_or_deleted(pictures: Pictures) -> None:
     edge, hat = pictures.edge, f"{PATH}2026/12/a%20hat.jpg"
     pictures.put("2026/12/a hat.jpg", b"red")
     answer, content = edge.ask(hat, Cookie="thems_cart=1")
     assert (answer.status, content, answer.headers["Cache-Control"]) == (200, "red", "public, max-age=604800")
     assert answer.headers["X-Content-Type-Options"] == "nosniff"
     pictures.put("2026/12/a hat.jpg", b"blue")
-    eventually(lambda: edge.ask(hat)[1] == "blue", "the old picture stays", 5 * NEW_S)
+    eventually(lambda: edge.ask(hat)[1] == "blue", "the old image is still served", 5 * NEW_S)
     same, content = edge.ask(hat, **{"If-None-Match": edge.ask(hat)[0].headers["ETag"]})
     assert (same.status, content) == (304, "")
     pictures.store.remove_object("uploads", "2026/12/a hat.jpg")
-    eventually(lambda: edge.ask(hat)[0].status == 404, "a deleted picture stays", 5 * NEW_S)
+    eventually(lambda: edge.ask(hat)[0].status == 404, "the deleted image is still served", 5 * NEW_S)
     assert edge.ask(hat, "PUT", "x")[0].status == 405
 
 
-def test_nobody_can_put_a_wrong_picture_in_its_place(pictures: Pictures) -> None:
-    """By an address that the edge takes for the same one, and home does not."""
+def test_the_media_cache_cannot_be_poisoned(pictures: Pictures) -> None:
+    """The attack uses a URL that the edge normalizes to the same cache key but the origin does not."""
     edge = pictures.edge
     pictures.put("2026/12/coat.jpg", b"coat")
     for odd in ("/wp-content//uploads/2026/12/coat.jpg", "/wp-content/uploads/x/../2026/12/coat.jpg",
@@ -84,7 +84,7 @@ def test_nobody_can_put_a_wrong_picture_in_its_place(pictures: Pictures) -> None
         assert edge.ask(f"{PATH}2026/12/coat.jpg")[1] == "coat", odd
 
 
-def test_part_of_a_long_film_comes_without_all_before_it(pictures: Pictures) -> None:
+def test_a_range_request_fetches_only_the_needed_slices_of_a_video(pictures: Pictures) -> None:
     edge, film = pictures.edge, os.urandom(5 << 20)
     pictures.put("2026/12/show.mp4", film, "video/mp4")
     address = f"{PATH}2026/12/show.mp4"
@@ -95,20 +95,20 @@ def test_part_of_a_long_film_comes_without_all_before_it(pictures: Pictures) -> 
         assert (answer.status, answer.read()) == (206, film[first : last + 1])
         assert answer.headers["Content-Range"] == f"bytes {first}-{last}/{len(film)}"
     kept = [path for path in (edge.folder / "cache" / "films").iterdir() if path.is_file()]
-    assert len(kept) == 3, "it has fetched more than was asked for"
+    assert len(kept) == 3, "the edge fetched slices that were not requested"
     browser.request("GET", address, headers={"Host": SHOP})
     assert browser.getresponse().read() == film
     browser.close()
 
 
-def test_pictures_go_on_while_home_is_away(pictures: Pictures) -> None:
+def test_stale_images_are_served_during_an_origin_outage(pictures: Pictures) -> None:
     edge, addresses = pictures.edge, [f"{PATH}2026/11/{number}.jpg" for number in range(5)]
     for address in addresses:
         pictures.put(address.removeprefix(PATH), address.encode())
         assert edge.ask(address)[1] == address
     assert pictures.balancer.process
     with unplugged(pictures.balancer.process):
-        time.sleep(2 * NEW_S)  # all are old now
+        time.sleep(2 * NEW_S)  # all are stale now
         browser, slowest = edge.connect(), 0.0
         for address in addresses * 10:
             began = time.monotonic()
@@ -120,13 +120,13 @@ def test_pictures_go_on_while_home_is_away(pictures: Pictures) -> None:
         assert slowest < GIVEN_UP_S
 
 
-def test_a_designer_sees_what_she_has_changed(pictures: Pictures) -> None:
+def test_a_changed_stylesheet_is_served_under_its_new_version(pictures: Pictures) -> None:
     for color in ("red", "blue"):
         pictures.put("elementor/css/post-5.css", color.encode(), "text/css")
         assert pictures.edge.ask(f"{PATH}elementor/css/post-5.css?ver={color}")[1] == color
 
 
-def test_a_picture_that_must_be_gone_is_not_at_the_edge(
+def test_purged_media_is_removed_from_the_edge(
     pictures: Pictures, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
@@ -137,10 +137,10 @@ def test_a_picture_that_must_be_gone_is_not_at_the_edge(
         pictures.put(name, b"x")
         assert edge.ask(address)[0].status == 200
         pictures.store.remove_object("uploads", name)
-    balancer.stop()  # nothing can be renewed, so all would be shown for a month
+    balancer.stop()  # the edge cannot refresh, so it would serve stale copies for a month
     time.sleep(2 * NEW_S)
     assert [edge.ask(address)[0].status for address in addresses] == [200] * 3
     balancer.start()
     hosts, objects = {"lb": balancer.address, "us": edge.address}, [f"uploads/{name}" for name in names]
-    told = log_in_to([balancer, edge], tmp_path).purge(hosts, SHOP, objects, addresses)
-    assert told["us"] == {address: [404] for address in addresses}
+    statuses = log_in_to([balancer, edge], tmp_path).purge(hosts, SHOP, objects, addresses)
+    assert statuses["us"] == {address: [404] for address in addresses}

@@ -1,4 +1,4 @@
-"""How visitors find the machine near them: a real PowerDNS with the role's own zone, real edges, and a real home."""
+"""GeoDNS: a real PowerDNS with the role's zone, real edges and a real origin."""
 
 import socket
 import ssl
@@ -21,12 +21,12 @@ from tests.support.waiting import eventually
 
 HOME, AMERICA, BRAZIL, SERVER = "127.0.0.30", "127.0.0.31", "127.0.0.32", "127.0.0.33"
 AN_AMERICAN, A_CANADIAN, A_BRAZILIAN, A_POLE = "127.1.1.9", "127.1.2.9", "127.1.3.9", "127.1.4.9"
-FROM_NOWHERE = "127.1.9.9"  # in no country that the database knows
+FROM_NOWHERE = "127.1.9.9"  # not in the GeoIP database
 NEAR = {AMERICA: ["US", "CA"], BRAZIL: ["BR"]}
 
 
 class NameServer:
-    """PowerDNS on an edge, which is told of these edges and whom they are near to."""
+    """PowerDNS on an edge. `near` maps the IP address of each edge to the countries it serves."""
 
     def __init__(self, folder: Path, port: int, near: dict[str, list[str]]) -> None:
         (folder / "run").mkdir(exist_ok=True)
@@ -34,9 +34,10 @@ class NameServer:
         countries = {f"127.1.{number}.0/24": country for number, country in enumerate(("US", "CA", "BR", "PL"), 1)}
         write_countries(folder / "countries.mmdb", countries)
         given = {
-            **role_defaults("edge"), "edge_zones": [SHOP, f"static.{SHOP}"], "edge_names": [SHOP], "edge_near": near,
+            **role_defaults("edge"), "edge_zones": [SHOP, f"static.{SHOP}"], "edge_names": [SHOP],
+            "edge_countries": near,
             "edge_servers": ["us.example.com", "br.example.com"],
-            "edge_home": f"{HOME}:{port}", "edge_https_port": port,
+            "edge_origin": f"{HOME}:{port}", "edge_https_port": port,
             "edge_dns": str(folder), "edge_dns_run": str(folder / "run"), "edge_dns_port": self.port,
             "edge_addresses": [SERVER],
         }  # fmt: skip
@@ -46,10 +47,10 @@ class NameServer:
             settings.write("lua-health-checks-interval=1\n")
         options = ("--guardian=no", "--daemon=no", "--disable-syslog", "--write-pid=no")
         self.process = subprocess.Popen(["/usr/sbin/pdns_server", f"--config-dir={folder}", *options])
-        eventually(lambda: self.ask(A_POLE), "it does not answer", 20)
+        eventually(lambda: self.ask(A_POLE), "PowerDNS does not respond", 20)
 
     def ask(self, visitor: str, name: str = SHOP, *more: str) -> list[str]:
-        """Return what a visitor at this address is told."""
+        """Return the DNS answer for a client at this IP address."""
         question = ["dig", "+short", "+tries=1", "+time=1", f"-b{visitor}", f"-p{self.port}", f"@{SERVER}", name, *more]
         answer = subprocess.run(question, capture_output=True, text=True, check=False)
         return [] if answer.returncode else answer.stdout.splitlines()
@@ -64,7 +65,7 @@ class NameServer:
 
 @pytest.fixture
 def port() -> int:
-    """The one port at which visitors find every machine."""
+    """The HTTPS port that the origin and all edges share."""
     return free_port()
 
 
@@ -76,7 +77,7 @@ def home(tmp_path: Path, port: int) -> Iterator[tuple[Front, trustme.CA]]:
     authority.issue_cert(SHOP).private_key_and_cert_chain_pem.write_to_path(tmp_path / "certificates" / "shop.pem")
     front = start(
         tmp_path / "home", HOME, free_port(), balancer_https_port=port,
-        balancer_certificates=str(tmp_path / "certificates"), balancer_in_front=["127.0.0.0/24"],
+        balancer_certificates=str(tmp_path / "certificates"), balancer_trusted_proxies=["127.0.0.0/24"],
     )  # fmt: skip
     front.balancer.put_up({"web-1": (web.address, 100)})
     yield front, authority
@@ -95,43 +96,41 @@ def edges(tmp_path: Path, port: int, home: tuple[Front, trustme.CA]) -> Iterator
         edge.stop()
 
 
-def test_each_visitor_is_led_to_a_machine_that_is_near_and_alive(
+def test_each_client_resolves_to_the_nearest_healthy_host(
     tmp_path: Path, port: int, home: tuple[Front, trustme.CA], edges: Sequence[Edge]
 ) -> None:
     server, all_of_them = NameServer(tmp_path, port, NEAR), (AN_AMERICAN, A_CANADIAN, A_BRAZILIAN, A_POLE)
     try:
         near = [AMERICA, AMERICA, BRAZIL, HOME]
-        eventually(lambda: server.leads(*all_of_them) == near, "not everybody is led to who is near", 20)
+        eventually(lambda: server.leads(*all_of_them) == near, "not all clients get the nearest host", 20)
         assert server.ask(A_BRAZILIAN, f"static.{SHOP}") == [BRAZIL]
         assert {*server.ask(A_POLE, SHOP, "NS")} == {"us.example.com.", "br.example.com."}
         from_elsewhere = server.ask(A_POLE, SHOP, "+subnet=127.1.3.0/24", "+noshort", "+comments")
         assert [line for line in from_elsewhere if "CLIENT-SUBNET" in line and "/24/24" in line], from_elsewhere
 
         edges[0].processes[0].terminate()
-        eventually(lambda: server.leads(*all_of_them) == [HOME, HOME, BRAZIL, HOME], "a dead edge is still named", 30)
+        eventually(lambda: server.leads(*all_of_them) == [HOME, HOME, BRAZIL, HOME], "a dead edge still resolves", 30)
         home[0].balancer.stop()
-        eventually(lambda: server.leads(*all_of_them) == [BRAZIL] * 4, "a dead home is still named", 30)
+        eventually(lambda: server.leads(*all_of_them) == [BRAZIL] * 4, "a dead origin still resolves", 30)
         home[0].balancer.start()
-        eventually(lambda: server.ask(A_POLE) == [HOME], "home is not named again", 30)
+        eventually(lambda: server.ask(A_POLE) == [HOME], "the restarted origin does not resolve", 30)
     finally:
         server.stop()
-    server = NameServer(tmp_path, port, {BRAZIL: []})  # which is near nobody any more, and the other edge has left
+    server = NameServer(tmp_path, port, {BRAZIL: []})  # one edge has no countries; the other was removed
     try:
-        eventually(
-            lambda: server.leads(*all_of_them, FROM_NOWHERE) == [HOME] * 5, "it names an edge that is near nobody", 20
-        )
+        eventually(lambda: server.leads(*all_of_them, FROM_NOWHERE) == [HOME] * 5, "an unused edge resolves", 20)
     finally:
         server.stop()
 
 
-def test_an_edge_that_dies_in_a_rush_costs_its_visitors_a_moment_and_others_nothing(
+def test_an_edge_failure_under_load_affects_only_its_own_clients_and_only_briefly(
     tmp_path: Path, port: int, home: tuple[Front, trustme.CA], edges: Sequence[Edge]
 ) -> None:
     server, over = NameServer(tmp_path, port, NEAR), threading.Event()
     orders = {visitor: list[tuple[str, bool]]() for visitor in (AN_AMERICAN, A_CANADIAN, A_BRAZILIAN, "127.1.3.10")}
 
     def shop_around(visitor: str) -> None:
-        """Order again and again, each time from wherever the shop's name leads; note where, and if it went well."""
+        """Keep ordering from the host that the domain resolves to. Record the host and whether the order succeeded."""
         while not over.is_set():
             for place in server.ask(visitor):
                 try:
@@ -147,23 +146,23 @@ def test_an_edge_that_dies_in_a_rush_costs_its_visitors_a_moment_and_others_noth
         rush = [people.submit(shop_around, visitor) for visitor in orders]
         try:
             americans, brazilians = [*orders][:2], [*orders][2:]
-            eventually(lambda: led(americans, AMERICA) and led(brazilians, BRAZIL), "they are not at the edges", 30)
+            eventually(lambda: led(americans, AMERICA) and led(brazilians, BRAZIL), "the edges get no orders", 30)
             began = {visitor: len(orders[visitor]) for visitor in orders}
             edges[0].die()
-            eventually(lambda: led(americans, HOME), "they are still led to the dead edge", 30)
+            eventually(lambda: led(americans, HOME), "clients still resolve to the dead edge", 30)
         finally:
             over.set()
             server.stop()
     for one in rush:
         one.result()
     for visitor in brazilians:
-        assert set(orders[visitor][began[visitor] :]) == {(BRAZIL, True)}, "others notice it"
+        assert set(orders[visitor][began[visitor] :]) == {(BRAZIL, True)}, "clients of the other edge were affected"
     for visitor in americans:
-        assert {well for place, well in orders[visitor] if place == HOME} == {True}
+        assert {succeeded for place, succeeded in orders[visitor] if place == HOME} == {True}
 
 
 def order(place: str, port: int, authority: trustme.CA, visitor: str) -> str:
-    """Order there, with a cart; return the answer's text."""
+    """Place an order at the IP address `place` and return the response body."""
     context = ssl.create_default_context()
     authority.configure_trust(context)
     browser = HTTPConnection(SHOP, timeout=5)

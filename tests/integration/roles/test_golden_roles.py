@@ -1,6 +1,6 @@
-"""What the roles write for Percona XtraDB Cluster and ProxySQL, which cannot be run here, is what people agreed to.
+"""Golden files for the configuration of Percona XtraDB Cluster and ProxySQL, which these tests cannot run.
 
-Rendered by Ansible's own template module. After a change on purpose: WRITE_GOLDEN=1 pytest, and read the diff.
+Ansible's template module renders them. After an intended change, run WRITE_GOLDEN=1 pytest and review the diff.
 """
 
 import json
@@ -14,11 +14,11 @@ from typing import Any
 import pytest
 
 from thems_jobs import resources
-from thems_jobs.clients.mysql import mariadb as asking
+from thems_jobs.clients.mysql import mariadb
 
 HERE = Path(__file__).parents[1]
 PLAYBOOK = HERE / "playbooks" / "render_database.yml"
-SHARED = ("proxysql.cnf", "clustercheck.socket", "backup.cnf")  # the same whatever the flavour
+SHARED = ("proxysql.cnf", "clustercheck.socket", "backup.cnf")  # identical for both flavours
 
 VARIABLES: dict[str, Any] = {
     "thems_platform": "shop",
@@ -37,7 +37,7 @@ VARIABLES: dict[str, Any] = {
 
 
 def render(target: Path, flavour: str) -> dict[str, str]:
-    """Return what the roles write on a machine of this flavour, by the name of the file."""
+    """Return the files that the roles render for this flavour, as {name: content}."""
     inventory = target / "inventory"
     inventory.write_text(
         f"shop-db-1 ansible_connection=local ansible_host=192.0.2.151 ansible_python_interpreter={sys.executable}\n"
@@ -61,7 +61,7 @@ def render(target: Path, flavour: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("flavour", ["percona", "mariadb"])
-def test_what_the_roles_write_is_what_was_agreed(tmp_path: Path, flavour: str) -> None:
+def test_the_rendered_files_match_the_golden_files(tmp_path: Path, flavour: str) -> None:
     rendered = render(tmp_path, flavour)
     golden = HERE / "golden" / flavour
     if os.environ.get("WRITE_GOLDEN"):
@@ -71,17 +71,17 @@ def test_what_the_roles_write_is_what_was_agreed(tmp_path: Path, flavour: str) -
     assert rendered == {path.name: path.read_text() for path in golden.iterdir()}
 
 
-def test_the_two_flavours_share_what_they_can() -> None:
-    percona, mariadb = (HERE / "golden" / flavour for flavour in ("percona", "mariadb"))
+def test_shared_files_are_identical_for_both_flavours() -> None:
+    percona, maria = (HERE / "golden" / flavour for flavour in ("percona", "mariadb"))
     for name in SHARED:
-        assert (percona / name).read_text() == (mariadb / name).read_text()
+        assert (percona / name).read_text() == (maria / name).read_text()
     assert "'it''s a \\\\secret'" in (percona / "accounts.sql").read_text()
 
 
 @pytest.mark.parametrize("flavour", ["percona", "mariadb"])
-def test_backups_log_in_as_the_account_that_is_made_for_them_and_looked_for(flavour: str) -> None:
+def test_backups_use_the_account_that_the_role_creates_and_the_client_detects(flavour: str) -> None:
     login = dict(re.findall(r"^(\w+) = (.*)$", (HERE / "golden" / flavour / "backup.cnf").read_text(), re.MULTILINE))
     accounts = (HERE / "golden" / flavour / "accounts.sql").read_text()
-    assert login["user"] in asking.BACKUP_USERS
+    assert login["user"] in mariadb.BACKUP_USERS
     assert f"ALTER USER '{login['user']}'@'localhost' IDENTIFIED BY '{login['password']}';" in accounts
     assert login["password"] not in (VARIABLES["database_password"], VARIABLES["database_application_password"])

@@ -1,4 +1,4 @@
-"""Lines on their way from where they are written to whoever looks for them, through all programs that take part."""
+"""Log shipping end to end, from the program that writes an entry to the search, with the real daemons."""
 
 import http.client
 import json
@@ -36,7 +36,7 @@ pytestmark = [
     pytest.mark.skipif(not shutil.which("rsyslogd"), reason="rsyslog is not installed"),
     pytest.mark.timeout(600),  # VictoriaLogs is compiled first
 ]
-ARRIVE_S = 40  # a few seconds, on a computer that has nothing else to do
+ARRIVE_S = 40  # takes a few seconds on an idle host
 
 SLOW = """\
 # User@Host: shop[shop] @  [10.77.1.11]
@@ -47,8 +47,8 @@ SELECT *
  FROM wp_users WHERE user_email = 'SECRET';"""
 APACHE = "[Wed Dec 23 22:00:0{}.123456 2026] [proxy_fcgi:{}] "
 
-# How secrets come into log lines. The words after them are still there.
-TOLD = (
+# Ways in which secrets get into logs. The marker keptN must survive the redaction.
+LEAKS = (
     "GET /wp-json/wc/v3/orders?consumer_key=ck_SECRET&consumer_secret=cs_SECRET kept1",
     "/?wc-api=WC_Gateway_Payu&token=SECRET kept2",
     "/?download_file=7&order=wc_order_SECRET&email=anna%40SECRET.example&key=SECRET kept3",
@@ -64,7 +64,7 @@ TOLD = (
     'kept13 {"Authorization":"Bearer SECRET.SECRET-SECRET"}',
     "kept14 WordPress database error for query INSERT INTO wp_users (user_login) VALUES ('SECRET')",
     "kept15 UPDATE wp_users SET user_activation_key = 'SECRET'",
-    "somebody at 203.0.113.231, [2001:db8:1:2:3:4:5ec:e7] or ::ffff:203.0.113.231 guesses passwords kept16",
+    "a client at 203.0.113.231, [2001:db8:1:2:3:4:5ec:e7] or ::ffff:203.0.113.231 guesses passwords kept16",
     "kept17 " + " ".join(f"key{n}=SECRET" for n in range(40)),
     "kept18 \x01\x1b[2J" + "\x02" * 70_000 + " SECRET " + "x" * 1_000_000,
 )
@@ -84,18 +84,18 @@ def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LogMachines]:
 
 
 def found(machines: LogMachines, text: str, count: int = 1) -> list[Line]:
-    """Return the lines with these words, once there are so many."""
+    """Wait for at least `count` entries that match `text` and return them."""
     logs = machines.logs()
 
-    def look() -> list[Line]:
+    def query() -> list[Line]:
         lines = deduplicate(logs.find(build_filter(LogQuery(text)), count + 1000))
         assert len(lines) >= count, lines[-3:]
         return lines
 
-    return eventually(look, f"{count} lines with {text!r} did not arrive", ARRIVE_S)
+    return eventually(query, f"{count} lines with {text!r} did not arrive", ARRIVE_S)
 
 
-def test_all_that_people_look_for_arrives_and_no_secret(machines: LogMachines, tmp_path: Path) -> None:
+def test_logs_of_every_source_arrive_without_secrets(machines: LogMachines, tmp_path: Path) -> None:
     shop, balancer = WebMachine("web"), machines.balancer(tmp_path)
     balancer.start()
     balancer.put_up({"shop-web-1": (shop.address, 100)})
@@ -111,8 +111,8 @@ def test_all_that_people_look_for_arrives_and_no_secret(machines: LogMachines, t
     machines.journal("mariadbd", "UPDATE t SET a='SECRET'")
     machines.journal("sshd", "Accepted publickey for thems")
     words = ("received", "fatal", "well", "max_children", "wp_users", "WSREP")
-    request, fatal, well, busy, slow, winner = told = [found(machines, word)[0] for word in words]
-    assert {line["machine"] for line in told} == {"shop-web-1"}
+    request, fatal, well, busy, slow, winner = entries = [found(machines, word)[0] for word in words]
+    assert {line["machine"] for line in entries} == {"shop-web-1"}
     assert (request["path"], request["status"], request["server"]) == (
         "/checkout/order-received/12/",
         "200",
@@ -130,11 +130,11 @@ def test_all_that_people_look_for_arrives_and_no_secret(machines: LogMachines, t
     shop.close()
 
 
-def test_no_secret_leaves_a_machine_whoever_writes_it_down(machines: LogMachines, tmp_path: Path) -> None:
+def test_secrets_are_redacted_before_they_leave_the_vm(machines: LogMachines, tmp_path: Path) -> None:
     shop, balancer = WebMachine("web"), machines.balancer(tmp_path)
     balancer.start()
     balancer.put_up({"shop-web-1": (shop.address, 100)})
-    machines.note("apache2/error.log", *(APACHE.format(1, "error") + line for line in TOLD))
+    machines.note("apache2/error.log", *(APACHE.format(1, "error") + line for line in LEAKS))
     for path in (
         "/pay/%3Fkey=wc_order_SECRET",
         "/a/8f14e45fceea167a5a36SECRET/",
@@ -142,10 +142,10 @@ def test_no_secret_leaves_a_machine_whoever_writes_it_down(machines: LogMachines
         "/c;SECRET",
     ):
         link = http.client.HTTPConnection("127.0.0.1", balancer.port)
-        told = {"User-Agent": "App/1 ck_SECRETSECRET", "Referer": f"https://shop.example{path}"}
-        link.request("GET", path, headers=told)
+        headers = {"User-Agent": "App/1 ck_SECRETSECRET", "Referer": f"https://shop.example{path}"}
+        link.request("GET", path, headers=headers)
         assert link.getresponse().status == 200
-    for number in range(1, len(TOLD) + 1):
+    for number in range(1, len(LEAKS) + 1):
         assert found(machines, f"kept{number}")
     eventually(lambda: machines.logs().find('app:request agent:"App/1"'), "requests did not arrive", ARRIVE_S)
     everything = "".join(path.read_text() for path in (machines.folder / "thems").iterdir())
@@ -156,7 +156,7 @@ def test_no_secret_leaves_a_machine_whoever_writes_it_down(machines: LogMachines
     shop.close()
 
 
-def test_a_machine_may_write_under_its_own_name_and_nothing_else(machines: LogMachines) -> None:
+def test_a_vm_can_only_insert_entries_under_its_own_name(machines: LogMachines) -> None:
     def ask(method: str, path: str, *certificate: Path, body: str = "") -> int:
         context = ssl.create_default_context(cafile=str(machines.folder / "tls" / "ca.pem"))
         context.check_hostname = False
@@ -178,7 +178,7 @@ def test_a_machine_may_write_under_its_own_name_and_nothing_else(machines: LogMa
         ask("GET", "/select/logsql/query?query=*")
 
 
-def test_no_line_is_lost_and_none_counts_twice_while_programs_are_away(machines: LogMachines) -> None:
+def test_no_entry_is_lost_or_duplicated_when_daemons_restart(machines: LogMachines) -> None:
     def write() -> None:
         numbered = [{"_time": str(time.time_ns()), "app": "counted", "_msg": f"burst {n}"} for n in range(1000)]
         machines.note("thems/lines.json", *map(json.dumps, numbered))
@@ -193,18 +193,18 @@ def test_no_line_is_lost_and_none_counts_twice_while_programs_are_away(machines:
     assert len(found(machines, "burst", 3000)) == 3000
 
 
-def test_another_authority_is_known_to_who_sends_without_a_restart(machines: LogMachines) -> None:
-    """Until the machine that keeps the lines shows its new certificate, too, they wait."""
+def test_the_shipper_picks_up_a_new_ca_without_a_restart(machines: LogMachines) -> None:
+    """Entries are queued until the log server also presents its new certificate."""
     machines.make_certificates()
     machines.end("haproxy")
     machines.start_monitor()
-    machines.journal("sshd", "signed anew")
-    assert found(machines, "anew")
+    machines.journal("sshd", "certificate reissued")
+    assert found(machines, "reissued")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small disk")
-def test_no_line_is_lost_while_the_disk_is_full(machines: LogMachines) -> None:
-    """To the last byte, which others may do to it."""
+def test_no_entry_is_lost_while_the_disk_is_full(machines: LogMachines) -> None:
+    """Another process fills the disk to the last byte."""
     disk = machines.folder / "store"
 
     def write(part: str) -> None:
@@ -221,9 +221,9 @@ def test_no_line_is_lost_while_the_disk_is_full(machines: LogMachines) -> None:
             while other.write(b"x" * 65536):
                 pass
         write("meanwhile")
-        time.sleep(5)  # so that it has been refused
+        time.sleep(5)  # long enough for the insert to fail
         (disk / "other").unlink()
-        if machines.running["victoria-logs"].poll() is not None:  # then systemd restarts it, and machines hear of that
+        if machines.running["victoria-logs"].poll() is not None:  # systemd restarts it and the VMs resend
             machines.start_store()
             machines.send_again()
         assert len(found(machines, "meanwhile", 1000)) == 1000
@@ -234,8 +234,8 @@ def test_no_line_is_lost_while_the_disk_is_full(machines: LogMachines) -> None:
         machines.start_store()
 
 
-def test_machines_send_again_what_a_hard_end_may_have_lost(machines: LogMachines) -> None:
-    """They ask for the time of the last one; the first time, there is nothing to compare it with."""
+def test_vms_resend_entries_after_a_log_server_crash(machines: LogMachines) -> None:
+    """VMs poll the time of the last crash. The first poll has no earlier value to compare with."""
     asked = machines.program("send-again.sh", {"/var/lib/thems-logs": "work", "/etc/thems-logs": "tls"})
     asked.write_text(asked.read_text().replace("certificate.pem", "web.pem").replace("key.pem", "web.pem.key"))
     systemctl = machines.folder / "bin" / "systemctl"
@@ -254,19 +254,17 @@ def test_machines_send_again_what_a_hard_end_may_have_lost(machines: LogMachines
     assert ask() == ""
     (machines.folder / "work" / "ended-hard").unlink()
     os.utime(machines.folder / "tls" / "web.pem", (0, 1799000000))
-    assert ask() == "", "it had no certificate yet when that happened"
+    assert ask() == "", "the crash predates the VM's certificate"
     (machines.folder / "work" / "ended-hard").unlink()
     os.utime(machines.folder / "tls" / "web.pem", (0, 1797000000))
-    assert "--signal=KILL thems-ship.service" in ask(), "a new machine that has not asked before"
+    assert "--signal=KILL thems-ship.service" in ask(), "a new VM must resend on its first poll"
 
 
-def test_a_machine_leaves_when_its_last_lines_have_arrived_or_says_what_is_lost_with_it(
-    machines: LogMachines, tmp_path: Path
-) -> None:
+def test_a_vm_flushes_its_logs_before_removal_or_reports_the_loss(machines: LogMachines, tmp_path: Path) -> None:
     (tmp_path / "platform.yaml").write_text(whole_example())
     platform, logs = read_platform(tmp_path / "platform.yaml", {}), machines.logs()
-    nobody: Any = None
-    clients = Clients(nobody, logs.ssh, nobody, nobody, nobody, nobody, SystemClock(), {})
+    unused: Any = None
+    clients = Clients(unused, logs.ssh, unused, unused, unused, unused, SystemClock(), {})
     here = {"exists": True, "running": True, "ssh_open": True, "host_key": "known"}
     keeper = Machine("shop-monitor-1", "monitor", 1, KEEPER, **here)  # type: ignore[arg-type]
     stamp = Stamp("shop", "shop-web-1", 2, "web", Phase.DRAINING)
@@ -276,27 +274,27 @@ def test_a_machine_leaves_when_its_last_lines_have_arrived_or_says_what_is_lost_
     burst = [{"_time": str(time.time_ns()), "app": "burst", "_msg": f"{n} {'x' * 60}"} for n in range(30_000)]
     machines.note("thems/lines.json", *map(json.dumps, burst))
     words = flush_logs(platform, clients, facts, web)
-    assert len(words) == 3, "by the journal, by files and by haproxy"
-    left = web.updated(last_words=words, signed_off_at=time.time())
+    assert len(words) == 3, "one marker each for the journal, files and HAProxy"
+    left = web.updated(log_markers=words, signed_off_at=time.time())
     facts = replace(facts, machines={**facts.machines, web.name: left})
-    asked = RefreshScope(waits=(Step(Action.AWAIT_LINES, web.name),))
+    asked = RefreshScope(waits=(Step(Action.AWAIT_LOGS, web.name),))
 
     def arrived() -> bool:
         return observe_role(platform, clients, facts, asked).machines[web.name].run.lines == LOGS_SHIPPED
 
-    eventually(arrived, "its last words did not arrive", ARRIVE_S)
-    machines.end("vlagent", signal.SIGKILL)  # nothing leaves the machine any more; the store shows lines after a second
+    eventually(arrived, "the flush markers did not arrive", ARRIVE_S)
+    machines.end("vlagent", signal.SIGKILL)  # stop shipping; VictoriaLogs shows entries after a second
     wanted = build_filter(LogQuery("very end", ("shop-web-1",)))
-    eventually(lambda: logs.find(wanted), "a line from before its last words is lost", ARRIVE_S)
+    eventually(lambda: logs.find(wanted), "an entry written before the flush is lost", ARRIVE_S)
     assert logs.find("app:=burst | stats count() lines") == [{"lines": "30000"}]
     machines.start_sender()
     machines.end("victoria-logs")
-    machines.journal("apache", "nobody hears this")
-    eventually(lambda: (queue := fetch_log_queue(clients, web)) and queue.waiting, "nothing waits", ARRIVE_S)
-    assert "log lines that nobody took since" in check_log_loss(platform, clients, facts, web)
-    assert "does not answer" in observe_role(platform, clients, facts, asked).get(LogServerFacts).health[keeper.name]
-    machines.start_store()
-    eventually(
-        lambda: (queue := fetch_log_queue(clients, web)) and not queue.waiting, "something still waits", ARRIVE_S
+    machines.journal("apache", "this cannot be shipped")
+    eventually(lambda: (queue := fetch_log_queue(clients, web)) and queue.waiting, "no backlog", ARRIVE_S)
+    assert "logs not shipped since" in check_log_loss(platform, clients, facts, web)
+    assert (
+        "VictoriaLogs failed" in observe_role(platform, clients, facts, asked).get(LogServerFacts).health[keeper.name]
     )
+    machines.start_store()
+    eventually(lambda: (queue := fetch_log_queue(clients, web)) and not queue.waiting, "a backlog remains", ARRIVE_S)
     assert check_log_loss(platform, clients, facts, web) == ""

@@ -1,4 +1,4 @@
-"""WordPress behind the balancers and Apache as the roles configure them: what people, programs and plugins rely on."""
+"""WordPress behind HAProxy and Apache as the roles configure them: behaviour that users and plugins rely on."""
 
 import base64
 import json
@@ -13,7 +13,7 @@ import trustme
 
 from tests.support.loopback_shop import ADMINISTRATOR, LoopbackShop, loopback_shop
 from tests.support.ports import free_port
-from tests.support.smtp_relay import Relay, mail_relay
+from tests.support.smtp_relay import Relay, smtp_relay
 from tests.support.uploads_machines import machine_with_uploads, place, store_of_uploads, way_to
 
 pytestmark = pytest.mark.timeout(600)
@@ -23,7 +23,7 @@ REQUEST = re.compile(rb"^([A-Z]+) (\S+) HTTP/1\.1\r\n", re.MULTILINE)
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LoopbackShop]:
-    with loopback_shop(tmp_path_factory.mktemp("shop"), balancer_visitors_speak="https") as shop:
+    with loopback_shop(tmp_path_factory.mktemp("shop"), balancer_client_scheme="https") as shop:
         yield shop
 
 
@@ -34,47 +34,47 @@ def key(shop: LoopbackShop) -> tuple[str, str]:
     return ADMINISTRATOR["name"], shop.php(made)
 
 
-def test_a_program_with_a_key_brings_a_thousand_customers(shop: LoopbackShop, key: tuple[str, str]) -> None:
-    for number in range(30):  # a login is asked for 20 times
+def test_an_api_client_with_a_valid_key_is_not_rate_limited(shop: LoopbackShop, key: tuple[str, str]) -> None:
+    for number in range(30):  # the login rate limit is 20
         customer = {"username": f"ann{number}", "password": "x" * 20, "email": f"ann{number}@example.com"}
         answer = shop.ask("/wp-json/wp/v2/users", "POST", "192.0.2.1", auth=key, json=customer)
         assert answer.status_code == 201, answer.text
     guesses = [shop.ask("/wp-json/wp/v2/users/me", visitor="192.0.2.2", auth=("admin", str(n))) for n in range(25)]
     assert [guess.status_code for guess in guesses] == [401] * 21 + [429] * 4
-    assert guesses[-1].json()["code"] == "too_often"
+    assert guesses[-1].json()["code"] == "rate_limited"
 
 
 CALL = """<methodCall><methodName>wp.getPosts</methodName><params><param><value><int>{}</int></value></param>
 <param><value>{}</value></param><param><value>{}</value></param></params></methodCall>"""
 
 
-def test_staff_may_use_the_old_interface_as_much_as_they_like(shop: LoopbackShop, key: tuple[str, str]) -> None:
+def test_staff_are_not_rate_limited_on_xml_rpc(shop: LoopbackShop, key: tuple[str, str]) -> None:
     anna = [shop.ask("/xmlrpc.php", "POST", "192.0.2.3", data=CALL.format(number, *key)) for number in range(24)]
     assert {answer.status_code for answer in anna} == {200}
     assert "faultCode" not in anna[-1].text
     assert "X-Known" not in anna[0].headers
     guesses = [shop.ask("/xmlrpc.php", "POST", "192.0.2.3", data=CALL.format(0, key[0], n)) for n in range(24)]
-    assert guesses[-1].status_code == 429, "also behind the same address"
+    assert guesses[-1].status_code == 429, "guesses from the same IP address must be limited"
 
 
 def test_plugins_write_files_without_an_ftp_password(shop: LoopbackShop) -> None:
     assert shop.php("echo WP_Filesystem() ? 'may' : 'asks';") == "may"
 
 
-def test_buyers_get_their_files_whichever_way_woocommerce_is_set_to(shop: LoopbackShop) -> None:
-    """What they have bought has no address that is open to visitors; a file on another host has one."""
+def test_downloads_work_with_the_redirect_download_method(shop: LoopbackShop) -> None:
+    """Purchased files have no public URL, unless they are on another host."""
     ask = "echo apply_filters('woocommerce_file_download_method', 'redirect', 1, 'https://{}');"
     assert shop.php(ask.format("shop.example/wp-content/uploads/woocommerce_uploads/2026/12/book.pdf")) == "force"
     assert shop.php(ask.format("files.example/book.pdf")) == "redirect"
 
 
-def test_sessions_of_plugins_are_the_same_on_all_machines(shop: LoopbackShop) -> None:
+def test_php_sessions_are_shared_between_web_servers(shop: LoopbackShop) -> None:
     begin = "ini_set('session.save_path', '/nowhere'); session_id('one'); session_start();"
     shop.php(f"{begin} $_SESSION['points'] = 7;")
     assert shop.php(f"{begin} echo $_SESSION['points'];") == "7"
 
 
-def test_a_moved_page_leads_to_the_same_address_from_memory(shop: LoopbackShop) -> None:
+def test_redirects_are_the_same_with_and_without_the_page_cache(shop: LoopbackShop) -> None:
     for path in (
         "/cart",
         "/cart?gclid=1",
@@ -83,14 +83,14 @@ def test_a_moved_page_leads_to_the_same_address_from_memory(shop: LoopbackShop) 
         "/nothing-here/",
         "/wp-admin",
     ):
-        own = {"Cookie": "wp_woocommerce_session_1=x"}  # goes by the memory
+        own = {"Cookie": "wp_woocommerce_session_1=x"}  # bypasses the page cache
         first, again, plain = shop.ask(path), shop.ask(path), shop.ask(path, headers=own)
         for answer in (first, again):
             assert answer.status_code == plain.status_code, path
             assert answer.headers.get("Location") == plain.headers.get("Location"), path
 
 
-def test_mails_leave_encrypted_or_wait(shop: LoopbackShop) -> None:
+def test_email_is_sent_over_tls_or_queued(shop: LoopbackShop) -> None:
     port, relay = free_port(), Relay()
     shop.configure(mail_relay=f"127.0.0.1:{port}")
     send = """
@@ -98,7 +98,7 @@ def test_mails_leave_encrypted_or_wait(shop: LoopbackShop) -> None:
         echo wp_mail(['ann@example.com', 'bob@example.com'], '%s', 'Dziękujemy', '', [$file]) ? 'sent' : 'lost';
         unlink($file);
     """
-    with mail_relay(port, relay):
+    with smtp_relay(port, relay):
         assert shop.php(send % "Order 1") == "sent"
         ((_, people, encrypted),) = relay.mails
         assert encrypted
@@ -107,20 +107,20 @@ def test_mails_leave_encrypted_or_wait(shop: LoopbackShop) -> None:
         assert shop.php(send % "Order 2") == "sent"
         assert relay.mails.pop()[1] == ["ann@example.com"]
     relay.refuses = set()
-    with mail_relay(port, relay, can_encrypt=False):
+    with smtp_relay(port, relay, can_encrypt=False):
         assert shop.php(send % "Order 0") == "sent"
         assert not relay.mails.pop()[2]
     assert shop.php(send % "Order 3") == "sent"
-    told = shop.run("mails")
-    assert told["waiting"] == 2
-    assert told["why"]
+    queue = shop.run("mails")
+    assert queue["waiting"] == 2
+    assert queue["why"]
 
     due = (
         "UPDATE wp_options SET option_name = CONCAT('thems_mail_1_', option_id) WHERE option_name LIKE 'thems_mail_1%'"
     )
     shop.php(f'$wpdb->query("{due}");')
     relay.mails = []
-    with mail_relay(port, relay):
+    with smtp_relay(port, relay):
         assert shop.run("events") == {"ours": True}
     assert {(mail["Subject"], *people) for mail, people, _ in relay.mails} == {
         ("Order 2", "bob@example.com"), ("Order 3", "ann@example.com", "bob@example.com")
@@ -130,16 +130,16 @@ def test_mails_leave_encrypted_or_wait(shop: LoopbackShop) -> None:
     assert shop.run("payments")["orders"] == 0
 
 
-def test_a_relay_that_knows_the_shop_by_its_password(
+def test_the_smtp_password_is_only_sent_to_a_trusted_relay(
     shop: LoopbackShop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     port, relay, authority = free_port(), Relay(), trustme.CA()
     authority.cert_pem.write_to_path(str(tmp_path / "ca.pem"))
     shop.configure(mail_relay=f"localhost:{port}", mail_login={"user": "shop", "password": "secret"})
     send = "echo wp_mail('ann@example.com', 'Order', 'x') ? 'sent' : 'lost'; delete_transient('thems_mail_trouble');"
-    with mail_relay(port, relay, authority=authority):
+    with smtp_relay(port, relay, authority=authority):
         assert shop.php(send) == "sent"
-        assert relay.mails == [], "the password is for nobody whom no authority knows"
+        assert relay.mails == [], "the password went to a relay with an untrusted certificate"
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
         assert shop.php(send) == "sent"
         assert [encrypted for _, _, encrypted in relay.mails] == [True]
@@ -178,7 +178,7 @@ def test_a_photo_with_ten_sizes_is_sent_once_and_never_read_back(shop: LoopbackS
         machine_with_uploads(tmp_path / "web", f"http://{way}") as machine,
     ):
         shop.configure(uploads={**place(f"http://{store}"), "folder": str(machine.folder)})
-        shop.php("wp_upload_dir();")  # makes the month's folder
+        shop.php("wp_upload_dir();")  # creates this month's directory
         asked.clear()
         original, sizes = json.loads(shop.php(PHOTO))
     shop.configure(uploads=None)
@@ -191,7 +191,7 @@ def test_a_photo_with_ten_sizes_is_sent_once_and_never_read_back(shop: LoopbackS
 def test_uploads_of_an_earlier_version_are_taken_over_while_the_shop_serves(
     shop: LoopbackShop, key: tuple[str, str], tmp_path: Path
 ) -> None:
-    """Until `provision` has run, machines have no folder: PHP speaks with the store, under names like uploads://…"""
+    """Until `provision` has run, web servers have no uploads mount. PHP uses S3 directly, with uploads:// paths."""
 
     def upload(name: str) -> int:
         headers = {"Content-Type": "image/png", "Content-Disposition": f"attachment; filename={name}"}
@@ -222,34 +222,32 @@ def test_uploads_of_an_earlier_version_are_taken_over_while_the_shop_serves(
     shop.configure(uploads=None)
 
 
-def test_better_indexes_are_no_fault_but_missing_columns_are(shop: LoopbackShop) -> None:
+def test_the_schema_check_accepts_changed_indexes_but_not_missing_columns(shop: LoopbackShop) -> None:
     def change(sql: str) -> None:
         assert shop.php(f"echo $wpdb->query('{sql}') === false ? $wpdb->last_error : 'done';") == "done"
 
     change("ALTER TABLE wp_postmeta DROP KEY meta_key, ADD KEY meta_key (meta_key(100), post_id)")
     change("ALTER TABLE wp_postmeta ADD UNIQUE KEY one (meta_id), DROP PRIMARY KEY, ADD PRIMARY KEY (post_id, meta_id)")
     change("ALTER TABLE wp_comments DROP KEY comment_author_email")
-    assert "error" not in (told := shop.run("schema")), told
+    assert "error" not in (result := shop.run("schema")), result
     change("ALTER TABLE wp_links DROP COLUMN link_notes")
     assert "wp_links.link_notes" in shop.run("schema")["error"]
     change("ALTER TABLE wp_links ADD COLUMN link_notes mediumtext NOT NULL")
 
 
-def test_all_tables_are_of_the_kind_that_the_cluster_keeps(shop: LoopbackShop) -> None:
+def test_all_tables_use_innodb_so_that_galera_replicates_them(shop: LoopbackShop) -> None:
     engine = "echo $wpdb->get_var(\"SELECT engine FROM information_schema.tables WHERE table_name = '%s'\");"
     for kind in ("MyISAM ROW_FORMAT=FIXED", "'Aria' TRANSACTIONAL=1 PAGE_CHECKSUM=1 ROW_FORMAT=PAGE"):
         text = f"/* statistics */\n-- of hats\nCREATE TABLE wp_hats (id INT PRIMARY KEY) ENGINE = {kind}"
         shop.php(f'$wpdb->query("DROP TABLE IF EXISTS wp_hats"); $wpdb->query("{text}");')
         assert shop.php(engine % "wp_hats") == "InnoDB", kind
-    shop.php(
-        "mysqli_query($wpdb->dbh, 'CREATE TABLE wp_coats (id INT PRIMARY KEY) ENGINE=MyISAM');"
-    )  # came from another host
+    shop.php("mysqli_query($wpdb->dbh, 'CREATE TABLE wp_coats (id INT PRIMARY KEY) ENGINE=MyISAM');")  # as if imported
     shop.run("plugins")
     assert shop.php(engine % "wp_coats") == "InnoDB"
 
 
 def test_a_new_theme_takes_over_menus_and_widgets(shop: LoopbackShop) -> None:
-    """As a switch by hand does, and as the way back does."""
+    """A manual theme switch does the same. A rollback must do so too."""
     before = (shop.release / ".release.json").read_text()
     for theme in ("red", "blue"):
         folder = shop.release / "wp-content" / "themes" / theme
@@ -274,7 +272,7 @@ def test_a_new_theme_takes_over_menus_and_widgets(shop: LoopbackShop) -> None:
     (shop.release / ".release.json").write_text(before)
 
 
-def test_staff_are_told_where_plugins_come_from(shop: LoopbackShop) -> None:
+def test_wp_admin_explains_where_plugins_come_from(shop: LoopbackShop) -> None:
     form = {"log": ADMINISTRATOR["name"], "pwd": ADMINISTRATOR["password"], "testcookie": "1"}
     answer = shop.ask(
         "/wp-login.php", "POST", data=form, headers={"Cookie": "wordpress_test_cookie=WP%20Cookie%20check"}
@@ -283,4 +281,4 @@ def test_staff_are_told_where_plugins_come_from(shop: LoopbackShop) -> None:
     page = shop.ask(
         "/wp-admin/plugins.php", headers={"Cookie": "; ".join(f"{one.name}={one.value}" for one in answer.cookies)}
     )
-    assert "on its list in git" in page.text
+    assert "are managed in git" in page.text

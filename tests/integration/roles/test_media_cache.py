@@ -1,4 +1,4 @@
-"""Pictures through the balancers: a real haproxy with the role's configuration, before a real SeaweedFS."""
+"""The load balancers' media cache: a real HAProxy with the role's configuration in front of a real SeaweedFS."""
 
 import io
 import shutil
@@ -20,7 +20,7 @@ from tests.support.s3_server import login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.config.platform_file import read_platform
-from thems_jobs.core.schema.platform import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.jobs.purge import find_versions, purge_at, read
 
 pytestmark = [
@@ -31,11 +31,11 @@ PATH, STATIC = "/wp-content/uploads/", "static.example.com"
 
 @dataclass
 class Pictures:
-    """The store, and the balancer before it. Half of the store's addresses have no machine."""
+    """Object storage behind a load balancer. Only one of the three storage addresses is in use."""
 
     jobs: Minio
     balancer: BalancerLab
-    shop: Minio  # writes through the balancer, as web machines do
+    shop: Minio  # writes through the load balancer, like a web server
     endpoint: str
 
     @property
@@ -56,15 +56,18 @@ class Pictures:
 def pictures(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pictures]:
     tmp_path = tmp_path_factory.mktemp("pictures")
     with s3_server(tmp_path) as endpoint:
-        declared = {"uploads": BucketConfig(public=True, path=PATH, old_versions_days=9), "releases": BucketConfig()}
+        declared = {
+            "uploads": BucketConfig(public=True, path=PATH, version_retention_days=9),
+            "releases": BucketConfig(),
+        }
         Buckets(store_in(tmp_path), f"http://{endpoint}").ensure(declared)
         (tmp_path / "balancer").mkdir()
         addresses = [f"127.0.0.1:{free_port()}", endpoint, f"127.0.0.1:{free_port()}"]
         balancer = BalancerLab(
             tmp_path / "balancer",
-            balancer_pictures={PATH: "uploads"},
-            balancer_pictures_from=addresses,
-            balancer_pictures_host=STATIC,
+            balancer_media={PATH: "uploads"},
+            balancer_store_nodes=addresses,
+            balancer_media_host=STATIC,
             balancer_uploads_port=(uploads := free_port()),
             balancer_uploads_for=["127.0.0.1"],
         )
@@ -77,7 +80,7 @@ def pictures(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pictures]:
             balancer.stop()
 
 
-def test_a_picture_comes_from_the_store_and_then_from_memory(pictures: Pictures) -> None:
+def test_an_image_comes_from_object_storage_and_then_from_the_cache(pictures: Pictures) -> None:
     pictures.put("uploads", "2026/a b.jpg")
     first, content = pictures.ask(f"{PATH}2026/a%20b.jpg?ver=3")
     assert (first.status, content, first.headers["Content-Type"]) == (200, b"picture", "image/jpeg")
@@ -85,19 +88,19 @@ def test_a_picture_comes_from_the_store_and_then_from_memory(pictures: Pictures)
     assert not [name for name in first.headers if name.lower().startswith(("x-amz", "seaweed", "server"))]
     pictures.jobs.remove_object("uploads", "2026/a b.jpg")
     again, content = pictures.ask(f"{PATH}2026/a%20b.jpg?ver=3")
-    assert (again.status, content) == (200, b"picture"), "it was not kept in memory"
+    assert (again.status, content) == (200, b"picture"), "the image was not cached"
     assert int(again.headers["Age"]) >= 0
     assert pictures.ask(f"{PATH}2026/missing.jpg")[0].status == 404
 
 
 def odd(sign: str) -> str:
-    """Return a sign as hardly any browser would write it in an address."""
+    """Percent-encode a character in lower case, even if it needs no encoding."""
     return "".join(f"%{byte:02x}" for byte in sign.encode())
 
 
 @pytest.mark.parametrize("name", ["2026/a b.jpg", "2026/Größe 1+1 & 50%.jpg", "2026/~coat(1)'s.jpg"])
-def test_what_the_shop_deletes_or_replaces_is_no_longer_in_memory(pictures: Pictures, name: str) -> None:
-    """However a browser has spelled its address."""
+def test_deleting_or_replacing_an_upload_invalidates_the_cache(pictures: Pictures, name: str) -> None:
+    """This holds for every encoding of the URL."""
     pictures.put("uploads", name)
     spelled = [quote(name), quote(name, safe="/~()'+&"), "".join(sign if sign in "./" else odd(sign) for sign in name)]
     for address in spelled:
@@ -110,10 +113,10 @@ def test_what_the_shop_deletes_or_replaces_is_no_longer_in_memory(pictures: Pict
         assert pictures.ask(PATH + address)[0].status == 404, address
 
 
-def test_a_picture_that_must_be_gone_is_not_in_memory(
+def test_a_purged_image_is_removed_from_the_cache(
     pictures: Pictures, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also if it was removed beside the balancers, while somebody with a slow line still had it sent."""
+    """The object is deleted directly in storage while a slow client is still downloading it."""
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     balancers, name, long = log_in_to([pictures.balancer], tmp_path), "2026/12/Größe 1.jpg", b"x" * 3_000_000
     ask = partial(balancers.purge, {"shop-lb-1": "127.0.0.1"}, "shop.example.com")
@@ -128,7 +131,7 @@ def test_a_picture_that_must_be_gone_is_not_in_memory(
     assert pictures.ask(PATH + quote(name))[0].status == 404
 
 
-def test_a_picture_is_forgotten_with_its_sizes_and_old_versions(
+def test_an_image_is_purged_with_its_thumbnails_and_old_versions(
     pictures: Pictures, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
@@ -144,7 +147,7 @@ def test_a_picture_is_forgotten_with_its_sizes_and_old_versions(
     pictures.put("uploads", "2027/Hüte.jpg", text=b"replaced")
     pictures.jobs.remove_object("uploads", "2027/Hüte-scaled.jpg")
     found = find_versions(platform, read(platform, [f"{PATH}2027/H%C3%BCte.jpg"]))
-    assert {name for _, name in found.versions} == ours, "what was deleted has old versions"
+    assert {name for _, name in found.versions} == ours, "a deleted object still has noncurrent versions"
     answers = purge_at(platform, log_in_to([pictures.balancer], tmp_path / "bin"), {"shop-lb-1": "127.0.0.1"}, found)
     assert {(answer.who, answer.has) for answer in answers} == {("shop-lb-1", False)}
     assert find_versions(platform, found.wanted).versions == {}
@@ -152,7 +155,7 @@ def test_a_picture_is_forgotten_with_its_sizes_and_old_versions(
     assert pictures.ask(PATH + quote(other))[0].status == 200
 
 
-def test_browsers_keep_pictures_and_ask_for_parts(pictures: Pictures) -> None:
+def test_browser_caching_and_range_requests_work(pictures: Pictures) -> None:
     film = f"{PATH}2026/12/film.mp4"
     pictures.put("uploads", "2026/12/film.mp4", "video/mp4", b"0123456789")
     whole, _ = pictures.ask(film)
@@ -163,36 +166,36 @@ def test_browsers_keep_pictures_and_ask_for_parts(pictures: Pictures) -> None:
     assert (part.status, content) == (206, b"234")
 
 
-def test_a_designer_sees_what_she_has_changed(pictures: Pictures) -> None:
-    """Page builders write a file again, and say so in its address. Lists of products have one address for ever."""
+def test_versioned_files_are_cached_long_and_feeds_briefly(pictures: Pictures) -> None:
+    """Page builders change ?ver= when they rewrite a file. Product feeds keep one URL."""
     style, products = f"{PATH}elementor/css/post-5.css", f"{PATH}woo-feed/google/xml/hats.xml"
     for color in (b"red", b"blue"):
         pictures.put("uploads", "elementor/css/post-5.css", "text/css", color)
         answer, content = pictures.ask(f"{style}?ver={color.decode()}")
         assert (content, answer.headers["Cache-Control"]) == (color, "public, max-age=604800")
-    assert pictures.ask(f"{style}?ver=red")[1] == b"red", "it was not kept in memory"
+    assert pictures.ask(f"{style}?ver=red")[1] == b"red", "the stylesheet was not cached"
     pictures.put("uploads", "woo-feed/google/xml/hats.xml", "text/xml", b"<hats/>")
     assert pictures.ask(products)[0].headers["Cache-Control"] == "public, max-age=60"
 
 
-def test_their_own_address_has_pictures_and_nothing_else(pictures: Pictures) -> None:
+def test_the_media_host_serves_only_media(pictures: Pictures) -> None:
     pictures.put("uploads", "hat.jpg")
     assert pictures.ask(f"{PATH}hat.jpg", Host=STATIC)[0].status == 200
     assert pictures.ask("/wp-login.php", Host=STATIC)[0].status == 404
 
 
-def test_visitors_only_read_and_only_that_bucket(pictures: Pictures) -> None:
+def test_clients_can_only_read_and_only_the_public_bucket(pictures: Pictures) -> None:
     pictures.put("releases", "shop.zip")
     pictures.put("uploads", "logo.png")
     for method in ("PUT", "POST", "DELETE"):
         assert pictures.ask(f"{PATH}logo.png", method)[0].status == 405
     for path in ("", "?list-type=2", "../releases/shop.zip", "%2e%2e/releases/shop.zip", "2026/"):
         assert pictures.ask(PATH + path)[0].status in (403, 404), path
-    assert pictures.ask("/releases/shop.zip")[0].status == 503, "the store is reached beside its path"
+    assert pictures.ask("/releases/shop.zip")[0].status == 503, "storage is reachable outside the media path"
     assert pictures.ask(f"{PATH}logo.png")[1] == b"picture"
 
 
-def test_nothing_that_was_uploaded_runs_as_a_page_of_the_shop(pictures: Pictures) -> None:
+def test_uploads_cannot_run_scripts_on_the_shop_s_domain(pictures: Pictures) -> None:
     for name, content_type in (("a.html", "text/html"), ("a.svg", "image/svg+xml"), ("a.js", "text/javascript")):
         pictures.put("uploads", name, content_type, b"<script>alert(1)</script>")
         answer, _ = pictures.ask(PATH + name)
@@ -201,9 +204,9 @@ def test_nothing_that_was_uploaded_runs_as_a_page_of_the_shop(pictures: Pictures
     assert pictures.ask(f"{PATH}a.pdf")[0].headers["Content-Security-Policy"] is None
 
 
-def test_the_store_s_missing_addresses_do_not_disturb_a_visitor(pictures: Pictures) -> None:
+def test_unused_storage_addresses_cause_no_errors(pictures: Pictures) -> None:
     pictures.put("uploads", "many.jpg")
-    eventually(lambda: pictures.ask(f"{PATH}many.jpg")[0].status == 200, "no picture comes", 5)
+    eventually(lambda: pictures.ask(f"{PATH}many.jpg")[0].status == 200, "no image is served", 5)
     for number in range(50):
         pictures.put("uploads", f"{number}.jpg")
         assert pictures.ask(f"{PATH}{number}.jpg")[0].status == 200

@@ -1,4 +1,4 @@
-"""What the role of the proxies does for ProxySQL, which cannot be run here, as far as it needs no ProxySQL."""
+"""The parts of the proxy role that can be tested without ProxySQL."""
 
 import socket
 import subprocess
@@ -9,8 +9,8 @@ import yaml
 from thems_jobs import resources
 
 
-def test_a_proxy_that_hangs_may_not_hold_the_address() -> None:
-    """Its port stays open: the check of keepalived waits for the greeting."""
+def test_a_hung_proxy_cannot_hold_the_vip() -> None:
+    """Its port stays open, so keepalived's check waits for the MySQL greeting."""
     defaults = yaml.safe_load(resources.find_resource("ansible", "roles", "proxy", "defaults", "main.yml").read_text())
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
@@ -18,7 +18,7 @@ def test_a_proxy_that_hangs_may_not_hold_the_address() -> None:
         assert subprocess.run(check, check=False).returncode != 0
 
         def greet() -> None:
-            for _ in range(2):  # the connection of before waits still
+            for _ in range(2):  # the first check's connection is still in the backlog
                 server.accept()[0].sendall(b"J\0\0\0\n8.0.30\0")
 
         threading.Thread(target=greet, daemon=True).start()

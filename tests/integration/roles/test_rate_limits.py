@@ -1,4 +1,4 @@
-"""Who is turned away by the balancers, and who has to wait in a rush, with a real haproxy."""
+"""Rate limiting and the waiting room, with a real HAProxy."""
 
 import socket
 import threading
@@ -15,16 +15,16 @@ from tests.support.waiting import eventually
 
 LIMITS = {"password": 3, "login": 5, "xmlrpc": 0, "checkout": 5, "cart": 5, "search": 5, "page": 12}
 PART = '--x\r\nContent-Disposition: form-data; name="{}"\r\n\r\n1\r\n--x--'
-AT_ONCE = 2  # pages that the web machine builds at once
+AT_ONCE = 2  # concurrent requests that the web server accepts
 BROWSER = {"Accept": "text/html,*/*"}
-# As Java's own client sends it, if nobody tells it what to accept.
+# Java's HTTP client sends this Accept header by default.
 REPORTS = {"Content-Type": "application/json", "Accept": "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2"}
 PAID = "/index.php?rest_route=/thems-payu/v1/notifications/300746"
 pytestmark = pytest.mark.timeout(120)
 
 
 class Visitor(requests.Session):
-    """Somebody with an address that nobody else has, or the given one."""
+    """A client with the given source IP address, or a unique one."""
 
     numbers = count(1)
 
@@ -52,12 +52,12 @@ class _From(HTTPAdapter):
 
 @pytest.fixture(scope="module")
 def balancer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BalancerLab]:
-    """A balancer with limits, which leaves 127.0.0.9 alone and believes what 127.0.0.8 says of its visitors."""
+    """A load balancer with rate limits. 127.0.0.9 is on the allowlist; 127.0.0.8 is a trusted proxy."""
     web = WebMachine("web-1")
     balancer = BalancerLab(
         tmp_path_factory.mktemp("balancer"), f"check inter 1s fall 3 rise 2 maxconn {AT_ONCE}",
-        balancer_server_pages=AT_ONCE, balancer_limits=LIMITS,
-        balancer_unlimited=["127.0.0.9", "10.0.0.0/8"], balancer_in_front=["127.0.0.8"],
+        balancer_server_maxconn=AT_ONCE, balancer_rate_limits=LIMITS,
+        balancer_rate_limit_allowlist=["127.0.0.9", "10.0.0.0/8"], balancer_trusted_proxies=["127.0.0.8"],
     )  # fmt: skip
     balancer.start()
     balancer.put_up({"web-1": (web.address, 100)})
@@ -66,7 +66,7 @@ def balancer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BalancerLab]:
     web.close()
 
 
-def test_guessing_passwords_ends_after_a_few(balancer: BalancerLab) -> None:
+def test_password_guessing_is_rate_limited(balancer: BalancerLab) -> None:
     robot, person = Visitor(balancer), Visitor(balancer)
     assert robot.statuses(7, "/wp-login.php", "log=anna&pwd=x") == [200] * 5 + [429] * 2
     for path, form in (
@@ -96,7 +96,7 @@ def test_guessing_passwords_ends_after_a_few(balancer: BalancerLab) -> None:
         ("/?wc-ajax=update_order_review", "post_data=woocommerce-process-checkout-nonce%3D1", 9),
         ("/wp-comments-post.php", "comment=hi", 9),
         ("/wp-json/wc/store/v1/checkout", None, 9),
-        # The same in other words, which WordPress and WooCommerce understand.
+        # Alternative spellings that WordPress and WooCommerce accept.
         ("/wp-login.php?%", "log=anna", 5),
         ("/my-account/", "login=1&username=anna&password=x&_wpnonce=1&x=%", 5),
         ("/my-account/", "wc.reset.password=1&user_login=anna", 3),
@@ -127,14 +127,14 @@ def test_limits(balancer: BalancerLab, path: str, form: str | None, allowed: int
         ("/wp-json/wc/store/v1/checkout?_locale=user", '{"payment_method": "cod"}', {"X-HTTP-Method-Override": "PUT"}),
         ("/?rest_route=/wc/store/v1/checkout", "{}", {"X-HTTP-Method-Override": "patch"}),
         ("/wp-json/wc/store/v1/batch", '{"requests": [{"path": "/wc/store/v1/cart/update-customer"}]}', {}),
-        # The classic one asks for totals, and payment providers for what they need, with the whole form.
+        # The classic checkout and payment plugins post the whole form in their AJAX requests.
         ("/?wc-ajax=update_order_review", "woocommerce-process-checkout-nonce=1&payment_method=cod", {}),
         ("/?wc-ajax=apply_coupon&x=1", "coupon=a&woocommerce-process-checkout-nonce=1", {}),
         ("/?wc-ajax=wc_stripe_create_intent", "woocommerce-process-checkout-nonce=1&_wp_http_referer=/checkout/", {}),
         ("/wp-admin/admin-ajax.php", "action=parcel_lockers&woocommerce-process-checkout-nonce=1", {}),
     ],
 )
-def test_who_fills_in_the_checkout_is_no_robot(
+def test_filling_in_the_checkout_is_not_rate_limited(
     balancer: BalancerLab, path: str, form: str, headers: dict[str, str]
 ) -> None:
     assert Visitor(balancer).statuses(12, path, form, **headers) == [200] * 12
@@ -150,7 +150,7 @@ def test_who_fills_in_the_checkout_is_no_robot(
         ("/?wc-ajax=apply_coupon&wc-ajax=checkout", "a=b"),
     ],
 )
-def test_robots_do_not_pass_for_somebody_who_fills_it_in(balancer: BalancerLab, path: str, form: str) -> None:
+def test_bots_cannot_disguise_requests_as_checkout_updates(balancer: BalancerLab, path: str, form: str) -> None:
     headers = {"X-HTTP-Method-Override": "PUT"}
     assert Visitor(balancer).statuses(9, path, form, **headers) == [200] * 5 + [429] * 4
 
@@ -162,7 +162,7 @@ def test_robots_do_not_pass_for_somebody_who_fills_it_in(balancer: BalancerLab, 
         {"Cookie": f"{ANNAS_COOKIE}; a=b", "X-HTTP-Method-Override": "PUT"},
     ],
 )  # fmt: skip
-def test_staff_and_programs_with_keys_are_no_robots(balancer: BalancerLab, login: dict[str, str]) -> None:
+def test_staff_and_api_clients_are_not_rate_limited(balancer: BalancerLab, login: dict[str, str]) -> None:
     one = Visitor(balancer)
     assert "X-Known" not in one.ask("/", **login).headers
     for path, form in (
@@ -174,8 +174,8 @@ def test_staff_and_programs_with_keys_are_no_robots(balancer: BalancerLab, login
         assert one.statuses(20, path, form, **login) == [200] * 20, path
 
 
-def test_who_only_looks_like_staff_is_counted(balancer: BalancerLab) -> None:
-    """Also behind the same address as somebody who is."""
+def test_forged_staff_credentials_are_rate_limited(balancer: BalancerLab) -> None:
+    """This also holds if real staff use the same IP address."""
     anna = Visitor(balancer)
     assert anna.statuses(9, "/?s=hat", Cookie=ANNAS_COOKIE) == [200] * 9
     forged = ANNAS_COOKIE.replace("secret", "guess")
@@ -189,7 +189,7 @@ def test_who_only_looks_like_staff_is_counted(balancer: BalancerLab) -> None:
     assert guesses[8:] == [429] * 4
 
 
-def test_programs_are_answered_in_their_own_form(balancer: BalancerLab) -> None:
+def test_api_clients_get_the_429_as_json_or_xml(balancer: BalancerLab) -> None:
     for path, headers in (
         ("/wp-json/wc/store/v1/products?search=hat", {}), ("/?rest_route=/wc/store/v1/products&search=hat", {}),
         ("/?s=hat", {"X-Requested-With": "XMLHttpRequest"}), ("/?s=hat", {"Accept": "application/json"}),
@@ -204,7 +204,7 @@ def test_programs_are_answered_in_their_own_form(balancer: BalancerLab) -> None:
     )
 
 
-def test_forms_that_only_wordpress_recognizes_are_counted_by_what_it_says(balancer: BalancerLab) -> None:
+def test_forms_that_only_wordpress_recognizes_are_counted_through_x_costly(balancer: BalancerLab) -> None:
     robot, person = Visitor(balancer), Visitor(balancer)
     guesses = robot.statuses(60, "/guess", "x" * 20_000 + "&username=anna&password=x")
     assert guesses == [200] * 51 + [429] * 9
@@ -212,15 +212,15 @@ def test_forms_that_only_wordpress_recognizes_are_counted_by_what_it_says(balanc
     assert robot.ask("/").status_code == 200
 
 
-def test_nobody_keeps_buyers_waiting_by_the_cookie_of_one(balancer: BalancerLab) -> None:
+def test_a_bot_cannot_use_a_shopper_cookie_for_unlimited_priority(balancer: BalancerLab) -> None:
     robot = Visitor(balancer)
     assert robot.statuses(20, "/hats/", Cookie="wp_x=1") == [200] * 12 + [429] * 8
     assert robot.ask("/wp-content/style.css?x=1", Cookie="wp_x=1").status_code == 200
     assert robot.ask("/hats/?x=.css", Cookie="wp_x=1").status_code == 429
-    assert robot.ask("/hats/").status_code == 200, "without it, it waits as all others do"
+    assert robot.ask("/hats/").status_code == 200, "without the cookie, this limit does not apply"
 
 
-def test_people_behind_one_address_are_no_robot(balancer: BalancerLab) -> None:
+def test_clients_that_share_an_ip_address_get_a_higher_limit(balancer: BalancerLab) -> None:
     company = Visitor(balancer).address
     for _ in range(20):
         person = Visitor(balancer, company)
@@ -231,7 +231,7 @@ def test_people_behind_one_address_are_no_robot(balancer: BalancerLab) -> None:
     assert 429 in person.statuses(20, "/?s=a")
 
 
-def test_the_house_itself_and_who_stands_in_front(balancer: BalancerLab) -> None:
+def test_the_allowlist_and_trusted_proxies_are_honoured(balancer: BalancerLab) -> None:
     assert 429 not in Visitor(balancer, "127.0.0.9").statuses(20, "/?s=hat")
     front = Visitor(balancer, "127.0.0.8")
     assert front.statuses(7, "/?s=hat", **{"X-Forwarded-For": "10.1.2.3, 192.0.2.1"}) == [200] * 5 + [429] * 2
@@ -240,7 +240,7 @@ def test_the_house_itself_and_who_stands_in_front(balancer: BalancerLab) -> None
     assert liar.statuses(7, "/?s=hat", **{"X-Forwarded-For": "10.1.2.3"})[-1] == 429
 
 
-def test_payments_are_reported_as_often_as_there_are_any(balancer: BalancerLab) -> None:
+def test_payment_notifications_are_not_rate_limited(balancer: BalancerLab) -> None:
     provider, robot = Visitor(balancer), Visitor(balancer)
     sold = '{"order": {"products": [{"name": "Cash register"}, {"name": "add-to-cart="}]}}'
     assert provider.statuses(20, PAID, sold, **REPORTS) == [200] * 20
@@ -252,18 +252,18 @@ def test_payments_are_reported_as_often_as_there_are_any(balancer: BalancerLab) 
     assert robot.ask(f"{PAID}&wc-ajax=login", sold, **REPORTS).status_code == 429
 
 
-def test_what_is_posted_arrives_whole(balancer: BalancerLab) -> None:
+def test_a_large_post_body_arrives_intact(balancer: BalancerLab) -> None:
     text = "x" * 300_000
     assert Visitor(balancer).ask("/comment", text).text == text
 
 
-def test_no_header_of_a_visitor_tells_the_shop_another_address(balancer: BalancerLab) -> None:
+def test_client_headers_that_override_the_url_are_removed(balancer: BalancerLab) -> None:
     names = ("X-Forwarded-Host", "X-Forwarded-Port", "X-Original-URL", "X-Rewrite-URL", "Forwarded", "Proxy")
     odd = dict.fromkeys(names, "evil")
     assert "evil" not in Visitor(balancer).ask("/headers", **odd).text
 
 
-def test_in_a_rush_people_with_carts_go_on_and_others_take_turns(balancer: BalancerLab) -> None:
+def test_under_overload_shoppers_with_carts_skip_the_waiting_room(balancer: BalancerLab) -> None:
     crowd = [threading.Thread(target=Visitor(balancer).ask, args=("/slow?seconds=3",)) for _ in range(8)]
     for one in crowd:
         one.start()
@@ -288,14 +288,14 @@ def test_in_a_rush_people_with_carts_go_on_and_others_take_turns(balancer: Balan
     others = [Visitor(balancer) for _ in range(3)]
     assert comes_in(early) or comes_in(early)
     assert not comes_in(late)
-    assert comes_in(early), "who is inside stays inside"
-    eventually(lambda: comes_in(late), "nobody else comes in", within_s=10)
+    assert comes_in(early), "an admitted client must stay admitted"
+    eventually(lambda: comes_in(late), "no other client is admitted", within_s=10)
     came = [comes_in(other) for other in others]
     assert not all(came)
     assert balancer.show()["turned_away"]["rush"] >= 3
 
 
-def test_slow_readers_keep_nobody_waiting(balancer: BalancerLab) -> None:
+def test_slow_readers_do_not_block_other_clients(balancer: BalancerLab) -> None:
     readers = [socket.socket() for _ in range(5 * AT_ONCE)]
     for reader in readers:
         reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
@@ -316,8 +316,8 @@ def test_slow_readers_keep_nobody_waiting(balancer: BalancerLab) -> None:
         "X-Long: " + "x" * 40_000 + "\r\n\r\n",
     ],
 )
-def test_a_request_that_servers_read_differently_gets_nowhere(balancer: BalancerLab, request_of_two: str) -> None:
-    """Otherwise a part of it could be taken as the beginning of the next visitor's request."""
+def test_request_smuggling_is_rejected(balancer: BalancerLab, request_of_two: str) -> None:
+    """Otherwise part of the request could be parsed as the start of another client's request."""
     with socket.create_connection((balancer.address, balancer.port), 5) as connection:
         connection.sendall(f"POST /comment HTTP/1.1\r\nHost: shop\r\n{request_of_two}".encode())
         answer = b"".join(iter(lambda: connection.recv(65536), b""))

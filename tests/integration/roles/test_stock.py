@@ -1,4 +1,4 @@
-"""What the released WooCommerce sells was there, however many buy it at once: WOOCOMMERCE=FOLDER make test-clients"""
+"""Concurrent orders never oversell with the released WooCommerce. Run: WOOCOMMERCE=FOLDER make test-clients"""
 
 import re
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ from tests.support.web_lab import WebLab
 
 pytestmark = [
     pytest.mark.timeout(3000),
-    pytest.mark.skipif(not WOOCOMMERCE, reason="WOOCOMMERCE names no folder with a shop"),
+    pytest.mark.skipif(not WOOCOMMERCE, reason="WOOCOMMERCE is not set to a WooCommerce directory"),
 ]
 
 BUYERS, PIECES, ROUNDS = 12, 5, 20
@@ -39,7 +39,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LoopbackShop]:
 
 @pytest.fixture(scope="module")
 def machines(shop: LoopbackShop, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
-    """Two web machines."""
+    """The URLs of two web servers."""
     machines = [WebLab(tmp_path_factory.mktemp("web"), shop.release) for _ in range(2)]
     for machine in machines:
         (machine.home / "settings.json").write_bytes((shop.home / "settings.json").read_bytes())
@@ -51,7 +51,7 @@ def machines(shop: LoopbackShop, tmp_path_factory: pytest.TempPathFactory) -> It
 
 @dataclass
 class Buyer:
-    """Somebody with one piece in the cart, who then presses "Place order" in one of the two checkouts."""
+    """A shopper with one item in the cart, who orders through the classic or the block checkout."""
 
     browser: requests.Session
     url: str
@@ -69,14 +69,14 @@ class Buyer:
             (self.nonce,) = re.findall(r'name="woocommerce-process-checkout-nonce" value="(\w+)"', page)
 
     def orders(self) -> bool:
-        """Return whether the shop took the order."""
-        self.browser.close()  # others may have needed long, and Apache may have ended the connection
+        """Return whether the shop accepted the order."""
+        self.browser.close()  # Apache may have closed the idle connection during the wait for other shoppers
         if self.classic:
             form = {f"billing_{key}": value for key, value in ADA.items()}
             form |= {"payment_method": "cod", "woocommerce-process-checkout-nonce": self.nonce}
-            told = self.browser.post(f"{self.url}/?wc-ajax=checkout", data=form, timeout=300).json()
-            assert told["result"] == "success" or "in stock" in told["messages"], told
-            return bool(told["result"] == "success")
+            result = self.browser.post(f"{self.url}/?wc-ajax=checkout", data=form, timeout=300).json()
+            assert result["result"] == "success" or "in stock" in result["messages"], result
+            return bool(result["result"] == "success")
         given = {"billing_address": ADA, "payment_method": "cod"}
         url = f"{self.url}/wp-json/wc/store/v1/checkout"
         answer = self.browser.post(url, json=given, headers={"Nonce": self.nonce}, timeout=300)
@@ -84,8 +84,8 @@ class Buyer:
         return answer.ok
 
 
-def test_no_piece_is_sold_twice(shop: LoopbackShop, machines: list[str]) -> None:
-    """WooCommerce alone sells up to eight of five."""
+def test_no_item_is_sold_twice(shop: LoopbackShop, machines: list[str]) -> None:
+    """Unmodified WooCommerce sells up to eight items from a stock of five."""
     product = int(shop.php(OPEN))
     host = shop.address.removeprefix("http://")
 

@@ -31,8 +31,8 @@ def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 def machines(endpoint: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Machine, Machine]]:
     """Two web machines behind a balancer that passes uploads on: half of the store's addresses have no machine."""
     balancer = BalancerLab(
-        tmp_path_factory.mktemp("balancer"), balancer_pictures={"/wp-content/uploads/": "uploads"},
-        balancer_pictures_from=[f"127.0.0.1:{free_port()}", endpoint],
+        tmp_path_factory.mktemp("balancer"), balancer_media={"/wp-content/uploads/": "uploads"},
+        balancer_store_nodes=[f"127.0.0.1:{free_port()}", endpoint],
         balancer_uploads_port=free_port(), balancer_uploads_for=["127.0.0.1"],
     )  # fmt: skip
     balancer.start()

@@ -109,7 +109,7 @@ def test_the_trust_in_the_old_authority_ends_with_the_change(folder: Path) -> No
     certify(folder)
     assert (folder / "ca.pem").read_text() != (folder / "authority.pem").read_text()
     files = {"authority": "ca.pem", "certificate": "certificate.pem", "key": "key.pem"}
-    certify(folder, part="one-authority", base_certificate_files=files, base_request={"stdout_lines": ["both"]})
+    certify(folder, part="drop-old-ca", base_certificate_files=files, base_request={"stdout_lines": ["both"]})
     assert (folder / "ca.pem").read_text() == (folder / "authority.pem").read_text()
 
 

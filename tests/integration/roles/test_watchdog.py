@@ -31,15 +31,15 @@ def test_a_mail_says_which_part_is_dead_and_another_that_it_is_back(machine: Mac
     time.sleep(2)
     assert not post.mails
     machine.store = (500, "")
-    assert post.said(0) == "shop: nobody watches it: The store of logs does not answer."
+    assert post.said(0) == "shop: monitoring is down: The log server does not respond."
     machine.store = (200, "")
-    assert post.said(1) == "shop: it is watched again: All parts answer again."
-    machine.sender = (503, {"troubles": ["Telegram does not know the bot's token"], "away_until": 0})
-    assert post.said(2) == "shop: nobody watches it: Telegram does not know the bot's token"
+    assert post.said(1) == "shop: monitoring has recovered: All monitoring services respond again."
+    machine.sender = (503, {"troubles": ["Telegram rejects the bot token"], "away_until": 0})
+    assert post.said(2) == "shop: monitoring is down: Telegram rejects the bot token"
     machine.sender = (200, {"troubles": [], "away_until": 0})
     post.said(3)
     machine.stop()
-    assert post.said(4).startswith("shop: nobody watches it: The monitoring machine does not answer")
+    assert post.said(4).startswith("shop: monitoring is down: The monitoring VM is unreachable")
     time.sleep(1)
     assert len(post.mails) == 5
 

@@ -32,7 +32,7 @@ def web(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WebLab]:
         (release / path).write_text(text)
     balancers = WebMachine("balancers")
     own = {"host": "shop.localhost", "address": "127.0.0.1", "port": free_port(), "balancers": balancers.address}
-    web = WebLab(home, release, web_own_address=own, agent_server="10.0.0.1", web_figures_port=free_port())
+    web = WebLab(home, release, web_own_address=own, zabbix_agent_server="10.0.0.1", web_status_port=free_port())
     web.start()
     yield web
     web.stop()
@@ -121,14 +121,15 @@ def test_a_machine_whose_php_would_run_uploads_gets_no_visitors(web: WebLab) -> 
     settings.write_text(re.sub(r"^extension = .*", "extension = missing", guarded, flags=re.MULTILINE))
     try:
         web.restart_php()
-        assert requests.get(f"{web.url}/healthz", timeout=9).json()["missing"] == ["PHP would run what was uploaded"]
+        missing = requests.get(f"{web.url}/healthz", timeout=9).json()["missing"]
+        assert missing == ["the PHP extension installed_only is not loaded, so uploads could be executed"]
     finally:
         settings.write_text(guarded)
         web.restart_php()
 
 
 def test_zabbix_reads_how_busy_the_machine_is_and_visitors_do_not(web: WebLab) -> None:
-    figures = f"http://127.0.0.1:{web.variables['web_figures_port']}"
+    figures = f"http://127.0.0.1:{web.variables['web_status_port']}"
     assert "BusyWorkers: " in requests.get(f"{figures}/apache?auto", timeout=9).text
     assert requests.get(f"{figures}/apache", timeout=9).status_code == 403, "it says who asks for what"
     assert requests.get(f"{figures}/php?json", timeout=9).json()["pool"] == "shop"

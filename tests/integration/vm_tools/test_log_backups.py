@@ -56,12 +56,12 @@ def test_a_copy_is_added_to_what_there_is(tmp_path: Path) -> None:
     old, new = tmp_path / "old", tmp_path / "new"
     old.mkdir()
     new.mkdir()
-    with log_store(old, monitor_kept_days=3650) as store:
+    with log_store(old, monitor_retention_days=3650) as store:
         store.take(lines, "shop-web-1")
         copy = thems_logs(old, store, "save")
         assert copy.returncode == 0, copy.stderr
         assert json.loads(copy.stderr)["member"] == os.uname().nodename
-    with log_store(new, monitor_kept_days=3650) as store:
+    with log_store(new, monitor_retention_days=3650) as store:
         store.take(
             [*lines[-20:], json.dumps({"_time": f"{DAYS[-1]}T13:00:00Z", "app": "php", "_msg": "new"})], "shop-web-1"
         )

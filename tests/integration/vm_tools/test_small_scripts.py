@@ -16,7 +16,7 @@ import yaml
 from thems_jobs import resources
 
 ANSWERS = resources.find_resource("ansible", "roles", "vrrp", "files", "http-200.sh")
-BUSY = resources.find_resource("ansible", "roles", "logs", "files", "busy.sh")
+BUSY = resources.find_resource("ansible", "roles", "log_shipper", "files", "busy.sh")
 DONOR = resources.find_resource("ansible", "roles", "database", "files", "donor.sh")
 ORIGINAL = Path("/usr/bin/wsrep_sst_mariabackup")
 
@@ -70,7 +70,7 @@ def test_a_donor_runs_mariadb_s_own_script_without_its_wait(tmp_path: Path) -> N
     assert ran[0] == "-c"
     assert ran[-3:] == [str(ORIGINAL), "--role", "donor"]
     changed = [(before.strip(), after.strip()) for before, after in zip(own, ran[1:-3], strict=True) if before != after]
-    assert changed == [("sleep 10", 'wsrep_log_info "Trying until it listens"')]
+    assert changed == [("sleep 10", 'wsrep_log_info "Retrying until the joiner listens"')]
 
 
 def test_a_machine_notes_how_busy_it_was_in_its_busiest_minute(tmp_path: Path) -> None:
@@ -113,7 +113,7 @@ def test_a_template_forgets_whose_logs_it_gathered(tmp_path: Path) -> None:
     for name in (*left, kept):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()
-    tasks = yaml.safe_load(resources.find_resource("ansible", "roles", "logs", "tasks", "main.yml").read_text())
-    (forget,) = [task["vars"]["base_forget"] for task in tasks if "base_forget" in task.get("vars", {})]
+    tasks = yaml.safe_load(resources.find_resource("ansible", "roles", "log_shipper", "tasks", "main.yml").read_text())
+    (forget,) = [task["vars"]["base_seal_commands"] for task in tasks if "base_seal_commands" in task.get("vars", {})]
     subprocess.run(["sh", "-ec", re.sub(r"(?<= )/", f"{tmp_path}/", forget)], check=True)
     assert [str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file()] == [kept]

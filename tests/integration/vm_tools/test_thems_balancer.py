@@ -82,7 +82,7 @@ def test_a_list_of_another_generation_is_left_alone(balancer: BalancerLab, web: 
     before = balancer.servers.read_bytes()
     late = balancer.run("apply", "--expect", old, stdin=as_list({}))
     assert late.returncode == 9
-    assert "look at it again" in late.stderr
+    assert "run `show` again" in late.stderr
     assert balancer.servers.read_bytes() == before
 
 

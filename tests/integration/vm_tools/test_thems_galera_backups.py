@@ -155,7 +155,7 @@ def test_a_copy_is_restored_into_an_empty_machine_as_it_was(source: Machine, emp
     assert not {"gvwstate.dat", "thems-backup.json"} & restored.keys()
     assert ("log" in restored) is not stopped, "the copy of a running member was not prepared"
     again, error = empty.run("restore", given=copy, code=9)
-    assert "has data of the cluster" in str(error["error"]), again
+    assert "has data of cluster" in str(error["error"]), again
     assert source.left() == empty.left() == []
 
 
@@ -282,7 +282,7 @@ def test_what_the_jobs_have_saved_can_be_restored(
     assert (saved.member, saved.uuid, saved.seqno) == ("shop-db-3", UUID, 41)
     told = empty.run("restore", given=Path(saved.path).read_bytes())[1]
     assert (told["uuid"], told["seqno"]) == (saved.uuid, saved.seqno)
-    with pytest.raises(Transient, match="the database is running" if not stopped else "cannot be copied"):
+    with pytest.raises(Transient, match="the database is running" if not stopped else "hot backup is not possible"):
         backups.save("shop-db-3", lambda: machines.start_backup("10.77.3.13", not stopped))
     assert backups.find_latest() == saved
 

@@ -95,7 +95,7 @@ def test_nobody_starts_a_member_that_has_nobody_to_join(tmp_path: Path, address:
         path.unlink()
     (tmp_path / "conf.d" / "my.cnf").write_text(f"[mysqld]\n{address}\n")
     for command in (BOOTSTRAP, ("expect-others",)):
-        assert "settings say wsrep_cluster_address=" in str(member.run(*command, code=9)[1]["error"])
+        assert "found wsrep_cluster_address=" in str(member.run(*command, code=9)[1]["error"])
     assert "start" not in asked(member)
 
 

@@ -211,7 +211,7 @@ def test_what_the_archive_has_no_longer_is_named_and_nothing_changes(tier: Tier)
     with pytest.raises(Refused, match=r"cannot be downloaded: web 1\.1 \(404"):
         tier.serving.ask("upgrade", template)
     assert tier.serving.versions == {"web": "1.0", "other": "1"}
-    with pytest.raises(Refused, match="there is no upgrade to undo"):
+    with pytest.raises(Refused, match="there is no upgrade to roll back"):
         tier.serving.ask("revert")
 
 
@@ -317,7 +317,7 @@ def test_a_template_of_another_release_is_refused(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"))
     (tier.next.path / "etc/os-release").write_text("VERSION_CODENAME=trixie\n")
     template = tier.bake(Package("web", "1.1"))
-    with pytest.raises(Refused, match="the template has trixie, this machine bookworm"):
+    with pytest.raises(Refused, match="the template has trixie, this VM has bookworm"):
         tier.serving.ask("upgrade", template)
 
 
@@ -345,7 +345,7 @@ def test_a_machine_knows_its_pending_upgrades_and_since_when(tier: Tier) -> None
 
 def test_machines_keep_the_list_of_a_newer_template_until_they_are_upgraded(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"))
-    with pytest.raises(Refused, match="no list of a newer template"):
+    with pytest.raises(Refused, match="no package list of a newer template"):
         tier.serving.ask("offered")
     tier.archive.publish(Package("web", "1.1"))
     tier.next.upgrade_all()

@@ -81,7 +81,7 @@ def test_it_is_noticed_if_other_releases_fill_the_memory(machine: WebMachine) ->
     assert machine.do("show")["slow"] == ""
     (machine.shop / "current").unlink()  # as if somebody had switched by hand
     (machine.shop / "current").symlink_to(f"releases/{second}")
-    assert machine.do("show")["slow"] == "PHP has 60 files of other releases in memory"
+    assert machine.do("show")["slow"] == "OPcache holds 60 files of other releases"
 
 
 def test_half_an_archive_changes_nothing_and_the_next_try_succeeds(machine: WebMachine) -> None:
@@ -101,7 +101,7 @@ def test_another_archive_than_the_one_that_was_asked_for_is_not_taken(machine: W
     assert archive is not None
     with archive:
         told = machine.do("install", asked, given=archive.read(), code=11)
-    assert told["error"] == "the archive is not the one that was asked for"
+    assert told["error"] == "the archive's checksum does not match the release name"
 
 
 def test_a_typing_error_in_any_file_is_found_before_a_visitor_finds_it(machine: WebMachine) -> None:
@@ -116,7 +116,7 @@ def test_links_are_not_unpacked(machine: WebMachine) -> None:
         entry = tarfile.TarInfo("link.php")
         entry.type, entry.linkname = tarfile.SYMTYPE, "/etc/passwd"
         archive.addfile(entry)
-    assert "something else than files" in machine.do("install", "0" * 64, given=data.getvalue(), code=11)["error"]
+    assert "non-regular entry" in machine.do("install", "0" * 64, given=data.getvalue(), code=11)["error"]
 
 
 def test_old_releases_go_but_never_the_one_in_use_nor_the_one_before(machine: WebMachine) -> None:
@@ -127,7 +127,7 @@ def test_old_releases_go_but_never_the_one_in_use_nor_the_one_before(machine: We
     for release in releases[2:]:  # none of them reaches visitors
         told = machine.install(release)
     assert set(told["kept"]) == {*releases[:2], *releases[-3:]}
-    assert "there is no release" in machine.do("switch", releases[2], "--known", code=9)["error"]
+    assert "is not installed" in machine.do("switch", releases[2], "--known", code=9)["error"]
 
 
 def test_files_that_were_changed_by_hand_are_named(machine: WebMachine) -> None:
@@ -184,7 +184,7 @@ def test_a_release_must_show_the_pages_that_the_list_names(machine: WebMachine, 
         threading.Thread(target=server.serve_forever, daemon=True).start()
         place = {"THEMS_SITE": str(tmp_path / "site.json"), "THEMS_NEXT": f"127.0.0.1:{server.server_port}"}
         for pages, said in (
-            (["/"], ""), (["/", "/cart/"], "its page /cart/ answers 500"), (["/half/"], "its page /half/ breaks off"),
+            (["/"], ""), (["/", "/cart/"], "page /cart/ returns 500"), (["/half/"], "page /half/ is truncated"),
         ):  # fmt: skip
             files = {"index.php": PAGE, ".release.json": json.dumps({"pages": pages}).encode()}
             release = machine.archives.build(files.items())

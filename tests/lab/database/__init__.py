@@ -1,1 +1,1 @@
-"""The database tier by the command line, provisioned once for all tests here."""
+"""Tests of the database tier through the command line."""

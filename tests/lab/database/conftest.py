@@ -1,4 +1,4 @@
-"""The database tier by the command line: provisioned once for all tests here, and removed after them."""
+"""Fixtures for the database tier, which is provisioned once for this package and removed afterwards."""
 
 from collections.abc import Iterator
 
@@ -18,20 +18,20 @@ def database_shop(provisioned: Shop, tmp_path_factory: pytest.TempPathFactory) -
 
 @pytest.fixture
 def shop(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
-    """The platform with its database tier, to work on."""
+    """The platform with its database tier. Runs left by the test are killed."""
     yield database_shop
     database_shop.end_runs()
 
 
 @pytest.fixture(scope="module")
 def with_wordpress(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
-    """The platform with its shop, which is taken away again: other tests know the placeholder."""
+    """The platform with WordPress installed. It is removed afterwards, because other tests expect the placeholder."""
     with shop_of_site(database_shop):
         yield database_shop
 
 
 @pytest.fixture
 def installed(with_wordpress: DatabaseShop) -> Iterator[DatabaseShop]:
-    """The shop, to work on."""
+    """The installed shop. Runs left by the test are killed."""
     yield with_wordpress
     with_wordpress.end_runs()

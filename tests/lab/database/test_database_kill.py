@@ -1,6 +1,6 @@
-"""Runs on the database tier, killed and run again while a shop writes orders: no order lost, the cluster as declared.
+"""Scaling runs on the database tier are killed and repeated while orders are written. No order may be lost.
 
-In `make test-nightly` one kill after every kind of step, in `make test-kill` after every step of every machine.
+`make test-nightly` kills once per kind of step; `make test-kill` kills after every step of every VM.
 """
 
 import pytest
@@ -18,7 +18,7 @@ WAYS = {"up": (UP, FIVE), "down": (DOWN, THREE)}
 
 
 def expect_sound(shop: DatabaseShop, orders: Orders, members: int) -> None:
-    """Hold the cluster against what it must be with so many members, and each of them against the orders."""
+    """Assert that the cluster is healthy with `members` members, each of which has all orders."""
     assert len(shop.members()) == len(shop.tier("db")) == members
     shop.health()
     orders.wait_for_more()
@@ -27,7 +27,7 @@ def expect_sound(shop: DatabaseShop, orders: Orders, members: int) -> None:
 
 
 def kill_both_ways(shop: DatabaseShop, every_step: bool, at_least: int) -> None:
-    """Scale up and back with orders coming in, killed in turn; no way may have fewer steps to be killed after."""
+    """Scale out and back in under writes, killing the runs. Each direction must have `at_least` kill points."""
     shop.forget_backups()
     with writing(shop.layout) as orders:
         for way, (command, members) in WAYS.items():

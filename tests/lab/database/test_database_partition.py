@@ -1,4 +1,4 @@
-"""A database machine is cut off the network while a shop writes orders."""
+"""A database node is partitioned from the network while orders are written."""
 
 import json
 
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
 @in_turn("a member is cut off")
 @pytest.mark.parametrize("who", sample(["writer", "reader"], 1))
-def test_a_member_that_is_cut_off_costs_no_order_closes_the_gates_and_comes_back(shop: DatabaseShop, who: str) -> None:
+def test_a_partitioned_member_loses_no_order_closes_the_gates_and_rejoins(shop: DatabaseShop, who: str) -> None:
     writer = shop.table(shop.tier("proxy")[0])["writer"]
     cut = next(vm for vm in shop.tier("db") if (vm.name == writer) is (who == "writer"))
 

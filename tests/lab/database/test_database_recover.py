@@ -1,4 +1,4 @@
-"""All three members lose power while orders are written; the command line makes one cluster of them again."""
+"""All three members lose power while orders are written; `galera-recover` bootstraps the cluster again."""
 
 import json
 import signal
@@ -23,18 +23,18 @@ from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
-GIVES_UP_S = 120  # a database that boots waits half a minute for others, and then reads its log
+GIVES_UP_S = 120  # a booting database waits 30 s for other members, then reads its log
 
 
 @dataclass
 class Crashing:
-    """A provisioned database tier, and how to take its power away."""
+    """A provisioned database tier that can be powered off."""
 
     shop: Shop
     cluster: DatabaseCluster
 
     def vms(self) -> dict[str, str]:
-        """Return by name the API's path of each database machine."""
+        """Return the API path of each database node, by name."""
         return {vm.name: f"/nodes/{vm.node}/qemu/{vm.vmid}" for vm in self.shop.tier("db")}
 
     def crash(self) -> Orders:
@@ -50,21 +50,21 @@ class Crashing:
         return str(self.shop.client.call("GET", f"{path}/status/current")["status"])
 
     def switch_on(self, *names: str) -> None:
-        """Give machines their power back."""
+        """Power VMs on."""
         for name in names:
             self.shop.client.await_task(self.shop.client.call("POST", f"{self.vms()[name]}/status/start"))
 
     def recover(self, *arguments: str, exit_code: int) -> Run:
-        """Run galera-recover to its end, which must be of this code."""
+        """Run galera-recover and assert its exit code."""
         return self.shop.run("galera-recover", *arguments, exit_code=exit_code)
 
     def refusals(self, *arguments: str) -> dict[str, Any]:
-        """Return what galera-recover finds, which must refuse: its JSON."""
+        """Run galera-recover, assert that it refuses, and return its JSON."""
         told: dict[str, Any] = json.loads(self.recover(*arguments, "--json", exit_code=4).output)
         return told
 
     def newest(self) -> str:
-        """Wait until all can be read; return who is the first of the order."""
+        """Wait until all positions are readable; return the node with the newest data."""
         found: dict[str, Any] = {}
 
         def all_read() -> bool:
@@ -75,7 +75,7 @@ class Crashing:
         return str(found["plan"]["changes"][0]["machine"])
 
     def expect_all(self, orders: Orders) -> None:
-        """Hold every member against what was acknowledged, and all of them against the conditions of a sound one."""
+        """Assert that every member has all acknowledged orders and that the cluster is healthy."""
         with network_of(self.shop.layout.netns):
             for machine in self.cluster.members:
                 orders.expect_all_at(machine)

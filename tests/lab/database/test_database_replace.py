@@ -1,4 +1,4 @@
-"""The database tier by the command line, while a shop writes orders: machines are replaced, and reboot."""
+"""Database nodes are replaced and rebooted while orders are written."""
 
 from datetime import datetime
 
@@ -13,35 +13,35 @@ from tests.support.waiting import eventually
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
 
-def test_a_cluster_made_from_nothing_is_well(shop: DatabaseShop) -> None:
+def test_a_new_cluster_is_healthy(shop: DatabaseShop) -> None:
     assert shop.members() == ["shop-db-1", "shop-db-2", "shop-db-3"]
     shop.health()
 
 
 @in_turn("the writer is replaced")
-def test_the_writer_is_replaced_and_hands_over_first(shop: DatabaseShop) -> None:
+def test_the_writer_is_replaced_after_a_switchover(shop: DatabaseShop) -> None:
     with writing(shop.layout) as orders:
         run = shop.do("provision", "--replace", "shop-db-1", "--yes")
     assert "shop-db-1" not in shop.members()
     assert len(shop.members()) == 3
-    assert run.steps.index(("serve", "shop-db-4")) < run.steps.index(("withdraw", "shop-db-1"))
-    step = next(step for step in run.report["steps"] if step["key"] == "withdraw shop-db-1")
+    assert run.steps.index(("serve", "shop-db-4")) < run.steps.index(("drain", "shop-db-1"))
+    step = next(step for step in run.report["steps"] if step["key"] == "drain shop-db-1")
     began, ended = (datetime.fromisoformat(step[key]).timestamp() for key in ("started_at", "ended_at"))
     early = [at for at in orders.refused_at if not began - 1 <= at <= ended + 1]
     print(f"writer replaced: {orders.longest_gap_s:.2f} s without an acknowledged order; the report: {step['told']}")
-    assert "writes were interrupted for" in step["told"], "the report does not say for how long no write was taken"
-    assert not early, f"refused before or after the seconds that the report states: {orders.refused[:3]}"
+    assert "writes were interrupted for" in step["message"], "the report does not state the write interruption"
+    assert not early, f"orders were refused outside the switchover: {orders.refused[:3]}"
     for vm in shop.tier("db"):
         orders.expect_all_at(vm)
     shop.health()
-    # Whoever gave it the data did so without MariaDB's own wait of ten seconds.
+    # The SST donor skipped MariaDB's fixed ten-second wait.
     logs = [shop.ssh(vm, "sudo journalctl --identifier=-wsrep-sst-donor") for vm in shop.tier("db")]
-    assert any("Trying until it listens" in log for log in logs)
+    assert any("Retrying until the joiner listens" in log for log in logs)
 
 
 @pytest.mark.nightly
 def test_after_a_replacement_a_member_that_reboots_finds_the_others_by_itself(shop: DatabaseShop) -> None:
-    """The first member, which all others joined when they were made, is gone since the test before."""
+    """The previous test removed the first member, which all others originally joined."""
     vm = next(vm for vm in shop.tier("db") if vm.name == "shop-db-2")
     path = f"/nodes/{vm.node}/qemu/{vm.vmid}/status"
 
@@ -59,7 +59,7 @@ def test_after_a_replacement_a_member_that_reboots_finds_the_others_by_itself(sh
         orders.expect_all_at(vm)
 
 
-def test_gates_close_what_touches_the_database_and_name_what_is_wrong(shop: DatabaseShop) -> None:
+def test_gates_refuse_database_changes_and_name_the_cause(shop: DatabaseShop) -> None:
     member = shop.tier("db")[-1]
     with connect(shop.layout, member.address, "thems") as connection, connection.cursor() as cursor:
         cursor.execute("SET GLOBAL wsrep_desync = ON")

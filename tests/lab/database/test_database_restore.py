@@ -1,4 +1,4 @@
-"""Backups of a real cluster: made while orders come in, proved on a spare machine, and restored after a disaster."""
+"""Backups of a real cluster: taken under writes, verified on a temporary VM, and restored after data loss."""
 
 from typing import Any
 
@@ -23,23 +23,23 @@ def rows(shop: DatabaseShop) -> list[tuple[Any, ...]]:
         return list(cursor.fetchall())
 
 
-def test_the_newest_backup_is_proved_on_a_machine_of_its_own(shop: DatabaseShop) -> None:
+def test_the_newest_backup_is_verified_on_a_temporary_vm(shop: DatabaseShop) -> None:
     with writing(shop.layout) as orders:
         shop.do("backup", "--yes")
         saved = newest(shop)
         assert "Nothing to do" in shop.do("backup", "--if-older", "1", "--yes").said
         run = shop.do("restore-test", "--yes")
         print(f"{run.said}\n{len(orders.acknowledged)} orders, {orders.longest_gap_s:.2f} s without one")
-        assert f"of {saved} are sound" in run.said
-        assert {action for action, _ in run.steps} >= {"clone", "converge", "prove", "destroy"}
+        assert f"of {saved} are intact" in run.said
+        assert {action for action, _ in run.steps} >= {"clone", "converge", "verify-backup", "destroy"}
         assert len(shop.tier("db")) == len(shop.members()) == 3
         assert "Nothing to do" in shop.do("restore-test", "--yes").said
         assert not orders.refused
     shop.health()
 
 
-def test_after_a_disaster_the_cluster_goes_back_to_the_backup_that_a_person_names(shop: DatabaseShop) -> None:
-    """The run is killed after every kind of step, and the same command goes on each time."""
+def test_after_data_loss_the_cluster_is_restored_from_the_named_backup(shop: DatabaseShop) -> None:
+    """The run is killed after every kind of step, and the same command resumes it."""
     with writing(shop.layout):
         pass
     before = rows(shop)
@@ -52,7 +52,15 @@ def test_after_a_disaster_the_cluster_goes_back_to_the_backup_that_a_person_name
     damaged = rows(shop)
     assert name in shop.do("restore", exit_code=4).said
     killed = kill_in_turn(lambda kill: shop.start("restore", name, "--yes", on_step=kill))
-    assert {action for action, _ in killed} >= {"halt", "backup", "empty", "load", "bootstrap", "join", "await-sync"}
+    assert {action for action, _ in killed} >= {
+        "stop-db",
+        "backup",
+        "wipe-db",
+        "restore-db",
+        "bootstrap",
+        "join",
+        "await-sync",
+    }
     assert rows(shop) == before
     shop.health()
     assert "Nothing to do" in shop.do("restore", name, "--yes").said
@@ -60,7 +68,7 @@ def test_after_a_disaster_the_cluster_goes_back_to_the_backup_that_a_person_name
     assert kept != name, "the damaged data is in no backup"
     run = shop.do("restore", kept, "--yes")
     print(run.said)
-    assert rows(shop) == damaged, "what was ordered since is lost"
+    assert rows(shop) == damaged, "the orders placed after the first backup are lost"
     with writing(shop.layout) as orders:
         orders.wait_for_more()
     for vm in shop.tier("db"):

@@ -1,5 +1,4 @@
-"""New packages reach every machine of every tier, while people visit the shop and it writes orders; a bad one is taken
-back from the first database machine."""
+"""Rolling upgrade of all tiers under traffic and writes. A faulty package is rolled back on the first node."""
 
 from collections.abc import Iterator
 
@@ -30,7 +29,7 @@ def versions(shop: DatabaseShop, *tiers: str) -> dict[str, str]:
 
 
 def upgraded(shop: DatabaseShop, *tiers: str) -> Run:
-    """Upgrade these tiers while the shop is open. No order may be lost, and nobody may wait for two seconds."""
+    """Upgrade tiers under load. No order may be lost, and no interruption may last two seconds."""
     visitors = Visitors.enter(shop, count=24, slow=0)
     try:
         with writing(shop.layout, sessions=2) as orders:
@@ -44,7 +43,7 @@ def upgraded(shop: DatabaseShop, *tiers: str) -> Run:
         orders.expect_all_at(vm)
     shop.health()
     assert orders.longest_gap_s < 2
-    assert not any({second + 1, second + 2} <= {*failing} for second in failing), "an address was away for too long"
+    assert not any({second + 1, second + 2} <= {*failing} for second in failing), "a VIP was unreachable for too long"
     return run
 
 
@@ -54,12 +53,12 @@ def test_every_machine_of_every_tier_gets_new_packages(shop: DatabaseShop, archi
     run = upgraded(shop, *TIERS)
     assert run.code == 0, run
     assert {*versions(shop, *TIERS).values()} == {"2"}
-    assert versions(shop, "db").keys() == members.keys(), "machines that keep data are not replaced"
+    assert versions(shop, "db").keys() == members.keys(), "database nodes must be upgraded in place"
     assert [target for action, target in run.steps if action == "upgrade"][-1] == "shop-db-1", "the writer goes last"
 
 
-def test_a_package_that_fails_is_taken_back_from_the_first_member(shop: DatabaseShop, archive: AptRepository) -> None:
-    """It can be installed in the template, where there is no data."""
+def test_a_failing_package_is_rolled_back_on_the_first_member(shop: DatabaseShop, archive: AptRepository) -> None:
+    """The package installs in the template, which has no data."""
     before = versions(shop, "db")
     archive.publish(Package(NAME, "3", postinst="[ ! -e /var/lib/mysql/shop ] || { echo cannot convert; exit 1; }"))
     run = upgraded(shop, "db")

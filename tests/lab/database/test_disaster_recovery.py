@@ -1,4 +1,4 @@
-"""docs/second-place.md on real machines: everything at home is lost, and the shop lives on from its copy."""
+"""docs/how-to/disaster-recovery.md on lab VMs: the primary site is lost, and the shop is restored from its replica."""
 
 import re
 import subprocess
@@ -21,41 +21,41 @@ from tests.lab.wordpress_shop import Browser, picture, shopping, upload
 from tests.support.s3_server import key_of, s3_server
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
-from thems_jobs.core.schema.platform import BucketConfig, Store
+from thems_jobs.core.schema.store import BucketConfig, Store
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
-PAGE = Path(__file__).parents[3] / "docs" / "second-place.md"
+PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "disaster-recovery.md"
 BUCKETS = ("uploads", "shop-files", "releases", "backups")
 
 
 @pytest.fixture
 def copy(database_shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
-    """An S3 store somewhere else, with empty buckets; its endpoint. Only the lab's network leads there."""
+    """The endpoint of an offsite S3 service with empty buckets, reachable only from the lab's network."""
     with ExitStack() as running:
         with network_of(database_shop.layout.netns):
             endpoint = running.enter_context(s3_server(tmp_path))
             (tmp_path / "copier-key").write_text(key_of("copier"))
             (tmp_path / "key").write_text(key_of("thems"))
             store = Store(str(tmp_path / "key"), {})
-            Buckets(store, f"http://{endpoint}").ensure(dict.fromkeys(BUCKETS, BucketConfig(old_versions_days=9)))
+            Buckets(store, f"http://{endpoint}").ensure(dict.fromkeys(BUCKETS, BucketConfig(version_retention_days=9)))
         yield endpoint
 
 
 def platform_with_copy(shop: DatabaseShop, endpoint: str, key: Path) -> Path:
-    """Write a platform file whose uploads, releases and backups are in a store that has a copy."""
+    """Write a platform file whose uploads, releases and backups are in object storage with an offsite replica."""
     path = platform_with_uploads(shop)
     document = yaml.safe_load(path.read_text())
-    document["store"]["copy"] = {"endpoint": f"http://{endpoint}", "user": "copier", "key_file": str(key)}
+    document["store"]["replica"] = {"endpoint": f"http://{endpoint}", "user": "copier", "key_file": str(key)}
     sealed = shop.folder / "backup-key"
     subprocess.run(["age-keygen", "--output", sealed], check=True, capture_output=True)
-    document["database"]["cluster"]["backup"] = {"bucket": "backups", "key_file": str(sealed)}
-    document["timeouts"]["converge_s"] = 900  # a busy computer configures ten machines at once
+    document["database"]["cluster"]["backup"] = {"bucket": "backups", "encryption_key_file": str(sealed)}
+    document["timeouts"]["converge_s"] = 900  # a busy host configures ten VMs at once
     path.write_text(yaml.safe_dump(document))
     return path
 
 
 def lose_everything(shop: DatabaseShop) -> None:
-    """The fire: no machine is left, no record of the jobs, no list of names. The next cluster is new."""
+    """Simulate the loss of the site: remove all VMs, the record's content and the metadata backups."""
     shop.remove("web", "balancer", "proxy", "db", "store")
     (record,) = (vm for vm in shop.vms() if vm.vmid == RECORD)
     shop.client.call("PUT", f"/nodes/{record.node}/qemu/{RECORD}/config", description="")
@@ -71,7 +71,7 @@ def orders_of(shop: DatabaseShop) -> int:
 
 
 def follow(shop: DatabaseShop, platform: Path, title: str) -> None:
-    """Run the commands of a section of the page, in their order."""
+    """Run the commands of one section of the page, in order."""
     section = PAGE.read_text().split(f"## {title}\n")[1].split("\n## ")[0]
     commands = re.findall(r"`thems-jobs ([^`…]+)`", section)
     assert commands, title
@@ -80,23 +80,23 @@ def follow(shop: DatabaseShop, platform: Path, title: str) -> None:
         if command == "doctor":
             assert "record" in shop.run(command, platform=platform).said
             continue
-        if command == "restore":
+        if command == "restore --list":
             assert backups(shop, platform)
             continue
         words = command.replace("NAME", backups(shop, platform)[-1] if "NAME" in command else "").split()
-        shop.run(*words, *([] if words[0] == "store-copy" else ["--yes"]), platform=platform)
+        shop.run(*words, *([] if words[0] == "store-replicate" else ["--yes"]), platform=platform)
 
 
 def backups(shop: DatabaseShop, platform: Path) -> list[str]:
-    """Return the names of all backups, the newest last, as `restore` lists them."""
-    listed = shop.run("restore", exit_code=4, platform=platform).said
+    """Return the names of all backups from `restore --list`, the newest last."""
+    listed = shop.run("restore", "--list", platform=platform).output
     return sorted(re.findall(r"\S+-db-\d+-\d{8}T\d{6}Z", listed), key=lambda name: name[-16:])
 
 
-def test_a_shop_that_lost_everything_comes_back_from_its_copy_and_goes_home(
+def test_a_lost_site_fails_over_from_its_replica_and_fails_back(
     database_shop: DatabaseShop, copy: str, tmp_path: Path
 ) -> None:
-    """Its pictures, orders and people are there, and the commands are those of the page, in their order."""
+    """Media, orders and accounts survive, using only the page's commands."""
     shop, platform = database_shop, platform_with_copy(database_shop, copy, tmp_path / "copier-key")
     written = run_lab("site", "--dir", shop.layout.directory)
     assert written.returncode == 0, written.stderr
@@ -107,10 +107,10 @@ def test_a_shop_that_lost_everything_comes_back_from_its_copy_and_goes_home(
     orders = orders_of(shop)
     assert orders
     shop.run("backup", "--yes", platform=platform)
-    print(shop.run("store-copy", platform=platform).output)
+    print(shop.run("store-replicate", platform=platform).output)
 
     lose_everything(shop)
-    follow(shop, platform, "If everything at home is lost")
+    follow(shop, platform, "Fail over to the DR site")
     assert orders_of(shop) == orders
     expect_picture(shop, hat)
 
@@ -119,8 +119,8 @@ def test_a_shop_that_lost_everything_comes_back_from_its_copy_and_goes_home(
         pass
     orders = orders_of(shop)
     shop.run("backup", "--yes", platform=platform)
-    assert "The copy is whole" in shop.run("store-copy", platform=platform).output
-    with shopping(shop):  # the first home has other orders, and no coat
+    assert "The replica is in sync" in shop.run("store-replicate", platform=platform).output
+    with shopping(shop):  # the primary site has other orders, and lacks coat.png
         pass
     address = f"{shop.tier('store')[0].address}:8333"
     with network_of(shop.layout.netns):
@@ -128,7 +128,7 @@ def test_a_shop_that_lost_everything_comes_back_from_its_copy_and_goes_home(
         for one in home.list_objects("uploads", recursive=True):
             if "coat" in str(one.object_name):
                 home.remove_object("uploads", str(one.object_name))
-    follow(shop, platform, "Home again")
+    follow(shop, platform, "Fail back to the primary site")
     assert orders_of(shop) == orders
     expect_picture(shop, hat)
     expect_picture(shop, coat)
@@ -142,5 +142,5 @@ def add_picture(shop: DatabaseShop, name: str) -> str:
 
 
 def expect_picture(shop: DatabaseShop, path: str) -> None:
-    """Wait until visitors get it; balancers remember for a moment that it was missing."""
+    """Wait until the image is served. The load balancers briefly cache a 404."""
     eventually(lambda: Browser(shop).visit("GET", path).content == picture(), f"{path} is not there", 30)

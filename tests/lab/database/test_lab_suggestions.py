@@ -1,4 +1,4 @@
-"""What `thems-jobs lab` says to try: every line works when it is copied."""
+"""Every command that `thems-jobs lab` suggests works when pasted."""
 
 import os
 import subprocess

@@ -1,6 +1,6 @@
-"""A year of secrets on one platform: all change, and all certificates end, under visitors, buyers and uploads.
+"""Rotation of all secrets and certificates under traffic, orders and uploads.
 
-After each, the power goes, and everything comes back.
+The platform must also recover from a power failure during or after a rotation.
 """
 
 import json
@@ -44,30 +44,30 @@ def house(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
 
 @contextmanager
 def busy(shop: DatabaseShop) -> Iterator[None]:
-    """People look, order and upload pictures meanwhile: nobody is refused, and nothing is lost."""
+    """Generate traffic, orders and uploads during the block. None may fail or be lost."""
     with shopping(shop), uploading(shop):
         yield
 
 
 def behind(shop: DatabaseShop) -> set[str]:
-    """Return the tiers of the machines of which status says that they have an old password or key."""
+    """Return the tiers in which `status` reports a VM with an old password or key."""
     machines = json.loads(shop.do("status", "--json").output)["machines"]
     return {machine["tier"] for machine in machines if OLD in machine["health"]}
 
 
 def started(shop: DatabaseShop) -> list[str]:
-    """Return since when the databases and the store's programs run."""
+    """Return the start times of the database and object storage services."""
     asked = ("systemctl", "show", "--property=ExecMainStartTimestampMonotonic")
     units = {"db": ["mariadb"], "store": ["store@volume", "store@filer", "store@s3"]}
     return [shop.ssh(vm, *asked, *names) for tier, names in units.items() for vm in shop.tier(tier)]
 
 
 def half_way(run: Run) -> bool:
-    """True once the first machines have the new secrets."""
+    """Return whether the first VMs have the new secrets."""
     return run.steps[-1][0] == "converge"
 
 
-def test_all_secrets_change_at_once_and_nobody_notices(house: DatabaseShop) -> None:
+def test_all_secrets_are_rotated_at_once_with_zero_downtime(house: DatabaseShop) -> None:
     shop, before = house, started(house)
     with busy(shop):
         with another_ssh_key(shop):
@@ -77,8 +77,8 @@ def test_all_secrets_change_at_once_and_nobody_notices(house: DatabaseShop) -> N
             killed = shop.start("provision", "--yes", on_step=kill_when(half_way)).wait()
             assert killed.code != 0, killed
             run = shop.do("provision", "--yes")
-            assert "revoke" in [step[0] for step in run.steps], run.said
-        assert "lets us in" in " ".join(shop.start("doctor").wait().said.split())
+            assert "revoke-password" in [step[0] for step in run.steps], run.said
+        assert "logged in to" in " ".join(shop.start("doctor").wait().said.split())
         assert behind(shop) == set()
         assert "Nothing to do" in shop.do("provision", "--yes").said
     assert started(shop) == before, "a database or the store was restarted"
@@ -87,12 +87,12 @@ def test_all_secrets_change_at_once_and_nobody_notices(house: DatabaseShop) -> N
 
 @contextmanager
 def another_ssh_key(shop: DatabaseShop) -> Iterator[None]:
-    """Have the jobs log in with a new key. They say that they need the old one, too; so they have it in this block."""
+    """Switch to a new SSH key. Within the block, `ssh.old_key_file` names the old one, as the refusal demands."""
     key, platform = shop.layout.ssh_key, shop.layout.platform
     old, text = key.rename(key.with_name("old_key")), platform.read_text()
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     assert "ssh.old_key_file" in shop.do("provision", "--yes", exit_code=4).said
-    assert "refused this SSH key" in " ".join(shop.do("doctor", exit_code=4).said.split())
+    assert "rejected this SSH key" in " ".join(shop.do("doctor", exit_code=4).said.split())
     document = yaml.safe_load(text)
     document["ssh"]["old_key_file"] = old.name
     platform.write_text(yaml.safe_dump(document, sort_keys=False))
@@ -101,7 +101,7 @@ def another_ssh_key(shop: DatabaseShop) -> Iterator[None]:
     old.unlink()
 
 
-def test_after_a_power_cut_half_way_the_cluster_comes_back_with_all_passwords(house: DatabaseShop) -> None:
+def test_the_cluster_recovers_from_a_power_failure_during_a_password_rotation(house: DatabaseShop) -> None:
     shop = house
     for path in shop.layout.database_passwords:
         path.write_text(f"{secrets.token_urlsafe(24)}\n")
@@ -113,7 +113,7 @@ def test_after_a_power_cut_half_way_the_cluster_comes_back_with_all_passwords(ho
 
 
 def cut_the_power(shop: DatabaseShop) -> None:
-    """Let all databases and the store lose power at once, and start the cluster from the newest as a person does."""
+    """Power off all database and storage nodes at once, then bootstrap from the node with the newest data."""
     vms = [*shop.tier("db"), *shop.tier("store")]
     for vm in vms:
         shop.fault(do="kill", vm=vm.vmid)
@@ -129,13 +129,13 @@ def cut_the_power(shop: DatabaseShop) -> None:
     eventually(lambda: store_is_whole(shop), "the store does not come back by itself", 120)
 
 
-def test_certificates_and_authorities_are_renewed_before_they_end(house: DatabaseShop) -> None:
+def test_certificates_and_cas_are_renewed_before_they_expire(house: DatabaseShop) -> None:
     shop, before = house, started(house)
     for vm in shop.tier("db"):
         give_short_certificate(shop, vm)
     assert min(certified_days(shop, "db")) < 31
     with busy(shop):
-        shop.do("certificate", "--nightly", "--yes")
+        shop.do("certificate", "--scheduled", "--yes")
         assert min(certified_days(shop, "db", "store")) > 800
         authorities = {
             "database": (shop.layout.database_ca, shop.layout.database_ca_key),
@@ -155,7 +155,7 @@ def test_certificates_and_authorities_are_renewed_before_they_end(house: Databas
 
 
 def give_short_certificate(shop: DatabaseShop, vm: Vm) -> None:
-    """Let a member show a certificate that ends in a month, as if two years had passed."""
+    """Install a certificate that expires in 30 days on a member."""
     folder = "cd /etc/mysql/thems"
     request = shop.ssh(vm, f"sudo sh -ec '{folder}; openssl req -new -key key.pem -subj /CN={vm.name}'")
     authority = ["-CA", shop.layout.database_ca, "-CAkey", shop.layout.database_ca_key]
@@ -170,7 +170,7 @@ def give_short_certificate(shop: DatabaseShop, vm: Vm) -> None:
 
 
 def certified_days(shop: DatabaseShop, *tiers: str) -> list[float]:
-    """Return for how many days the certificates of these tiers' machines are good, as status says."""
+    """Return the remaining certificate validity in days of each VM in these tiers, according to `status`."""
     machines = json.loads(shop.do("status", "--json").output)["machines"]
     ends = [datetime.fromisoformat(machine["certified_until"]) for machine in machines if machine["tier"] in tiers]
     return [(end - datetime.now(UTC)).total_seconds() / 86400 for end in ends]

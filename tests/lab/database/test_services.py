@@ -1,4 +1,4 @@
-"""Services of every role: whichever dies or is stopped is back, and nobody logs in."""
+"""The services of every role restart automatically after a crash or a stop."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -38,10 +38,10 @@ def test_every_service_that_dies_or_is_stopped_comes_back_by_itself(shop: Databa
 
 
 def end(shop: DatabaseShop, vm: Vm, unit: str, how: str) -> None:
-    """End a service of a machine, and see it run again."""
+    """Kill or stop a service, and wait until it runs again."""
 
     def run_of(then: str = "true") -> str:
-        """Return which run of the service this is, "" if it does not run; do something afterwards."""
+        """Return the service's invocation ID ("" if it is inactive), then run the command `then`."""
         shown = shop.ssh(vm, f"systemctl show --property ActiveState,InvocationID {unit}; sudo {then}")
         told = dict(line.split("=") for line in shown.splitlines())
         return told["InvocationID"] if told["ActiveState"] == "active" else ""
@@ -51,14 +51,14 @@ def end(shop: DatabaseShop, vm: Vm, unit: str, how: str) -> None:
     eventually(lambda: run_of() not in ("", before), f"{vm.name}: {unit} is not back after {how}", BACK_S)
 
 
-def test_what_is_kept_stopped_is_started_by_the_next_provision(shop: DatabaseShop) -> None:
+def test_a_service_that_stays_stopped_is_started_by_the_next_provision(shop: DatabaseShop) -> None:
     vm, balancer = shop.tier("web")[0], shop.tier("balancer")[0]
 
     def state() -> str:
         return str(shop.table(balancer)["servers"][vm.name]["state"])
 
     shop.ssh(vm, "sudo systemctl stop thems.target; sudo systemctl stop 'php*-fpm.service'")
-    eventually(lambda: state() == "down", "nobody notices", BACK_S)
+    eventually(lambda: state() == "down", "the health check does not fail", BACK_S)
     run = shop.do("provision", "--yes")
     assert ("converge", vm.name) in run.steps, run
     eventually(lambda: state() == "up", "it does not serve", BACK_S)

@@ -1,4 +1,4 @@
-"""docs/tutorials/database.md, every command of it."""
+"""Every command of docs/tutorials/database.md."""
 
 import pytest
 

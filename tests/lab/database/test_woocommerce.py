@@ -1,6 +1,6 @@
-"""The released WooCommerce on real machines, where it is at hand: WOOCOMMERCE=FOLDER[:NEWER…] make test-nightly
+"""Released WooCommerce versions on lab VMs. Run: WOOCOMMERCE=FOLDER[:NEWER…] make test-nightly
 
-Each folder has `wordpress`, `woocommerce` and `storefront`, unpacked. The shop goes from each folder to the next.
+Each directory has `wordpress`, `woocommerce` and `storefront`, unpacked. The shop is updated from each to the next.
 """
 
 import os
@@ -29,7 +29,7 @@ def shop(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
     database_shop.end_runs()
 
 
-def test_each_version_to_the_next_an_event_and_the_way_back_while_people_order(shop: DatabaseShop) -> None:
+def test_updates_an_event_and_a_rollback_succeed_while_customers_order(shop: DatabaseShop) -> None:
     assert "woocommerce" in Browser(shop).visit("GET", "/").text
     site = shop.layout.site / "site.yaml"
     for older, newer in pairwise(FOLDERS):
@@ -45,15 +45,15 @@ def test_each_version_to_the_next_an_event_and_the_way_back_while_people_order(s
         (new,) = releases(shop)
         assert new != before
         shop.do("scale", "--tier", "web=3", "--event", "test", "--until", later(4), "--yes")
-        assert releases(shop) == {new}, "the machine that came during the event"
+        assert releases(shop) == {new}, "the VM added for the event has another release"
         shop.do("wordpress-rollback", "--yes")
         assert releases(shop) == {before}
         shop.do("scale", "--end", "test", "--yes")
 
 
 def expect_tables_as_new_ones(shop: DatabaseShop, folder: Path) -> None:
-    """Expect the index that WordPress has had since 7.1: its own update counts as done even if that failed. And expect
-    that WooCommerce has nothing left to do."""
+    """Assert that WooCommerce has no pending migrations and that the index added in WordPress 7.1 exists.
+    WordPress marks its own migration as done even if creating that index failed."""
     with connect(shop.layout) as connection, connection.cursor() as cursor:
         if "type_status_author" in (folder / "wordpress/wp-admin/includes/schema.php").read_text():
             cursor.execute("SHOW INDEX FROM wp_posts WHERE Key_name = 'type_status_author'")

@@ -1,4 +1,4 @@
-"""A WordPress shop on real machines: installed, changed while people order, and taken back."""
+"""A WordPress shop on lab VMs: installed, updated while customers order, and rolled back."""
 
 import json
 from urllib.parse import urlsplit
@@ -17,7 +17,7 @@ def shop(installed: DatabaseShop) -> DatabaseShop:
 
 
 @pytest.mark.usefixtures("shop")
-def test_a_person_orders_with_a_browser_on_this_computer(shop: DatabaseShop) -> None:
+def test_a_customer_orders_with_a_browser_on_the_lab_host(shop: DatabaseShop) -> None:
     browser = Browser(shop)
     front = browser.visit("GET", "/")
     assert front.status_code == 200
@@ -29,7 +29,7 @@ def test_a_person_orders_with_a_browser_on_this_computer(shop: DatabaseShop) -> 
     assert "Thank you!" in browser.visit("GET", bought.headers["Location"].removeprefix(shop.layout.shop)).text
 
 
-def test_one_login_counts_on_every_machine(shop: DatabaseShop) -> None:
+def test_one_login_is_valid_on_every_web_server(shop: DatabaseShop) -> None:
     browser = Browser(shop)
     browser.log_in(shop)
     cookies = "; ".join(f"{cookie.name}={cookie.value}" for cookie in browser.cookies)
@@ -38,7 +38,7 @@ def test_one_login_counts_on_every_machine(shop: DatabaseShop) -> None:
         assert shop.ssh(vm, f"{asked} http://127.0.0.1/wp-admin/") == "200", vm.name
 
 
-def test_without_a_store_an_upload_stays_on_the_machine_that_took_it(shop: DatabaseShop) -> None:
+def test_without_object_storage_an_upload_stays_on_the_web_server_that_received_it(shop: DatabaseShop) -> None:
     editor = Browser(shop)
     editor.log_in(shop)
     path = urlsplit(upload(editor, "hat.png", picture(600, 400)).json()["source_url"]).path
@@ -46,7 +46,7 @@ def test_without_a_store_an_upload_stays_on_the_machine_that_took_it(shop: Datab
     assert "200" in {shop.ssh(vm, asked) for vm in shop.tier("web")}
 
 
-def test_what_is_due_runs_on_one_machine(shop: DatabaseShop) -> None:
+def test_wp_cron_runs_on_exactly_one_web_server(shop: DatabaseShop) -> None:
     def ours() -> list[bool]:
         return [json.loads(shop.ssh(vm, "sudo thems-release events"))["ours"] for vm in shop.tier("web")]
 
@@ -58,30 +58,30 @@ def test_a_file_that_was_changed_by_hand_is_reported(shop: DatabaseShop) -> None
     vm = shop.tier("web")[0]
     shop.ssh(vm, "echo '<?php evil();' | sudo tee /srv/shop/current/wp-content/cache.php")
     run = shop.do("wordpress-update", "--yes", exit_code=5)
-    assert f"{vm.name}: somebody has changed wp-content/cache.php" in run.said
+    assert f"{vm.name}: modified by hand: wp-content/cache.php" in run.said
     shop.ssh(vm, "sudo rm /srv/shop/current/wp-content/cache.php")
 
 
-def test_an_update_is_tried_first_and_taken_back_while_people_order(shop: DatabaseShop) -> None:
-    """The first try has a mistake: it reaches no visitor. The next one goes on with the spare machines of the first."""
+def test_an_update_is_tested_on_staging_and_rolled_back_while_customers_order(shop: DatabaseShop) -> None:
+    """The first update is faulty and is never deployed. The second reuses its temporary VMs."""
     (before,) = releases(shop)
     machines = {vm.name for vm in shop.vms()}
     with shopping(shop):
         edit(shop, "1.1.0", "add_action('wp_head', 'nobody_wrote_this');")
         broken = shop.do("wordpress-update", "--yes", exit_code=6)
-        assert "its page / breaks off: TypeError: call_user_func_array()" in broken.said
+        assert "page / is truncated: TypeError: call_user_func_array()" in broken.said
         assert releases(shop) == {before}
         edit(shop, "1.2.0", "add_action('wp_head', fn() => print('<style>h2 { color: red }</style>'));")
-        plan = shop.do("wordpress-update", "--plan")
+        plan = shop.do("wordpress-update", "--dry-run")
         assert "thems-shop 1.0.0 → 1.2.0" in plan.said
         run = shop.do("wordpress-update", "--yes")
         (new,) = releases(shop)
         assert new != before
         shop.do("wordpress-rollback", "--yes")
         assert releases(shop) == {before}
-    assert {vm.name for vm in shop.vms()} == machines, "the spare machines are still there"
-    front, order = next(step["shown"] for step in run.report["steps"] if step["action"] == "try")
+    assert {vm.name for vm in shop.vms()} == machines, "the temporary VMs were not removed"
+    front, order = next(step["screenshots"] for step in run.report["steps"] if step["action"] == "test-release")
     assert 0 < front["differs_ratio"] < 0.1, "its heading is red now"
     assert order["page"] == "an order"
     refused = shop.do("wordpress-update", "--yes", exit_code=4)
-    assert "it was taken back, and plugins/thems-shop would be the same again" in " ".join(refused.said.split())
+    assert "it was rolled back, and plugins/thems-shop would be deployed again" in " ".join(refused.said.split())

@@ -1,4 +1,4 @@
-"""What a WordPress shop must stand: runs killed at every step, machines that die or come meanwhile, a lost database."""
+"""WordPress deployments under faults: killed runs, VMs that die or are added meanwhile, an unreachable database."""
 
 from collections.abc import Iterator
 
@@ -22,10 +22,10 @@ def shop(installed: DatabaseShop) -> Iterator[DatabaseShop]:
 
 
 def test_killed_at_any_step_the_same_command_finishes(shop: DatabaseShop) -> None:
-    """First while it installs the shop, then while people order."""
+    """First during the installation, then during an update under orders."""
     shop.forget_shop()
     steps = kill_in_turn(lambda kill: shop.start(*UPDATE, on_step=kill))
-    assert {action for action, _ in steps} == {"install", "publish", "switch"}
+    assert {action for action, _ in steps} == {"unpack-release", "publish", "activate-release"}
     assert "Evening dress" in Browser(shop).visit("GET", "/").text
     (before,) = releases(shop)
     edit(shop, "2.0.0")
@@ -37,7 +37,7 @@ def test_killed_at_any_step_the_same_command_finishes(shop: DatabaseShop) -> Non
         assert releases(shop) == {before}
 
 
-def test_a_machine_that_dies_before_its_switch_is_repaired_with_the_new_release(shop: DatabaseShop) -> None:
+def test_a_vm_that_dies_before_activation_is_repaired_with_the_new_release(shop: DatabaseShop) -> None:
     before = releases(shop)
     edit(shop, "2.1.0")
     victim = shop.tier("web")[1]
@@ -57,7 +57,7 @@ def test_a_machine_that_dies_before_its_switch_is_repaired_with_the_new_release(
 def test_an_event_and_an_update_at_once_end_with_one_release(shop: DatabaseShop) -> None:
     edit(shop, "2.2.0")
     with shopping(shop):
-        update = shop.start(*UPDATE).until_step("install")
+        update = shop.start(*UPDATE).until_step("unpack-release")
         event = shop.start(*EVENT)
         assert (update.wait().code, event.wait().code) == (0, 0), f"{update}\n{event}"
         assert len(shop.tier("web")) == 3
@@ -76,7 +76,7 @@ def test_two_updates_at_once_end_with_one_release(shop: DatabaseShop) -> None:
     assert {new} != before
 
 
-def test_what_stops_pages_only_for_visitors_is_taken_back_by_itself(shop: DatabaseShop) -> None:
+def test_a_release_that_fails_only_in_production_is_rolled_back_automatically(shop: DatabaseShop) -> None:
     before = releases(shop)
     on_trial = "!is_readable('/etc/thems-site/settings.json')"
     edit(shop, "2.4.0", f"if (isset($_GET['hat']) && !({on_trial})) nobody_wrote_this();")
@@ -84,15 +84,15 @@ def test_what_stops_pages_only_for_visitors_is_taken_back_by_itself(shop: Databa
     while run.let_run(0.5).process.poll() is None:
         answers.append(Browser(shop).visit("GET", "/?hat=1").status_code)
     assert run.wait().code == 6, run
-    assert "pages stop: PHP Fatal error" in " ".join(run.said.split())
-    assert set(answers) == {200, 500}, "it was never with visitors"
+    assert "fatal errors: PHP Fatal error" in " ".join(run.said.split())
+    assert set(answers) == {200, 500}, "the release never went live"
     assert releases(shop) == before
     assert Browser(shop).visit("GET", "/?hat=1").status_code == 200
     refused = shop.do("wordpress-update", "--yes", exit_code=4)
-    assert "plugins/thems-shop would be the same again" in " ".join(refused.said.split())
+    assert "plugins/thems-shop would be deployed again" in " ".join(refused.said.split())
 
 
-def test_a_lost_database_leaves_the_machines_with_the_balancers(shop: DatabaseShop) -> None:
+def test_web_servers_stay_in_the_backend_list_without_a_database(shop: DatabaseShop) -> None:
     proxies = shop.tier("proxy")
     for vm in proxies:
         shop.ssh(vm, "sudo systemctl stop thems.target; sudo systemctl stop haproxy")

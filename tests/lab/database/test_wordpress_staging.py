@@ -1,6 +1,6 @@
-"""Two plugins have new versions. One of them breaks the shop in browsers, and PHP does not notice: it is found.
+"""Of two plugin updates, one has a JavaScript error that PHP cannot see. The staging test blocks that one.
 
-The trial also pays an order through PayU's stand-in.
+The staging test also pays an order through the fake PayU.
 """
 
 import subprocess
@@ -26,7 +26,7 @@ add_action('wp_footer', fn() => print('{name} {version}{more}'));
 
 
 def publish(folder: Path, name: str, version: str, more: str = "") -> str:
-    """Tag a version in a plugin's repository; return its address."""
+    """Tag a version in a plugin's repository; return the repository's URL."""
     folder = folder / name
     folder.mkdir(exist_ok=True)
     (folder / f"{name}.php").write_text(MAIN.format(name=name, version=version, more=more))
@@ -36,7 +36,7 @@ def publish(folder: Path, name: str, version: str, more: str = "") -> str:
     return f"file://{folder}"
 
 
-def test_the_version_that_breaks_the_shop_is_left_out_and_the_other_one_comes(
+def test_the_version_that_breaks_the_shop_is_blocked_and_the_other_is_deployed(
     installed: DatabaseShop, tmp_path: Path
 ) -> None:
     shop, path = installed, installed.layout.site / "site.yaml"
@@ -52,11 +52,11 @@ def test_the_version_that_breaks_the_shop_is_left_out_and_the_other_one_comes(
         publish(tmp_path, "bags", "2.0")
         run = shop.do("wordpress-update", "--yes", exit_code=6)
         assert "nobodyWroteThis is not defined" in run.said
-        assert "It is hats 2.0, which is left out from now on" in run.said
+        assert "The cause is hats 2.0, which is now blocked" in run.said
         assert releases(shop) == before
         run = shop.do("wordpress-update", "--yes")
-    tried = [page["page"] for step in run.report["steps"] for page in step["shown"]]
-    assert tried[-1] == PAYMENT, "the trial pays an order"
+    tried = [page["page"] for step in run.report["steps"] for page in step["screenshots"]]
+    assert tried[-1] == PAYMENT, "the staging test paid no order"
     assert UNPAID not in run.said
     assert {key: read_lock(get_lock_path(path)).parts[f"plugins/{key}"].version for key in ("hats", "bags")} == {
         "hats": "1.0", "bags": "2.0"

@@ -1,4 +1,4 @@
-"""Pictures that somebody uploads to WordPress go to the object store, and every web machine has them at once."""
+"""WordPress uploads go to object storage and are available on every web server at once."""
 
 import json
 import struct
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
 
 @pytest.fixture(scope="module")
 def editor(database_shop: DatabaseShop) -> Iterator[Browser]:
-    """Somebody who is logged in to a shop whose uploads go to a store of three machines."""
+    """A logged-in editor of a shop whose uploads go to three storage nodes."""
     shop = database_shop
     platform = platform_with_uploads(shop)
     try:
@@ -35,7 +35,7 @@ def editor(database_shop: DatabaseShop) -> Iterator[Browser]:
 
 
 def look(shop: DatabaseShop, path: str) -> requests.Response:
-    """Open a page as somebody who was never here."""
+    """Request a page as an anonymous visitor."""
     return Browser(shop).visit("GET", path)
 
 
@@ -53,23 +53,21 @@ def test_a_picture_is_in_the_store_with_all_its_sizes(editor: Browser, database_
     assert again["source_url"] != media["source_url"], "two uploads of one name"
     for one in (media, again):
         assert editor.visit("DELETE", f"/wp-json/wp/v2/media/{one['id']}?force=true").status_code == 200
-    gone = Browser(database_shop).visit(
-        "GET", unseen
-    )  # what somebody has seen lately stays in the balancers' memory for an hour
+    gone = look(database_shop, unseen)  # the load balancers cache requested images for an hour
     assert gone.status_code in (403, 404), "it was deleted"
 
 
-def test_a_picture_that_must_be_gone_is_gone_on_all_machines(editor: Browser, database_shop: DatabaseShop) -> None:
-    """All its sizes, also from memory; and every balancer was asked."""
+def test_a_purged_image_is_deleted_everywhere(editor: Browser, database_shop: DatabaseShop) -> None:
+    """All its sizes are removed, also from the cache of every load balancer."""
     shop, paths = database_shop, paths_of(upload(editor, "scarf.png", picture()).json())
     assert {look(shop, path).status_code for path in paths.values()} == {200}
     platform = max(shop.folder.glob("platform-*.yaml"), key=lambda path: path.stat().st_mtime)
-    told = json.loads(shop.run("forget", paths["full"], "--yes", "--json", platform=platform).output)
+    told = json.loads(shop.run("purge", paths["full"], "--yes", "--json", platform=platform).output)
     assert {answer["who"] for answer in told if answer["has"] is False} == {vm.name for vm in shop.tier("balancer")}
     assert {look(shop, path).status_code for path in paths.values()} <= {403, 404}
 
 
-def test_a_picture_is_cropped_by_whichever_machine_is_asked(editor: Browser, database_shop: DatabaseShop) -> None:
+def test_any_web_server_can_crop_an_image(editor: Browser, database_shop: DatabaseShop) -> None:
     media = upload(editor, "coat.png", picture(600, 400)).json()
     half = {"type": "crop", "args": {"left": 0, "top": 0, "width": 50, "height": 100}}
     for _ in database_shop.tier("web"):
@@ -83,13 +81,13 @@ def test_a_picture_is_cropped_by_whichever_machine_is_asked(editor: Browser, dat
     ("name", "kind"),
     [("evil.php", "image/png"), ("evil.phtml", "text/html"), ("evil.svg", "image/svg+xml"), ("evil.html", "text/html")],
 )
-def test_programs_and_pages_are_refused(editor: Browser, name: str, kind: str) -> None:
+def test_scripts_and_html_uploads_are_refused(editor: Browser, name: str, kind: str) -> None:
     answer = upload(editor, name, b"<?php echo 6*7; ?><svg onload='alert(1)'/>", kind)
     assert answer.status_code in (400, 403, 500), answer.text
     assert "not allowed to upload this file type" in answer.text
 
 
-def test_a_picture_with_a_second_ending_runs_nowhere(editor: Browser, database_shop: DatabaseShop) -> None:
+def test_an_image_with_a_double_extension_is_never_executed(editor: Browser, database_shop: DatabaseShop) -> None:
     program = picture(64, 64) + b"<?php echo 6*7; ?>"
     media = upload(editor, "evil.php.png", program).json()
     shown = look(database_shop, urlsplit(media["source_url"]).path)
@@ -97,10 +95,10 @@ def test_a_picture_with_a_second_ending_runs_nowhere(editor: Browser, database_s
     assert shown.headers["X-Content-Type-Options"] == "nosniff"
 
 
-def test_people_without_a_cart_get_pages_while_all_web_machines_and_then_a_balancer_are_away(
+def test_anonymous_visitors_get_cached_pages_while_all_web_servers_and_a_load_balancer_are_down(
     editor: Browser, database_shop: DatabaseShop
 ) -> None:
-    eventually(lambda: look(database_shop, "/").headers.get("X-Memory") == "HIT", "no page comes from memory", 10)
+    eventually(lambda: look(database_shop, "/").headers.get("X-Cache-Status") == "HIT", "there is no cache hit", 10)
     machines = database_shop.tier("web")
     holder = next(vm for vm in database_shop.tier("balancer") if database_shop.table(vm)["holds"])
     for vm in machines:

@@ -1,4 +1,4 @@
-"""The command line: what it refuses, what it shows, how it ends."""
+"""The command line: input validation, output and exit codes."""
 
 import json
 import os
@@ -15,22 +15,27 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from shutil import copytree
+from typing import Any
 
 import pytest
+import typer
 
 from tests.support import sample_outcomes
 from tests.support.model_world import ModelWorld
 from tests.support.platform_files import without_database
-from thems_jobs import cli, resources
+from thems_jobs import __version__, cli, resources
 from thems_jobs.cli import execute
 from thems_jobs.clock import SystemClock
 from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core import renamed
+from thems_jobs.core.notifications import build_notification
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.plan import Refusal
 from thems_jobs.core.record import Lease, Record
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import UsageError
 from thems_jobs.jobs import provision, scale
+from thems_jobs.lab.cli import app as lab_app
 from thems_jobs.run.host import enter_network, identify_user
 from thems_jobs.run.invocation import Invocation
 from thems_jobs.tempdir import PREFIX
@@ -42,11 +47,11 @@ Run = Callable[..., tuple[int, str, str]]
 
 @pytest.fixture(scope="module")
 def keys(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with an SSH key and the certificate of an authority."""
+    """Return a directory with an SSH key and a CA certificate."""
     folder = tmp_path_factory.mktemp("keys")
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(folder / "ssh_key")], check=True)
     subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-keyout", os.devnull, "-subj", "/CN=nobody",
+        ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-keyout", os.devnull, "-subj", "/CN=test",
          "-out", str(folder / "ca.pem")],
         check=True, capture_output=True,
     )  # fmt: skip
@@ -55,7 +60,7 @@ def keys(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def platform_file(tmp_path: Path, keys: Path) -> Path:
-    """Return a platform file with its secrets, of a cluster that nobody answers for."""
+    """Return a platform file with its secrets, whose Proxmox API is unreachable."""
     copytree(keys, tmp_path, dirs_exist_ok=True)
     text = without_database()
     text = text.replace("10.77.0.1:8006", "127.0.0.1:9").replace("reach:\n  netns: netns\n", "")
@@ -68,7 +73,7 @@ def platform_file(tmp_path: Path, keys: Path) -> Path:
 
 @pytest.fixture
 def run(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
-    """Return what runs the command line in this process: exit code, stdout, stderr."""
+    """Return a function that runs the command line in this process and returns exit code, stdout and stderr."""
     signals = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
     monkeypatch.delenv("THEMS_PLATFORM", raising=False)
 
@@ -88,17 +93,17 @@ def run(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> 
 @pytest.mark.parametrize(
     ("arguments", "sentence"),
     [
-        (["provision", "wbe"], r"TIERS: found 'wbe', expected a tier that the platform has: "),
+        (["provision", "wbe"], r"TIERS: found 'wbe', expected one of the platform's tiers: "),
         (
-            ["provision", "--avoid", "pve9"],
-            r"--avoid: found 'pve9', expected a node that the platform uses: pve1, pve2",
+            ["provision", "--exclude-node", "pve9"],
+            r"--exclude-node: found 'pve9', expected a node that the platform uses: pve1, pve2",
         ),
-        (["provision", "--replace", "web-1"], r"--replace: found 'web-1', expected a machine's name, shop-TIER-NUMBER"),
+        (["provision", "--replace", "web-1"], r"--replace: found 'web-1', expected a VM name, shop-TIER-NUMBER"),
         (["scale"], r"found nothing to do, expected one of --tier, --extend, --end, --expire, --calendar"),
         (["scale", "--tier", "web=6"], r"--until: found nothing, expected the end of the event"),
         (["scale", "--tier", "web=0", "--until", LATER], r"--tier web: found 0, expected a number from 2 to 12"),
         (["scale", "--tier", "web=13", "--until", LATER], r"--tier web: found 13, expected a number from 2 to 12"),
-        (["scale", "--tier", "wbe=6", "--until", LATER], r"--tier wbe: found 6, expected a tier that the platform has"),
+        (["scale", "--tier", "wbe=6", "--until", LATER], r"--tier wbe: found 6, expected one of the platform's tiers"),
         (["scale", "--tier", "web=six", "--until", LATER], r"--tier web: found 'six', expected a whole number"),
         (["scale", "--tier", "web", "--until", LATER], r"--tier: found 'web', expected TIER=NUMBER"),
         (["scale", "--tier", "web=4", "--tier", "web=5", "--until", LATER], r"found web twice"),
@@ -138,24 +143,24 @@ def test_bad_input_is_a_clear_sentence_and_exit_2(
 @pytest.mark.parametrize(
     ("arguments", "why"),
     [
-        (["galera-health"], "names no database.cluster"),
-        (["backup", "--if-older", "12"], "names no database.cluster"),
-        (["restore-test", "--nightly"], "names no database.cluster"),
-        (["wordpress-update", "--hourly"], "has no section `shop`"),
-        (["certificate", "--nightly"], "has no balancing.https"),
+        (["galera-health"], "has no database.cluster"),
+        (["backup", "--if-older", "12"], "has no database.cluster"),
+        (["restore-test", "--scheduled"], "has no database.cluster"),
+        (["wordpress-update", "--scheduled"], "has no section `shop`"),
+        (["certificate", "--scheduled"], "has no balancing.https"),
     ],
 )
-def test_a_timer_for_what_the_platform_does_not_have_ends_well(
+def test_a_scheduled_job_for_an_unconfigured_feature_succeeds(
     run: Run, platform_file: Path, tmp_path: Path, arguments: list[str], why: str
 ) -> None:
-    """Nobody must act: its job in Jenkins would be red for ever."""
+    """No action is needed, and otherwise its Jenkins job would always be red."""
     assert run(*arguments, "--platform", platform_file, "--report-dir", tmp_path / "report")[0] == 0
     message = (tmp_path / "report" / "message.txt").read_text()
     assert why in message
-    assert message.endswith("If that is right, switch its timer off.\n")
+    assert message.endswith("If that is intended, disable this job's schedule.\n")
     person = ["galera-health", "--for", "restart", "shop-db-1"] if arguments == ["galera-health"] else arguments[:1]
     code, _, err = run(*person, "--platform", platform_file)
-    assert (code, why in err) == (2, True), "a person is told that this cannot be"
+    assert (code, why in err) == (2, True), "a manual run gets a usage error"
 
 
 def test_an_empty_credential_is_named_by_its_id(
@@ -175,11 +180,11 @@ def test_an_empty_credential_is_named_by_its_id(
 def test_a_credential_that_fails_during_a_run_is_named_by_its_id(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Such as an SSH key with a passphrase, which is noticed when the first machine is to get it."""
+    """An example is an SSH key with a passphrase, which is only noticed when the first VM needs it."""
     path = "/agent/secretFiles/6c1d5a34/ssh-key"
     monkeypatch.setenv("THEMS_SSH_KEY_FILE", path)
     monkeypatch.setenv("THEMS_SECRETS", "THEMS_SSH_KEY_FILE=thems-ssh-key")
-    why = f"{path}: this is not a private key that we can use."
+    why = f"{path}: this is not a usable private key."
     halted = sample_outcomes.halted()
     steps = tuple(replace(step, detail=why) for step in halted.steps)
     refusals = (Refusal("ssh-key-unreadable", path, why, "a private key", f"Replace {path}."),)
@@ -188,18 +193,18 @@ def test_a_credential_that_fails_during_a_run_is_named_by_its_id(
     execute.report_outcome(outcome, invocation)
     report = "".join(file.read_text() for file in tmp_path.iterdir() if file.is_file())
     for text in (report, capsys.readouterr().out):
-        assert "credential thems-ssh-key: this is not a private key" in " ".join(text.split())
+        assert "credential thems-ssh-key: this is not a usable private key" in " ".join(text.split())
         assert "6c1d5a34" not in text
 
 
-def test_several_mistakes_are_said_at_once(run: Run, platform_file: Path) -> None:
+def test_several_errors_are_reported_at_once(run: Run, platform_file: Path) -> None:
     code, _, err = run("scale", "--platform", platform_file, "--tier", "web=0", "--tier", "x", "--until", "never")
     assert code == 2
     assert err.count("✗") == 3
 
 
-@pytest.mark.parametrize("command", ["scale", "make-ready"])
-def test_a_malformed_calendar_names_each_mistake(run: Run, platform_file: Path, command: str) -> None:
+@pytest.mark.parametrize("command", ["scale", "warm-pool"])
+def test_a_malformed_calendar_reports_each_error(run: Run, platform_file: Path, command: str) -> None:
     calendar = platform_file.with_name("events.yaml")
     calendar.write_text("- {name: a b, start: soon, end: 2036-01-01T00:00Z, tiers: {web: 6}}\n")
     code, _, err = run(command, "--platform", platform_file, "--calendar", calendar)
@@ -212,9 +217,9 @@ def test_an_event_that_is_over_breaks_no_calendar(run: Run, platform_file: Path)
     calendar = platform_file.with_name("events.yaml")
     past = "- {name: old, start: 2020-01-01T00:00Z, end: 2020-01-02T00:00Z, tiers: {gone: 6}}\n"
     calendar.write_text(past + "- {name: gala, start: 2036-01-01T00:00Z, end: 2036-01-02T00:00Z, tiers: {web: 6}}\n")
-    assert run("scale", "--platform", platform_file, "--calendar", calendar, "--plan")[0] == 4  # nobody answers
+    assert run("scale", "--platform", platform_file, "--calendar", calendar, "--dry-run")[0] == 4  # valid, but no API
     calendar.write_text(calendar.read_text().replace("web: 6", "web: 99"))
-    code, _, err = run("scale", "--platform", platform_file, "--calendar", calendar, "--plan")
+    code, _, err = run("scale", "--platform", platform_file, "--calendar", calendar, "--dry-run")
     assert (code, err.count("✗")) == (2, 1)
     assert "event gala, web: found 99, expected a number from 2 to 12" in err
 
@@ -228,15 +233,15 @@ def test_missing_platform_and_secrets_are_usage(run: Run, platform_file: Path) -
     assert "token: the API token cannot be read (No such file or directory)" in err
 
 
-def test_an_endpoint_that_does_not_answer_is_a_refusal(run: Run, platform_file: Path) -> None:
-    for arguments in (["status"], ["provision", "--yes"], ["provision", "--plan"]):
+def test_an_unreachable_endpoint_is_a_refusal(run: Run, platform_file: Path) -> None:
+    for arguments in (["status"], ["provision", "--yes"], ["provision", "--dry-run"]):
         code, out, err = run(*arguments, "--platform", platform_file)
         assert code == 4, err
         assert "127.0.0.1:9" in out + err
         assert "c0ffee00" not in out + err
 
 
-def test_every_run_removes_what_a_killed_one_left(
+def test_every_run_removes_stale_temporary_directories(
     run: Run, platform_file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(platform_file.parent))
@@ -271,8 +276,8 @@ def test_parameters_come_from_a_file_and_the_command_line_wins(run: Run, platfor
     assert "is not JSON" in run("scale", "--parameters", parameters, "--platform", platform_file)[2]
 
 
-def test_mistakes_name_the_fields_of_the_form(run: Run, platform_file: Path, tmp_path: Path) -> None:
-    """As the step scaleForEvent asks: each sentence is a line on the build's page."""
+def test_errors_name_the_fields_of_the_form(run: Run, platform_file: Path, tmp_path: Path) -> None:
+    """Called as the step scaleForEvent calls it. Each error is a line on the build page."""
     form = {"tier web": "WEB", "until": "UNTIL", "event": "EVENT"}
     filled_in = {"tier": {"web": "six"}, "until": "11", "event": "Our gala!"}
     parameters = tmp_path / "parameters.json"
@@ -283,29 +288,29 @@ def test_mistakes_name_the_fields_of_the_form(run: Run, platform_file: Path, tmp
     assert web == "WEB: found 'six', expected a whole number, for example 6."
     assert until.startswith("UNTIL: found '11', expected a time such as 23:00, tomorrow 2:00")
     assert event.startswith("EVENT: found 'Our gala!', expected at most 40 letters")
-    assert event.endswith(" Nothing was changed.")
+    assert event.endswith(" Nothing was changed. Runbook: thems-jobs explain usage")
     assert "--" not in err
 
 
-def test_a_command_says_again_which_moment_it_meant(
+def test_the_suggested_command_has_an_absolute_time(
     run: Run, platform_file: Path, platform: Platform, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """`6 hours` is another time when the command is run again."""
+    """`6 hours` would mean a different time when the command is run again."""
     world = ModelWorld(platform, provision.Parameters())
-    monkeypatch.setattr(execute, "opened_clients", lambda *_: nullcontext((None, SystemClock())))
+    monkeypatch.setattr(execute, "connect", lambda *_: nullcontext((None, SystemClock())))
     monkeypatch.setattr(scale, "job", lambda *_: world.job())
     monkeypatch.setenv("THEMS_ASKED_AT_MS", str(int(datetime(2036, 1, 1, 12, tzinfo=UTC).timestamp() * 1000)))
-    asked = ("scale", "--tier", "web=6", "--until", "6 hours", "--plan", "--platform", platform_file)
+    asked = ("scale", "--tier", "web=6", "--until", "6 hours", "--dry-run", "--platform", platform_file)
     assert run(*asked, "--report-dir", tmp_path)[0] == 0
     again = json.loads((tmp_path / "report.json").read_text())["next"]
     assert "6 hours" not in again
     assert "--until 2036-01-01T18:00+00:00 --expect-plan " in again
 
 
-def test_a_calendar_that_the_parameters_name_is_read_from_where_the_build_stands(
+def test_a_calendar_in_the_parameters_is_relative_to_the_working_directory(
     run: Run, platform_file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As the step eventCalendar asks for it: by a file of parameters, in the checkout."""
+    """Called as the step eventCalendar calls it: with a parameters file, in the checkout."""
     monkeypatch.chdir(platform_file.parent)
     wanted = {"calendar": "events.yaml", "yes": True, "report-dir": "report", "started-by": "Started by timer"}
     Path("parameters.json").write_text(json.dumps(wanted))
@@ -314,7 +319,7 @@ def test_a_calendar_that_the_parameters_name_is_read_from_where_the_build_stands
         (None, 2, "events.yaml: the calendar cannot be read (No such file or directory). Nothing was changed."),
         ("", 2, "events.yaml: the calendar is empty. Nothing was changed."),
         (gala.replace("2035-12-31", "soon"), 2, "events.yaml: line 1, [0].start: found 'soonT00:00Z'"),
-        ("[]", 4, "127.0.0.1:9"),  # understood: nobody answers
+        ("[]", 4, "127.0.0.1:9"),  # valid, but the API is unreachable
         (gala, 4, "127.0.0.1:9"),
     ):
         if text is not None:
@@ -323,33 +328,33 @@ def test_a_calendar_that_the_parameters_name_is_read_from_where_the_build_stands
         assert sentence in Path("report", "message.txt").read_text()
     report = json.loads(Path("report", "report.json").read_text())
     assert report["started_by"] == "Started by timer"
-    # The file is of one build, and soon gone: what it said is what can be run again.
+    # The parameters file is deleted after the build, so the reported command contains its values.
     assert report["command"] == f"thems-jobs scale --platform {platform_file} --calendar events.yaml --yes"
 
 
-def test_a_file_of_parameters_is_written_out_where_the_command_is_shown() -> None:
+def test_a_parameters_file_is_inlined_in_the_displayed_command() -> None:
     said = {
         "": ["web", "db"],
         "--replace": ["shop-web-1", "shop-web-2"],
-        "--plan": True,
+        "--dry-run": True,
         "--yes": False,
         "--until": "23:00",
     }
     invocation = invoked("--parameters", "p.json", "--until=22:00").inline_parameters(said)
     assert (
         invocation.command
-        == "thems-jobs provision --until=22:00 web db --replace shop-web-1 --replace shop-web-2 --plan"
+        == "thems-jobs provision --until=22:00 web db --replace shop-web-1 --replace shop-web-2 --dry-run"
     )
 
 
-def test_what_ends_a_command_early_reaches_the_build_page(run: Run, platform_file: Path, tmp_path: Path) -> None:
+def test_an_early_error_reaches_the_build_page(run: Run, platform_file: Path, tmp_path: Path) -> None:
     folder = tmp_path / "r"
     code, _, err = run("scale", "--tier", "web=lots", "--report-dir", folder, "--platform", platform_file)
     assert code == 2
     message = (folder / "message.txt").read_text()
     assert "--tier web: found 'lots', expected a whole number" in message
     assert "Nothing was changed." in message
-    assert message.count("\n") == 2, "a line for each mistake"
+    assert message.count("\n") == 2, "one line per error"
     assert "'lots'" in err
     assert (folder / "plan.txt").read_text() == ""
 
@@ -374,22 +379,154 @@ def test_help_needs_nothing_heavy() -> None:
     assert not {"rich", "pydantic", "yaml", "jinja2", "requests", "proxmoxer", "ansible_runner"} & set(loaded)
 
 
-def test_help_says_what_there_is(run: Run) -> None:
+def test_help_lists_every_command_in_full_within_80_columns(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
     code, out, _ = run("--help")
     assert code == 0
-    for command in ("provision", "scale", "status", "doctor", "template", "lab", "version", "Examples:"):
-        assert command in out
+    assert max(map(len, out.splitlines())) <= 80
+    commands = typer.main.get_group(cli.app).commands
+    assert sorted(entry.split()[0] for entries in cli.SECTIONS.values() for entry in entries) == sorted(commands)
+    for name, command in commands.items():
+        summary = " ".join((command.help or "").split("\n\n")[0].split()).removesuffix(".")
+        assert summary
+        assert re.search(rf"^  {name} .*{re.escape(summary)}$", out, re.MULTILINE), name
+    assert all(f"\n{title}:\n" in out for title in cli.SECTIONS)
+    assert "..." not in run("template", "--help")[1].partition("Commands:")[2]
+    assert "..." not in run("jobs-sync", "--help")[1].partition("Commands:")[2]
+
+
+def test_version_flag_and_command_agree(run: Run) -> None:
+    assert run("--version") == run("version") == (0, f"thems-jobs {__version__}\n", "")
+
+
+def find_options(words: list[str]) -> set[str]:
+    """Return the options of the command with this path, such as ["lab", "up"]."""
+    command: Any = typer.main.get_command(lab_app if words[0] == "lab" else cli.app)
+    for word in words[words[0] == "lab" :]:
+        command = command.commands[word]
+    return {option for parameter in command.params for option in parameter.opts}
+
+
+@pytest.mark.parametrize(("old", "new"), renamed.COMMANDS.items())
+def test_an_old_command_runs_the_new_one_with_a_warning(run: Run, old: str, new: str) -> None:
+    code, out, err = run(*old.split(), "--help")
+    assert (code, err) == (0, f"Warning: `{old}` is deprecated; use `{new}`.\n")
+    assert out.startswith(f"Usage: thems-jobs {new} ")
+    with pytest.raises(KeyError):
+        find_options(old.split())
+
+
+@pytest.mark.parametrize(
+    ("command", "old", "new"), [(command, *pair) for command, flags in renamed.FLAGS.items() for pair in flags.items()]
+)
+def test_an_old_flag_becomes_the_new_one_with_a_warning(
+    run: Run, tmp_path: Path, command: str, old: str, new: str
+) -> None:
+    words, warning = command.split(), f"Warning: `{old}` is deprecated; use `{new}`.\n"
+    assert {old, new} & find_options(words) == {new}
+    assert run(*words, "--help", old, "1")[::2] == (0, warning)
+    assert renamed.translate_arguments([*words, f"{old}=1", "--", old])[0] == [*words, f"{new}=1", "--", old]
+    if "--parameters" in find_options(words):
+        (tmp_path / "p.json").write_text(json.dumps({old.removeprefix("--"): 1}))
+        err = run(*words, "--parameters", tmp_path / "p.json")[2]
+        assert err.startswith(warning)
+        assert "unknown name" not in err
+
+
+def test_reports_show_the_new_names_and_synonyms_do_not_warn(run: Run, platform_file: Path, tmp_path: Path) -> None:
+    (tmp_path / "p.json").write_text(json.dumps({"avoid": "pve1", "yes": True}))
+    _, out, _ = run("provision", "--platform", platform_file, "--json", "--parameters", tmp_path / "p.json")
+    assert json.loads(out)["command"].endswith("--json --exclude-node pve1 --yes")
+    _, out, _ = run("make-ready", "--platform", platform_file, "--json", "-y")
+    assert json.loads(out)["command"].startswith("thems-jobs warm-pool ")
+    (tmp_path / "p.json").write_text(json.dumps({"plan": True}))
+    for dry_run in (["--plan"], ["--parameters", tmp_path / "p.json"]):
+        code, _, err = run("provision", "--platform", platform_file, *dry_run)
+        assert (code, "Warning" in err) == (4, False)
+    assert invoked("--plan").format_approved_command("new") == "thems-jobs provision --expect-plan new"
+
+
+def test_explain_prints_a_runbook_or_the_index_or_close_matches(run: Run) -> None:
+    runbooks = Path(__file__).parents[3] / "docs" / "runbooks"
+    assert run("explain", "no-quorum") == (0, (runbooks / "no-quorum.md").read_text(), "")
+    assert run("explain") == (0, (runbooks / "README.md").read_text(), "")
+    code, out, err = run("explain", "no-qorum")
+    assert (code, out) == (2, "")
+    assert "did you mean no-quorum" in err
+    assert run("explain", "../index")[0] == 2
+
+
+def test_errors_and_refusals_point_to_their_runbook(run: Run, platform_file: Path, tmp_path: Path) -> None:
+    assert "thems-jobs explain unreachable" in run("status", "--platform", platform_file)[2]
+    out = run("provision", "-y", "--platform", platform_file, "--report-dir", tmp_path)[1]
+    for text in (out, (tmp_path / "report.html").read_text(), (tmp_path / "gates.xml").read_text()):
+        assert "thems-jobs explain unreachable" in text
+    refused = replace(sample_outcomes.halted(), refusals=(Refusal("no-quorum", "cluster", "1 of 3", "2", ""),))
+    assert "\nRunbook: thems-jobs explain no-quorum\n" in build_notification(refused).text
+
+
+def test_validate_needs_no_secrets_and_lists_every_error(
+    run: Run, platform_file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(platform_file.parent)
+    monkeypatch.delenv("THEMS_CALENDAR", raising=False)
+    monkeypatch.setattr(socket, "socket", None)
+    Path("token").unlink()
+    code, out, _ = run("validate", "--platform", platform_file)
+    assert (code, out.count("✓"), out.count("not checked:")) == (0, 1, 4)
+    Path("site.yaml").write_text("pluginz: {}")
+    Path("site.lock.json").write_text("{")
+    Path("events.yaml").write_text(f"- {{name: gala, start: 2020-01-01T00:00Z, end: '{LATER}', tiers: {{web: 99}}}}")
+    code, out, err = run("validate", "--platform", platform_file, "--manifest", "site.yaml")
+    assert (code, out.count("✓")) == (2, 1)
+    assert set(re.findall(r"✗ ([\w.]+):", err)) == {"site.yaml", "site.lock.json", "events.yaml"}
+    assert err.endswith("thems-jobs explain config-invalid\n")
+
+
+@pytest.mark.parametrize(("arguments", "key"), [([], "tiers"), (["platform"], "tiers"), (["site"], "plugins")])
+def test_validate_prints_the_json_schemas(run: Run, arguments: list[str], key: str) -> None:
+    code, out, _ = run("validate", "--schema", *arguments)
+    assert code == 0
+    assert key in json.loads(out)["properties"]
+
+
+def test_restore_list_prints_the_backups(run: Run, platform_file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(platform_file.parent)
+    text = resources.find_resource("platforms", "lab.yaml").read_text()
+    platform_file.write_text(re.sub(r"(?m)^reach:.*\n(  .*\n)+", "", text))
+    for secret in (
+        "database-ca.key",
+        "database-password",
+        "shop-database-password",
+        "shop-key",
+        "administrator-password",
+    ):
+        Path(secret).touch(mode=0o600)
+        Path(secret).write_text("x" * 64)
+    Path("database-ca.pem").write_text(Path("ca.pem").read_text())
+    assert run("restore", "--list", "--platform", platform_file) == (0, "There are no backups.\n", "")
+    [sample] = (Path(__file__).parents[2] / "data" / "stored").glob("shop-db-*.json")
+    Path("backups").mkdir()
+    Path("backups", sample.name).write_text(sample.read_text())
+    Path("backups", f"{sample.stem}.tar.gz").write_text("data")
+    code, out, _ = run("restore", "--list", "--platform", platform_file)
+    assert (code, out.split()) == (0, [sample.stem, "0.0", "MiB", "verified"])
+    [row] = json.loads(run("restore", "--list", "--json", "--platform", platform_file)[1])
+    assert (row["name"], row["bytes"], row["verified"]) == (sample.stem, 4, True)
+
+
+def test_help_of_commands_shows_the_shared_options(run: Run) -> None:
     for command in ("provision", "scale"):
         code, out, _ = run(command, "--help")
         assert code == 0
-        for option in ("--plan", "--yes", "--expect-plan", "--detailed-exitcode", "--report-dir", "--parameters"):
+        for option in ("--dry-run", "--yes", "--expect-plan", "--detailed-exitcode", "--report-dir", "--parameters"):
             assert option in out
     code, out, _ = run("lab", "--help")
     assert code == 0
     assert "down" in out
 
 
-# A run that goes through, on the model of the world
+# Complete runs on the model world
 
 
 def invoked(*arguments: str, **changes: object) -> Invocation:
@@ -407,11 +544,11 @@ def platform(platform_file: Path) -> Platform:
 
 def test_plan_approval_and_the_run_agree(platform: Platform, capsys: pytest.CaptureFixture[str]) -> None:
     world, clock = ModelWorld(platform, provision.Parameters()), SystemClock()
-    shown = execute.preview(world.job(), invoked("--plan", plan_only=True, detailed=True), clock)
+    shown = execute.preview(world.job(), invoked("--dry-run", plan_only=True, detailed=True), clock)
     assert shown.exit is ExitCode.CHANGES
     assert shown.next == f"thems-jobs provision --expect-plan {shown.plan.digest}"
     out = capsys.readouterr().out
-    for text in ("shop-balancer-1", "shop-web-2", "make", "✓ the template exists", shown.plan.digest, "assumed"):
+    for text in ("shop-balancer-1", "shop-web-2", "create", "✓ the template exists", shown.plan.digest, "assumed"):
         assert text in out
     assert out.strip().splitlines()[-1].startswith(f"Plan {shown.plan.digest}")
 
@@ -423,7 +560,7 @@ def test_plan_approval_and_the_run_agree(platform: Platform, capsys: pytest.Capt
     other = execute.run(world.job(), invoked(expect_plan="0123456789ab"), clock, scheduled=False)
     assert other.exit is ExitCode.REFUSED
     assert [refusal.reference for refusal in other.refusals] == ["plan-changed"]
-    assert other.next == shown.next, "the plan of now, as it can be approved"
+    assert other.next == shown.next, "the command that approves the current plan"
 
     done = execute.run(world.job(), invoked(expect_plan=shown.plan.digest), clock, scheduled=False)
     assert done.exit is ExitCode.OK, done.message
@@ -431,18 +568,18 @@ def test_plan_approval_and_the_run_agree(platform: Platform, capsys: pytest.Capt
     assert output.out.strip().splitlines()[-1].startswith("Done:")
     assert re.search(r"^\d\d:\d\d:\d\d shop-web-1 await-boot ok, ", output.err, re.MULTILINE)
 
-    again = execute.preview(world.job(), invoked("--plan", plan_only=True, detailed=True), clock)
+    again = execute.preview(world.job(), invoked("--dry-run", plan_only=True, detailed=True), clock)
     assert (again.exit, again.plan.steps) == (ExitCode.OK, ())
 
 
-def test_a_slip_in_a_name_is_said_by_the_plan_and_by_the_run(
+def test_a_misspelled_name_is_reported_by_the_plan_and_by_the_run(
     platform: Platform, capsys: pytest.CaptureFixture[str]
 ) -> None:
     clock = SystemClock()
     world = ModelWorld(platform, provision.Parameters())
     assert execute.run(world.job(), invoked(yes=True), clock, scheduled=False).exit is ExitCode.OK
     world.parameters = provision.Parameters(replace=("shop-web-9",))
-    for how in (execute.preview(world.job(), invoked("--plan", plan_only=True), clock),
+    for how in (execute.preview(world.job(), invoked("--dry-run", plan_only=True), clock),
                 execute.run(world.job(), invoked(yes=True), clock, scheduled=False)):  # fmt: skip
         assert how.exit is ExitCode.OK
         assert how.message.startswith("Nothing to do: shop-web-9 does not exist")
@@ -458,13 +595,13 @@ def test_a_slip_in_a_name_is_said_by_the_plan_and_by_the_run(
     ],
     ids=["calendar", "expire", "end"],
 )
-def test_what_a_timer_started_is_skipped_while_another_run_is_at_work(
+def test_a_scheduled_run_is_skipped_while_another_run_holds_the_lock(
     run: Run, platform_file: Path, platform: Platform, monkeypatch: pytest.MonkeyPatch,
     asked: dict[str, object], code: int, message: str,
 ) -> None:  # fmt: skip
-    world = ModelWorld(replace(platform, timeouts=replace(platform.timeouts, turn_s=0.1)), provision.Parameters())
+    world = ModelWorld(replace(platform, timeouts=replace(platform.timeouts, lock_wait_s=0.1)), provision.Parameters())
     world.facts = replace(world.facts, record=Record(Lease("theirs", "anna@there", world.facts.at + 60)))
-    monkeypatch.setattr(execute, "opened_clients", lambda *_: nullcontext((None, SystemClock())))
+    monkeypatch.setattr(execute, "connect", lambda *_: nullcontext((None, SystemClock())))
     monkeypatch.setattr(scale, "job", lambda *_: world.job())
     monkeypatch.chdir(platform_file.parent)
     Path("events.yaml").write_text("[]")
@@ -473,36 +610,36 @@ def test_what_a_timer_started_is_skipped_while_another_run_is_at_work(
     assert Path("report", "message.txt").read_text().startswith(message)
 
 
-def test_a_plan_that_is_made_while_another_run_is_at_work_says_who_comes_first(
+def test_a_dry_run_during_another_run_names_the_lock_holder(
     platform: Platform, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It is no reason to refuse, nor are gates that may be closed for as long as that one works."""
+    """A held lock is no reason to refuse, nor are gates that the other run may be keeping closed."""
     world, clock = ModelWorld(platform, provision.Parameters()), SystemClock()
     theirs = Lease("theirs", "anna@there", world.facts.at + 60, world.facts.at, "provision")
     world.facts = replace(world.facts, record=Record(theirs), quorate=False)
-    shown = execute.preview(world.job(), invoked("--plan", plan_only=True, detailed=True), clock)
+    shown = execute.preview(world.job(), invoked("--dry-run", plan_only=True, detailed=True), clock)
     assert shown.exit is ExitCode.CHANGES
     assert shown.next.endswith(f"--expect-plan {shown.plan.digest}")
-    assert "While anna@there is at work, 1 gate is closed." in shown.message
+    assert "While anna@there is running, 1 gate is closed." in shown.message
     assert "anna@there comes first (provision since " in capsys.readouterr().out
     world.facts = replace(world.facts, record=Record())
-    assert execute.preview(world.job(), invoked("--plan", plan_only=True), clock).exit is ExitCode.REFUSED
+    assert execute.preview(world.job(), invoked("--dry-run", plan_only=True), clock).exit is ExitCode.REFUSED
 
 
-def test_whoever_said_yes_to_a_plan_that_is_no_longer_true_is_asked_for_the_new_one(
+def test_an_outdated_approval_prompts_for_the_new_plan(
     run: Run, platform_file: Path, platform: Platform, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """As a pipeline does it: the question and the digest of each run are all that the next one takes."""
+    """As in a pipeline, each run passes only its prompt and its digest on to the next."""
     world = ModelWorld(platform, provision.Parameters())
-    monkeypatch.setattr(execute, "opened_clients", lambda *_: nullcontext((None, SystemClock())))
+    monkeypatch.setattr(execute, "connect", lambda *_: nullcontext((None, SystemClock())))
     monkeypatch.setattr(provision, "job", lambda *_: world.job())
 
     def told(*arguments: str) -> tuple[int, str, str]:
         code = run("provision", "--platform", platform_file, "--report-dir", tmp_path, *arguments)[0]
         return code, (tmp_path / "digest.txt").read_text().strip(), (tmp_path / "question.txt").read_text().strip()
 
-    code, digest, question = told("--plan", "--detailed-exitcode", "--started-by", "Anna")
-    assert (code, question.partition("?")[0]) == (3, "Do this for Anna")
+    code, digest, question = told("--dry-run", "--detailed-exitcode", "--started-by", "Anna")
+    assert (code, question.partition("?")[0]) == (3, "Apply this plan for Anna")
     balancers = provision.Parameters((platform.balancing.balancer_tier,))
     world.parameters, everything = balancers, world.parameters
     assert execute.run(world.job(), invoked(yes=True), SystemClock(), scheduled=False).exit is ExitCode.OK
@@ -510,14 +647,14 @@ def test_whoever_said_yes_to_a_plan_that_is_no_longer_true_is_asked_for_the_new_
     code, new_digest, question = told("--expect-plan", digest)
     assert (code, question.partition(".")[0]) == (
         4,
-        "The platform has changed, so the approved plan is no longer right",
+        "The platform has changed, so the approved plan is out of date",
     )
     assert new_digest != digest
     assert told("--expect-plan", new_digest) == (0, new_digest, "")
 
 
-def test_of_a_report_before_only_our_own_logs_are_removed(tmp_path: Path) -> None:
-    """Somebody may name a folder that has more in it, such as /var/log."""
+def test_only_our_own_logs_are_removed_from_the_report_directory(tmp_path: Path) -> None:
+    """A user may name a directory that holds other files, such as /var/log."""
     for name in ("ansible-converge-12.log", "ansible-nightly.log"):
         (tmp_path / name).touch()
     execute.make_report_dir(tmp_path)
@@ -525,7 +662,7 @@ def test_of_a_report_before_only_our_own_logs_are_removed(tmp_path: Path) -> Non
 
 
 def test_sigterm_ends_a_run_with_143_and_a_report(platform: Platform, tmp_path: Path) -> None:
-    """The signal comes while the first steps are under way; the same command then finishes the work."""
+    """The signal arrives during the first steps. The same command then finishes the work."""
     world, clock = ModelWorld(platform, provision.Parameters(), step_s=0.05), SystemClock()
     handler = signal.getsignal(signal.SIGTERM)
     kill = [lambda: os.kill(os.getpid(), signal.SIGTERM)]
@@ -567,10 +704,10 @@ main()
         (["broken"], 1, "thems-jobs has a bug: ZeroDivisionError"),
     ],
 )
-def test_an_answer_that_never_comes_keeps_no_command_from_ending(
+def test_a_hanging_request_does_not_keep_a_command_from_exiting(
     arguments: list[str], code: int, said: str, tmp_path: Path
 ) -> None:
-    """Whichever way it ends: a thread still waits for a server that accepts and does not answer."""
+    """However the command ends, a thread is still waiting for a server that never responds."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         done = subprocess.run(
             [sys.executable, "-c", HANGING_RUN, str(silent.getsockname()[1]), *arguments],
@@ -581,19 +718,21 @@ def test_an_answer_that_never_comes_keeps_no_command_from_ending(
     assert said in done.stdout + done.stderr
 
 
-def test_a_command_that_goes_on_is_the_one_that_was_approved() -> None:
-    invocation = invoked("web", "--plan", "--expect-plan", "old", "--detailed-exitcode", "--expect-plan=old", "--yes")
+def test_the_follow_up_command_carries_the_approved_digest() -> None:
+    invocation = invoked(
+        "web", "--dry-run", "--expect-plan", "old", "--detailed-exitcode", "--expect-plan=old", "--yes"
+    )
     assert invocation.format_approved_command("new") == "thems-jobs provision web --yes --expect-plan new"
     assert invoked("--started-by", "a b").command == "thems-jobs provision --started-by 'a b'"
 
 
-def test_who_asks_is_the_person_where_one_is_known() -> None:
+def test_a_run_is_attributed_to_the_real_user_if_known() -> None:
     assert identify_user({"BUILD_USER": "Anna", "SUDO_USER": "bob", "USER": "root"}).startswith("Anna@")
     assert identify_user({"SUDO_USER": "bob", "USER": "root"}).startswith("bob@")
     assert "@" in identify_user({})
 
 
-def test_a_network_that_cannot_be_entered_is_a_sentence(tmp_path: Path) -> None:
+def test_a_network_namespace_that_cannot_be_entered_is_a_usage_error(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="cannot be opened"):
         enter_network(str(tmp_path / "missing"))
     (tmp_path / "file").write_text("")
@@ -602,7 +741,7 @@ def test_a_network_that_cannot_be_entered_is_a_sentence(tmp_path: Path) -> None:
 
 
 def test_only_root_may_enter_a_network() -> None:
-    """As another user, where this runs as root; the sentence says what to do."""
+    """A test that runs as root switches to another user. The error says what to do."""
     program = (
         "import os; from thems_jobs.run.host import enter_network\n"  # before: another user may not read this checkout
         "os.geteuid() == 0 and os.setuid(65534)\n"
@@ -629,8 +768,8 @@ sys.exit(int(execute.run(world.job(), invocation, SystemClock(), False).exit))
 
 
 @pytest.mark.parametrize(("answer", "code"), [("yes\n", 0), ("no\n", 4), ("\x04", 4), ("\x03", 143)])
-def test_at_a_terminal_the_plan_is_shown_and_asked_for(platform_file: Path, answer: str, code: int) -> None:
-    """At a real pseudo-terminal: the question comes after the plan, and the board ends in its last state."""
+def test_a_terminal_shows_the_plan_and_prompts_for_approval(platform_file: Path, answer: str, code: int) -> None:
+    """On a real pseudo-terminal, the prompt follows the plan and the progress display ends in its final state."""
     controller, terminal = os.openpty()
     termios.tcsetwinsize(terminal, (40, 80))
     environment = {**os.environ, "TERM": "xterm", "COLUMNS": "80"}
@@ -652,7 +791,7 @@ def test_at_a_terminal_the_plan_is_shown_and_asked_for(platform_file: Path, answ
         process.kill()
         os.close(controller)
     text = re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", shown.decode())
-    assert text.index("shop-web-1") < text.index("Plan ") < text.index("Do this? Type yes:")
+    assert text.index("shop-web-1") < text.index("Plan ") < text.index("Apply this plan? Type yes:")
     if code == 0:
         assert "✓ serves" in text
         assert text.strip().splitlines()[-1].startswith("Done:")

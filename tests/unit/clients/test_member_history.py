@@ -1,4 +1,4 @@
-"""Where the window of a look at a member begins, given what earlier looks saw."""
+"""The choice of the sampling window for a member's status, based on earlier samples."""
 
 import pytest
 
@@ -38,7 +38,7 @@ def test_a_window_begins_with_the_latest_sample_that_is_old_enough(
 
 @pytest.mark.parametrize("counter", ["Uptime", "wsrep_flow_control_paused_ns", "wsrep_received_bytes"])
 @pytest.mark.parametrize("told", ["0", ""])
-def test_nothing_before_counters_were_set_back_counts(counter: str, told: str) -> None:
+def test_samples_from_before_a_counter_reset_are_discarded(counter: str, told: str) -> None:
     history = History(KEPT_S, samples=[sample(0.0)], queues=[(0.0, 40)])
     assert history.pick_baseline(sample(4.0, **{counter: told}), WINDOW_S).at == 4.0
     assert not history.samples
@@ -53,7 +53,7 @@ def test_the_queue_is_the_mean_of_the_window_or_unknown() -> None:
     assert History(KEPT_S).compute_mean_queue(0.0) is None
 
 
-def test_what_is_too_old_for_any_window_is_forgotten() -> None:
+def test_samples_too_old_for_any_window_are_dropped() -> None:
     history = History(KEPT_S, samples=[sample(at) for at in range(100)], queues=[(float(at), 1) for at in range(100)])
     history.pick_baseline(sample(100.0), WINDOW_S)
     assert len(history.samples) == len(history.queues) == KEPT_S

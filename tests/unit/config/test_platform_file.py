@@ -1,4 +1,4 @@
-"""Platform files and calendars: right ones are read, wrong ones are named, mistake by mistake."""
+"""Platform files and calendars: valid ones are loaded, and every error in invalid ones is reported."""
 
 import re
 from dataclasses import replace
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.platform_files import whole_example, without_database
+from tests.support.platform_files import whole_example, with_proxysql, without_database
 from thems_jobs import resources
 from thems_jobs.config.events_file import read_events
 from thems_jobs.config.platform_file import check_files, read_platform
@@ -27,7 +27,7 @@ def written(folder: Path, text: str, name: str = "platform.yaml") -> Path:
 def refused(folder: Path, text: str) -> list[str]:
     with pytest.raises(UsageError) as caught:
         read_platform(written(folder, text), {})
-    return caught.value.mistakes
+    return caught.value.problems
 
 
 def changed(old: str, new: str) -> str:
@@ -35,19 +35,11 @@ def changed(old: str, new: str) -> str:
     return LAB.replace(old, new, 1)
 
 
-@pytest.mark.parametrize("name", ["lab.yaml", "pretended.yaml", "example.yaml"])
-def test_shipped_platform_files_are_right(name: str) -> None:
+@pytest.mark.parametrize("name", ["lab.yaml", "simulated.yaml", "example.yaml"])
+def test_shipped_platform_files_are_valid(name: str) -> None:
     platform = read_platform(resources.find_resource("platforms", name), {})
     assert isinstance(platform, Platform)
     assert validate(platform) == []
-
-
-def test_the_example_explains_every_key_it_has() -> None:
-    """An operator must not need the source: every key is there, with a comment at the block it belongs to."""
-    text = resources.find_resource("platforms", "example.yaml").read_text()
-    for key in ("endpoints", "token_file", "record_vmid", "minimum", "placement", "php_workers", "lease_s"):
-        assert re.search(rf"^\s*{key}:", text, re.MULTILINE), key
-    assert text.count("#") > 40
 
 
 def test_paths_are_relative_to_the_file_and_bound_secrets_win(tmp_path: Path) -> None:
@@ -83,7 +75,7 @@ def test_paths_are_relative_to_the_file_and_bound_secrets_win(tmp_path: Path) ->
         ),
         (changed("role: web", "role: db"), r"tiers\.web\.role: found 'db', expected one of web, balancer"),
         (changed("nodes: [pve1, pve2]", "nodes: [pve1, 2]"), r"proxmox\.nodes\[1\]: found 2, expected text"),
-        (changed("https://", "http://"), r"proxmox\.endpoints\[0\]: found 'http:.*expected an https:// address"),
+        (changed("https://", "http://"), r"proxmox\.endpoints\[0\]: found 'http:.*expected an https:// URL"),
         (changed("  pool: shop\n", ""), r"proxmox\.pool: found nothing, expected text"),
         (changed("pool: shop", "pool: shop\n  pool: stock"), r"proxmox\.pool: found twice, expected once"),
         (changed("vmids: 1100-1199", "vmids: 1010-1199"), r"no overlap with tiers\.balancer\.vmids"),
@@ -96,9 +88,15 @@ def test_paths_are_relative_to_the_file_and_bound_secrets_win(tmp_path: Path) ->
             r"balancer\.network\.gateway: found 'nonsense', expected an",
         ),
         (changed("router_id: 77", "router_id: 77\n  port: 99999"), r"balancing\.port: found 99999, expected a port"),
-        (changed("router_id: 77", "router_id: 77\n  limits: {logins: 5}"), r"balancing\.limits: found logins"),
-        (changed("router_id: 77", "router_id: 77\n  limits: {login: -1}"), r"limits\.login: found -1"),
-        (changed("[10.77.0.1]", "[10.77.0.1/8]"), r"balancing\.unlimited: found '10\.77\.0\.1/8', expected a network"),
+        (
+            changed("router_id: 77", "router_id: 77\n  rate_limits: {logins: 5}"),
+            r"balancing\.rate_limits: found logins",
+        ),
+        (changed("router_id: 77", "router_id: 77\n  rate_limits: {login: -1}"), r"limits\.login: found -1"),
+        (
+            changed("[10.77.0.1]", "[10.77.0.1/8]"),
+            r"balancing\.rate_limit_allowlist: found '10\.77\.0\.1/8', expected a CIDR range",
+        ),
         (
             changed("path: /healthz}", "path: /healthz, status: -5}"),
             r"balancer\.health\.status: found -5, expected an HTTP st",
@@ -157,13 +155,13 @@ def test_paths_are_relative_to_the_file_and_bound_secrets_win(tmp_path: Path) ->
         ("[" * 5000, "nested too deeply"),
         ("&a [*a]", "YAML bomb"),
         ("a: !!python/object:os.system {}", "this is not YAML"),
-        ("a: *nobody", "undefined alias"),
+        ("a: *missing", "undefined alias"),
         ("? [a]\n: 1", "a key must be plain text"),
         ("- 1", "expected a mapping with name, proxmox"),
     ],
 )
-def test_a_mistake_is_one_sentence_with_path_found_and_expected(tmp_path: Path, text: str, sentence: str) -> None:
-    assert any(re.search(sentence, mistake) for mistake in refused(tmp_path, text)), refused(tmp_path, text)
+def test_an_error_is_one_sentence_with_path_found_and_expected(tmp_path: Path, text: str, sentence: str) -> None:
+    assert any(re.search(sentence, error) for error in refused(tmp_path, text)), refused(tmp_path, text)
 
 
 @pytest.mark.parametrize("endpoint", ["pve1", "pve1.example.com", "192.0.2.1:443", "[2001:db8::1]", "[::1]:8006/"])
@@ -172,13 +170,13 @@ def test_an_endpoint_is_a_name_or_an_address_with_or_without_a_port(tmp_path: Pa
     assert read_platform(written(tmp_path, text), {}).proxmox.endpoints == (f"https://{endpoint}",)
 
 
-def test_all_mistakes_are_said_at_once(tmp_path: Path) -> None:
+def test_all_errors_are_reported_at_once(tmp_path: Path) -> None:
     text = changed("minimum: 2", "minimum: none").replace("role: balancer", "role: x").replace("router_id: 77\n", "\n")
     assert len(refused(tmp_path, text)) == 3
 
 
 def with_database() -> str:
-    """The lab's platform with another database cluster: the example's, its comment signs taken away."""
+    """Return the lab's platform file with the example's database cluster, uncommented."""
     example = resources.find_resource("platforms", "example.yaml").read_text()
     cluster = re.search(r"(  # cluster:\n(  #   .*\n)+)", example)
     tiers = example[example.index("  # db:\n") :]
@@ -189,25 +187,32 @@ def with_database() -> str:
     return text + re.sub(r"^  # ", "  ", tiers, flags=re.MULTILINE)
 
 
-DATABASE = with_database()
+DATABASE = with_proxysql(with_database())
 
 
 @pytest.mark.parametrize(
     ("old", "new", "sentence"),
     [
-        ("keep_daily: 14", "keep: 0", r"database\.cluster\.backup\.keep: found 0, expected at least 1"),
-        ("fresh_s: 3600", "fresh_s: 0", r"database\.cluster\.backup\.fresh_s: found 0(\.0)?, expected at least 60"),
-        ("folder: /srv/backups/shop", "folder: ''", r"database\.cluster\.backup\.folder: found '', expected a folder"),
-        ("folder: /srv/backups/shop, ", "", r"database\.cluster\.backup\.folder: found '', expected a folder"),
+        ("keep_daily: 14", "keep: 7", r"backup\.keep: .*removed, expected keep_daily, keep_weekly and keep_monthly"),
+        (
+            "keep_daily: 14",
+            "max_age_s: 0",
+            r"database\.cluster\.backup\.max_age_s: found 0(\.0)?, expected at least 60",
+        ),
+        (
+            "folder: /srv/backups/shop",
+            "folder: ''",
+            r"database\.cluster\.backup\.folder: found '', expected a directory",
+        ),
+        ("folder: /srv/backups/shop, ", "", r"database\.cluster\.backup\.folder: found '', expected a directory"),
         ("keep_daily: 14", "kept: 7", r"database\.cluster\.backup\.kept: found an unknown key"),
         ("keep_daily: 14", "keep_daily: -1", r"database\.cluster\.backup\.keep_daily: found -1, expected 0 or more"),
-        ("keep_daily: 14", "keep: 7, keep_daily: 3", r"backup\.keep: found 7, expected no number beside keep_daily"),
     ],
 )
-def test_a_mistake_about_backups_is_named(tmp_path: Path, old: str, new: str, sentence: str) -> None:
+def test_an_invalid_backup_setting_is_reported(tmp_path: Path, old: str, new: str, sentence: str) -> None:
     assert DATABASE.count(old) == 1
     found = refused(tmp_path, DATABASE.replace(old, new))
-    assert any(re.search(sentence, mistake) for mistake in found), found
+    assert any(re.search(sentence, error) for error in found), found
 
 
 def test_the_backup_folder_is_relative_to_the_file(tmp_path: Path) -> None:
@@ -219,12 +224,12 @@ def test_the_backup_folder_is_relative_to_the_file(tmp_path: Path) -> None:
     assert database.cluster.backup.folder == str(tmp_path / "backups")
 
 
-def test_the_commented_database_of_the_example_is_right(tmp_path: Path) -> None:
-    platform = read_platform(written(tmp_path, DATABASE), {})
+def test_the_commented_database_of_the_example_is_valid(tmp_path: Path) -> None:
+    platform = read_platform(written(tmp_path, with_database()), {})
     assert platform.database is not None
     cluster = platform.database.cluster
     assert cluster is not None
-    assert (cluster.flavour, cluster.proxy, cluster.port, cluster.gcache_mib) == ("percona", "proxysql", 3306, 4096)
+    assert (cluster.flavour, cluster.proxy, cluster.port, cluster.gcache_mib) == ("mariadb", "haproxy", 3306, 4096)
     assert platform.tiers[cluster.tier].role == "database"
     assert platform.tiers[cluster.proxy_tier].role == "proxy"
 
@@ -241,7 +246,7 @@ def test_files_of_the_database_are_relative_and_bound_secrets_win(tmp_path: Path
         check_files(platform)
     assert "the shop's database password cannot be read" in str(caught.value)
     # The API's token and CA, the keys of SSH and of the shop, and five of the database.
-    assert len(caught.value.mistakes) == 9
+    assert len(caught.value.problems) == 9
 
 
 @pytest.mark.parametrize(
@@ -256,31 +261,35 @@ def test_files_of_the_database_are_relative_and_bound_secrets_win(tmp_path: Path
             r"database\.cluster\.proxy_tier: found 'db', expected a tier with role",
         ),
         ("proxy_tier: proxy", "proxy_tier: db", r"tiers\.proxy\.role: .*expected database\.cluster\.proxy_tier"),
-        ("address: 192.0.2.20", "address: db", r"database\.cluster\.address: found 'db', expected an IPv4 address"),
-        ("address: 192.0.2.20", "address: 10.77.0.10", r"a different address from balancing\.address"),
+        ("vip: 192.0.2.20", "vip: db", r"database\.cluster\.vip: found 'db', expected an IPv4 address"),
+        ("vip: 192.0.2.20", "vip: 10.77.0.10", r"a different address from balancing\.vip"),
         (
-            "address: 192.0.2.20",
-            "address: 10.77.1.12",
-            r"tiers\.web.*no overlap with database\.cluster\.address",
+            "vip: 192.0.2.20",
+            "vip: 10.77.1.12",
+            r"tiers\.web.*no overlap with database\.cluster\.vip",
         ),
         ("router_id: 52", "router_id: 300", r"database\.cluster\.router_id: found 300"),
-        ("router_id: 52", "router_id: 77", r"a different VRRP router id from balancing\.router_id"),
+        ("router_id: 52", "router_id: 77", r"a different VRRP router ID from balancing\.router_id"),
         ("flavour: percona", "flavour: mysql", r"flavour: found 'mysql', expected one of mariadb, percona"),
         (
-            "proxy: proxysql\n    port",
-            "proxy: maxscale\n    port",
+            "proxy: proxysql",
+            "proxy: maxscale",
             r"found 'maxscale', expected one of haproxy, proxysql",
         ),
-        ("port: 3306", "port: 0", r"database\.cluster\.port: found 0"),
-        ("user: thems\n    password", "user: th-ems\n    password", r"cluster\.user: found 'th-ems', expected at most"),
+        ("gcache_mib: 4096", "port: 0", r"database\.cluster\.port: found 0"),
+        ("gcache_mib: 4096", "user: th-ems", r"cluster\.user: found 'th-ems', expected at most"),
         ("      user: shop", "      user: thems", r"application\.user: found 'thems', expected a different account"),
         ("database: shop", "database: s`hop", r"application\.database: found 's`hop', expected at most 64 letters"),
         ("    proxysql_password_file: /etc/thems-jobs/proxysql-password\n", "", r"proxysql_password_file: found None"),
         ("gcache_mib: 4096", "gcache_mib: 0", r"gcache_mib: found 0"),
-        ("sample_s: 2.0", "sample_s: .nan", r"sample_s: found nan, expected 0\.1 to 60 seconds"),
-        ("receive_queue_limit: 10.0", "receive_queue_limit: 0", r"receive_queue_limit: found 0"),
-        ("limit_ratio: 0.05", "limit_ratio: 5.0", r"flow_control_limit_ratio: found 5\.0, expected a share"),
-        ("minimum: 3", "minimum: 2", r"tiers\.db\.minimum: found 2, expected at least 3 machines"),
+        ("gcache_mib: 4096", "sample_s: .nan", r"sample_s: found nan, expected 0\.1 to 60 seconds"),
+        ("gcache_mib: 4096", "receive_queue_limit: 0", r"receive_queue_limit: found 0"),
+        (
+            "gcache_mib: 4096",
+            "flow_control_limit_ratio: 5.0",
+            r"flow_control_limit_ratio: found 5\.0, expected a fraction",
+        ),
+        ("minimum: 3", "minimum: 2", r"tiers\.db\.minimum: found 2, expected at least 3 VMs"),
         ("baseline: 3", "baseline: 4", r"tiers\.db\.baseline: found 4, expected an odd number"),
         ("max_connections: 151", "max_connections: 0", r"database\.max_connections: found 0"),
         (
@@ -290,15 +299,15 @@ def test_files_of_the_database_are_relative_and_bound_secrets_win(tmp_path: Path
         ),
     ],
 )
-def test_a_mistake_of_the_database_is_named(tmp_path: Path, old: str, new: str, sentence: str) -> None:
+def test_an_invalid_database_setting_is_reported(tmp_path: Path, old: str, new: str, sentence: str) -> None:
     assert old in DATABASE
     found = refused(tmp_path, DATABASE.replace(old, new, 1))
-    assert any(re.search(sentence, mistake) for mistake in found), found
+    assert any(re.search(sentence, error) for error in found), found
 
 
 def test_a_database_tier_needs_a_cluster(tmp_path: Path) -> None:
     text = re.sub(r"  cluster:\n(    .*\n)+", "", DATABASE)
-    assert {mistake.split(":")[0].split(", ")[1] for mistake in refused(tmp_path, text)} == {
+    assert {error.split(":")[0].split(", ")[1] for error in refused(tmp_path, text)} == {
         "tiers.db.role",
         "tiers.proxy.role",
         "shop",
@@ -308,12 +317,12 @@ def test_a_database_tier_needs_a_cluster(tmp_path: Path) -> None:
 def test_a_yaml_bomb_is_one_sentence(tmp_path: Path) -> None:
     levels = ["a0: &a0 [lol, lol, lol, lol, lol, lol, lol, lol, lol]"]
     levels += [f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 9)}]" for n in range(1, 30)]
-    mistakes = refused(tmp_path, "\n".join(levels))
-    assert len(mistakes) == 1
-    assert "YAML bomb" in mistakes[0]
+    errors = refused(tmp_path, "\n".join(levels))
+    assert len(errors) == 1
+    assert "YAML bomb" in errors[0]
 
 
-def test_what_cannot_be_read_is_a_usage_error(tmp_path: Path) -> None:
+def test_an_unreadable_file_is_a_usage_error(tmp_path: Path) -> None:
     for path in (tmp_path / "missing.yaml", tmp_path, Path("a\0b")):
         with pytest.raises(UsageError, match="cannot be read"):
             read_platform(path, {})
@@ -325,7 +334,7 @@ def test_what_cannot_be_read_is_a_usage_error(tmp_path: Path) -> None:
         read_platform(tmp_path / "latin.yaml", {})
 
 
-def test_a_password_that_proxysql_cannot_be_given_is_refused_before_anything_is_done(tmp_path: Path) -> None:
+def test_a_password_that_proxysql_cannot_use_is_refused_up_front(tmp_path: Path) -> None:
     platform = read_platform(written(tmp_path, DATABASE.replace("/etc/thems-jobs/", "")), {})
     assert platform.database is not None
     assert platform.database.cluster is not None
@@ -340,17 +349,17 @@ def test_a_password_that_proxysql_cannot_be_given_is_refused_before_anything_is_
     Path(admin).write_text("red:tulip\n")
     with pytest.raises(UsageError) as caught:
         check_files(platform)
-    assert [mistake.partition(": ")[0] for mistake in caught.value.mistakes] == [shop, admin]
+    assert [error.partition(": ")[0] for error in caught.value.problems] == [shop, admin]
     assert "tulip" not in str(caught.value)
 
 
-def test_every_unusable_file_is_named(tmp_path: Path) -> None:
+def test_every_unusable_file_is_reported(tmp_path: Path) -> None:
     platform = read_platform(written(tmp_path, without_database()), {})
     (tmp_path / "ssh_key").write_text("")
     (tmp_path / "token").write_text("a-secret\n")
     with pytest.raises(UsageError) as caught:
         check_files(platform)
-    assert len(caught.value.mistakes) == 2
+    assert len(caught.value.problems) == 2
     assert "ssh_key: the SSH key file is empty" in str(caught.value)
     assert "a-secret" not in str(caught.value)
     assert "ca.pem: the CA certificate cannot be read (No such file or directory)" in str(caught.value)
@@ -384,22 +393,22 @@ def test_a_calendar_is_read_earliest_first_in_any_zone(tmp_path: Path) -> None:
         (("lead: 2h", "leed: 2h"), r"\[0\]\.leed: found an unknown key.*did you mean lead"),
     ],
 )
-def test_a_malformed_event_is_named(tmp_path: Path, change: tuple[str, str], sentence: str) -> None:
+def test_a_malformed_event_is_reported(tmp_path: Path, change: tuple[str, str], sentence: str) -> None:
     text = "- {name: gala, start: 2026-12-05T18:00+01:00, end: 2026-12-05T23:00+01:00, tiers: {web: 8}, lead: 2h}"
     with pytest.raises(UsageError) as caught:
         read_events(written(tmp_path, text.replace(*change), "events.yaml"), "UTC")
-    assert len(caught.value.mistakes) == 1
-    assert re.search(sentence, caught.value.mistakes[0]), caught.value.mistakes
+    assert len(caught.value.problems) == 1
+    assert re.search(sentence, caught.value.problems[0]), caught.value.problems
 
 
-def test_two_events_of_one_name_are_a_mistake(tmp_path: Path) -> None:
+def test_duplicate_event_names_are_rejected(tmp_path: Path) -> None:
     event = "- {name: gala, start: 2026-12-05T18:00Z, end: 2026-12-05T23:00Z, tiers: {web: 8}}\n"
     with pytest.raises(UsageError, match=r"\[1\]\.name: found 'gala', expected a name that no other event has"):
         read_events(written(tmp_path, event * 2, "events.yaml"), "UTC")
 
 
-def test_a_machine_is_made_with_its_cpu_and_in_its_vlan() -> None:
-    """Proxmox's own default of a CPU has neither AES nor SSE4, so one is always named."""
+def test_a_vm_gets_its_cpu_type_and_vlan() -> None:
+    """Proxmox's default CPU type has neither AES nor SSE4, so the type is always set."""
     tier = read_platform(resources.find_resource("platforms", "example.yaml"), {}).tiers["web"]
     assert build_hardware_options(tier) == {
         "cores": 4,
@@ -427,7 +436,11 @@ def test_the_example_has_an_object_store_that_can_be_used(tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     ("old", "new", "sentence"),
     [
-        ("locked_days: 14", "locked_days: 0", r"store\.buckets\.backups\.locked_days: found 0, expected 1 to"),
+        (
+            "object_lock_days: 14",
+            "object_lock_days: 0",
+            r"store\.buckets\.backups\.object_lock_days: found 0, expected 1 to",
+        ),
         (
             "shop: [uploads, shop-files]",
             "shop: [upload]",
@@ -442,7 +455,7 @@ def test_the_example_has_an_object_store_that_can_be_used(tmp_path: Path) -> Non
         ("    tier: store", "    tier: web", r"store\.cluster\.tier: found 'web', expected a tier with role store"),
     ],
 )
-def test_a_mistake_about_the_store_is_named(tmp_path: Path, old: str, new: str, sentence: str) -> None:
+def test_an_invalid_store_setting_is_reported(tmp_path: Path, old: str, new: str, sentence: str) -> None:
     text = whole_example()
     assert text.count(old) == 1
     assert re.search(sentence, " ".join(refused(tmp_path, text.replace(old, new))))

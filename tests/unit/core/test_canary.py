@@ -1,4 +1,4 @@
-"""The verdict on a canary: what decides, what does not, what a person reads. Whole soaks are in tests/simulation."""
+"""Canary analysis: what decides the verdict, and how it is reported. Full soaks are in tests/simulation."""
 
 from dataclasses import replace
 from itertools import islice
@@ -24,16 +24,16 @@ BROKEN = ResponseStats(failed=PERIOD_RESPONSES)
 SLOW = ResponseStats({ms * 3: pages for ms, pages in GOOD.pages.items()})
 
 
-def told(verdict: Verdict) -> dict[str, str]:
+def measured(verdict: Verdict) -> dict[str, str]:
     return {condition.reference: condition.measured for condition in verdict.conditions}
 
 
 @pytest.mark.parametrize(
     "windows",
     [[], [{"web-1": GOOD}] * 100, [{"canary": ResponseStats(), "web-1": GOOD}] * 100, [{"canary": GOOD}] * 100],
-    ids=["nobody", "none for the canary", "none that it answered", "none for the others"],
+    ids=["no traffic", "none for the canary", "no responses", "none for the others"],
 )
-def test_without_visitors_nothing_is_decided(windows: list[dict[str, ResponseStats]]) -> None:
+def test_without_traffic_the_result_is_inconclusive(windows: list[dict[str, ResponseStats]]) -> None:
     verdict = evaluate_canary("canary", windows)
     assert (verdict.finding, verdict.final) == (CanaryResult.INCONCLUSIVE, False)
     visits = verdict.conditions[0]
@@ -41,34 +41,34 @@ def test_without_visitors_nothing_is_decided(windows: list[dict[str, ResponseSta
     assert "0 " in visits.measured
 
 
-def test_it_passes_with_enough_answers_and_not_with_one_less() -> None:
+def test_it_passes_with_enough_responses_and_not_with_one_period_less() -> None:
     window = {"canary": GOOD, "web-1": GOOD}
     assert evaluate_canary("canary", [window] * (PERIODS_NEEDED - 1)).finding is CanaryResult.INCONCLUSIVE
     assert evaluate_canary("canary", [window] * PERIODS_NEEDED).finding is CanaryResult.PASSED
 
 
-def test_a_crowd_does_not_shorten_the_soak() -> None:
+def test_heavy_traffic_does_not_shorten_the_soak() -> None:
     crowd = sum_stats([GOOD] * 100)
     verdict = evaluate_canary("canary", [{"canary": crowd, "web-1": crowd}] * (PERIODS_NEEDED - 1))
     assert verdict.finding is CanaryResult.INCONCLUSIVE
-    assert told(verdict)["canary-visits"].endswith("in 19 periods")
+    assert measured(verdict)["canary-low-traffic"].endswith("in 19 periods")
 
 
-def test_what_is_plainly_bad_is_ended_early_with_the_reason() -> None:
+def test_a_clearly_bad_canary_fails_early_with_the_reason() -> None:
     broken = evaluate_canary("canary", [{"canary": BROKEN, "web-1": GOOD}] * 5)
     assert broken.finding is CanaryResult.FAILED
-    assert told(broken)["canary-failures"].startswith("100.0 % of its answers failed")
+    assert measured(broken)["canary-5xx-rate"].startswith("100.0 % of its responses failed")
     slow = evaluate_canary("canary", [{"canary": SLOW, "web-1": GOOD}] * 5)
     assert slow.finding is CanaryResult.FAILED
-    assert told(slow)["canary-slow"] == "its pages took 200 % longer than the others'"
+    assert measured(slow)["canary-slow"] == "its pages took 200 % longer than its peers'"
     assert [condition.reference for condition in slow.conditions if condition.ok is False] == ["canary-slow"]
 
 
-def test_pages_that_are_gone_on_the_canary_alone_condemn_it() -> None:
+def test_4xx_responses_from_only_the_canary_fail_it() -> None:
     gone = ResponseStats({100: 20}, refused=30)
     verdict = evaluate_canary("canary", [{"canary": gone, "web-1": GOOD}] * 5)
     assert verdict.finding is CanaryResult.FAILED
-    assert told(verdict)["canary-refusals"].startswith("60.0 % of its answers were 4xx")
+    assert measured(verdict)["canary-4xx-rate"].startswith("60.0 % of its responses were 4xx")
     assert evaluate_canary("canary", [{"canary": gone, "web-1": gone}] * PERIODS_NEEDED).finding is CanaryResult.PASSED
 
 
@@ -76,11 +76,11 @@ def with_errors(*kinds: str) -> ResponseStats:
     return replace(GOOD, errors=frozenset(kinds))
 
 
-def test_a_new_error_in_most_periods_condemns_it_though_its_pages_come() -> None:
+def test_a_new_error_in_most_periods_fails_it_although_its_pages_load() -> None:
     canary, others = with_errors("PHP Fatal error: no imagewebp()", "old"), with_errors("old")
     verdict = evaluate_canary("canary", [{"canary": canary, "web-1": others}] * PERIODS_NEEDED)
     assert verdict.finding is CanaryResult.FAILED
-    assert told(verdict)["canary-errors"] == (
+    assert measured(verdict)["canary-log-errors"] == (
         "in 20 of 20 periods, only its logs had this error: PHP Fatal error: no imagewebp()"
     )
     assert (
@@ -88,26 +88,26 @@ def test_a_new_error_in_most_periods_condemns_it_though_its_pages_come() -> None
     )
 
 
-def test_a_new_error_now_and_then_holds_the_canary_until_there_is_more_to_see() -> None:
+def test_an_occasional_new_error_is_inconclusive_until_there_is_more_data() -> None:
     noted, clean = ({"canary": with_errors(*kinds), "web-1": GOOD} for kinds in (["new"], []))
     assert evaluate_canary("canary", [noted, clean] * 10).finding is CanaryResult.INCONCLUSIVE
     assert evaluate_canary("canary", [noted, clean] * 20).finding is CanaryResult.FAILED
     assert evaluate_canary("canary", [noted, *[clean] * 9] * 2).finding is CanaryResult.PASSED
 
 
-def test_the_job_visits_a_quiet_shop_itself_but_not_an_empty_one() -> None:
+def test_synthetic_requests_are_sent_to_a_quiet_shop_but_not_to_an_idle_one() -> None:
     one = {"canary": ResponseStats({100: 1}), "web-1": ResponseStats()}
     assert count_synthetic_requests([{}, one, {}]) == 9, "nine for each page of a visitor"
     assert count_synthetic_requests([one] * 100) == 2 * LOW_TRAFFIC_RESPONSES, (
-        "no more than it needs until the next look"
+        "no more than it needs until the next poll"
     )
     assert count_synthetic_requests([{}] * 10) == 0
-    assert count_synthetic_requests([{"canary": GOOD, "web-1": GOOD}] * 3) == 0, "visitors are enough"
-    nobody = {"canary": ResponseStats({100: 5}, own=5), "web-1": ResponseStats({100: 4}, own=4)}
-    assert count_synthetic_requests([one, nobody]) == 0, "it does not go on when visitors have left"
+    assert count_synthetic_requests([{"canary": GOOD, "web-1": GOOD}] * 3) == 0, "real traffic is enough"
+    only_synthetic = {"canary": ResponseStats({100: 5}, own=5), "web-1": ResponseStats({100: 4}, own=4)}
+    assert count_synthetic_requests([one, only_synthetic]) == 0, "they stop when real traffic stops"
 
 
-def test_pages_that_nobody_waits_for_count_as_failed() -> None:
+def test_responses_slower_than_the_timeout_count_as_failed() -> None:
     hanging = ResponseStats({**GOOD.pages, 3 * RESPONSE_TIMEOUT_MS: 4})
     assert (
         evaluate_canary("canary", [{"canary": hanging, "web-1": GOOD}] * PERIODS_NEEDED).finding is CanaryResult.FAILED
@@ -115,20 +115,20 @@ def test_pages_that_nobody_waits_for_count_as_failed() -> None:
 
 
 @pytest.mark.parametrize("trouble", [BROKEN, SLOW], ids=["broken", "slow"])
-def test_what_troubles_all_machines_is_not_the_canary_s_fault(trouble: ResponseStats) -> None:
+def test_a_problem_on_all_servers_is_not_the_canary_s_fault(trouble: ResponseStats) -> None:
     windows = [dict.fromkeys(("canary", "web-1", "web-2"), answers) for answers in (GOOD, trouble)] * PERIODS_NEEDED
     assert evaluate_canary("canary", windows).finding is CanaryResult.PASSED
 
 
 @pytest.mark.parametrize("trouble", [BROKEN, ResponseStats({9000: PERIOD_RESPONSES})], ids=["broken", "slow"])
-def test_one_bad_minute_condemns_nobody(trouble: ResponseStats) -> None:
+def test_one_bad_minute_does_not_fail_a_canary(trouble: ResponseStats) -> None:
     for minute in (0, 3, 15):
         windows = [{"canary": trouble if minute == number else GOOD, "web-1": GOOD} for number in range(42)]
         findings = {evaluate_canary("canary", windows[:seen]).finding for seen in range(len(windows))}
         assert CanaryResult.FAILED not in findings
 
 
-def test_asking_often_changes_nothing() -> None:
+def test_evaluating_often_does_not_change_the_result() -> None:
     for seed, worse in enumerate((0.0, 0.15, 0.3)):
         windows = list(islice(soak(seed, slower_ratio=worse), 80))
         findings = [evaluate_canary("canary", windows[:seen]).finding for seen in range(0, 81, 2)]
@@ -144,6 +144,6 @@ def test_a_sample_of_soaks_ends_as_it_should() -> None:
     assert {ending(soak(seed, slower_ratio=0.3)).finding for seed in seeds} == {CanaryResult.FAILED}
 
 
-def test_the_time_within_which_a_share_came_is_that_of_all_pages() -> None:
+def test_quantiles_cover_all_pages() -> None:
     assert [GOOD.compute_quantile_ms(ratio) for ratio in (0.5, 0.6, 0.9, 0.95, 1.0)] == [100, 100, 200, 2000, 2000]
     assert BROKEN.compute_quantile_ms(0.95) == 0

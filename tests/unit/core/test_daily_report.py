@@ -1,21 +1,22 @@
-"""Events in the logs: when they had their machines."""
+"""Events in the logs: when their capacity was claimed and released."""
 
 from dataclasses import replace
 
 from tests.support import sample_outcomes
-from thems_jobs.core.daily_report import TimeRange, build_event_entries, find_event_range
+from thems_jobs.core.daily_report import TimeRange, _parse_logged_run, build_event_entries, find_event_range
+from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.outcome import StepRun
 from thems_jobs.core.plan import Action, Step
 
 
-def test_a_run_notes_which_events_got_machines_and_which_are_over() -> None:
+def test_a_run_logs_which_events_were_claimed_and_which_are_over() -> None:
     def run(action: Action, event: str) -> StepRun:
         return StepRun(f"{action} {event}", action, event, "", 1, False, 0, 1, "ok")
 
     steps = [
         Step(Action.CLAIM, "gala", note="web=6 until 2026-12-24 23:00 UTC"),
         Step(Action.CLAIM, "sale", note="ended, was web=4 until 2026-12-25 23:00 UTC by anna"),
-        Step(Action.FORGET, "fair"),
+        Step(Action.DROP_CLAIM, "fair"),
     ]
     outcome = sample_outcomes.done()
     plan = replace(outcome.plan, steps=tuple(steps))
@@ -31,8 +32,8 @@ def test_a_run_notes_which_events_got_machines_and_which_are_over() -> None:
     )
 
 
-def test_an_event_lasts_from_its_first_machines_to_its_end() -> None:
-    """Its name may come again, its claim may be changed meanwhile, and it may be forgotten long after it was ended."""
+def test_an_event_lasts_from_its_first_claim_to_its_end() -> None:
+    """Its name may be reused, its claim may change, and the claim may be dropped long after it ended."""
 
     def line(minute: int, phase: str) -> dict[str, str]:
         return {"_time": f"2026-12-24T12:{minute:02d}:00Z", "phase": phase}
@@ -43,3 +44,8 @@ def test_an_event_lasts_from_its_first_machines_to_its_end() -> None:
     assert find_event_range([*first, line(40, "claimed")], noon + 3600) == TimeRange(noon + 2400, noon + 3600)
     assert find_event_range(first, noon + 600) == TimeRange(noon, noon + 600)
     assert find_event_range([line(1, "over")], noon + 3600) is None
+
+
+def test_a_run_logged_under_an_old_command_name_is_reported_under_the_new_one() -> None:
+    entry = {"_time": format_iso(0), "_msg": "Halted.", "command": "thems-jobs make-ready --yes", "outcome": "halted"}
+    assert _parse_logged_run(entry).command == "warm-pool"

@@ -1,4 +1,4 @@
-"""What people are told about runs that nobody watched."""
+"""Notifications about unattended runs."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -25,42 +25,45 @@ def refusal(measured: str, subject: str = "pve") -> Refusal:
 
 def test_a_message_has_the_reason_and_the_next_command() -> None:
     failed = StepRun("c", Action.CONVERGE, "shop-web-3", "pve1", 9, False, 0, 9, "failed", "no space left\non device")
-    news = build_notification(outcome(ExitCode.HALTED, refusal("1 of 3"), steps=(failed,)))
-    assert news.kind == "halted"
-    assert news.title == "scale halted half-way"
-    assert news.text.splitlines() == [
+    message = build_notification(outcome(ExitCode.HALTED, refusal("1 of 3"), steps=(failed,)))
+    assert message.kind == "halted"
+    assert message.title == "scale halted before completion"
+    assert message.text.splitlines() == [
         "It was refused: 1 gate is closed.",
         "• pve: 1 of 3; required: a majority of the nodes. Look at the nodes.",
         "• shop-web-3: no space left on device",
-        "To go on: thems-jobs scale --expire",
+        "Runbook: thems-jobs explain no-quorum",
+        "To continue: thems-jobs scale --expire",
     ]
 
 
 def test_a_long_list_is_cut() -> None:
-    news = build_notification(outcome(ExitCode.DEGRADED, warnings=tuple(f"warning {n}" for n in range(8))))
-    assert news.text.splitlines()[5:] == ["• warning 4", "and 3 more", "thems-jobs scale --expire"]
+    message = build_notification(outcome(ExitCode.DEGRADED, warnings=tuple(f"warning {n}" for n in range(8))))
+    assert message.text.splitlines()[5:] == ["• warning 4", "and 3 more", "thems-jobs scale --expire"]
 
 
-def test_what_a_timer_meets_every_few_minutes_is_told_once_a_day_and_its_end_once() -> None:
-    told: Mapping[str, float] = {}
-    said = []
+def test_a_recurring_problem_is_notified_once_a_day_and_its_recovery_once() -> None:
+    notified_at: Mapping[str, float] = {}
+    sent = []
     for minute in range(0, 3 * 1440, 5):
         closed = [refusal(f"{minute} s ago", "pve" if minute % 2 else "ceph")]
         met = outcome(ExitCode.REFUSED, *closed) if minute < 2 * 1440 else outcome(ExitCode.OK)
-        tell, told = decide_notification(build_notification(met), build_problem_key(met), BAD, told, minute * 60.0)
-        said += [(minute, build_notification(met).title)] if tell else []
-    refused, well = "scale was refused", "scale is well again"
-    assert said == [(0, refused), (5, refused), (1440, refused), (1445, refused), (2880, well)]
+        due, notified_at = decide_notification(
+            build_notification(met), build_problem_key(met), BAD, notified_at, minute * 60.0
+        )
+        sent += [(minute, build_notification(met).title)] if due else []
+    refused, recovered = "scale was refused", "scale has recovered"
+    assert sent == [(0, refused), (5, refused), (1440, refused), (1445, refused), (2880, recovered)]
 
 
-def test_a_run_that_was_skipped_or_not_approved_is_no_news() -> None:
+def test_a_run_that_was_skipped_or_not_approved_sends_no_notification() -> None:
     step = Step(Action.CLONE, "shop-web-3")
     for end in (ExitCode.OK, ExitCode.REFUSED, ExitCode.ABORTED):
-        news = build_notification(replace(outcome(end), plan=Plan(steps=(step,))))
-        assert decide_notification(news, "", BAD, {"refused": 0.0}, 5.0) == (False, {"refused": 0.0})
+        message = build_notification(replace(outcome(end), plan=Plan(steps=(step,))))
+        assert decide_notification(message, "", BAD, {"refused": 0.0}, 5.0) == (False, {"refused": 0.0})
 
 
-def test_only_what_a_house_asked_for_is_told() -> None:
+def test_only_the_configured_outcomes_are_notified() -> None:
     refused, done = Notification("thems-jobs x", "refused", ""), Notification("thems-jobs x", "done", "")
     assert decide_notification(refused, "x", ("halted",), {}, 0.0) == (False, {})
     assert not decide_notification(done, "", BAD, {}, 0.0)[0]

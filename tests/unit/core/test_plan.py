@@ -1,4 +1,4 @@
-"""Plans as a whole: digest, heads, slots, timeline, and what single machines need."""
+"""Plans: digest, ready steps, slots, timeline, and the steps of single VMs."""
 
 from dataclasses import replace
 
@@ -8,10 +8,11 @@ from tests.support.fact_builders import seeing
 from tests.support.sample_platforms import AT, make_platform, serving, sound_facts
 from thems_jobs.core.facts import BackendList, BackendServer, Facts, Machine, Node, Phase, RunMemory
 from thems_jobs.core.plan import Action, Plan, Step, Wait, chain, find_ready_steps
+from thems_jobs.core.planners import predict
 from thems_jobs.core.planners.fleet import plan_tiers
-from thems_jobs.core.record import Intent, Record
+from thems_jobs.core.record import Approval, Intent, Record
 from thems_jobs.core.roles.balancer import BalancerFacts
-from thems_jobs.core.runs.approval import approve, covers
+from thems_jobs.core.runs.approval import approve, check_approval, covers
 from thems_jobs.core.runs.timeline import simulate_timeline
 
 PLATFORM = make_platform()
@@ -29,9 +30,11 @@ def test_nothing_to_do_is_an_empty_plan() -> None:
     assert plan_tiers(PLATFORM, sound_facts(PLATFORM), {"web": 2, "lb": 2}) == Plan(slots={"clone shared": 4})
 
 
-@pytest.mark.parametrize(("replaced", "first"), [("", "restore shop-web-2"), ("shop-web-2", "retire shop-web-2")])
-def test_a_balancer_leaves_when_no_web_machine_is_known_to_it_alone(replaced: str, first: str) -> None:
-    """A run that was killed between two balancers, or somebody's hand, leaves such tables."""
+@pytest.mark.parametrize(
+    ("replaced", "first"), [("", "undrain shop-web-2"), ("shop-web-2", "remove-backend shop-web-2")]
+)
+def test_a_load_balancer_leaves_only_when_no_web_server_is_known_to_it_alone(replaced: str, first: str) -> None:
+    """A run killed between two load balancers, or a manual change, leaves such backend lists."""
     facts = sound_facts(PLATFORM)
     short = {
         name: server
@@ -45,11 +48,11 @@ def test_a_balancer_leaves_when_no_web_machine_is_known_to_it_alone(replaced: st
     leaving = frozenset({"shop-lb-1", replaced} - {""})
     plan = plan_tiers(PLATFORM, seeing(facts, serving=tables), {"web": 2, "lb": 2}, leaving)
     assert not plan.refusals
-    assert first in next(step for step in plan.steps if step.key == "withdraw shop-lb-1").after
-    assert simulate_timeline(plan, {}).keys() == {step.key for step in plan.steps}, "a plan that waits for itself"
+    assert first in next(step for step in plan.steps if step.key == "drain shop-lb-1").after
+    assert simulate_timeline(plan, {}).keys() == {step.key for step in plan.steps}, "the plan is deadlocked"
 
 
-def test_a_new_machine_takes_no_name_that_a_table_still_has() -> None:
+def test_a_new_vm_takes_no_name_that_is_still_in_a_backend_list() -> None:
     facts = sound_facts(PLATFORM)
     gone = {"shop-web-3": BackendServer("10.77.1.13:80", 100, False, 0)}
     tables = {
@@ -58,28 +61,29 @@ def test_a_new_machine_takes_no_name_that_a_table_still_has() -> None:
     }
     plan = plan_tiers(PLATFORM, seeing(facts, serving=tables), {"web": 3})
     assert [step.target for step in plan.steps if step.action is Action.CLONE] == ["shop-web-4"]
-    assert actions(plan, "shop-web-3") == ["retire"]
+    assert actions(plan, "shop-web-3") == ["remove-backend"]
 
 
-def test_a_new_machine_takes_every_step_in_order() -> None:
+def test_a_new_vm_takes_every_step_in_order() -> None:
     plan = plan_tiers(PLATFORM, sound_facts(PLATFORM), {"web": 3})
     assert actions(plan, "shop-web-3") == [
-        "clone", "await-clone", "configure", "start", "await-boot", "converge", "check", "admit", "await-up", "serve",
+        "clone", "await-clone", "set-hardware", "start", "await-boot", "converge", "check", "add-backend",
+        "await-healthy", "serve",
     ]  # fmt: skip
-    assert actions(plan, "record") == ["reserve", "settle"]
-    assert find_ready_steps(plan, frozenset())[0].action is Action.RESERVE
+    assert actions(plan, "record") == ["reserve-vmid", "clear-reservations"]
+    assert find_ready_steps(plan, frozenset())[0].action is Action.RESERVE_VMID
 
 
-def test_a_machine_that_leaves_is_drained_before_anything_else() -> None:
+def test_a_vm_that_leaves_is_drained_before_anything_else() -> None:
     plan = plan_tiers(PLATFORM, sound_facts(PLATFORM, web=3), {"web": 2})
     assert actions(plan, "shop-web-3") == [
-        "withdraw", "await-drain", "retire", "stop", "await-stop", "destroy", "await-destroy"
+        "drain", "await-drain", "remove-backend", "stop", "await-stop", "destroy", "await-destroy"
     ]  # fmt: skip
 
 
-def test_a_replacement_serves_before_the_old_machine_leaves_and_has_another_name() -> None:
+def test_a_replacement_serves_before_the_old_vm_leaves_and_has_another_name() -> None:
     plan = plan_tiers(PLATFORM, sound_facts(PLATFORM), {"web": 2}, frozenset({"shop-web-1"}))
-    (withdraw,) = [step for step in plan.steps if step.action is Action.WITHDRAW]
+    (withdraw,) = [step for step in plan.steps if step.action is Action.DRAIN]
     assert withdraw.target == "shop-web-1"
     assert "serve shop-web-3" in withdraw.after
 
@@ -87,14 +91,14 @@ def test_a_replacement_serves_before_the_old_machine_leaves_and_has_another_name
 @pytest.mark.parametrize(
     ("change", "before"),
     [
-        ({}, "withdraw"),
+        ({}, "drain"),
         ({"phase": Phase.DRAINING}, "stop"),
         ({"phase": Phase.DRAINING, "running": False, "ssh_open": False}, "destroy"),
     ],
 )
 def test_one_that_is_backed_up_is_waited_for_where_proxmox_would_refuse(change: dict[str, object], before: str) -> None:
     facts = with_machine(sound_facts(PLATFORM), serving(PLATFORM, "web", 1, locked="backup", **change))
-    if change:  # it was withdrawn before the backup began
+    if change:  # it was drained before the backup began
         away = {
             "shop-web-1": BackendServer("10.77.1.11", 0, True, 0),
             "shop-web-2": BackendServer("10.77.1.12", 100, True, 0),
@@ -107,13 +111,13 @@ def test_one_that_is_backed_up_is_waited_for_where_proxmox_would_refuse(change: 
     assert "to be replaced, once Proxmox has backed it up" in {change.why for change in plan.changes}
 
 
-def test_a_backup_that_began_since_makes_no_approval_untrue() -> None:
+def test_a_proxmox_backup_that_began_later_does_not_invalidate_the_approval() -> None:
     facts, gone = sound_facts(PLATFORM), frozenset({"shop-web-1"})
     locked = with_machine(facts, serving(PLATFORM, "web", 1, locked="backup"))
     assert len({plan_tiers(PLATFORM, seen, {"web": 2}, gone).digest for seen in (facts, locked)}) == 1
 
 
-def test_a_replacement_that_is_given_up_keeps_the_old_machine() -> None:
+def test_a_replacement_that_is_given_up_keeps_the_old_vm() -> None:
     lost = Machine("shop-web-3", "web", 1102, "10.77.1.13", clone="no space left", run=RunMemory(clone_attempt=3))
     facts = replace(sound_facts(PLATFORM), record=Record(intents={"shop-web-3": Intent(1102, 3, AT)}))
     plan = plan_tiers(PLATFORM, with_machine(facts, lost), {"web": 2}, frozenset({"shop-web-1"}))
@@ -121,14 +125,14 @@ def test_a_replacement_that_is_given_up_keeps_the_old_machine() -> None:
     assert plan.steps == ()
 
 
-def test_a_machine_that_dies_already_is_not_counted_and_another_is_made() -> None:
+def test_a_vm_that_is_being_destroyed_is_not_counted_and_another_is_created() -> None:
     dying = serving(PLATFORM, "web", 3, phase=Phase.DRAINING, running=False, ssh_open=False, power="destroying")
     plan = plan_tiers(PLATFORM, with_machine(sound_facts(PLATFORM), dying), {"web": 3})
     assert actions(plan, "shop-web-3") == ["await-destroy"]
     assert "clone" in actions(plan, "shop-web-4")
 
 
-def test_a_machine_that_was_about_to_leave_is_taken_back_first() -> None:
+def test_a_vm_that_was_about_to_leave_is_undrained_first() -> None:
     facts = with_machine(sound_facts(PLATFORM), serving(PLATFORM, "web", 3, phase=Phase.DRAINING, health=""))
     views = {
         name: replace(view, servers={**view.servers, "shop-web-3": BackendServer("10.77.1.13", 0, True, 1)})
@@ -136,12 +140,12 @@ def test_a_machine_that_was_about_to_leave_is_taken_back_first() -> None:
         if isinstance(view, BackendList)
     }
     plan = plan_tiers(PLATFORM, seeing(facts, serving=views), {"web": 4})
-    assert plan.steps[1].key == "restore shop-web-3"
-    assert "restore shop-web-3" in {step.key for step in find_ready_steps(plan, frozenset())}
-    assert actions(plan, "shop-web-3") == ["restore"]
+    assert plan.steps[1].key == "undrain shop-web-3"
+    assert "undrain shop-web-3" in {step.key for step in find_ready_steps(plan, frozenset())}
+    assert actions(plan, "shop-web-3") == ["undrain"]
 
 
-def test_a_machine_that_is_shutting_down_is_let_down_and_started_again() -> None:
+def test_a_vm_that_is_shutting_down_is_started_again_after_it_has_stopped() -> None:
     down = serving(PLATFORM, "web", 2, power="stopping")
     plan = plan_tiers(PLATFORM, with_machine(sound_facts(PLATFORM), down), {"web": 2})
     assert actions(plan, "shop-web-2")[:3] == ["await-stop", "start", "await-boot"]
@@ -151,29 +155,29 @@ def test_a_machine_that_is_shutting_down_is_let_down_and_started_again() -> None
     ("change", "expected"),
     [
         ({"running": False, "ssh_open": False}, ["start", "await-boot", "converge", "check", "serve"]),
-        ({"converged": "as it was"}, ["converge", "check", "serve"]),
-        ({"health": "the balancers report it down"}, ["converge", "check", "serve"]),
+        ({"converged": "outdated"}, ["converge", "check", "serve"]),
+        ({"health": "the load balancers report it down"}, ["converge", "check", "serve"]),
         ({"renewed": True, "warm": True}, ["serve"]),
     ],
 )
-def test_what_is_wrong_with_a_serving_machine_is_mended(change: dict[str, object], expected: list[str]) -> None:
+def test_a_broken_serving_vm_is_repaired(change: dict[str, object], expected: list[str]) -> None:
     facts = with_machine(sound_facts(PLATFORM), serving(PLATFORM, "web", 2, **change))
     assert actions(plan_tiers(PLATFORM, facts, {"web": 2}), "shop-web-2") == expected
 
 
-def test_a_balancer_that_leaves_but_took_the_address_back_hands_it_over_again() -> None:
+def test_a_leaving_load_balancer_that_took_the_vip_back_hands_it_over_again() -> None:
     leaving = serving(PLATFORM, "lb", 3, phase=Phase.DRAINING, health="")
     facts = seeing(with_machine(sound_facts(PLATFORM), leaving), vip_holders=("shop-lb-3",))
-    assert actions(plan_tiers(PLATFORM, facts, {"lb": 2}), "shop-lb-3")[:2] == ["withdraw", "await-drain"]
+    assert actions(plan_tiers(PLATFORM, facts, {"lb": 2}), "shop-lb-3")[:2] == ["drain", "await-drain"]
 
 
-def test_a_balancer_that_shuts_down_is_not_drained_again() -> None:
+def test_a_load_balancer_that_is_shutting_down_is_not_drained_again() -> None:
     leaving = serving(PLATFORM, "lb", 3, phase=Phase.DRAINING, power="stopping")
     facts = with_machine(sound_facts(PLATFORM), leaving)
     assert actions(plan_tiers(PLATFORM, facts, {"lb": 2}), "shop-lb-3")[0] == "await-stop"
 
 
-def test_a_server_without_a_machine_is_taken_out_of_the_tables() -> None:
+def test_a_backend_without_a_vm_is_removed_from_the_backend_lists() -> None:
     facts = sound_facts(PLATFORM)
     ghost = {"shop-web-7": BackendServer("10.77.1.17", 100, False, 0)}
     views = {
@@ -182,11 +186,11 @@ def test_a_server_without_a_machine_is_taken_out_of_the_tables() -> None:
         if isinstance(v, BackendList)
     }
     plan = plan_tiers(PLATFORM, seeing(facts, serving=views), {"web": 2})
-    assert [step.key for step in plan.steps] == ["retire shop-web-7"]
+    assert [step.key for step in plan.steps] == ["remove-backend shop-web-7"]
 
 
 def same_but(facts: Facts) -> list[Facts]:
-    """Given facts, return some that differ in what no approval is about."""
+    """Return variants of the facts that differ only in details that an approval does not cover."""
     later = replace(facts, at=facts.at + 3600, taken_vmids=facts.taken_vmids | {1102, 1103})
     measured = replace(facts, record=Record(seconds={"clone": 9.0}))
     moved = replace(facts, nodes={name: replace(node, memory_used_mib=9000) for name, node in facts.nodes.items()})
@@ -209,12 +213,21 @@ def test_a_digest_covers_targets_and_steps() -> None:
 
 
 def test_the_digest_is_known() -> None:
-    """It is kept in records and in people's approvals, so it may not change from one release to the next unnoticed."""
-    assert plan_tiers(PLATFORM, sound_facts(PLATFORM), {"web": 3}).digest == "e00f7de428a2"
+    """It is stored in records and approvals, so it must not change unnoticed between releases."""
+    assert plan_tiers(PLATFORM, sound_facts(PLATFORM), {"web": 3}).digest == "bec4df539edd"
+
+
+def test_a_plan_approved_under_the_old_step_names_resumes_or_asks_for_approval_again() -> None:
+    plan, old_digest = plan_tiers(PLATFORM, sound_facts(PLATFORM), {"web": 3}), "e00f7de428a2"
+    started = Approval(old_digest, "ann", 0.0, {"up": ("shop-web-3",), "down": (), "claims": ()})
+    assert check_approval(plan, old_digest, started) == []
+    (refusal,) = check_approval(plan, old_digest, None)
+    assert refusal.reference == "plan-changed"
+    assert "version of thems-jobs" in refusal.remedy
 
 
 def clones(*names: str) -> list[Step]:
-    """Steps that clone machines on one storage: a short call, then a wait of 30 s, in the same slot."""
+    """Return steps that clone VMs on one storage: a short call, then a wait, in the same slot."""
     wait = Wait("Proxmox is cloning its disk", 2, 600)
     return [
         step
@@ -225,7 +238,7 @@ def clones(*names: str) -> list[Step]:
     ]
 
 
-def test_as_many_heads_of_a_slot_begin_as_it_has_and_waits_hold_theirs() -> None:
+def test_slots_limit_the_ready_steps_and_waits_hold_their_slot() -> None:
     steps = clones("a", "b", "c")
     assert [step.key for step in find_ready_steps(Plan(tuple(steps), slots={"disk": 2}), frozenset())] == [
         "clone a",
@@ -246,7 +259,7 @@ def test_the_timeline_plays_what_the_runner_would_do() -> None:
     }  # fmt: skip
 
 
-def test_a_plan_that_waits_for_itself_has_no_timeline_but_ends() -> None:
+def test_a_deadlocked_plan_gives_an_empty_timeline() -> None:
     knot = (Step(Action.START, "a", frozenset({"start b"})), Step(Action.START, "b", frozenset({"start a"})))
     assert simulate_timeline(Plan(knot), {}) == {}
 
@@ -265,14 +278,32 @@ def test_a_load_balancer_leaves_only_when_the_backend_lists_agree(differs: str) 
     facts = facts.updated(replace(balancers, serving={**balancers.serving, name: BackendList(servers, "")}))
     plan = plan_tiers(platform, facts, {"web": 2, "lb": 1})
     assert not plan.refusals
-    (withdraw,) = (step for step in plan.steps if step.key == "withdraw shop-lb-2")
+    (withdraw,) = (step for step in plan.steps if step.key == "drain shop-lb-2")
     assert "serve shop-web-1" in withdraw.after
+
+
+@pytest.mark.parametrize("attempts", ["clone_attempt", "power_attempt"])
+def test_a_surplus_vm_that_needed_retries_is_not_rebuilt(attempts: str) -> None:
+    surplus = serving(PLATFORM, "web", 3, phase=Phase.BUILDING, running=False, ssh_open=False, **{attempts: 3})
+    facts = with_machine(sound_facts(PLATFORM), surplus)
+    plan = plan_tiers(PLATFORM, facts, {"web": 2})
+    assert actions(plan, surplus.name) == ["destroy", "await-destroy"]
+    rest = plan_tiers(PLATFORM, predict.predict_step(PLATFORM, facts, plan, plan.steps[0]), {"web": 2})
+    assert [(change.kind, change.machine) for change in rest.changes] == [("remove", surplus.name)]
+
+
+def test_a_rebuild_without_a_free_node_is_refused_at_once() -> None:
+    platform = make_platform(placement="strict-spread")
+    broken = serving(platform, "web", 3, phase=Phase.BUILDING, running=False, locked="destroyed", rebuilding=True)
+    plan = plan_tiers(platform, with_machine(sound_facts(platform), broken), {"web": 3})
+    assert [refusal.reference for refusal in plan.refusals] == ["node-capacity"]
 
 
 def test_the_approval_covers_a_vm_that_is_rebuilt_under_a_lower_name() -> None:
     facts = sound_facts(PLATFORM)
     broken = serving(PLATFORM, "web", 5, phase=Phase.BUILDING, running=False, ssh_open=False, locked="destroyed")
-    plan = plan_tiers(PLATFORM, with_machine(facts, broken), {"web": 3})
+    plan = plan_tiers(PLATFORM, with_machine(facts, broken.updated(rebuilding=True)), {"web": 3})
     rest = plan_tiers(PLATFORM, facts, {"web": 3})
+    assert not actions(plan, "shop-web-3")
     assert "clone" in actions(rest, "shop-web-3")
-    assert covers(approve(plan, "somebody", AT, plan.digest), rest)
+    assert covers(approve(plan, "anna", AT, plan.digest), rest)

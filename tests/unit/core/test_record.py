@@ -1,4 +1,4 @@
-"""The record survives a round trip, refuses what it cannot read, and never grows beyond what Proxmox keeps."""
+"""The record survives a round trip, rejects invalid text, and never exceeds Proxmox's size limit."""
 
 import json
 
@@ -41,13 +41,13 @@ def test_nothing_written_is_an_empty_record() -> None:
 
 
 @given(known)
-def test_the_record_of_another_platform_is_not_taken_for_ours(record: Record) -> None:
+def test_the_record_of_another_platform_is_rejected(record: Record) -> None:
     with pytest.raises(ValueError, match="to platform ware, not to shop"):
         records.read(records.write(record, "ware"), "shop")
 
 
 def test_a_record_without_its_heading_is_read() -> None:
-    """Somebody mended it by hand."""
+    """A manual repair may drop the heading."""
     assert records.read('{"seconds":{"clone":3}}', "shop") == Record(seconds={"clone": 3})
 
 
@@ -65,13 +65,13 @@ HELD = {"token": "t", "holder": "h", "until": 1}
         '{"lease": {"token": "t", "holder": "h", "until": 1e999}}', '{"a": ' * 3000 + "1" + "}" * 3000,
     ],
 )  # fmt: skip
-def test_what_is_not_a_record_is_said_to_be_none(text: str) -> None:
+def test_text_that_is_not_a_record_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="record"):
         records.read(text, "shop")
 
 
 @given(st.text())
-def test_no_text_makes_it_stumble(text: str) -> None:
+def test_no_text_raises_anything_but_value_error(text: str) -> None:
     for candidate in (text, "{" + text, '{"claims": [' + text + "]}"):
         try:
             records.read(candidate, "shop")
@@ -80,7 +80,7 @@ def test_no_text_makes_it_stumble(text: str) -> None:
 
 
 def test_a_record_that_grew_too_long_is_not_written() -> None:
-    claims = tuple(Claim(f"show-{n}", {"web": 6}, AT, "somebody", "x" * 100) for n in range(60))
+    claims = tuple(Claim(f"show-{n}", {"web": 6}, AT, "operator", "x" * 100) for n in range(60))
     with pytest.raises(ValueError, match="8192"):
         records.write(Record(claims=claims), "shop")
     assert len(records.write(Record(claims=claims[:30]), "shop")) <= records.LIMIT
@@ -91,8 +91,8 @@ def test_a_reason_takes_as_many_characters_as_it_has() -> None:
     assert len(records.write(Record(claims=claims), "shop")) <= records.LIMIT
 
 
-def test_half_a_character_is_replaced() -> None:
-    """An argument, or JSON, may hold one; it has no UTF-8."""
+def test_a_lone_surrogate_is_replaced() -> None:
+    """An argument or JSON may contain one, and it cannot be encoded as UTF-8."""
     (claim,) = records.read(records.write(Record(claims=(Claim("a", {}, AT, "b", "\udcff"),)), "shop"), "shop").claims
     assert claim.reason == "?"
 
@@ -111,7 +111,7 @@ def test_a_lease_is_held_by_its_token_until_it_ends() -> None:
 
 
 def test_leases_of_earlier_versions_and_of_later_ones_are_read() -> None:
-    """... and earlier versions read ours: they take these three by name, and leave the rest."""
+    """Earlier versions can also read ours: they take these three keys and ignore the rest."""
     text = '{"lease":{"holder":"anna","token":"t","until":1800000000.5,"later":1},"asks":[["t2","bert",7,5,"",1,2]]}'
     both = Record(lease=Lease("t", "anna", 1800000000.5), asks=(Lease("t2", "bert", 7.0, 5.0),))
     assert records.read(text, "shop") == both
@@ -119,7 +119,7 @@ def test_leases_of_earlier_versions_and_of_later_ones_are_read() -> None:
     assert written["lease"] == {"token": "t", "holder": "anna", "until": 1800000000.5}
 
 
-def test_a_claim_takes_the_place_of_its_namesake_alone() -> None:
+def test_a_claim_replaces_only_the_claim_of_the_same_name() -> None:
     show, sale = Claim("show", {"web": 4}, AT, "a"), Claim("sale", {"web": 6}, AT, "b")
     longer = Claim("show", {"web": 4}, AT + 60, "a")
     record = records.set_claim(Record(claims=(show, sale)), longer)

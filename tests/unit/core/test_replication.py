@@ -1,4 +1,4 @@
-"""What the copy of the object store lacks, what must not go without a yes, and when all of it is due."""
+"""Offsite replication: what the replica lacks, which deletions need confirmation, and when a full sync is due."""
 
 from dataclasses import replace
 
@@ -20,7 +20,7 @@ from thems_jobs.core.replication import (
     summarize_replication,
     write_sync_marker,
 )
-from thems_jobs.core.schema.platform import Administrator, ShopConfig, Uploads
+from thems_jobs.core.schema.shop import Administrator, ShopConfig, Uploads
 
 NIGHT = 1_798_164_000.0  # 2026-12-25 02:00 UTC
 
@@ -52,11 +52,11 @@ def test_times_say_nothing_about_whether_two_objects_are_the_same() -> None:
     [(30, 30, True), (1, 1, True), (1, 2, False), (3, 7, False), (4, 20, True), (2, 3, True), (355, 7109, False),
      (356, 7109, True), (0, 0, False)],
 )  # fmt: skip
-def test_what_may_go_without_a_yes(gone: int, there: int, much: bool) -> None:
+def test_the_delete_limit(gone: int, there: int, much: bool) -> None:
     assert exceeds_delete_limit(gone, there) == much
 
 
-def test_everything_is_due_once_a_night() -> None:
+def test_a_full_sync_is_due_once_a_night() -> None:
     note = build_sync_marker([], NIGHT + 60)
     assert is_full_sync_due(None, NIGHT, "UTC")
     assert not is_full_sync_due(note, NIGHT + 3600, "UTC")
@@ -66,9 +66,9 @@ def test_everything_is_due_once_a_night() -> None:
     assert is_full_sync_due(note, NIGHT + 6 * 3600, "America/New_York")
 
 
-def test_a_note_says_what_it_said() -> None:
+def test_a_sync_marker_survives_a_round_trip() -> None:
     note = build_sync_marker([BucketResult("uploads", 7000, 7000), BucketResult("backups", 109, 109)], NIGHT)
-    assert str(note) == "whole: 7,109 of 7,109"
+    assert str(note) == "in sync: 7,109 of 7,109"
     assert read_sync_marker(write_sync_marker(note)) == note
     for text in (b"", b"[]", b"{}", b'{"other": 1}'):
         with pytest.raises(ValueError):  # noqa: PT011 - what is wrong is of no interest
@@ -88,15 +88,15 @@ def test_new_uploads_are_those_of_this_month_wherever_it_has_begun() -> None:
     assert recent_prefixes(platform, "backups", NIGHT) == ("",)
 
 
-def test_how_a_run_ends() -> None:
-    good, bad = BucketResult("uploads", 10, 10, copied=2), BucketResult("backups", 3, 2, failures=("no room.",))
+def test_the_summary_and_exit_code_of_a_run() -> None:
+    good, bad = BucketResult("uploads", 10, 10, copied=2), BucketResult("backups", 3, 2, failures=("no space.",))
     assert (summarize_replication([good], True).exit, summarize_replication([good], True).message) == (
         ExitCode.OK,
-        "The copy is whole: 10 of 10; 2 copied now.",
+        "The replica is in sync: 10 of 10; 2 copied.",
     )
-    told = summarize_replication([good, bad], True)
-    assert (told.exit, told.message) == (ExitCode.HALTED, "The copy is not whole: 12 of 13; 2 copied now.")
-    assert told.warnings == ("backups: no room.",)
+    summary = summarize_replication([good, bad], True)
+    assert (summary.exit, summary.message) == (ExitCode.HALTED, "The replica is out of sync: 12 of 13; 2 copied.")
+    assert summary.warnings == ("backups: no space.",)
     assert summarize_replication([replace(good, held_back=5)], False).exit == ExitCode.DEGRADED
     assert summarize_replication([replace(good, unguarded="it is open")], True).exit == ExitCode.DEGRADED
     assert merge_bucket_results([good], [replace(good, copied=1)]) == [replace(good, copied=3)]

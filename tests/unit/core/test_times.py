@@ -1,4 +1,4 @@
-"""Times as people write them: which moment each means, and what is said of those that mean none."""
+"""Parsing and formatting times as users write them, and the errors for invalid ones."""
 
 from datetime import datetime
 from zoneinfo import ZoneInfo
@@ -80,7 +80,7 @@ NOW = at("2026-12-01 22:30")  # a Tuesday
         ("5.12.", "2026-12-06 00:00"),
         ("2026-12-05", "2026-12-06 00:00"),
         ("2 Jan 3:00", "2027-01-02 03:00"),
-        ("Fri 25 Dec 23:00", "2026-12-25 23:00"),  # as mails and calendars write it
+        ("Fri 25 Dec 23:00", "2026-12-25 23:00"),  # as in emails and calendars
         ("Friday, 25.12., 23:00", "2026-12-25 23:00"),
         ("25. 12. 23:00", "2026-12-25 23:00"),
         ("25. 12. 2026 23:00", "2026-12-25 23:00"),
@@ -92,9 +92,9 @@ NOW = at("2026-12-01 22:30")  # a Tuesday
         ("tomorrow midday", "2026-12-02 12:00"),
         ("for 3 hrs", "2026-12-02 01:30"),
         ("90 mins", "2026-12-02 00:00"),
-        ("30 Nov 23:00", "2026-11-30 23:00"),  # over: nobody means the next one
+        ("30 Nov 23:00", "2026-11-30 23:00"),  # in the past, not next year
         ("29 Feb 2028 23:00", "2028-02-29 23:00"),
-        ("today 9:00", "2026-12-01 09:00"),  # over, and said to be so where it is asked for
+        ("today 9:00", "2026-12-01 09:00"),  # in the past; the caller reports that
     ],
 )
 def test_a_time_is_read_as_people_mean_it(text: str, means: str) -> None:
@@ -106,7 +106,7 @@ def test_the_zone_is_the_platform_s() -> None:
     assert parse_time("0:15", "America/New_York", NOW) == at("2026-12-02 00:15", "America/New_York")
 
 
-def test_a_length_ends_on_a_full_minute_so_that_it_can_be_written_down() -> None:
+def test_a_duration_ends_on_a_full_minute_so_that_it_survives_a_round_trip() -> None:
     until = parse_time("6 hours", WARSAW, NOW + 12.3)
     assert until == at("2026-12-02 04:31")
     assert parse_time(format_local_iso(until, WARSAW), WARSAW, NOW + 999) == until
@@ -121,7 +121,7 @@ def test_a_length_ends_on_a_full_minute_so_that_it_can_be_written_down() -> None
      "0001-01-01 00:00", "0001-01-01T00:00+01:00",
      "9999-12-31T23:59-12:00", "2026-12-05T23:00+25:00", "999999 days", "２３:００"],
 )  # fmt: skip
-def test_what_may_mean_anything_means_nothing(text: str) -> None:
+def test_an_invalid_time_is_rejected(text: str) -> None:
     with pytest.raises(TimeParseError) as caught:
         parse_time(text, WARSAW, NOW)
     assert caught.value.found == (repr(text) if text else "nothing")
@@ -137,7 +137,7 @@ def test_what_may_mean_anything_means_nothing(text: str) -> None:
         ("12am on 25 Dec", "2026-12-25 00:00 or 2026-12-26 00:00"),
     ],
 )
-def test_what_can_mean_two_times_is_asked_for_again(text: str, either: str) -> None:
+def test_an_ambiguous_time_is_rejected_with_both_meanings(text: str, either: str) -> None:
     with pytest.raises(TimeParseError) as caught:
         parse_time(text, WARSAW, NOW)
     assert (caught.value.found, caught.value.expected) == (f"{text!r}, which can mean different times", either)
@@ -149,7 +149,7 @@ def test_a_night_goes_on_after_midnight() -> None:
     assert parse_time("tonight 23:00", WARSAW, late) == at("2026-12-02 23:00")
 
 
-def test_a_time_that_comes_twice_is_asked_for_again() -> None:
+def test_a_time_that_occurs_twice_is_rejected() -> None:
     with pytest.raises(TimeParseError) as caught:
         parse_time("2026-10-25 02:30", WARSAW, NOW)
     assert "comes twice" in caught.value.found
@@ -160,28 +160,28 @@ def test_a_time_that_comes_twice_is_asked_for_again() -> None:
         parse_time("2:30", WARSAW, at("2026-10-24 20:00"))
 
 
-def test_a_time_that_clocks_skip_is_asked_for_again() -> None:
+def test_a_time_that_daylight_saving_skips_is_rejected() -> None:
     with pytest.raises(TimeParseError) as caught:
         parse_time("tomorrow 2:30", WARSAW, at("2026-03-28 20:00"))
     assert "does not exist" in caught.value.found
     assert caught.value.expected == "2026-03-29 01:30 or 2026-03-29 03:30"
 
 
-def test_a_file_names_days() -> None:
+def test_a_time_in_a_file_needs_a_date() -> None:
     assert parse_date_time("2026-12-05 18:00", WARSAW) == at("2026-12-05 18:00")
     for text in ("23:00", "6 hours", "tomorrow 2:00", "soon"):
         with pytest.raises(TimeParseError, match="a day and a time"):
             parse_date_time(text, WARSAW)
 
 
-def test_lengths() -> None:
+def test_durations_are_parsed() -> None:
     assert [parse_duration(text) for text in ("30m", "12h", "0m", "1 day 2 hours")] == [1800, 43200, 0, 93600]
     for text in ("", "soon", "12", "h", "2d 2d"):
         with pytest.raises(TimeParseError, match="minutes, hours or days"):
             parse_duration(text)
 
 
-def test_what_is_shown() -> None:
+def test_times_and_durations_are_formatted() -> None:
     assert format_time(NOW, WARSAW) == "2026-12-01 22:30 Europe/Warsaw"
     assert format_time(NOW, "UTC") == "2026-12-01 21:30 UTC"
     lengths = {30: "1 min", 3600: "1 h", 22200: "6 h 10 min", 93600: "1 day 2 h", 864000: "10 days"}
@@ -196,7 +196,7 @@ def test_hours_of_a_day_may_go_past_midnight() -> None:
     assert not any(is_within("", moment, zone) for moment in at.values())
 
 
-def test_the_night_before_is_over_by_then() -> None:
+def test_the_previous_night_is_the_last_one_that_has_ended() -> None:
     for moment, begins in (("2026-12-05 16:00", "2026-12-05 00:00"), ("2026-12-05 04:00", "2026-12-04 00:00")):
         assert find_previous_night(at(moment), WARSAW) == at(begins)
         assert is_night(at(moment), WARSAW) is (moment < "2026-12-05 06:00")

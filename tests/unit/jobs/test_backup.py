@@ -1,4 +1,4 @@
-"""What `backup` copies on a platform: whatever it has a place for, also without a database of ours."""
+"""`backup` backs up everything that has a destination, even without a managed database."""
 
 from dataclasses import replace
 
@@ -12,7 +12,7 @@ from thems_jobs.jobs.backup import Parameters, plan, validate
 
 
 def only_logs(folder: str = "/srv/logs") -> Platform:
-    """A house whose database is run by others."""
+    """Return a platform with a log server and an external database."""
     platform = with_logs(make_platform())
     assert platform.logs
     return replace(platform, logs=replace(platform.logs, backup_folder=folder))
@@ -24,19 +24,20 @@ def seen(platform: Platform, keeper: str = "ok", copied_at: float | None = None)
     return replace(facts, machines=machines).updated(LogServerFacts({monitor.name: keeper}, copied_at))
 
 
-def test_logs_are_copied_without_a_database_of_ours() -> None:
+def test_logs_are_backed_up_without_a_managed_database() -> None:
     platform = only_logs()
     assert validate(platform) == []
     found = plan(platform, Parameters(since=AT), seen(platform))
     assert ([step.key for step in found.steps], found.refusals) == (["backup shop-monitor-1"], ())
 
 
-def test_a_platform_without_any_place_for_copies_is_told_so() -> None:
-    assert "names no database.cluster" in validate(only_logs(folder=""))[0]
+def test_a_platform_without_a_backup_destination_is_rejected() -> None:
+    assert "has no database.cluster" in validate(only_logs(folder=""))[0]
 
 
 @pytest.mark.parametrize(
-    ("keeper", "copied_at", "said"), [("ok", AT, "new enough"), ("it does not answer", None, "The logs are not copied")]
+    ("keeper", "copied_at", "said"),
+    [("ok", AT, "recent enough"), ("it does not answer", None, "The logs are not backed up")],
 )
 def test_a_run_without_steps_says_why(keeper: str, copied_at: float | None, said: str) -> None:
     platform = only_logs()

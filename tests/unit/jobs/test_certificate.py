@@ -1,4 +1,4 @@
-"""Visitors' certificate: what a person is told about its file, and before it ends."""
+"""The public TLS certificate: errors in its file, and expiry warnings."""
 
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -40,22 +40,20 @@ def test_a_certificate_is_read_in_either_order(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("content", "sentence"),
     [
-        (CHAIN, "expected a certificate with names, its chain, and its private key"),
-        (KEY, "expected a certificate with names"),
+        (CHAIN, "expected PEM with a certificate .* its chain and an unencrypted key"),
+        (KEY, "expected PEM with a certificate that has subject alternative names"),
         (CHAIN + AUTHORITY.issue_cert("other").private_key_pem.bytes(), "the private key belongs to another"),
     ],
 )
-def test_what_a_balancer_could_not_use_is_refused(tmp_path: Path, content: bytes, sentence: str) -> None:
+def test_a_file_that_haproxy_cannot_use_is_refused(tmp_path: Path, content: bytes, sentence: str) -> None:
     (tmp_path / "shop.pem").write_bytes(content)
     with pytest.raises(UsageError, match=sentence) as caught:
         read_certificate(tmp_path / "shop.pem")
     assert "PRIVATE KEY-" not in str(caught.value)
 
 
-@pytest.mark.parametrize(
-    ("days", "words"), [(15, ""), (13, "ends in 13 days, on "), (-1, "browsers turn visitors away")]
-)
-def test_every_run_warns_before_it_ends(days: int, words: str) -> None:
+@pytest.mark.parametrize(("days", "words"), [(15, ""), (13, "expires in 13 days, on "), (-1, "browsers reject it")])
+def test_every_run_warns_before_expiry(days: int, words: str) -> None:
     platform = make_platform()
     platform = replace(platform, balancing=replace(platform.balancing, https=Https("certificate.pem")))
     facts = sound_facts(platform)
@@ -67,33 +65,33 @@ def test_every_run_warns_before_it_ends(days: int, words: str) -> None:
 
 def test_before_the_first_certificate_every_run_says_how_to_get_it() -> None:
     platform = make_platform()
-    platform = replace(platform, balancing=replace(platform.balancing, https=Https(authority=AcmeConfig("key"))))
+    platform = replace(platform, balancing=replace(platform.balancing, https=Https(acme=AcmeConfig("key"))))
     facts = seeing(sound_facts(platform), certificates={"shop-balancer-1": None})
     assert NO_CERTIFICATE in plan_tiers(platform, facts, {}).warnings
 
 
-def test_balancers_need_another_certificate_in_time_and_for_all_names() -> None:
+def test_renewal_is_due_before_expiry_and_for_missing_domains() -> None:
     day, names = 86400, ("shop.example.com", "www.example.com")
     fresh = Certificate(names, 90 * day, "new", 0)
     assert certificates_due({"a": fresh, "b": fresh}, names, 59 * day) == {}
-    assert certificates_due({"a": fresh}, names, 61 * day) == {"a": "its certificate ends in 29 days"}
+    assert certificates_due({"a": fresh}, names, 61 * day) == {"a": "its certificate expires in 29 days"}
     old = Certificate(names, 80 * day, "old", -10 * day)
     assert certificates_due({"a": fresh, "b": old, "c": None}, names, 0) == {
-        "b": "another balancer has a newer certificate", "c": "it has no certificate"
+        "b": "another load balancer has a newer certificate", "c": "it has no certificate"
     }  # fmt: skip
     assert certificates_due({"a": fresh}, (*names, "m.example.com"), 0) == {
-        "a": "its certificate is not for m.example.com"
+        "a": "its certificate does not cover m.example.com"
     }
 
 
 @pytest.mark.parametrize(("days", "style"), [(20, ""), (10, "yellow"), (2, "bold red")])
-def test_status_says_when_it_ends(days: int, style: str) -> None:
+def test_status_shows_the_expiry(days: int, style: str) -> None:
     platform = make_platform()
     platform = replace(platform, balancing=replace(platform.balancing, https=Https("certificate.pem")))
     facts = sound_facts(platform)
     held = {"": Certificate(("shop.example.com",), facts.at + days * 86400, "d")}
     view = render_status(platform, seeing(facts, certificates=held), Plan(), {})
     assert isinstance(view, Group)
-    (line,) = [part for part in view.renderables if "the certificate for shop.example.com ends on" in str(part)]
+    (line,) = [part for part in view.renderables if "the certificate for shop.example.com expires on" in str(part)]
     assert isinstance(line, Text)
     assert str(line.style) == style

@@ -1,4 +1,4 @@
-"""galera-health: what is asked, the plan without steps, and how the terminal, JSON and Jenkins see it."""
+"""galera-health: its parameters, its plan without steps, and its terminal, JSON and JUnit output."""
 
 import io
 import json
@@ -22,7 +22,8 @@ from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Plan
 from thems_jobs.core.roles.database.facts import Cluster
 from thems_jobs.core.roles.database.galera import CONDITIONS
-from thems_jobs.core.schema.platform import Database, Platform
+from thems_jobs.core.schema.database import Database
+from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Unreachable
 from thems_jobs.jobs.galera_health import Parameters, plan, validate
 from thems_jobs.output import report, terminal
@@ -36,7 +37,7 @@ def platform() -> Platform:
 
 
 PLATFORM = platform()
-WELL = "The database cluster is healthy: 3 members, all conditions are met."
+HEALTHY = "The database cluster is healthy: 3 members, all conditions are met."
 
 
 def found(cluster: Cluster, **parameters: Any) -> Plan:
@@ -45,7 +46,7 @@ def found(cluster: Cluster, **parameters: Any) -> Plan:
 
 
 def carried_out(cluster: Cluster | None, **parameters: Any) -> Outcome:
-    """Run it as any other job, on what was seen; None: the cluster's API does not answer."""
+    """Run the job on these facts. With None, the Proxmox API is unreachable."""
 
     def observe(*_: object) -> Facts:
         if cluster is None:
@@ -70,7 +71,7 @@ def printed(view: RenderableType, width: int) -> str:
     return console.export_text()
 
 
-# What is asked
+# Parameters and plan
 
 
 @pytest.mark.parametrize(
@@ -86,14 +87,14 @@ def printed(view: RenderableType, width: int) -> str:
         ({"donors": ("shop-web-1",)}, "--accept-donor shop-web-1: a member's name is"),
     ],
 )
-def test_what_cannot_be_meant_is_one_sentence(parameters: dict[str, Any], sentence: str) -> None:
+def test_an_invalid_parameter_is_reported_in_one_sentence(parameters: dict[str, Any], sentence: str) -> None:
     wrong = validate(PLATFORM, Parameters(**parameters))
     assert len(wrong) == 1
     assert sentence in wrong[0]
 
 
-def test_a_platform_without_a_database_cluster_has_nothing_to_look_at() -> None:
-    assert "names no database.cluster" in validate(make_platform(), Parameters())[0]
+def test_a_platform_without_a_database_cluster_is_rejected() -> None:
+    assert "has no database.cluster" in validate(make_platform(), Parameters())[0]
     assert validate(PLATFORM, Parameters()) == []
 
 
@@ -101,26 +102,26 @@ def test_the_plan_has_no_steps_and_every_condition() -> None:
     well = found(make_cluster())
     assert (well.steps, well.refusals) == ((), ())
     assert {check.reference for check in well.checks} == set(CONDITIONS) - {"galera-writer", "galera-outage-needs-sst"}
-    assert well.finding == WELL
+    assert well.finding == HEALTHY
 
 
-def test_it_is_told_how_large_the_gcache_must_be() -> None:
+def test_it_reports_the_required_gcache_size() -> None:
     small = found(with_member(make_cluster(), "shop-db-2", gcache_bytes=32 << 20))
     assert small.finding == (
-        f"{WELL} But its gcache keeps only 4 min 28 s of writes at the current rate, and an upgrade takes 10 min 00 s: "
-        "gcache_mib should be at least 72."
+        f"{HEALTHY} However, its gcache holds only 4 min 28 s of writes at the current rate, "
+        "and an upgrade takes 10 min 00 s: gcache_mib should be at least 72."
     )
     assert "gcache" not in found(with_member(make_cluster(), "shop-db-2", gcache_bytes=None)).finding
     idle = replace(make_cluster(), members={name: make_member(write_bytes_s=0.0) for name in ("shop-db-1",)})
     assert "gcache" not in found(idle).finding
 
 
-def test_it_is_told_how_a_member_comes_back() -> None:
+def test_it_reports_how_a_member_will_rejoin() -> None:
     short = found(make_cluster(), action="restart", name="shop-db-3", outage_s=30.0)
     assert short.rejoin is not None
     assert short.rejoin.by == "IST"
     assert short.finding.startswith(
-        "Safe: restart shop-db-3. It comes back by IST, about 10 s: 2.9 MiB written in 30 s"
+        "Safe: restart shop-db-3. It will rejoin by IST, about 10 s: 2.9 MiB written in 30 s"
     )
     new = found(make_cluster(), action="add", name="shop-db-4", target=5)
     assert new.rejoin is not None
@@ -129,11 +130,11 @@ def test_it_is_told_how_a_member_comes_back() -> None:
     assert found(make_cluster(), action="remove", name="shop-db-3", target=3).rejoin is None
 
 
-def test_a_full_copy_is_refused_with_seconds_and_bytes_until_it_is_accepted() -> None:
+def test_an_sst_is_refused_with_its_size_until_it_is_accepted() -> None:
     asked = {"action": "upgrade", "name": "shop-db-3", "outage_s": 3600.0}
     refused = found(make_cluster(), **asked)
     assert [refusal.reference for refusal in refused.refusals] == ["galera-outage-needs-sst"]
-    assert "a copy of 2,000 MiB" in refused.refusals[0].measured
+    assert "an SST of 2,000 MiB" in refused.refusals[0].measured
     assert found(make_cluster(), **asked, accept_sst=True).refusals == ()
 
 
@@ -144,7 +145,7 @@ def test_a_donor_is_accepted_by_name() -> None:
     assert len(found(donor, donors=("shop-db-3",)).refusals) == 1
 
 
-def test_usual_outages_are_taken_where_none_is_given() -> None:
+def test_default_outage_durations_apply_if_none_is_given() -> None:
     restart, upgrade = (
         found(make_cluster(), action=action, name="shop-db-3").rejoin for action in ("restart", "upgrade")
     )
@@ -154,18 +155,18 @@ def test_usual_outages_are_taken_where_none_is_given() -> None:
     assert "in 600 s" in upgrade.why
 
 
-# How it is seen
+# Output
 
 
-def test_it_runs_as_any_other_job_and_ends_0_or_4() -> None:
+def test_it_runs_like_any_other_job_and_exits_with_0_or_4() -> None:
     well, ill = carried_out(make_cluster()), carried_out(with_member(make_cluster(), "shop-db-2", state=1))
     assert (well.exit, ill.exit) == (ExitCode.OK, ExitCode.REFUSED)
-    assert well.message == WELL
+    assert well.message == HEALTHY
     assert ill.message == "Refused, nothing was changed: 1 gate is closed."
     assert carried_out(None).exit == ExitCode.REFUSED
 
 
-def test_the_terminal_has_a_table_of_conditions_and_machines() -> None:
+def test_the_terminal_has_a_table_of_conditions_and_members() -> None:
     cluster = with_switch(make_cluster(), "shop-db-2", wsrep_desync="ON")
     text = shown(carried_out(replace(cluster, vip_holders=())))
     lines = {title: line for title in CONDITIONS.values() for line in text.splitlines() if line.startswith(title)}
@@ -174,12 +175,12 @@ def test_the_terminal_has_a_table_of_conditions_and_machines() -> None:
     assert lines["synced"].count("✓ Synced (4)") == 3
     assert lines["in service"].count("✓ in service") == 2
     assert "✗ wsrep_desync ON" in lines["in service"]
-    assert "✗ held by nobody  10.77.0.20" in lines["one holds the address"]
-    assert lines["one holds the address"].rstrip().endswith("exactly one holder")
+    assert "✗ held by no VM  10.77.0.20" in lines["exactly one proxy holds the VIP"]
+    assert lines["exactly one proxy holds the VIP"].rstrip().endswith("exactly one holder")
     assert "Refused, nothing was changed: 2 gates are closed." in text.splitlines()[-1]
 
 
-def test_of_nine_members_only_what_is_not_well_is_written_out() -> None:
+def test_with_nine_members_only_failures_are_spelled_out() -> None:
     text = shown(carried_out(with_member(make_cluster(9), "shop-db-7", state=1)))
     line = next(line for line in text.splitlines() if line.startswith("synced"))
     assert line.count("✓") == 8
@@ -187,21 +188,21 @@ def test_of_nine_members_only_what_is_not_well_is_written_out() -> None:
     assert "Synced (4)" in line  # required
 
 
-def test_a_silent_member_has_a_row_of_dashes() -> None:
+def test_an_unreachable_member_has_a_row_of_dashes() -> None:
     silent = replace(make_cluster(), members={**make_cluster().members, "shop-db-2": Unknown("timed out")})
     text = shown(carried_out(silent))
     assert "timed out" in text
     assert "–" in next(line for line in text.splitlines() if line.startswith("synced"))
 
 
-def test_nothing_a_machine_says_drives_the_terminal() -> None:
+def test_text_from_a_member_cannot_control_the_terminal() -> None:
     evil = with_member(make_cluster(), "shop-db-2", busy=("backup (\x1b[2J\x07[red]x[/])",))
     text = shown(carried_out(evil))
     assert "\x1b[2J" not in text
     assert "[red]x[/]" in text.replace("\n", "")
 
 
-def test_programs_get_measured_and_required_of_every_condition() -> None:
+def test_json_has_measured_and_required_for_every_condition() -> None:
     told = json.loads(
         json.dumps(report.build_report_json(carried_out(make_cluster(), action="restart", name="shop-db-3")))
     )
@@ -225,28 +226,28 @@ def test_jenkins_gets_the_history_of_every_condition() -> None:
     failure = cases["galera-views-differ"].find("failure")
     assert failure is not None
     assert "shop-db-2" in str(failure.text)
-    assert "docs/runbooks/galera-views-differ.md" in str(failure.text)
+    assert "thems-jobs explain galera-views-differ" in str(failure.text)
     assert cases["galera-outage-needs-sst"].find("skipped") is not None
     assert cases["galera-not-synced"].find("skipped") is None
     assert {case.get("classname") for case in cases.values()} == {"gates"}
 
 
-def test_the_page_for_people_has_every_measurement() -> None:
+def test_the_html_report_has_every_measurement() -> None:
     page = report.render_html(
         carried_out(with_member(make_cluster(), "shop-db-2", busy=("<script>alert(1)</script>",)))
     )
-    assert "What was measured" in page
+    assert "Measurements" in page
     assert page.count("✓ Synced (4)") == 3
     assert "✗ &lt;script&gt;alert(1)&lt;/script&gt;" in page
-    assert "What was measured" not in report.render_html(replace(carried_out(make_cluster()), plan=Plan()))
+    assert "Measurements" not in report.render_html(replace(carried_out(make_cluster()), plan=Plan()))
 
 
-def test_other_jobs_do_not_speak_of_the_database() -> None:
+def test_other_jobs_report_no_galera_conditions() -> None:
     other = replace(carried_out(make_cluster()), plan=Plan())
-    assert not {case.get("name") for case in junit(other)} & (set(CONDITIONS) - {"vrrp-holder"})
+    assert not {case.get("name") for case in junit(other)} & (set(CONDITIONS) - {"vip-holder"})
 
 
-def test_a_look_of_the_watch_is_a_line_for_programs_and_a_table_for_people() -> None:
+def test_each_poll_of_watch_is_a_json_line_or_a_table() -> None:
     ill = found(with_member(make_cluster(), "shop-db-2", size=2))
     line = report.build_health_json(ill, AT)
     assert (line["safe"], line["at"]) == (False, "2027-01-15T08:00:00.000Z")
@@ -256,7 +257,7 @@ def test_a_look_of_the_watch_is_a_line_for_programs_and_a_table_for_people() -> 
     )
 
 
-def test_the_command_refuses_what_cannot_be_meant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_command_rejects_an_invalid_operation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     from thems_jobs import resources
 
     path = tmp_path / "platform.yaml"

@@ -1,4 +1,4 @@
-"""galera-recover: what cannot be meant, and what a person and Jenkins are shown before anybody is named."""
+"""galera-recover: its parameters, and its output before a bootstrap node is chosen."""
 
 import pytest
 from rich.console import Console
@@ -12,9 +12,9 @@ from thems_jobs.output import terminal
 
 
 @pytest.mark.parametrize("name", ["shop-web-1", "db-1", "shop-db-x", "other-db-1"])
-def test_only_a_database_machine_can_be_named(name: str) -> None:
+def test_only_a_database_node_can_be_bootstrapped(name: str) -> None:
     (sentence,) = validate(PLATFORM, Parameters(name))
-    assert sentence == f"--bootstrap {name}: a database machine's name is shop-db-NUMBER."
+    assert sentence == f"--bootstrap {name}: a database node's name is shop-db-NUMBER."
 
 
 def test_a_platform_without_a_cluster_has_nothing_to_recover() -> None:
@@ -22,7 +22,7 @@ def test_a_platform_without_a_cluster_has_nothing_to_recover() -> None:
     assert validate(PLATFORM, Parameters("shop-db-1")) == validate(PLATFORM, Parameters()) == []
 
 
-def test_the_order_is_shown_newest_first_and_whom_to_name() -> None:
+def test_members_are_listed_newest_first_with_the_node_to_bootstrap() -> None:
     found = plan(PLATFORM, Parameters(), crashed(stopped(7), stopped(9), stopped(8)))
     console = Console(width=160, record=True)
     console.print(terminal.render_plan(found, {}, found.refusals))
@@ -30,10 +30,10 @@ def test_the_order_is_shown_newest_first_and_whom_to_name() -> None:
     places = [text.index(f":{seqno}, {how}") for seqno, how in ((9, "newest"), (8, "1 behind"), (7, "2 behind"))]
     assert places == sorted(places), text
     assert "--bootstrap shop-db-2" in text
-    assert "✗ a person has named the machine" in text
+    assert "✗ the bootstrap node is confirmed" in text
 
 
-def test_the_gates_of_a_recovery_are_no_other_jobs() -> None:
+def test_recovery_gates_are_listed_only_during_a_recovery() -> None:
     found = plan(PLATFORM, Parameters("shop-db-2"), crashed(stopped(7), stopped(9), stopped(8)))
     states = {gate.reference: gate for gate in list_gate_states(found, found.refusals)}
     assert states.keys() >= OPTIONAL_GATES.keys()

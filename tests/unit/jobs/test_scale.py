@@ -1,4 +1,4 @@
-"""Claims of several people and of the calendar: whose word counts, and what a plan says of it."""
+"""Claims by several users and by the calendar: which one takes precedence, and how the plan shows it."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -21,7 +21,7 @@ from thems_jobs.core.roles.balancer import BalancerFacts
 from thems_jobs.core.runs import approval
 from thems_jobs.core.runs.claims import CALENDAR, build_event_claim
 from thems_jobs.core.runs.events import Event
-from thems_jobs.core.schema.platform import Database
+from thems_jobs.core.schema.database import Database
 from thems_jobs.errors import UsageError
 from thems_jobs.jobs import provision, scale
 from thems_jobs.jobs.scale import Parameters, plan_claims
@@ -57,10 +57,10 @@ def printed(plan: Plan) -> str:
     return console.export_text()
 
 
-# People
+# Manual claims
 
 
-def test_claims_without_a_name_stand_side_by_side() -> None:
+def test_unnamed_claims_coexist() -> None:
     anna = Parameters({"web": 6}, AT + HOUR, by="anna@agent-1")
     bert = Parameters({"web": 3}, AT + 9 * HOUR, by="bert@agent-1")
     record = plan_claims(bert, plan_claims(anna, Record(), AT)[0], AT)[0]
@@ -76,7 +76,7 @@ def test_claims_without_a_name_stand_side_by_side() -> None:
     assert remains in render_html(replace(sample_outcomes.done(), plan=plan))
 
 
-def test_the_plan_shows_which_moment_was_understood_in_the_platform_s_time_zone() -> None:
+def test_the_plan_shows_the_parsed_end_in_the_platform_s_time_zone() -> None:
     warsaw = replace(PLATFORM, time_zone="Europe/Warsaw")
     asked = ScaleOptions(tier=("web=6",), until="tomorrow 2:00", event="gala")
     parameters = read_scale(warsaw, asked, "anna", AT)
@@ -86,7 +86,7 @@ def test_the_plan_shows_which_moment_was_understood_in_the_platform_s_time_zone(
     assert plan.notes[0] in printed(plan)
 
 
-def test_a_yes_after_hours_is_for_the_same_plan() -> None:
+def test_an_approval_hours_later_matches_the_same_plan() -> None:
     """`6 hours` and `9:30` count from when the button was pressed."""
     for until in ("6 hours", "9:30"):
         asked = ScaleOptions(tier=("web=6",), until=until, event="gala", at=AT, form={"--until": "UNTIL"})
@@ -97,27 +97,27 @@ def test_a_yes_after_hours_is_for_the_same_plan() -> None:
         read_scale(PLATFORM, asked, "anna", AT + 2 * HOUR)
 
 
-def test_a_database_tier_is_asked_for_an_odd_number() -> None:
+def test_a_database_tier_requires_an_odd_count() -> None:
     web = PLATFORM.tiers["web"]
     db = replace(web, role="database", minimum=3, baseline=3, maximum=5)
     platform = replace(PLATFORM, database=Database(100, cluster=SETTINGS), tiers={"web": web, "db": db})
     asked = ScaleOptions(tier=("db=4",), until="6 hours", form={"--tier db": "DB"})
     with pytest.raises(UsageError) as caught:
         read_scale(platform, asked, "anna", AT)
-    (mistake,) = caught.value.mistakes
-    assert mistake.startswith("DB: found 4, expected an odd number from 3 to 5, the limits of tier db: if an even ")
+    (error,) = caught.value.problems
+    assert error.startswith("DB: found 4, expected an odd number from 3 to 5, the limits of tier db: a Galera ")
 
 
-def test_an_empty_form_is_told_what_it_needs() -> None:
+def test_an_empty_form_reports_the_required_fields() -> None:
     form = {"--tier web": "WEB", "--tier db": "DB", "--until": "UNTIL"}
     with pytest.raises(UsageError) as caught:
         read_scale(PLATFORM, ScaleOptions(form=form), "anna", AT)
-    counts, until = caught.value.mistakes
-    assert counts == "WEB and DB: found nothing, expected a number of machines in at least one of them."
+    counts, until = caught.value.problems
+    assert counts == "WEB and DB: found nothing, expected a number of VMs in at least one of them."
     assert until.startswith("UNTIL: found nothing, expected the end of the event")
 
 
-def test_the_button_pressed_twice_is_one_claim_and_pressed_otherwise_another() -> None:
+def test_identical_requests_are_one_claim_and_different_ones_are_two() -> None:
     once = plan_claims(Parameters({"web": 6}, AT + HOUR, by="Änne Vogel@agent-1"), Record(), AT)[0]
     (claim,) = once.claims
     assert claim.name.startswith("nne-Vogel-20270115T0900Z-")
@@ -128,13 +128,13 @@ def test_the_button_pressed_twice_is_one_claim_and_pressed_otherwise_another() -
     assert len(more.claims) == 2
 
 
-def test_nobody_s_claim_is_made_less_by_somebody_else() -> None:
+def test_another_user_cannot_reduce_a_claim() -> None:
     record = by("anna@here", Record(), tiers={"web": 6}, until=AT + HOUR, event="gala")
     for less in (Parameters({"web": 3}, AT + 9 * HOUR, "gala", by="bert"),
                  Parameters({"web": 8}, AT + 60, "gala", by="bert"),
                  Parameters({"lb": 2}, AT + 9 * HOUR, "gala", by="bert")):  # fmt: skip
         plan = planned(less, record, web=6)
-        assert [refusal.reference for refusal in plan.refusals] == ["claim-of-another"]
+        assert [refusal.reference for refusal in plan.refusals] == ["claim-conflict"]
         assert "web=6 until 2027-01-15 09:00 UTC, by anna@here" in str(plan.refusals[0])
         assert plan.steps == ()
     raised = Parameters({"web": 7}, AT + 2 * HOUR, "gala", by="bert")
@@ -145,7 +145,7 @@ def test_nobody_s_claim_is_made_less_by_somebody_else() -> None:
     assert plan.notes[-1] == "gala was web=6 until 2027-01-15 09:00 UTC by anna@here"
 
 
-def test_one_s_own_claim_may_be_made_less_on_any_host_and_another_s_that_is_over() -> None:
+def test_a_user_can_reduce_their_own_claim_from_any_host_or_reuse_an_expired_one() -> None:
     record = by("anna@agent-1", Record(), tiers={"web": 6}, until=AT + HOUR, event="gala")
     assert live(by("anna@agent-2", record, tiers={"web": 3}, until=AT + 60, event="gala")) == {"gala": (3, AT + 60)}
     later = AT + 2 * HOUR
@@ -153,14 +153,14 @@ def test_one_s_own_claim_may_be_made_less_on_any_host_and_another_s_that_is_over
     assert live(taken, later) == {"gala": (3, later + 60)}
 
 
-def test_the_same_claim_by_somebody_else_finishes_a_run_and_changes_nothing() -> None:
+def test_the_same_claim_by_another_user_completes_the_run_and_keeps_the_record() -> None:
     record = by("anna@here", Record(), tiers={"web": 6}, until=AT + HOUR, event="gala")
     bert = Parameters({"web": 6}, AT + HOUR, "gala", by="bert@there")
     assert plan_claims(bert, record, AT) == (record, [])
-    assert {change.kind for change in planned(bert, record).changes} == {"make"}
+    assert {change.kind for change in planned(bert, record).changes} == {"create"}
 
 
-def test_who_ends_a_claim_sees_whose_it_was_and_what_remains() -> None:
+def test_ending_a_claim_shows_its_owner_and_the_remaining_claims() -> None:
     record = by("anna", Record(), tiers={"web": 6}, until=AT + HOUR, event="gala")
     record = by("bert", record, tiers={"web": 4}, until=AT + 2 * HOUR, event="sale")
     plan = planned(Parameters(end="gala", by="carla"), record, web=6)
@@ -179,21 +179,21 @@ ASKED_FOR = ({"web": 4}, {"web": 4, "db": 3}, {"web": 4, "db": 5}, {"db": 3}, {"
 
 
 def restore_tests() -> Iterator[tuple[Facts, Plan]]:
-    """The facts and the remaining plan at each moment of a restore test, up to the check of the backup."""
+    """Yield the facts and the remaining plan at each step of a restore test, up to the backup's verification."""
     facts = seeing(facts_with_databases(WITH_DATABASE), backup=saved(900))
     plan = restore_test.plan(WITH_DATABASE, facts)
     lease = Lease("t", "cron", AT + HOUR, AT, "restore-test", gives_way=True)
     facts = replace(facts, record=Record(lease=lease, approved=approval.approve(plan, "cron", AT, plan.digest)))
     while True:
         yield facts, plan
-        if plan.steps[0].action is Action.PROVE:
+        if plan.steps[0].action is Action.VERIFY_BACKUP:
             return
         facts = predict.predict_step(WITH_DATABASE, facts, plan, plan.steps[0])
         plan = restore_test.plan(WITH_DATABASE, facts)
 
 
 @pytest.mark.parametrize("tiers", ASKED_FOR, ids=str)
-def test_who_asks_for_machines_is_asked_the_same_whether_a_restore_test_is_under_way_or_not(
+def test_a_running_restore_test_does_not_change_the_scale_plan(
     tiers: dict[str, int],
 ) -> None:
     gala = Parameters(tiers, AT + HOUR, "gala")
@@ -204,8 +204,8 @@ def test_who_asks_for_machines_is_asked_the_same_whether_a_restore_test_is_under
 
 
 @pytest.mark.parametrize("tiers", ASKED_FOR, ids=str)
-def test_what_a_restore_test_that_gave_way_leaves_is_used_or_left_to_the_timer(tiers: dict[str, int]) -> None:
-    """The yes was for the plan above, and nobody is asked again."""
+def test_leftovers_of_a_yielded_restore_test_are_reused_or_removed_later(tiers: dict[str, int]) -> None:
+    """The approval of the plan above still applies, so there is no second prompt."""
     gala = Parameters(tiers, AT + HOUR, "gala")
     before = scale.plan(WITH_DATABASE, gala, facts_with_databases(WITH_DATABASE))
     yes = approval.approve(before, "anna", AT, before.digest)
@@ -217,12 +217,12 @@ def test_what_a_restore_test_that_gave_way_leaves_is_used_or_left_to_the_timer(t
         machines = replace(plan, steps=tuple(step for step in plan.steps if step.action is not Action.CLAIM))
         after = predict.predict_plan(WITH_DATABASE, ours, machines)
         assert len([m for m in after.list_machines("db") if m.phase is Phase.SERVING]) == tiers.get("db", 3)
-    over = scale.plan(WITH_DATABASE, Parameters(), ours)  # the timer's
+    over = scale.plan(WITH_DATABASE, Parameters(), ours)  # the scheduled run
     assert [(change.kind, change.machine) for change in over.changes] == [("remove", "shop-db-4")]
 
 
 def test_an_event_and_a_time_change_its_end_and_now_ends_it() -> None:
-    """As people fill in the form: no numbers, but a reason."""
+    """The form is filled in without VM counts, but with a reason."""
     form = {"--tier web": "WEB", "--until": "UNTIL", "--event": "EVENT", "--extend": "EVENT", "--end": "EVENT"}
     record = by("anna", Record(), tiers={"web": 6}, until=AT + 5 * HOUR, event="gala")
     asked = ScaleOptions(event="gala", reason="it rains", form=form)
@@ -234,7 +234,7 @@ def test_an_event_and_a_time_change_its_end_and_now_ends_it() -> None:
         read_scale(PLATFORM, replace(asked, event="a gala", until="now"), "anna", AT)
 
 
-def test_who_ends_a_claim_that_is_not_there_is_told_so_and_may_run_it_again() -> None:
+def test_ending_a_missing_claim_is_reported_and_can_be_repeated() -> None:
     record = by("anna", Record(), tiers={"web": 6}, until=AT + HOUR, event="gala")
     plan = planned(Parameters(end="gaaala", by="anna"), record, web=6)
     assert (plan.steps, plan.refusals, plan.warnings) == ((), (), ())
@@ -248,7 +248,7 @@ def test_who_ends_a_claim_that_is_not_there_is_told_so_and_may_run_it_again() ->
     assert "there is no claim gala" in printed(rest)
 
 
-def test_a_machine_to_be_replaced_that_is_not_there_is_named() -> None:
+def test_a_missing_vm_to_replace_is_reported() -> None:
     plan = provision.plan(PLATFORM, provision.Parameters(replace=("shop-web-9",)), sound_facts(PLATFORM))
     assert plan.steps == ()
     assert plan.finding == (
@@ -262,7 +262,7 @@ def test_a_machine_to_be_replaced_that_is_not_there_is_named() -> None:
 def test_a_replacement_goes_to_another_node_if_asked() -> None:
     def made(avoid: str) -> list[str]:
         plan = provision.plan(PLATFORM, provision.Parameters((), ("shop-web-2",), avoid), sound_facts(PLATFORM))
-        return [change.node for change in plan.changes if change.kind == "make"]
+        return [change.node for change in plan.changes if change.kind == "create"]
 
     assert made("") == ["pve2"], "where the old one was"
     assert made("pve2") == ["pve1"]
@@ -271,8 +271,8 @@ def test_a_replacement_goes_to_another_node_if_asked() -> None:
 OUT_OF_REACH = UnmanagedVm(1109, "shop-web-9", "shop", "node pve3 is offline")
 
 
-def test_a_machine_to_be_replaced_that_cannot_be_seen_is_not_taken_for_gone() -> None:
-    """It was replaced half-way when its node went: the new one serves, and nothing remains but its removal."""
+def test_an_unreachable_vm_to_replace_is_not_assumed_gone() -> None:
+    """Its node went offline during the replacement: the new VM serves, and only the removal remains."""
     facts = replace(sound_facts(PLATFORM), unreachable_vms=(OUT_OF_REACH,))
     plan = provision.plan(PLATFORM, provision.Parameters(replace=("shop-web-9",)), facts)
     assert plan.steps == ()
@@ -283,15 +283,15 @@ def test_a_machine_to_be_replaced_that_cannot_be_seen_is_not_taken_for_gone() ->
     assert [r.reference for r in provision.plan(PLATFORM, both, facts).refusals] == ["node-offline"]
 
 
-def test_what_cannot_be_seen_is_told_of_where_nothing_is_to_be_done() -> None:
+def test_an_unreachable_vm_is_reported_even_without_steps() -> None:
     facts = replace(sound_facts(PLATFORM), unreachable_vms=(OUT_OF_REACH,))
     plan = provision.plan(PLATFORM, provision.Parameters(), facts)
     assert (plan.steps, plan.refusals) == ((), ())
-    assert plan.warnings == ("VM 1109 (shop-web-9) is out of reach: node pve3 is offline.",)
+    assert plan.warnings == ("VM 1109 (shop-web-9) is unreachable: node pve3 is offline.",)
 
 
-def test_a_claim_that_ended_meanwhile_makes_no_plan_untrue_unless_it_takes_machines_away() -> None:
-    """A person reads a plan and says yes two minutes later; one minute after the plan somebody's claim was over."""
+def test_an_expired_claim_invalidates_an_approval_only_if_it_removes_vms() -> None:
+    """The plan is approved after two minutes. Another user's claim expired after one."""
     gala = Parameters({"web": 6}, AT + HOUR, "gala", by="bert")
     for web, same in ((2, True), (8, False)):
         record = by("anna", Record(), tiers={"web": web}, until=AT + 60, event="sale")
@@ -306,7 +306,7 @@ def test_raising_a_claim_that_ended_meanwhile_is_the_same_plan() -> None:
 
 
 def without_node(name: str = "") -> Facts:
-    """A node died with one of two web machines and one of two balancers; Proxmox may know the names no more."""
+    """Return facts after a node with a web server and a load balancer died. Proxmox may have lost their names."""
     sound = sound_facts(PLATFORM)
     machines = {key: machine for key, machine in sound.machines.items() if machine.node == "pve1"}
     gone = [machine for machine in sound.machines.values() if machine.node == "pve2"]
@@ -314,24 +314,26 @@ def without_node(name: str = "") -> Facts:
     return seeing(
         sound, machines=machines, nodes={**sound.nodes, "pve2": Node("pve2", False)},
         serving={key: view for key, view in sound.get(BalancerFacts).serving.items() if key in machines},
-        unreachable_vms=tuple(UnmanagedVm(m.vmid, m.name if name else "", "shop", "node pve2 is offline") for m in gone),
+        unreachable_vms=tuple(
+            UnmanagedVm(m.vmid, m.name if name else "", "shop", "node pve2 is offline") for m in gone
+        ),
     )  # fmt: skip
 
 
 @pytest.mark.parametrize("name", ["", "known"])
 def test_an_event_is_scaled_for_while_a_node_is_down(name: str) -> None:
-    """What is on that node comes back with its name, its address and its place in the balancers' tables."""
+    """The VMs on that node will return with their names, IP addresses and backend entries."""
     facts = without_node(name)
     plan = scale.plan(PLATFORM, Parameters({"web": 4}, AT + HOUR, "gala", by="anna"), facts)
     assert plan.refusals == ()
     made = [(change.kind, change.machine, change.node) for change in plan.changes]
-    assert made == [("make", f"shop-web-{number}", "pve1") for number in (3, 4, 5)]
+    assert made == [("create", f"shop-web-{number}", "pve1") for number in (3, 4, 5)]
     assert not [step for step in plan.steps if "web-2" in step.target]
     assert len(plan.warnings) == 2
-    assert all("is out of reach: node pve2 is offline" in warning for warning in plan.warnings)
+    assert all("is unreachable: node pve2 is offline" in warning for warning in plan.warnings)
 
 
-def test_no_new_machine_gets_the_name_of_one_that_nobody_can_name() -> None:
+def test_no_new_vm_takes_the_possible_name_of_an_unnamed_offline_vm() -> None:
     facts = without_node()
     refusals = provision.plan(PLATFORM, provision.Parameters(("lb",)), facts).refusals
     assert [(refusal.reference, refusal.subject) for refusal in refusals] == [
@@ -340,7 +342,7 @@ def test_no_new_machine_gets_the_name_of_one_that_nobody_can_name() -> None:
     assert provision.plan(PLATFORM, provision.Parameters(("lb",)), without_node("known")).refusals == ()
 
 
-def test_what_ends_while_a_run_is_at_work_is_for_the_next_one() -> None:
+def test_a_claim_that_expires_during_a_run_is_left_to_the_next() -> None:
     record = by("anna", Record(), tiers={"web": 6}, until=AT + 60, event="gala")
     begun = Parameters({"web": 4}, AT + HOUR, "sale", by="bert", at=AT)
     both = plan_claims(begun, record, AT)[0]
@@ -371,7 +373,7 @@ def test_an_event_is_claimed_from_its_lead_time_to_its_end() -> None:
     ],
     ids=["longer", "shorter", "ended", "more"],
 )
-def test_what_a_person_did_to_an_event_is_left_alone_until_its_end(
+def test_a_manual_change_to_an_event_lasts_until_its_end(
     asked: dict[str, object], counts: dict[str, tuple[int, float]]
 ) -> None:
     record = by("anna", by_calendar(Record(), GALA), **asked)
@@ -387,13 +389,13 @@ def test_what_a_person_did_to_an_event_is_left_alone_until_its_end(
     assert by_calendar(record, GALA, at=end) == Record()
 
 
-def test_what_the_calendar_asks_for_is_not_made_less_by_hand_under_its_name() -> None:
+def test_a_manual_claim_cannot_reduce_a_calendar_event_of_the_same_name() -> None:
     fewer = Parameters({"web": 3}, GALA.ends_at, "gala", by="anna")
     plan = planned(fewer, by_calendar(Record(), GALA), web=6)
-    assert [refusal.reference for refusal in plan.refusals] == ["claim-of-another"]
+    assert [refusal.reference for refusal in plan.refusals] == ["claim-conflict"]
 
 
-def test_an_event_nobody_touched_follows_the_file() -> None:
+def test_an_unmodified_event_follows_the_file() -> None:
     record = by_calendar(Record(), GALA)
     assert live(by_calendar(record, replace(GALA, tiers={"web": 4}))) == {"gala": (4, GALA.ends_at)}
     assert live(by_calendar(record, replace(GALA, ends_at=AT + 2 * HOUR))) == {"gala": (6, AT + 2 * HOUR)}
@@ -405,7 +407,7 @@ def test_an_event_nobody_touched_follows_the_file() -> None:
     assert plan.steps[0].note == "ended, was web=6 until 2027-01-15 13:00 UTC by calendar"
 
 
-def test_what_the_file_says_anew_counts_again_and_only_adds() -> None:
+def test_an_edited_calendar_event_applies_again_and_only_adds() -> None:
     claimed = by_calendar(Record(), GALA)
     later = replace(GALA, starts_at=AT + 3 * HOUR, tiers={"web": 5})
     ended = by("anna", claimed, end="gala")
@@ -416,13 +418,13 @@ def test_what_the_file_says_anew_counts_again_and_only_adds() -> None:
         after = by_calendar(extended, replace(GALA, tiers={"web": counts}))
         assert live(after) == {"gala": (expected, AT + 9 * HOUR)}
         assert after.claims[0].by == "anna"
-    assert by_calendar(extended) == extended  # cancelled: the claim is anna's to end
+    assert by_calendar(extended) == extended  # removed from the calendar: anna's claim stays
 
 
-def test_a_claim_that_a_person_made_before_is_added_to_once() -> None:
-    record = by("anna", Record(), tiers={"web": 3, "lb": 2}, until=AT + 2 * HOUR, event="gala", reason="a rehearsal")
+def test_an_earlier_manual_claim_is_merged_with_the_event_once() -> None:
+    record = by("anna", Record(), tiers={"web": 3, "lb": 2}, until=AT + 2 * HOUR, event="gala", reason="a test run")
     (both,) = by_calendar(record, GALA).claims
-    assert (both.tiers, both.until, both.by, both.reason) == ({"web": 6, "lb": 2}, GALA.ends_at, "anna", "a rehearsal")
+    assert (both.tiers, both.until, both.by, both.reason) == ({"web": 6, "lb": 2}, GALA.ends_at, "anna", "a test run")
     less = by("anna", Record(claims=(both,)), tiers={"web": 4}, until=GALA.ends_at, event="gala")
     assert by_calendar(less, GALA) == less
 
@@ -431,11 +433,11 @@ def test_an_ended_event_is_brought_back_by_extending_it() -> None:
     ended = by("anna", by_calendar(Record(), GALA), end="gala")
     plan = planned(Parameters(extend="gala", until=AT + 9 * HOUR, by="bert"), ended)
     assert plan.refusals == ()
-    assert {change.kind for change in plan.changes} == {"make"}
+    assert {change.kind for change in plan.changes} == {"create"}
 
 
-def test_a_record_from_before_is_taken_over() -> None:
-    """The calendar's claims had no digest of their event then."""
+def test_a_calendar_claim_without_a_digest_is_adopted() -> None:
+    """Older records have no event digest in the calendar's claims."""
     before = Record(claims=(Claim("gala", {"web": 6}, GALA.ends_at, CALENDAR),))
     after = by_calendar(before, GALA)
     assert after.claims == (build_event_claim(GALA),)
@@ -458,7 +460,7 @@ def test_an_event_that_is_over_may_have_any_tier() -> None:
     assert len(scale.validate(PLATFORM, Parameters(calendar=(gone, GALA)), AT - 1.5 * DAY)) == 2
 
 
-# Ahead
+# Capacity warnings for future events
 
 SALE = Event("sale", AT + 3 * DAY, AT + 4 * DAY, {"web": 6}, HOUR)
 WIDE = replace(PLATFORM, tiers=PLATFORM.tiers | {"lb": replace(PLATFORM.tiers["lb"], maximum=9)})
@@ -466,7 +468,7 @@ BALANCERS = Event("balancers", AT + 3.5 * DAY, AT + 5 * DAY, {"lb": 9}, HOUR)
 
 
 def warnings(*events: Event, record: Record | None = None, web: int = 2, free_mib: int = 5000) -> tuple[str, ...]:
-    """Return what is said when one node has so much room left beside what is there."""
+    """Return the warnings for a single node with `free_mib` of free memory."""
     used = 1024 * web + 512 * 2
     node = Node("pve1", True, 64, 0, 2048 + used + free_mib, 0)
     facts = sound_facts(WIDE, web=web, record=record or Record(), nodes={"pve1": node})
@@ -480,21 +482,21 @@ def test_events_that_fit_alone_may_not_fit_together() -> None:
     assert warning.startswith("Event balancers (2027-01-18 20:00 UTC) would not fit beside sale: tier web")
 
 
-def test_an_event_is_only_beside_what_is_live_when_its_machines_are_made() -> None:
+def test_an_event_competes_only_with_claims_active_when_its_vms_are_created() -> None:
     assert warnings(SALE, replace(BALANCERS, starts_at=SALE.ends_at + HOUR, ends_at=AT + 6 * DAY)) == ()
     (warning,) = warnings(SALE, replace(BALANCERS, starts_at=SALE.ends_at + HOUR - 1, ends_at=AT + 6 * DAY))
     assert "balancers" in warning
 
 
-def test_a_claim_that_ends_between_lead_and_start_is_in_the_way() -> None:
+def test_a_claim_that_ends_between_lead_and_start_competes_for_capacity() -> None:
     claim = Claim("show", {"lb": 9}, SALE.starts_at - 60, "anna")
     (warning,) = warnings(SALE, record=Record(claims=(claim,)))
     assert "beside show" in warning
     assert warnings(SALE, record=Record(claims=(replace(claim, until=SALE.begins_at),))) == ()
 
 
-def test_what_is_gone_by_then_is_not_in_the_way() -> None:
-    """Six web machines serve a claim that ends today: their room is free on the day of the balancers."""
+def test_an_expired_claim_frees_its_capacity() -> None:
+    """Six web servers serve a claim that ends today, so their capacity is free for the later event."""
     claim = Claim("show", {"web": 6}, AT + HOUR, "anna")
     assert warnings(BALANCERS, record=Record(claims=(claim,)), web=6, free_mib=1000) == ()
     longer = replace(claim, until=AT + 9 * DAY)

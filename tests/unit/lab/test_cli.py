@@ -18,7 +18,7 @@ COMMANDS = (
     ["ssh", "web"],
     ["enter"],
     ["latencies"],
-    ["visitors"],
+    ["traffic"],
     ["updates"],
     ["store"],
     ["https"],
@@ -36,7 +36,7 @@ def test_without_root_one_sentence_and_exit_code_2(
     assert result.exit_code == 2
     assert result.stderr == (
         "thems-jobs lab: the lab needs root (mounts, network namespaces, control groups): run it with sudo, or try "
-        "`thems-jobs lab up --pretended`\n"
+        "`thems-jobs lab up --simulated`\n"
     )
     assert not list(tmp_path.iterdir())
 
@@ -53,7 +53,7 @@ def test_without_a_lab_one_sentence_and_exit_code_4(
 
 
 @pytest.mark.parametrize(
-    "command", [*(c[:1] for c in COMMANDS), ["fault", "cut"], ["fault", "half-node"]], ids=" ".join
+    "command", [*(c[:1] for c in COMMANDS), ["fault", "partition"], ["fault", "degraded-node"]], ids=" ".join
 )
 def test_every_command_explains_itself_with_an_example(command: list[str]) -> None:
     result = CliRunner().invoke(app, [*command, "--help"], env={"COLUMNS": "200"})
@@ -61,21 +61,21 @@ def test_every_command_explains_itself_with_an_example(command: list[str]) -> No
     assert "thems-jobs lab" in result.stdout or command == ["fault"]
 
 
-@pytest.mark.parametrize("pretended", [True, False])
-def test_what_to_try_comes_with_the_settings_that_it_needs(tmp_path: Path, pretended: bool) -> None:
+@pytest.mark.parametrize("simulated", [True, False])
+def test_suggested_commands_come_with_the_settings_that_they_need(tmp_path: Path, simulated: bool) -> None:
     layout = LabLayout(tmp_path)
-    if pretended:
+    if simulated:
         layout.fake_machines.mkdir()
     settings, *lines = suggestions.format_suggestions(layout)
     assert f"THEMS_PLATFORM={layout.platform} THEMS_LAB_DIR={tmp_path}" in settings
     assert all(" # " in line for line in lines)
-    assert any("galera" in line for line in lines) is not pretended
+    assert any("galera" in line for line in lines) is not simulated
 
 
 @pytest.mark.parametrize(
     ("http", "https"), [(8077, 8078), (41001, 41002)]
-)  # the others are for a lab beside another one
-def test_what_is_asked_for_stands_in_the_platform_file_from_then_on(tmp_path: Path, http: int, https: int) -> None:
+)  # the second pair is for a second lab on the same host
+def test_an_enabled_feature_is_saved_in_the_platform_file(tmp_path: Path, http: int, https: int) -> None:
     path = tmp_path / "platform.yaml"
     path.write_text(
         resources.find_resource("platforms", "lab.yaml")
@@ -85,7 +85,7 @@ def test_what_is_asked_for_stands_in_the_platform_file_from_then_on(tmp_path: Pa
     )
     assert LabLayout(tmp_path).shop == f"http://shop.localhost:{http}"
     plain = read_platform(path, {})
-    assert (plain.balancing.page_memory_s, plain.balancing.https, plain.store) == (0, None, None)
+    assert (plain.balancing.page_cache_ttl_s, plain.balancing.https, plain.store) == (0, None, None)
     (tmp_path / "authority").mkdir()
     for name in ("authority/account.key", "authority/ca.pem", "store-key", "store-ca.pem", "store-ca.key"):
         (tmp_path / name).write_text("secret")
@@ -93,15 +93,15 @@ def test_what_is_asked_for_stands_in_the_platform_file_from_then_on(tmp_path: Pa
         assert suggestions.enable_feature(path, what)
         assert not suggestions.enable_feature(path, what)
     platform = read_platform(path, {})
-    assert platform.balancing.page_memory_s == 10
+    assert platform.balancing.page_cache_ttl_s == 10
     assert platform.shop
-    assert platform.shop.address == LabLayout(tmp_path).shop == f"https://shop.localhost:{https}"
+    assert platform.shop.url == LabLayout(tmp_path).shop == f"https://shop.localhost:{https}"
     assert platform.shop.uploads
     assert platform.tiers["store"].baseline == 3
 
 
-def test_the_demo_s_machines_are_in_the_platform_file_that_lab_up_names() -> None:
-    """Or `status` would call its database machines strangers afterwards."""
+def test_the_demo_uses_the_platform_file_that_lab_up_names() -> None:
+    """Otherwise `status` would report the demo's database nodes as unmanaged."""
     demo = resources.find_resource("demo.sh").read_text()
     assert f'THEMS_PLATFORM="{LabLayout(Path("$LAB")).platform}"' in demo
     assert "run thems-jobs template build --yes" in demo, "of all tiers"

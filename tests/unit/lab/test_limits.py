@@ -1,4 +1,4 @@
-"""The kernel's limit that a lab raises is what it was before, once the last lab is gone."""
+"""A kernel limit that labs raise is restored when the last lab is gone."""
 
 import fcntl
 import os
@@ -11,7 +11,7 @@ from thems_jobs.lab.limits import INOTIFY, INOTIFY_INSTANCES, RECORD, raise_limi
 
 
 class Host:
-    """A host's limit, and where the labs note what it was."""
+    """A fake host: its limit, and the file in which labs record the original value."""
 
     def __init__(self, folder: Path, allowed: int) -> None:
         self.folder, self.limit, self.record = folder, folder / "max_user_instances", folder / "record.json"
@@ -40,7 +40,7 @@ def host(tmp_path: Path) -> Host:
     return Host(tmp_path, 128)
 
 
-def test_the_last_lab_puts_back_what_the_first_one_found(host: Host) -> None:
+def test_the_last_lab_restores_the_original_limit(host: Host) -> None:
     first, second = host.lab("first"), host.lab("second")
     host.up(first)
     host.up(second)
@@ -56,7 +56,7 @@ def test_the_last_lab_puts_back_what_the_first_one_found(host: Host) -> None:
     assert host.allowed == 128
 
 
-def test_a_lab_whose_folder_was_taken_away_counts_no_more(host: Host) -> None:
+def test_a_lab_whose_directory_was_deleted_no_longer_counts(host: Host) -> None:
     lost, last = host.lab("lost"), host.lab("last")
     host.up(lost)
     host.up(last)
@@ -65,7 +65,7 @@ def test_a_lab_whose_folder_was_taken_away_counts_no_more(host: Host) -> None:
     assert host.allowed == 128
 
 
-def test_a_lab_that_was_killed_and_comes_again_keeps_what_was_found(host: Host) -> None:
+def test_restarting_a_killed_lab_keeps_the_original_limit(host: Host) -> None:
     lab = host.lab("killed")
     host.up(lab)
     host.up(lab)
@@ -74,7 +74,7 @@ def test_a_lab_that_was_killed_and_comes_again_keeps_what_was_found(host: Host) 
 
 
 @pytest.mark.parametrize("allowed", [INOTIFY_INSTANCES, 8192])
-def test_a_limit_that_is_enough_is_not_ours(tmp_path: Path, allowed: int) -> None:
+def test_a_sufficient_limit_is_not_changed(tmp_path: Path, allowed: int) -> None:
     host = Host(tmp_path, allowed)
     lab = host.lab("lab")
     host.up(lab)
@@ -82,7 +82,7 @@ def test_a_limit_that_is_enough_is_not_ours(tmp_path: Path, allowed: int) -> Non
     assert (host.allowed, host.said, host.record.exists()) == (allowed, [], False)
 
 
-def test_what_somebody_set_meanwhile_stays(host: Host) -> None:
+def test_a_limit_that_was_changed_manually_is_kept(host: Host) -> None:
     lab = host.lab("lab")
     host.up(lab)
     host.limit.write_text("4096\n")

@@ -1,4 +1,4 @@
-"""The platform file of the lab, which has a database, for newcomers who begin without one."""
+"""The lab's platform file declares a database, but works before that is provisioned."""
 
 from tests.support.model_world import ModelWorld
 from thems_jobs import resources
@@ -8,7 +8,7 @@ from thems_jobs.core.planners import predict
 from thems_jobs.jobs import provision, scale
 
 
-def test_web_and_balancers_are_made_and_scaled_while_there_is_no_database() -> None:
+def test_web_and_load_balancer_tiers_are_created_and_scaled_without_a_database() -> None:
     platform = read_platform(resources.find_resource("platforms", "lab.yaml"), {})
     parameters = provision.Parameters(tiers=("balancer", "web"))
     facts = ModelWorld(platform, parameters).facts

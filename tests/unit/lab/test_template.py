@@ -1,4 +1,4 @@
-"""What every lab machine brings, and from which archives."""
+"""The packages of every lab VM, and their APT sources."""
 
 import pytest
 
@@ -21,7 +21,7 @@ Debian|trixie-security|http://security.example/debian-security/|main
 
 
 def test_logs_that_services_write_are_rotated() -> None:
-    """Debian's services write to /var/log; a role drops its rules for them, and the timer must not be switched off."""
+    """Debian's services write to /var/log and roles install logrotate rules, so the timer must stay enabled."""
     assert "logrotate" in BASE_PACKAGES
     assert "logrotate" not in FINISH_SCRIPT
 
@@ -36,5 +36,5 @@ def test_a_release_comes_from_the_host_s_own_mirrors_whichever_release_the_host_
     ]
 
 
-def test_archives_of_others_are_no_archives_of_debian() -> None:
+def test_third_party_repositories_are_not_used_as_debian_mirrors() -> None:
     assert build_sources("trixie", "Docker|bookworm|https://docker.example/linux/debian/|stable\n") == []

@@ -1,4 +1,4 @@
-"""Templates go from one lab to the next, and nothing else does."""
+"""The template cache passes templates from one lab to the next, and nothing else."""
 
 import shutil
 from pathlib import Path
@@ -32,7 +32,7 @@ def new_lab(folder: Path, root: Path) -> LabLayout:
 
 
 def use(layout: LabLayout, **machines: dict[str, object]) -> None:
-    """Make these VMs, each with a disk on which its name stands, and write that the lab is up."""
+    """Create these VMs, each with its name on its disk, and mark the lab as up."""
     volumes, configs = Volumes(layout.state, Settings()), Configs(layout.state / "nodes")
     for vmid, (name, values) in enumerate(machines.items(), 9010):
         volume = volumes.allocate("shared", "pve1", vmid, size=1, suffix="qcow2", blank=False)
@@ -46,7 +46,7 @@ def use(layout: LabLayout, **machines: dict[str, object]) -> None:
 
 
 def names(layout: LabLayout) -> list[str]:
-    """Return the names of a lab's VMs, as its API and their disks tell."""
+    """Return the names of a lab's VMs, and check that configurations and disks agree."""
     volumes = Volumes(layout.state, Settings())
     found = [vm.values for vm in Configs(layout.state / "nodes").list_all()]
     disks = [volumes.get_path(volumes.get(values["scsi0"], "pve1")) for values in found]
@@ -58,7 +58,7 @@ def names(layout: LabLayout) -> list[str]:
 TEMPLATE = {"template": 1, "description": "made by thems-jobs"}
 
 
-def test_only_finished_templates_that_say_what_they_are_go_on_to_the_next_lab(tmp_path: Path, root: Path) -> None:
+def test_only_finished_templates_with_a_description_are_cached(tmp_path: Path, root: Path) -> None:
     first = new_lab(tmp_path / "first", root)
     assert restore_templates(first, root) == []
     use(
@@ -72,7 +72,7 @@ def test_only_finished_templates_that_say_what_they_are_go_on_to_the_next_lab(tm
         assert names(layout) == ["web"]
 
 
-def test_a_lab_that_was_never_up_or_has_had_other_packages_leaves_what_is_kept(tmp_path: Path, root: Path) -> None:
+def test_an_unfinished_or_updated_lab_does_not_change_the_cache(tmp_path: Path, root: Path) -> None:
     first = new_lab(tmp_path / "first", root)
     use(first, web=TEMPLATE)
     cache_templates(first)

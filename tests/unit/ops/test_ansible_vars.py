@@ -1,4 +1,4 @@
-"""What makes a machine out of date: what its own tier is made from, and nothing else."""
+"""Configuration digests: a VM is outdated by changes to its own tier's inputs, and by nothing else."""
 
 import re
 import shutil
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.platform_files import whole_example
+from tests.support.platform_files import whole_example, with_proxysql
 from thems_jobs import resources
 from thems_jobs.config.platform_file import list_required_files, read_platform
 from thems_jobs.core.config_digest import get_roles_digest
@@ -23,13 +23,13 @@ ALL = {"balancer", "db", "monitor", "proxy", "store", "web"}
 @pytest.fixture(scope="module")
 def platform(tmp_path_factory: pytest.TempPathFactory) -> Platform:
     path = tmp_path_factory.mktemp("platform") / "platform.yaml"
-    path.write_text(whole_example())
+    path.write_text(with_proxysql(whole_example()))
     return read_platform(path, {})
 
 
 @pytest.fixture
 def changed_by(tmp_path: Path, platform: Platform) -> Callable[[str, Callable[[str], str]], set[str]]:
-    """Return what edits one file below resources/ansible, and returns the tiers that are then out of date."""
+    """Return a function that edits a file in a copy of resources/ansible and returns the outdated tiers."""
     ansible = tmp_path / "ansible"
     shutil.copytree(resources.find_resource("ansible"), ansible)
 
@@ -65,12 +65,12 @@ def test_a_comment_or_a_blank_line_makes_nothing_out_of_date(
         ("roles/web/templates/shop.conf.j2", {"web"}),
         ("roles/haproxy/files/thems-balancer", {"balancer", "proxy"}),
         ("roles/vrrp/defaults/main.yml", {"balancer", "monitor", "proxy"}),
-        ("roles/logs/files/lines.conf", ALL),
+        ("roles/log_shipper/files/lines.conf", ALL),
         ("roles/base/files/apt.conf", ALL),
         ("tasks/start.yml", ALL),
     ],
 )
-def test_a_role_concerns_its_tier_and_those_that_include_it(
+def test_a_role_affects_its_tier_and_those_that_include_it(
     changed_by: Callable[[str, Callable[[str], str]], set[str]], name: str, tiers: set[str]
 ) -> None:
     def changed(text: str) -> str:
@@ -84,29 +84,29 @@ def test_a_role_concerns_its_tier_and_those_that_include_it(
 def test_a_role_that_others_depend_on_counts(
     changed_by: Callable[[str, Callable[[str], str]], set[str]],
 ) -> None:
-    """Ansible includes a role in three ways; in its `meta` is one of them."""
+    """A dependency in `meta` is one of Ansible's three ways to include a role."""
     meta = "dependencies:\n  - role: vrrp\n"
     assert changed_by("roles/store/meta/main.yml", lambda _: meta) == {"store"}
     assert changed_by("roles/vrrp/tasks/converge.yml", lambda _: "[]") == {"balancer", "monitor", "proxy", "store"}
 
 
-def test_how_logs_are_sent_concerns_nobody_who_sends_none(
+def test_the_log_shipper_role_affects_no_platform_without_logs(
     changed_by: Callable[[str, Callable[[str], str]], set[str]], platform: Platform, tmp_path: Path
 ) -> None:
     ansible, tiers = tmp_path / "ansible", {name: t for name, t in platform.tiers.items() if name != "monitor"}
     without = replace(platform, logs=None, tiers=tiers)
     before = {tier: compute_tier_digest(without, tier, ansible) for tier in tiers}
-    assert changed_by("roles/logs/tasks/converge.yml", lambda _: "[]") == ALL
+    assert changed_by("roles/log_shipper/tasks/converge.yml", lambda _: "[]") == ALL
     assert {tier: compute_tier_digest(without, tier, ansible) for tier in tiers} == before
 
 
-def test_a_tier_can_tell_all_machines_where_it_is(platform: Platform, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As one that collects their logs has to. If it moves, all of them are out of date."""
+def test_a_role_can_pass_variables_to_all_vms(platform: Platform, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A log collector needs this for its address. If that changes, all VMs are outdated."""
 
     def told(address: str, authority: str) -> Effects:
         return Effects(
             variables_for_all=lambda _platform, tier: {"logs_go_to": f"{tier} at {address}"},
-            secrets_for_all=lambda _platform, _tier: {"logs_secrets": {"ca_file": authority}},
+            secrets_for_all=lambda _platform, _tier: {"log_shipper_secrets": {"ca_file": authority}},
         )
 
     monkeypatch.setitem(EFFECTS, "logs", told("192.0.2.9", "/ca.pem"))
@@ -114,7 +114,7 @@ def test_a_tier_can_tell_all_machines_where_it_is(platform: Platform, monkeypatc
     platform = replace(platform, tiers={**platform.tiers, "collector": collector})
     for tier in platform.tiers:
         assert collect_variables(platform, tier)["logs_go_to"] == "collector at 192.0.2.9"
-        assert collect_secrets(platform, tier)["logs_secrets"] == {"ca_file": "/ca.pem"}
+        assert collect_secrets(platform, tier)["log_shipper_secrets"] == {"ca_file": "/ca.pem"}
     assert collect_variables(platform, "web")["thems_role"] == "web"
     before = {tier: compute_tier_digest(platform, tier) for tier in ALL}
     monkeypatch.setitem(EFFECTS, "logs", told("192.0.2.9", "/elsewhere/ca.pem"))
@@ -123,10 +123,10 @@ def test_a_tier_can_tell_all_machines_where_it_is(platform: Platform, monkeypatc
     assert not {tier for tier in ALL if compute_tier_digest(platform, tier) == before[tier]}
 
 
-def test_a_changed_secret_makes_the_machines_out_of_date_that_have_it(tmp_path: Path) -> None:
-    """And no template, which has none. The stamp, which others may read, does not tell what it is."""
+def test_a_changed_secret_outdates_only_the_vms_that_have_it(tmp_path: Path) -> None:
+    """Templates hold no secrets and stay current. The stamp, which others may read, does not reveal the secret."""
     path = tmp_path / "platform.yaml"
-    path.write_text(re.sub(r"(?<= )/(etc|opt|srv|var)/", rf"{tmp_path}/\1/", whole_example()))
+    path.write_text(re.sub(r"(?<= )/(etc|opt|srv|var)/", rf"{tmp_path}/\1/", with_proxysql(whole_example())))
     platform = read_platform(path, {})
 
     def write(section: object) -> None:
@@ -158,3 +158,15 @@ def test_a_changed_secret_makes_the_machines_out_of_date_that_have_it(tmp_path: 
             t: compute_tier_digest(platform, t) for t in ALL
         }
         before = after
+
+
+def test_the_secrets_digest_matches_existing_stamps(tmp_path: Path) -> None:
+    """Renaming a variable or a key must not make running VMs look as if their secrets were outdated."""
+    path = tmp_path / "platform.yaml"
+    path.write_text(re.sub(r"(?<= )/(etc|opt|srv|var)/", rf"{tmp_path}/\1/", whole_example()))
+    platform = read_platform(path, {})
+    secrets = [paths for name, paths in collect_secrets(platform, "monitor").items() if name.endswith("_secrets")]
+    for file in map(Path, [platform.ssh.key_file, *(file for paths in secrets for file in paths.values())]):
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text("secret")
+    assert compute_config_digest(platform, "monitor").endswith("+b0998496d207")

@@ -1,11 +1,12 @@
-"""How web machines reach the shop by its own address, whose pages and pictures plugins ask for."""
+"""Loopback requests: how web servers reach the shop's own URL, which plugins request."""
 
 from dataclasses import replace
 
 import pytest
 
 from tests.support.sample_platforms import make_platform
-from thems_jobs.core.schema.platform import Administrator, Https, Platform, ShopConfig
+from thems_jobs.core.schema.platform import Https, Platform
+from thems_jobs.core.schema.shop import Administrator, ShopConfig
 from thems_jobs.ops.roles.registry import get_effects
 
 
@@ -20,7 +21,7 @@ def platform_at(address: str, https: Https | None = None) -> Platform:
     [
         ("http://shop.example.com", None, {"host": "shop.example.com", "address": "BALANCERS"}),
         ("https://shop.example.com", Https("file"), {"host": "shop.example.com", "address": "BALANCERS"}),
-        ("https://shop.example.com", None, {}),  # who speaks HTTPS in front of the balancers has to be asked
+        ("https://shop.example.com", None, {}),  # TLS ends in front of the load balancers, so requests go there
         ("http://192.0.2.7", None, {}),
         (
             "http://shop.localhost:8077", None,
@@ -28,20 +29,20 @@ def platform_at(address: str, https: Https | None = None) -> Platform:
         ),
     ],
 )  # fmt: skip
-def test_by_the_balancers(address: str, https: Https | None, reached: dict[str, object]) -> None:
+def test_loopback_requests_use_the_vip(address: str, https: Https | None, reached: dict[str, object]) -> None:
     platform = platform_at(address, https)
     told = get_effects(platform, "web").variables(platform, "web")["web_own_address"]
-    known = platform.balancing.address
+    known = platform.balancing.vip
     assert told == {
         key: str(value).replace("BALANCERS", known) if isinstance(value, str) else value
         for key, value in reached.items()
     }
 
 
-def test_the_balancers_count_no_web_machine() -> None:
+def test_web_servers_are_exempt_from_rate_limits() -> None:
     platform = make_platform()
     networks = get_effects(platform, platform.balancing.balancer_tier).variables(
         platform, platform.balancing.balancer_tier
-    )["balancer_unlimited"]
-    assert networks, "and haproxy takes at most 64 words in a line"
-    assert len(networks) < 20
+    )["balancer_rate_limit_allowlist"]
+    assert networks, "the web servers' networks are missing"
+    assert len(networks) < 20, "HAProxy accepts at most 64 words in a line"

@@ -1,24 +1,24 @@
-"""When nobody hears of problems any more, a balancer and Jenkins notice within five minutes."""
+"""When alerting fails, the watchdog on a load balancer and Jenkins both notice within five minutes."""
 
 import re
 import runpy
 
 from thems_jobs import resources
-from thems_jobs.jobs.alert import STEADY_S
+from thems_jobs.jobs.alert import RESTART_GRACE_S
 
 ROLES = resources.find_resource("ansible", "roles")
-ALERTS = runpy.run_path(str(ROLES / "alerts" / "files" / "thems-alerts"))
-WATCH = runpy.run_path(str(ROLES / "watch" / "files" / "thems-watch"))
-SAID_S = ALERTS["AT_WORK_S"] + ALERTS["PATIENCE_S"]  # until the monitoring machine itself says that Zabbix stands still
+ALERTS = runpy.run_path(str(ROLES / "telegram_alerts" / "files" / "thems-alerts"))
+WATCH = runpy.run_path(str(ROLES / "watchdog" / "files" / "thems-watch"))
+REPORTED_S = ALERTS["HEARTBEAT_S"] + ALERTS["GRACE_S"]  # until the monitoring VM reports that Zabbix has stalled
 NOTICED_S = 300
 
 
-def test_a_balancer_writes_in_time() -> None:
-    looks_s = 2 * (WATCH["LOOK_S"] + WATCH["TIMEOUT_S"])  # the first that sees it, and the first after all patience
-    assert SAID_S + looks_s + WATCH["PATIENCE_S"] <= NOTICED_S
+def test_the_watchdog_sends_its_email_in_time() -> None:
+    polls_s = 2 * (WATCH["POLL_S"] + WATCH["TIMEOUT_S"])  # the poll that detects it, and one after the grace period
+    assert REPORTED_S + polls_s + WATCH["GRACE_S"] <= NOTICED_S
 
 
 def test_jenkins_turns_red_in_time() -> None:
     timer = re.search(r"timed: H/(\d+) ", (resources.find_jobs_dir() / "zabbix-sync.yaml").read_text())
     assert timer
-    assert SAID_S + 60 * int(timer[1]) + STEADY_S <= NOTICED_S
+    assert REPORTED_S + 60 * int(timer[1]) + RESTART_GRACE_S <= NOTICED_S

@@ -1,4 +1,4 @@
-"""What a pipeline asks: everything for a yes, where only the question is shown."""
+"""The approval prompt in Jenkins: it must contain all that an approver needs, as nothing else is shown."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -19,60 +19,66 @@ def planned(outcome: Outcome) -> Outcome:
 def test_it_says_what_is_done_for_how_long_and_whether_it_is_safe() -> None:
     text = format_approval_prompt(replace(planned(sample_outcomes.done()), reason="Autumn\ngala"))
     assert text.startswith(
-        "Do this for anna@jenkins (Autumn gala)? Make shop-web-3, shop-web-4, shop-web-5 and shop-web-6. "
+        "Apply this plan for anna@jenkins (Autumn gala)? Create shop-web-3, shop-web-4, shop-web-5 and shop-web-6. "
         f"gala: web=6 until 2026-12-01 22:00 UTC. {NOTE}. It takes about 2 min, partly assumed. It is safe: all "
     )
     assert "\n" not in text, "Jenkins shows no line breaks there"
 
 
-def test_many_machines_stay_one_heading() -> None:
-    assert "Make 30 machines (shop-web-3, shop-web-4 … shop-web-32)." in format_approval_prompt(
+def test_many_vms_are_abbreviated() -> None:
+    assert "Create 30 VMs (shop-web-3, shop-web-4 … shop-web-32)." in format_approval_prompt(
         planned(sample_outcomes.done(30))
     )
 
 
-def test_it_says_how_many_machines_are_ready() -> None:
+def test_it_says_how_many_vms_come_from_the_warm_pool() -> None:
     outcome = planned(sample_outcomes.done(3))
     changes = (*outcome.plan.changes[:1], *(replace(change, kind="start") for change in outcome.plan.changes[1:]))
     text = format_approval_prompt(replace(outcome, plan=replace(outcome.plan, changes=changes)))
-    assert "Make shop-web-3, start shop-web-4 and shop-web-5. 2 of 3 machines are ready: they serve in about " in text
+    assert (
+        "Create shop-web-3, start shop-web-4 and shop-web-5. 2 of 3 VMs come from the warm pool: they serve in about "
+        in text
+    )
     changes = tuple(replace(change, kind="start") for change in outcome.plan.changes)
     text = format_approval_prompt(replace(outcome, plan=replace(outcome.plan, changes=changes)))
-    assert "3 of 3 machines are ready: all serve in about " in text
+    assert "3 of 3 VMs come from the warm pool: all serve in about " in text
 
 
-def test_what_goes_and_what_is_warned_of_is_not_left_out() -> None:
+def test_removals_and_warnings_are_included() -> None:
     outcome = planned(sample_outcomes.done(1))
     changes = (*outcome.plan.changes, Change("remove", "shop-web-1", "pve1", "it was asked for"))
     outcome = replace(outcome, plan=replace(outcome.plan, changes=changes), warnings=("Nothing is copied.",))
-    assert format_approval_prompt(outcome).startswith("Do this for anna@jenkins? Make shop-web-3, remove shop-web-1. ")
+    assert format_approval_prompt(outcome).startswith(
+        "Apply this plan for anna@jenkins? Create shop-web-3, remove shop-web-1. "
+    )
     assert format_approval_prompt(outcome).endswith(" Nothing is copied.")
 
 
-def test_a_gate_that_is_closed_just_now_is_named() -> None:
+def test_a_closed_gate_is_named() -> None:
     text = format_approval_prompt(planned(sample_outcomes.refused()))
     assert "It is not safe yet" in text
-    assert "the storage has room" in text
+    assert "enough storage" in text
 
 
-def test_a_plan_in_the_place_of_what_was_approved_is_asked_for_anew() -> None:
+def test_a_changed_plan_is_prompted_for_again() -> None:
     changed = Refusal("plan-changed", "plan", "its digest is another one", "what was approved", "")
     outcome = replace(planned(sample_outcomes.done()), exit=ExitCode.REFUSED, refusals=(changed,))
     assert format_approval_prompt(outcome).startswith(
-        "The platform has changed, so the approved plan is no longer right. Do this for anna@jenkins? Make shop-web-3"
+        "The platform has changed, so the approved plan is out of date. "
+        "Apply this plan for anna@jenkins? Create shop-web-3"
     )
     assert "It is safe" in format_approval_prompt(outcome)
     assert format_approval_prompt(replace(outcome, refusals=(changed, *sample_outcomes.REFUSALS))) == ""
 
 
-def test_only_a_plan_that_waits_for_a_yes_asks(tmp_path: Path) -> None:
+def test_only_a_plan_that_awaits_approval_has_a_prompt(tmp_path: Path) -> None:
     for outcome, asks in (
         (planned(sample_outcomes.done()), True),
         (sample_outcomes.done(), False),
         (sample_outcomes.drift(), False),
     ):
         write_report(outcome, tmp_path)
-        assert (tmp_path / "question.txt").read_text().startswith("Do this for") == asks
+        assert (tmp_path / "question.txt").read_text().startswith("Apply this plan for") == asks
 
 
 def test_a_plan_that_takes_no_time_says_so() -> None:

@@ -1,4 +1,4 @@
-"""The words of the owner's page: it is read aloud, so they have to be right for every number."""
+"""The wording of the shop owner's daily report, which must be grammatical for every number."""
 
 from datetime import date
 from pathlib import Path
@@ -43,8 +43,8 @@ def test_a_number_is_compared_in_words(now: int, before: int, said: str) -> None
         (1200, 31, 4100.4, "1,200 people visited the shop and placed 31 orders for 4,100 PLN."),
         (1, 1, 50, "1 person visited the shop and placed 1 order for 50 PLN."),
         (40, 0, 0, "40 people visited the shop; there were no orders."),
-        (0, 1, 50, "Nobody visited the shop; there was 1 order for 50 PLN."),
-        (0, 0, 0, "Nobody visited the shop; there were no orders."),
+        (0, 1, 50, "No one visited the shop; there was 1 order for 50 PLN."),
+        (0, 0, 0, "No one visited the shop; there were no orders."),
     ],
 )
 def test_the_day_is_one_sentence(visitors: int, orders: int, turnover: float, said: str) -> None:
@@ -52,7 +52,7 @@ def test_the_day_is_one_sentence(visitors: int, orders: int, turnover: float, sa
     assert format_summary(day, ZONE) == f"Tuesday, 22 December 2026: {said}"
 
 
-def test_without_woocommerce_nobody_says_that_there_were_no_orders(tmp_path: Path) -> None:
+def test_without_woocommerce_the_report_does_not_claim_zero_orders(tmp_path: Path) -> None:
     (tmp_path / "platform.yaml").write_text(whole_example())
     platform = read_platform(tmp_path / "platform.yaml", {})
     for orders, said, names in (
@@ -90,27 +90,27 @@ def test_an_owner_reads_names_and_only_what_matters(tmp_path: Path) -> None:
     assert [(bar.name, bar.shown) for bar in shown["wanted"]] == [("Płaszcz", "50, 3 sold")]
     assert [(bar.name, bar.shown) for bar in shown["slow"]] == [("Kasa", "1.5 s")]
     visitors, orders, turnover, _ = shown["numbers"]
-    assert visitors.compared == ("100 % more than a week before",)  # that Monday is only known in part
+    assert visitors.compared == ("100 % more than a week before",)  # Monday's data is incomplete
     assert (orders.compared, turnover.compared) == (("50 % fewer than on Monday",), ("75 % less than on Monday",))
-    assert shown["used"] == "When it was busiest, at 0:00, 3 of 6 web machines would have done."
+    assert shown["used"] == "At the peak, at 0:00, 3 of 6 web servers would have been enough."
     assert [change[1:] for change in shown["changes"]] == [
-        ("Machines for an event", "web 2 → 6 serving."), ("restore-test", "Halted: no room"),
+        ("Servers scaled for an event", "web 2 → 6 serving."), ("restore-test", "Halted: no room"),
     ]  # fmt: skip
 
 
 @pytest.mark.parametrize(
     ("pages", "machines", "said"),
     [
-        (70, 6, "5 of 6 web machines would have done."), (1, 6, "2 of 6 web machines would have done."),
-        (1, 2, "2 web machines had little to do."), (1, 1, "1 web machine had enough to do."),
-        (100, 6, "6 web machines had enough to do."),
-        (120, 6, "8 web machines would have been right, not 6: some people waited."),
+        (70, 6, "5 of 6 web servers would have been enough."), (1, 6, "2 of 6 web servers would have been enough."),
+        (1, 2, "the load on 2 web servers was low."), (1, 1, "the load on 1 web server was about right."),
+        (100, 6, "the load on 6 web servers was about right."),
+        (120, 6, "8 web servers were needed instead of 6, so some visitors waited."),
     ],
 )  # fmt: skip
-def test_the_next_event_is_planned_from_this(pages: int, machines: int, said: str, tmp_path: Path) -> None:
-    """There are 24 workers on a machine, of which 70 % may be at work, and never fewer than two machines."""
+def test_the_report_says_how_many_web_servers_were_needed(pages: int, machines: int, said: str, tmp_path: Path) -> None:
+    """A web server has 24 workers, of which 70 % may be busy. The minimum is two web servers."""
     (tmp_path / "platform.yaml").write_text(whole_example())
     platform = read_platform(tmp_path / "platform.yaml", {})
     day = Day(TUESDAY, Traffic(), work=(PeakLoad(TUESDAY.start, pages, machines),))
-    assert describe_web_usage(day, platform) == f"When it was busiest, at 0:00, {said}"
-    assert describe_web_usage(Day(TUESDAY, Traffic()), platform) == "The web machines had nothing to do."
+    assert describe_web_usage(day, platform) == f"At the peak, at 0:00, {said}"
+    assert describe_web_usage(Day(TUESDAY, Traffic()), platform) == "The web servers were idle."

@@ -1,4 +1,4 @@
-"""What `thems-jobs node` says, and how it waits for a node's reboot."""
+"""What `thems-jobs node-check` says, and how it waits for a node's reboot."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -19,7 +19,7 @@ from thems_jobs.errors import Unreachable
 from thems_jobs.output.node_status import build_node_json, render_after_reboot, render_node
 
 PLATFORM = make_platform(minimum=1)
-WELL = sound_facts(PLATFORM)
+HEALTHY = sound_facts(PLATFORM)
 
 
 def said(platform: Platform, facts: Facts, node: str) -> list[str]:
@@ -28,27 +28,27 @@ def said(platform: Platform, facts: Facts, node: str) -> list[str]:
     return [line.rstrip() for line in console.export_text().splitlines()]
 
 
-def test_it_says_who_takes_over_what() -> None:
+def test_it_says_what_fails_over() -> None:
     lines = said(BARE, facts_with_databases(BARE), "pve1")
     there = {line.split()[0]: line.partition(" ok ")[2].strip() for line in lines if line.startswith("shop-")}
     assert there == {
         "shop-db-1": "gets all writes; another member takes over within seconds",
-        "shop-lb-1": "has 10.77.0.10, which moves within seconds",
-        "shop-proxy-1": "has 10.77.0.20, which moves within seconds",
+        "shop-lb-1": "holds the VIP 10.77.0.10, which fails over within seconds",
+        "shop-proxy-1": "holds the VIP 10.77.0.20, which fails over within seconds",
         "shop-web-1": "1 other serves",
     }
-    assert "  thems-jobs provision --replace shop-web-1 --avoid pve1" in lines
-    assert lines[-1] == "The platform is whole, but do not reboot pve1 yet."
+    assert "  thems-jobs provision --replace shop-web-1 --exclude-node pve1" in lines
+    assert lines[-1] == "The platform is healthy, but do not reboot pve1 yet."
 
 
 def test_the_verdict_comes_last() -> None:
-    assert said(PLATFORM, WELL, "pve2")[-1] == (
-        "The platform is whole, and pve2 can be rebooted. Then: thems-jobs node pve2 --wait"
+    assert said(PLATFORM, HEALTHY, "pve2")[-1] == (
+        "The platform is healthy, and pve2 can be rebooted. Then: thems-jobs node-check pve2 --wait"
     )
-    off = replace(WELL.machines["shop-web-2"], running=False)
-    facts = replace(WELL, machines={**WELL.machines, off.name: off})
+    off = replace(HEALTHY.machines["shop-web-2"], running=False)
+    facts = replace(HEALTHY, machines={**HEALTHY.machines, off.name: off})
     assert said(PLATFORM, facts, "pve1")[-1] == (
-        "The platform is not whole. tier web: 1 of 2 serve (shop-web-2: switched off)."
+        "The platform is degraded. tier web: 1 of 2 serving (shop-web-2: switched off)."
     )
     told = build_node_json(PLATFORM, facts, "pve1", check_reboot(PLATFORM, facts, "pve1"))
     assert (told["whole"], told["safe_to_reboot"], told["first"]) == (False, False, [])
@@ -60,19 +60,19 @@ def test_after_the_wait_it_says_whether_the_node_is_back() -> None:
         console.print(render_after_reboot(PLATFORM, facts, "pve2", check_reboot(PLATFORM, facts, "pve2")))
         return console.export_text().splitlines()[-1].rstrip()
 
-    assert last(up_for(300)) == "pve2 is back, and the platform is whole."
-    assert last(up_for(7200)) == "Given up. pve2 has been up for 2 h: waiting for its reboot."
-    assert last(up_for(0, online=False)) == "Given up. node pve2: it is offline."
+    assert last(up_for(300)) == "pve2 is back, and the platform is healthy."
+    assert last(up_for(7200)) == "Timed out. pve2 has been up for 2 h: waiting for its reboot."
+    assert last(up_for(0, online=False)) == "Timed out. node pve2: it is offline."
 
 
-def test_a_database_that_will_need_a_full_copy_is_named() -> None:
+def test_a_member_that_will_need_an_sst_is_named() -> None:
     facts = facts_with_databases(BARE)
     busy = {name: replace(member, write_bytes_s=1e9) for name, member in cluster_in(facts).members.items()
             if isinstance(member, Member)}  # fmt: skip
     facts = seeing(facts, cluster=replace(cluster_in(facts), members=busy))
-    copied = [line for line in said(BARE, facts, "pve3") if "full copy" in line]
+    copied = [line for line in said(BARE, facts, "pve3") if "SST" in line]
     assert len(copied) == 1
-    assert copied[0].startswith("After 10 min 00 s, shop-db-3 would come back by a full copy of all data: ")
+    assert copied[0].startswith("After 10 min 00 s, shop-db-3 would need an SST to rejoin: ")
 
 
 # Waiting
@@ -82,7 +82,7 @@ class Hurried(SystemClock):
     """A clock on which waiting takes no time."""
 
     def __init__(self) -> None:
-        self.at = WELL.at
+        self.at = HEALTHY.at
 
     def now(self) -> float:
         return self.at
@@ -93,11 +93,13 @@ class Hurried(SystemClock):
 
 
 def up_for(seconds: int, online: bool = True) -> Facts:
-    return replace(WELL, nodes={**WELL.nodes, "pve2": replace(WELL.nodes["pve2"], up_s=seconds, online=online)})
+    return replace(
+        HEALTHY, nodes={**HEALTHY.nodes, "pve2": replace(HEALTHY.nodes["pve2"], up_s=seconds, online=online)}
+    )
 
 
 def looks(*seen: Facts | Unreachable) -> Callable[[], Facts]:
-    """Return a look that sees these in turn, and the last one for ever."""
+    """Return an observer that yields these in turn, and then repeats the last one."""
 
     def each() -> Iterator[Facts | Unreachable]:
         yield from seen
@@ -115,7 +117,7 @@ def looks(*seen: Facts | Unreachable) -> Callable[[], Facts]:
 
 
 def test_it_waits_for_a_reboot_that_has_not_begun_and_says_what_is_missing(capsys: pytest.CaptureFixture[str]) -> None:
-    """All was well when it was asked: the node was only about to go down."""
+    """The platform is healthy at the first poll, because the node has not gone down yet."""
     silent, back = Unreachable("pve2:8006", "it does not answer."), up_for(90)
     look = looks(up_for(864000), up_for(864005), up_for(0, online=False), silent, back)
     assert _await_reboot(PLATFORM, "pve2", look, Hurried()) is back
@@ -129,6 +131,6 @@ def test_it_waits_for_a_reboot_that_has_not_begun_and_says_what_is_missing(capsy
 def test_it_does_not_wait_for_ever() -> None:
     clock, away = Hurried(), up_for(0, online=False)
     assert _await_reboot(PLATFORM, "pve2", looks(away), clock) is away
-    assert WAIT_S <= clock.now() - WELL.at < WAIT_S + 60
+    assert WAIT_S <= clock.now() - HEALTHY.at < WAIT_S + 60
     with pytest.raises(Unreachable):
         _await_reboot(PLATFORM, "pve2", looks(Unreachable("pve2:8006", "it does not answer.")), Hurried())

@@ -13,7 +13,7 @@ from thems_jobs.core.plan import Action
 from thems_jobs.output import partial_report
 
 
-def test_a_run_that_waits_for_another_says_for_whom(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_waiting_run_names_the_lock_holder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(partial_report, "PAUSE_S", 0.02)
     clock, message = SystemClock(), tmp_path / "message.txt"
     report = partial_report.PartialReport(replace(sample_outcomes.lost(), steps=()), tmp_path, clock)
@@ -21,7 +21,7 @@ def test_a_run_that_waits_for_another_says_for_whom(tmp_path: Path, monkeypatch:
     def says(words: str) -> None:
         eventually(lambda: message.exists() and message.read_text().startswith(words), f"it says: {words}", 20)
 
-    says("Waits for its turn. Nothing has been changed yet")
+    says("Waits for the run lock. Nothing has been changed yet")
     why = "scale since 2026-12-01 19:02 UTC"
     turn = StepRun("await-turn anna", Action.AWAIT_TURN, "anna", "", 1, False, clock.now(), detail=why)
     report.on_step(turn)

@@ -1,4 +1,4 @@
-"""What `status` says of the database's newest copy, and of pending security updates."""
+"""The output of `status`: backups, backlogs, the replica, updates, releases and rate limits."""
 
 import pytest
 from rich.console import Console
@@ -32,32 +32,32 @@ def printed(platform: Platform, backup: Backup | Unknown | None) -> str:
         (Unknown("it cannot be written to"), "/srv/backups: it cannot be written to"),
     ],
 )
-def test_the_age_of_the_newest_copy_is_said(backup: Backup | Unknown | None, words: str) -> None:
+def test_the_age_of_the_latest_backup_is_shown(backup: Backup | Unknown | None, words: str) -> None:
     assert words in printed(PLATFORM, backup)
     assert "backup" not in printed(BARE, None)
 
 
-def test_mails_that_wait_are_shown_with_the_reason_and_so_are_payments() -> None:
+def test_queued_emails_and_stuck_payments_are_shown() -> None:
     since = 1_800_000_000.0
     facts, waiting = five(), Backlog(QueuedEmails(3, since, "connection refused"), StuckPayments(2, since))
     plan, console = plan_tiers(PLATFORM, facts, DOWN), Console(width=160, record=True)
     console.print(render_status(PLATFORM, facts, plan, {}, waiting=waiting))
     said = console.export_text()
-    assert "3 mails wait for the relay since 2027-01-15 08:00 UTC" in said
-    assert "2 payments through PayU hang since 2027-01-15 08:00 UTC" in said
+    assert "3 emails queued for the SMTP relay since 2027-01-15 08:00 UTC" in said
+    assert "2 PayU payments stuck since 2027-01-15 08:00 UTC" in said
     told = build_status_json(PLATFORM, facts, plan, {}, waiting=waiting)
     assert told["mails"]["why"] == "connection refused"
     assert told["payments"] == {"hanging": 2, "since": "2027-01-15T08:00:00.000Z"}
 
 
-def test_the_store_s_copy_is_shown_as_it_was_last_compared() -> None:
+def test_the_replica_s_last_sync_is_shown() -> None:
     facts = five()
     for copy, words in (
         (
             SyncMarker(facts.at - 7200, 7109, 7109),
-            "the store's copy was whole: 7,109 of 7,109, when everything was compared 2 h",
+            "offsite replica: in sync: 7,109 of 7,109; last full sync 2 h",
         ),
-        ("no answer", "the store's copy: no answer"),
+        ("no answer", "offsite replica: no answer"),
     ):
         console = Console(width=160, record=True)
         console.print(render_status(PLATFORM, facts, Plan(), {}, copy=copy))
@@ -65,15 +65,15 @@ def test_the_store_s_copy_is_shown_as_it_was_last_compared() -> None:
         assert build_status_json(PLATFORM, facts, Plan(), {}, copy=copy)["copy"]
 
 
-def test_what_will_be_full_is_shown() -> None:
+def test_disk_space_warnings_are_shown() -> None:
     facts, said = five(), ["shop-db-1: / has 1.0 GiB left: it is nearly full"]
     plan, console = plan_tiers(PLATFORM, facts, DOWN), Console(width=160, record=True)
     console.print(render_status(PLATFORM, facts, plan, {}, soon=said))
     assert said[0] in console.export_text()
-    assert build_status_json(PLATFORM, facts, plan, {}, soon=said)["soon"] == said
+    assert build_status_json(PLATFORM, facts, plan, {}, soon=said)["warnings"] == said
 
 
-def test_programs_are_told_too() -> None:
+def test_json_has_the_latest_backup() -> None:
     facts = five(backup=saved(7200))
     told = build_status_json(PLATFORM, facts, plan_tiers(PLATFORM, facts, DOWN), {})["backup"]
     assert (told["member"], told["seqno"], told["at"]) == ("shop-db-2", 1, "2027-01-15T06:00:00.000Z")
@@ -100,7 +100,7 @@ def test_pending_security_updates_take_a_line_for_each_tier() -> None:
     assert told["web"] == {"unknown": "no machine answers"}
 
 
-def test_a_web_machine_with_another_release_is_named() -> None:
+def test_a_web_server_with_another_release_is_named() -> None:
     release, before = "a1b2" * 16, "0c0d" * 16
     held = {
         "shop-web-1": InstalledReleases(release, frozenset({release})),
@@ -113,7 +113,7 @@ def test_a_web_machine_with_another_release_is_named() -> None:
     assert [line for line in said if "release" in line] == [
         "the shop's release: a1b2a1b2a1b2",
         "shop-web-2: has release 0c0d0c0d0c0d, not the shop's",
-        "shop-web-2: PHP has 9 files, so its pages take longer. There: sudo thems-release renew",
+        "shop-web-2: PHP has 9 files, so it responds more slowly. Run on that VM: sudo thems-release renew",
     ]
     told = build_status_json(PLATFORM, facts, Plan(), {})["release"]
     assert told == {"name": release, "machines": {"shop-web-1": release, "shop-web-2": before}, "slow": told["slow"]}
@@ -121,13 +121,13 @@ def test_a_web_machine_with_another_release_is_named() -> None:
     assert build_status_json(PLATFORM, five(), Plan(), {})["release"] is None
 
 
-def test_who_was_turned_away_is_named_with_those_who_asked_most() -> None:
+def test_the_top_rate_limited_clients_are_listed() -> None:
     away = {f"login/192.0.2.{number}": number for number in range(1, 8)} | {"search/2001:db8::": 4000, "rush": 2500}
     facts = seeing(five(), serving={"shop-balancer-1": BackendList({}, "", rate_limited=away)})
     console = Console(width=200, record=True)
     console.print(render_status(PLATFORM, facts, Plan(), {}))
     text = console.export_text()
-    assert "too much login, turned away since yesterday: 192.0.2.7 (7), 192.0.2.6 (6)" in text
-    assert "192.0.2.3 (3) and 2 more" in text
-    assert "too much search, turned away since yesterday: 2001:db8:: (4,000)" in text
-    assert "a rush made people wait 2,500 times since yesterday" in text
+    assert "Rate-limited since yesterday (login): 192.0.2.7, 7 requests; 192.0.2.6, 6 requests" in text
+    assert "192.0.2.3, 3 requests and 2 more" in text
+    assert "Rate-limited since yesterday (search): 2001:db8::, 4,000 requests" in text
+    assert "Sent to the waiting room since yesterday: 2,500 requests" in text

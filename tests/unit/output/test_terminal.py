@@ -1,4 +1,4 @@
-"""What the terminal shows: at 80 columns, without colour where none is wanted, and never what a text commands."""
+"""Terminal output: it fits 80 columns, respects NO_COLOR, and neutralizes control characters and markup."""
 
 import io
 import time
@@ -13,7 +13,7 @@ from thems_jobs.core import humanize
 from thems_jobs.core.outcome import Outcome
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners.gate_registry import list_gate_states
-from thems_jobs.jobs.doctor import Check
+from thems_jobs.ops.checks import Check
 from thems_jobs.output import terminal
 from thems_jobs.output.progress import TEXT_WIDTH, LineProgress, LiveProgress
 
@@ -57,8 +57,8 @@ def test_what_was_measured_is_not_called_assumed() -> None:
 def test_every_gate_has_a_tick_or_a_cross_and_every_refusal_its_remedy() -> None:
     outcome = sample_outcomes.refused()
     text = printed(terminal.render_plan(outcome.plan, outcome.measured, outcome.refusals))
-    assert "✗ the storage has room" in text
-    assert "✗ one balancer holds the address" in text
+    assert "✗ enough storage" in text
+    assert "✗ exactly one load balancer holds the VIP" in text
     assert "✓ the template exists" in text
     folded = " ".join(text.split())
     for refusal in outcome.refusals:
@@ -66,9 +66,9 @@ def test_every_gate_has_a_tick_or_a_cross_and_every_refusal_its_remedy() -> None
             assert " ".join(part.split()) in folded
 
 
-def test_a_gate_is_called_open_only_if_the_plan_asks_it() -> None:
+def test_a_gate_is_shown_as_open_only_if_the_plan_checks_it() -> None:
     asked = {gate.reference for gate in list_gate_states(sample_outcomes.scale_plan(), ()) if gate.checked}
-    assert {"no-quorum", "storage-full", "vrrp-holder", "template-missing"} <= asked
+    assert {"no-quorum", "storage-full", "vip-holder", "template-missing"} <= asked
     assert not {"below-minimum", "image-missing"} & asked
     assert not any(gate.checked for gate in list_gate_states(Plan(), ()))
 
@@ -79,7 +79,7 @@ def test_the_line_that_matters_is_the_last() -> None:
         assert last.startswith(humanize.strip_control_chars(outcome.message))
 
 
-def test_strange_text_commands_neither_the_terminal_nor_the_markup() -> None:
+def test_untrusted_text_controls_neither_the_terminal_nor_the_markup() -> None:
     bad = "\x1b[2J\x07 [bold]x[/bold] [/nonsense]"
     refusal = replace(sample_outcomes.REFUSALS[0], subject=bad, measured=bad, required=bad, remedy=bad)
     outcome = replace(sample_outcomes.refused(), refusals=(refusal,), message=bad, next=bad, warnings=(bad,))
@@ -120,11 +120,11 @@ def test_a_log_has_one_line_for_each_step_that_ended() -> None:
     failed = next(line for line in lines if " failed" in line)
     assert failed.startswith("00:54:02 shop-web-5 await-boot failed, 10 s (expected 9.0 s): <script>")
     assert "\x1b" not in failed
-    progress.on_step(replace(runs[0], told="writes were interrupted for at most 0.4 s"))
+    progress.on_step(replace(runs[0], message="writes were interrupted for at most 0.4 s"))
     assert lines[-1].endswith(" ok, 1.2 s (expected 1.0 s): writes were interrupted for at most 0.4 s")
 
 
-def test_a_board_has_one_line_for_each_machine_and_never_more_than_the_screen() -> None:
+def test_live_progress_has_one_line_per_vm_and_fits_the_screen() -> None:
     runs = sample_outcomes.done(40).steps
     for height, room in ((60, 41), (12, 9)):
         console = Console(file=io.StringIO(), width=80, height=height, force_terminal=True, color_system=None)
@@ -143,7 +143,7 @@ def test_a_board_has_one_line_for_each_machine_and_never_more_than_the_screen() 
         assert lines[-1].startswith(f"{len(runs) - 8} of {len(runs)} steps")
 
 
-def test_every_action_has_words_that_fit_the_board() -> None:
+def test_every_action_s_progress_text_fits_its_column() -> None:
     assert all(0 < len(action.about.doing) < TEXT_WIDTH for action in Action)
 
 

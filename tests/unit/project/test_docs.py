@@ -1,4 +1,4 @@
-"""Every command that the documentation shows exists, with the options it shows, and is understood."""
+"""Every command and option that the documentation shows exists."""
 
 import itertools
 import re
@@ -14,7 +14,7 @@ from thems_jobs.cli import app
 from thems_jobs.lab.cli import app as lab
 
 ROOT = Path(__file__).parents[3]
-PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").rglob("*.md"))]
+PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "SECURITY.md", *sorted((ROOT / "docs").rglob("*.md"))]
 SCRIPTS = [ROOT / "resources" / "demo.sh"]
 COMMAND = re.compile(r"(?:^|`|\$ |: )(thems-jobs [a-z][^`\n]*|make [a-z-]+)(?:`|$)", re.MULTILINE)
 PLACEHOLDER = {
@@ -30,11 +30,13 @@ PLACEHOLDER = {
 def commands() -> Iterator[tuple[str, str]]:
     """Yield page and command for every command line in the documentation."""
     for page in PAGES:
-        for match in COMMAND.finditer(page.read_text()):
-            yield page.name, match.group(1).strip().rstrip(".")
+        for index, part in enumerate(page.read_text().split("```")):
+            for match in COMMAND.finditer(part):
+                if index % 2 or "`" in match[0]:  # outside code, "thems-jobs never …" is prose
+                    yield page.name, match.group(1).strip().rstrip(".")
     for script in SCRIPTS:
         for line in script.read_text().splitlines():
-            if match := re.match(r"\s*(?:run |meanwhile )?(thems-jobs (?!lab visitors).*)$", line):
+            if match := re.match(r"\s*(?:run |run_in_background )?(thems-jobs (?!lab traffic).*)$", line):
                 yield script.name, re.sub(r'"\$\{event\[@\]\}"|"\$tier"', "", match.group(1))
 
 
@@ -42,7 +44,7 @@ FOUND = list(commands())
 COMMANDS, LAB = typer.main.get_command(app), typer.main.get_command(lab)
 
 
-def test_there_are_commands_to_look_at() -> None:
+def test_commands_are_found_in_the_documentation() -> None:
     assert len(FOUND) > 30
 
 

@@ -1,4 +1,4 @@
-"""The example of a controller has what the steps and jobs ask for, and nothing secret."""
+"""The example Jenkins controller provides all that the steps and jobs need, and contains no secret."""
 
 import re
 from pathlib import Path
@@ -14,7 +14,7 @@ CHECKOUT = Path(__file__).parents[3]
 TEXT = resources.find_resource("jenkins", "casc.yaml").read_text()
 STEP = (CHECKOUT / "vars" / "themsJob.groovy").read_text()
 PIPELINES = [*sorted((CHECKOUT / "jobs").glob("*.Jenkinsfile")), CHECKOUT / "Jenkinsfile"]
-# The root elements that the plugins of plugins.txt give configuration-as-code, and of those the parts used here.
+# The Configuration as Code root elements that the plugins in plugins.txt provide, and their keys used here.
 KNOWN = {
     "jenkins": {
         "authorizationStrategy", "globalNodeProperties", "nodes", "numExecutors", "primaryView", "securityRealm",
@@ -31,7 +31,7 @@ def controller() -> dict[str, Any]:
     return loaded
 
 
-def test_only_what_the_plugins_know(controller: dict[str, Any]) -> None:
+def test_only_keys_that_the_plugins_know_are_used(controller: dict[str, Any]) -> None:
     assert controller.keys() == KNOWN.keys()
     for root, parts in KNOWN.items():
         assert controller[root].keys() <= parts
@@ -39,7 +39,7 @@ def test_only_what_the_plugins_know(controller: dict[str, Any]) -> None:
         assert node["permanent"].keys() == {"name", "labelString", "mode", "numExecutors", "remoteFS", "launcher"}
 
 
-def test_every_credential_that_a_pipeline_names_is_there(controller: dict[str, Any]) -> None:
+def test_every_credential_that_a_pipeline_names_exists(controller: dict[str, Any]) -> None:
     (domain,) = controller["credentials"]["system"]["domainCredentials"]
     files = [each["file"] for each in domain["credentials"]]
     assert all(each.keys() == {"id", "scope", "fileName", "description", "secretBytes"} for each in files)
@@ -57,8 +57,8 @@ def bound(controller: dict[str, Any]) -> dict[str, str]:
 
 
 def test_the_jobs_get_every_secret_that_a_platform_file_can_name(controller: dict[str, Any]) -> None:
-    """But for the password that the first update makes."""
-    assert bound(controller).keys() == {mark.variable for _, mark in fields() if mark and mark.what} - {""}
+    """The exception is the password that the first update creates."""
+    assert bound(controller).keys() == {mark.variable for _, mark in fields() if mark and mark.label} - {""}
     usual = resources.find_resource("jenkins", "secrets.txt").read_text().split()
     assert {*usual} <= {f"{name}={credential}" for name, credential in bound(controller).items()}
 

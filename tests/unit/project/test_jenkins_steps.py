@@ -12,16 +12,17 @@ from thems_jobs import __version__, resources
 from thems_jobs.cli import app
 
 CHECKOUT = Path(__file__).parents[3]
-STEPS = sorted(path for path in (CHECKOUT / "vars").glob("*.groovy") if path.stem != "themsJob")
+NOT_JOBS = ("themsJob", "makeReady", "storeCopy")  # the shared step, and deprecated names that only forward
+STEPS = sorted(path for path in (CHECKOUT / "vars").glob("*.groovy") if path.stem not in NOT_JOBS)
 COMMAND = re.compile(
     r"'((?:scale|provision|os-upgrade|os-rollback|galera-health|jobs-sync|backup|restore-test|restore|wordpress-update|"
-    r"wordpress-rollback|certificate|daily-report|zabbix-sync|store-copy|make-ready)(?: \w+)?)'"
+    r"wordpress-rollback|certificate|daily-report|zabbix-sync|store-replicate|warm-pool)(?: \w+)?)'"
 )
-KEYS = re.compile(r"(?:\[|, )\s*'?([a-z][\w-]*)'?:")
+KEYS = re.compile(r"(?:\[|, |\n)\s*'?([a-z][\w-]*)'?:")
 
 
 def options(command: str) -> set[str]:
-    """Return what a file of parameters may hold for a command."""
+    """Return the names that a command accepts in a parameters file."""
     found: Any = typer.main.get_command(app)
     for word in command.split():
         found = found.get_command(click.Context(found), word)
@@ -31,7 +32,7 @@ def options(command: str) -> set[str]:
 
 
 @pytest.mark.parametrize("step", STEPS, ids=lambda path: path.stem)
-def test_what_a_step_passes_on_is_known_to_its_command(step: Path) -> None:
+def test_a_step_passes_only_parameters_that_its_command_accepts(step: Path) -> None:
     text = step.read_text()
     commands = COMMAND.findall(text)
     assert commands, step
@@ -40,7 +41,7 @@ def test_what_a_step_passes_on_is_known_to_its_command(step: Path) -> None:
         assert {"report-dir", "started-by", "parameters"} <= options(command)
     assert passed <= set.union(*map(options, commands)), step
     if "approval: true" in text:
-        assert {"plan", "detailed-exitcode", "expect-plan"} <= options(commands[0])
+        assert {"dry-run", "detailed-exitcode", "expect-plan"} <= options(commands[0])
 
 
 @pytest.mark.parametrize("step", STEPS, ids=lambda path: path.stem)
@@ -58,6 +59,6 @@ def test_every_step_has_its_job(step: Path) -> None:
     assert f"{step.stem}(" in (CHECKOUT / "jobs" / f"{job}.Jenkinsfile").read_text()
 
 
-def test_the_library_says_the_version_of_the_package() -> None:
+def test_the_library_has_the_version_of_the_package() -> None:
     assert resources.find_resource("version.txt").read_text() == __version__ + "\n"
     assert f'version = "{__version__}"' in (CHECKOUT / "pyproject.toml").read_text()

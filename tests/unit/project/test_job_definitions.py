@@ -1,4 +1,4 @@
-"""jobs/: what Jenkins gets from them. A change of any job's XML shows in its golden file; `make golden` writes them."""
+"""The job definitions in jobs/, compared with golden XML files. `make golden` rewrites those files."""
 
 import os
 import re
@@ -17,7 +17,7 @@ from thems_jobs.core.jenkins.job_xml import read_xml
 
 ROOT = Path(__file__).parents[3]
 GOLDEN = ROOT / "tests" / "golden" / "jobs"
-WRITE = os.environ.get("GOLDEN") == "write"  # as `make golden` says
+WRITE = os.environ.get("GOLDEN") == "write"  # set by `make golden`
 PROPERTIES = "properties/org.jenkinsci.plugins.workflow.job.properties."
 JOBS = {
     "scale-for-event": (["WEB", "DB", "UNTIL", "EVENT", "REASON", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
@@ -26,18 +26,18 @@ JOBS = {
     "os-rollback": (["TIERS", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "os-upgrade": ([], "H 2 * * *", "PERFORMANCE_OPTIMIZED"),
     "return-to-baseline": ([], "H/10 * * * *", "PERFORMANCE_OPTIMIZED"),
-    "make-ready": ([], "H/30 * * * *", "PERFORMANCE_OPTIMIZED"),
+    "warm-pool": ([], "H/30 * * * *", "PERFORMANCE_OPTIMIZED"),
     "event-calendar": ([], "H/10 * * * *", "PERFORMANCE_OPTIMIZED"),
     "backup": ([], "H 0,1,5 * * *", "PERFORMANCE_OPTIMIZED"),
     "daily-report": (["DAY", "EVENT"], "H 5 * * *", "PERFORMANCE_OPTIMIZED"),
     "zabbix-sync": ([], "H/3 * * * *", "PERFORMANCE_OPTIMIZED"),
     "certificate": ([], "H 4 * * *", "PERFORMANCE_OPTIMIZED"),
-    "store-copy": ([], "H/5 * * * *", "PERFORMANCE_OPTIMIZED"),
+    "store-replicate": ([], "H/5 * * * *", "PERFORMANCE_OPTIMIZED"),
     "restore-test": ([], "H 6-9 * * 0", "PERFORMANCE_OPTIMIZED"),
     "restore": (["BACKUP", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "galera-health": ([], "H/5 * * * *", "PERFORMANCE_OPTIMIZED"),
     "hourly-update": ([], "H * * * *", "PERFORMANCE_OPTIMIZED"),
-    "wordpress-update": (["DRY_RUN", "LOOKS_RIGHT"], "", "MAX_SURVIVABILITY"),
+    "wordpress-update": (["DRY_RUN", "ACCEPT_VISUAL_CHANGES"], "", "MAX_SURVIVABILITY"),
     "wordpress-rollback": (["DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "jobs-sync": (["APPLY"], "H H(2-5) * * *", "PERFORMANCE_OPTIMIZED"),
 }  # parameters, trigger, durability
@@ -52,7 +52,7 @@ def job(name: str) -> Xml.Element:
     return read_xml(next(job.xml for job in rendered().jobs if job.source == name))
 
 
-def test_every_job_is_there_and_whole() -> None:
+def test_every_job_is_defined_and_valid() -> None:
     assert rendered().broken == {}
     assert rendered().folder.name == "shop"
     assert [job.name for job in rendered().jobs] == sorted(f"shop/{name}" for name in JOBS)
@@ -63,9 +63,9 @@ def test_the_xml_is_the_golden_one(definition: Definition) -> None:
     path = GOLDEN / f"{definition.source}.xml"
     if WRITE:
         path.write_text(definition.xml, encoding="utf-8")
-    assert path.exists(), "there is no golden file: look at the XML and run: make golden"
+    assert path.exists(), "there is no golden file: review the XML and run: make golden"
     assert definition.xml == path.read_text(encoding="utf-8"), (
-        "look at the difference; if it is meant, run: make golden"
+        "review the difference; if it is intended, run: make golden"
     )
 
 
@@ -93,7 +93,7 @@ def test_a_job_is_as_the_contract_says(name: str) -> None:
     )
     assert root.findtext(f"{PROPERTIES}DurabilityHintJobProperty/hint") == durability
     one_at_a_time = root.find(f"{PROPERTIES}DisableConcurrentBuildsJobProperty") is not None
-    assert one_at_a_time != ("DRY_RUN" in parameters), "a plan that waits for its yes keeps nobody from theirs"
+    assert one_at_a_time != ("DRY_RUN" in parameters), "a plan that awaits approval must not block other builds"
     assert int(root.findtext(".//jenkins.model.BuildDiscarderProperty/strategy/daysToKeep", "-1")) > 0
     assert root.findtext("definition/scriptPath") == f"jobs/{name}.Jenkinsfile"
     assert root.findtext("definition/lightweight") == "true"
@@ -111,7 +111,7 @@ def test_every_cron_has_an_h(name: str) -> None:
 
 @pytest.mark.parametrize("name", JOBS)
 def test_the_jenkinsfile_is_there_and_declares_nothing_of_the_job(name: str) -> None:
-    """What a Jenkinsfile declares itself it would write into the job: drift after every build."""
+    """Properties that a Jenkinsfile declares are written into the job, which causes drift after every build."""
     text = (ROOT / "jobs" / f"{name}.Jenkinsfile").read_text()
     code = re.sub(r"(?m)^\s*(//|\*|/\*).*$", "", text)
     declared = re.findall(

@@ -1,4 +1,4 @@
-"""The layers of the design, held by reading every import of the package."""
+"""The layering rules, enforced by reading every import of the package."""
 
 import ast
 import re
@@ -28,15 +28,15 @@ def modules() -> list[Path]:
 
 
 def layer(module: str) -> str:
-    """Given `thems_jobs.clients.ssh`, return `clients`; for a module at the top, its own name."""
+    """Return a module's layer: `clients` for `thems_jobs.clients.ssh`, or a top-level module's own name."""
     return module.split(".")[1] if "." in module else ""
 
 
 @cache
 def imports(path: Path, for_types: bool = False) -> set[str]:
-    """Given a module's file, return the full names of all modules that it imports, wherever in the file.
+    """Return the full names of all modules that a file imports, at any level of nesting.
 
-    What is imported for the type checker alone is not there when the program runs, and counts only if asked for.
+    Imports under TYPE_CHECKING do not happen at run time, and count only with `for_types`.
     """
     found, not_there = set[str](), set[int]()
     for node in nodes(path):
@@ -47,7 +47,7 @@ def imports(path: Path, for_types: bool = False) -> set[str]:
         if isinstance(node, ast.Import):
             found |= {alias.name for alias in node.names}
         elif isinstance(node, ast.ImportFrom):
-            assert node.level == 0, f"{path}: imports are written in full"
+            assert node.level == 0, f"{path}: use absolute imports"
             found.add(str(node.module))
             if node.module and node.module.startswith("thems_jobs"):
                 found |= {f"{node.module}.{alias.name}" for alias in node.names if is_module(node.module, alias.name)}
@@ -74,7 +74,7 @@ def test_a_module_imports_only_what_its_layer_may(path: Path) -> None:
     mine, used = layer(name), own_imports(path)
     layers = {layer(other) for other in used}
     if mine == "core":
-        assert layers <= {"core", "errors"}, "core decides; it knows nothing but itself"
+        assert layers <= {"core", "errors"}, "core imports only core and errors"
         outside = {other.split(".")[0] for other in imports(path) if not other.startswith("thems_jobs")}
         assert outside <= PURE, "core is pure: no I/O, no clock, no randomness, the standard library alone"
     if mine == "errors":
@@ -89,24 +89,24 @@ def test_a_module_imports_only_what_its_layer_may(path: Path) -> None:
     if mine in ("run", "output"):
         assert not layers & {"clients", "jobs", "ops"}
     if mine == "run":
-        assert "output" not in layers, "a run knows nobody who watches it"
+        assert "output" not in layers, "run does not import output"
     if mine in ("jobs", "ops"):
         assert not layers & {"run", "output"}
     if mine == "ops":
         assert "jobs" not in layers, "shared side effects use no job"
     if mine == "lab":
-        assert layers <= {"lab"}, "the lab shares nothing with the rest, so that no misreading is shared"
+        assert layers <= {"lab"}, "the lab imports nothing else, so that it cannot share a client's bugs"
     if "lab" in layers and mine != "lab":
         assert mine == "cli", "only the command line mounts the lab"
     if mine != "cli":
         assert "cli" not in layers, "nothing uses the command line"
 
 
-def test_no_module_needs_itself() -> None:
-    """Whoever reads a module of the core can read first what it stands on. What types alone need is needed, too."""
+def test_core_has_no_import_cycle() -> None:
+    """Imports for type checking count too."""
     core = {name_of(path): path for path in (SOURCE / "core").rglob("*.py")}
     needs = {name: {other for other in imports(path, for_types=True) if other in core} for name, path in core.items()}
-    assert needs["thems_jobs.core.facts"], "nothing was found: this test looks for the wrong thing"
+    assert needs["thems_jobs.core.facts"], "this test finds no imports"
     try:
         tuple(TopologicalSorter(needs).static_order())
     except CycleError as circle:
@@ -135,26 +135,26 @@ def test_no_two_packages_import_each_other() -> None:
 
 
 def test_only_the_command_lines_print_and_exit() -> None:
-    """Ours is a package, the lab has its own; `lab/supervisor.py` is a process of its own, which ends with its order."""
+    """There are two: the main one and the lab's. `lab/supervisor.py` is a separate process that may exit too."""
     command_lines = (SOURCE / "cli", SOURCE / "lab" / "cli", SOURCE / "lab" / "supervisor.py")
     found = set()
     for path in modules():
         if {"print", "sys.exit", "typer.Exit"} & called(path):
             found.add(path)
-    assert SOURCE / "cli" / "execute.py" in found, "nothing was found: this test looks for the wrong thing"
+    assert SOURCE / "cli" / "execute.py" in found, "this test finds no calls"
     assert not [path for path in found if not any(path.is_relative_to(place) for place in command_lines)]
 
 
 def called(path: Path) -> set[str]:
-    """Given a module's file, return what is called in it, as it is written there."""
+    """Return the source text of every function that a file calls."""
     return {ast.unparse(node.func) for node in nodes(path) if isinstance(node, ast.Call)}
 
 
-LOWEST = ("errors", "run_log", "parameters", "notify")  # they use no command, nor what runs one
+LOWEST = ("errors", "run_log", "parameters", "notify")  # these import no command and nothing that runs one
 
 
 def test_the_command_line_flows_one_way() -> None:
-    """The face mounts the commands, these use what they share; no command uses another, nothing below the face."""
+    """The entry point mounts the commands, which import only shared modules, never each other."""
     shared = {f"thems_jobs.cli.{name}" for name in ("options", "execute", *LOWEST)}
     lowest = {f"thems_jobs.cli.{name}" for name in LOWEST}
     below = [path for path in (SOURCE / "cli").glob("*.py") if path.name != "__init__.py"]
@@ -165,17 +165,17 @@ def test_the_command_line_flows_one_way() -> None:
         assert name_of(path) not in shared or used <= lowest
 
 
-def test_a_module_is_one_idea() -> None:
-    """Nobody reads five hundred lines with pleasure; a command line, three hundred and fifty."""
+def test_no_module_is_too_long() -> None:
+    """The limit is 500 lines, and 350 in cli."""
     for path in modules():
         limit = 350 if path.is_relative_to(SOURCE / "cli") else 500
-        assert len(path.read_text().splitlines()) <= limit, f"{name_of(path)}: split it where it has two ideas"
+        assert len(path.read_text().splitlines()) <= limit, f"{name_of(path)}: split it by responsibility"
 
 
 def test_jobs_do_not_use_each_other() -> None:
-    """A job has parameters, a plan and a `job` function; what several share is a named module beside them."""
+    """A job has parameters, a plan and a `job` function. Code that jobs share belongs in ops."""
     jobs = {name_of(p) for p in (SOURCE / "jobs").glob("*.py") if "\ndef job(" in p.read_text()}
-    assert jobs, "no job was found: this test looks for the wrong thing"
+    assert jobs, "this test finds no jobs"
     for path in (SOURCE / "jobs").glob("*.py"):
         others = own_imports(path) & (jobs - {name_of(path)})
         assert not others, f"{name_of(path)} uses {others}"
@@ -192,7 +192,7 @@ def test_each_library_is_imported_by_one_client() -> None:
     assert all(layers <= {"clients", "lab", "tls"} for layers in owners.values()), owners
 
 
-# What all kinds of machines share; a name here is what it would be in a sentence: `web_tier` is about web machines.
+# Code that all roles share. Identifiers are split into words, so `web_tier` counts as naming the web role.
 GENERAL_PLANNERS = (
     "fleet",
     "predict",
@@ -217,8 +217,8 @@ OF_A_ROLE = {*RULES, "balancers", "databases", "proxies", "galera", "proxysql"}
 
 
 @pytest.mark.parametrize("path", GENERAL, ids=name_of)
-def test_general_code_names_no_kind_of_machine(path: Path) -> None:
-    """It speaks the words of core/rules.py and jobs/effects.py; what is particular about a role is in its room."""
+def test_general_code_names_no_role(path: Path) -> None:
+    """It uses the interfaces in core/rules.py and ops/effects.py. Role-specific code belongs in the role's modules."""
     rooms = {f"thems_jobs.{layer}.roles.{room}" for layer in ("core", "ops") for room in OF_A_ROLE}
     assert not {used for used in own_imports(path) if any(f"{used}.".startswith(f"{room}.") for room in rooms)}
     words = {word.lower() for name in names_in(path) for word in re.findall(r"[A-Z]?[a-z]+", name)}
@@ -226,7 +226,7 @@ def test_general_code_names_no_kind_of_machine(path: Path) -> None:
 
 
 def names_in(path: Path) -> Iterator[str]:
-    """Given a module's file, return every name and every text in it, but docstrings and what is written for people."""
+    """Yield every identifier and string in a file, except docstrings and progress texts."""
     told = [node for node in nodes(path) if isinstance(node, ast.Call) and ast.unparse(node.func) == "ActionInfo"]
     for_people = {id(part) for call in told for part in ast.walk(call)}
     docstrings = {
@@ -237,7 +237,7 @@ def names_in(path: Path) -> Iterator[str]:
         and isinstance(node.body[0], ast.Expr)
     }
     for node in nodes(path):
-        if id(node) in for_people:  # what a machine is doing, as people call it
+        if id(node) in for_people:  # progress text of a step
             continue
         if isinstance(node, ast.Name):
             yield node.id
@@ -247,8 +247,8 @@ def names_in(path: Path) -> Iterator[str]:
             yield "" if id(node) in docstrings else node.value
 
 
-def test_every_role_has_its_rooms() -> None:
-    """A role that the platform file may name has rules, effects and an Ansible role; nothing else names them all."""
+def test_every_role_has_rules_effects_and_an_ansible_role() -> None:
+    """These must cover exactly the roles that the platform file accepts."""
     declared = set(get_args(get_type_hints(Tier)["role"]))
     assert set(RULES) == set(EFFECTS) == declared
     ansible = SOURCE.parents[1] / "resources" / "ansible" / "roles"
@@ -256,7 +256,7 @@ def test_every_role_has_its_rooms() -> None:
 
 
 def test_every_kind_of_step_has_an_effect() -> None:
-    """Whatever a plan may contain is carried out by some job or role, unless it only waits."""
+    """Every action except the waits is implemented by a job or a role."""
     carried_out = set[str]()
     for path in (*(SOURCE / "jobs").rglob("*.py"), *(SOURCE / "ops").rglob("*.py")):
         for node in nodes(path):
@@ -265,4 +265,4 @@ def test_every_kind_of_step_has_an_effect() -> None:
             elif isinstance(node, ast.Compare) and ast.unparse(node.left).endswith(".action"):
                 carried_out |= {ast.unparse(part) for other in node.comparators for part in ast.walk(other)}
     missing = [a.name for a in Action if not a.startswith("await-") and f"Action.{a.name}" not in carried_out]
-    assert not missing, "write their effects in src/thems_jobs/jobs/"
+    assert not missing, "write their effects in src/thems_jobs/jobs/ or ops/"

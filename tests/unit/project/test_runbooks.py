@@ -1,4 +1,4 @@
-"""Every reference by which a refusal or an error is known has a page for the operator, and no page is left over."""
+"""Every reference of a refusal or an error has a runbook, and every runbook has a reference."""
 
 import ast
 import re
@@ -8,30 +8,29 @@ from pathlib import Path
 import pytest
 
 from tests.support.sources import SOURCE, nodes
-from thems_jobs.core.plan import Action
+from thems_jobs.core.plan import Action, get_timeout_reference
 from thems_jobs.core.planners.gate_registry import GATES
 
 ROOT = Path(__file__).parents[3]
 FIRST = {
     "Condition",
-    "_each",
+    "_check_each_member",
     "Refusal",
     "Refused",
     "UsageError",
     "ThemsError",
 }  # the reference is their first argument
 LAST = {"Unreachable", "StepFailed"}  # the reference is their last one
-BY_ENDING = {
-    "-deadline": [action for action in Action if action.startswith("await-") and action != Action.AWAIT_TURN],
-    "-failed": [Action.BAKE, Action.SEAL],
-}
-SECTIONS = ("## Look at", "## Do", "## What happens next")
+BY_ENDING = {"-failed": [Action.BAKE, Action.SEAL]}
+SECTIONS = ("## Diagnose", "## Fix", "## What happens next")
+INDEX = ROOT / "docs" / "runbooks" / "README.md"
+PAGES = sorted(set(INDEX.parent.glob("*.md")) - {INDEX})
 
 
 @cache
 def references() -> set[str]:
     """Return every reference that the sources (but the lab's) can produce."""
-    found: set[str] = set()
+    found = {get_timeout_reference(action) for action in Action if action.startswith("await-")}
     for path in SOURCE.rglob("*.py"):
         if "lab" in path.parts:
             continue
@@ -44,7 +43,7 @@ def references() -> set[str]:
 
 
 def given(call: ast.Call) -> list[ast.expr]:
-    """Given a call, return the expressions in the place of a reference."""
+    """Return the arguments of a call that may be a reference."""
     name = call.func.id if isinstance(call.func, ast.Name) else getattr(call.func, "attr", "")
     by_name = [keyword.value for keyword in call.keywords if keyword.arg == "reference"]
     if name in FIRST and call.args:
@@ -56,7 +55,7 @@ def given(call: ast.Call) -> list[ast.expr]:
 
 
 def texts(value: ast.expr) -> list[str]:
-    """Given an expression, return the references it can be: one may begin with the action that failed."""
+    """Return the references that an expression can produce. An f-string starts with the action that failed."""
     if isinstance(value, ast.Constant):
         return [str(value.value)]
     if isinstance(value, ast.JoinedStr) and isinstance(value.values[-1], ast.Constant):
@@ -66,23 +65,30 @@ def texts(value: ast.expr) -> list[str]:
 
 
 def test_every_reference_has_a_page_and_every_page_a_reference() -> None:
-    pages = {page.stem for page in (ROOT / "docs" / "runbooks").glob("*.md")}
+    pages = {page.stem for page in PAGES}
     used = references()
-    assert len(used) > 30, "too few were found: this test looks for the wrong thing"
+    assert len(used) > 30, "this test finds too few references"
     assert used - pages == set(), "references without a page in docs/runbooks"
     assert pages - used == set(), "pages that no refusal or error leads to"
 
 
 def test_references_are_kebab_case() -> None:
-    assert [ref for ref in references() if not re.fullmatch(r"[a-z]+(-[a-z]+)*", ref)] == []
+    assert [ref for ref in references() if not re.fullmatch(r"[a-z]+(-[a-z0-9]+)*", ref)] == []
 
 
 def test_every_gate_of_the_report_is_one_that_can_close() -> None:
     assert set(GATES) - references() == set()
 
 
-@pytest.mark.parametrize("page", sorted((ROOT / "docs" / "runbooks").glob("*.md")), ids=lambda page: page.stem)
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_a_page_says_what_to_do(page: Path) -> None:
     text = page.read_text()
     assert text.startswith(f"# {page.stem}: ")
     assert [section for section in SECTIONS if section not in text] == []
+
+
+def test_the_index_lists_every_page_once_with_its_title() -> None:
+    listed = re.findall(r"^- \[([^]]+)\]\(\1\.md\): (.+)$", INDEX.read_text(), re.MULTILINE)
+    assert sorted(f"# {name}: {title}" for name, title in listed) == sorted(
+        page.read_text().splitlines()[0] for page in PAGES
+    )

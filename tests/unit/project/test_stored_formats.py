@@ -90,7 +90,7 @@ def test_step_names_and_approved_changes_in_the_record():
     found = record.read(text, "shop")
     assert sorted(found.seconds.values()) == sorted(json.loads(text.partition("\n")[2])["seconds"].values())
     assert set(found.seconds) <= set(Action)
-    assert (found.seconds[Action.CONFIGURE], found.seconds[Action.WITHDRAW]) == (7.5, 42.5)
+    assert (found.seconds[Action.SET_HARDWARE], found.seconds[Action.DRAIN]) == (7.5, 42.5)
     assert found.approved.changes == {
         "up": ("shop-db-4", "shop-web-3"), "down": ("shop-db-4",), "claims": ("gala: ended",), "left": ("shop-db-5",),
     }  # fmt: skip

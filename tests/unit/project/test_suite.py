@@ -53,7 +53,7 @@ def test_home_is_a_temporary_directory() -> None:
 
 @pytest.mark.parametrize("may_mount", [True, False], ids=["mount namespace", "Landlock"])
 def test_a_command_in_the_sandbox_writes_only_where_it_may(tmp_path: Path, may_mount: bool) -> None:
-    """A tmpfs on /mnt stands in for the host: it is writable before the command enters its own sandbox."""
+    """A tmpfs on /mnt represents the host: it is writable before the command enters its own sandbox."""
     if os.geteuid() != 0 or run("unshare", "--mount", "true").returncode != 0:
         pytest.skip("needs the right to mount")
     host = 'mount -t tmpfs host /mnt && echo secret >/mnt/token && "$@"; cat /mnt/*'

@@ -1,4 +1,4 @@
-"""What the sender of alerts writes, by the program that runs on the monitoring machine."""
+"""The Telegram messages that `thems-alerts` composes on the monitoring VM."""
 
 import runpy
 from pathlib import Path
@@ -7,9 +7,9 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-PROGRAM = Path(__file__).parents[3] / "resources" / "ansible" / "roles" / "alerts" / "files" / "thems-alerts"
+PROGRAM = Path(__file__).parents[3] / "resources" / "ansible" / "roles" / "telegram_alerts" / "files" / "thems-alerts"
 alerts = runpy.run_path(str(PROGRAM))
-News, compose = alerts["News"], alerts["compose"]
+Alert, compose = alerts["Alert"], alerts["compose"]
 
 
 def at(moment: int) -> str:
@@ -17,10 +17,10 @@ def at(moment: int) -> str:
 
 
 def news(number: int, host: str = "shop-web-1", name: str = "Apache is down", **more: Any) -> Any:
-    return News(**{"event": str(number), "kind": "new", "since": 12, "severity": 4, "host": host, "name": name} | more)
+    return Alert(**{"event": str(number), "kind": "new", "since": 12, "severity": 4, "host": host, "name": name} | more)
 
 
-def test_somebody_woken_at_three_reads_where_what_how_bad_since_when_and_what_to_do() -> None:
+def test_an_alert_says_where_what_how_severe_since_when_and_what_to_do() -> None:
     waiting = [
         news(1, severity=2, name="Disk is 90 % full"),
         news(2, kind="over", since=2, name="Slow pages"),
@@ -31,15 +31,15 @@ def test_somebody_woken_at_three_reads_where_what_how_bad_since_when_and_what_to
     assert text == (
         "🔥 shop-db-1, shop-db-2: No quorum. Disaster, since 03:12.\nWhat to do: https://git/no-quorum.md\n\n"
         "🟡 shop-web-1: Disk is 90 % full. Warning, since 03:12.\n\n"
-        "✅ Over: shop-web-1: Slow pages (began 03:02)\n\n"
-        "👍 = I take care of it. Without one, this comes again."
+        "✅ Resolved: shop-web-1: Slow pages (began 03:02)\n\n"
+        "React with 👍 to acknowledge. Otherwise this alert repeats."
     )
     assert len(told) == 4
 
 
-def test_what_comes_back_again_and_again_is_one_line() -> None:
+def test_a_flapping_problem_is_one_line() -> None:
     text, told = compose([news(number, kind="short") for number in range(300)], at)
-    assert text == "✅ Came and went: shop-web-1: Apache is down (300 times) (began 03:12)"
+    assert text == "✅ Occurred and resolved: shop-web-1: Apache is down (300 times) (began 03:12)"
     assert len(told) == 300
 
 
@@ -55,17 +55,17 @@ many = st.lists(
 
 
 @given(many)
-def test_all_is_told_in_messages_that_telegram_takes(kinds: list[tuple[str, int, str, str, str]]) -> None:
+def test_every_alert_is_sent_within_telegram_s_size_limit(kinds: list[tuple[str, int, str, str, str]]) -> None:
     waiting = [
         news(n, kind=kind, severity=severity, host=host, name=name, link=link)
         for n, (kind, severity, host, name, link) in enumerate(kinds)
     ]
-    worst = min(waiting, key=alerts["order"])
+    worst = min(waiting, key=alerts["rank_alert"])
     left, first = waiting, True
     while left:
         text, told = compose(left, at)
         assert 0 < len(text) <= 4096
-        assert told, "nothing moves"
+        assert told, "no progress"
         assert not first or worst in told
         left, first = [each for each in left if each not in told], False
 

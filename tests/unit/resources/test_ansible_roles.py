@@ -1,4 +1,4 @@
-"""What a playbook run would find out only after minutes: handlers that are notified under a name they do not have."""
+"""Every notified Ansible handler exists. A playbook run would find a wrong name only after minutes."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -8,11 +8,11 @@ import yaml
 from thems_jobs import resources
 
 ROLES = resources.find_resource("ansible", "roles")
-PASSED_ON = "base_files_notify"  # what roles tell the task that writes their files
+PASSED_ON = "base_files_notify"  # the handlers that roles pass to the task that writes their files
 
 
 def notified(tasks: Any) -> Iterator[str]:
-    """Given tasks, return the names that they and all blocks in them notify."""
+    """Yield the handler names that these tasks notify, including those in blocks."""
     for task in tasks or ():
         for names in (task.get("notify", []), task.get("vars", {}).get(PASSED_ON, [])):
             yield from [names] if isinstance(names, str) else names
@@ -20,11 +20,11 @@ def notified(tasks: Any) -> Iterator[str]:
             yield from notified(task.get(part))
 
 
-def test_every_handler_that_is_notified_is_there() -> None:
+def test_every_notified_handler_exists() -> None:
     handlers = {
         handler["name"] for path in ROLES.glob("*/handlers/main.yml") for handler in yaml.safe_load(path.read_text())
     }
     tasks = {path: yaml.safe_load(path.read_text()) for path in ROLES.glob("*/tasks/*.yml")}
     wanted = {name for found in tasks.values() for name in notified(found)} - {f"{{{{ {PASSED_ON} }}}}"}
-    assert len(wanted) > 5, "nothing was found: this test looks for the wrong thing"
+    assert len(wanted) > 5, "this test finds too few handlers"
     assert wanted <= handlers

@@ -1,4 +1,4 @@
-"""When a database member tells the proxies that it may serve, and that it says nothing else."""
+"""`clustercheck`, the Galera health endpoint: when a member may serve, and that it logs no noise."""
 
 import runpy
 import socket
@@ -13,9 +13,9 @@ from tests.support.waiting import eventually
 from thems_jobs import resources
 
 PROGRAM = resources.find_resource("ansible", "roles/database/files/clustercheck")
-complaints = runpy.run_path(str(PROGRAM))["complaints"]
+find_problems = runpy.run_path(str(PROGRAM))["find_problems"]
 
-WELL = {
+HEALTHY = {
     "wsrep_cluster_status": "Primary", "wsrep_local_state": "4", "wsrep_connected": "ON", "wsrep_ready": "ON",
     "wsrep_cluster_size": "3", "wsrep_reject_queries": "NONE", "wsrep_desync": "OFF",
 }  # fmt: skip
@@ -36,14 +36,14 @@ WELL = {
         ({"pxc_maint_mode": "MAINTENANCE"}, False),
     ],
 )
-def test_a_donor_serves_only_where_nobody_else_can(seen: dict[str, str], serves: bool) -> None:
-    assert (complaints({**WELL, **seen}) == []) is serves
+def test_a_donor_serves_only_if_no_other_member_can(seen: dict[str, str], serves: bool) -> None:
+    assert (find_problems({**HEALTHY, **seen}) == []) is serves
 
 
 def test_a_proxy_that_hangs_up_early_leaves_no_trace_in_the_journal(tmp_path: Path) -> None:
-    """Proxies need only the first line of an answer, and ask every second: a complaint each time fills any journal."""
+    """Proxies poll every second and read only the status line. Logging each reset would fill the journal."""
     client, said = tmp_path / "mariadb", tmp_path / "said"
-    rows = "".join(f"{name}\\t{value}\\n" for name, value in {**WELL, "port": "3306"}.items())
+    rows = "".join(f"{name}\\t{value}\\n" for name, value in {**HEALTHY, "port": "3306"}.items())
     client.write_text(f"#!/bin/sh\nwhile read -r _; do sleep 0.1; printf '{rows}'; done\n")
     client.chmod(0o755)
     with socket.create_server(("127.0.0.1", 0)) as listening, said.open("w") as output:
@@ -62,7 +62,7 @@ def test_a_proxy_that_hangs_up_early_leaves_no_trace_in_the_journal(tmp_path: Pa
 
         try:
             for _ in range(5):
-                with ask() as hasty:  # without a goodbye
+                with ask() as hasty:  # closes with a TCP reset
                     hasty.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             with ask() as patient, patient.makefile("rb") as answer:
                 assert answer.read().endswith(b"\r\n\r\nwell\n")

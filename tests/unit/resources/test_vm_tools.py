@@ -1,4 +1,4 @@
-"""The programs that run on the machines have no .py, and are checked all the same."""
+"""The tools that run on the VMs have no .py suffix, but are still linted and type-checked."""
 
 import subprocess
 import sys
@@ -9,10 +9,10 @@ CHECKOUT = Path(__file__).parents[3]
 
 
 def programs() -> set[Path]:
-    """Return every program in Python among the resources, by its first line."""
+    """Return every Python script among the resources, identified by its shebang."""
     files = [path for path in (CHECKOUT / "resources").rglob("*") if path.is_file() and path.suffix != ".py"]
     found = {path for path in files if path.read_bytes().startswith((b"#!/usr/bin/python3", b"#!/usr/bin/env python"))}
-    assert len(found) >= 9, "nothing was found: this test looks for the wrong thing"
+    assert len(found) >= 9, "this test finds too few scripts"
     return found
 
 

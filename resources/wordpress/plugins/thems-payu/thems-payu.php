@@ -1,7 +1,7 @@
 <?php
 /**
  * Plugin Name:          PayU payments by Thems
- * Description:          Takes payments through PayU. An order is paid once, and only if its amount has arrived.
+ * Description:          Accepts payments through PayU. An order is marked as paid once, when its full amount has arrived.
  * Version:              1.0.0
  * Requires at least:    6.1
  * Requires PHP:         7.4
@@ -22,7 +22,7 @@ defined( 'ABSPATH' ) || exit;
 const VERSION = '1.0.0';
 const MAIN    = __FILE__;
 
-// Class Point_Of_Sale is in class-point-of-sale.php.
+// Autoloader: class Point_Of_Sale is in class-point-of-sale.php.
 spl_autoload_register(
 	static function ( string $name ): void {
 		if ( 0 !== strpos( $name, __NAMESPACE__ . '\\' ) ) {

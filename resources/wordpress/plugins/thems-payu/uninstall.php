@@ -1,7 +1,7 @@
 <?php
 /**
- * Removes the keys and everything that only this plugin needs. Orders, and the list of payments that belongs to the shop's books,
- * stay, unless the shop has asked WooCommerce to remove all data.
+ * Deletes the plugin's credentials, locks and transients. Orders are kept. So is the payments table, which is an
+ * accounting record, unless WC_REMOVE_ALL_DATA is set.
  *
  * @package Thems\PayU
  */

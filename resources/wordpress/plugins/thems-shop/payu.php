@@ -1,5 +1,5 @@
 <?php
-// Payments through PayU in our own small shop, if the plugin thems-payu is there and has a point of sale for euros.
+// PayU payments for the built-in sample shop. Needs the thems-payu plugin and a point of sale for EUR.
 
 namespace Thems\Shop;
 
@@ -10,7 +10,7 @@ function takes_payu(): bool
     return class_exists(Settings::class) && Settings::for_currency('EUR') !== null;
 }
 
-/** Return the address where the buyer pays an order, or null if PayU cannot be reached: then there is no order, either. */
+/** Return the payment URL for an order, or null on failure. The order is then deleted, unless it is locked. */
 function pay(int $order): ?string
 {
     global $wpdb;
@@ -23,14 +23,14 @@ function pay(int $order): ?string
             'products' => [['name' => "$order", 'unitPrice' => $found->cents, 'quantity' => '1']],
         ]);
     } catch (Failure $failure) {
-        if ($failure->reason !== Failure::BUSY) {  // otherwise, the same order is being paid: somebody has pressed twice
+        if ($failure->reason !== Failure::BUSY) {  // BUSY means a double click: the order is already being paid
             take_back($order);
         }
         return null;
     }
 }
 
-/** What was paid is in the plugin's own table. The shop only has to tell the buyer. */
+/** The plugin's own table records the payments, so the shop only has to notify the buyer. */
 final class PayuOrders implements Orders
 {
     public function paid(Payment $payment): string

@@ -1,9 +1,9 @@
 <?php
-// Products with stock, a cart, and orders in transactions: a shop for demonstrations and tests where WooCommerce cannot be had.
+// A minimal shop for demos and tests where WooCommerce is unavailable: products, stock, a cart, transactional orders.
 
 namespace Thems\Shop;
 
-const CART = 'thems_cart';  // a cookie: what is in it is nobody's secret, and any machine can read it
+const CART = 'thems_cart';  // a cookie: the cart is not secret, and every web server can read it
 
 add_action('plugins_loaded', static function (): void {
     if (interface_exists('Thems\PayU\Orders')) {
@@ -16,7 +16,7 @@ function table(string $name): string
     return $GLOBALS['wpdb']->prefix . "thems_$name";
 }
 
-// --- when it is switched on ---------------------------------------------------------------------------------------
+// --- activation ---------------------------------------------------------------------------------------------------
 
 register_activation_hook(MAIN, static function (): void {
     global $wpdb;
@@ -24,7 +24,7 @@ register_activation_hook(MAIN, static function (): void {
     [$products, $orders, $lines] = [table('products'), table('orders'), table('order_lines')];
     $wpdb->query("CREATE TABLE IF NOT EXISTS $products (slug VARCHAR(40) PRIMARY KEY, name VARCHAR(200) NOT NULL,
         cents INT UNSIGNED NOT NULL, stock INT UNSIGNED NOT NULL) $options");
-    // The token makes an order that is sent twice, by a double click or after a lost answer, one order.
+    // The token deduplicates an order that is submitted twice, by a double click or after a lost response.
     $wpdb->query("CREATE TABLE IF NOT EXISTS $orders (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY,
         token CHAR(32) NOT NULL UNIQUE, name VARCHAR(200) NOT NULL, email VARCHAR(200) NOT NULL,
         cents INT UNSIGNED NOT NULL, placed_at DATETIME NOT NULL) $options");
@@ -85,7 +85,7 @@ add_action('template_redirect', static function (): void {
     exit;
 });
 
-/** Take products from the stock and write down an order, or neither. Return its number, or why there is none. */
+/** Reduce the stock and record the order in one transaction. Return the order ID, or an error code. */
 function place_order(array $cart, string $name, string $email, string $token): int|string
 {
     global $wpdb;
@@ -99,7 +99,7 @@ function place_order(array $cart, string $name, string $email, string $token): i
     }
     $wpdb->query('START TRANSACTION');
     $cents = 0;
-    ksort($cart);  // everybody locks rows in the same order, so nobody waits for one that waits for him
+    ksort($cart);  // lock rows in a fixed order to avoid deadlocks
     foreach ($cart as $slug => $number) {
         $taken = $wpdb->query($wpdb->prepare(
             "UPDATE $products SET stock = stock - %d WHERE slug = %s AND stock >= %d", $number, $slug, $number
@@ -123,20 +123,20 @@ function place_order(array $cart, string $name, string $email, string $token): i
     return $id;
 }
 
-/** Put an order's products back into the stock, and forget it. */
+/** Delete an order and restock its products. */
 function take_back(int $order): void
 {
     global $wpdb;
     [$products, $orders, $lines] = [table('products'), table('orders'), table('order_lines')];
     $wpdb->query('START TRANSACTION');
-    if ($wpdb->delete($orders, ['id' => $order])) {  // once, however often it is asked for
+    if ($wpdb->delete($orders, ['id' => $order])) {  // restock only once, even if called repeatedly
         $wpdb->query($wpdb->prepare("UPDATE $products JOIN $lines USING (slug) SET stock = stock + number WHERE order_id = %d", $order));
         $wpdb->delete($lines, ['order_id' => $order]);
     }
     $wpdb->query('COMMIT');
 }
 
-// --- what visitors see --------------------------------------------------------------------------------------------
+// --- storefront ---------------------------------------------------------------------------------------------------
 
 function price(int $cents): string
 {
@@ -161,7 +161,7 @@ add_shortcode('thems_cart', static function (): string {
     $sorry = ['sold-out' => 'Something in your cart has just been sold out.', 'busy' => 'Please try again in a moment.',
         'incomplete' => 'Please tell us your name and your e-mail address.',
         'unreachable' => 'PayU cannot be reached at the moment. Nothing was paid. Please try again in a few minutes.',
-        'unpaid' => 'You have not paid, so you get nothing. To try again, fill your cart once more.'][$_GET['sorry'] ?? ''] ?? '';
+        'unpaid' => 'You have not paid, so your order was cancelled. To try again, refill your cart.'][$_GET['sorry'] ?? ''] ?? '';
     if ($number = absint($_GET['order'] ?? 0)) {
         return "<p class=\"thems-thanks\">Thank you! Your order has the number <strong>$number</strong>.</p>";
     }

@@ -1,7 +1,7 @@
 <?php
 /*
 Plugin Name: Sample shop
-Description: A few products to try things with. WooCommerce sells them if it is on the site's list; otherwise, a small shop of our own does.
+Description: Sample products for demos and tests. Sold through WooCommerce if it is active, otherwise through a minimal built-in shop.
 Version: 1.0.0
 Requires PHP: 8.1
 */

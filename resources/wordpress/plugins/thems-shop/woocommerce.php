@@ -1,5 +1,5 @@
 <?php
-// The sample products in WooCommerce, and the settings without which nobody could order them.
+// Creates the sample products in WooCommerce, and the settings needed to order them.
 
 namespace Thems\Shop;
 
@@ -21,12 +21,12 @@ register_activation_hook(MAIN, static function (): void {
     }
 });
 
-// Without this word, WooCommerce keeps orders in its old tables.
+// Without this declaration, WooCommerce keeps orders in its legacy tables instead of HPOS.
 add_action('before_woocommerce_init', static function (): void {
     \Automattic\WooCommerce\Utilities\FeaturesUtil::declare_compatibility('custom_order_tables', MAIN, true);
 });
 
-// The pictures are part of this plugin, not of the media library.
+// The product images ship with this plugin and are not in the media library.
 function picture(\WC_Product $product): string
 {
     $file = '/pictures/' . $product->get_sku() . '.svg';

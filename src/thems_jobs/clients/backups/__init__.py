@@ -1,4 +1,4 @@
-"""Copies of the database's data, streamed from a member to a folder of this machine or to a bucket."""
+"""Database backups, streamed from a Galera member to a directory on the control node or to an S3 bucket."""
 
 from __future__ import annotations
 
@@ -30,25 +30,23 @@ if TYPE_CHECKING:
 
 __all__ = ["Backups", "Bucket", "Folder"]
 
-STALLED_S = 180.0  # without any output; a copy reports its progress every five seconds
-TIMEOUT_S = 10.0  # after so long without an answer, the folder is on a share that hangs
-
-
+STALLED_S = 180.0  # without any output; a running backup reports progress every five seconds
+TIMEOUT_S = 10.0  # a directory that takes longer to list is assumed to be on a hung network share
 TIME_FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 
 
 class BackupStorage(Protocol):
-    """Where copies are kept, each with a note beside it."""
+    """A storage location for backups, each with a metadata file beside it."""
 
     def format_path(self, name: str) -> str: ...
     def find_problem(self) -> str: ...
     def get_free_bytes(self) -> int | None: ...
-    def list_metadata(self, ours: re.Pattern[str]) -> dict[str, dict[str, Any]]: ...
-    def write(self, name: str, stream: Stream, ours: re.Pattern[str], /) -> None: ...
+    def list_metadata(self, pattern: re.Pattern[str]) -> dict[str, dict[str, Any]]: ...
+    def write(self, name: str, stream: Stream, pattern: re.Pattern[str], /) -> None: ...
     def open_backup(self, name: str) -> AbstractContextManager[IO[bytes]]: ...
-    def write_metadata(self, name: str, note: dict[str, Any]) -> None: ...
+    def write_metadata(self, name: str, metadata: dict[str, Any]) -> None: ...
     def remove(self, name: str) -> None: ...
-    def build_error(self, what: str) -> StepFailed: ...
+    def build_error(self, problem: str) -> StepFailed: ...
 
 
 class Backups:
@@ -56,115 +54,124 @@ class Backups:
 
     def __init__(
         self,
-        place: BackupStorage,
+        storage: BackupStorage,
         prefix: str,
-        keep: RetentionPolicy,
+        policy: RetentionPolicy,
         stalled_s: float = STALLED_S,
-        answers_s: float = TIMEOUT_S,
+        timeout_s: float = TIMEOUT_S,
     ) -> None:
-        """Given the prefix of the tier's machine names and which copies to keep, touch nothing yet."""
-        self._place = place
-        self._ours = re.compile(rf"{re.escape(prefix)}\d+-\d{{8}}T\d{{6}}Z")
-        self._keep = keep
+        """`prefix` is the common prefix of the tier's VM names. The storage is not accessed yet."""
+        self._storage = storage
+        self._name_pattern = re.compile(rf"{re.escape(prefix)}\d+-\d{{8}}T\d{{6}}Z")
+        self._policy = policy
         self._stalled_s = stalled_s
-        self._answers_s = answers_s
-        self._looking: Future[Backup | Unknown | None] | None = None
+        self._timeout_s = timeout_s
+        self._listing: Future[Backup | Unknown | None] | None = None
         self._until = 0.0
-        self._beginning = threading.Lock()
+        self._listing_lock = threading.Lock()
         self._cancelled = threading.Event()
-        self._under_way: set[str] = set()
+        self._in_progress: set[str] = set()
 
     @property
     def in_progress(self) -> frozenset[str]:
-        """The members that are being copied right now."""
-        return frozenset(self._under_way)
+        """The names of the members with a running backup."""
+        return frozenset(self._in_progress)
 
     def find_latest(self) -> Backup | Unknown | None:
-        """Return the newest complete copy, None if there is none, or why copies cannot be kept there.
+        """Return the latest complete backup, None if there is none, or Unknown if the storage is unusable.
 
-        A share that hangs blocks whoever reads it. So one thread reads it, and a run waits for that thread only once.
+        A hung share blocks its reader. One background thread therefore reads it, and a run waits for it only once.
         """
-        with self._beginning:
-            if self._looking is None or self._looking.done():
-                self._until, self._looking = time.monotonic() + self._answers_s, run_detached(self._query_latest)
-            looking, until = self._looking, self._until
+        with self._listing_lock:
+            if self._listing is None or self._listing.done():
+                self._until, self._listing = time.monotonic() + self._timeout_s, run_detached(self._query_latest)
+            listing, until = self._listing, self._until
         with suppress(TimeoutError):
-            return looking.result(max(0.0, until - time.monotonic()))
-        return Unknown(f"it did not answer within {self._answers_s:g} s")
+            return listing.result(max(0.0, until - time.monotonic()))
+        return Unknown(f"it did not respond within {self._timeout_s:g} s")
 
     def _query_latest(self) -> Backup | Unknown | None:
-        if trouble := self._place.find_problem():
-            return Unknown(trouble)
+        if problem := self._storage.find_problem():
+            return Unknown(problem)
         try:
             return next(iter(self._list_complete()), None)
         except OSError as error:
             return Unknown(f"it cannot be read: {error.strerror}")
 
     def cancel(self) -> None:
-        """Cancel all copies within a second, including any that are started from now on; nothing of them remains."""
+        """Cancel running and future backups within a second and discard their partial data."""
         self._cancelled.set()
 
-    def save(self, member: str, begin: Callable[[], subprocess.Popen[bytes]], tidy: bool = True) -> Backup:
-        """Given what starts the stream of a member's data, make a copy of it, and, to `tidy` up, remove old copies.
+    def save(self, member: str, start_stream: Callable[[], subprocess.Popen[bytes]], tidy: bool = True) -> Backup:
+        """Back up a member from the process that `start_stream` starts. With `tidy`, then delete expired backups.
 
-        Raise EffectFailed, Transient or Unreachable if the copy is not complete; it does not count then.
+        Raise StepFailed, Transient or Unreachable if the backup is incomplete; it is then not listed.
         """
-        if isinstance(there := self.find_latest(), Unknown):
-            raise self._place.build_error(there.reason)
-        self._under_way.add(member)
+        if isinstance(latest := self.find_latest(), Unknown):
+            raise self._storage.build_error(latest.reason)
+        self._in_progress.add(member)
         try:
             name = f"{member}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
-            with Stream(member, begin(), self._cancelled, self._stalled_s) as stream:
-                self._place.write(name, stream, self._ours)
-            whole = self._list_complete()
-            for backup in expired_backups(whole, self._keep, time.time()) if tidy else ():
-                self._place.remove(backup.name)
+            with Stream(member, start_stream(), self._cancelled, self._stalled_s) as stream:
+                self._storage.write(name, stream, self._name_pattern)
+            complete = self._list_complete()
+            for backup in expired_backups(complete, self._policy, time.time()) if tidy else ():
+                self._storage.remove(backup.name)
         except OSError as error:
-            raise self._place.build_error(f"it cannot be read: {error.strerror}") from error
+            raise self._storage.build_error(f"it cannot be read: {error.strerror}") from error
         finally:
-            self._under_way.discard(member)
-        saved = next((backup for backup in whole if backup.name == name), None)
+            self._in_progress.discard(member)
+        saved = next((backup for backup in complete if backup.name == name), None)
         if saved is None:
-            raise StepFailed(self._place.format_path(name), "it has disappeared.", "", "backup-failed")
+            raise StepFailed(
+                self._storage.format_path(name), "the backup disappeared after it was written.", "", "backup-failed"
+            )
         return saved
 
     def estimate_shortfall(self) -> int:
-        """Return how many bytes will be missing within two weeks, with a copy every night; 0 if none, or unknown."""
-        if not isinstance(self.find_latest(), Backup):  # also waits no longer than that for a share that hangs
+        """Return the bytes of space that two more weeks of nightly backups would lack; 0 if none or unknown."""
+        if not isinstance(self.find_latest(), Backup):  # also bounds the wait for a hung share
             return 0
-        free = self._place.get_free_bytes()
-        return 0 if free is None else max(0, estimate_growth_bytes(self.list_backups(), self._keep, time.time()) - free)
+        free = self._storage.get_free_bytes()
+        return (
+            0 if free is None else max(0, estimate_growth_bytes(self.list_backups(), self._policy, time.time()) - free)
+        )
 
     def list_backups(self) -> tuple[Backup, ...]:
-        """Return all whole copies, newest first. Raise EffectFailed if they cannot be read."""
+        """Return all complete backups, newest first. Raise StepFailed if the storage cannot be read."""
         try:
             return tuple(self._list_complete())
         except OSError as error:
-            raise self._place.build_error(f"it cannot be read: {error.strerror}") from error
+            raise self._storage.build_error(f"it cannot be read: {error.strerror}") from error
 
     def mark_verified(self, backup: Backup, tables: int) -> None:
-        """Write down that a database has just been started from a copy, and had so many sound tables."""
-        note = self._place.list_metadata(self._ours).get(backup.name, {})
-        self._place.write_metadata(
-            backup.name, note | {"proved_at": f"{datetime.now(UTC):{TIME_FORMAT}}", "tables": tables}
+        """Record in a backup's metadata that it has just passed a restore test with this many intact tables."""
+        metadata = self._storage.list_metadata(self._name_pattern).get(backup.name, {})
+        self._storage.write_metadata(
+            backup.name, metadata | {"proved_at": f"{datetime.now(UTC):{TIME_FORMAT}}", "tables": tables}
         )
 
     def open_backup(self, backup: Backup) -> AbstractContextManager[IO[bytes]]:
-        """Give a copy as a file, for `thems-galera restore`. Raise EffectFailed if it cannot be read."""
-        return self._place.open_backup(backup.name)
+        """Open a backup as input for `thems-galera restore`. Raise StepFailed if it cannot be read."""
+        return self._storage.open_backup(backup.name)
 
     def _list_complete(self) -> list[Backup]:
-        """Return all whole copies, newest first; last those whose time has not come yet: their clock was wrong."""
+        """Return all complete backups, newest first. Those dated in the future (wrong clock) come last."""
         found = list[Backup]()
-        for name, note in self._place.list_metadata(self._ours).items():
+        for name, metadata in self._storage.list_metadata(self._name_pattern).items():
             with suppress(KeyError, ValueError, TypeError):
-                proved_at = _parse_time(note["proved_at"]) if "proved_at" in note else None
-                copied = str(note["member"]), str(note["uuid"]), int(note["seqno"]), self._place.format_path(name)
-                found.append(Backup(_parse_time(note["at"]), *copied, proved_at, int(note.get("bytes", 0))))
+                verified_at = _parse_time(metadata["proved_at"]) if "proved_at" in metadata else None
+                fields = (
+                    str(metadata["member"]),
+                    str(metadata["uuid"]),
+                    int(metadata["seqno"]),
+                    self._storage.format_path(name),
+                )
+                found.append(Backup(_parse_time(metadata["at"]), *fields, verified_at, int(metadata.get("bytes", 0))))
         latest = time.time() + MAX_CLOCK_SKEW_S
         return sorted(found, key=lambda backup: (backup.at <= latest, backup.at), reverse=True)
 
 
 def _parse_time(text: str) -> float:
-    """Given a time in a note, return it in unix seconds."""
+    """Convert a metadata timestamp to Unix time in seconds."""
     return datetime.fromisoformat(text).timestamp()

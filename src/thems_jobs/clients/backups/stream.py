@@ -1,4 +1,4 @@
-"""What a program on a machine writes to its standard output, read as it comes."""
+"""Streaming of a backup from the standard output of `thems-galera backup`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import subprocess
 import time
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from thems_jobs.errors import StepFailed, ThemsError, Transient, Unreachable
 
@@ -18,35 +18,30 @@ if TYPE_CHECKING:
     import threading
     from types import TracebackType
 
+    from thems_jobs.clients import Readable
+
 CHUNK = 1 << 20
-TAIL = 1 << 16  # how many bytes of a machine's standard error to keep
-POLL_S = 0.2  # how soon a cancel is noticed
-EXIT_TIMEOUT_S = 10.0  # from the end of the program's output to its own end
-BAD_USAGE, UNEXPECTED, CONNECTION = 2, 9, 255  # exit codes: the program's for arguments and states, and ssh's own
-
-
-class Readable(Protocol):
-    """Anything that bytes can be read from; b"" is the end."""
-
-    def read(self, size: int = -1, /) -> bytes:
-        """Return at most so many bytes."""
+TAIL = 1 << 16  # trailing bytes of standard error to keep
+POLL_S = 0.2  # how often to check for cancellation
+EXIT_TIMEOUT_S = 10.0  # from EOF until the process must exit
+BAD_USAGE, UNEXPECTED, CONNECTION = 2, 9, 255  # exit codes: invalid arguments, unexpected state, ssh failure
 
 
 class Stream:
-    """A member's data on its way. It comes to an end only if the copy is whole; `note` then says what it is."""
+    """A member's backup stream. EOF is reported only for a complete backup; `metadata` is set then."""
 
     def __init__(
         self, member: str, process: subprocess.Popen[bytes], cancelled: threading.Event, stalled_s: float
     ) -> None:
-        """Given a program that has just been started, read its output until then; leaving the block ends it."""
+        """Read from a process that has just started. Leaving the `with` block kills it."""
         self._member, self._process, self._cancelled, self._stalled_s = member, process, cancelled, stalled_s
-        self._began, self._said, self._size = time.monotonic(), b"", 0
+        self._began, self._stderr, self._size = time.monotonic(), b"", 0
         self._ready = selectors.DefaultSelector()
         for pipe in (process.stdout, process.stderr):
             if pipe is not None:
                 self._ready.register(pipe, selectors.EVENT_READ)
-        self.note: dict[str, Any] = {}
-        self.error: ThemsError | None = None  # why it came to no end, for callers who see only that it broke off
+        self.metadata: dict[str, Any] = {}
+        self.error: ThemsError | None = None  # the cause, for callers that only see a broken stream
 
     def __enter__(self) -> Stream:
         return self
@@ -59,9 +54,9 @@ class Stream:
         self._process.__exit__(kind, error, trace)
 
     def read(self, size: int = CHUNK, /) -> bytes:
-        """Return the next bytes, or b"" at the end of a whole copy.
+        """Return the next bytes, or b"" at the end of a complete backup.
 
-        Raise EffectFailed, Transient or Unreachable if it is not whole, was cancelled, or makes no progress.
+        Raise StepFailed, Transient or Unreachable if the backup fails, is cancelled or stalls.
         """
         try:
             return self._next(size if size > 0 else CHUNK) or self._end()
@@ -73,15 +68,15 @@ class Stream:
         last = time.monotonic()
         while self._ready.get_map():
             for key, _ in self._ready.select(POLL_S):
-                last, mine = time.monotonic(), key.fileobj is self._process.stdout
-                data = os.read(key.fd, size if mine else CHUNK)
+                last, is_stdout = time.monotonic(), key.fileobj is self._process.stdout
+                data = os.read(key.fd, size if is_stdout else CHUNK)
                 if not data:
                     self._ready.unregister(key.fileobj)
-                elif mine:
+                elif is_stdout:
                     self._size += len(data)
                     return data
                 else:
-                    self._said = (self._said + data)[-TAIL:]
+                    self._stderr = (self._stderr + data)[-TAIL:]
             if self._cancelled.is_set():
                 cancelled = "its backup was cancelled."
                 raise StepFailed(self._member, cancelled, "Run the command again.", "backup-failed")
@@ -95,34 +90,34 @@ class Stream:
         return b""
 
     def _end(self) -> bytes:
-        """Return b"" if the program ended well and left its note."""
+        """Parse the metadata and return b"". Raise if the process failed or printed no metadata."""
         with suppress(subprocess.TimeoutExpired):
             self._process.wait(EXIT_TIMEOUT_S)
-        code, said = self._process.poll(), self._said.decode(errors="replace")
-        told = _parse_last_json(said)
+        code, stderr = self._process.poll(), self._stderr.decode(errors="replace")
+        result = _parse_last_json(stderr)
         if code != 0:
-            raise _translate_exit(self._member, code, told, said)
+            raise _translate_exit(self._member, code, result, stderr)
         try:
-            self.note = {
-                "member": str(told["member"]), "uuid": str(told["uuid"]), "seqno": int(told["seqno"]),
-                "stopped": bool(told["stopped"]), "version": str(told["version"]),
+            self.metadata = {
+                "member": str(result["member"]), "uuid": str(result["uuid"]), "seqno": int(result["seqno"]),
+                "stopped": bool(result["stopped"]), "version": str(result["version"]),
                 "at": f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}", "seconds": round(time.monotonic() - self._began, 1),
             }  # fmt: skip
         except (KeyError, TypeError, ValueError) as error:
-            without = f"its backup came without its note: {said[-200:]!r}."
-            raise StepFailed(self._member, without, "Check its log.", "backup-failed") from error
+            detail = f"its backup ended without metadata: {stderr[-200:]!r}."
+            raise StepFailed(self._member, detail, "Check its log.", "backup-failed") from error
         return b""
 
 
 class HashingReader:
-    """Passes on what it reads; `measures` has the size and digest of all of it."""
+    """A reader that computes the size and SHA-256 checksum of the data passing through it."""
 
     def __init__(self, source: Readable) -> None:
         self._source = source
         self._size, self._digest = 0, hashlib.sha256()
 
     def read(self, size: int = -1, /) -> bytes:
-        """Return at most so many bytes."""
+        """Return up to `size` bytes."""
         data = self._source.read(size)
         self._size += len(data)
         self._digest.update(data)
@@ -130,32 +125,32 @@ class HashingReader:
 
     @property
     def size_and_checksum(self) -> dict[str, Any]:
-        """What a copy's note says about its file."""
+        """The metadata fields `bytes` and `sha256` for the data read so far."""
         return {"bytes": self._size, "sha256": self._digest.hexdigest()}
 
 
-def _parse_last_json(said: str) -> dict[str, Any]:
-    """Given standard error, return the last JSON object in it, or {} if there is none."""
-    for line in reversed(said.splitlines()):
+def _parse_last_json(stderr: str) -> dict[str, Any]:
+    """Return the last JSON object in the standard error output, or {} if there is none."""
+    for line in reversed(stderr.splitlines()):
         with suppress(ValueError):
-            told = json.loads(line)
-            if isinstance(told, dict):
-                return told
+            result = json.loads(line)
+            if isinstance(result, dict):
+                return result
     return {}
 
 
 def _translate_exit(
-    member: str, code: int | None, told: dict[str, Any], said: str
+    member: str, code: int | None, result: dict[str, Any], stderr: str
 ) -> Transient | StepFailed | Unreachable:
-    """Given the exit code of the program on the machine (None if it did not end), return the error."""
-    words = " ".join(line for line in said.splitlines() if not line.startswith("{"))[-200:]
-    detail = f"{told.get('error') or words.strip().rstrip('.') or f'its backup exited with {code}'}."
+    """Return the error for an exit code of thems-galera (None: it did not exit)."""
+    words = " ".join(line for line in stderr.splitlines() if not line.startswith("{"))[-200:]
+    detail = f"{result.get('error') or words.strip().rstrip('.') or f'its backup exited with {code}'}."
     if code == UNEXPECTED:
         return Transient(member, detail)
     if code == BAD_USAGE:
-        detail = "its thems-galera cannot make such a backup: the machine was configured by an older version."
+        detail = "its thems-galera does not support this backup: the VM was configured by an older version."
         return StepFailed(member, detail, "Update its configuration: thems-jobs provision.", "backup-failed")
     if code == CONNECTION:
-        return Unreachable(member, f"the connection was lost while it was being copied: {detail}")
+        return Unreachable(member, f"the connection was lost during the backup: {detail}")
     remedy = "Check it (journalctl, SHOW PROCESSLIST), then run the same command again."
     return StepFailed(member, detail, remedy, "backup-failed")

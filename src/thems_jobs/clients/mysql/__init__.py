@@ -1,4 +1,4 @@
-"""The database machines and ProxySQL's admin interface, over the MySQL protocol. The only package that uses pymysql."""
+"""MySQL-protocol clients for the database nodes and ProxySQL's admin interface. The only user of pymysql."""
 
 from thems_jobs.clients.mysql.mariadb import Databases
 from thems_jobs.clients.mysql.proxysql import ProxySql

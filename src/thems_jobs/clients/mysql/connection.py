@@ -1,6 +1,6 @@
-"""One connection to one MySQL-protocol server, over TLS and with a time limit; translates all errors.
+"""MySQL-protocol connections with TLS, timeouts and error translation.
 
-The whole retry policy: a connection that is refused or lost at once is tried once more; one that times out is not.
+Retry policy: a connection that is refused or dropped immediately is retried once; one that times out is not.
 Statements are never repeated.
 """
 
@@ -22,35 +22,35 @@ from tenacity import retry, retry_if_exception_type, stop_after_attempt, wait_fi
 from thems_jobs.errors import Unreachable, UsageError
 from thems_jobs.tls import create_context
 
-CONNECT_S = 3.0  # a machine on the same site takes milliseconds
-ANSWER_S = 5.0  # for one answer
+CONNECT_S = 3.0  # connecting within a site takes milliseconds
+READ_TIMEOUT_S = 5.0  # read timeout
 CUT_AGAIN_S = 0.05
 CONCURRENCY = 64
-UNCONNECTED = (2003, 2006, 2013)  # no connection, or one that broke before it could be used
+UNCONNECTED = (2003, 2006, 2013)  # client errors: cannot connect, server has gone away, connection lost
 
-# What pymysql raises when the other side does not speak the protocol.
+# Exceptions from pymysql when the peer is not a MySQL server.
 _GARBAGE = (struct.error, IndexError, AssertionError, ValueError, TypeError, KeyError, AttributeError)
 
 Row = Mapping[str, Any]
 T = TypeVar("T")
-TunnelFactory = Callable[[str, int], socket]  # given address and port, a way there
+TunnelFactory = Callable[[str, int], socket]  # opens a tunnel to (address, port)
 
 
 @dataclass(frozen=True)
 class Account:
-    """How to log in. Host names are not verified: we connect by address, and the certificate authority is our own."""
+    """Login settings. Host names are not verified: connections use IP addresses, and the CA is private."""
 
     user: str
     port: int
-    authority: ssl.SSLContext
+    tls: ssl.SSLContext
     password: str = field(repr=False)
-    # Through SSH, which knows the machine by its host key: to those whose certificate has ended, or is from another
-    # authority. None: they count as strangers.
-    around: TunnelFactory | None = None
+    # SSH tunnel for servers whose certificate has expired or is from another CA; the host key authenticates them.
+    # None: such servers are rejected.
+    tunnel: TunnelFactory | None = None
 
 
 def read_password(file: Path) -> str:
-    """Given a file that contains only a password, return the password. Raise UsageError if it cannot be read."""
+    """Return the password stored in a file. Raise UsageError if it cannot be read."""
     try:
         return file.read_text(encoding="utf-8").strip()
     except (OSError, UnicodeDecodeError) as error:
@@ -59,12 +59,12 @@ def read_password(file: Path) -> str:
 
 
 def read_account(user: str, port: int, password_file: Path, ca_file: Path) -> Account:
-    """Given the files of password and authority, return the account. Raise UsageError if one cannot be used."""
+    """Return an account from a password file and a CA file. Raise UsageError if either is unusable."""
     password = read_password(password_file)
-    remedy = "It must be the certificate of the authority that signs the database machines' certificates."
-    authority = create_context(ca_file, remedy)
-    authority.check_hostname = False
-    return Account(user, port, authority, password)
+    remedy = "It must be the certificate of the CA that signs the database nodes' certificates."
+    tls = create_context(ca_file, remedy)
+    tls.check_hostname = False
+    return Account(user, port, tls, password)
 
 
 class Session:
@@ -75,7 +75,7 @@ class Session:
         self._connection = connection
 
     def query(self, statement: str, values: Sequence[object] = ()) -> list[Row]:
-        """Run a query; return all rows by column. Raise Unreachable if there is no answer, or an error."""
+        """Run a query and return its rows as dicts. Raise Unreachable on an error or timeout."""
         with _translated(self.name), self._connection.cursor(DictCursor) as cursor:
             cursor.execute(statement, values or None)
             return list(cursor.fetchall())
@@ -94,16 +94,16 @@ def get_error_code(error: Unreachable) -> int:
 
 @contextmanager
 def open_session(name: str, address: str, account: Account, limit_s: float, waits_s: float = 0.0) -> Iterator[Session]:
-    """Open a session with one server, and cut it after limit_s, even if the server is still sending.
+    """Yield a session that is aborted after `limit_s`, even if the server is still sending.
 
-    `waits_s` is how long the server delays its answer on purpose. Raise Unreachable if no server answers, if it is not
-    one of ours, or if it refuses the login.
+    `waits_s` extends the read timeout for statements that block on purpose. Raise Unreachable if the server does not
+    respond, has an untrusted certificate or rejects the login.
     """
     connections: list[pymysql.Connection[Any]] = []
-    over, done = threading.Event(), threading.Event()
+    expired, done = threading.Event(), threading.Event()
 
     def cut() -> None:
-        over.set()
+        expired.set()
         while not done.wait(CUT_AGAIN_S):  # a connection that is still being opened has no socket yet
             for connection in connections:
                 with suppress(OSError, AttributeError):
@@ -113,9 +113,9 @@ def open_session(name: str, address: str, account: Account, limit_s: float, wait
     timer.daemon = True
     timer.start()
     try:
-        yield Session(name, _connect(name, address, account, connections, over, ANSWER_S + waits_s))
+        yield Session(name, _connect(name, address, account, connections, expired, READ_TIMEOUT_S + waits_s))
     except Unreachable as error:
-        if over.is_set():
+        if expired.is_set():
             raise Unreachable(name, f"it did not finish within {limit_s:g} s.") from error
         raise
     finally:
@@ -123,11 +123,11 @@ def open_session(name: str, address: str, account: Account, limit_s: float, wait
         done.set()
         for connection in connections:
             with suppress(pymysql.MySQLError, OSError):
-                connection.close()  # this also tells the server, which would otherwise log a warning
+                connection.close()  # sends COM_QUIT; without it the server logs a warning
 
 
 def _unverified_tls_context() -> ssl.SSLContext:
-    """Return what encrypts a connection to a machine that we know already."""
+    """Return a TLS context without verification, for a server that SSH has already authenticated."""
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
@@ -141,27 +141,27 @@ class _NoConnectionError(Unreachable):
     retry=retry_if_exception_type(_NoConnectionError), stop=stop_after_attempt(2), wait=wait_fixed(0.2), reraise=True
 )
 def _connect(
-    name: str, address: str, account: Account, connections: list["pymysql.Connection[Any]"], over: threading.Event,
-    answer_s: float, around: TunnelFactory | None = None,
+    name: str, address: str, account: Account, connections: list["pymysql.Connection[Any]"], expired: threading.Event,
+    read_timeout_s: float, tunnel: TunnelFactory | None = None,
 ) -> "pymysql.Connection[Any]":  # fmt: skip
     host, _, port = address.partition(":")
     connection: pymysql.Connection[Any] = pymysql.Connection(
-        host=host, port=int(port or account.port), user=account.user, password=account.password, ssl=account.authority,
-        connect_timeout=CONNECT_S, read_timeout=answer_s, write_timeout=ANSWER_S, charset="utf8mb4", autocommit=True,
-        local_infile=False, defer_connect=True,
+        host=host, port=int(port or account.port), user=account.user, password=account.password, ssl=account.tls,
+        connect_timeout=CONNECT_S, read_timeout=read_timeout_s, write_timeout=READ_TIMEOUT_S, charset="utf8mb4",
+        autocommit=True, local_infile=False, defer_connect=True,
     )  # fmt: skip
     connections.append(connection)
     try:
         with _translated(name):
-            connection.connect(around(host, int(port or account.port)) if around else None)
+            connection.connect(tunnel(host, int(port or account.port)) if tunnel else None)
     except Unreachable as error:
         cause = error.__cause__
-        if account.around and isinstance(getattr(cause, "original_exception", None), ssl.SSLCertVerificationError):
-            known = replace(account, authority=_unverified_tls_context(), around=None)
-            return _connect(name, address, known, connections, over, answer_s, account.around)
+        if account.tunnel and isinstance(getattr(cause, "original_exception", None), ssl.SSLCertVerificationError):
+            known = replace(account, tls=_unverified_tls_context(), tunnel=None)
+            return _connect(name, address, known, connections, expired, read_timeout_s, account.tunnel)
         final = isinstance(getattr(cause, "original_exception", None), (ssl.SSLError, TimeoutError))
         lost = isinstance(cause, pymysql.OperationalError) and cause.args[0] in UNCONNECTED
-        if lost and not final and not over.is_set():
+        if lost and not final and not expired.is_set():
             raise _NoConnectionError(name, error.detail) from error
         raise
     return connection
@@ -169,7 +169,7 @@ def _connect(
 
 @contextmanager
 def _translated(name: str) -> Iterator[None]:
-    """Turn all errors of pymysql and the network into Unreachable; none contains a password."""
+    """Translate pymysql and network errors to Unreachable. The messages contain no passwords."""
     try:
         yield
     except (pymysql.MySQLError, OSError) as error:
@@ -179,21 +179,21 @@ def _translated(name: str) -> Iterator[None]:
 
 
 def _reason(error: Exception) -> str:
-    """Given an error of pymysql or the network, return its message without pymysql's wrapping."""
+    """Return the message of a pymysql or network error, without pymysql's wrapping."""
     below = getattr(error, "original_exception", None) or error
     if isinstance(below, ssl.SSLError):
         detail = getattr(below, "verify_message", "") or below.reason or str(below)
-        return f"its certificate is not one of ours ({detail})"
+        return f"its certificate is not trusted ({detail})"
     if isinstance(below, OSError):
         return below.strerror or str(below) or type(below).__name__
     code, text = (*below.args, "", "")[:2]
     return f"{str(text or 'an error').rstrip('.')} ({code})"
 
 
-def query_all(hosts: Mapping[str, str], question: Callable[[str, str], T]) -> dict[str, T]:
-    """Do the same with all servers in parallel; wait for all of them before raising the first error."""
+def query_all(hosts: Mapping[str, str], query: Callable[[str, str], T]) -> dict[str, T]:
+    """Run a function for all hosts (address by name) in parallel. Wait for all before raising the first error."""
     if not hosts:
         return {}
     with ThreadPoolExecutor(min(CONCURRENCY, len(hosts))) as pool:
-        futures = {name: pool.submit(question, name, address) for name, address in hosts.items()}
+        futures = {name: pool.submit(query, name, address) for name, address in hosts.items()}
     return {name: future.result() for name, future in futures.items()}

@@ -1,7 +1,7 @@
-"""A member's recent samples, so that a measurement can start from an earlier look.
+"""Recent status samples of a Galera member, used as baselines for rates.
 
-A run looks at the cluster before and after each step. By comparing with an earlier look, it need not wait each time,
-and it misses nothing that happened between two looks.
+A run polls the cluster before and after each step. Comparing with an earlier sample avoids waiting for a full
+window each time, and covers the time between polls.
 """
 
 from collections.abc import Mapping, Sequence
@@ -31,10 +31,9 @@ class History:
     queues: list[tuple[float, int | None]] = field(default_factory=list)
 
     def pick_baseline(self, now: Sample, window_s: float) -> Sample:
-        """Given the current sample, return the one to compare it with, or `now` itself if no earlier one will do.
+        """Return the latest sample that is at least `window_s` old, or `now` if there is none.
 
-        That is the latest sample at least `window_s` old. Samples older than `kept_s` are dropped; all are if the
-        counters have been reset, by a restart or by FLUSH STATUS.
+        Drop samples older than `kept_s`. Drop all of them if a restart or FLUSH STATUS has reset the counters.
         """
         if self.samples and not _is_monotonic(self.samples[-1].status, now.status):
             self.samples, self.queues = [], []
@@ -44,13 +43,13 @@ class History:
         return max((s for s in self.samples if now.at - s.at >= window_s), key=lambda s: s.at, default=now)
 
     def compute_mean_queue(self, since: float) -> float | None:
-        """Return the mean length of the receive queue since then, or None if the member did not always report it."""
+        """Return the mean receive queue length since a monotonic time, or None if any reading is missing."""
         seen = [queue for at, queue in self.queues if at >= since]
         known = [queue for queue in seen if queue is not None]
         return fmean(known) if known and len(known) == len(seen) else None
 
 
 def _is_monotonic(before: Mapping[str, str], now: Mapping[str, str]) -> bool:
-    """True if no counter has gone down."""
+    """Return whether no counter has decreased."""
     pairs = [(before.get(name, ""), now.get(name, "")) for name in COUNTERS]
     return all(first.isdigit() and last.isdigit() and int(first) <= int(last) for first, last in pairs)

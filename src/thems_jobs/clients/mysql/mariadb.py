@@ -1,6 +1,6 @@
-"""Database machines (MariaDB or Percona with Galera): reads each one's state, and takes it out of service and back.
+"""SQL client for Galera members (MariaDB or Percona): status, maintenance mode, password and data checks.
 
-A member is asked twice, some seconds apart, because counters mean something only as differences.
+Each member is sampled twice, a few seconds apart, to compute rates from its counters.
 """
 
 import re
@@ -25,18 +25,18 @@ from thems_jobs.clients.mysql.connection import (
 from thems_jobs.clients.mysql.history import History, Sample
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Member, PasswordState
-from thems_jobs.core.schema.platform import DatabaseCluster
+from thems_jobs.core.schema.database import DatabaseCluster
 from thems_jobs.errors import Unreachable
 
-LIMIT_S = 10.0  # for all queries to one server, without the window
-WINDOWS_KEPT = 5  # how many times longer than necessary a window may be; older values say little about now
-POLLS = 8  # how often to read the receive queue within a window ...
-BEGUN_SHARE = 1 / 16  # ... or within this part of it, if it started with an earlier look
-IDLE_SESSION_S = 60  # idle sessions older than this may belong to a dead proxy, which TCP takes two hours to notice
-NEVER = 2**64 - 1  # what Galera says for "none"
-# The accounts that copy all data: the machine's own (for new members), the one for backups, and Percona's own.
+LIMIT_S = 10.0  # for all queries to one server, excluding the sampling window
+WINDOWS_KEPT = 5  # maximum age of a baseline, in windows; older samples are not representative
+POLLS = 8  # receive queue readings per window ...
+SHORT_WINDOW_RATIO = 1 / 16  # ... or within this fraction of it, if an earlier sample is the baseline
+IDLE_SESSION_S = 60  # older idle sessions may belong to a dead proxy, which TCP keepalive detects after two hours
+NEVER = 2**64 - 1  # Galera's value for "none"
+# Accounts that read all data: the system user (for SST), the backup user and Percona's SST user.
 BACKUP_USERS = ("mysql", "thems_backup", "mysql.pxc.sst.user")
-# The machine's account asks this, too; it has chosen this database, to be told apart.
+# The health check also runs as the system user. It selects this database so that it is not mistaken for an SST.
 HEALTH_CHECK = "information_schema"
 
 SWITCHES = ("wsrep_reject_queries", "wsrep_desync", "wsrep_sst_donor_rejects_queries", "pxc_maint_mode")
@@ -52,11 +52,11 @@ DATA = {
     "mariadb": "SELECT SUM(FILE_SIZE) AS size FROM information_schema.INNODB_SYS_TABLESPACES",
     "percona": "SELECT SUM(FILE_SIZE) AS size FROM information_schema.INNODB_TABLESPACES",
 }
-OUT_OF_SERVICE = {  # by flavour: a member's switch, and what it says when the member is out, and in
+OUT_OF_SERVICE = {  # by flavour: (variable, value out of service, value in service)
     "mariadb": ("wsrep_reject_queries", "ALL", "NONE"),
     "percona": ("pxc_maint_mode", "MAINTENANCE", "DISABLED"),
 }
-# How many seconds Percona waits before it confirms maintenance; 10 by default.
+# Seconds that Percona waits before it confirms maintenance mode; 10 by default.
 TRANSITION = "pxc_maint_transition_period"
 
 # Statements during which the cluster must not be changed. Leading comments do not matter.
@@ -73,7 +73,7 @@ BUSY = {
         re.IGNORECASE,
     ),
 }
-# The same, detected by their locks, whoever started them: between its statements, a backup is just an idle session.
+# The same operations, detected by their locks: between statements, a backup looks like an idle session.
 # MariaDB: BACKUP STAGE and FLUSH TABLES WITH READ LOCK. Percona: LOCK TABLES or INSTANCE FOR BACKUP, and the latter.
 HELD = {
     "schema change": re.compile(r"MDL_BACKUP_(DDL|ALTER_COPY)|BACKUP LOCK INTENTION_EXCLUSIVE"),
@@ -86,45 +86,48 @@ LOCKS = {
     "FROM performance_schema.metadata_locks l JOIN performance_schema.threads t ON t.THREAD_ID = l.OWNER_THREAD_ID "
     "WHERE l.LOCK_STATUS = 'GRANTED' AND (l.OBJECT_TYPE LIKE 'BACKUP%' OR l.OBJECT_TYPE = 'GLOBAL')",
 }
-# Errors "unknown table" and "access denied": a member made by an older version may show no locks, or not to us. Then
-# its list of sessions must do.
+# Errors "unknown table" and "access denied": a member may lack the lock table or the privilege to read it.
+# Only the process list is used then.
 UNAVAILABLE_ERRORS = (1109, 1142)
 UNITS = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
 DENIED = 1045
 
 T = TypeVar("T")
-Earlier = Callable[[str], Mapping[str, str]]  # given a member's address: its accounts' passwords
+PasswordLookup = Callable[[str], Mapping[str, str]]  # member address -> its configured passwords by account
 
 
 class Databases:
-    """All database machines of a platform, queried in parallel."""
+    """All database nodes of a platform, queried in parallel."""
 
     def __init__(
-        self, settings: DatabaseCluster, base: Path, earlier: Earlier | None = None, around: TunnelFactory | None = None
+        self,
+        settings: DatabaseCluster,
+        base: Path,
+        previous_passwords: PasswordLookup | None = None,
+        tunnel: TunnelFactory | None = None,
     ) -> None:
-        """`base` is where relative paths start. `earlier` finds our password of before, for members that refuse ours.
-        `around` is the way to those whose certificate we cannot accept.
+        """Read the credentials from paths relative to `base`. Raise UsageError if a file is unusable.
 
-        Raise UsageError if password or CA file cannot be used.
+        The callbacks supply the previous password for members that reject the current one, and an SSH tunnel to
+        members whose certificate is not trusted.
         """
-        self._settings, self._earlier = settings, earlier
+        self._settings, self._previous_passwords = settings, previous_passwords
         account = read_account(settings.user, settings.port, base / settings.password_file, base / settings.ca_file)
-        self._account: Account = replace(account, around=around)
+        self._account: Account = replace(account, tunnel=tunnel)
         self._histories: dict[tuple[str, str], History] = {}
         shop = settings.application
         self.passwords = {shop.user: read_password(base / shop.password_file), settings.user: self._account.password}
 
     def fetch_members(self, hosts: Mapping[str, str], window_s: float | None = None) -> dict[str, Member | Unknown]:
-        """Given addresses by machine name, return the state of each, or why it is unknown.
+        """Return each member's state, or Unknown with the reason. `hosts` maps VM name to IP address.
 
-        Counters are compared over at least `window_s`, by default `sample_s` in the settings; an earlier look may
-        count.
+        Rates cover at least `window_s` (default: the `sample_s` setting). An earlier sample may be the baseline.
         """
         kept_s = WINDOWS_KEPT * self._settings.sample_s
         window = self._settings.sample_s if window_s is None else window_s
 
-        def ask(name: str, address: str) -> Member | Unknown:
+        def fetch(name: str, address: str) -> Member | Unknown:
             history = self._histories.setdefault((name, address), History(kept_s))
             try:
                 with self._opened(name, address, window + LIMIT_S) as session:
@@ -133,13 +136,13 @@ class Databases:
                 self._histories.pop((name, address), None)
                 return Unknown(error.detail)
 
-        return query_all(hosts, ask)
+        return query_all(hosts, fetch)
 
     def _observe_member(self, session: Session, window_s: float, history: History) -> Member:
-        """Read one member's counters twice, or use an earlier look as the first time; read the rest in between."""
+        """Sample a member's counters twice, or reuse an earlier baseline. Read its other state in between."""
         now = _sample(session)
         began = history.pick_baseline(now, window_s)
-        polls_s = window_s * (1 if began is now else BEGUN_SHARE)
+        polls_s = window_s * (1 if began is now else SHORT_WINDOW_RATIO)
         size = session.query(DATA[self._settings.flavour])
         history.queues.append((now.at, _queue(now.status)))
         for poll in range(1, POLLS):
@@ -166,7 +169,7 @@ class Databases:
         )
 
     def _locks(self, session: Session) -> list[Row]:
-        """Return who holds locks that keep others from changing tables, as far as the member shows them."""
+        """Return the held backup and DDL locks, or [] if the member does not expose them."""
         try:
             return session.query(LOCKS[self._settings.flavour])
         except Unreachable as error:
@@ -175,22 +178,22 @@ class Databases:
             raise
 
     def reject_queries(self, name: str, address: str, on: bool) -> None:
-        """Take a member out of service, or put it back. Its sessions stay open, but their queries are refused.
+        """Take a member out of service (`on`) or put it back. Sessions stay open, but their queries are rejected.
 
-        If it already is as wanted, do nothing: Percona refuses maintenance for a member that is in maintenance.
+        Do nothing if it is already in that state: Percona refuses to enter maintenance mode twice.
         """
         switch, out, into = OUT_OF_SERVICE[self._settings.flavour]
         wanted = out if on else into
-        look = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{switch}', '{TRANSITION}')"
-        told = self._change(name, address, lambda session: _pairs(session.query(look)))
-        if told.get(switch, "").upper() == wanted:
+        statement = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{switch}', '{TRANSITION}')"
+        values = self._change(name, address, lambda session: _pairs(session.query(statement)))
+        if values.get(switch, "").upper() == wanted:
             return
-        waits_s = _number(told.get(TRANSITION)) or 0
+        waits_s = _number(values.get(TRANSITION)) or 0
         with self._opened(name, address, LIMIT_S + waits_s, waits_s) as session:
             session.execute(f"SET GLOBAL {switch} = '{wanted}'")
 
     def check_passwords(self, name: str, address: str) -> PasswordState:
-        """Given a member, return which accounts refuse our passwords, and which accept others besides."""
+        """Return which accounts on a member reject the configured password, and which also accept an old one."""
         refused, old = set[str](), set[str]()
         for user, password in self.passwords.items():
             try:
@@ -203,7 +206,7 @@ class Databases:
         return PasswordState(frozenset(refused), frozenset(old))
 
     def _find_dual_passwords(self, session: Session, user: str) -> set[str]:
-        """Return which accounts a session sees with a second password: its own, or all, depending on the flavour."""
+        """Return the accounts that have a second password: only the session's own on MariaDB, all on Percona."""
         if self._settings.flavour == "mariadb":
             return (
                 {user} if any(" OR " in str(text) for text in session.query("SHOW CREATE USER")[0].values()) else set()
@@ -213,33 +216,31 @@ class Databases:
                 "SELECT User FROM mysql.user WHERE User_attributes->'$.additional_password' IS NOT NULL"
             )
         except Unreachable as error:
-            if (
-                get_error_code(error) in UNAVAILABLE_ERRORS
-            ):  # to the shop's account, and to ours in a cluster of an earlier version
+            if get_error_code(error) in UNAVAILABLE_ERRORS:  # the shop's account cannot read mysql.user
                 return set()
             raise
         return {str(row["User"]) for row in rows} & self.passwords.keys()
 
     def compare_data(self, source: tuple[str, str], copy: tuple[str, str]) -> tuple[str, ...]:
-        """Given name and address of a member and of a new one, return what differs in the new one's data.
+        """Compare a new member's data with a source member's, each as (name, address). Return the differences.
 
-        This compares the shop's tables, their columns, and the highest auto-increment value in each; the new member is
-        asked once it has caught up.
+        Compare the shop's tables, their columns and their highest auto-increment values. The new member is
+        queried once it has caught up.
         """
         before = self._change(*source, self._tables)
         seen = self._change(*copy, lambda session: self._tables(session, caught_up=True))
         after = self._change(*source, self._tables)
-        wrong = [f"table {table} is missing" for table in before if table not in seen and table in after]
+        differences = [f"table {table} is missing" for table in before if table not in seen and table in after]
         for table, (columns, count) in seen.items():
-            known = [told for told in (before.get(table), after.get(table)) if told]
-            if known and all(columns != told[0] for told in known):
-                wrong.append(f"table {table} has other columns")
-            elif known and not min(told[1] for told in known) <= count <= max(told[1] for told in known):
-                wrong.append(f"table {table} ends at row {count} instead of {known[-1][1]}")
-        return tuple(sorted(wrong))
+            known = [values for values in (before.get(table), after.get(table)) if values]
+            if known and all(columns != values[0] for values in known):
+                differences.append(f"table {table} has different columns")
+            elif known and not min(values[1] for values in known) <= count <= max(values[1] for values in known):
+                differences.append(f"table {table} ends at row {count} instead of {known[-1][1]}")
+        return tuple(sorted(differences))
 
     def _tables(self, session: Session, caught_up: bool = False) -> dict[str, tuple[str, int]]:
-        """Return for each of the shop's tables its columns and its highest auto-increment value (0 if it has none)."""
+        """Return (column definitions, highest auto-increment value or 0) for each of the shop's tables."""
         if caught_up:
             session.execute("SET SESSION wsrep_sync_wait = 1")
         schema = self._settings.application.database
@@ -268,15 +269,19 @@ class Databases:
 
     @contextmanager
     def _opened(self, name: str, address: str, limit_s: float, waits_s: float = 0.0) -> Iterator[Session]:
-        """Open a session as the jobs' account, if need be with its password of before, until members know the new."""
+        """Open a session as the jobs' account. Fall back to its previous password during a rotation."""
         with ExitStack() as stack:
             try:
                 session = stack.enter_context(open_session(name, address, self._account, limit_s, waits_s))
             except Unreachable as error:
-                earlier = self._earlier(address) if self._earlier and get_error_code(error) == DENIED else {}
-                if self._account.user not in earlier:
+                previous_passwords = (
+                    self._previous_passwords(address)
+                    if self._previous_passwords and get_error_code(error) == DENIED
+                    else {}
+                )
+                if self._account.user not in previous_passwords:
                     raise
-                account = replace(self._account, password=earlier[self._account.user])
+                account = replace(self._account, password=previous_passwords[self._account.user])
                 session = stack.enter_context(open_session(name, address, account, limit_s, waits_s))
             yield session
 
@@ -292,7 +297,7 @@ def parse_member(
     connections: int,
     data_bytes: int | None,
 ) -> Member:
-    """Given the status at both ends of a window of `seconds`, and the rest, return the member."""
+    """Build a Member from the status at the start and end of a window of `seconds`."""
     paused = _difference(first, last, "wsrep_flow_control_paused_ns")
     written = [_difference(first, last, f"wsrep_{way}_bytes") for way in ("replicated", "received")]
     lifetime = [_number(last.get(f"wsrep_{way}_bytes")) for way in ("replicated", "received")]
@@ -337,12 +342,12 @@ def _queue(status: Mapping[str, str]) -> int | None:
 
 
 def _pairs(rows: Sequence[Row]) -> dict[str, str]:
-    """Given the rows of a SHOW statement, return values by name."""
+    """Return the values of a SHOW statement by variable name."""
     return {str(row["Variable_name"]): str(row["Value"]) for row in rows}
 
 
 def _number(text: str | None) -> int | None:
-    """Given a number from Galera, return it, or None if there is none, which Galera writes as -1 or as NEVER."""
+    """Parse a Galera number. Return None if it is missing or "none" (-1 or NEVER)."""
     if text is None or not re.fullmatch(r"\d+", text):
         return None
     return None if int(text) == NEVER else int(text)
@@ -359,38 +364,38 @@ def _difference(first: Mapping[str, str], last: Mapping[str, str], name: str) ->
 
 
 def _gcache(options: str) -> int | None:
-    """Given wsrep_provider_options, return gcache.size in bytes."""
+    """Return gcache.size from wsrep_provider_options, in bytes."""
     found = re.search(r"(?:^|;)\s*gcache\.size\s*=\s*(\d+)\s*([KMGT]?)\s*(?:;|$)", options, re.IGNORECASE)
     return int(found[1]) * UNITS[found[2].upper()] if found else None
 
 
 def _resend_s(options: str) -> float | None:
-    """Given wsrep_provider_options, return after how many seconds at most a member repeats itself to the others."""
+    """Return the longer of the EVS keepalive and join retransmission periods in wsrep_provider_options, in seconds."""
     found = re.findall(r"evs\.(?:keepalive|join_retrans)_period\s*=\s*PT(\d+(?:\.\d+)?)S", options)
     return max(map(float, found)) if len(found) == 2 else None
 
 
 def _is_long_idle(session: Row) -> bool:
-    """True if a session has been idle for so long that it is probably abandoned."""
+    """Return whether a session has been idle long enough to count as abandoned."""
     return session["COMMAND"] == "Sleep" and int(session["TIME"] or 0) > IDLE_SESSION_S
 
 
 def _find_running_operations(before: Sequence[Row], sessions: Sequence[Row], locks: Sequence[Row]) -> tuple[str, ...]:
-    """Given the sessions at both ends of the window and the locks held, return what must end before a change.
+    """Describe the running backups and schema changes, once per session, from process lists and held locks.
 
-    Each session is listed once. A dump has no statement between two tables; most others have locks and statements.
+    Both ends of the window are checked for backups, because a dump runs no statement between two tables.
     """
-    looked = {"schema change": sessions, "backup": (*before, *sessions)}
+    candidates = {"schema change": sessions, "backup": (*before, *sessions)}
     found = {
         (what, row["ID"]): f"{what} ({' '.join(str(row['INFO']).split())[:60]})"
-        for what, rows in looked.items()
+        for what, rows in candidates.items()
         for row in rows
         if BUSY[what].search(str(row["INFO"] or ""))
     }
     here = {row["ID"] for row in before}
     for row in sessions:
         if row["ID"] in here and row["USER"] in BACKUP_USERS and row["DB"] != HEALTH_CHECK:
-            found.setdefault(("backup", row["ID"]), f"a copy or backup of the whole machine, by {row['USER']}")
+            found.setdefault(("backup", row["ID"]), f"SST or full backup, by {row['USER']}")
     users = {row["ID"]: row["USER"] for row in sessions}
     for lock in locks:
         for what, pattern in HELD.items():

@@ -1,9 +1,8 @@
-"""ProxySQL's list of servers: how to read it, and the statements that change it.
+"""ProxySQL's mysql_servers table: reading it, and building the statements that change it.
 
-ProxySQL has three layers of settings: main, which statements change; runtime, which is in use; and disk, which it
-starts from. Our list has one line for each member, all in the writers' group, which is also how its Galera monitor
-arranges them; only the writer is ONLINE. Moving a line out of that group would cut its sessions, and it would return
-with its old weight.
+ProxySQL has three configuration layers: main (edited by statements), runtime (in use) and disk (loaded on start).
+Each member has one row in the writer hostgroup and only the writer is ONLINE, as the Galera monitor arranges them.
+Moving a row out of that hostgroup would drop its sessions, and it would return with its old weight.
 """
 
 import hashlib
@@ -13,7 +12,7 @@ from dataclasses import dataclass
 from thems_jobs.clients.mysql.connection import Session
 from thems_jobs.errors import StepFailed
 
-# Among equally healthy members, its monitor makes the heaviest one the writer; if equal, the higher address.
+# The Galera monitor picks the healthy member with the highest weight as the writer; on a tie, the higher address.
 MIN_WEIGHT, WEIGHT_STEP, MAX_WEIGHT = 1000, 10, 10_000_000
 
 ONLINE, SHUNNED, OFFLINE_SOFT, OFFLINE_HARD = "ONLINE", "SHUNNED", "OFFLINE_SOFT", "OFFLINE_HARD"
@@ -49,12 +48,12 @@ class ServerRow:
     address: str  # ip:port
     status: str
     weight: int
-    connections: int  # the most connections to that server
+    connections: int  # max_connections
     comment: str
 
 
 def read_hostgroups(session: Session) -> Hostgroups:
-    """Return the hostgroups of the cluster. Raise EffectFailed unless there is exactly one set."""
+    """Return the cluster's hostgroups. Raise StepFailed unless there is exactly one active set."""
     rows = session.query(GROUPS)
     if len(rows) != 1:
         raise StepFailed(
@@ -65,7 +64,7 @@ def read_hostgroups(session: Session) -> Hostgroups:
 
 
 def read_server_rows(session: Session, layer: str) -> list[ServerRow]:
-    """Given a layer ("", "runtime_" or "disk."), return its list of servers."""
+    """Return the rows of mysql_servers in a layer: "" (main), "runtime_" or "disk."."""
     return [
         ServerRow(
             int(row["hostgroup_id"]), f"{row['hostname']}:{row['port']}", str(row["status"]), int(row["weight"]),
@@ -76,22 +75,22 @@ def read_server_rows(session: Session, layer: str) -> list[ServerRow]:
 
 
 def compute_generation(lines: Sequence[ServerRow]) -> str:
-    """Given the lines of main, return a fingerprint of the list."""
+    """Return a fingerprint of the main layer's rows, used to detect concurrent changes."""
     return hashlib.sha256("\n".join(map(str, lines)).encode()).hexdigest()[:16]
 
 
 def find_preferred_writer(lines: Sequence[ServerRow]) -> tuple[str, frozenset[str]]:
-    """Given lines, return who would be the writer if all were healthy, and all addresses."""
-    there = [(line.weight, line.address) for line in lines if line.status != OFFLINE_HARD]
-    return max(there, default=(0, ""))[1], frozenset(address for _, address in there)
+    """Return (address of the writer if all members were healthy, all addresses)."""
+    present = [(line.weight, line.address) for line in lines if line.status != OFFLINE_HARD]
+    return max(present, default=(0, ""))[1], frozenset(address for _, address in present)
 
 
 def build_server_rows(
     groups: Hostgroups, members: Mapping[str, str], connections: int, present: Sequence[ServerRow]
 ) -> list[ServerRow]:
-    """Given members (ip:port by name) and the lines of main and runtime, return the new list.
+    """Return the new rows for `members` (ip:port by name). `present` holds the main and runtime rows.
 
-    The first member is to be the writer, so it gets more weight than all others, including leftover lines.
+    The first member becomes the writer, so it outweighs all others, including leftover rows.
     """
     first = next(iter(members.values()), "")
     others = max((line.weight for line in present if line.address != first), default=0)
@@ -104,10 +103,10 @@ def build_server_rows(
 
 
 def build_statements(present: Sequence[ServerRow], wanted: Sequence[ServerRow]) -> list[str]:
-    """Given the present lines of our groups in main, and the wanted ones, return the statements that change them.
+    """Return the SQL statements that turn the `present` rows of the main layer into the `wanted` rows.
 
-    If a server stays, one of its lines is updated rather than replaced, so that its other settings stay. Sessions and
-    the monitor use TLS, because the monitor logs in with the jobs' account, which requires it.
+    A remaining server's row is updated, not replaced, to preserve its other settings. TLS is enabled because the
+    monitor logs in with the jobs' account, which requires it.
     """
     found, kept = list[str](), dict[str, ServerRow]()
     for line in wanted:
@@ -117,8 +116,8 @@ def build_statements(present: Sequence[ServerRow], wanted: Sequence[ServerRow]) 
     for line in wanted:
         host, _, port = line.address.partition(":")
         values = {
-            "hostgroup_id": str(line.group), "status": quote_sqlite(line.status), "weight": str(line.weight), "use_ssl": "1",
-            "max_connections": str(line.connections), "comment": quote_sqlite(line.comment),
+            "hostgroup_id": str(line.group), "status": quote_sqlite(line.status), "weight": str(line.weight),
+            "use_ssl": "1", "max_connections": str(line.connections), "comment": quote_sqlite(line.comment),
         }  # fmt: skip
         if old := kept.get(line.address):
             changes = ", ".join(f"{column} = {value}" for column, value in values.items())
@@ -135,5 +134,5 @@ def _key(line: ServerRow) -> str:
 
 
 def quote_sqlite(value: str) -> str:
-    """Given a value, return it quoted for SQLite, the only quoting that the admin interface understands."""
+    """Return `value` as an SQLite string literal, the only quoting that the admin interface accepts."""
     return "'" + value.replace("'", "''") + "'"

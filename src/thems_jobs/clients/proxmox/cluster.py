@@ -1,4 +1,4 @@
-"""One Proxmox cluster: all reads and changes, each in a single request where Proxmox allows that."""
+"""Proxmox VE cluster client. Each read or change is a single request where the API allows it."""
 
 import re
 import threading
@@ -17,17 +17,17 @@ from thems_jobs.core import record as records
 from thems_jobs.core.facts import Storage, TemplateImage
 from thems_jobs.core.machines.disk_usage import DiskSample
 from thems_jobs.core.record import Record
-from thems_jobs.core.schema.platform import ProxmoxConfig as Settings
+from thems_jobs.core.schema.platform import ProxmoxConfig
 from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, expect, parsing_response
 
 SYSTEM = "Proxmox API"
 
-# Rounds of compare-and-swap. In each, one of several writers wins; none does while Proxmox backs up the record, which
-# takes seconds because it has no disk.
+# Compare-and-swap attempts. One concurrent writer wins each round. None wins while Proxmox backs up the record VM,
+# which takes seconds because it has no disk.
 RECORD_ATTEMPTS = 8
 RECORD_PAUSE = wait_random_exponential(multiplier=0.3, max=5)
-NODE_S = 3.0  # for a node to say which VMs it has, which takes milliseconds
-UNREACHABLE_CACHE_S = 30.0  # before a node that did not is asked again
+NODE_S = 3.0  # for a node to list its VMs, which normally takes milliseconds
+UNREACHABLE_CACHE_S = 30.0  # before an unresponsive node is queried again
 
 _GONE = re.compile(r"Configuration file '[^']*' does not exist|unable to find configuration file for VM")
 _NO_AGENT = re.compile(r"guest agent|VM \d+ is not running")
@@ -36,7 +36,7 @@ _NO_FILE = re.compile(r"No such file or directory")
 
 @contextmanager
 def _ignoring(*messages: re.Pattern[str]) -> Iterator[None]:
-    """Leave the block without an error if Proxmox fails with one of these messages."""
+    """Suppress StepFailed if Proxmox's message matches one of the patterns."""
     try:
         yield
     except StepFailed as error:
@@ -50,8 +50,8 @@ class Proxmox:
     A response of an unexpected shape raises an error with the reference unexpected-response.
     """
 
-    def __init__(self, settings: Settings, platform: str, base: Path, timeout_s: float) -> None:
-        """`platform` is the name whose record we use, `base` the folder that relative paths start from.
+    def __init__(self, settings: ProxmoxConfig, platform: str, base: Path, timeout_s: float) -> None:
+        """`platform` names the record to use. File paths are relative to `base`.
 
         Raise UsageError if token or CA file cannot be used.
         """
@@ -61,18 +61,18 @@ class Proxmox:
         self._write = self._connection.write
         self._record_lock = threading.Lock()
         self._record_node, self._record_home_online = "", True
-        self._silent_at = dict[str, float]()  # by node: when it did not answer
+        self._timed_out_at = dict[str, float]()  # monotonic time of the last timeout, by node
 
     @property
     def request_count(self) -> int:
-        """How many requests have been sent so far."""
+        """The number of requests sent so far."""
         return self._connection.requests
 
     # Reading
 
     @contextmanager
     def _reading(self, path: str, /, **parameters: object) -> Iterator[Any]:
-        """Send a GET request and yield its data. If the block cannot parse that, raise Unreachable."""
+        """Send a GET request and yield its data. Raise Unreachable if the `with` block cannot parse it."""
         data = self._connection.read(path, **parameters)
         with parsing_response(SYSTEM, f"GET {path}"):
             yield data
@@ -82,13 +82,13 @@ class Proxmox:
         with self._reading("version") as row:
             return expect(row["version"], str)
 
-    def fetch_permissions(self, path: str, who: str = "") -> frozenset[str]:
-        """Given an access control path such as /pool/shop, return the privileges there of the token, or of its user."""
-        with self._reading("access/permissions", path=path, **({"userid": who} if who else {})) as by_path:
+    def fetch_permissions(self, path: str, user: str = "") -> frozenset[str]:
+        """Return the privileges on an ACL path such as /pool/shop: the token's, or those of the given user."""
+        with self._reading("access/permissions", path=path, **({"userid": user} if user else {})) as by_path:
             return frozenset(expect(by_path.get(path, {}), dict))
 
     def fetch_token(self) -> Token | None:
-        """Return what the cluster says about our token, or None if the token may not see that."""
+        """Return the API token's settings, or None if the token cannot read them."""
         with self._reading("access/users", full=1) as rows:
             return responses.find_token(expect(rows, list), self._settings.token_id)
 
@@ -98,22 +98,22 @@ class Proxmox:
             return frozenset(expect(row["poolid"], str) for row in expect(rows, list))
 
     def list_bridges(self, node: str, *, vnets: bool) -> frozenset[str]:
-        """Given a node, return the names of its bridges, and with `vnets` also those of the SDN's vnets there."""
+        """Return the names of a node's bridges; with `vnets`, also its SDN VNets."""
         with self._reading(f"nodes/{node}/network", type="any_bridge" if vnets else "any_local_bridge") as rows:
             return frozenset(expect(row["iface"], str) for row in expect(rows, list))
 
     def find_restricted_tags(self, wanted: Collection[str]) -> frozenset[str]:
-        """Given tags, return those that only the cluster's administrators may set."""
+        """Return those of the tags that only cluster administrators may set."""
         with self._reading("cluster/options") as options:
             return responses.find_restricted_tags(options, wanted)
 
     def is_quorate(self) -> bool:
-        """True if the cluster has quorum; a single node without a cluster always does."""
+        """Return whether the cluster has quorum. A standalone node always does."""
         with self._reading("cluster/status") as rows:
             return all(int(row["quorate"]) for row in expect(rows, list) if expect(row["type"], str) == "cluster")
 
     def fetch_ha_state(self, vmid: int) -> str:
-        """Return the state in which high availability keeps a VM, such as stopped, or "" if it does not manage it."""
+        """Return a VM's requested HA state, such as "stopped", or "" if HA does not manage it."""
         with self._reading("cluster/ha/resources") as rows:
             states = {row["sid"]: expect(row.get("state", "started"), str) for row in expect(rows, list)}
         return states.get(f"vm:{vmid}", "")
@@ -121,8 +121,8 @@ class Proxmox:
     def fetch_resources(self, cut: Collection[str] = ()) -> Resources:
         """Return every VM, node and storage that the token may see, in one request.
 
-        Proxmox forgets what is on a node that has sent no statistics for five minutes, though everything there may run.
-        Such a node is asked itself, and so are those that may only have been `cut` off from the others.
+        After five minutes without statistics from a node, Proxmox drops the details of its VMs, even if they run.
+        Such nodes are queried directly, as are offline nodes in `cut`, which may only be partitioned.
         """
         with self._reading("cluster/resources") as rows:
             return self._parse_resources(expect(rows, list), cut)
@@ -130,46 +130,48 @@ class Proxmox:
     def _parse_resources(self, rows: list[Any], cut: Collection[str]) -> Resources:
         nodes = {row["node"]: row.get("status") for row in rows if expect(row["type"], str) == "node"}
         doubtful = [node for node, state in nodes.items() if state == "unknown" or (state == "offline" and node in cut)]
-        told = {node: own for node in doubtful if (own := self._vms_on(node)) is not None}
-        rows = [{**row, **told.get(row.get("node"), {}).get(row.get("vmid"), {})} for row in rows]
+        direct = {node: own for node in doubtful if (own := self._vms_on(node)) is not None}
+        rows = [{**row, **direct.get(row.get("node"), {}).get(row.get("vmid"), {})} for row in rows]
         vms = tuple(responses.parse_vm_row(row) for row in rows if row["type"] in ("qemu", "lxc"))
         record = [vm for vm in vms if vm.vmid == self._settings.record_vmid and vm.pool == self._settings.pool]
         self._record_node = record[0].node if record else ""
         counted = [vm for vm in vms if not vm.template and vm.vmid != self._settings.record_vmid]
         seen = {
-            r["node"]: responses.parse_node(r, counted, answers=r["node"] in told) for r in rows if r["type"] == "node"
+            r["node"]: responses.parse_node(r, counted, answers=r["node"] in direct)
+            for r in rows
+            if r["type"] == "node"
         }
         self._record_home_online = self._record_node in seen and seen[self._record_node].online
         return Resources(vms, seen, tuple(responses.parse_storage(row) for row in rows if row["type"] == "storage"))
 
     def fetch_storage_history(self, storage: Storage) -> tuple[DiskSample, ...]:
-        """Return how full a storage was in the last weeks, as its node noted it. The storage itself is not asked."""
+        """Return a storage's usage over the last month from the node's RRD data, without accessing the storage."""
         with self._reading(f"nodes/{storage.node}/storage/{storage.name}/rrddata", timeframe="month") as rows:
             measured = [row for row in expect(rows, list) if row.get("total") and row.get("used") is not None]
             return tuple(responses.parse_disk_sample(storage, row) for row in measured)
 
     def is_node_reachable(self, node: str) -> bool:
-        """Given a node, return whether its own API answers. The cluster may say that it is online although it hangs."""
+        """Return whether a node's own API responds. The cluster may report a hung node as online."""
         return self._vms_on(node) is not None
 
     def _vms_on(self, node: str) -> Mapping[int, Mapping[str, Any]] | None:
-        """Given a node, return its VMs by id, as it sees them itself, or None if it does not answer soon.
+        """Query a node directly for its VMs, by VMID. Return None if it does not respond within NODE_S.
 
-        Never ask it for its storages like this: if one hangs, each such request would block one of its few workers.
+        Never query storages this way: with a hung storage, each request would block one of the node's few API workers.
         """
         if self._is_unreachable(node):
             return None
         path = f"nodes/{node}/qemu"
         rows = self._connection.try_read(path, NODE_S)
         if rows is None:
-            self._silent_at[node] = time.monotonic()
+            self._timed_out_at[node] = time.monotonic()
             return None
         with parsing_response(SYSTEM, f"GET {path}"):
             return {int(row["vmid"]): row for row in expect(rows, list)}
 
     def _is_unreachable(self, node: str) -> bool:
-        """True if a node did not answer when it was asked a moment ago."""
-        return time.monotonic() - self._silent_at.get(node, float("-inf")) < UNREACHABLE_CACHE_S
+        """Return whether a direct query to the node timed out recently."""
+        return time.monotonic() - self._timed_out_at.get(node, float("-inf")) < UNREACHABLE_CACHE_S
 
     def list_tasks(self) -> tuple[Task, ...]:
         """Return the latest tasks, about 25 per node, in one request."""
@@ -177,17 +179,15 @@ class Proxmox:
             return tuple(responses.parse_task(row) for row in expect(rows, list))
 
     def is_cloning(self) -> bool:
-        """True if any clone is under way. The task does not say which VM it is creating."""
+        """Return whether any clone task is running. The task does not name the VM that it creates."""
         return any(task.kind == "qmclone" and task.ended_at is None for task in self.list_tasks())
 
     def fetch_task(self, upid: str) -> Task:
-        """Given a UPID, return its task. If its node has forgotten the task, it counts as failed."""
+        """Return the task with this UPID. A task that its node no longer knows counts as failed."""
         row = responses.parse_upid(upid)
         try:
             status = self._task_status(row["node"], upid)
-            if (
-                status.get("exitstatus") == "unexpected status"
-            ):  # also seen for an instant at the end of a successful task
+            if status.get("exitstatus") == "unexpected status":  # also appears briefly as a successful task ends
                 time.sleep(1)
                 status = self._task_status(row["node"], upid)
         except StepFailed as error:
@@ -196,7 +196,7 @@ class Proxmox:
             status = {"status": "stopped", "exitstatus": "its node has no record of this task any more"}
         if status["status"] == "running":
             return responses.parse_task(row)
-        # The answer does not say when it ended, but we ask about the time it does.
+        # The response has no end time. Tasks are polled, so the current time is close enough.
         return responses.parse_task(
             {**row, "endtime": time.time(), "status": status.get("exitstatus", "unexpected status")}
         )
@@ -207,19 +207,19 @@ class Proxmox:
             return dict(row)
 
     def fetch_config(self, node: str, vmid: int) -> VmConfig | None:
-        """Given a VM's node and id, return its configuration with pending changes, or None if it is not there."""
+        """Return a VM's configuration, including pending changes, or None if the VM is not on that node."""
         with _ignoring(_GONE), self._reading(f"nodes/{node}/qemu/{vmid}/config") as row:
             return responses.parse_vm_config(row)
         return None
 
     def is_running(self, node: str, vmid: int) -> bool:
-        """Given a VM's node and id, return whether it is running; False if it does not exist."""
+        """Return whether a VM is running; False if it does not exist."""
         with _ignoring(_GONE), self._reading(f"nodes/{node}/qemu/{vmid}/status/current") as row:
             return expect(row["status"], str) == "running"
         return False
 
     def read_guest_file(self, node: str, vmid: int, path: str) -> str | None:
-        """Given a path in a VM, return the file's text, or None if there is no running agent or no such file."""
+        """Read a file through the guest agent. Return None if the agent is not running or the file is missing."""
         with (
             _ignoring(_NO_AGENT, _NO_FILE, _GONE),
             self._reading(f"nodes/{node}/qemu/{vmid}/agent/file-read", file=path) as row,
@@ -228,7 +228,7 @@ class Proxmox:
         return None
 
     def has_volume(self, node: str, volume: str) -> bool:
-        """Given a volume such as local:import/debian.qcow2, return whether the node has access to it."""
+        """Return whether a node can access a volume such as local:import/debian.qcow2."""
         storage = volume.partition(":")[0]
         with self._reading(f"nodes/{node}/storage/{storage}/content") as rows:
             return any(row["volid"] == volume for row in expect(rows, list))
@@ -236,7 +236,7 @@ class Proxmox:
     # The record
 
     def read_record(self) -> tuple[Record, str]:
-        """Return the platform's record and its digest. Raise Refused if it does not exist or is not ours."""
+        """Return the platform's record and its Proxmox digest. Raise Refused if it is missing or invalid."""
         config = self._record_vm()
         try:
             return records.read(config.description, self._platform), config.digest
@@ -244,10 +244,10 @@ class Proxmox:
             raise self._unreadable(f"{error}.") from error
 
     def change_record(self, change: Callable[[Record], Record]) -> Record:
-        """Given a function that changes the record, apply it by compare-and-swap; return the record that was written.
+        """Apply `change` to the record by compare-and-swap, and return the new record.
 
-        If somebody else was quicker, `change` is called again with the newest record. Nothing is written if it raises
-        or changes nothing. Raise Transient if others were quicker RECORD_ATTEMPTS times.
+        After a concurrent write, `change` is called again with the latest record. Nothing is written if it raises
+        or changes nothing. Raise Transient after RECORD_ATTEMPTS conflicts.
         """
         rounds = Retrying(
             retry=retry_if_exception_type(Transient),
@@ -275,16 +275,16 @@ class Proxmox:
         """Return the VM that holds the record. Raise Refused if there is none, or it is not this platform's."""
         vmid, config = self._settings.record_vmid, None
         if self._is_unreachable(self._record_node):
-            raise self._unreadable(f"its node {self._record_node} does not answer.")
-        if self._record_node and self._record_home_online:  # to ask a dead node costs half a minute
-            with suppress(Unreachable):  # it may have died, and the VM may be on another one by now
+            raise self._unreadable(f"its node {self._record_node} does not respond.")
+        if self._record_node and self._record_home_online:  # querying a dead node takes 30 s
+            with suppress(Unreachable):  # the node may have failed, and HA may have moved the VM
                 config = self.fetch_config(self._record_node, vmid)
         if config is None:  # not looked up yet, or moved
             nodes = self.fetch_resources().nodes
             home = nodes.get(self._record_node)
             if home and not home.online:
                 raise self._unreadable(
-                    f"its node {home.name} {home.problem}. If HA looks after the record, it moves within minutes."
+                    f"its node {home.name} {home.problem}. If HA manages the record VM, it moves within minutes."
                 )
             config = self.fetch_config(self._record_node, vmid) if home else None
         if config is None:
@@ -300,7 +300,7 @@ class Proxmox:
     # Changing
 
     def _start_task(self, method: str, path: str, parameters: Mapping[str, object]) -> str:
-        """Request a change that Proxmox makes in a task, and return the UPID. Raise EffectFailed if there is none."""
+        """Start a Proxmox task and return its UPID. Raise StepFailed if the response has none."""
         upid = self._write(method, path, parameters)
         with parsing_response(SYSTEM, f"{method} {path}", StepFailed):
             return expect(upid, str)
@@ -309,9 +309,9 @@ class Proxmox:
         self, template: TemplateImage, *, vmid: int, name: str, pool: str, description: str, target_node: str,
         full: bool = False,
     ) -> str:  # fmt: skip
-        """Given a template and the new VM's properties, start a clone, linked or full, and return its UPID.
+        """Start a linked or full clone of a template and return the UPID.
 
-        Raise EffectFailed with reference vmid-taken if the id is in use; sometimes only the task finds that out.
+        Raise StepFailed (vmid-taken) if the VMID is in use. Sometimes only the task reports that.
         """
         options: dict[str, object] = {
             "newid": vmid, "name": name, "pool": pool, "description": description, "full": full,
@@ -323,12 +323,12 @@ class Proxmox:
     def create(
         self, node: str, vmid: int, *, name: str, pool: str, description: str, options: Mapping[str, str | int]
     ) -> str:
-        """Given a node and hardware options, start creating a VM and return the UPID. Raise the same as `clone`."""
+        """Start creating a VM with these hardware options and return the UPID. Raise the same errors as `clone`."""
         new = {"vmid": vmid, "name": name, "pool": pool, "description": description, **options}
         return self._start_task("POST", f"nodes/{node}/qemu", new)
 
     def convert_to_template(self, node: str, vmid: int) -> str:
-        """Given a VM that is switched off, start converting it to a template and return the UPID."""
+        """Start converting a stopped VM to a template and return the UPID."""
         return self._start_task("POST", f"nodes/{node}/qemu/{vmid}/template", {})
 
     def configure(
@@ -341,7 +341,7 @@ class Proxmox:
         self._write("PUT", f"nodes/{node}/qemu/{vmid}/config", changes)
 
     def resize(self, node: str, vmid: int, disk: str, size_gib: int) -> str:
-        """Given a disk such as scsi0, start enlarging it to a size and return the UPID."""
+        """Start growing a disk such as scsi0 to `size_gib` and return the UPID."""
         return self._start_task("PUT", f"nodes/{node}/qemu/{vmid}/resize", {"disk": disk, "size": f"{size_gib}G"})
 
     def start(self, node: str, vmid: int) -> str:
@@ -349,7 +349,7 @@ class Proxmox:
         return self._start_task("POST", f"nodes/{node}/qemu/{vmid}/status/start", {})
 
     def shutdown(self, node: str, vmid: int, timeout_s: float) -> str:
-        """Ask a VM to shut down, switch it off after timeout_s, and return the UPID."""
+        """Start a graceful shutdown, with a forced stop after `timeout_s`, and return the UPID."""
         options = {"timeout": int(timeout_s), "forceStop": True}
         return self._start_task("POST", f"nodes/{node}/qemu/{vmid}/status/shutdown", options)
 
@@ -358,7 +358,7 @@ class Proxmox:
         options = {"purge": True, "destroy-unreferenced-disks": False}
         try:
             return self._start_task("DELETE", f"nodes/{node}/qemu/{vmid}", options)
-        except Refused:  # a VM that is gone has left the pool, and our privileges for it went too
+        except Refused:  # a destroyed VM leaves the pool, so the token loses its privileges on it
             if self.fetch_config(node, vmid) is None:
                 return ""
             raise

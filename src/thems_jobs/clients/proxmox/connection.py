@@ -1,7 +1,7 @@
-"""Sends requests to a Proxmox cluster's endpoints, and translates its errors. The only module that uses proxmoxer.
+"""Proxmox API transport: endpoint failover, retries and error translation. The only module that uses proxmoxer.
 
-Reads are retried, and go to the next endpoint if one does not answer. A write is sent once. Only if it cannot have
-reached the cluster does it go to the next endpoint; otherwise it raises Transient, and the caller checks what happened.
+Reads are retried and fail over to the next endpoint. A write is sent once and fails over only if it cannot have
+reached the cluster. Otherwise Transient is raised, and the caller checks the result.
 """
 
 import re
@@ -27,18 +27,18 @@ from tenacity import (
 
 from thems_jobs.config.secret_files import read_token
 from thems_jobs.core.machines.privileges import no_expiry_command
-from thems_jobs.core.schema.platform import ProxmoxConfig as Settings
+from thems_jobs.core.schema.platform import ProxmoxConfig
 from thems_jobs.errors import Refused, StepFailed, ThemsError, Transient, Unreachable
 from thems_jobs.tls import TlsAdapter, create_context
 
-# The whole retry policy. A read gets so many attempts, each on every endpoint, but none begins after timeout_s.
+# Retry policy for reads. Each attempt tries every endpoint; no attempt starts after timeout_s.
 READ_ATTEMPTS = 3
 READ_PAUSE = wait_exponential(multiplier=0.3, max=3) + wait_random(0, 0.3)
 
 CONNECT_S = 5.0  # to open a connection, TLS included; a cluster on the same site takes milliseconds
 CONNECTIONS = 16  # per endpoint; pveproxy and pvedaemon have three workers each, so more would only queue there
 
-# Proxmox answers 500 and a text to nearly every error; these are the texts that mean something to us.
+# Proxmox reports nearly every error as HTTP 500 with a message. These are the messages that are handled.
 _TRANSIENT = re.compile(
     r"got timeout|got lock (request )?timeout|checksum mismatch|VM is locked|cluster not ready|can't lock file"
 )
@@ -46,25 +46,25 @@ _TAKEN = re.compile(r"config file already exists|already exists on node|failed: 
 
 
 class _NotSentError(Exception):
-    """No connection could be made, so the cluster never got the request."""
+    """The connection failed, so the cluster never received the request."""
 
 
 class _LostError(Exception):
-    """The request was sent, but no answer came: it may have been carried out."""
+    """The request was sent but got no response. It may have been executed."""
 
 
 class Connection:
-    """The endpoints of one cluster, with one API token; safe for any number of threads."""
+    """The API endpoints of one cluster, with one API token. Thread-safe."""
 
-    def __init__(self, settings: Settings, base: Path, timeout_s: float) -> None:
-        """`base` is the folder that relative paths start from. Raise UsageError if token or CA file cannot be used."""
+    def __init__(self, settings: ProxmoxConfig, base: Path, timeout_s: float) -> None:
+        """File paths are relative to `base`. Raise UsageError if the token file or CA file is unusable."""
         self._token_id, self._token_file = settings.token_id, base / settings.token_file
         self._timeout_s = timeout_s
         token, ca_file = read_token(self._token_file), settings.ca_file
         remedy = "Copy /etc/pve/pve-root-ca.pem there from a node."
         tls = create_context(base / ca_file if ca_file else None, remedy)
         self._apis = [_connect(url, settings.token_id, token, tls, timeout_s) for url in settings.endpoints]
-        self._preferred = 0  # the endpoint that answered last
+        self._preferred = 0  # the endpoint that responded last
         self._chosen = len(self._apis) == 1
         self._choice_lock = threading.Lock()
         self.requests = 0
@@ -74,7 +74,7 @@ class Connection:
         return self._repeat("GET", path, parameters)
 
     def _repeat(self, method: str, path: str, parameters: Mapping[str, object]) -> Any:
-        """Send a request that changes nothing; if there is no answer, repeat it and try other endpoints."""
+        """Send a read request with retries and endpoint failover."""
         tries = Retrying(
             retry=retry_if_exception_type((_NotSentError, _LostError, Transient)),
             stop=stop_after_attempt(READ_ATTEMPTS) | stop_after_delay(self._timeout_s),
@@ -84,72 +84,72 @@ class Connection:
         try:
             return tries(self._request, method, path, parameters, repeatable=True)
         except (_NotSentError, _LostError) as error:
-            raise _unanswered(error) from error
+            raise _build_unreachable_error(error) from error
         except Transient as error:
             raise Unreachable(error.subject, error.detail, error.remedy) from error
 
     def try_read(self, path: str, within_s: float) -> Any | None:
-        """Read from the first endpoint that answers, once and at most for so long; return None if none does."""
+        """Return the first endpoint's response within `within_s`, without retries; None on error or timeout."""
         found = self._first(path, within_s)
         return None if found is None or isinstance(found[1], Exception) else found[1]
 
     def _first(
-        self, path: str, within_s: float, wanted: Callable[[Any], bool] = lambda _answer: True
+        self, path: str, within_s: float, wanted: Callable[[Any], bool] = lambda _response: True
     ) -> tuple[int, Any] | None:
-        """Ask all endpoints at once. Return the first wanted answer, with its endpoint's index, or else any other, even
-        an error of Proxmox's; None if there is none in time."""
-        answers: SimpleQueue[tuple[int, Any]] = SimpleQueue()
+        """Query all endpoints in parallel. Return (endpoint index, response) for the first `wanted` response,
+        else for any other response or Proxmox error; None on timeout."""
+        responses: SimpleQueue[tuple[int, Any]] = SimpleQueue()
 
-        def ask(index: int) -> None:
+        def query(index: int) -> None:
             try:
-                answers.put((index, self._send(self._apis[index], "GET", path, {})))
+                responses.put((index, self._send(self._apis[index], "GET", path, {})))
             except (ThemsError, _NotSentError, _LostError) as error:
-                answers.put((index, error))
+                responses.put((index, error))
 
-        for index in range(len(self._apis)):  # nobody waits for one that hangs, not even at the end of the program
-            threading.Thread(target=ask, args=(index,), daemon=True).start()
+        for index in range(len(self._apis)):  # daemon threads, so that a hung endpoint does not delay exit
+            threading.Thread(target=query, args=(index,), daemon=True).start()
         other, end = None, time.monotonic() + within_s
         for _ in self._apis:
             try:
-                index, answer = answers.get(timeout=max(0.0, end - time.monotonic()))
+                index, response = responses.get(timeout=max(0.0, end - time.monotonic()))
             except Empty:
                 break
-            if isinstance(answer, _NotSentError | _LostError):
+            if isinstance(response, _NotSentError | _LostError):
                 continue
-            if not isinstance(answer, Exception) and wanted(answer):
-                return index, answer
-            other = other or (index, answer)
+            if not isinstance(response, Exception) and wanted(response):
+                return index, response
+            other = other or (index, response)
         return other
 
     def write(self, method: str, path: str, parameters: Mapping[str, object]) -> Any:
-        """Request a change, once."""
+        """Send a write request once. Raise Transient if the outcome is unknown."""
         try:
             return self._request(method, path, parameters, repeatable=False)
         except _NotSentError as error:
-            raise _unanswered(error) from error
+            raise _build_unreachable_error(error) from error
         except _LostError as error:
-            raise Transient(path, f"{error} The change may have been made all the same.") from error
+            raise Transient(path, f"{error} The change may have been applied anyway.") from error
 
     def _request(self, method: str, path: str, parameters: Mapping[str, object], *, repeatable: bool) -> Any:
-        """Send one request to the first endpoint that accepts it, starting with the one that last answered."""
+        """Send one request to the first endpoint that accepts it, starting with the one that responded last."""
         self._choose()
         passed_on = (_NotSentError, _LostError) if repeatable else _NotSentError
         count, first, failures = len(self._apis), self._preferred, list[Exception]()
         for index in [(first + offset) % count for offset in range(count)]:
             try:
-                answer = self._send(self._apis[index], method, path, parameters)
+                response = self._send(self._apis[index], method, path, parameters)
             except passed_on as error:
                 failures.append(error)
                 continue
             self._preferred = index
-            return answer
+            return response
         kind = _LostError if any(isinstance(failure, _LostError) for failure in failures) else _NotSentError
         raise kind(" ".join(str(failure) for failure in failures))
 
     def _choose(self) -> None:
-        """Before the first request, find an endpoint whose node is alive, and with the majority of the nodes.
+        """Before the first request, choose an endpoint on a quorate node.
 
-        One that was cut off from them would say that all others are offline.
+        A partitioned node would report all other nodes as offline.
         """
         with self._choice_lock:
             if not self._chosen:
@@ -163,28 +163,28 @@ class Connection:
         endpoint = urlsplit(api._store["base_url"]).netloc
         sent = {name: _as_sent(name, value) for name, value in parameters.items()}
         try:
-            answer = getattr(api(path), method.lower())(**sent)
+            response = getattr(api(path), method.lower())(**sent)
         except ResourceException as error:
-            raise self._translated(error, endpoint, path) from error
+            raise self._translate_error(error, endpoint, path) from error
         except requests.exceptions.RequestException as error:
-            raise _translated_failure(error, endpoint) from error
-        except ValueError as error:  # a value in the platform file cannot be sent at all
+            raise _classify_failure(error, endpoint) from error
+        except ValueError as error:  # a value in the platform file cannot be encoded
             raise _LostError(f"the request to {endpoint} is not possible: {error}.") from error
-        except (KeyError, TypeError, AttributeError) as error:  # JSON, but not as Proxmox writes it
-            raise _LostError(f"{endpoint} answers {method} {path}, but not as Proxmox VE would.") from error
-        if isinstance(answer, dict) and isinstance(
-            answer.get("errors"), bytes
-        ):  # this is how proxmoxer reports invalid JSON
-            raise _LostError(f"{endpoint} cut its answer short: the response to {method} {path} is not valid JSON.")
-        return answer
+        except (KeyError, TypeError, AttributeError) as error:  # valid JSON of the wrong shape
+            raise _LostError(f"{endpoint} returned a malformed response to {method} {path}.") from error
+        if isinstance(response, dict) and isinstance(
+            response.get("errors"), bytes
+        ):  # proxmoxer's report of invalid JSON
+            raise _LostError(f"{endpoint} sent truncated data: the response to {method} {path} is not valid JSON.")
+        return response
 
-    def _translated(self, error: ResourceException, endpoint: str, path: str) -> Exception:
-        """Given an error from Proxmox, return what it means."""
+    def _translate_error(self, error: ResourceException, endpoint: str, path: str) -> Exception:
+        """Translate a Proxmox error response into the matching exception."""
         code, text = error.status_code, _text_of(error)
         if code == 401:
             return Unreachable(
                 endpoint,
-                f"it refuses the token {self._token_id}.",
+                f"it rejects the token {self._token_id}.",
                 f"Check the secret in {self._token_file}, and that token and user are enabled and not expired (if they "
                 f"are: {no_expiry_command(self._token_id)}); then run: thems-jobs doctor.",
                 "token-refused",
@@ -192,12 +192,12 @@ class Connection:
         if code == 403:
             return Refused(
                 "privilege-missing", path, f"{text} (token {self._token_id}).",
-                "Grant it as described in docs/proxmox-role.md; then run: thems-jobs doctor.",
+                "Grant it as described in docs/getting-started/first-platform.md; then run: thems-jobs doctor.",
             )  # fmt: skip
-        if code in range(595, 600):  # the endpoint could not pass it on to the node, or lost the answer
-            return _LostError(f"{endpoint} got no answer for {path}: {text or code}.")
+        if code in range(595, 600):  # the endpoint could not proxy the request to the node, or lost the response
+            return _LostError(f"{endpoint} got no response for {path}: {text or code}.")
         if _TAKEN.search(text):
-            return StepFailed(path, f"{text}.", "The next attempt uses another id.", "vmid-taken")
+            return StepFailed(path, f"{text}.", "The next attempt uses another VMID.", "vmid-taken")
         if _TRANSIENT.search(text):
             return Transient(path, f"{text}.")
         return StepFailed(path, f"{text}.")
@@ -207,7 +207,7 @@ class Connection:
 
 
 def _connect(url: str, token_id: str, token: str, tls: ssl.SSLContext, timeout_s: float) -> ProxmoxAPI:
-    """Given an endpoint and a token, return its API; nothing is sent yet."""
+    """Return the API client for an endpoint. No request is sent yet."""
     user, _, token_name = token_id.partition("!")
     api = ProxmoxAPI(
         urlsplit(url).hostname,
@@ -226,7 +226,7 @@ def _connect(url: str, token_id: str, token: str, tls: ssl.SSLContext, timeout_s
 
 
 def _is_quorate(status: object) -> bool:
-    """Given the cluster's status as a node sees it, return whether that node may change anything."""
+    """Return whether a node's cluster/status response shows quorum."""
     return isinstance(status, list) and all(isinstance(row, dict) and row.get("quorate", 1) for row in status)
 
 
@@ -234,34 +234,34 @@ def _is_quorate(status: object) -> bool:
 
 
 def _as_sent(name: str, value: object) -> object:
-    """Given an option, return it as Proxmox expects it: booleans as 1 and 0, SSH keys percent-encoded once."""
+    """Encode a parameter for Proxmox: booleans as 1 and 0, SSH keys percent-encoded once."""
     if isinstance(value, bool):
         return int(value)
     return quote(unquote(str(value)), safe="") if name == "sshkeys" else value
 
 
 def _text_of(error: ResourceException) -> str:
-    """Given an error answer, return Proxmox's own message, including those about single parameters."""
+    """Return the message of a Proxmox error response, including per-parameter errors."""
     reason = str(error.content or "").strip()
     if isinstance(error.errors, dict):
-        said = [f"{name}: {str(text).strip()}" for name, text in error.errors.items() if not isinstance(text, bytes)]
-        reason = " ".join([reason, *said]).strip()
+        details = [f"{name}: {str(text).strip()}" for name, text in error.errors.items() if not isinstance(text, bytes)]
+        reason = " ".join([reason, *details]).strip()
     return reason.rstrip(".")
 
 
-def _translated_failure(error: requests.exceptions.RequestException, endpoint: str) -> Exception:
-    """Given why no answer came, return an error that says whether the request may have been carried out."""
+def _classify_failure(error: requests.exceptions.RequestException, endpoint: str) -> Exception:
+    """Return _NotSentError or _LostError, depending on whether the cluster may have received the request."""
     text = str(error)
     if "CERTIFICATE_VERIFY_FAILED" in text:
-        why = re.search(r"certificate verify failed: ([^()]*)", text)
-        reason = why.group(1).strip() if why else "it cannot be verified"
+        match = re.search(r"certificate verify failed: ([^()]*)", text)
+        reason = match.group(1).strip() if match else "it cannot be verified"
         return _NotSentError(f"{endpoint} has an invalid certificate: {reason}.")
     cause = getattr(error.args[0] if error.args else None, "reason", None)
     never_sent = isinstance(error, (requests.exceptions.ConnectTimeout, requests.exceptions.SSLError))
     if never_sent or type(cause).__name__ in ("NewConnectionError", "NameResolutionError"):
         return _NotSentError(f"{endpoint} cannot be reached ({_cause_text(cause) or type(error).__name__}).")
     if isinstance(error, requests.exceptions.Timeout):
-        return _LostError(f"{endpoint} did not answer in time.")
+        return _LostError(f"{endpoint} did not respond in time.")
     return _LostError(f"{endpoint} dropped the connection.")
 
 
@@ -269,8 +269,8 @@ def _cause_text(cause: object) -> str:
     return str(cause).rpartition(": ")[2].strip() if cause else ""
 
 
-def _unanswered(error: Exception) -> ThemsError:
-    """Given that no endpoint answered, return the error for people."""
+def _build_unreachable_error(error: Exception) -> ThemsError:
+    """Return the user-facing error for a request that failed on every endpoint."""
     if "certificate" in str(error):
         return Unreachable(
             "Proxmox API", str(error),

@@ -1,4 +1,4 @@
-"""Proxmox' responses as plain values. Call these parsers inside `parsing_response`."""
+"""Parsers for Proxmox API responses. Call them inside `parsing_response`."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -14,7 +14,7 @@ _STORAGE_LOCKED = re.compile(r"cfs-lock 'storage-[^']*' error|/pve-storage-[^']*
 
 @dataclass(frozen=True)
 class VmRow:
-    """A VM or container in the list of the whole cluster, where name, size and status lag by up to 10 s."""
+    """A VM or container in cluster/resources, where name, size and status lag by up to 10 s."""
 
     vmid: int
     name: str
@@ -31,14 +31,14 @@ class VmRow:
 
 @dataclass(frozen=True)
 class Resources:
-    """Everything in the cluster, from one answer."""
+    """The cluster's VMs, nodes and storages, from one response."""
 
     vms: tuple[VmRow, ...]
     nodes: dict[str, Node]
     storages: tuple[Storage, ...]
 
     def mark_unreachable(self, nodes: Iterable[str]) -> "Resources":
-        """Given nodes that did not answer when they were asked themselves, return the same with them marked."""
+        """Return a copy in which these nodes, which failed a direct query, are marked unreachable."""
         silent = {name: replace(self.nodes[name], online=False, degradation=NodeDegradation.SILENT) for name in nodes}
         return replace(self, nodes={**self.nodes, **silent})
 
@@ -58,17 +58,17 @@ class VmConfig:
 
     @property
     def is_template(self) -> bool:
-        """True if it can be cloned. The configuration shows this at once, the list of all VMs up to 10 s late."""
+        """Whether the VM is a template. The configuration shows this at once; cluster/resources lags up to 10 s."""
         return self.options.get("template", "0") == "1"
 
     @property
     def is_half_cloned(self) -> bool:
-        """True if a clone has not finished its first disk: until then it has no name, no pool and this description."""
+        """Whether a clone is still copying its first disk. Until then the VM has no name and no pool."""
         return self.lock == "clone" and self.description.strip() == "qmclone temporary file"
 
     @property
     def memory_mib(self) -> int:
-        """Its memory, which Proxmox gives as a number or as current=NUMBER; the default of 512 is Proxmox's own."""
+        """The VM's memory. Proxmox writes NUMBER or current=NUMBER, and defaults to 512 (see qm.conf(5))."""
         return int(self.options.get("memory", "512").removeprefix("current=").partition(",")[0])
 
     @property
@@ -84,10 +84,10 @@ class VmConfig:
 
 @dataclass(frozen=True)
 class Token:
-    """Our API token. `separated`: it has only privileges that it and its user were both given, which is the default."""
+    """An API token. `separated`: privilege separation (the default); it needs each privilege on token and user."""
 
     separated: bool
-    ends_at: float  # unix time at which it or its user expires, or 0 if neither does
+    ends_at: float  # Unix time at which it or its user expires, or 0 if neither does
 
 
 @dataclass(frozen=True)
@@ -105,14 +105,14 @@ class Task:
 
     @property
     def has_storage_lock_error(self) -> bool:
-        """True if it failed because somebody else had the lock under which its storage allocates."""
+        """Whether the task failed because another task held the storage's allocation lock."""
         return _STORAGE_LOCKED.search(self.error) is not None
 
 
 def parse_vm_row(row: Mapping[str, Any]) -> VmRow:
     return VmRow(
         vmid=int(row["vmid"]),
-        # pvestatd lists a VM that it saw before it had a name as "VM 105", and for 10 s on
+        # For up to 10 s, pvestatd lists a VM that it first saw without a name as "VM 105".
         name=str(row.get("name") or "").removeprefix(f"VM {row['vmid']}"),
         node=expect(row["node"], str),
         pool=str(row.get("pool") or ""),
@@ -127,7 +127,7 @@ def parse_vm_row(row: Mapping[str, Any]) -> VmRow:
 
 
 def find_token(users: Iterable[Mapping[str, Any]], token_id: str) -> Token | None:
-    """Given the users with their tokens, return the token with this id, or None if it is not among them."""
+    """Return the token with this ID from an access/users response, or None if it is not listed."""
     userid, _, name = token_id.partition("!")
     for user in users:
         for row in user.get("tokens") or ():  # null for a user without tokens
@@ -142,10 +142,10 @@ def parse_tags(text: str) -> tuple[str, ...]:
 
 
 def find_restricted_tags(options: Mapping[str, Any], wanted: Iterable[str]) -> frozenset[str]:
-    """Given the cluster's options and some tags, return the tags that only administrators may set.
+    """Return those of the tags that only administrators may set, according to cluster/options.
 
-    `allowed-tags` has all that we may set, besides new ones where tags are free; for an administrator's token, that
-    includes the registered ones. Before Proxmox VE 9 it was not there.
+    `allowed-tags` (since Proxmox VE 9) lists the tags that the token may set; with free access, new tags are allowed
+    too. For an administrator's token it includes the registered tags.
     """
 
     def listed(value: Any) -> tuple[str, ...]:
@@ -160,19 +160,19 @@ def find_restricted_tags(options: Mapping[str, Any], wanted: Iterable[str]) -> f
 
 
 def parse_node(row: Mapping[str, Any], vms: Iterable[VmRow], *, answers: bool) -> Node:
-    """Given a node's row and the VMs that count, return the node with the cores and memory allocated on it.
+    """Parse a node's row, adding the cores and memory allocated to those of `vms` that are on it.
 
-    `answers` says whether a node that is not online has answered when it was asked itself.
+    `answers` is whether a node that is not listed as online responded to a direct query.
     """
     state = row.get("status")
-    mine = [vm for vm in vms if vm.node == row["node"]]
+    own_vms = [vm for vm in vms if vm.node == row["node"]]
     return Node(
         name=expect(row["node"], str),
         online=state == "online" or (state == "unknown" and answers),
         cores=int(row.get("maxcpu", 0)),
-        cores_used=sum(vm.cores for vm in mine),
+        cores_used=sum(vm.cores for vm in own_vms),
         memory_mib=int(row.get("maxmem", 0)) >> 20,
-        memory_used_mib=sum(vm.memory_mib for vm in mine),
+        memory_used_mib=sum(vm.memory_mib for vm in own_vms),
         up_s=int(row.get("uptime", 0)),
         degradation={
             ("unknown", True): NodeDegradation.GREY,
@@ -195,7 +195,7 @@ def parse_storage(row: Mapping[str, Any]) -> Storage:
 
 
 def parse_disk_sample(storage: Storage, row: Mapping[str, Any]) -> DiskSample:
-    """Given a point in a storage's history, return how full it was."""
+    """Parse one point of a storage's RRD data."""
     name = f"storage {storage.name}" if storage.shared else f"storage {storage.name} on {storage.node}"
     used, total = float(row["used"]), float(row["total"])
     return DiskSample(float(row["time"]), name, int(used) >> 20, int(total - used) >> 20)
@@ -218,7 +218,7 @@ def parse_vm_config(row: Mapping[str, Any]) -> VmConfig:
 
 
 def parse_upid(upid: str) -> dict[str, Any]:
-    """Given a UPID, return its parts. Raise EffectFailed if it is not valid."""
+    """Parse a UPID into a task list row. Raise StepFailed if it is invalid."""
     match = re.fullmatch(r"UPID:([^:]+):[0-9A-F]{8}:[0-9A-F]{8,9}:([0-9A-F]{8}):([^:]+):([^:]*):([^:]+):", upid, re.I)
     if not match:
         raise StepFailed("task", f"{upid!r} is not a Proxmox task.")
@@ -227,10 +227,10 @@ def parse_upid(upid: str) -> dict[str, Any]:
 
 
 def parse_task(row: Mapping[str, Any]) -> Task:
-    """Given a row of a task list, return the task. Success is OK or WARNINGS; any other text is the error itself."""
+    """Parse a task list row. The status OK or WARNINGS means success; any other status is the error message."""
     ended, status = row.get("endtime"), str(row.get("status", ""))
     vmid, token = str(row.get("id", "")), row.get("tokenid")
-    well = ended is None or status == "OK" or re.fullmatch(r"WARNINGS: \d+", status)
+    succeeded = ended is None or status == "OK" or re.fullmatch(r"WARNINGS: \d+", status)
     return Task(
         upid=expect(row["upid"], str),
         node=expect(row["node"], str),
@@ -239,5 +239,5 @@ def parse_task(row: Mapping[str, Any]) -> Task:
         user=f"{row['user']}!{token}" if token else expect(row["user"], str),
         started_at=float(row["starttime"]),
         ended_at=None if ended is None else float(ended),
-        error="" if well else status or "unexpected status",
+        error="" if succeeded else status or "unexpected status",
     )

@@ -1,4 +1,4 @@
-"""Releases of a shop: their parts unpacked, put together into one archive, and kept."""
+"""Release artifacts: reading components, building archives and storing them."""
 
 from thems_jobs.clients.releases.archives import Archives
 from thems_jobs.clients.releases.components import Content, describe_component, read_folder, read_zip

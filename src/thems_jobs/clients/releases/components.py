@@ -1,4 +1,4 @@
-"""The files of one part of a shop: from a folder of ours, or from a zip archive that nobody needs to trust."""
+"""The files of a component (core, plugin or theme), read from a local directory or an untrusted zip archive."""
 
 import hashlib
 import re
@@ -12,11 +12,11 @@ from thems_jobs.core.shop.manifest import CORE
 from thems_jobs.errors import StepFailed, UsageError
 from thems_jobs.resources import is_stray
 
-Content = Mapping[str, bytes]  # by path below the part's folder
+Content = Mapping[str, bytes]  # by path within the component
 
 SIZE_LIMIT = 1 << 30  # bytes, unpacked; WooCommerce has 120 MB
 FILES_LIMIT = 100_000
-HEADERS = 8192  # WordPress reads no more of a file to find its headers
+HEADERS = 8192  # bytes that WordPress' get_file_data() searches for headers
 EXCLUDED_NAMES = {".git", ".svn", "node_modules", ".DS_Store"}
 CORE_VERSIONS = {"version": "wp_version", "php": "required_php_version"}
 
@@ -24,31 +24,31 @@ CORE_VERSIONS = {"version": "wp_version", "php": "required_php_version"}
 def read_folder(folder: Path, keep_stray: bool = False) -> Content:
     """Return a directory's files, without editor backups and the like; `keep_stray` is for a fresh git checkout.
 
-    Raise UsageError if it is missing, or has links: they would lead nowhere.
+    Raise UsageError if the directory is missing or contains symlinks, which would break once deployed.
     """
     if not folder.is_dir():
-        raise UsageError("wrong-file", str(folder), ["there is no such folder."], "Nothing was changed.")
+        raise UsageError("config-invalid", str(folder), ["there is no such folder."], "Nothing was changed.")
     content = dict[str, bytes]()
     for path in sorted(folder.rglob("*")):
         name = path.relative_to(folder)
         if EXCLUDED_NAMES.isdisjoint(name.parts) and (keep_stray or not is_stray(name)):
             if path.is_symlink():
-                raise UsageError("wrong-file", str(path), ["this is a link: put the file itself there."])
+                raise UsageError("config-invalid", str(path), ["this is a symbolic link: replace it with the file."])
             if path.is_file():
                 content[name.as_posix()] = path.read_bytes()
     return content
 
 
 def read_zip(path: Path, key: str, flat: bool = False) -> Content:
-    """Given an archive with one folder in it, return that folder's files; `flat`: it has no folder.
+    """Return the files in a zip archive's single top-level directory, or at its root if `flat`.
 
-    Raise EffectFailed if it is damaged or has anything that could leave its folder or fill a disk.
+    Raise StepFailed if the archive is corrupt or oversized, or contains symlinks or path traversal.
     """
     try:
         with zipfile.ZipFile(path) as archive:
             entries = [entry for entry in archive.infolist() if not entry.is_dir()]
             if sum(entry.file_size for entry in entries) > SIZE_LIMIT or len(entries) > FILES_LIMIT:
-                raise _bad(key, "it is too large to be true")
+                raise _bad(key, "it exceeds the size or file count limit")
             return dict(_unpacked(archive, entries, key, 0 if flat else 1))
     except (zipfile.BadZipFile, OSError, RuntimeError, ValueError, EOFError) as error:
         raise _bad(key, f"it cannot be unpacked ({error})") from error
@@ -59,7 +59,7 @@ def _unpacked(
 ) -> Iterator[tuple[str, bytes]]:
     tops = {PurePosixPath(entry.filename).parts[0] for entry in entries}
     if skipped and len(tops) != 1:
-        raise _bad(key, f"it has {len(tops)} entries at its top, where one folder was expected")
+        raise _bad(key, f"it has {len(tops)} top-level entries, expected one folder")
     for entry in entries:
         name = PurePosixPath(entry.filename.replace("\\", "/"))
         if name.is_absolute() or ".." in name.parts or len(name.parts) <= skipped:
@@ -69,16 +69,16 @@ def _unpacked(
         with archive.open(entry) as file:
             data = file.read(entry.file_size + 1)
         if len(data) != entry.file_size:
-            raise _bad(key, f"{entry.filename!r} is not as large as it says")
+            raise _bad(key, f"{entry.filename!r} does not have its declared size")
         yield "/".join(name.parts[skipped:]), data
 
 
-def _bad(key: str, why: str) -> StepFailed:
-    return StepFailed(key, f"its archive was not used: {why}.", "Ask its maker.", "package-altered")
+def _bad(key: str, reason: str) -> StepFailed:
+    return StepFailed(key, f"its archive was not used: {reason}.", "Report this to the vendor.", "checksum-mismatch")
 
 
 def compute_checksum(content: Content) -> str:
-    """Return a digest of all names and files."""
+    """Return a SHA-256 checksum over all paths and contents."""
     total = hashlib.sha256()
     for name, data in sorted(content.items()):
         total.update(f"{name}\0{len(data)}\0".encode() + data)
@@ -86,21 +86,21 @@ def compute_checksum(content: Content) -> str:
 
 
 def describe_component(key: str, content: Content, source: str, sha256: str = "") -> Locked:
-    """Given a part's files, return its version and what it needs, as its own headers say.
+    """Return a component's lock file entry, with the version and requirements from its file headers.
 
-    Raise UsageError if it is not a WordPress, a plugin or a theme.
+    Raise UsageError if the files are not WordPress core, a plugin or a theme.
     """
     sha256 = sha256 or compute_checksum(content)
     if key == CORE:
         text = content.get("wp-includes/version.php", b"").decode(errors="replace")
-        told = {name: re.search(rf"\${variable} = '([^']+)'", text) for name, variable in CORE_VERSIONS.items()}
-        if told["version"]:
-            return Locked(told["version"][1], source, sha256, php=told["php"][1] if told["php"] else "")
-        raise UsageError("wrong-file", source, ["this is not WordPress: wp-includes/version.php is missing."])
+        matches = {name: re.search(rf"\${variable} = '([^']+)'", text) for name, variable in CORE_VERSIONS.items()}
+        if matches["version"]:
+            return Locked(matches["version"][1], source, sha256, php=matches["php"][1] if matches["php"] else "")
+        raise UsageError("config-invalid", source, ["this is not WordPress: wp-includes/version.php is missing."])
     main = find_main_file(key, content)
     if not main:
         kind = "plugin" if key.startswith("plugins/") else "theme"
-        raise UsageError("wrong-file", source, [f"this is not a {kind}: no file of it has its headers."])
+        raise UsageError("config-invalid", source, [f"this is not a {kind}: no file has the required headers."])
     headers = parse_headers(content[main])
     needs = tuple(slug.strip() for slug in headers.get("Requires Plugins", "").split(",") if slug.strip())
     return Locked(
@@ -118,7 +118,7 @@ def find_main_file(key: str, content: Content) -> str:
 
 
 def parse_headers(data: bytes) -> dict[str, str]:
-    """Given a file, return the headers in its first comment, as WordPress finds them."""
+    """Parse a file's plugin or theme headers like WordPress' get_file_data()."""
     text = data[:HEADERS].decode(errors="replace")
     found = re.findall(r"^[ \t/*#@]*([A-Z][A-Za-z ]+):(.*)$", text, re.MULTILINE)
     return {name: re.sub(r"\s*(?:\*/|\?>).*", "", value).strip() for name, value in reversed(found)}

@@ -1,4 +1,4 @@
-"""Speaks S3 with the object store, whoever runs it."""
+"""S3 clients, for the platform's object storage or an external S3 service."""
 
 from thems_jobs.clients.s3.buckets import Buckets
 from thems_jobs.clients.s3.connection import find_reachable_endpoint

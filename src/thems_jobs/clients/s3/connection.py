@@ -1,4 +1,4 @@
-"""Connects to an S3 endpoint with the jobs' key, and says in our words what went wrong there."""
+"""S3 connections with the jobs' access key, endpoint selection and error translation."""
 
 import socket
 from collections.abc import Iterator, Sequence
@@ -11,22 +11,19 @@ import urllib3
 from minio import Minio
 from minio.error import MinioException
 
-from thems_jobs.core.schema.platform import Store
+from thems_jobs.core.schema.store import Store
 from thems_jobs.errors import SHAPE_ERRORS, Transient, Unreachable
 from thems_jobs.tls import create_context
 
-PROBE_TIMEOUT_S = 1.0  # a machine in the same network accepts a connection in milliseconds, a missing one never
-TIMEOUT_S = 30.0  # a store that has just lost its leading machine answers after 20 s
-CONCURRENCY = 32  # addresses that are tried together
-REGION = "us-east-1"  # what S3 servers that have no regions call theirs
+PROBE_TIMEOUT_S = 1.0  # a live host on the same network accepts a connection in milliseconds
+TIMEOUT_S = 30.0  # object storage takes 20 s to respond after losing its leader
+CONCURRENCY = 32  # endpoints probed in parallel
+REGION = "us-east-1"  # the default of S3 servers without regions
 FAILURES = (MinioException, urllib3.exceptions.HTTPError, OSError, *SHAPE_ERRORS)  # minio parses responses unchecked
 
 
 def connect(store: Store, endpoint: str, at_once: int = 1) -> Minio:
-    """Given the store and one of its URLs, return a client with the jobs' key. Nothing is sent yet.
-
-    It keeps so many connections open for those that ask `at_once`.
-    """
+    """Return a client for one endpoint, with a connection pool of size `at_once`. No request is sent yet."""
     url = urlsplit(endpoint)
     web = urllib3.PoolManager(
         timeout=TIMEOUT_S, retries=urllib3.Retry(total=2, backoff_factor=0.5),
@@ -38,9 +35,9 @@ def connect(store: Store, endpoint: str, at_once: int = 1) -> Minio:
 
 
 def find_reachable_endpoint(endpoints: Sequence[str]) -> str:
-    """Given the URLs of one store, return the first that accepts a connection. Raise Unreachable if none does."""
+    """Return the first endpoint URL that accepts a TCP connection. Raise Unreachable if none does."""
 
-    def answers(endpoint: str) -> bool:
+    def is_reachable(endpoint: str) -> bool:
         url = urlsplit(endpoint)
         port = url.port or (443 if url.scheme == "https" else 80)
         with suppress(OSError), socket.create_connection((url.hostname, port), PROBE_TIMEOUT_S):
@@ -48,15 +45,19 @@ def find_reachable_endpoint(endpoints: Sequence[str]) -> str:
         return False
 
     with ThreadPoolExecutor(CONCURRENCY) as pool:
-        found = [endpoint for endpoint, there in zip(endpoints, pool.map(answers, endpoints), strict=True) if there]
+        found = [
+            endpoint
+            for endpoint, reachable in zip(endpoints, pool.map(is_reachable, endpoints), strict=True)
+            if reachable
+        ]
     if not found:
-        raise Unreachable("the object store", f"nothing answers at {', '.join(endpoints[:3])}.")
+        raise Unreachable("the object store", f"no endpoint responds at {', '.join(endpoints[:3])}.")
     return found[0]
 
 
 @contextmanager
 def translate_s3_errors(subject: str, doing: str) -> Iterator[None]:
-    """Raise Transient for whatever the store refuses or does not answer in this block."""
+    """Translate S3 and network errors in the block to Transient, with `doing` as the message prefix."""
     try:
         yield
     except FAILURES as error:

@@ -1,34 +1,28 @@
-"""Reads and writes the objects of one bucket, at whichever of the store's addresses answers."""
+"""Object operations on one bucket, with failover between S3 endpoints."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import cached_property
-from typing import BinaryIO, Protocol, cast
+from typing import BinaryIO, cast
 
 from minio import Minio
 from minio.error import S3Error
 
+from thems_jobs.clients import Readable
 from thems_jobs.clients.s3.buckets import Buckets
 from thems_jobs.clients.s3.connection import connect, find_reachable_endpoint, translate_s3_errors
-from thems_jobs.core.schema.platform import Store
+from thems_jobs.core.schema.store import Store
 
-LOCKED = "AccessDenied"  # the answer if an object's time has not come yet
-PART_SIZE = 64 << 20  # bytes in memory at a time; S3 takes 10,000 parts, so an object may have 625 GiB
-
-
-class Readable(Protocol):
-    """Anything that bytes can be read from; b"" is the end."""
-
-    def read(self, size: int = -1, /) -> bytes:
-        """Return at most so many bytes."""
+LOCKED = "AccessDenied"  # error code for a version under Object Lock retention
+PART_SIZE = 64 << 20  # bytes in memory at a time; with S3's limit of 10,000 parts, objects can reach 625 GiB
 
 
 class Objects:
-    """The objects of one bucket. Every method raises Unreachable or Transient if the store does not do it."""
+    """The objects of one bucket. Every method raises Unreachable or Transient on failure."""
 
     def __init__(self, store: Store, bucket: str, endpoints: Sequence[str]) -> None:
-        """Given the store's URLs, of which any will do, connect to nothing yet."""
+        """`endpoints` are equivalent URLs of one S3 service. Connect on first use."""
         self._store = store
         self._endpoints = endpoints
         self.bucket = bucket
@@ -42,10 +36,10 @@ class Objects:
         return connect(self._store, self._endpoint)
 
     @contextmanager
-    def _client(self, what: str) -> Iterator[Minio]:
-        """Give a client for one question. If it fails, the next one may go to another of the store's addresses."""
+    def _client(self, message: str) -> Iterator[Minio]:
+        """Yield a client for one operation. After a failure, the next operation selects an endpoint again."""
         try:
-            with translate_s3_errors(f"bucket {self.bucket}", what):
+            with translate_s3_errors(f"bucket {self.bucket}", message):
                 yield self._s3
         except Exception:
             self.__dict__.pop("_s3", None)
@@ -58,41 +52,41 @@ class Objects:
             return s3.bucket_exists(self.bucket)
 
     def list_sizes(self, prefix: str) -> dict[str, int]:
-        """Return the size of every object whose name begins so; {} if there is no such bucket yet."""
+        """Return the size in bytes of each object under a prefix, by key; {} if the bucket does not exist."""
         with self._client("its objects cannot be listed") as s3:
             if not s3.bucket_exists(self.bucket):
                 return {}
             return {str(found.object_name): found.size or 0 for found in s3.list_objects(self.bucket, prefix)}
 
     def list_modified_times(self) -> dict[str, float]:
-        """Return when every object was written, in unix seconds."""
+        """Return each object's modification time (Unix seconds), by key."""
         with self._client("its objects cannot be listed") as s3:
             listed = list(s3.list_objects(self.bucket))
             return {str(found.object_name): found.last_modified.timestamp() for found in listed if found.last_modified}
 
     def count_versions(self, prefix: str) -> dict[str, int]:
-        """Return how many versions there are of every object whose name begins so, also of those that were deleted."""
+        """Return the number of versions of each object under a prefix, including deleted objects."""
         with self._client("its objects cannot be listed") as s3:
             listed = s3.list_objects(self.bucket, prefix, recursive=True, include_version=True)
             return Counter(str(found.object_name) for found in listed if not found.is_delete_marker)
 
     def ensure_bucket(self) -> None:
-        """Make the bucket if it is missing, and set its rules as declared."""
+        """Create the bucket if it is missing, and apply its declared settings."""
         Buckets(self._store, self._endpoint).ensure({self.bucket: self._store.buckets[self.bucket]})
 
     def write(self, name: str, content: Readable) -> None:
-        """Write an object; it is there once all of it has been read. What `content` raises passes through."""
+        """Upload an object. It appears once `content` has been fully read. Errors from `content` propagate."""
         with self._client(f"{name} cannot be written") as s3:
             s3.put_object(self.bucket, name, cast(BinaryIO, content), -1, part_size=PART_SIZE, num_parallel_uploads=1)
 
     @contextmanager
     def open_object(self, name: str) -> Iterator[Readable]:
-        """Give an object's content as it comes."""
-        with self._client(f"{name} cannot be read") as s3, closing(s3.get_object(self.bucket, name)) as answer:
-            yield cast(Readable, answer)
+        """Yield an object's content as a stream."""
+        with self._client(f"{name} cannot be read") as s3, closing(s3.get_object(self.bucket, name)) as response:
+            yield cast(Readable, response)
 
     def remove(self, name: str) -> None:
-        """Remove an object and its older versions, but what is locked stays until its time has come."""
+        """Delete all versions of an object, except those still under Object Lock."""
         with self._client(f"{name} cannot be removed") as s3:
             for found in list(s3.list_objects(self.bucket, name, include_version=True)):
                 if found.object_name == name:

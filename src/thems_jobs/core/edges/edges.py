@@ -1,4 +1,4 @@
-"""Edges: what they say of themselves, and what they need. They are no VMs of ours: somebody made them."""
+"""Edge caches: their state and the steps they need. Edges are existing hosts, not VMs that thems-jobs creates."""
 
 import re
 from collections.abc import Collection, Mapping
@@ -14,144 +14,144 @@ from thems_jobs.core.roles.balancer import BalancerFacts
 from thems_jobs.core.schema.edges import EDGE
 from thems_jobs.core.schema.platform import ConfigError, Platform, is_address
 
-MIN_DEBIAN_RELEASE = 12  # release of Debian
+MIN_DEBIAN_RELEASE = 12
 COUNTRY = re.compile(r"[A-Z]{2}\Z")
 
 
 @dataclass(frozen=True)
 class Edge:
-    """What one of them says. A machine that was never configured says nothing."""
+    """The state that one edge reports. A host that was never configured has the defaults."""
 
-    role: str = ""  # what the jobs have made of it; "": nothing yet
-    configured: str = ""  # digest of what it was configured from
+    role: str = ""  # the role it was configured with; "": none yet
+    configured: str = ""  # digest of the applied configuration
     serves: bool = False
-    home_s: float | None = None  # how long home takes to answer it; None: it does not
-    known: bool = False  # home believes it visitors' addresses
+    home_s: float | None = None  # the origin's response time; None: the origin is unreachable
+    known: bool = False  # the origin trusts the client IPs that it forwards
     certificate: Certificate | None = None
-    others: tuple[str, ...] = ()  # where some program listens for visitors
+    others: tuple[str, ...] = ()  # addresses at which a service listens on the web ports
     system: str = ""  # "debian 13"
-    updates: int = 0  # packages of which its archive has newer ones, if somebody has asked
+    updates: int = 0  # upgradable packages; 0 if not queried
 
 
 @dataclass(frozen=True)
 class EdgeFacts:
-    """What was seen of all of them, by name, and the digest of what they should be configured from."""
+    """The state of each edge by name, and the digest of the desired configuration."""
 
     wanted: str = ""
     machines: Mapping[str, Edge | Unknown] = field(default_factory=dict)
 
 
 def describe_edge_problem(edge: Edge | Unknown) -> str:
-    """Return why nothing can be done to an edge, as the end of a sentence, or ""."""
+    """Return why an edge must not be changed, as a phrase that follows its name, or ""."""
     if isinstance(edge, Unknown):
         return edge.reason.rstrip(".")
     name, _, version = edge.system.partition(" ")
     if edge.system and (name != "debian" or not version.isdigit() or int(version) < MIN_DEBIAN_RELEASE):
-        return f"has {edge.system}, and was left alone: an edge needs Debian {MIN_DEBIAN_RELEASE} or newer"
+        return f"runs {edge.system} and was skipped: an edge needs Debian {MIN_DEBIAN_RELEASE} or newer"
     if edge.role not in ("", EDGE):
-        return f"is a machine with role {edge.role}, and was left alone: correct its address in the platform file"
+        return f"has the role {edge.role} and was skipped: correct its IP address in the platform file"
     if not edge.role and edge.others:
-        return f"has a program at {', '.join(edge.others)}, and was left alone: an edge needs a machine for itself"
+        return f"has a service listening on {', '.join(edge.others)} and was skipped: an edge needs a dedicated host"
     return ""
 
 
 def describe_edge_state(edge: Edge | Unknown) -> tuple[str, bool]:
-    """Return what an edge does now, as the end of a sentence, and whether all is well."""
-    if why := describe_edge_problem(edge):
-        return why, False
-    assert isinstance(edge, Edge)  # noqa: S101 - otherwise there was trouble
+    """Return (an edge's state as a phrase that follows its name, whether it is healthy)."""
+    if reasons := describe_edge_problem(edge):
+        return reasons, False
+    assert isinstance(edge, Edge)  # noqa: S101 - Unknown was handled above
     if not edge.role:
-        return "is no edge yet: thems-jobs provision edge", False
+        return "is not configured yet: thems-jobs provision edge", False
     if not edge.serves:
-        return "does not serve: thems-jobs provision edge", False
+        return "is not serving: thems-jobs provision edge", False
     if edge.home_s is None:
-        return "does not reach home, and shows visitors only what it has", False
+        return "cannot reach the origin and serves only cached content", False
     if not edge.known:
-        return "reaches home from another address than this: add that one to balancing.in_front", False
-    return f"serves, and home answers it within {edge.home_s:.2f} s", True
+        return "reaches the origin from a different IP address: add that one to balancing.trusted_proxies", False
+    return f"is serving; the origin responds within {edge.home_s:.2f} s", True
 
 
 def add_edge_steps(
-    platform: Platform, facts: Facts, plan: Plan, able: Collection[Action] = (Action.CONVERGE, Action.CERTIFY)
+    platform: Platform, facts: Facts, plan: Plan, able: Collection[Action] = (Action.CONVERGE, Action.ISSUE_CERTIFICATE)
 ) -> Plan:
-    """Given a plan, return it with what the edges need and the job is `able` to do, one after the other.
+    """Return the plan with the steps that the edges need, one edge at a time. `able` limits the actions.
 
-    The balancers come first: they must know whom to believe a visitor's address, and may be about to get a certificate.
+    The load balancers come first: they must trust the edges' X-Forwarded-For, and may be getting a new certificate.
     """
     seen, steps, changes = facts.get(EdgeFacts), list[Step](), list[Change]()
-    renewed = any(step.action is Action.CERTIFY for step in plan.steps)
+    renewed = any(step.action is Action.ISSUE_CERTIFICATE for step in plan.steps)
     for name, edge in seen.machines.items():
         if isinstance(edge, Unknown) or describe_edge_problem(edge) or not (edge.role or Action.CONVERGE in able):
             continue
         missing = _needed_actions(facts, seen.wanted, edge, renewed)
-        if why := {action: reason for action, reason in missing.items() if action in able}:
-            steps += [Step(action, name) for action in why]
-            changes.append(Change(_kind(edge, why), name, "", "; ".join(why.values())))
+        if reasons := {action: reason for action, reason in missing.items() if action in able}:
+            steps += [Step(action, name) for action in reasons]
+            changes.append(Change(_kind(edge, reasons), name, "", "; ".join(reasons.values())))
     balancers = [s.key for s in plan.steps if find_tier(platform, s.target) == platform.balancing.balancer_tier]
-    warnings = [f"{name} {said}." for name, edge in seen.machines.items() if (said := describe_edge_problem(edge))]
+    warnings = [f"{name} {text}." for name, edge in seen.machines.items() if (text := describe_edge_problem(edge))]
     return replace(
         plan, steps=(*plan.steps, *chain(steps, frozenset(balancers))), changes=(*plan.changes, *changes),
         warnings=(*plan.warnings, *warnings),
     )  # fmt: skip
 
 
-def _kind(edge: Edge, why: Collection[Action]) -> str:
-    return "make" if not edge.role else "upgrade" if Action.UPGRADE in why else "repair"
+def _kind(edge: Edge, reasons: Collection[Action]) -> str:
+    return "create" if not edge.role else "upgrade" if Action.UPGRADE in reasons else "repair"
 
 
 def _needed_actions(facts: Facts, wanted: str, edge: Edge, renewed: bool) -> dict[Action, str]:
-    """Return the steps that an edge needs, each with the reason."""
-    found, home = dict[Action, str](), find_latest_issued(facts.get(BalancerFacts).certificates)
+    """Return {action: reason} for the steps that an edge needs."""
+    found, origin = dict[Action, str](), find_latest_issued(facts.get(BalancerFacts).certificates)
     if edge.configured != wanted:
         found[Action.CONVERGE] = "its configuration is out of date" if edge.role else "it is new"
     elif not edge.serves:
-        found[Action.CONVERGE] = "it does not serve"
+        found[Action.CONVERGE] = "it is not serving"
     if edge.updates:
         found[Action.UPGRADE] = f"{humanize.format_count(edge.updates, 'package')} to upgrade"
-    if renewed or (home and (edge.certificate is None or edge.certificate.digest != home.digest)):
-        found[Action.CERTIFY] = "it needs the balancers' certificate"
+    if renewed or (origin and (edge.certificate is None or edge.certificate.digest != origin.digest)):
+        found[Action.ISSUE_CERTIFICATE] = "it needs the load balancers' certificate"
     return found
 
 
 def validate_tier_names(platform: Platform, names: Collection[str]) -> list[ConfigError]:
-    """Given what people named as tiers, return a mistake for each that the platform lacks. Edges count as one."""
+    """Return an error for each name that is not a tier of the platform. The edges count as a tier."""
     known = [*platform.tiers, *([EDGE] if platform.edges else [])]
-    expected = f"a tier that the platform has: {', '.join(known)}"
+    expected = f"one of the platform's tiers: {', '.join(known)}"
     return [ConfigError("TIERS", repr(name), expected) for name in names if name not in known]
 
 
 def validate(platform: Platform) -> list[ConfigError]:
-    """Given a platform, return all mistakes in its `edges` section."""
+    """Return all validation errors in the platform's `edges` section."""
     edges, found = platform.edges, list[ConfigError]()
     if edges is None:
         return []
     if platform.balancing.https is None:
         found.append(
-            ConfigError("edges", "no balancing.https", "HTTPS at the balancers: edges reach them by the internet")
+            ConfigError("edges", "no balancing.https", "HTTPS, because edges reach the origin over the internet")
         )
     if platform.shop is None:
-        found.append(ConfigError("edges", "no shop", "a shop whose pages and pictures they have"))
+        found.append(ConfigError("edges", "no shop", "a shop whose pages and media they cache"))
     if not edges.hosts:
-        found.append(ConfigError("edges.hosts", "none", "at least one machine"))
+        found.append(ConfigError("edges.hosts", "none", "at least one host"))
     for name, host in edges.hosts.items():
         if not is_address(host.address):
             found.append(ConfigError(f"edges.hosts.{name}.address", repr(host.address), "an IPv4 address"))
         if len(host.host_key.split()) < 2 or not host.host_key.startswith(("ssh-", "ecdsa-")):
-            expected = "a public SSH host key, as ssh-ed25519 AAAA…"
+            expected = "a public SSH host key, such as ssh-ed25519 AAAA…"
             found.append(ConfigError(f"edges.hosts.{name}.host_key", repr(host.host_key[:40]), expected))
         if wrong := [country for country in host.countries if not COUNTRY.match(country)]:
-            expected = "codes of two letters, as US and CA"
+            expected = "two-letter country codes, such as US and CA"
             found.append(ConfigError(f"edges.hosts.{name}.countries", ", ".join(map(repr, wrong)), expected))
         if find_tier(platform, name):
-            found.append(ConfigError(f"edges.hosts.{name}", repr(name), "a name that no machine of a tier can have"))
-    if edges.home and not is_address(edges.home):
-        found.append(ConfigError("edges.home", repr(edges.home), "an IPv4 address"))
-    if edges.disk_gib < 2:
-        found.append(ConfigError("edges.disk_gib", repr(edges.disk_gib), "at least 2"))
+            found.append(ConfigError(f"edges.hosts.{name}", repr(name), "a name that cannot be a tier's VM name"))
+    if edges.origin and not is_address(edges.origin):
+        found.append(ConfigError("edges.origin", repr(edges.origin), "an IPv4 address"))
+    if edges.cache_gib < 2:
+        found.append(ConfigError("edges.cache_gib", repr(edges.cache_gib), "at least 2"))
     if edges.dns and len(edges.hosts) < 2:
-        expected = "two at least, as any may die, and they answer for the shop's names; a small one at home will do"
-        found.append(ConfigError("edges.hosts", "one machine", expected))
+        expected = "at least two, because they are the shop's name servers; a small one at the origin is enough"
+        found.append(ConfigError("edges.hosts", "one host", expected))
     if edges.dns and platform.shop and not list_zones(platform):
-        expected = "a domain in which the shop has a name, as www: a whole domain cannot be given to other servers"
+        expected = "a domain in which the shop has a subdomain, such as www: the zone apex cannot be delegated"
         found.append(ConfigError("edges.dns.domain", repr(edges.dns.domain), expected))
     return found

@@ -1,4 +1,4 @@
-"""The meaning of a Jenkins job's config.xml, for comparing two without what Jenkins adds, drops or reorders."""
+"""Normalization of a Jenkins job's config.xml, so that comparisons ignore what Jenkins adds, drops or reorders."""
 
 import difflib
 import re
@@ -29,9 +29,7 @@ IGNORED_FIELDS: Mapping[str, Mapping[str, str | tuple[str, ...] | None]] = {
         "removeLastBuild": "false",
     },
 }  # fmt: skip
-ORDERED_ELEMENTS = (
-    "parameterDefinitions",
-)  # people see these children in their order; other children's order means nothing
+ORDERED_ELEMENTS = ("parameterDefinitions",)  # the only elements whose child order matters: it shows in the form
 SECRET_FIELD = re.compile(r"(<[\w.]*(?:token|password|passphrase|secret|apikey)\b[^>]*>)[^<]+", re.IGNORECASE)
 # Secrets as Jenkins encrypts them, and those in URLs.
 SECRET_TEXT = re.compile(r"\{A[A-Za-z0-9+/]{15,}={0,2}\}|(?<=://)[^/@\s<]+(?=@)")
@@ -43,7 +41,7 @@ _CONTROL = re.compile(r"&#(?:x0*(?:[0-8bcef]|1[0-9a-f])|0*(?:[0-8]|1[124-9]|2\d|
 
 
 def read_xml(text: str) -> Xml.Element:
-    """Given a config.xml, return its root element. Raise ValueError if it is not valid.
+    """Parse a config.xml and return its root element. Raise ValueError if it is invalid.
 
     Jenkins writes XML 1.1. The parser refuses that version number, and the control characters that it allows.
     """
@@ -57,24 +55,24 @@ def read_xml(text: str) -> Xml.Element:
 
 
 def normalize(text: str) -> tuple[str, ...]:
-    """Given a config.xml, return its lines in a form that is the same for all files with the same meaning."""
+    """Return a config.xml as canonical lines, equal for equivalent files. Raise ValueError if it is invalid."""
     return tuple(_lines(read_xml(text), 0))
 
 
 def format_diff(live: tuple[str, ...], wanted: tuple[str, ...]) -> str:
-    """Given two meanings, return the change as a unified diff with all secrets hidden."""
+    """Return a unified diff of two normalized files with secrets masked, or "" if they are equal."""
     before, after = ([_mask_secrets(line) for line in lines] for lines in (live, wanted))
     shown = "\n".join(difflib.unified_diff(before, after, "in Jenkins", "in git", n=DIFF_CONTEXT_LINES, lineterm=""))
     return shown or ("" if live == wanted else "(a secret differs, which is not shown)")
 
 
 def get_field(text: str, name: str) -> str:
-    """Given a config.xml, return the text of a field of its root element, or "" if there is none."""
+    """Return the text of a child of a config.xml's root element, or "" if there is none."""
     return read_xml(text).findtext(name, "").strip()
 
 
 def normalize_element(text: str, tag: str) -> tuple[str, ...]:
-    """Given a config.xml, return the meaning of the first element with this tag, or () if there is none."""
+    """Return the normalized lines of the first element with this tag, or () if it is missing or the XML is invalid."""
     try:
         found = next(read_xml(text).iter(tag), None)
     except ValueError:
@@ -83,7 +81,7 @@ def normalize_element(text: str, tag: str) -> tuple[str, ...]:
 
 
 def _lines(element: Xml.Element, depth: int) -> Iterator[str]:
-    """Yield an element's lines, with its children sorted unless their order means something."""
+    """Yield an element's lines, with its children sorted unless their order matters."""
     indent, opening = "  " * depth, _opening(element)
     children = _children(element)
     text = (element.text or "").replace("\r\n", "\n").strip() if not len(element) else ""
@@ -103,7 +101,7 @@ def _lines(element: Xml.Element, depth: int) -> Iterator[str]:
 
 
 def _opening(element: Xml.Element) -> str:
-    """Leave out the attribute `plugin`: it is only a version that Jenkins fills in."""
+    """Return the opening tag's content without `plugin`, a version attribute that Jenkins fills in."""
     attributes = (f" {key}={quoteattr(value)}" for key, value in sorted(element.attrib.items()) if key != "plugin")
     return element.tag + "".join(attributes)
 
@@ -114,7 +112,7 @@ def _children(element: Xml.Element) -> list[Xml.Element]:
 
 
 def _is_ignored(parent: Xml.Element, child: Xml.Element) -> bool:
-    """True for fields that Jenkins adds or drops by itself, and for empty fields, but not for empty objects."""
+    """Return whether Jenkins adds or drops this field by itself, or it is empty. Empty objects are not ignored."""
     known = IGNORED_FIELDS.get(parent.get("class", parent.tag), {})
     text, inner = (child.text or "").strip(), _children(child)
     if child.tag in known:
@@ -126,5 +124,5 @@ def _is_ignored(parent: Xml.Element, child: Xml.Element) -> bool:
 
 
 def _mask_secrets(line: str) -> str:
-    """Given a line, return it with any secrets hidden."""
+    """Return the line with all secrets masked."""
     return SECRET_TEXT.sub(HIDDEN, SECRET_FIELD.sub(rf"\1{HIDDEN}", line))

@@ -1,4 +1,4 @@
-"""How many machines a tier should have, which are removed first, and where there is room for new ones."""
+"""Tier sizes, the order in which VMs are removed, and the placement of new VMs on nodes."""
 
 import heapq
 from collections import Counter
@@ -13,48 +13,48 @@ from thems_jobs.core.schema.platform import Platform, Tier
 
 
 def compute_target(tier_name: str, tier: Tier, claims: Sequence[Claim]) -> int:
-    """Given the current claims, return how many machines the tier should have: its baseline or the highest claim."""
+    """Return a tier's target size: its baseline or the largest of the active `claims`."""
     return max(tier.baseline, *(claim.tiers.get(tier_name, 0) for claim in claims), 0)
 
 
 def compute_targets(platform: Platform, facts: Facts) -> dict[str, int]:
-    """Given the recorded claims, return every tier's target, or its baseline if the record cannot be read."""
+    """Return every tier's target size by name. If the record is unreadable, that is its baseline."""
     claims = list_active_claims(facts.known_record, facts.at)
     return {name: compute_target(name, tier, claims) for name, tier in platform.tiers.items()}
 
 
 def is_serving(machine: Machine) -> bool:
-    """True if the machine serves visitors now."""
+    """Return whether the VM serves traffic now."""
     runs_on = machine.running and machine.power != "stopping"
     return machine.phase is Phase.SERVING and runs_on and machine.health in ("", "ok")
 
 
 def count_serving(platform: Platform, facts: Facts, tier: str, besides: str = "") -> int:
-    """Return how many of a tier's machines serve now, on all nodes `besides` one.
+    """Return how many of a tier's VMs serve now, not counting those on the node `besides`.
 
-    One that runs counts although its node does not answer: that says nothing against the machine.
+    A running VM on an unreachable node counts, because it may well be healthy.
     """
-    seen = [machine.node for machine in facts.list_machines(tier) if is_serving(machine)]
+    known = [machine.node for machine in facts.list_machines(tier) if is_serving(machine)]
     unseen = [vm.node for vm in list_unreachable_vms(platform, facts, tier) if vm.runs]
-    return sum(node != besides for node in (*seen, *unseen))
+    return sum(node != besides for node in (*known, *unseen))
 
 
 def describe_problem(machine: Machine) -> str:
-    """Given a machine, return why it cannot serve now, or "" if nothing is known against it."""
+    """Return why a VM cannot serve now, or "" if no problem is known."""
     if not machine.running:
         return "switched off"
     if not machine.reachable:
-        return "does not answer"
+        return "unreachable"
     return "" if machine.health == "ok" else machine.health
 
 
 def sort_for_removal(machines: Sequence[Machine], last: Collection[str] = ()) -> list[Machine]:
-    """Given a tier's machines, return them in the order in which surplus ones are removed; those in `last` come last.
+    """Return a tier's VMs in the order in which surplus ones are removed. Those in `last` come last.
 
-    First those that are already leaving, then those that never served, then those that are down or unhealthy, then the
-    rest, except that one being backed up by Proxmox comes last, because the run would have to wait for it. Among
-    serving machines, one on the node with the most of them goes first, so that the others stay spread out. Among
-    equals, the highest number goes first. What a plan does to the remaining machines never changes this order.
+    First come VMs that are already draining, then those that never served, then those that are down or unhealthy, then
+    the rest. One that Proxmox is backing up comes last, because the run would have to wait for it. Among serving VMs,
+    one on the node with the most of them goes first, so that the others stay spread out. Ties go to the highest
+    number. What a plan does to the remaining VMs never changes this order.
     """
     placed = [machine for machine in machines if machine.phase is Phase.SERVING or machine.name in last]
     idle = [machine for machine in machines if machine.phase is not Phase.SERVING and machine.name not in last]
@@ -63,26 +63,26 @@ def sort_for_removal(machines: Sequence[Machine], last: Collection[str] = ()) ->
     for machine in sorted(placed, key=lambda m: parse_machine_number(m.name)):
         group = (machine.name in last, is_serving(machine) and machine.reachable, machine.was_locked)
         groups.setdefault(group, {}).setdefault(machine.node, []).append(machine)
-    crowd = Counter(machine.node for machine in placed)  # including those that go last
+    tier_count = Counter(machine.node for machine in placed)  # including those that go last
     for by_node in (groups[group] for group in sorted(groups)):
         while by_node:
-            node = max(by_node, key=lambda node: (crowd[node], parse_machine_number(by_node[node][-1].name)))
+            node = max(by_node, key=lambda node: (tier_count[node], parse_machine_number(by_node[node][-1].name)))
             order.append(by_node[node].pop())
-            crowd[node] -= 1
+            tier_count[node] -= 1
             if not by_node[node]:
                 del by_node[node]
     return order
 
 
 def exclude_node(platform: Platform, node: str) -> Platform:
-    """Given a node, return the platform as if it could not use that node; new machines are then placed on others."""
+    """Return the platform without `node`, so that new VMs are placed on the other nodes."""
     nodes = tuple(name for name in platform.proxmox.nodes if name != node)
     return replace(platform, proxmox=replace(platform.proxmox, nodes=nodes))
 
 
 @dataclass(frozen=True)
 class NodeCapacity:
-    """The free capacity of one node."""
+    """The free memory and cores of one node, and how many VMs of the tier it has (`of_tier`)."""
 
     node: str
     memory_mib: int
@@ -103,16 +103,16 @@ def compute_free_capacity(
     within: Collection[str] | None = None,
     freed: Collection[str] = (),
 ) -> list[NodeCapacity]:
-    """Given what this plan already places on each node, return what is left on each of our nodes that can take a clone.
+    """Return the free capacity of each online node of the platform that can take a clone for the tier.
 
-    If it is not for a clone, `within` names the nodes instead. Offline nodes never count. Our machines take up what
-    they have, or will have, unless they are to be `freed` first. Machines that are to be replaced do not count towards
-    a node's share, because they will be gone.
+    `promised` are the VMs that this plan already places, by node. If no clone is placed, `within` names the candidate
+    nodes instead. Managed VMs count with their current or future size, unless they are `freed` first. VMs that will be
+    `replaced` do not count towards spreading the tier.
     """
     proxmox = platform.proxmox
-    there = [m for m in facts.list_machines(tier_name) if m.exists or m.clone == "cloning"]
-    crowd = Counter(m.node for m in there if m.name not in replaced)
-    seen = _clone_nodes(platform, facts, tier_name) if within is None else within
+    existing = [m for m in facts.list_machines(tier_name) if m.exists or m.clone == "cloning"]
+    tier_count = Counter(m.node for m in existing if m.name not in replaced)
+    known = _clone_nodes(platform, facts, tier_name) if within is None else within
     memory_mib, cores = Counter[str](), Counter[str]()
     for machine in facts.machines.values():
         if machine.name in freed or machine.phase in SWITCHED_OFF:
@@ -128,15 +128,15 @@ def compute_free_capacity(
             node.name,
             node.memory_mib - node.memory_used_mib - proxmox.memory_reserve_mib - memory_mib[node.name],
             node.cores * proxmox.cpu_overcommit_ratio - node.cores_used - cores[node.name],
-            crowd[node.name],
+            tier_count[node.name],
         )
         for node in facts.nodes.values()
-        if node.online and node.name in proxmox.nodes and node.name in seen
+        if node.online and node.name in proxmox.nodes and node.name in known
     ]  # fmt: skip
 
 
 def get_clone_storage(platform: Platform, facts: Facts, tier_name: str) -> str:
-    """Given a tier, return the storage where its new machines' disks will be: that of its template."""
+    """Return the storage for the disks of a tier's new VMs: that of its template."""
     template = facts.get_template(tier_name)
     return (template.storage if template else "") or platform.tiers[tier_name].template.storage
 
@@ -149,31 +149,33 @@ def _clone_nodes(platform: Platform, facts: Facts, tier_name: str) -> set[str]:
 
 
 def place(tier: Tier, count: int, free: Sequence[NodeCapacity]) -> list[str]:
-    """Given the free capacity, return the nodes for up to `count` new machines.
+    """Return a node for each of up to `count` new VMs.
 
-    The node with the fewest machines of the tier comes first, then the one with the most memory left.
+    The node with the fewest VMs of the tier comes first, then the one with the most free memory.
     """
-    left = [(room.of_tier, -room.memory_mib, room.node, room) for room in free]
+    left = [(capacity.of_tier, -capacity.memory_mib, capacity.node, capacity) for capacity in free]
     heapq.heapify(left)
     chosen = list[str]()
     while left and len(chosen) < count:
-        room = heapq.heappop(left)[3]
-        if not room.fits(tier):
+        capacity = heapq.heappop(left)[3]
+        if not capacity.fits(tier):
             continue  # it will not fit later either
-        chosen.append(room.node)
-        room = NodeCapacity(room.node, room.memory_mib - tier.memory_mib, room.cores - tier.cores, room.of_tier + 1)
-        heapq.heappush(left, (room.of_tier, -room.memory_mib, room.node, room))
+        chosen.append(capacity.node)
+        capacity = NodeCapacity(
+            capacity.node, capacity.memory_mib - tier.memory_mib, capacity.cores - tier.cores, capacity.of_tier + 1
+        )
+        heapq.heappush(left, (capacity.of_tier, -capacity.memory_mib, capacity.node, capacity))
     return chosen
 
 
 def get_free_storage_mib(storages: Sequence[Storage], name: str) -> int | None:
-    """Given all nodes' storages, return the free space of the named one, or None if it is not active anywhere."""
+    """Return the named storage's free space (the minimum over all nodes), or None if it is not active anywhere."""
     free = [storage.free_mib for storage in storages if storage.name == name and storage.active]
     return min(free) if free else None
 
 
 def check_capacity(tier_name: str, tier: Tier, wanted: int, placed: int, facts: Facts) -> list[Refusal]:
-    """Given how many machines found a node, return the refusal for the rest."""
+    """Return a refusal if only `placed` of the `wanted` new VMs fit on the nodes."""
     if placed >= wanted:
         return []
     why = "".join(f"; node {name} {node.problem}" for name, node in sorted(facts.nodes.items()) if node.problem)
@@ -182,7 +184,7 @@ def check_capacity(tier_name: str, tier: Tier, wanted: int, placed: int, facts: 
     return [
         Refusal(
             "node-capacity", f"tier {tier_name}",
-            f"room for {placed} more machines of {tier.memory_mib} MiB and {tier.cores} cores{why}",
-            f"room for {wanted}", "Ask for fewer machines, free memory or cores on the nodes, or bring a node back.",
+            f"capacity for {placed} more VMs of {tier.memory_mib} MiB and {tier.cores} cores{why}",
+            f"capacity for {wanted}", "Request fewer VMs, free memory or cores on the nodes, or bring a node back.",
         )
     ]  # fmt: skip

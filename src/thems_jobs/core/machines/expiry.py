@@ -1,5 +1,4 @@
-"""What ends soon, unless somebody looks after it: our token at Proxmox, authorities and what they have signed, and
-templates that get too old for an event."""
+"""Expiry warnings for the Proxmox API token, CAs, mTLS certificates and templates."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -12,26 +11,26 @@ from thems_jobs.core.plan import Plan, Refusal
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import format_duration, format_time
 
-TOLERATED_FAILED_NIGHTS = 2  # that may fail before anybody is told
+TOLERATED_FAILED_NIGHTS = 2  # nightly template builds that may fail without a warning
 CA_EXPIRY_WARNING_S = 60 * 86400
-MTLS_EXPIRY_WARNING_S = MTLS_RENEW_BEFORE_S - 30 * 86400  # for a month, the nights have not renewed it
+MTLS_EXPIRY_WARNING_S = MTLS_RENEW_BEFORE_S - 30 * 86400  # nightly renewal has failed for a month
 TOO_OLD = "template-too-old"
 
 
 def expiry_warnings(platform: Platform, facts: Facts) -> list[str]:
-    """Return a sentence with the way out for all that ends soon, and is not renewed by itself.
+    """Return a warning, with the fix, for everything that expires soon and is not being renewed automatically.
 
-    A template is renewed when half of its time is over, so one that is older could not be.
+    A template is rebuilt at half its maximum age, so an older one means that the rebuild has failed.
     """
-    said, end = list[str](), facts.token_expires_at
-    if 0 < end < facts.at + EXPIRY_WARNING_S:
-        said.append(
-            f"The Proxmox token {platform.proxmox.token_id} ends on {format_time(end, platform.time_zone)}, and with it all "
-            f"jobs. As root on a node: {privileges.no_expiry_command(platform.proxmox.token_id)}"
+    warnings, token, expires_at = list[str](), platform.proxmox.token_id, facts.token_expires_at
+    if 0 < expires_at < facts.at + EXPIRY_WARNING_S:
+        warnings.append(
+            f"Proxmox API token {token} expires on {format_time(expires_at, platform.time_zone)}. All "
+            f"jobs will fail after that. As root on a node: {privileges.no_expiry_command(token)}"
         )
-    said += [describe_ca_expiry(place, at, facts.at, platform.time_zone) for place, at in facts.ca_expiries.items()]
+    warnings += [describe_ca_expiry(place, at, facts.at, platform.time_zone) for place, at in facts.ca_expiries.items()]
     ends = {name: machine.certified_until for name, machine in facts.machines.items() if machine.certified_until}
-    said.append(describe_mtls_expiry(ends, facts.at, platform.time_zone))
+    warnings.append(describe_mtls_expiry(ends, facts.at, platform.time_zone))
     for name, tier in platform.tiers.items():
         template = facts.get_template(name)
         if (
@@ -41,41 +40,41 @@ def expiry_warnings(platform: Platform, facts: Facts) -> list[str]:
             continue
         left_s = template.built_at + tier.template.max_age_days * DAY_S - facts.at
         if left_s > 0:
-            said.append(
+            warnings.append(
                 f"The template for {name} will be too old in {format_duration(left_s)}, as no newer one was built. "
                 f"Find out why: thems-jobs template build {name}"
             )
-    return [sentence for sentence in said if sentence]
+    return [sentence for sentence in warnings if sentence]
 
 
 def describe_ca_expiry(place: str, ends_at: float, now: float, zone: str) -> str:
-    """Given an authority's place in the platform file, return what people must know of its end, "" if that is far."""
+    """Return a warning if the CA at the configuration key `place` expires soon, otherwise ""."""
     if ends_at - now >= CA_EXPIRY_WARNING_S:
         return ""
-    verb = "ends" if ends_at > now else "ended"
-    return f"The authority {place} {verb} on {format_time(ends_at, zone)}. Make a new one as docs/secrets.md says."
+    verb = "expires" if ends_at > now else "expired"
+    return f"The CA {place} {verb} on {format_time(ends_at, zone)}. To replace it, see docs/how-to/rotate-secrets.md."
 
 
 def describe_mtls_expiry(ends: Mapping[str, float], now: float, zone: str) -> str:
-    """Given when the certificates of machines end, by name, return what people must know of it, "" if that is far."""
+    """Return a warning if mTLS certificates expire soon, otherwise "". `ends` maps VM names to Unix time."""
     soon = sorted(name for name, at in ends.items() if at - now < MTLS_EXPIRY_WARNING_S)
     if not soon:
         return ""
     first = min(ends.values())
-    verb = "ends" if first > now else "ended"
+    verb = "expires" if first > now else "expired"
     return (
-        f"For a month, no night has renewed the certificates of {', '.join(soon)}; the first {verb} on "
+        f"The mTLS certificates of {', '.join(soon)} are a month overdue for renewal; the first {verb} on "
         f"{format_time(first, zone)}. Find out why: thems-jobs certificate"
     )
 
 
 def allow_old_templates(plan: Plan) -> Plan:
-    """Given a plan to scale, return it with old templates allowed: an event does not wait for a new one."""
+    """Turn a scaling plan's refusals about old templates into warnings: an event cannot wait for a new template."""
 
     def allowed(refusal: Refusal) -> str:
         return (
-            f"The {refusal.subject} is too old ({refusal.measured}). The event takes it all the same, and the next "
-            f"os-upgrade brings the new machines up to date. {refusal.remedy}"
+            f"The {refusal.subject} is too old ({refusal.measured}). It is used for the event anyway, and the next "
+            f"os-upgrade brings the new VMs up to date. {refusal.remedy}"
         )
 
     old: Sequence[Refusal] = [refusal for refusal in plan.refusals if refusal.reference == TOO_OLD]

@@ -1,4 +1,4 @@
-"""Which machine is which: names, addresses, ids, and the stamp that identifies our own."""
+"""VM identity: names, IP addresses, VMIDs, and the stamp that marks a VM as managed."""
 
 import json
 from collections.abc import Collection, Iterable, Sequence
@@ -11,12 +11,12 @@ from thems_jobs.core.schema.platform import Platform, Tier, get_vmid_range, list
 
 
 def format_machine_name(platform: Platform, tier: str, number: int) -> str:
-    """Given a tier and a number from 1, return the machine's name."""
+    """Return the name of a tier's VM, as in `shop-web-7`. Numbers start at 1."""
     return f"{platform.name}-{tier}-{number}"
 
 
 def find_tier(platform: Platform, name: str) -> str | None:
-    """Given a VM's name, return its tier, or None if it is not a name of ours."""
+    """Return the tier in a VM's name, or None if the name does not follow this platform's pattern."""
     head, _, number = name.rpartition("-")
     if not (number.isascii() and number.isdigit()) or number.startswith("0"):
         return None
@@ -25,7 +25,7 @@ def find_tier(platform: Platform, name: str) -> str | None:
 
 
 def group_by_tier(platform: Platform, steps: Iterable[Step]) -> dict[str, list[Step]]:
-    """Given steps, return them by the tier of their machines; "" has those that are about none."""
+    """Group steps by the tier of their target. Steps whose target is not a VM are under ""."""
     steps, found = list(steps), dict[str, list[Step]]()
     tiers = {target: find_tier(platform, target) or "" for target in {step.target for step in steps}}
     for step in steps:
@@ -34,7 +34,7 @@ def group_by_tier(platform: Platform, steps: Iterable[Step]) -> dict[str, list[S
 
 
 def get_address(platform: Platform, name: str) -> str:
-    """Given a machine's name, return its address. Raise IndexError if its number is beyond the tier's range."""
+    """Return a VM's IP address. Raise IndexError if it has no tier, or its number is beyond the tier's range."""
     tier = find_tier(platform, name)
     if tier is None:
         raise IndexError(name)
@@ -42,7 +42,7 @@ def get_address(platform: Platform, name: str) -> str:
 
 
 def is_declared(platform: Platform, name: str) -> bool:
-    """True if the platform file has a tier and an address for a machine of this name."""
+    """Return whether the platform file has a tier and an IP address for a VM of this name."""
     tier = find_tier(platform, name)
     return tier is not None and parse_machine_number(name) <= len(list_addresses(platform.tiers[tier].network))
 
@@ -52,15 +52,12 @@ def find_free_names(
 ) -> list[str]:
     """Return the `count` lowest names that are free and not in `besides`, or fewer if the range is used up.
 
-    A name is free if no machine or foreign VM has it, and nothing answers at its address.
+    A name is free if no VM, managed or not, has it, and its IP address is unused.
     """
     addresses = list_addresses(platform.tiers[tier].network)
     renamed = [left for left in facts.orphaned_vms if left.kept]  # they still have the addresses of their names
-    taken = (
-        facts.machines.keys()
-        | besides
-        | {other.name for other in (*facts.unmanaged_vms, *facts.unreachable_vms, *renamed)}
-    )
+    others = {vm.name for vm in (*facts.unmanaged_vms, *facts.unreachable_vms, *renamed)}
+    taken = facts.machines.keys() | besides | others
     names = (format_machine_name(platform, tier, number) for number in range(1, len(addresses) + 1))
     free = (
         name
@@ -73,10 +70,10 @@ def find_free_names(
 def mark_running(
     platform: Platform, cut_off: Sequence[UnmanagedVm], answering: Collection[str]
 ) -> tuple[UnmanagedVm, ...]:
-    """Given the VMs on nodes that do not answer, and the addresses where something unexplained does, mark those that
-    run.
+    """Return the VMs on unreachable nodes with `runs` set. `answering` are the unexplained IP addresses that respond.
 
-    Proxmox forgets names. A VM without one runs if more addresses of its tier answer than VMs with names explain.
+    Proxmox forgets the names of such VMs. An unnamed VM counts as running if more addresses of its tier respond than
+    the named VMs account for.
     """
     left, found = {*answering}, list[UnmanagedVm]()
     for vm in sorted(cut_off, key=lambda vm: not vm.name):
@@ -89,17 +86,17 @@ def mark_running(
 
 
 def list_unreachable_vms(platform: Platform, facts: Facts, tier: str) -> list[UnmanagedVm]:
-    """Given a tier, return the VMs on nodes that do not answer that may be machines of it."""
+    """Return the VMs on unreachable nodes that may belong to a tier."""
     vmids = get_vmid_range(platform.tiers[tier])
-    away = [vm for vm in facts.unreachable_vms if not vm.kept]
-    return [vm for vm in away if find_tier(platform, vm.name) == tier or (not vm.name and vm.vmid in vmids)]
+    unreachable = [vm for vm in facts.unreachable_vms if not vm.kept]
+    return [vm for vm in unreachable if find_tier(platform, vm.name) == tier or (not vm.name and vm.vmid in vmids)]
 
 
 def unnamed_offline_vms(platform: Platform, facts: Facts, tier: str, listed: Collection[str]) -> list[UnmanagedVm]:
-    """Given a tier, return its machines on offline nodes whose names nobody can tell, if there are any.
+    """Return a tier's unnamed VMs on offline nodes, unless the backend lists account for all of them.
 
-    Proxmox forgets a VM's name some minutes after its node goes down. Machines that served are still `listed` by the
-    tier in front, so their names are known.
+    Proxmox forgets a VM's name some minutes after its node goes down. VMs that served are still `listed` by the
+    frontend, so their names are known.
     """
     without = [vm for vm in list_unreachable_vms(platform, facts, tier) if not vm.name]
     known = facts.machines.keys() | {vm.name for vm in facts.unreachable_vms}
@@ -108,19 +105,19 @@ def unnamed_offline_vms(platform: Platform, facts: Facts, tier: str, listed: Col
 
 
 def choose_vmids(tier: Tier, taken: Iterable[int], count: int) -> list[int]:
-    """Given all ids in use on the cluster, return up to `count` free ones of the tier, lowest first."""
+    """Return up to `count` free VMIDs of the tier, lowest first. `taken` are all VMIDs in use on the cluster."""
     used = set(taken)
     return list(islice((vmid for vmid in get_vmid_range(tier) if vmid not in used), count))
 
 
 def write_stamp(stamp: Stamp) -> str:
-    """Given a stamp, return the description that carries it. Earlier versions can read it if `data` is not in it."""
-    told = {key: value for key, value in asdict(stamp).items() if value or key != "data"}
-    return f"Made by thems-jobs; changed through Jenkins only.\n{json.dumps(told, sort_keys=True)}"
+    """Serialize a stamp as a VM description. An empty `data` is omitted."""
+    data = {key: value for key, value in asdict(stamp).items() if value or key != "data"}
+    return f"Made by thems-jobs; changed through Jenkins only.\n{json.dumps(data, sort_keys=True)}"
 
 
 def read_stamp(description: str) -> Stamp | None:
-    """Given a VM's description, return its stamp, or None if there is no valid one."""
+    """Return the stamp in a VM's description, or None if there is no valid one."""
     _, brace, rest = description.partition("{")
     try:
         data = json.loads(brace + rest)
@@ -128,25 +125,25 @@ def read_stamp(description: str) -> Stamp | None:
     except (ValueError, TypeError, KeyError, RecursionError):
         return None
     kinds = {"vmid": int, "phase": Phase, "since": float}
-    well = all(type(getattr(stamp, f.name)) is kinds.get(f.name, str) for f in fields(stamp))
-    return stamp if well else None
+    valid = all(type(getattr(stamp, f.name)) is kinds.get(f.name, str) for f in fields(stamp))
+    return stamp if valid else None
 
 
 def build_tags(stamp: Stamp) -> tuple[str, ...]:
-    """Given a stamp, return the tags for finding the machine in Proxmox, in Proxmox's own order."""
+    """Return the Proxmox tags for a stamp, sorted as Proxmox sorts them."""
     return tuple(sorted(("thems", f"tier-{stamp.tier}", f"phase-{stamp.phase}")))
 
 
 def list_all_tags(platform: Platform) -> tuple[str, ...]:
-    """Given a platform, return all tags that its machines may have."""
+    """Return all tags that the platform's VMs can have."""
     stamps = (Stamp("", "", 0, tier, phase) for tier in platform.tiers for phase in Phase)
     return tuple(sorted({tag for stamp in stamps for tag in build_tags(stamp)}))
 
 
 def ownership_problem(platform: Platform, vmid: int, name: str, pool: str, stamp: Stamp | None) -> str:
-    """Given a VM's properties, return "" if it is ours, or the reason why it is not.
+    """Return why a VM is not managed by this platform, or "" if it is.
 
-    A copy of one of our machines has its stamp and tags, but a different id; a namesake has no stamp.
+    A clone of a managed VM has its stamp and tags, but another VMID. A VM that only shares the name has no stamp.
     """
     if pool != platform.proxmox.pool:
         return f"it is in pool {pool!r}, not in {platform.proxmox.pool!r}" if pool else "it is in no pool"
@@ -157,32 +154,32 @@ def ownership_problem(platform: Platform, vmid: int, name: str, pool: str, stamp
     if (stamp.vmid, stamp.machine) != (vmid, name):
         return f"it has the stamp of {stamp.machine} ({stamp.vmid})"
     if not is_declared(platform, name):
-        return "the platform file has no place for it: no such tier, or too few addresses"
+        return "the platform file does not declare it: no such tier, or too few addresses"
     return "" if find_tier(platform, name) == stamp.tier else f"its stamp says tier {stamp.tier!r}"
 
 
 def resembles_managed_vm(platform: Platform, vmid: int, name: str, pool: str, tags: Iterable[str]) -> bool:
-    """True if a VM looks like one of ours: an id in our ranges, a name like ours, or our pool and tag."""
+    """Return whether a VM uses the platform's VMID ranges, its name pattern, or its pool and tag."""
     in_range = any(vmid in get_vmid_range(tier) for tier in platform.tiers.values())
     return in_range or find_tier(platform, name) is not None or (pool == platform.proxmox.pool and "thems" in tags)
 
 
 def format_vm_name(vm: UnmanagedVm) -> str:
-    """Given a VM, return what to call it. Proxmox forgets a VM's name some minutes after its node goes down."""
+    """Return a VM's label for messages. Proxmox forgets a VM's name some minutes after its node goes down."""
     return f"VM {vm.vmid} ({vm.name or 'name unknown'})"
 
 
 def describe_unreachable_vm(vm: UnmanagedVm) -> str:
-    """Given a VM on a node that does not answer, return a description."""
-    return f"{format_vm_name(vm)} is out of reach: {vm.why}" + (", but the machine runs" if vm.runs else "")
+    """Describe a VM on an unreachable node."""
+    return f"{format_vm_name(vm)} is unreachable: {vm.why}" + (", but the VM is running" if vm.runs else "")
 
 
 def describe_orphaned_vm(vm: UnmanagedVm) -> str:
-    """Given a VM that is left over, return a description."""
+    """Describe an orphaned VM and what left it behind."""
     name = f" ({vm.name})" if vm.name else ""
     return f"VM {vm.vmid}{name} on {vm.node} was left by {vm.why}"
 
 
 def format_destroy_command(vmid: int) -> str:
-    """Given such a VM's id, return the command that removes it, including disks that are not in its configuration."""
+    """Return the command that destroys an orphaned VM, including disks that are not in its configuration."""
     return f"qm unlock {vmid} && qm destroy {vmid} --destroy-unreferenced-disks 1"

@@ -1,4 +1,4 @@
-"""The life of one machine: given its facts, the remaining steps until it serves, or until it is gone."""
+"""The lifecycle of one VM: the remaining steps until it serves, is in the warm pool, or is destroyed."""
 
 from dataclasses import dataclass, replace
 
@@ -7,65 +7,65 @@ from thems_jobs.core.plan import Action, Step, Wait, add_predecessors, chain
 from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, TierUsage, TierUsages, log_server_available
 from thems_jobs.core.schema.platform import Platform
 
-DRAIN_QUIET_S = 2.0  # a machine counts as drained once no connection has been seen for this long
-LOG_FLUSH_TIMEOUT_S = (
-    60.0  # a machine's last log lines usually take five seconds to arrive; after this, something is wrong
-)
-RESERVE_KEY = f"{Action.RESERVE} record"
-ATTEMPTS = 3  # for a clone, start or stop, before giving up on the machine
+DRAIN_QUIET_S = 2.0  # a VM counts as drained once no connection has been seen for this long
+LOG_FLUSH_TIMEOUT_S = 60.0  # a VM's last log entries usually arrive within five seconds
+RESERVE_KEY = f"{Action.RESERVE_VMID} record"
+ATTEMPTS = 3  # for a clone, start or stop, before giving up on the VM
 # A Proxmox worker that dies leaves its storage locked for two minutes. Each attempt waits ten seconds for the lock.
 LOCK_ATTEMPTS, LOCK_PAUSE_S = 5, 40.0
-# Until then, it takes no part in its tier.
+# The steps before a VM takes any part in its tier.
 UNTIL_CONFIGURED = frozenset({
-    Action.CLONE, Action.AWAIT_CLONE, Action.AWAIT_UNLOCK, Action.CONFIGURE, Action.AWAIT_STOP, Action.START,
+    Action.CLONE, Action.AWAIT_CLONE, Action.AWAIT_UNLOCK, Action.SET_HARDWARE, Action.AWAIT_STOP, Action.START,
     Action.AWAIT_BOOT, Action.CONVERGE,
 })  # fmt: skip
 LOCKED_OUT = frozenset(action for action in Action if action.about.blocked_by_lock)
 
 
 def may_have_traffic(machine: Machine, use: MachineUsage) -> bool:
-    """True if the machine may have visitors: it serves, or did, or has the address that they use."""
+    """Return whether the VM may have traffic: it is serving or draining, or holds the VIP."""
     return machine.phase in (Phase.SERVING, Phase.DRAINING) or use.holds_vip
 
 
 def is_drained(facts: Facts, name: str) -> bool:
-    """True if the machine has had no connections for long enough."""
+    """Return whether the VM has had no connections for DRAIN_QUIET_S."""
     since = facts.quiet_since.get(name)
     return since is not None and facts.at - since >= DRAIN_QUIET_S
 
 
 def can_retry(machine: Machine) -> bool:
-    """True if a failed task on this machine may be tried again."""
+    """Return whether a failed Proxmox task on this VM may be retried."""
     return machine.run.clone_attempt < ATTEMPTS and machine.run.power_attempt < ATTEMPTS
 
 
 def cannot_start(machine: Machine) -> bool:
-    """True if a machine that never served cannot be started, for example because its disk is gone: it is made anew."""
+    """Return whether a VM that never served fails to start, for example without its disk, and must be rebuilt."""
     off = machine.exists and not machine.running and machine.phase is Phase.BUILDING
-    return off and not can_retry(machine) and (is_task_failed(machine.power) or is_being_destroyed(machine))
+    if is_being_destroyed(machine):
+        return off and machine.run.rebuilding
+    return off and is_task_failed(machine.power) and not can_retry(machine)
 
 
 def is_task_failed(state: str) -> bool:
-    """Given the state of a task, return True if it is an error text."""
+    """Return whether a task state (`Machine.clone` or `Machine.power`) is an error text."""
     return state != "" and state not in IN_PROGRESS
 
 
 def describe_boot_wait(machine: Machine) -> str:
-    """Given a machine that cannot be configured yet, return what we are waiting for."""
+    """Return the reason why a booting VM cannot be configured yet."""
     if machine.ssh_open and not machine.host_key:
-        return "SSH answers, but its guest agent does not (is qemu-guest-agent in its template's image?)"
+        return "SSH responds, but its guest agent does not (is qemu-guest-agent in its template's image?)"
     return "it is booting"
 
 
 def is_being_destroyed(machine: Machine) -> bool:
-    """True if Proxmox is already removing the machine, so that there is no way back."""
+    """Return whether Proxmox is already destroying the VM, which cannot be undone."""
     return machine.power == "destroying" or machine.locked == "destroyed"
 
 
 def is_unpromoted(facts: Facts, machine: Machine) -> bool:
-    """True if the machine does not serve yet, and its template was not promoted.
+    """Return whether the VM does not serve yet, and its template was not promoted.
 
-    Only os-upgrade gives such a machine visitors, to find out whether the template is any good.
+    Only os-upgrade sends traffic to such a VM, as a canary.
     """
     return (
         machine.stamp is not None
@@ -75,7 +75,7 @@ def is_unpromoted(facts: Facts, machine: Machine) -> bool:
 
 
 def has_rejected_template(facts: Facts, machine: Machine) -> bool:
-    """True if the machine serves, but is from a template that was set aside since: it is the first that may go."""
+    """Return whether the VM serves, but its template has since been rejected. Such VMs are removed first."""
     return machine.phase is Phase.SERVING and machine.build in facts.unpromoted_builds
 
 
@@ -83,9 +83,9 @@ def _wait(platform: Platform, action: Action, name: str, slot: str = "") -> Step
     limits = platform.timeouts
     reason, poll_s, deadline_s = {
         Action.AWAIT_CLONE: ("Proxmox is cloning its disk", 0.5, limits.clone_s),
-        Action.AWAIT_SYNC: ("it is receiving the cluster's data", 0.5, limits.sync_s),
-        Action.AWAIT_DRAIN: ("its users are finishing their requests", 1.0, limits.drain_s),
-        Action.AWAIT_LINES: ("its last log lines are on their way", 1.0, 2 * LOG_FLUSH_TIMEOUT_S),
+        Action.AWAIT_SYNC: ("it is receiving the cluster's data", 0.5, limits.state_transfer_s),
+        Action.AWAIT_DRAIN: ("its open requests are finishing", 1.0, limits.drain_s),
+        Action.AWAIT_LOGS: ("its last log entries are in transit", 1.0, 2 * LOG_FLUSH_TIMEOUT_S),
         Action.AWAIT_STOP: ("it is shutting down", 1.0, limits.stop_s),
         Action.AWAIT_DESTROY: ("Proxmox is removing it", 1.0, limits.destroy_s),
     }[action]
@@ -93,28 +93,28 @@ def _wait(platform: Platform, action: Action, name: str, slot: str = "") -> Step
 
 
 def _batched_step(action: Action, machine: Machine) -> Step:
-    """Return a step that can be done for several machines of a tier at once, as part of a batch."""
+    """Return a step that is performed in one batch for several VMs of a tier."""
     return Step(action, machine.name, batch=f"{action} {machine.tier}")
 
 
 def get_clone_slot(platform: Platform, tier: str) -> str:
-    """Given a tier, return the slot that its clones share, because Proxmox locks the storage for each clone."""
+    """Return the slot that a tier's clones share, because Proxmox locks the storage for each clone."""
     return f"clone {platform.tiers[tier].template.storage}"
 
 
 def insert_unlock_wait(
     platform: Platform, facts: Facts, machine: Machine, use: MachineUsage, steps: tuple[Step, ...]
 ) -> tuple[Step, ...]:
-    """Given a machine's steps, insert a wait before the first one that Proxmox's lock would refuse.
+    """Insert a wait before the first of a VM's steps that a Proxmox lock would block.
 
-    So a machine that is being backed up keeps its visitors until it can really leave.
+    A VM that is being backed up thus keeps its traffic until it can really be removed.
     """
     reason, deadline_s, closed = "its storage is locked, trying again", 2 * LOCK_PAUSE_S, frozenset({Action.CLONE})
     if machine.is_locked_by_proxmox:
         doing = "backing it up" if machine.locked == "backup" else f"working on it ({machine.locked})"
-        reason, deadline_s = f"Proxmox is {doing}", platform.timeouts.backup_s
-        # If it already has its share back, only its stamp is left to write, and that needs the lock to go.
-        closed = LOCKED_OUT | ({Action.RESTORE} if _has_full_weight(use) and not use.preferred else set())
+        reason, deadline_s = f"Proxmox is {doing}", platform.timeouts.proxmox_backup_s
+        # If it has its full weight again, undrain only writes the stamp, which the lock blocks.
+        closed = LOCKED_OUT | ({Action.UNDRAIN} if _has_full_weight(use) and not use.preferred else set())
     elif machine.run.clone_after <= facts.at:
         return steps
     first = next((index for index, step in enumerate(steps) if step.action in closed), None)
@@ -125,61 +125,60 @@ def insert_unlock_wait(
     return (*steps[:first], wait, add_predecessors(steps[first], frozenset({wait.key})), *steps[first + 1 :])
 
 
-# Until it serves
+# Putting a VM into service
 
 
 @dataclass(frozen=True)
 class _PendingWork:
-    """What is missing before a machine can serve."""
+    """The work that remains before a VM can serve."""
 
     boot: tuple[Step, ...]  # the remaining steps until it is running and reachable
     converge: bool  # it must be configured (again)
     joining: bool  # it must still join its tier's cluster
-    weight: bool  # it must get its share back
+    weight: bool  # its weight must be restored
 
 
 def plan_serving(
     platform: Platform, facts: Facts, uses: TierUsages, machine: Machine, node: str = ""
 ) -> tuple[Step, ...]:
-    """Given a machine, and a node if it must be cloned, return the remaining steps until it serves; () if it does.
+    """Return the remaining steps until a VM serves; () if it does. `node` is where to clone it, if needed.
 
-    A machine that was deprived of its share gets it back first. A serving machine that is stopped, unhealthy or
-    outdated is configured and checked again; an unfinished one continues where it was left.
+    A drained VM gets its weight back first. A serving VM that is stopped, unhealthy or outdated is configured and
+    checked again. An unfinished one continues where it stopped.
     """
     tier = uses[machine.tier]
-    use, lack = tier.get(machine.name), _find_pending_work(platform, facts, tier, machine, node)
-    renewed = machine.run.renewed and not lack.boot
-    steps = [_batched_step(Action.RESTORE, machine)] if lack.weight else []
-    steps += lack.boot
-    if lack.converge:
+    use, pending = tier.get(machine.name), _find_pending_work(platform, facts, tier, machine, node)
+    renewed = machine.run.renewed and not pending.boot
+    steps = [_batched_step(Action.UNDRAIN, machine)] if pending.weight else []
+    steps += pending.boot
+    if pending.converge:
         steps.append(_batched_step(Action.CONVERGE, machine))
-    serving = machine.phase is Phase.SERVING or lack.weight
+    serving = machine.phase is Phase.SERVING or pending.weight
     own = [Step(action, machine.name) for action in tier.setup_actions if action not in use.completed_setup]
-    if serving and not (lack.boot or lack.converge or renewed or lack.joining):
+    if serving and not (pending.boot or pending.converge or renewed or pending.joining):
         return insert_unlock_wait(platform, facts, machine, use, chain([*steps, *own]))
-    if lack.joining:
-        steps += [] if machine.joining and not lack.boot else [Step(Action.JOIN, machine.name)]
+    if pending.joining:
+        steps += [] if machine.joining and not pending.boot else [Step(Action.JOIN, machine.name)]
         steps.append(_wait(platform, Action.AWAIT_SYNC, machine.name))
     steps += own
-    if lack.boot or lack.converge or lack.joining or own or not machine.run.warm:
+    if pending.boot or pending.converge or pending.joining or own or not machine.run.warm:
         steps.append(Step(Action.CHECK, machine.name))
     if tier.front:
-        if not lack.weight and not (use.listed and all(weight > 0 for weight in use.weights)):
-            steps.append(_batched_step(Action.ADMIT, machine))
-        if lack.joining or not use.up:
-            wait = Wait(f"{tier.front_label} are checking it", 0.5, platform.timeouts.up_s)
-            steps.append(Step(Action.AWAIT_UP, machine.name, wait=wait))
+        if not pending.weight and not (use.listed and all(weight > 0 for weight in use.weights)):
+            steps.append(_batched_step(Action.ADD_BACKEND, machine))
+        if pending.joining or not use.up:
+            wait = Wait(f"{tier.front_label} are checking it", 0.5, platform.timeouts.health_check_s)
+            steps.append(Step(Action.AWAIT_HEALTHY, machine.name, wait=wait))
     return insert_unlock_wait(platform, facts, machine, use, chain([*steps, _batched_step(Action.SERVE, machine)]))
 
 
 def plan_standby(
     platform: Platform, facts: Facts, uses: TierUsages, machine: Machine, node: str = ""
 ) -> tuple[Step, ...]:
-    """Given a machine, and a node if it must be cloned, return the remaining steps until it is configured and switched
-    off, ready to serve after the time of a boot.
+    """Return the remaining steps until a VM is in the warm pool: configured and stopped, one boot away from serving.
 
-    Nobody uses it until then. If its tier forms a cluster, it joins that to get the data, and leaves it again. If it is
-    off already, what it lacks is done when it is needed.
+    `node` is where to clone it, if needed. It gets no traffic. In a clustered tier, it joins to get the data and
+    leaves again. If it is stopped already, any remaining work is done when it is started.
     """
     name, tier, steps = machine.name, uses[machine.tier], list[Step]()
     off = machine.exists and not (machine.running or machine.power)
@@ -192,47 +191,47 @@ def plan_standby(
         steps.append(Step(Action.STOP, name))
     if steps or machine.power == "stopping":
         steps.append(_wait(platform, Action.AWAIT_STOP, name))
-    return chain([*steps, Step(Action.STAND_BY, name)])
+    return chain([*steps, Step(Action.PARK, name)])
 
 
 def plan_package_change(
     platform: Platform, facts: Facts, uses: TierUsages, machine: Machine, action: Action
 ) -> tuple[Step, ...]:
-    """Given a machine that keeps data, return the steps until it serves with other packages.
+    """Return the steps that change a VM's packages in place and put it back into service.
 
-    `action` is UPGRADE, or REVERT to undo that. Nobody uses the machine meanwhile; its data stays where it is.
+    `action` is UPGRADE or REVERT_PACKAGES. The VM is drained meanwhile, and keeps its data.
     """
     tier, name = uses[machine.tier], machine.name
     use, steps = tier.get(name), [*_plan_boot(platform, machine, "")]
     if action is Action.UPGRADE and machine.phase is Phase.SERVING and not machine.run.prepared:
-        steps.append(Step(Action.PREPARE, name))  # if that is impossible, it serves on
+        steps.append(Step(Action.DOWNLOAD_PACKAGES, name))  # if this fails, it keeps serving
     steps += _plan_drain(platform, facts, tier, machine)
-    steps += [_batched_step(Action.RETIRE, machine)] if use.weights else []
+    steps += [_batched_step(Action.REMOVE_BACKEND, machine)] if use.weights else []
     steps += [Step(Action.LEAVE, name)] if use.must_leave_cluster else []
     steps.append(Step(action, name))
     stamp = replace(machine.stamp, phase=Phase.DRAINING) if machine.stamp else None
-    away = machine.updated(
+    upgraded = machine.updated(
         stamp=stamp, running=True, power="", ssh_open=True, host_key="known", health="ok", locked="", joining=False,
         warm=False, renewed=False,
     )  # fmt: skip
     then = {**uses, machine.tier: replace(tier, machines={**tier.machines, name: MachineUsage(quiet=True)})}
-    steps += plan_serving(platform, facts, then, away)
+    steps += plan_serving(platform, facts, then, upgraded)
     return insert_unlock_wait(platform, facts, machine, use, chain(steps))
 
 
 def _find_pending_work(platform: Platform, facts: Facts, tier: TierUsage, machine: Machine, node: str) -> _PendingWork:
     use, boot = tier.get(machine.name), _plan_boot(platform, machine, node)
-    unwell = machine.health not in ("", "ok")
+    unhealthy = machine.health not in ("", "ok")
     outdated = not machine.converged or machine.converged != facts.configurations.get(machine.tier, machine.converged)
     renewed = machine.run.renewed and not boot
     joining = tier.joins and (use.member is False or any(step.action is Action.START for step in boot))
-    share = not (boot or unwell or renewed or joining) and _needs_more_weight(tier, machine, use)
+    needs_weight = not (boot or unhealthy or renewed or joining) and _needs_more_weight(tier, machine, use)
     went_down = machine.phase in (Phase.SERVING, Phase.DRAINING) and bool(boot)
-    return _PendingWork(boot, outdated or (not renewed and (unwell or went_down)), joining, share)
+    return _PendingWork(boot, outdated or (not renewed and (unhealthy or went_down)), joining, needs_weight)
 
 
 def _plan_boot(platform: Platform, machine: Machine, node: str) -> tuple[Step, ...]:
-    """Given a machine, return the remaining steps until it is running and reachable."""
+    """Return the remaining steps until a VM is running and reachable."""
     name, slot, steps = machine.name, get_clone_slot(platform, machine.tier), list[Step]()
     cloning = machine.clone == "cloning" or (machine.exists and machine.locked == "clone")
     if not machine.exists and not cloning:
@@ -240,7 +239,7 @@ def _plan_boot(platform: Platform, machine: Machine, node: str) -> tuple[Step, .
     if steps or cloning:
         steps.append(_wait(platform, Action.AWAIT_CLONE, name, slot))
     if steps or (not machine.configured and machine.phase in (None, Phase.BUILDING)):
-        steps.append(Step(Action.CONFIGURE, name))
+        steps.append(Step(Action.SET_HARDWARE, name))
     if machine.power == "stopping":
         steps.append(_wait(platform, Action.AWAIT_STOP, name))
     if machine.power == "stopping" or (not machine.running and machine.power != "starting"):
@@ -252,26 +251,26 @@ def _plan_boot(platform: Platform, machine: Machine, node: str) -> tuple[Step, .
 
 
 def _needs_more_weight(tier: TierUsage, machine: Machine, use: MachineUsage) -> bool:
-    """True if the tier in front sends the machine less than its share, and could change that at once."""
+    """Return whether the VM's backend weight is too low, and can be restored at once."""
     if not tier.front:
         return False
     if use.preferred:
         return True
-    if machine.phase is Phase.DRAINING:  # unless it had left the lists already, and has just been admitted again
+    if machine.phase is Phase.DRAINING:  # unless it had been removed from the lists, and was just added again
         return any(weight != (tier.first_weight or FULL_WEIGHT) for weight in use.weights)
     return machine.phase is Phase.SERVING and not _has_full_weight(use)
 
 
 def _has_full_weight(use: MachineUsage) -> bool:
-    """True if every machine in front that answers gives this one a full share."""
+    """Return whether the VM has its full weight on every reachable frontend."""
     return use.listed and all(weight == FULL_WEIGHT for weight in use.weights)
 
 
-# Until it is gone
+# Removing a VM
 
 
 def plan_removal(platform: Platform, facts: Facts, uses: TierUsages, machine: Machine) -> tuple[Step, ...]:
-    """Given a machine, return the remaining steps until it is gone, or until it only sends the rest of its logs."""
+    """Return the remaining steps until a VM is destroyed, or only runs to ship its remaining logs."""
     name, steps, tier = machine.name, list[Step](), uses[machine.tier]
     use, cloning = tier.get(name), machine.clone == "cloning" or machine.locked == "clone"
     if cloning:
@@ -279,11 +278,11 @@ def plan_removal(platform: Platform, facts: Facts, uses: TierUsages, machine: Ma
     if machine.exists and not is_being_destroyed(machine):
         steps += _plan_drain(platform, facts, tier, machine)
     if use.weights:
-        steps.append(_batched_step(Action.RETIRE, machine))
+        steps.append(_batched_step(Action.REMOVE_BACKEND, machine))
     if machine.running and use.must_leave_cluster:
         steps.append(Step(Action.LEAVE, name))
     steps += _plan_log_flush(platform, uses, machine)
-    if steps and steps[-1].action is Action.HOLD:
+    if steps and steps[-1].action is Action.HOLD_FOR_LOGS:
         return insert_unlock_wait(platform, facts, machine, use, chain(steps))
     if (machine.running or machine.power == "starting") and machine.power != "stopping":
         steps.append(Step(Action.SWITCH_OFF if machine.phase is Phase.SENDING else Action.STOP, name))
@@ -291,20 +290,20 @@ def plan_removal(platform: Platform, facts: Facts, uses: TierUsages, machine: Ma
         steps.append(_wait(platform, Action.AWAIT_STOP, name))
     if machine.exists or cloning:
         if not is_being_destroyed(machine):
-            steps.append(Step(Action.DISCARD if machine.idle else Action.DESTROY, name))
+            steps.append(Step(Action.DESTROY_IDLE if machine.idle else Action.DESTROY, name))
         steps.append(_wait(platform, Action.AWAIT_DESTROY, name))
     return insert_unlock_wait(platform, facts, machine, use, chain(steps))
 
 
 def _plan_drain(platform: Platform, facts: Facts, tier: TierUsage, machine: Machine) -> list[Step]:
-    """Given a leaving machine, return the remaining steps until nobody uses it.
+    """Return the remaining steps until a VM has no connections.
 
-    If it stands alone and cannot be reached, nobody can tell who uses it, so there is no wait.
+    There is no wait for an unreachable VM without a frontend, because its connections cannot be counted.
     """
     name, steps, use = machine.name, list[Step](), tier.get(machine.name)
     leaves = machine.phase is Phase.DRAINING and not use.holds_vip and not any(use.weights)
     if (may_have_traffic(machine, use) or use.weights) and not leaves:
-        steps.append(_batched_step(Action.WITHDRAW, machine))
+        steps.append(_batched_step(Action.DRAIN, machine))
     alone = not tier.front and may_have_traffic(machine, use)
     visited = bool(use.weights) or (alone and machine.running and machine.ssh_open and machine.power != "stopping")
     if visited and (steps or not is_drained(facts, name)):
@@ -313,15 +312,22 @@ def _plan_drain(platform: Platform, facts: Facts, tier: TierUsage, machine: Mach
 
 
 def _plan_log_flush(platform: Platform, uses: TierUsages, machine: Machine) -> list[Step]:
-    """Given a machine that nobody uses any more, return the remaining steps until all its log lines have arrived.
+    """Return the remaining steps until all log entries of a drained VM have reached the log server.
 
-    If nobody takes them now, it stays on with them, and a later run goes on.
+    If the log server is down, the VM keeps running, and a later run removes it.
     """
-    heard_now, served = log_server_available(uses), machine.phase in SERVED
-    keeps_them = uses[machine.tier].accepts_logs is not None
-    if heard_now is None or keeps_them or not served or not machine.reachable or machine.run.lines == LOGS_SHIPPED:
+    accepts_logs, served = log_server_available(uses), machine.phase in SERVED
+    served = served or uses[machine.tier].get(machine.name).holds_vip  # keepalived can give the VIP to a new VM
+    is_log_server = uses[machine.tier].accepts_logs is not None
+    if (
+        accepts_logs is None
+        or is_log_server
+        or not served
+        or not machine.reachable
+        or machine.run.lines == LOGS_SHIPPED
+    ):
         return []
-    if heard_now and machine.run.lines != LOGS_STUCK:
-        said = [] if machine.run.last_words else [Step(Action.SIGN_OFF, machine.name)]
-        return [*said, _wait(platform, Action.AWAIT_LINES, machine.name)]
-    return [] if machine.phase is Phase.SENDING else [Step(Action.HOLD, machine.name)]
+    if accepts_logs and machine.run.lines != LOGS_STUCK:
+        flush = [] if machine.run.log_markers else [Step(Action.FLUSH_LOGS, machine.name)]
+        return [*flush, _wait(platform, Action.AWAIT_LOGS, machine.name)]
+    return [] if machine.phase is Phase.SENDING else [Step(Action.HOLD_FOR_LOGS, machine.name)]

@@ -1,4 +1,4 @@
-"""A machine's Debian packages: the installed ones, pending upgrades, and those of its template."""
+"""A VM's Debian packages: the installed ones, pending upgrades, and those of its template."""
 
 import hashlib
 from collections.abc import Iterable, Mapping
@@ -6,15 +6,15 @@ from dataclasses import dataclass, field
 
 from thems_jobs.core.facts import Unknown
 
-STALE_INDEX_S = (
-    2 * 86400.0
-)  # machines ask their archive twice a day; after this time, the list of upgrades is out of date
+STALE_INDEX_S = 2 * 86400.0  # VMs refresh their APT index twice a day; an older one is out of date
 
 
 @dataclass(frozen=True)
 class Update:
-    """A pending upgrade of a package. `since`: unix time at which the machine first knew of it, and `version_since` of
-    this very version, which may mend an earlier one."""
+    """A pending upgrade of a package. The field names are the JSON keys of `thems-packages`.
+
+    `since` is when the VM first saw any upgrade (Unix time), `version_since` when it first saw this version.
+    """
 
     installed: str
     version: str
@@ -25,9 +25,9 @@ class Update:
 
 @dataclass(frozen=True)
 class Packages:
-    """What a machine has, and its pending upgrades, by package. `refreshed_at`: when its archive last answered, or 0.
+    """A VM's installed versions and pending upgrades, by package. `refreshed_at`: its last APT refresh, or 0.
 
-    `broken` packages are installed only in part: their upgrade failed.
+    `broken` packages are only partly installed, because their upgrade failed.
     """
 
     release: str
@@ -38,7 +38,7 @@ class Packages:
 
     @property
     def digest(self) -> str:
-        """Equal for two machines that have the same packages in the same versions."""
+        """A hash that is equal for two VMs with the same packages in the same versions."""
         lines = [f"{name} {version}" for name, version in sorted(self.installed.items())]
         lines += [f"{name} broken" for name in sorted(self.broken)]
         return hashlib.sha256("\n".join(lines).encode()).hexdigest()[:12]
@@ -46,9 +46,9 @@ class Packages:
 
 @dataclass(frozen=True)
 class TemplatePackages:
-    """The packages of a template, by name. `text` is what an upgrade needs: their addresses and checksums, too.
+    """A template's package versions, by name. `text` is the list for an upgrade, with URLs and checksums too.
 
-    `build` names the template, if the list was offered to its tier's machines.
+    `build` is the template's build id, if the list was offered to the tier's VMs.
     """
 
     release: str
@@ -59,11 +59,11 @@ class TemplatePackages:
 
 @dataclass(frozen=True)
 class UpgradeResult:
-    """The result of an upgrade, or of undoing one. `changed`: versions before and after, by package; "" for none.
+    """The result of an upgrade or its rollback. `changed`: versions before and after, by package; "" for none.
 
-    `lost` are old versions that the archive no longer has, so they cannot be restored. `set_aside` are configuration
-    files that were changed on the machine and were kept; the package's new ones are beside them, as NAME.dpkg-dist.
-    `restart`: packages have changed since the machine booted.
+    `lost` are old versions that the APT repository no longer has, so they cannot be restored. `set_aside` are locally
+    modified configuration files that were kept; the package's new ones are beside them, as NAME.dpkg-dist.
+    `restart`: packages have changed since the VM booted.
     """
 
     changed: Mapping[str, tuple[str, str]]
@@ -73,9 +73,9 @@ class UpgradeResult:
 
 
 def diff_packages(template: TemplatePackages, machine: Packages) -> dict[str, tuple[str, str]]:
-    """Return, for each package that differs, the template's version and the machine's ("" for none).
+    """Return, for each package that differs, the template's version and the VM's ("" for none).
 
-    Packages that only the machine has do not count, such as a tool that somebody installed, or the previous kernel.
+    Packages that only the VM has do not count, such as a manually installed tool or the previous kernel.
     """
     return {
         name: (version, machine.installed.get(name, ""))
@@ -85,12 +85,12 @@ def diff_packages(template: TemplatePackages, machine: Packages) -> dict[str, tu
 
 
 def find_security_updates(machines: Iterable[Packages | Unknown], now: float) -> dict[str, float] | Unknown:
-    """Given a tier's machines, return by package the security updates pending on any of them, and since when."""
-    answered = [m for m in machines if isinstance(m, Packages) and m.refreshed_at > now - STALE_INDEX_S]
-    if not answered:
-        return Unknown("no machine has reached its archive for two days")
+    """Return the security updates pending on any of the VMs: by package, since when. Unknown without a fresh index."""
+    fresh = [m for m in machines if isinstance(m, Packages) and m.refreshed_at > now - STALE_INDEX_S]
+    if not fresh:
+        return Unknown("no VM has refreshed its APT index for two days")
     found: dict[str, float] = {}
-    for packages in answered:
+    for packages in fresh:
         for name, update in packages.pending.items():
             if update.security:
                 found[name] = min(update.since, found.get(name, update.since))

@@ -1,4 +1,4 @@
-"""What thems-jobs may do on a cluster: exactly the privileges that it needs, where and why. See docs/proxmox-role.md.
+"""The minimal Proxmox privileges of thems-jobs, with scope and reason. See docs/getting-started/first-platform.md.
 
 Names and paths are those of Proxmox VE 9, where VM.Monitor was replaced by VM.GuestAgent.*.
 """
@@ -11,7 +11,7 @@ from thems_jobs.core.schema.platform import Platform
 
 @dataclass(frozen=True)
 class Grant:
-    """A role, where it is granted, and its privileges with the reason for each."""
+    """A Proxmox role, the scope on which it is granted, and its privileges with the reason for each."""
 
     role: str
     where: str
@@ -20,47 +20,47 @@ class Grant:
 
 AUDIT = Grant(
     "ThemsLook",
-    "the whole cluster",
+    "the cluster",
     {
-        "Sys.Audit": "see which nodes are online, their size, whether there is quorum, how long tasks take",
-        "VM.Audit": "see which VMs have our ids or names, and how full nodes are; read our machines' configuration",
+        "Sys.Audit": "read node status and size, quorum and task durations",
+        "VM.Audit": "detect VMID and name conflicts, compute free node capacity, read VM configurations",
     },
 )
 MACHINES = Grant(
     "ThemsMachines",
     "the pool",
     {
-        "Pool.Audit": "see whether the pool exists",
-        "VM.Allocate": "create and remove machines, and convert them to templates",
+        "Pool.Audit": "check that the pool exists",
+        "VM.Allocate": "create and destroy VMs, and convert them to templates",
         "VM.Clone": "clone the templates, which are in the pool too",
         "VM.Config.CPU": "set cores",
-        "VM.Config.Disk": "give templates their disk and enlarge it",
+        "VM.Config.Disk": "attach and resize the disks of templates",
         "VM.Config.HWType": "give templates a serial console and a disk controller",
         "VM.Config.Memory": "set memory",
-        "VM.Config.Network": "attach machines to the bridge; set their address, account and SSH key",
+        "VM.Config.Network": "attach VMs to the bridge; set their IP address, user and SSH key",
         "VM.Config.Options": "set tags, description, protection, guest agent and start at boot; write the record",
-        "VM.GuestAgent.FileRead": "read a new machine's SSH host key before the first connection",
-        "VM.PowerMgmt": "start machines and shut them down",
+        "VM.GuestAgent.FileRead": "read a new VM's SSH host key before the first connection",
+        "VM.PowerMgmt": "start and shut down VMs",
     },
 )
 STORAGE = Grant(
     "ThemsStorage",
     "the storages of the templates",
     {
-        "Datastore.AllocateSpace": "create the disks of templates and machines",
-        "Datastore.Audit": "see free space",
+        "Datastore.AllocateSpace": "create the disks of templates and VMs",
+        "Datastore.Audit": "read free space",
     },
 )
 IMAGES = Grant(
     "ThemsImages", "the storages of the images", {"Datastore.Audit": "import the images that templates are built from"}
 )
-BRIDGES = Grant("ThemsBridges", "the bridges and vnets", {"SDN.Use": "attach machines to the bridge"})
+BRIDGES = Grant("ThemsBridges", "the bridges and vnets", {"SDN.Use": "attach VMs to the bridge"})
 LOCAL_ZONE = "localnetwork"  # the zone of plain bridges, which are not vnets of Proxmox's SDN
 ROLE = (AUDIT, MACHINES, STORAGE, IMAGES, BRIDGES)
 
 
 def list_granted_paths(platform: Platform) -> Iterator[tuple[str, Grant]]:
-    """Given a platform, return every access control path on which a role is needed, with that role."""
+    """Yield each ACL path on which the platform needs a role, with that role."""
     yield "/", AUDIT
     yield f"/pool/{platform.proxmox.pool}", MACHINES
     tiers = platform.tiers.values()
@@ -75,7 +75,7 @@ def list_granted_paths(platform: Platform) -> Iterator[tuple[str, Grant]]:
 
 
 def build_setup_commands(platform: Platform) -> list[str]:
-    """Given a platform, return the commands that an administrator runs once, on any node, to give us access."""
+    """Return the commands that an administrator runs once, on any node, to give thems-jobs access."""
     user, _, token = platform.proxmox.token_id.partition("!")
     lines = [f"pveum pool add {platform.proxmox.pool}"]
     lines += [f'pveum role add {grant.role} --privs "{" ".join(sorted(grant.privileges))}"' for grant in ROLE]
@@ -92,23 +92,23 @@ def build_setup_commands(platform: Platform) -> list[str]:
 
 
 def format_privsep_command(platform: Platform) -> str:
-    """Given a platform, return the command that gives its token all privileges of its user."""
+    """Return the command that gives the API token all privileges of its user."""
     user, _, token = platform.proxmox.token_id.partition("!")
     return f"pveum user token modify {user} {token} --privsep 0"
 
 
 def no_expiry_command(token_id: str) -> str:
-    """Given a token's id, return the command that lets it and its user never expire."""
+    """Return the command that removes the expiry date of an API token and its user."""
     user, _, token = token_id.partition("!")
     return f"pveum user token modify {user} {token} --expire 0 && pveum user modify {user} --expire 0"
 
 
 def format_record_command(platform: Platform) -> str:
-    """Given a platform, return the command that creates its record VM: no disk, never started."""
+    """Return the command that creates the record VM, which has no disk and is never started."""
     proxmox = platform.proxmox
     return f"qm create {proxmox.record_vmid} --name {platform.name}-record --pool {proxmox.pool} --memory 16"
 
 
 def format_ha_command(platform: Platform) -> str:
-    """Given a platform, return the command that has HA move its record VM if the node dies."""
+    """Return the command that makes Proxmox HA move the record VM if its node fails."""
     return f"ha-manager add vm:{platform.proxmox.record_vmid} --state stopped"

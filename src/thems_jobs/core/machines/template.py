@@ -1,4 +1,4 @@
-"""The remaining steps until tiers have an up-to-date template and a copy of it.
+"""Planning of template builds: the remaining steps until tiers have a current template and a copy of it.
 
 A template can be cloned only while its node is online, so each gets a copy on a second node: a full clone if the nodes
 share the storage, otherwise a second build. Old templates are removed once nothing depends on them.
@@ -26,9 +26,9 @@ from thems_jobs.core.schema.platform import Platform, Tier
 
 
 def plan_builds(platform: Platform, since: Mapping[str, float], facts: Facts) -> Plan:
-    """Given tiers, each with the earliest build time that will do, return the remaining steps for all their templates.
+    """Plan the template builds of several tiers. `since` maps each tier to the earliest acceptable build time.
 
-    They are built at once. Those for which there is no room beside the others come after them.
+    The builds run in parallel. Those that do not fit on the nodes beside the others run after them.
     """
     parts, left = list[Plan](), facts
     for tier, at in since.items():
@@ -46,7 +46,7 @@ def plan_builds(platform: Platform, since: Mapping[str, float], facts: Facts) ->
 
 
 def _subtract_capacity(platform: Platform, facts: Facts, part: Plan) -> Facts:
-    """Given what is planned for one tier, return the facts with the room that it leaves for the others."""
+    """Return the facts with the CPU, memory and storage for one tier's build subtracted."""
     nodes = {step.target: step.node for step in part.steps if step.action is Action.CREATE}
     coming = [facts.machines[step.target] for step in part.steps if step.action is Action.AWAIT_CREATE]
     machines = {m.name: replace(m, exists=True, node=nodes.get(m.name, m.node)) for m in coming}
@@ -60,7 +60,7 @@ def _subtract_capacity(platform: Platform, facts: Facts, part: Plan) -> Facts:
 
 
 def _merge_plans(parts: Iterable[Plan]) -> Plan:
-    """Given parts of a plan, merge them into one. Several may have the same refusals."""
+    """Merge plans into one, dropping duplicate refusals."""
     parts = [*parts]
     return Plan(
         tuple(step for part in parts for step in part.steps),
@@ -71,8 +71,7 @@ def _merge_plans(parts: Iterable[Plan]) -> Plan:
 
 
 def plan_build(platform: Platform, tier_name: str, since: float, facts: Facts) -> Plan:
-    """Given the facts, return the remaining steps until there is a template built after `since`, with the current
-    configuration, and a copy on a second node."""
+    """Plan a template with the current configuration, built at or after `since`, and its copy on a second node."""
     tier = platform.tiers[tier_name]
     templates = select_current_templates(
         facts.templates.get(tier_name, ()), tier, facts.configurations.get(tier_name, ""), since
@@ -91,21 +90,21 @@ def plan_build(platform: Platform, tier_name: str, since: float, facts: Facts) -
 
 
 def _last_step_keys(*parts: Plan) -> frozenset[str]:
-    """Return the last steps of these parts."""
+    """Return the keys of the steps in these plans that no other step waits for."""
     steps = [step for part in parts for step in part.steps]
     return frozenset(step.key for step in steps) - {key for step in steps for key in step.after}
 
 
 def _plan_leftover_removal(platform: Platform, tier: Tier, machines: Iterable[Machine]) -> Plan:
-    """Remove unfinished templates that are of no use. They may occupy the address for building the next one."""
+    """Plan the removal of abandoned, unfinished templates. They may occupy the IP address for the next build."""
     names = (tier.template.name, format_copy_name(tier))
     left = [m for m in machines if m.exists and not m.template and m.name not in names]
     changes = tuple(Change("remove", m.name, m.node, "left over from an earlier build") for m in left)
-    return Plan(tuple(step for machine in left for step in _discard(platform, machine)), changes=changes)
+    return Plan(tuple(step for machine in left for step in _plan_destroy(platform, machine)), changes=changes)
 
 
 def _plan_original(platform: Platform, tier_name: str, facts: Facts, after: frozenset[str]) -> Plan:
-    """Build a new template, or finish one, after the steps named in `after`."""
+    """Plan to build a new template, or to finish one, after the steps named in `after`."""
     tier = platform.tiers[tier_name]
     machine = facts.machines[tier.template.name]
     if _has_begun(machine):
@@ -113,30 +112,30 @@ def _plan_original(platform: Platform, tier_name: str, facts: Facts, after: froz
     else:
         nodes = place(tier, 1, compute_free_capacity(platform, facts, tier_name, {}, within=_build_nodes(tier, facts)))
         node, refusals = nodes[0] if nodes else "", _check_prerequisites(tier_name, tier, facts, len(nodes))
-    kind, why = ("finish", "an earlier run left it unfinished") if machine.exists else ("make", "a new template")
-    steps = _remaining(platform, machine, tier, node, facts.configurations.get(tier_name, ""), after)
+    kind, why = ("finish", "an earlier run left it unfinished") if machine.exists else ("create", "a new template")
+    steps = _plan_build_steps(platform, machine, tier, node, facts.configurations.get(tier_name, ""), after)
     return Plan(steps, tuple(refusals), (Change(kind, machine.name, node, why),))
 
 
 def _plan_copy(platform: Platform, tier_name: str, facts: Facts, homes: Collection[str], after: frozenset[str]) -> Plan:
-    """Copy a template to a second node, or say why that is not possible."""
+    """Plan a template's copy on a second node, or return a warning why that is not possible."""
     tier = platform.tiers[tier_name]
     machine, home = facts.machines[format_copy_name(tier)], min(homes)
     if len(homes) >= COPIES or len(platform.proxmox.nodes) < COPIES or not home:
         return Plan()
     node = machine.node if _has_begun(machine) else _copy_node(platform, tier_name, facts, home)
     if not node:
-        lacks = f"room on {tier.template.storage}"
+        lacks = f"free space on {tier.template.storage}"
         lacks += "" if is_shared(tier, facts.storages) else f" and {tier.template.image}"
         alone = f"Template {tier.template.name} is only on {home}, and cannot be cloned while that node is down"
         return Plan(warnings=(f"{alone}: no other online node has {lacks}. The next build adds the copy.",))
     if machine.exists or not is_shared(tier, facts.storages):
-        steps = _remaining(platform, machine, tier, node, facts.configurations.get(tier_name, ""), after)
+        steps = _plan_build_steps(platform, machine, tier, node, facts.configurations.get(tier_name, ""), after)
     else:
         begin = [] if machine.power == "copying" else [Step(Action.COPY, machine.name, node=node)]
         wait = _wait(Action.AWAIT_COPY, machine.name, "Proxmox is copying it", platform.timeouts.clone_s)
-        steps = chain([*begin, wait, *_conversion(platform, machine)], after)
-    return Plan(steps, changes=(Change("make", machine.name, node, f"to be cloned while {home} is down"),))
+        steps = chain([*begin, wait, *_plan_conversion(platform, machine)], after)
+    return Plan(steps, changes=(Change("create", machine.name, node, f"to be cloned while {home} is down"),))
 
 
 def _copy_node(platform: Platform, tier_name: str, facts: Facts, home: str) -> str:
@@ -151,9 +150,11 @@ def _copy_node(platform: Platform, tier_name: str, facts: Facts, home: str) -> s
     )
     if (get_free_storage_mib(facts.storages, tier.template.storage) or 0) < disks * tier.disk_gib * 1024:
         return ""
-    seeing = {s.node for s in facts.storages if s.name == tier.template.storage and s.active} - {home}
-    free = compute_free_capacity(platform, facts, tier_name, {}, within=seeing)  # it never runs, so any node will do
-    return max(free, key=lambda room: room.memory_mib).node if free else ""
+    with_storage = {s.node for s in facts.storages if s.name == tier.template.storage and s.active} - {home}
+    free = compute_free_capacity(
+        platform, facts, tier_name, {}, within=with_storage
+    )  # it never runs, so any node will do
+    return max(free, key=lambda capacity: capacity.memory_mib).node if free else ""
 
 
 def _build_nodes(tier: Tier, facts: Facts) -> frozenset[str]:
@@ -164,21 +165,21 @@ def _build_nodes(tier: Tier, facts: Facts) -> frozenset[str]:
 
 
 def _plan_pruning(platform: Platform, machines: Iterable[Machine], staying: int, after: frozenset[str]) -> Plan:
-    """Keep the newest `staying` builds. Remove older templates that no machine depends on, and say which cannot go."""
+    """Plan to keep the newest `staying` builds and remove older ones without linked clones. Warn if that failed."""
     templates = [(m, m.image.built_at) for m in machines if m.exists and m.template and m.image]
     stay = select_newest_builds((built_at for _, built_at in templates), staying)
     templates.sort(key=lambda pair: -pair[1])
     old = [machine for machine, built_at in templates if built_at not in stay and not machine.linked_clones]
     gone = [machine for machine in old if not machine.run.in_use]
     return Plan(
-        tuple(step for machine in gone for step in _discard(platform, machine, after)),
-        changes=tuple(Change("remove", m.name, m.node, "an old template that no machine depends on") for m in gone),
+        tuple(step for machine in gone for step in _plan_destroy(platform, machine, after)),
+        changes=tuple(Change("remove", m.name, m.node, "an old template that no VM depends on") for m in gone),
         warnings=tuple(f"Template VM {m.vmid} is kept: {m.run.in_use}." for m in old if m.run.in_use),
     )
 
 
 def _check_prerequisites(name: str, tier: Tier, facts: Facts, placed: int) -> list[Refusal]:
-    """Refuse a build if it lacks an image, a node with room, an id, or a free address."""
+    """Check that a build has a cloud image, node capacity, storage, a free VMID and a free IP address."""
     address, refusals = get_build_address(tier), _check_image(name, tier, facts)
     if not refusals:
         refusals = check_capacity(name, tier, 1, placed, facts)
@@ -193,14 +194,14 @@ def _check_prerequisites(name: str, tier: Tier, facts: Facts, placed: int) -> li
     if choose_image_vmid(tier, facts.taken_vmids) is None:
         refusals.append(
             Refusal(
-                "vmids-used-up", f"tier {name}", f"no free id in {tier.vmids}", "one for the template",
-                "Remove templates that no machine depends on, or widen the tier's vmids.",
+                "vmid-range-exhausted", f"tier {name}", f"no free VMID in {tier.vmids}", "one for the template",
+                "Remove templates that no VM depends on, or widen the tier's vmids.",
             )
         )  # fmt: skip
     if address in facts.taken_addresses:
         refusals.append(
             Refusal(
-                "addresses-used-up", f"tier {name}", f"{address}: {facts.taken_addresses[address]}",
+                "ip-range-exhausted", f"tier {name}", f"{address}: {facts.taken_addresses[address]}",
                 "the tier's last address free while a template is built", "Free it, or widen the tier's range.",
             )
         )  # fmt: skip
@@ -208,7 +209,7 @@ def _check_prerequisites(name: str, tier: Tier, facts: Facts, placed: int) -> li
 
 
 def _check_image(name: str, tier: Tier, facts: Facts) -> list[Refusal]:
-    """A build needs an image on an online node. A local storage is a separate one on each node."""
+    """Check that an online node has the cloud image. Local storage is separate on each node."""
     image = tier.template.image
     if image is None:
         remedy = f"Set tiers.{name}.template.image in the platform file."
@@ -218,13 +219,14 @@ def _check_image(name: str, tier: Tier, facts: Facts) -> list[Refusal]:
     return [
         Refusal(
             "image-missing", f"tier {name}", f"no online node has {image}",
-            f"it on a node with access to storage {tier.template.storage}", describe_image_remedy(image, facts.storages),
+            f"it on a node with access to storage {tier.template.storage}",
+            describe_image_remedy(image, facts.storages),
         )
     ]  # fmt: skip
 
 
 def describe_image_remedy(image: str, storages: Iterable[Storage]) -> str:
-    """Given an image that no node has, return what to do. A fresh Proxmox VE has no storage that allows images."""
+    """Return the fix for a cloud image that no node has. On a fresh Proxmox VE, no storage allows `import` content."""
     name = image.partition(":")[0]
     kinds = {kind for storage in storages if storage.name == name for kind in storage.content}
     upload = f"Download a cloud image with a guest agent to storage {name}, as {image}."
@@ -234,7 +236,7 @@ def describe_image_remedy(image: str, storages: Iterable[Storage]) -> str:
 
 
 def _has_begun(machine: Machine) -> bool:
-    """True if building this template has already started."""
+    """Return whether the build of this template has started."""
     return machine.exists or machine.power in ("creating", "copying")
 
 
@@ -242,8 +244,8 @@ def _wait(action: Action, name: str, reason: str, deadline_s: float) -> Step:
     return Step(action, name, wait=Wait(reason, 1.0, deadline_s))
 
 
-def _discard(platform: Platform, machine: Machine, after: frozenset[str] = frozenset()) -> tuple[Step, ...]:
-    """Given a VM that is of no use, return the steps that remove it, after those named in `after`."""
+def _plan_destroy(platform: Platform, machine: Machine, after: frozenset[str] = frozenset()) -> tuple[Step, ...]:
+    """Return the steps that stop and destroy a VM, after those named in `after`."""
     name, limits, steps = machine.name, platform.timeouts, list[Step]()
     if machine.running:
         steps += [] if machine.power == "stopping" else [Step(Action.STOP, name)]
@@ -252,10 +254,10 @@ def _discard(platform: Platform, machine: Machine, after: frozenset[str] = froze
     return chain([*steps, _wait(Action.AWAIT_DESTROY, name, "Proxmox is removing it", limits.destroy_s)], after)
 
 
-def _remaining(
+def _plan_build_steps(
     platform: Platform, machine: Machine, tier: Tier, node: str, roles: str, after: frozenset[str]
 ) -> tuple[Step, ...]:
-    """Given an unfinished template, return the remaining steps, after those named in `after`."""
+    """Return the remaining steps of a template's build, after those named in `after`."""
     name, limits, steps = machine.name, platform.timeouts, list[Step]()
     sealed = machine.image is not None and machine.image.making is TemplateStage.SEALED
     if not machine.exists and machine.power != "creating":
@@ -263,18 +265,18 @@ def _remaining(
     if not machine.exists or machine.locked == "create" or machine.power == "creating":
         steps.append(_wait(Action.AWAIT_CREATE, name, "Proxmox is importing the image", limits.clone_s))
     if machine.disk_gib < tier.disk_gib and not sealed:
-        steps += [] if machine.power == "growing" else [Step(Action.GROW, name)]
-        steps.append(_wait(Action.AWAIT_GROW, name, "Proxmox is enlarging its disk", limits.destroy_s))
+        steps += [] if machine.power == "growing" else [Step(Action.RESIZE_DISK, name)]
+        steps.append(_wait(Action.AWAIT_RESIZE, name, "Proxmox is resizing its disk", limits.destroy_s))
     if not sealed:
         steps += _steps_to_seal(platform, machine, roles)
     if not sealed or machine.running:
         steps += [] if machine.power == "stopping" else [Step(Action.STOP, name)]
         steps.append(_wait(Action.AWAIT_STOP, name, "it is shutting down", limits.stop_s))
-    return chain([*steps, *_conversion(platform, machine)], after)
+    return chain([*steps, *_plan_conversion(platform, machine)], after)
 
 
 def _steps_to_seal(platform: Platform, machine: Machine, roles: str) -> list[Step]:
-    """Given a template's machine, return the remaining steps until its role is installed and its identity removed."""
+    """Return the remaining steps until a template's role is installed and its machine identity removed."""
     name, limits, steps = machine.name, platform.timeouts, list[Step]()
     baked = machine.image is not None and machine.image.making in (TemplateStage.BAKED, TemplateStage.SEALING)
     if machine.image and machine.image.making is TemplateStage.BAKED and machine.image.roles != roles:
@@ -291,7 +293,7 @@ def _steps_to_seal(platform: Platform, machine: Machine, roles: str) -> list[Ste
     return [*steps, Step(Action.SEAL, name)]
 
 
-def _conversion(platform: Platform, machine: Machine) -> list[Step]:
+def _plan_conversion(platform: Platform, machine: Machine) -> list[Step]:
     begin = [] if machine.power == "converting" else [Step(Action.CONVERT, machine.name)]
     wait = _wait(
         Action.AWAIT_CONVERT, machine.name, "Proxmox is converting it to a template", platform.timeouts.clone_s

@@ -1,4 +1,4 @@
-"""Which hosts Zabbix should have, against those that it has: one comparison, whatever has happened to either."""
+"""Comparison of the hosts that Zabbix should have with those it has."""
 
 import hashlib
 import json
@@ -12,13 +12,13 @@ from thems_jobs.core.monitoring import templates
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.zabbix import derive_secret
 
-OWNER_TAG = "thems-jobs"  # the tag of hosts that we made, with the platform as its value
-DIGEST_TAG = "made-from"  # the tag that shows whether anything of a host has changed
+OWNER_TAG = "thems-jobs"  # host tag that marks managed hosts; its value is the platform's name
+DIGEST_TAG = "made-from"  # host tag with `DesiredHost.digest`, to detect changes
 
 
 @dataclass(frozen=True)
 class Vm:
-    """A VM as the cluster lists it. Without a name, its node is down, and the cluster has forgotten it."""
+    """A VM as Proxmox lists it. `name` is "" if its node is down and the cluster no longer reports the name."""
 
     vmid: int
     name: str
@@ -28,7 +28,7 @@ class Vm:
 
 @dataclass(frozen=True)
 class DesiredHost:
-    """A host as it should be in Zabbix. Without a secret (`psk`) for its agent, it only gets values."""
+    """A host as it should be in Zabbix. Without a pre-shared key (`psk`) it has no agent, only trapper items."""
 
     name: str
     address: str = "127.0.0.1"
@@ -40,13 +40,13 @@ class DesiredHost:
 
     @property
     def digest(self) -> str:
-        """A digest of all that it consists of."""
+        """A digest of all fields."""
         return hashlib.sha256(json.dumps(asdict(self), sort_keys=True).encode()).hexdigest()[:16]
 
 
 @dataclass(frozen=True)
 class Host:
-    """A host that Zabbix has. `platform` is "" if we did not make it."""
+    """A host that exists in Zabbix. `platform` is "" if thems-jobs did not create it."""
 
     id: str
     name: str
@@ -58,12 +58,12 @@ class Host:
 
 @dataclass(frozen=True)
 class Changes:
-    """What is to be done with Zabbix' hosts. `change` has the id of each that is there already."""
+    """The required changes to Zabbix hosts. `change` is keyed by the ID of the existing host."""
 
     create: tuple[DesiredHost, ...] = ()
     change: Mapping[str, DesiredHost] = field(default_factory=dict)
     remove: tuple[Host, ...] = ()
-    foreign: tuple[str, ...] = ()  # machines whose names somebody has given to hosts of his own
+    foreign: tuple[str, ...] = ()  # VM names already taken by unmanaged hosts
 
     def __bool__(self) -> bool:
         return bool(self.create or self.change or self.remove)
@@ -71,15 +71,15 @@ class Changes:
     def __str__(self) -> str:
         parts = (
             ("new", [host.name for host in self.create]), ("changed", [host.name for host in self.change.values()]),
-            ("forgotten", [host.name for host in self.remove]),
+            ("removed", [host.name for host in self.remove]),
         )  # fmt: skip
-        return "; ".join(f"{word}: {', '.join(sorted(names))}" for word, names in parts if names) or "as it should be"
+        return "; ".join(f"{word}: {', '.join(sorted(names))}" for word, names in parts if names) or "up to date"
 
 
 def list_desired_hosts(platform: Platform, vms: Iterable[Vm], key: str) -> list[DesiredHost]:
-    """Return the hosts that Zabbix should have: the machines that serve, and the platform itself.
+    """Return the hosts that Zabbix should have: one per serving VM, and one for the platform itself.
 
-    One that serves and is off stays: that is what people want to hear of.
+    A stopped VM in phase `serving` is included, so that it raises an alert. Each agent's PSK is derived from `key`.
     """
     found = [DesiredHost(platform.name)]
     for vm in vms:
@@ -93,24 +93,24 @@ def list_desired_hosts(platform: Platform, vms: Iterable[Vm], key: str) -> list[
 
 
 def compare(platform: Platform, vms: Sequence[Vm], hosts: Iterable[Host], key: str) -> Changes:
-    """Given the cluster's VMs and Zabbix' hosts, return what is to be done with the hosts.
+    """Return the changes that bring the Zabbix hosts in line with the cluster's VMs.
 
-    A host is removed only when its machine is gone, or is off and no longer serves. `hosts` are ours, and those that
-    have the name of a machine.
+    A host is removed only when its VM no longer exists, or is stopped and out of service. `hosts` must contain this
+    platform's hosts and all other hosts that have the name of one of its VMs.
     """
     hosts = list(hosts)
     should = {host.name: host for host in list_desired_hosts(platform, vms, key)}
     foreign = {host.name for host in hosts if host.platform != platform.name}
-    mine = {host.name: host for host in hosts if host.platform == platform.name}
-    # A machine in place of an earlier one may be running before it serves; VMs without names may be any.
+    own = {host.name: host for host in hosts if host.platform == platform.name}
+    # A replacement VM may be running before it serves. A VM without a name is matched by its VMID.
     there = set(chain.from_iterable((vm.name, vm.vmid) for vm in vms if vm.runs or not vm.name))
     return Changes(
-        tuple(host for name, host in should.items() if name not in mine and name not in foreign),
+        tuple(host for name, host in should.items() if name not in own and name not in foreign),
         {
-            mine[name].id: host
+            own[name].id: host
             for name, host in should.items()
-            if name in mine and (mine[name].digest, mine[name].address) != (host.digest, host.address)
+            if name in own and (own[name].digest, own[name].address) != (host.digest, host.address)
         },
-        tuple(host for name, host in mine.items() if name not in should and not {name, host.vmid} & there),
+        tuple(host for name, host in own.items() if name not in should and not {name, host.vmid} & there),
         tuple(sorted(foreign & should.keys())),
     )

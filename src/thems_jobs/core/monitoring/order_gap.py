@@ -1,4 +1,4 @@
-"""Is it strange that nobody has ordered for so long? It depends on the hour, the weekday and the season."""
+"""Detection of unusually long gaps between orders, allowing for the hour, the weekday and the season."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
@@ -8,32 +8,33 @@ from zoneinfo import ZoneInfo
 from thems_jobs.core.times import format_duration, format_time
 
 HOUR_S, WEEK_S, DAY_S = 3600, 7 * 86400, 86400
-WEEKS = 8  # that are compared
-MIN_EXPECTED_ORDERS = 7.0  # with so many expected since the last one, it is chance only once in a thousand times
+WEEKS = 8  # length of the baseline
+MIN_EXPECTED_ORDERS = 7.0  # with this many expected, zero orders has a probability of about 0.1 % (Poisson)
 
 
 def order_gap_warning(by_hour: Mapping[int, int], last: float, now: float, zone: str) -> str:
-    """Return a sentence if there was no order for much longer than usual, or "".
+    """Return a warning if there has been no order for much longer than usual, otherwise "".
 
-    `by_hour` has the orders of the last weeks by the beginning of the hour; `last` is the newest. All are unix seconds.
+    `by_hour` maps the start of each hour of recent weeks to its order count. `last` is the time of the latest order.
+    All times are Unix time in seconds.
     """
     if not by_hour or last <= 0:
         return ""
     usual = _baseline_orders(by_hour, last, zone)
-    # Holidays are quiet: then the day before the last order was, too.
+    # Holidays are quiet: scale the baseline down if the day before the last order was quiet too.
     seen = sum(count for hour, count in by_hour.items() if last - DAY_S <= hour < last)
     season = min(1.0, (seen + 1) / (_expected(usual, last - DAY_S, last, zone) + 1))
     expected = season * _expected(usual, last, now, zone)
     if expected < MIN_EXPECTED_ORDERS:
         return ""
     return (
-        f"Nobody has ordered for {format_duration(now - last)}, since {format_time(last, zone)}. Usually there would have been about "
-        f"{expected:.0f} orders by now. Try to buy something."
+        f"No orders for {format_duration(now - last)}, since {format_time(last, zone)}. About {expected:.0f} orders "
+        "would be usual by now. Place a test order."
     )
 
 
 def _baseline_orders(by_hour: Mapping[int, int], last: float, zone: str) -> dict[tuple[int, int], float]:
-    """Return how many orders each hour of each weekday usually has. Its best week does not count: that was an event."""
+    """Return mean orders by (weekday, hour). With over two weeks of data, drop the best week as a likely event."""
     weeks = min(WEEKS, int((last - min(by_hour)) // WEEK_S) + 1)
     counts = defaultdict[tuple[int, int], list[int]](list)
     for hour, count in by_hour.items():
@@ -49,12 +50,12 @@ def _expected(usual: Mapping[tuple[int, int], float], start: float, end: float, 
 
 
 def _hours(start: float, end: float) -> Iterator[tuple[int, float]]:
-    """Return the hours between two moments by their beginnings, each with the share of it that lies between them."""
+    """Yield (start of hour, fraction of that hour between `start` and `end`)."""
     for hour in range(int(start // HOUR_S) * HOUR_S, int(end) + 1, HOUR_S):
         yield hour, max(0.0, min(end, hour + HOUR_S) - max(start, hour)) / HOUR_S
 
 
 def _weekday_and_hour(hour: int, zone: str) -> tuple[int, int]:
-    """Return weekday and hour where people live."""
+    """Return (weekday, hour) in the time zone `zone`."""
     local = datetime.fromtimestamp(hour, ZoneInfo(zone))
     return local.weekday(), local.hour

@@ -1,4 +1,4 @@
-"""What the jobs tell Zabbix of the platform, in whole sentences: what `thems-jobs status` shows, by what it is."""
+"""The platform's problems as text for Zabbix trapper items: the findings of `thems-jobs status`, by category."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -22,7 +22,7 @@ from thems_jobs.core.times import format_duration, format_time
 
 
 class Severity(Enum):
-    """How bad a problem is, in Zabbix' words."""
+    """Zabbix trigger severities, with the numbers that the Zabbix API uses."""
 
     WARNING = 2
     AVERAGE = 3
@@ -30,34 +30,34 @@ class Severity(Enum):
     DISASTER = 5
 
 
-TEST = "test"  # of whether people hear of problems: see `thems-jobs alert --test`
-# By key: what it is about, and how bad it is if there is anything to say.
+TEST = "test"  # key of the test notification; see `thems-jobs alert --test`
+# {key: (item and trigger name, severity)}. Zabbix UUIDs are derived from the keys: do not rename them.
 PROBLEMS: Mapping[str, tuple[str, Severity]] = {
-    "orders": ("Orders", Severity.DISASTER),
-    "addresses": ("Addresses that exactly one machine must have", Severity.DISASTER),
-    "database": ("The database's cluster", Severity.HIGH),
-    "store": ("The object store", Severity.HIGH),
-    "machines": ("Machines that are missing or not well", Severity.HIGH),
-    "holes": ("Known holes in the shop", Severity.HIGH),
-    "certificate": ("Visitors' certificate", Severity.HIGH),
-    "backup": ("Backups", Severity.HIGH),
-    "mails": ("Mails that do not leave", Severity.AVERAGE),
-    "payments": ("Payments that hang", Severity.AVERAGE),
-    "actions": ("Scheduled actions of the shop", Severity.AVERAGE),
-    "nodes": ("Proxmox nodes", Severity.AVERAGE),
-    "jobs": ("Jobs in Jenkins", Severity.AVERAGE),
-    "logs": ("Logs that do not arrive", Severity.WARNING),
-    "soon": ("What will be full or end soon", Severity.WARNING),
-    TEST: ("Only a test", Severity.HIGH),  # it rings as others do
+    "orders": ("No recent orders", Severity.DISASTER),
+    "addresses": ("VIP missing or held twice", Severity.DISASTER),
+    "database": ("Galera cluster unhealthy", Severity.HIGH),
+    "store": ("Object storage degraded", Severity.HIGH),
+    "machines": ("VMs down or unhealthy", Severity.HIGH),
+    "holes": ("Vulnerable plugin, theme or core", Severity.HIGH),
+    "certificate": ("TLS certificate expiring", Severity.HIGH),
+    "backup": ("Backup missing or too old", Severity.HIGH),
+    "mails": ("Email queue stuck", Severity.AVERAGE),
+    "payments": ("Payments stuck", Severity.AVERAGE),
+    "actions": ("Action Scheduler overdue", Severity.AVERAGE),
+    "nodes": ("Proxmox node unhealthy", Severity.AVERAGE),
+    "jobs": ("Scheduled job failed or missed", Severity.AVERAGE),
+    "logs": ("Log shipping stalled", Severity.WARNING),
+    "soon": ("Disk filling up or credential expiring", Severity.WARNING),
+    TEST: ("Test alert", Severity.HIGH),  # high, so that it notifies like a real problem
 }
 
-MAX_BACKUP_AGE_S = 30 * 3600  # it is made every night, and one night may be late
-VIP_ROLES = ("balancer", "proxy")  # the roles whose machines have one address together
+MAX_BACKUP_AGE_S = 30 * 3600  # backups are nightly; this allows for a late one
+VIP_ROLES = ("balancer", "proxy")  # roles whose VMs share a VIP
 
 
 @dataclass(frozen=True)
 class ExtraStatus:
-    """What the jobs found out besides the facts, in whole sentences where it is text."""
+    """Findings that are not part of `Facts`. Text fields hold complete sentences; `late_since` is Unix time."""
 
     vulnerabilities: Sequence[str] = ()
     backlog: Backlog = EMPTY_BACKLOG
@@ -69,68 +69,68 @@ class ExtraStatus:
     jobs: Sequence[str] = ()
 
 
-def describe_problems(platform: Platform, facts: Facts, known: ExtraStatus) -> dict[str, str]:
-    """Return by key what there is to say, "" where all is well.
+def describe_problems(platform: Platform, facts: Facts, extra: ExtraStatus) -> dict[str, str]:
+    """Return {key of `PROBLEMS`: problem text}, with "" where there is no problem.
 
-    While a run is at work, machines come and go: then nothing is said of them, and Zabbix keeps what it was told last.
+    While a run holds the lease, VMs come and go. The VM and VIP keys are then omitted, so Zabbix keeps their values.
     """
-    said: dict[str, Sequence[str]] = {
-        "orders": [known.orders],
+    texts: dict[str, Sequence[str]] = {
+        "orders": [extra.orders],
         "database": _database(platform, facts),
         "store": _store(facts),
-        "holes": known.vulnerabilities,
+        "holes": extra.vulnerabilities,
         "certificate": _certificate(platform, facts),
         "backup": _backup(platform, facts),
-        **_backlog_problems(known, platform.time_zone),
+        **_backlog_problems(extra, platform.time_zone),
         "nodes": [f"{node.name} {node.problem}" for node in list_unhealthy_nodes(platform, facts)],
-        "jobs": known.jobs,
-        "logs": known.logs,
-        "soon": [*expiry_warnings(platform, facts), *known.early_warnings],
+        "jobs": extra.jobs,
+        "logs": extra.logs,
+        "soon": [*expiry_warnings(platform, facts), *extra.early_warnings],
         TEST: [],
     }  # fmt: skip
     lease = facts.known_record.lease
     if lease is None or lease.until < facts.at:
-        said |= {"addresses": _vip_problems(platform, facts), "machines": _machines(platform, facts)}
-    return {key: " · ".join(line for line in lines if line) for key, lines in said.items()}
+        texts |= {"addresses": _vip_problems(platform, facts), "machines": _machines(platform, facts)}
+    return {key: " · ".join(line for line in lines if line) for key, lines in texts.items()}
 
 
-def _backlog_problems(known: ExtraStatus, zone: str) -> dict[str, Sequence[str]]:
-    """Return what is to be said of all that waits in the shop."""
-    mails, payments, late = known.backlog.mails, known.backlog.payments, known.late_actions
-    said = {"mails": "", "payments": "", "actions": ""}
+def _backlog_problems(extra: ExtraStatus, zone: str) -> dict[str, Sequence[str]]:
+    """Return the problems with queued emails, stuck payments and overdue scheduled actions, by key."""
+    mails, payments, late = extra.backlog.mails, extra.backlog.payments, extra.late_actions
+    texts = {"mails": "", "payments": "", "actions": ""}
     if mails:
-        said["mails"] = (
-            f"{humanize.format_count(mails.waiting, 'mail')} since {format_time(mails.since, zone)}: {mails.why}"
+        texts["mails"] = (
+            f"{humanize.format_count(mails.waiting, 'email')} since {format_time(mails.since, zone)}: {mails.why}"
         )
     if payments:
         count, since = humanize.format_count(payments.hanging, "payment"), format_time(payments.since, zone)
-        said["payments"] = f"{count} through PayU since {since}: open the shop's admin area, which says what to do"
+        texts["payments"] = f"{count} through PayU since {since}: see the notice in wp-admin for what to do"
     if late:
-        count, since = humanize.format_count(late, "action is", "actions are"), format_time(known.late_since, zone)
-        said["actions"] = f"{count} late, the oldest since {since}: see WooCommerce, Status, Scheduled Actions"
-    return {key: [text] for key, text in said.items()}
+        count, since = humanize.format_count(late, "action is", "actions are"), format_time(extra.late_since, zone)
+        texts["actions"] = f"{count} overdue, the oldest since {since}: see WooCommerce, Status, Scheduled Actions"
+    return {key: [text] for key, text in texts.items()}
 
 
 def _vip_problems(platform: Platform, facts: Facts) -> list[str]:
-    """Return a sentence for each tier with a VRRP address that no machine has, or several."""
+    """Return a sentence for each tier whose VIP is held by no VM or by several."""
     found = []
-    for name, use in registry.compute_tier_usages(platform, facts).items():
-        holders = sorted(machine for machine, mine in use.machines.items() if mine.holds_vip)
+    for name, usage in registry.compute_tier_usages(platform, facts).items():
+        holders = sorted(machine for machine, own in usage.machines.items() if own.holds_vip)
         if platform.tiers[name].role in VIP_ROLES and len(holders) != 1 and count_serving(platform, facts, name):
-            found.append(f"{name}: {' and '.join(holders) or 'no machine'} {'have' if holders else 'has'} its address")
+            found.append(f"{name}: {' and '.join(holders) or 'no VM'} {'hold' if holders else 'holds'} the VIP")
     return found
 
 
 def _machines(platform: Platform, facts: Facts) -> list[str]:
     found = []
     for name, target in compute_targets(platform, facts).items():
-        mine = [machine for machine in facts.list_machines(name) if machine.phase is Phase.SERVING]
-        unwell = [f"{machine.name}: {why}" for machine in mine if (why := _machine_problem(machine))]
+        own = [machine for machine in facts.list_machines(name) if machine.phase is Phase.SERVING]
+        unhealthy = [f"{machine.name}: {reason}" for machine in own if (reason := _machine_problem(machine))]
         if (there := count_serving(platform, facts, name)) < target:
-            found.append(f"{name}: {there} of {target} serve: thems-jobs provision {name}")
-        found += unwell
+            found.append(f"{name}: {there} of {target} serving: thems-jobs provision {name}")
+        found += unhealthy
     edges = {name: describe_edge_state(edge) for name, edge in facts.get(EdgeFacts).machines.items()}
-    return found + [f"{name} {said}" for name, (said, well) in edges.items() if not well]
+    return found + [f"{name} {texts}" for name, (texts, healthy) in edges.items() if not healthy]
 
 
 def _machine_problem(machine: Machine) -> str:
@@ -139,7 +139,7 @@ def _machine_problem(machine: Machine) -> str:
 
 def _database(platform: Platform, facts: Facts) -> list[str]:
     settings, cluster = get_cluster_config(platform), facts.get(DatabaseFacts).cluster
-    if settings is None or cluster is None or not cluster.members:  # without any, `machines` says what is missing
+    if settings is None or cluster is None or not cluster.members:  # `_machines` reports missing members
         return []
     return [
         str(refusal)
@@ -150,18 +150,18 @@ def _database(platform: Platform, facts: Facts) -> list[str]:
 
 
 def _store(facts: Facts) -> list[str]:
-    away = [
+    down = [
         f"{name}: {seen.reason}" for name, seen in store.get_store_nodes(facts).items() if isinstance(seen, Unknown)
     ]
     short = len(store.list_under_replicated(facts))
-    return away + ([f"{humanize.format_count(short, 'volume has', 'volumes have')} too few copies"] if short else [])
+    return down + ([f"{humanize.format_count(short, 'volume has', 'volumes have')} too few replicas"] if short else [])
 
 
 def _certificate(platform: Platform, facts: Facts) -> list[str]:
     if platform.balancing.https is None:
         return []
     first = find_first_expiring(facts.get(BalancerFacts).certificates)
-    remedy = "Find out why it is not renewed: thems-jobs certificate"
+    remedy = "To see why renewal fails, run thems-jobs certificate"
     return [format_expiry_warning(first, facts.at, platform.time_zone, remedy) if first else NO_CERTIFICATE]
 
 
@@ -173,10 +173,7 @@ def _backup(platform: Platform, facts: Facts) -> list[str]:
     if isinstance(newest, Unknown):
         return [f"{settings.backup}: {newest.reason}"]
     if newest is None:
-        return [f"there is none in {settings.backup}: thems-jobs backup"]
+        return [f"no backup in {settings.backup}: thems-jobs backup"]
     age_s = facts.at - newest.at
-    return (
-        [f"the newest of the database is {format_duration(age_s)} old: thems-jobs backup"]
-        if age_s > MAX_BACKUP_AGE_S
-        else []
-    )
+    problem = f"the latest database backup is {format_duration(age_s)} old: thems-jobs backup"
+    return [problem] if age_s > MAX_BACKUP_AGE_S else []

@@ -1,6 +1,6 @@
-"""What Zabbix measures on machines and is told of the platform, in the form in which it exports and imports templates.
+"""The project's Zabbix templates, in the export format of Zabbix 7.0 (manual: "Configuration export/import").
 
-What Zabbix ships is linked, not repeated. Each machine says by itself how it is; what only the jobs know, they tell.
+Stock templates are linked, not copied. Each VM's agent reports its own health; zabbix-sync sends platform-wide status.
 """
 
 import hashlib
@@ -17,15 +17,15 @@ from thems_jobs.core.schema.platform import Platform
 GROUP = "Templates/thems-jobs"
 MACHINE, BALANCER, PLATFORM = "thems-jobs machine", "thems-jobs balancer", "thems-jobs platform"
 WEB, DATABASE = "thems-jobs web machine", "thems-jobs database machine"
-HAPROXY_PORT = "{$HAPROXY.STATS.PORT}"  # differs from platform to platform
-NO_DATA_S = 1200  # the jobs come every three minutes
+HAPROXY_PORT = "{$HAPROXY.STATS.PORT}"  # set per host
+NO_DATA_S = 1200  # zabbix-sync runs every three minutes
 AGENT_TIMEOUT_MACROS = {"{$AGENT.NODATA_TIMEOUT}": "5m"}
-FULL_VALUE_MACRO = '{{ITEM.LASTVALUE1}.regsub("(.*)", "\\1")}'  # without the function, Zabbix shows 20 characters
+FULL_VALUE_MACRO = '{{ITEM.LASTVALUE1}.regsub("(.*)", "\\1")}'  # without regsub, Zabbix truncates to 20 characters
 
 
 @dataclass(frozen=True)
 class StockTemplates:
-    """What Zabbix itself has for a kind of machine: templates, and the settings that they need here."""
+    """The stock Zabbix templates for one kind of VM, and the macros that they need here."""
 
     templates: tuple[str, ...] = ()
     macros: Mapping[str, str] = field(default_factory=dict)
@@ -33,9 +33,9 @@ class StockTemplates:
 
 KINDS = {
     MACHINE: StockTemplates(),
-    # Of visitors, and of the database's sessions.
+    # Both the load balancers and HAProxy as database proxy.
     BALANCER: StockTemplates(("HAProxy by Zabbix agent",), {"{$HAPROXY.STATS.PATH}": ""}),
-    # The Ansible role `web` has a port for this.
+    # The Ansible role `web` serves the status pages on this port.
     WEB: StockTemplates(
         ("Apache by Zabbix agent active", "PHP-FPM by Zabbix agent active"),
         {
@@ -44,25 +44,25 @@ KINDS = {
             "{$PHP_FPM.PING.PAGE}": "php-ping",
         },
     ),
-    # The agent's own account has no password: the database knows whose process asks.
+    # The agent's database account has no password: it authenticates through the Unix socket.
     DATABASE: StockTemplates(
         ("MySQL by Zabbix agent 2 active",),
         {"{$MYSQL.DSN}": "unix:/run/mysqld/mysqld.sock", "{$MYSQL.USER}": "zabbix"},
     ),
 }  # fmt: skip
-LINUX = "Linux by Zabbix agent active"  # all have it
-# Triggers that Zabbix ships, and that are switched off.
+LINUX = "Linux by Zabbix agent active"  # linked for every VM
+# Stock triggers that are disabled.
 MUTED_TRIGGERS = (
-    # Ordinary on machines that are made, upgraded and replaced all the time.
+    # Routine on VMs that are created, upgraded and replaced all the time.
     "Linux: System name has changed", "Linux: Operating system description has changed",
     "Linux: Number of installed packages has been changed", "Linux: {HOST.NAME} has been restarted",
     "Linux: /etc/passwd has been changed",
-    # Each machine says by itself how it is, and some places in haproxy's lists wait for machines to come.
+    # Each VM reports its own health, and some HAProxy server slots are empty until VMs are added.
     "HAProxy: {#PXNAME} {#SVNAME}: Server is DOWN", "HAProxy: {#PXNAME} {#SVNAME}: Health check error",
-    # So with these, that ring at every restart. PHP is asked through Apache, so it would be "down" whenever that is.
+    # Also covered by the VM's own checks; these fire at every restart. PHP-FPM is polled through Apache.
     "Apache: Process is not running", "Apache: Service is down",
     "PHP-FPM: Process is not running", "PHP-FPM: Service is down",
-    # So it is with every WordPress, or after every start.
+    # These fire on any WordPress database, or after every start.
     "MySQL: Buffer pool utilization is too low",
     "MySQL: Number of internal temporary tables created per second is high",
     "MySQL: Number of on-disk temporary tables created per second is high",
@@ -70,7 +70,7 @@ MUTED_TRIGGERS = (
 
 
 class ItemType(StrEnum):
-    """How a value comes to Zabbix."""
+    """Zabbix item types: active agent check, or trapper item sent by zabbix-sync."""
 
     AGENT = "ZABBIX_ACTIVE"
     JOBS = "TRAP"
@@ -78,30 +78,30 @@ class ItemType(StrEnum):
 
 @dataclass(frozen=True)
 class Item:
-    """A text that is "" while all is well, and says otherwise what is wrong."""
+    """A text item with its trigger. The value is "" when healthy and otherwise describes the problem."""
 
     key: str
     name: str
     severity: Severity
     item_type: ItemType
-    delay: str = "0"  # between two values; whoever tells us comes when he likes
-    times: int = 1  # how often in a row it must say so
+    delay: str = "0"  # update interval; "0" for trapper items
+    times: int = 1  # consecutive non-empty values that fire the trigger
 
 
 MACHINE_ITEMS = (
-    # Also one that never started: it is compared with what the machine relies on.
-    Item("thems.down", "Services that do not run", Severity.HIGH, ItemType.AGENT, "1m", 3),
-    # More often than all else: it is the first sign of a new machine.
-    Item("thems.health", "The health check that others see", Severity.HIGH, ItemType.AGENT, "15s", 8),
+    # Includes services that never started: the check compares with the list of required services.
+    Item("thems.down", "Service down", Severity.HIGH, ItemType.AGENT, "1m", 3),
+    # The shortest interval, because this is the first value that a new VM sends.
+    Item("thems.health", "Health check failing", Severity.HIGH, ItemType.AGENT, "15s", 8),
 )
 PLATFORM_ITEMS = tuple(
     Item(f"thems[{key}]", name, severity, ItemType.JOBS) for key, (name, severity) in PROBLEMS.items()
 )
-HEARTBEAT_KEY = "thems.looked"  # when the jobs told the last time
+HEARTBEAT_KEY = "thems.looked"  # time of the last zabbix-sync run
 
 
 def get_template_name(platform: Platform, tier: str) -> str:
-    """Return the name of the template for a tier's machines."""
+    """Return the name of the Zabbix template for a tier's VMs."""
     role = platform.tiers[tier].role
     if role == "proxy" and uses_proxysql(platform):
         return MACHINE
@@ -112,7 +112,7 @@ STOCK_TEMPLATES = (LINUX, *dict.fromkeys(name for kind in KINDS.values() for nam
 
 
 def build_export(there: Collection[str] = STOCK_TEMPLATES) -> dict[str, Any]:
-    """Given which of Zabbix' own templates are there (not every release has all), return ours."""
+    """Return the document to import. `there` names the stock templates that this Zabbix release has."""
 
     def of(name: str, kind: StockTemplates) -> dict[str, Any]:
         linked = [one for one in (LINUX, *kind.templates) if one in there]
@@ -130,7 +130,7 @@ def build_export(there: Collection[str] = STOCK_TEMPLATES) -> dict[str, Any]:
 
 
 def compute_version(document: Mapping[str, Any]) -> str:
-    """Return a word that changes with any of our templates; Zabbix keeps it as their version."""
+    """Return the digest of the templates in a `build_export` document. Zabbix stores it as their vendor version."""
     return str(document["zabbix_export"]["templates"][0]["vendor"]["version"])
 
 
@@ -146,9 +146,9 @@ def _template(
 
 
 def _item(template: str, item: Item) -> dict[str, Any]:
-    says = f'count(/{template}/{item.key},#{item.times},"regexp",".")={item.times}'
+    expression = f'count(/{template}/{item.key},#{item.times},"regexp",".")={item.times}'
     trigger = {
-        "uuid": _id(f"{template} {item.key} says"), "expression": says, "name": item.name,
+        "uuid": _id(f"{template} {item.key} says"), "expression": expression, "name": item.name,
         "event_name": f"{item.name}: {FULL_VALUE_MACRO}", "priority": item.severity.name,
     }  # fmt: skip
     return {
@@ -159,19 +159,19 @@ def _item(template: str, item: Item) -> dict[str, Any]:
 
 
 def _heartbeat() -> dict[str, Any]:
-    name = "When the jobs looked at the platform"
+    name = "Last zabbix-sync run"
     trigger = {
         "uuid": _id("nobody looks"), "expression": f"nodata(/{PLATFORM}/{HEARTBEAT_KEY},{NO_DATA_S}s)=1",
-        "name": "The jobs have not looked at the platform for 20 minutes: see zabbix-sync in Jenkins",
+        "name": "No data from zabbix-sync for 20 minutes",
         "priority": Severity.AVERAGE.name,
     }  # fmt: skip
     return {
-        "uuid": _id(HEARTBEAT_KEY), "name": name, "type": ItemType.JOBS.value, "key": HEARTBEAT_KEY, "delay": "0", "history": "7d",
-        "trends": "0", "value_type": "UNSIGNED", "units": "unixtime", "triggers": [trigger],
+        "uuid": _id(HEARTBEAT_KEY), "name": name, "type": ItemType.JOBS.value, "key": HEARTBEAT_KEY, "delay": "0",
+        "history": "7d", "trends": "0", "value_type": "UNSIGNED", "units": "unixtime", "triggers": [trigger],
     }  # fmt: skip
 
 
 def _id(what: str) -> str:
-    """Return the id by which Zabbix knows a part of a template again: a UUID of version 4, always the same."""
+    """Return a stable UUID in version 4 format. Never change a seed: Zabbix would delete and recreate the object."""
     digits = hashlib.sha256(f"thems-jobs {what}".encode()).hexdigest()
     return f"{digits[:12]}4{digits[13:16]}a{digits[17:32]}"

@@ -1,4 +1,4 @@
-"""All gates by reference, so that a report can say which were checked, and which of them were open or closed."""
+"""All gates by runbook reference, so that a report can list which were checked and whether they passed."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -11,23 +11,23 @@ from thems_jobs.core.rules import TRAFFIC_ACTIONS, Gate
 _ANY = frozenset(action for action in Action if action.about.work != "jenkins")
 _TEMPLATE = frozenset({Action.CLONE})
 _MAKE = frozenset({Action.CLONE, Action.CREATE})
-_FLEET = _TEMPLATE | TRAFFIC_ACTIONS | {Action.AWAIT_CLONE, Action.CONVERGE, Action.CHECK, Action.SERVE, Action.RESTORE}
+_FLEET = _TEMPLATE | TRAFFIC_ACTIONS | {Action.AWAIT_CLONE, Action.CONVERGE, Action.CHECK, Action.SERVE, Action.UNDRAIN}
 _THERE = _FLEET | {Action.FORBID_BOOTSTRAP}
 
-# In the order shown to people: what affects everything comes first.
+# In display order: gates that affect everything come first.
 GATES: Mapping[str, Gate] = {
     "no-quorum": ("the Proxmox cluster is quorate", _ANY),
     "record-unreadable": ("the platform's record can be read", _ANY),
-    "lease-held": ("it is this run's turn", frozenset()),  # runs usually wait for it, and seldom refuse
-    "foreign-machine": ("nothing foreign is in our ranges", _THERE),
-    "node-offline": ("the machines' nodes are online", _THERE),
+    "lease-held": ("run lock acquired", frozenset()),  # runs usually wait for the lock instead of refusing
+    "unmanaged-vm": ("no unmanaged VMs in the VMID ranges", _THERE),
+    "node-offline": ("the VMs' nodes are online", _THERE),
     "above-maximum": ("claims stay within the maximum", _FLEET),
-    "below-minimum": ("the minimum always serves", frozenset({Action.WITHDRAW})),
+    "below-minimum": ("tier minimum is maintained", frozenset({Action.DRAIN})),
     **{reference: gate for rules in RULES.values() for reference, gate in rules.gates.items()},
-    "node-capacity": ("the nodes have room", _MAKE),
-    "storage-full": ("the storage has room", _MAKE),
-    "vmids-used-up": ("there are ids left", _MAKE),
-    "addresses-used-up": ("there are addresses left", _MAKE),
+    "node-capacity": ("enough CPU and memory", _MAKE),
+    "storage-full": ("enough storage", _MAKE),
+    "vmid-range-exhausted": ("free VMIDs", _MAKE),
+    "ip-range-exhausted": ("free IP addresses", _MAKE),
     "template-missing": ("the template exists", _TEMPLATE),
     "template-too-old": ("the template is fresh enough", _TEMPLATE),
     "image-missing": ("there is an image to build from", frozenset({Action.CREATE})),
@@ -44,7 +44,7 @@ KNOWN = GATES.keys() | CONDITIONS.keys() | OPTIONAL_GATES.keys()
 
 @dataclass(frozen=True)
 class GateState:
-    """One gate, and whether it was checked. It is closed if there are refusals."""
+    """One gate, and whether it was checked. It has failed if there are refusals."""
 
     reference: str
     title: str
@@ -53,9 +53,9 @@ class GateState:
 
 
 def list_gate_states(plan: Plan, refusals: Sequence[Refusal]) -> list[GateState]:
-    """Given a plan and all refusals of a run, return every gate; any other refusal counts as a gate of its own.
+    """Return the state of every gate. A refusal with an unregistered reference is listed as a gate of its own.
 
-    Conditions that a role has checked are included.
+    The roles' conditions are included if the plan has checked any.
     """
     actions = {step.action for step in plan.steps}
     by_reference: dict[str, list[Refusal]] = {}
@@ -65,11 +65,13 @@ def list_gate_states(plan: Plan, refusals: Sequence[Refusal]) -> list[GateState]
     gates = dict(GATES)
     if plan.checks:
         gates |= {name: (title, frozenset()) for name, title in CONDITIONS.items() if name not in GATES}
-    if by_reference.keys() & OPTIONAL_GATES.keys() or any(actions & asking for _, asking in OPTIONAL_GATES.values()):
+    if by_reference.keys() & OPTIONAL_GATES.keys() or any(
+        actions & triggers for _, triggers in OPTIONAL_GATES.values()
+    ):
         gates |= OPTIONAL_GATES
     states = []
-    for reference, (title, asking) in gates.items():
-        mine = tuple(by_reference.pop(reference, ()))
-        asked = bool(actions & asking) or bool(mine) or reference in checked
-        states.append(GateState(reference, title, asked, mine))
+    for reference, (title, triggers) in gates.items():
+        own = tuple(by_reference.pop(reference, ()))
+        was_checked = bool(actions & triggers) or bool(own) or reference in checked
+        states.append(GateState(reference, title, was_checked, own))
     return states + [GateState(ref, ref.replace("-", " "), True, tuple(rest)) for ref, rest in by_reference.items()]

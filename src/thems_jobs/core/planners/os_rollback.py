@@ -1,7 +1,7 @@
-"""Goes back after an OS upgrade: the machines that it kept serve again, and those that replaced them leave.
+"""Rollback of an OS upgrade: the retained VMs serve again, and their replacements are removed.
 
-First, the new template is set aside. From then on, this alone says what is left to do, also after a kill: whatever is
-from such a template leaves.
+The new template is marked as rolled back first. From then on that mark alone determines the remaining work, even after
+an interrupted run: every VM from such a template is removed.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -15,40 +15,40 @@ from thems_jobs.core.planners.fleet import add_wake_steps, ignore_config_drift, 
 from thems_jobs.core.planners.rolling_upgrade import Stage, chain_stages
 from thems_jobs.core.schema.platform import Platform
 
-AFTER_TEMPLATE_REVERT = (Action.RECALL, Action.RESERVE, Action.CLONE)
+AFTER_TEMPLATE_REVERT = (Action.WAKE, Action.RESERVE_VMID, Action.CLONE)
 
 
 def plan_os_rollback(platform: Platform, facts: Facts, tiers: Sequence[str]) -> Plan:
-    """Given tiers, return the remaining steps until none of their machines is from the template of the last OS upgrade.
+    """Return the remaining steps until no VM of these tiers is from the template of the last OS upgrade.
 
-    As many machines change at once as there is room for. Refuse if there is nothing to go back to.
+    As many VMs are swapped at once as capacity allows. Refuse if there is nothing to roll back to.
     """
-    aside = _plan_template_revert(platform, facts, tiers)
+    reverts = _plan_template_revert(platform, facts, tiers)
     facts = ignore_config_drift(facts)
-    for step in aside:
+    for step in reverts:
         facts = predict.predict_step(platform, facts, Plan(), step)
     back = [tier for tier in tiers if _leaving(facts, tier) or _is_rolled_back(platform, facts, tier)]
     if not back:
         return Plan(refusals=(_no_target_refusal(platform, tiers),))
     plan = chain_stages(list(_stages(platform, facts, back)))
-    first = frozenset(step.key for step in aside)
+    first = frozenset(step.key for step in reverts)
     steps = [add_predecessors(step, first) if step.action in AFTER_TEMPLATE_REVERT else step for step in plan.steps]
-    notes = [f"{tier} stays as it is: none of its machines was replaced lately" for tier in tiers if tier not in back]
-    finding = "" if steps else "Nothing to do: the machines from before the last OS upgrade serve."
-    return replace(plan, steps=(*aside, *steps), notes=tuple(notes), finding=finding)
+    notes = [f"{tier} is unchanged: none of its VMs was replaced recently" for tier in tiers if tier not in back]
+    finding = "" if steps else "Nothing to do: the VMs from before the last OS upgrade are serving."
+    return replace(plan, steps=(*reverts, *steps), notes=tuple(notes), finding=finding)
 
 
 def _leaving(facts: Facts, tier: str) -> list[Machine]:
-    """Return the tier's machines from templates that are set aside, those first that are on their way out already."""
+    """Return the tier's VMs from rolled-back templates, starting with those that are no longer serving."""
     machines = [machine for machine in facts.list_machines(tier) if machine.build in facts.rolled_back_builds]
     return sorted(machines, key=lambda machine: machine.phase is Phase.SERVING)
 
 
 def _plan_template_revert(platform: Platform, facts: Facts, tiers: Sequence[str]) -> list[Step]:
-    """Return the steps that set templates aside: all builds since the first one that machines in use have and the kept
-    ones do not. A step's note says when that was built.
+    """Return the steps that mark every build in use that is newer than the retained VMs as rolled back.
 
-    There are none if this was done before: nobody goes back twice.
+    A step's note is the Unix time of the oldest such build. Return [] if they are already marked: a rollback never
+    goes back two upgrades.
     """
     since = dict[str, int]()
     for tier in tiers:
@@ -62,11 +62,11 @@ def _plan_template_revert(platform: Platform, facts: Facts, tiers: Sequence[str]
         newer = [built for built in used if built > last]
         if kept and newer and _undone_at(platform, facts, tier) < max(newer):
             since[name] = min([*newer, since.get(name, newer[0])])
-    return [Step(Action.SET_ASIDE, name, note=str(built)) for name, built in since.items()]
+    return [Step(Action.REVERT_TEMPLATE, name, note=str(built)) for name, built in since.items()]
 
 
 def _undone_at(platform: Platform, facts: Facts, tier: str) -> int:
-    """Return when the tier's newest template that somebody went back from was built, or 0 if there is none."""
+    """Return the build time (Unix time) of the tier's newest rolled-back template, or 0 if there is none."""
     name = platform.tiers[tier].template.name
     return max(
         (parse_build_time(build) for build in facts.rolled_back_builds if build.startswith(f"{name}@")), default=0
@@ -74,7 +74,7 @@ def _undone_at(platform: Platform, facts: Facts, tier: str) -> int:
 
 
 def _is_rolled_back(platform: Platform, facts: Facts, tier: str) -> bool:
-    """True if all of the tier's machines are from before such a template. Some may still be unfinished."""
+    """Return whether all of the tier's VMs predate a rolled-back template. Some may still be unfinished."""
     return _undone_at(platform, facts, tier) > max(
         (parse_build_time(m.build) for m in facts.list_machines(tier)), default=0
     )
@@ -82,17 +82,17 @@ def _is_rolled_back(platform: Platform, facts: Facts, tier: str) -> bool:
 
 def _no_target_refusal(platform: Platform, tiers: Sequence[str]) -> Refusal:
     return Refusal(
-        "nothing-to-go-back-to", f"tier {', '.join(tiers)}", "no machines from before an OS upgrade are kept",
-        f"machines that an OS upgrade replaced in the last {platform.keep_old_hours:g} hours, and that nobody needed "
-        "the room of", "Repair what the new packages broke, or hold them back: see the runbook.",
+        "no-rollback-target", f"tier {', '.join(tiers)}", "no VMs from before an OS upgrade are retained",
+        f"VMs that an OS upgrade replaced in the last {platform.rollback_retention_hours:g} hours, and that were not "
+        "destroyed to free capacity", "Fix what the new packages broke, or hold them back: see the runbook.",
     )  # fmt: skip
 
 
-# Who comes back, and who leaves
+# Stages of the rollback
 
 
 def _stages(platform: Platform, facts: Facts, tiers: Sequence[str]) -> Iterable[Stage]:
-    """Return the remaining stages: as many machines at a time as there is room for."""
+    """Yield the remaining stages, each with as many VMs as capacity allows."""
     wanted = {tier: number for tier, number in compute_targets(platform, facts).items() if tier in tiers}
     for _ in range(len(facts.machines) + 1):
         plan = _stage(platform, facts, wanted)
@@ -103,9 +103,9 @@ def _stages(platform: Platform, facts: Facts, tiers: Sequence[str]) -> Iterable[
 
 
 def _stage(platform: Platform, facts: Facts, wanted: Mapping[str, int]) -> Plan:
-    """Return the steps that bring back all the kept machines that there is room for, and what then leaves.
+    """Return the steps that wake all retained VMs that fit, and remove the VMs that they replace.
 
-    If a gate is closed to so many at once, it is half of them, and so on.
+    If a gate refuses so many at once, halve the number until it passes.
     """
     coming, refused = _select_to_wake(platform, facts, wanted), None
     count = len(coming)
@@ -120,14 +120,14 @@ def _stage(platform: Platform, facts: Facts, wanted: Mapping[str, int]) -> Plan:
 
 
 def _swap(platform: Platform, facts: Facts, wanted: Mapping[str, int], coming: Sequence[str]) -> Plan:
-    """Given the kept machines that come back now, return the steps until they serve and as many others have left.
+    """Return the steps until the retained VMs in `coming` serve and as many others are removed.
 
-    New machines are made only where no kept ones are left, and only once nothing else is under way: their names would
-    depend on how far it is.
+    New VMs are created only if no retained ones are left, and only when no other change is in progress, because their
+    names would depend on its progress.
     """
     idle = all(len(facts.list_machines(tier)) <= number for tier, number in wanted.items())
     for name in coming:
-        facts = predict.predict_step(platform, facts, Plan(), Step(Action.RECALL, name))
+        facts = predict.predict_step(platform, facts, Plan(), Step(Action.WAKE, name))
     leaving = [machine.name for tier in wanted for machine in _leaving(facts, tier)]
     rest = [tier for tier, number in wanted.items() if _staying(facts, tier) < number and _usable(facts, tier)]
     first = [m.name for tier, number in wanted.items() for m in _leaving(facts, tier)[: _surplus(facts, tier, number)]]
@@ -151,26 +151,26 @@ def _staying(facts: Facts, tier: str) -> int:
 
 
 def _usable(facts: Facts, tier: str) -> list[Machine]:
-    """Return a tier's kept machines that can be brought back now, those with the newest packages first."""
+    """Return a tier's retained VMs that can be started now, newest build first."""
     able = [m for m in facts.list_retained(tier) if not m.locked and m.address not in facts.taken_addresses]
     return sorted(able, key=lambda machine: -parse_build_time(machine.build))
 
 
 def _extend_retention(facts: Facts, wanted: Mapping[str, int]) -> Facts:
-    """Return the facts with no time limit on the machines that are kept: their turn may come when there is room."""
+    """Return the facts with the retention of these tiers' VMs restarted, so that a later stage can still use them."""
     kept = {m.name: m for tier in wanted for m in facts.list_retained(tier) if m.stamp}
     fresh = {name: replace(m, stamp=replace(m.stamp, since=facts.at)) for name, m in kept.items() if m.stamp}
     return replace(facts, machines={**facts.machines, **fresh})
 
 
 def _select_to_wake(platform: Platform, facts: Facts, wanted: Mapping[str, int]) -> list[str]:
-    """Return the kept machines to bring back now: those that their tier still needs, and whose nodes have room."""
+    """Return the retained VMs to start now: those that their tier still needs and whose nodes have capacity."""
     coming, leaving = list[str](), frozenset(machine.name for tier in wanted for machine in _leaving(facts, tier))
     for tier, number in wanted.items():
         for machine in _usable(facts, tier):
             free = compute_free_capacity(platform, facts, tier, {}, leaving, within=facts.nodes)
-            fits = any(room.node == machine.node and room.fits(platform.tiers[tier]) for room in free)
+            fits = any(capacity.node == machine.node and capacity.fits(platform.tiers[tier]) for capacity in free)
             if fits and _staying(facts, tier) < number:
                 coming.append(machine.name)
-                facts = predict.predict_step(platform, facts, Plan(), Step(Action.RECALL, machine.name))
+                facts = predict.predict_step(platform, facts, Plan(), Step(Action.WAKE, machine.name))
     return coming

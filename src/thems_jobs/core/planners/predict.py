@@ -1,6 +1,6 @@
-"""What the facts look like after a step has succeeded: the counterpart of every planner.
+"""Prediction of the facts after a step has succeeded: the counterpart of every planner.
 
-`plan(model(facts, heads))` must be the rest of the plan. The simulation and the property tests rely on this.
+Planning again from the predicted facts must give the rest of the plan. The simulation and property tests rely on this.
 """
 
 from dataclasses import replace
@@ -18,43 +18,43 @@ from thems_jobs.core.facts import (
 )
 from thems_jobs.core.machines.identity import choose_vmids, find_tier, get_address
 from thems_jobs.core.machines.idle import exclude_idle_vms
-from thems_jobs.core.machines.lifecycle import DRAIN_QUIET_S
+from thems_jobs.core.machines.lifecycle import DRAIN_QUIET_S, cannot_start
 from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
 from thems_jobs.core.record import Intent
 from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop import deploy
 
-NOT_ASKED = "not asked since it can be reached again"
+NOT_ASKED = "not checked since it became reachable again"
 
 
 def predict_step(platform: Platform, facts: Facts, plan: Plan, step: Step) -> Facts:
-    """Given the facts before a step of the plan, return those after it has succeeded."""
-    if step.action is Action.RESERVE:
+    """Return the facts as they will be after this step of the plan succeeds."""
+    if step.action is Action.RESERVE_VMID:
         return _reserve(platform, facts, step)
-    if step.action is Action.SETTLE:
+    if step.action is Action.CLEAR_RESERVATIONS:
         wanted = {s.target for s in plan.steps if s.action is Action.CLONE}
         kept = {name: intent for name, intent in facts.known_record.intents.items() if name in wanted}
         there = {k: v for k, v in facts.machines.items() if k in wanted or v.exists or v.clone == "cloning"}
         return replace(facts, record=replace(facts.known_record, intents=kept), machines=there)
-    if step.action in (Action.TRY, Action.PUBLISH, Action.WATCH):
+    if step.action in (Action.TEST_RELEASE, Action.PUBLISH, Action.WATCH_ERRORS):
         return deploy.predict_release_state(facts, step)
     if step.action in (Action.PROMOTE, Action.REJECT):
         return _predict_promotion(facts, step)
-    if step.action is Action.SET_ASIDE:
+    if step.action is Action.REVERT_TEMPLATE:
         return _predict_template_revert(platform, facts, step)
     before, tier = facts.machines.get(step.target), find_tier(platform, step.target) or ""
     if before and before.idle and step.action is Action.AWAIT_DESTROY:
         return exclude_idle_vms(platform, facts, {before.name})
     if before:
         facts = _predict_machine_facts(facts, before, step)
-    if step.action is Action.HOLD:  # for all others, it is gone
+    if step.action is Action.HOLD_FOR_LOGS:  # the roles treat it as removed
         step = replace(step, action=Action.AWAIT_DESTROY)
     return RULES[platform.tiers[tier].role].predict(platform, facts, step, before)
 
 
 def predict_plan(platform: Platform, facts: Facts, plan: Plan) -> Facts:
-    """Given a plan, return the facts when all its steps have gone well."""
+    """Return the facts as they will be after all steps of the plan succeed."""
     remaining = plan
     while remaining.steps:
         ready = find_ready_steps(remaining, frozenset())
@@ -65,12 +65,12 @@ def predict_plan(platform: Platform, facts: Facts, plan: Plan) -> Facts:
 
 
 def _predict_machine_facts(facts: Facts, machine: Machine, step: Step) -> Facts:
-    """Given a machine before a step, return the facts with the machine as it is afterwards."""
+    """Return the facts with the VM as it will be after the step."""
     rest = {name: other for name, other in facts.machines.items() if name != machine.name}
     if step.action is Action.AWAIT_DESTROY:
         return replace(facts, machines=rest)
     facts = replace(facts, machines={**facts.machines, machine.name: _machine_after(facts, machine, step)})
-    if step.action is Action.WITHDRAW:
+    if step.action is Action.DRAIN:
         return replace(facts, quiet_since={k: since for k, since in facts.quiet_since.items() if k != machine.name})
     if step.action is Action.AWAIT_DRAIN:
         return replace(facts, quiet_since={**facts.quiet_since, machine.name: facts.at - DRAIN_QUIET_S})
@@ -86,7 +86,7 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
             return replace(machine, exists=True, configured=False, locked="", clone="", stamp=stamp)
         case Action.AWAIT_UNLOCK:
             return machine.updated(locked="" if machine.is_locked_by_proxmox else machine.locked, clone_after=0.0)
-        case Action.CONFIGURE:
+        case Action.SET_HARDWARE:
             return replace(machine, configured=True)
         case Action.START:
             return replace(machine, running=True, power="", ssh_open=False, joining=False)
@@ -97,7 +97,7 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
         case Action.AWAIT_SYNC | Action.LEAVE:
             return replace(machine, joining=False)
         case Action.AWAIT_BOOT:
-            # What we knew about the machine before it went down no longer counts.
+            # State observed before the VM went down is no longer valid.
             served = machine.phase in (Phase.SERVING, Phase.DRAINING)
             health = NOT_ASKED if served else machine.health
             booted = replace(machine, running=True, power="", host_key="known", ssh_open=True)
@@ -105,47 +105,47 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
         case Action.CONVERGE:
             converged = facts.configurations.get(machine.tier, "as declared")
             return machine.updated(renewed=True, warm=False, converged=converged, certified_until=0.0)
-        case Action.SWITCH:
+        case Action.ACTIVATE_RELEASE:
             return machine.updated(warm=False)
         case Action.CHECK:
             return machine.updated(warm=True, health="ok")
-        case Action.PREPARE:
+        case Action.DOWNLOAD_PACKAGES:
             return machine.updated(prepared=True)
         case Action.UPGRADE:
             return machine.updated(packages=_newest(facts, machine), warm=False)
-        case Action.REVERT:
+        case Action.REVERT_PACKAGES:
             return machine.updated(packages="", warm=False)
-        case Action.AWAIT_SUCCESSOR:
+        case Action.AWAIT_FAILOVER:
             return replace(machine, stamp=replace(machine.stamp, since=0.0) if machine.stamp else None)
         case Action.AWAIT_SOAK:
             return machine.updated(soak=PASSED)
-        case Action.SERVE | Action.RESTORE:
+        case Action.SERVE | Action.UNDRAIN:
             stamp = machine.stamp or _stamp(machine, facts)
             image = machine.build or stamp.image
             stamp = replace(stamp, phase=Phase.SERVING, converged=machine.converged, image=image, data="")
             return machine.updated(stamp=stamp, renewed=False)
-        case Action.WITHDRAW:
+        case Action.DRAIN:
             stamp = machine.stamp or _stamp(machine, facts)
             since = stamp.since if stamp.phase is Phase.DRAINING else facts.at
             return replace(machine, stamp=replace(stamp, phase=Phase.DRAINING, since=since))
-        case Action.SIGN_OFF:
-            return machine.updated(last_words=("bye",), signed_off_at=facts.at)
-        case Action.AWAIT_LINES:
+        case Action.FLUSH_LOGS:
+            return machine.updated(log_markers=("bye",), signed_off_at=facts.at)
+        case Action.AWAIT_LOGS:
             return machine.updated(lines=LOGS_SHIPPED)
-        case Action.HOLD:
+        case Action.HOLD_FOR_LOGS:
             held = replace(machine.stamp or _stamp(machine, facts), phase=Phase.SENDING, since=facts.at)
             return replace(machine, stamp=held)
         case Action.STOP | Action.SWITCH_OFF:
             return replace(machine, power="stopping")
         case Action.AWAIT_STOP:
             return replace(machine, running=False, power="")
-        case Action.DESTROY | Action.DISCARD:
-            return replace(machine, locked="destroyed")
-        case Action.KEEP | Action.STAND_BY:
-            phase = Phase.KEPT if step.action is Action.KEEP else Phase.READY
+        case Action.DESTROY | Action.DESTROY_IDLE:
+            return machine.updated(locked="destroyed", rebuilding=cannot_start(machine))
+        case Action.RETAIN | Action.PARK:
+            phase = Phase.KEPT if step.action is Action.RETAIN else Phase.READY
             stamp = replace(machine.stamp or _stamp(machine, facts), phase=phase, since=facts.at, data=machine.run.data)
             return machine.updated(stamp=stamp, renewed=False, data="")
-        case Action.RECALL:
+        case Action.WAKE:
             stamp = replace(machine.stamp or _stamp(machine, facts), phase=Phase.BUILDING)
             return machine.updated(stamp=stamp, data="")
     return machine
@@ -162,7 +162,7 @@ def _newest(facts: Facts, machine: Machine) -> str:
 
 
 def _predict_promotion(facts: Facts, step: Step) -> Facts:
-    """Given that a template was promoted or rejected, return the facts with its new state."""
+    """Return the facts after a template is promoted or rejected."""
     promotion = Promotion.DONE if step.action is Action.PROMOTE else Promotion.REJECTED
     templates = {
         tier: tuple(
@@ -177,15 +177,15 @@ def _predict_promotion(facts: Facts, step: Step) -> Facts:
 
 
 def _predict_template_revert(platform: Platform, facts: Facts, step: Step) -> Facts:
-    """Given that all builds of a template since the time in the step's note were set aside, return the facts.
+    """Return the facts after all builds of a template since the time in the step's note are marked as rolled back.
 
-    New machines are then cloned from the newest earlier one: that of the other machines, whose disks depend on it.
+    New VMs are then cloned from the newest earlier build. It still exists, because the other VMs are its linked clones.
     """
     since, templates = int(step.note), dict(facts.templates)
-    mine = [m for m in facts.machines.values() if platform.tiers[m.tier].template.name == step.target]
-    gone = {m.build for m in mine if parse_build_time(m.build) >= since}
+    own = [m for m in facts.machines.values() if platform.tiers[m.tier].template.name == step.target]
+    gone = {m.build for m in own if parse_build_time(m.build) >= since}
     gone |= {t.build for known in templates.values() for t in known if t.name == step.target and t.built_at >= since}
-    older = [m for m in mine if m.exists and m.build not in gone]
+    older = [m for m in own if m.exists and m.build not in gone]
     for tier in [tier for tier, known in templates.items() if known[0].build in gone]:
         at = max((parse_build_time(m.build) for m in older), default=0) or templates[tier][0].built_at - 1
         nodes = sorted({machine.node for machine in older})
@@ -200,7 +200,7 @@ def _predict_template_revert(platform: Platform, facts: Facts, step: Step) -> Fa
 
 
 def _reserve(platform: Platform, facts: Facts, step: Step) -> Facts:
-    """Given the step, return the facts with an id for every machine that it names."""
+    """Return the facts with a VMID reserved for every VM in the step's note."""
     intents, machines, taken = dict(facts.known_record.intents), dict(facts.machines), set(facts.taken_vmids)
     for name in step.note.split(", "):
         known, tier = machines.get(name), find_tier(platform, name) or ""

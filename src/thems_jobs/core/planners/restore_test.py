@@ -1,4 +1,4 @@
-"""Whether the newest backup is any good: a database is started from it, on a machine that is there for nothing else."""
+"""The plan that verifies the latest backup by restoring it on a temporary VM."""
 
 from dataclasses import replace
 
@@ -12,17 +12,17 @@ from thems_jobs.core.schema.platform import Platform
 
 
 def plan(platform: Platform, facts: Facts) -> Plan:
-    """Return the remaining steps until a database was started from the newest backup, on a machine of its own."""
+    """Return the remaining steps to verify the latest backup. Raise ValueError if backups are not configured."""
     settings, newest = get_cluster_config(platform), facts.get(DatabaseFacts).backup
     if settings is None or settings.backup is None:
-        raise ValueError("a restore test on a platform that has no place for backups")
+        raise ValueError("a restore test needs database.cluster.backup")
     if isinstance(newest, Unknown):
         return Plan(refusals=check_backup_storage(settings.backup, facts, ""))
     if newest is None:
         missing = Refusal(
-            "backup-missing", str(settings.backup), "there is no backup", "at least one", "Make one: thems-jobs backup."
+            "backup-missing", str(settings.backup), "there is no backup", "at least one", "Run thems-jobs backup."
         )
         return Plan(refusals=(missing,))
-    work = None if newest.proved_at else Step(Action.PROVE, "", note=newest.name)
-    plan = plan_temporary_vms(platform, facts, (settings.tier,), work, f"to start a database from {newest.name}")
-    return replace(plan, finding=f"Nothing to do: a database was started from {newest.path}, the newest backup.")
+    work = None if newest.proved_at else Step(Action.VERIFY_BACKUP, "", note=newest.name)
+    plan = plan_temporary_vms(platform, facts, (settings.tier,), work, f"to verify backup {newest.name}")
+    return replace(plan, finding=f"Nothing to do: the latest backup, {newest.path}, is already verified.")

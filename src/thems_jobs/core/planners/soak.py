@@ -1,4 +1,4 @@
-"""How canaries are tried that have no visitors of their own to be compared by: they have to stay well for a while."""
+"""The soak test for canaries that have no traffic of their own to compare: they must stay healthy for a while."""
 
 from dataclasses import dataclass
 
@@ -7,30 +7,30 @@ from thems_jobs.core.facts import PASSED, Machine
 from thems_jobs.core.rules import TierUsage
 
 MIN_HEALTHY_S = 60.0  # without interruption
-MAX_UNHEALTHY_S = 20.0  # a moment without an answer is no reason to set a template aside
+MAX_UNHEALTHY_S = 20.0  # a brief failure does not reject a template
 
 
 @dataclass(frozen=True)
 class Stability:
-    """What is wrong with a canary ("": nothing), and since when that has not changed (unix seconds)."""
+    """A canary's problem ("": none), and since when (Unix time) it has been healthy or unhealthy."""
 
     canary: str
     wrong: str
     since: float
-    found: str = ""  # as in `Remembered.soak`
+    found: str = ""  # as in `RunMemory.soak`
 
 
 @dataclass(frozen=True)
 class Soak:
-    """How the latest canary does: the comparison by numbers, or else whether it stays well."""
+    """The latest canary's state: the verdict from metrics, or else the result of the soak test."""
 
     verdict: Verdict | None = None
     stability: Stability | None = None
-    compared_at: float | None = None  # when it was last looked at, in unix seconds
+    compared_at: float | None = None  # Unix time of the last comparison
 
 
 def update_stability(tier: TierUsage, canary: Machine, now: float, before: Stability | None) -> Stability:
-    """Given how a canary's tier is used, and the previous result if there is one, return the current one."""
+    """Return the canary's current stability. `before` is the previous result, or None at the first poll."""
     wrong, since = _describe_problem(tier, canary.name), now
     if before and before.canary == canary.name and bool(before.wrong) is bool(wrong):
         since = before.since
@@ -40,9 +40,9 @@ def update_stability(tier: TierUsage, canary: Machine, now: float, before: Stabi
 
 
 def _describe_problem(tier: TierUsage, name: str) -> str:
-    use = tier.get(name)
-    if tier.joins and use.member is not True:
-        return "it is not a member of its cluster with all data"
-    if tier.front and not use.up:
+    usage = tier.get(name)
+    if tier.joins and usage.member is not True:
+        return "it is not a synced member of its cluster"
+    if tier.front and not usage.up:
         return f"{tier.front_label} report it down"
-    return "" if use.health == "ok" else use.health or "it does not answer"
+    return "" if usage.health == "ok" else usage.health or "it is unreachable"

@@ -1,6 +1,6 @@
-"""New releases are tried before visitors get them: on a spare web machine, with a copy of the database on another one.
+"""The staging test of a new release: a temporary web server, and a temporary database from the latest backup.
 
-The copy is the newest backup. So a trial costs the serving machines nothing, and nothing that it does can reach them.
+The test puts no load on the serving VMs and cannot affect them.
 """
 
 from dataclasses import replace
@@ -13,17 +13,14 @@ from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.schema.platform import Platform
 
-STAGING_REASON = "to try the new release with a copy of the database"
-NO_BACKUP_WARNING = (
-    "The new release is not tried first: that takes a backup, and the platform file names no place for any."
-)
+STAGING_REASON = "to test the new release on staging"
+NO_BACKUP_WARNING = "The new release is not tested on staging: that needs a backup, and backups are not configured."
 
 
 def prepend_staging_test(platform: Platform, facts: Facts, release: str, rest: Plan) -> Plan:
-    """Given the steps that bring a release to all web machines, put its trial before them, unless that is over.
+    """Return the deployment plan `rest` preceded by the release's staging test, if it still needs one.
 
-    A first installation has nothing to lose, and the release from before has proved itself. Spare machines that an
-    earlier trial has left are removed in any case.
+    The first release and the previous release are not tested. Temporary VMs left by an earlier test are always removed.
     """
     delivered, settings = facts.known_record.delivered, get_cluster_config(platform)
     if settings is None:
@@ -31,15 +28,15 @@ def prepend_staging_test(platform: Platform, facts: Facts, release: str, rest: P
     over = not delivered.release or release in (delivered.release, delivered.before, delivered.tried)
     if settings.backup is None:
         return rest if over else replace(rest, warnings=(*rest.warnings, NO_BACKUP_WARNING))
-    work = None if over else Step(Action.TRY, "", note=release)
+    work = None if over else Step(Action.TEST_RELEASE, "", note=release)
     tried = plan_temporary_vms(platform, facts, (settings.tier, platform.balancing.web_tier), work, STAGING_REASON)
     if not over and not isinstance(facts.get(DatabaseFacts).backup, Backup):
-        tried = _merge_plans(backups.plan(platform, facts, 0.0), Action.BACKUP, tried, Action.TRY)
-    return _merge_plans(tried, Action.TRY, rest, Action.PUBLISH)  # the release is unpacked meanwhile
+        tried = _merge_plans(backups.plan(platform, facts, 0.0), Action.BACKUP, tried, Action.TEST_RELEASE)
+    return _merge_plans(tried, Action.TEST_RELEASE, rest, Action.PUBLISH)  # the release is unpacked meanwhile
 
 
 def _merge_plans(one: Plan, until: Action, other: Plan, later: Action) -> Plan:
-    """Return one plan of two: this action of the other one waits until that of the first is done."""
+    """Merge two plans, so that the `later` steps of `other` wait for the `until` steps of `one`."""
     done = frozenset(step.key for step in one.steps if step.action is until)
     return replace(
         other,

@@ -1,6 +1,6 @@
-"""Machines that are ready: configured and switched off, until an event or a failure needs them.
+"""The warm pool: standby VMs that are configured and stopped until an event or a failure needs them.
 
-They use disk alone. Whoever needs machines gets these first, after the time of one boot, and only the rest is cloned.
+They use only disk space. A tier that needs VMs starts these first, which takes one boot, and clones only the rest.
 """
 
 from collections.abc import Mapping, Sequence
@@ -24,57 +24,54 @@ from thems_jobs.core.runs.events import Event
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import find_previous_night, is_night
 
-STANDBY_REASON = "so that it only has to boot when it is needed"
-SKIPPED_ACTIONS = (Action.AWAIT_CLONE, Action.CONVERGE)  # what a machine that is ready has behind it
+STANDBY_REASON = "for the warm pool"
+SKIPPED_ACTIONS = (Action.AWAIT_CLONE, Action.CONVERGE)  # steps that a standby VM has already completed
 HOUR_S = 3600.0
-LATER_S, LONG_S = 30 * HOUR_S, 12 * HOUR_S  # until the end of the next night; a sleep that counts as long
+LATER_S, LONG_S = 30 * HOUR_S, 12 * HOUR_S  # until the end of the next night; a long time on standby
 
 
 def is_usable(platform: Platform, facts: Facts, machine: Machine) -> bool:
-    """True if a ready machine may serve: it is as its tier's new machines would be, and nobody has touched it.
+    """Return whether a standby VM may serve: it matches a new VM of its tier, and is stopped and unlocked.
 
-    What else it missed, such as a release of the shop or a password, it gets before its first visitor. Its certificate
-    is younger than its template.
+    It gets missed releases and passwords before it takes traffic. The template's age bounds that of its certificate.
     """
     tier, template = platform.tiers[machine.tier], facts.get_template(machine.tier)
     node = facts.nodes.get(machine.node)
-    as_declared = (machine.memory_mib, machine.cores) in ((0, 0), (tier.memory_mib, tier.cores))
+    as_configured = (machine.memory_mib, machine.cores) in ((0, 0), (tier.memory_mib, tier.cores))
     newest = template is None or machine.build == template.build
     certified = facts.at - parse_build_time(machine.build) < MTLS_VALIDITY_S
     there = node is not None and node.online and not machine.locked and not machine.running
     there = there and machine.address not in facts.taken_addresses
-    may = (
-        newest and machine.build not in facts.unpromoted_builds and compute_max_standby_s(platform, facts, machine) >= 0
-    )
-    return there and as_declared and certified and may
+    promoted = newest and machine.build not in facts.unpromoted_builds
+    return there and as_configured and certified and promoted and compute_max_standby_s(platform, facts, machine) >= 0
 
 
 def compute_max_standby_s(platform: Platform, facts: Facts, machine: Machine) -> float:
-    """Return for how many seconds more a ready machine can come back without a full copy; see `Rules.lasts_s`."""
-    lasts = registry.RULES[platform.tiers[machine.tier].role].compute_max_standby_s
-    return lasts(platform, facts, machine) if lasts else -1.0
+    """Return the seconds left in which a standby VM can rejoin without an SST; see `RoleRules`. Negative: unusable."""
+    compute = registry.RULES[platform.tiers[machine.tier].role].compute_max_standby_s
+    return compute(platform, facts, machine) if compute else -1.0
 
 
 def _predict_woken(platform: Platform, facts: Facts, machines: Sequence[Machine]) -> Facts:
-    """Return the facts once these ready machines have been called back."""
+    """Return the facts as they will be after these standby VMs are woken."""
     for machine in machines:
-        facts = predict.predict_step(platform, facts, Plan(), Step(Action.RECALL, machine.name))
+        facts = predict.predict_step(platform, facts, Plan(), Step(Action.WAKE, machine.name))
     return facts
 
 
-# Who needs machines
+# Using the warm pool
 
 
 def plan_with_warm_pool(
     platform: Platform, facts: Facts, wanted: Mapping[str, int], replaced: frozenset[str] = frozenset()
 ) -> Plan:
-    """Like `plan_tiers`, but the machines that a tier lacks are first taken from those that are ready."""
+    """Return the plan of `plan_tiers`, with missing VMs taken from the warm pool before any are cloned."""
     tiers = [tier for tier in wanted if facts.list_standby(tier)]
     if not tiers:
         return plan_tiers(platform, facts, wanted, replaced)
-    started, woken, uses = dict[str, str](), facts, registry.compute_tier_usages(platform, facts)
+    started, woken, usages = dict[str, str](), facts, registry.compute_tier_usages(platform, facts)
     for tier in tiers:
-        for _ in range(count_new_machines(platform, facts, uses, tier, wanted[tier], replaced)):
+        for _ in range(count_new_machines(platform, facts, usages, tier, wanted[tier], replaced)):
             able = _select_fitting(platform, woken, tier, _list_usable(platform, woken, tier), replaced)
             if not able:
                 break
@@ -86,68 +83,73 @@ def plan_with_warm_pool(
 def _select_fitting(
     platform: Platform, facts: Facts, tier: str, machines: Sequence[Machine], replaced: frozenset[str] = frozenset()
 ) -> list[Machine]:
-    """Return the machines whose nodes have room for them; first those on the node with the fewest of the tier."""
-    free = {room.node: room for room in compute_free_capacity(platform, facts, tier, {}, replaced, within=facts.nodes)}
+    """Return the VMs whose nodes have capacity for them, starting with the node that has the fewest of the tier."""
+    free = {
+        capacity.node: capacity
+        for capacity in compute_free_capacity(platform, facts, tier, {}, replaced, within=facts.nodes)
+    }
     able = [m for m in machines if m.node in free and free[m.node].fits(platform.tiers[tier])]
     return sorted(able, key=lambda m: (free[m.node].of_tier, -free[m.node].memory_mib))
 
 
 def _describe_time_saved(platform: Platform, facts: Facts, machine: Machine) -> str:
-    """Return in words why a ready machine is started, with the seconds that its tier does not wait for a clone."""
+    """Return the reason for starting a standby VM, with the seconds saved compared with a clone."""
     seconds = sum(estimate_step_s(Step(action, machine.name), facts.seconds)[0] for action in SKIPPED_ACTIONS)
-    data = "" if compute_max_standby_s(platform, facts, machine) else ", but it needs a full copy of the data"
-    return f"it is ready, switched off: {seconds:.0f} s sooner than a clone{data}"
+    data = "" if compute_max_standby_s(platform, facts, machine) else ", but it needs a full state transfer (SST)"
+    return f"from the warm pool: {seconds:.0f} s sooner than a clone{data}"
 
 
-# Who makes them
+# Refilling the warm pool
 
 
 def plan_warm_pool(platform: Platform, facts: Facts, events: Sequence[Event] = (), at: float = 0.0) -> Plan:
-    """Return the remaining steps until as many machines are ready as the platform file asks for, or as an event that
-    was near at a time will need (0: now).
+    """Return the remaining steps to fill the warm pool to its configured size, or to what an imminent event needs.
 
-    A tier that has an event, or too few machines that serve, comes later. So does what is due only since the run began.
+    Events are evaluated at `at` (Unix time; 0: now), so work that became due during the run is left to the next one.
+    Tiers that are scaled out for an event, or have too few serving VMs, are skipped.
     """
-    uses, wanted, later = registry.compute_tier_usages(platform, facts), compute_targets(platform, facts), list[str]()
+    usages, wanted, later = registry.compute_tier_usages(platform, facts), compute_targets(platform, facts), list[str]()
     counts = {name: _compute_pool_size(platform, name, events, at or facts.at) for name in platform.tiers}
     now = dict[str, int]()
     for name, tier in platform.tiers.items():
-        there = len(facts.list_machines(name)) - len(_unfinished(facts, uses[name], name))
+        there = len(facts.list_machines(name)) - len(_unfinished(facts, usages[name], name))
         if wanted[name] > tier.baseline:
             later.append(f"{name} has an event")
         elif there < wanted[name]:
-            later.append(f"{name} has too few machines that serve: thems-jobs provision {name}")
+            later.append(f"{name} has too few serving VMs: thems-jobs provision {name}")
         elif counts[name] or facts.list_standby(name):
             now[name] = counts[name]
     renewed, agreed = dict[str, str](), approval.get_approved_machines(facts)
     for name, count in now.items():
         for machine in _list_usable(platform, facts, name)[:count]:
             may = (agreed is None or machine.name in agreed) and _select_fitting(platform, facts, name, [machine])
-            if may and (why := _refresh_reason(platform, facts, machine)):
-                renewed[machine.name] = why
+            if may and (reason := _refresh_reason(platform, facts, machine)):
+                renewed[machine.name] = reason
                 facts = _predict_woken(platform, facts, [machine])
-    uses = registry.compute_tier_usages(platform, facts)
-    parts = [_plan_tier_pool(platform, facts, uses, name, count) for name, count in now.items()]
+    usages = registry.compute_tier_usages(platform, facts)
+    parts = [_plan_tier_pool(platform, facts, usages, name, count) for name, count in now.items()]
     plan = add_wake_steps(
-        build_gated_plan(platform, facts, _with_gates(platform, facts, uses, merge_fragments(parts))), renewed, "renew"
+        build_gated_plan(platform, facts, _with_gates(platform, facts, usages, merge_fragments(parts))),
+        renewed,
+        "renew",
     )
     found = ", ".join(f"{len(facts.list_standby(name))} of {name}" for name, count in counts.items() if count)
-    finding = f"machines that are ready: {found or 'no tier asks for any (`ready`)'}"
+    finding = f"standby VMs: {found or 'none configured (`warm_pool`)'}"
     return replace(plan, finding=f"Nothing to do: {finding}.", notes=tuple(later))
 
 
 def _compute_pool_size(platform: Platform, name: str, events: Sequence[Event], now: float) -> int:
-    """Return how many machines of a tier shall be ready: from the night before an event on, all that it will need."""
+    """Return a tier's pool size. From the night before an event, it covers all VMs that the event will add."""
     tier, zone = platform.tiers[name], platform.time_zone
     if registry.RULES[tier.role].compute_max_standby_s is None:
         return 0
     near = [event for event in events if find_previous_night(event.begins_at, zone) <= now < event.ends_at]
-    return max([tier.ready, *(event.tiers.get(name, 0) - tier.baseline for event in near)])
+    return max([tier.warm_pool, *(event.tiers.get(name, 0) - tier.baseline for event in near)])
 
 
-def _unfinished(facts: Facts, use: TierUsage, name: str) -> list[Machine]:
-    """Return the tier's machines that nobody uses yet: an earlier run has left them."""
-    return [m for m in facts.list_machines(name) if m.phase in (None, Phase.BUILDING) and not use.get(m.name).weights]
+def _unfinished(facts: Facts, usage: TierUsage, name: str) -> list[Machine]:
+    """Return the tier's unused, unfinished VMs, which an earlier run has left."""
+    return [m for m in facts.list_machines(name) if m.phase in (None, Phase.BUILDING) and not usage.get(m.name).weights]
 
 
 def _list_usable(platform: Platform, facts: Facts, name: str) -> list[Machine]:
@@ -155,53 +157,53 @@ def _list_usable(platform: Platform, facts: Facts, name: str) -> list[Machine]:
 
 
 def _refresh_reason(platform: Platform, facts: Facts, machine: Machine) -> str:
-    """Return why a ready machine must be woken for a while, "" if it can sleep on.
+    """Return why a standby VM must be started for a refresh, or "" if it can stay stopped.
 
-    Data is brought up to date before the others have lost what is missing: when half of that time is over, or at night.
-    If they have lost it already, a full copy waits for the night.
+    A database catches up while an IST is still possible: when half of that time has passed, or at night. If it already
+    needs an SST, that waits for the night.
     """
     if machine.converged != facts.configurations.get(machine.tier):
         return "its configuration is out of date"
-    left_s, slept_s = (
-        compute_max_standby_s(platform, facts, machine),
-        facts.at - (machine.stamp.since if machine.stamp else 0.0),
-    )
-    tonight = is_night(facts.at, platform.time_zone) and slept_s > LONG_S and left_s < LATER_S
-    return "it gets what was written in the meantime" if tonight or 0 < left_s < slept_s else ""
+    left_s = compute_max_standby_s(platform, facts, machine)
+    standby_s = facts.at - (machine.stamp.since if machine.stamp else 0.0)
+    tonight = is_night(facts.at, platform.time_zone) and standby_s > LONG_S and left_s < LATER_S
+    return "it catches up with recent writes" if tonight or 0 < left_s < standby_s else ""
 
 
-def _plan_tier_pool(platform: Platform, facts: Facts, uses: TierUsages, name: str, count: int) -> PlanFragment:
-    """Return the steps until so many machines of a tier are ready; what is unfinished comes first.
+def _plan_tier_pool(platform: Platform, facts: Facts, usages: TierUsages, name: str, count: int) -> PlanFragment:
+    """Return the steps until a tier has `count` standby VMs. Unfinished VMs are completed first.
 
-    They are placed as if all were awake, so that there is room for them, and so that any one node may be away.
+    They are placed as if all were running, so that they fit when started and the loss of any one node is tolerated.
     """
-    good, making = _list_usable(platform, facts, name), _unfinished(facts, uses[name], name)
+    good, making = _list_usable(platform, facts, name), _unfinished(facts, usages[name], name)
     there = [machine for machine in making if machine.exists or machine.clone == "cloning"]
-    unmade = [machine for machine in making if machine not in there]
-    steps = [step for machine in there for step in plan_standby(platform, facts, uses, machine)]
+    uncreated = [machine for machine in making if machine not in there]
+    steps = [step for machine in there for step in plan_standby(platform, facts, usages, machine)]
     changes = [Change("finish", machine.name, machine.node, STANDBY_REASON) for machine in there]
     missing = max(0, count - len(good) - len(making))
-    made = plan_creation(platform, _predict_woken(platform, facts, good), uses, name, unmade, missing, frozenset(), {})
+    made = plan_creation(
+        platform, _predict_woken(platform, facts, good), usages, name, uncreated, missing, frozenset(), {}
+    )
     clones = {step.target: step for step in made.steps if step.action is Action.CLONE}
     steps += [step for step in made.steps if step.target not in clones]
     for target, clone in clones.items():
         machine = facts.machines.get(target) or Machine(target, name, 0, "")
-        steps += plan_standby(platform, facts, uses, machine, clone.node)
-    changes += [replace(change, why=STANDBY_REASON) if change.kind == "make" else change for change in made.changes]
+        steps += plan_standby(platform, facts, usages, machine, clone.node)
+    changes += [replace(change, why=STANDBY_REASON) if change.kind == "create" else change for change in made.changes]
     going = {step.target for step in steps}
     gone = [machine for machine in facts.list_standby(name) if machine not in good and not machine.running]
     gone = [machine for machine in [*gone, *good[count:]] if machine.name not in going]
-    left = idle.plan_idle_removal(platform, facts, uses, gone, "no machine like it is needed any more")
-    # Their names become free only when the new machines have theirs.
+    left = idle.plan_idle_removal(platform, facts, usages, gone, "it is outdated or no longer needed")
+    # Their names are freed only after the new VMs have reserved theirs.
     first = Dependency(frozenset(step.key for step in left.steps), frozenset({RESERVE_KEY}))
-    orders = (*made.dependencies, first, *(_serialize_joins(steps) if uses[name].joins else ()))
-    return merge_fragments([replace(made, steps=tuple(steps), changes=tuple(changes), dependencies=orders), left])
+    dependencies = (*made.dependencies, first, *(_serialize_joins(steps) if usages[name].joins else ()))
+    return merge_fragments([replace(made, steps=tuple(steps), changes=tuple(changes), dependencies=dependencies), left])
 
 
 def _serialize_joins(steps: Sequence[Step]) -> list[Dependency]:
-    """Given the steps of machines that join a cluster only for its data, let one join when the one before has left.
+    """Return dependencies so that VMs which join a cluster only to fetch its data join and leave one at a time.
 
-    A killed event may have left two on their way: they leave one after the other, once both have arrived.
+    An interrupted scale-out may have left two joining. They leave one after the other, once both are synced.
     """
     joins = {step.target: step.key for step in steps if step.action is Action.JOIN}
     leaves = {step.target: step.key for step in steps if step.action is Action.LEAVE}
@@ -212,11 +214,11 @@ def _serialize_joins(steps: Sequence[Step]) -> list[Dependency]:
     return [Dependency(frozenset(leaves.values()), arrivals), *in_turn]
 
 
-def _with_gates(platform: Platform, facts: Facts, uses: TierUsages, part: PlanFragment) -> PlanFragment:
-    """Given steps, add what roles say whose clusters they change. All others have no part in their tiers."""
-    mine = [step for step in part.steps if (tier := find_tier(platform, step.target)) and uses[tier].joins]
-    roles = {platform.tiers[find_tier(platform, step.target) or ""].role for step in mine}
+def _with_gates(platform: Platform, facts: Facts, usages: TierUsages, part: PlanFragment) -> PlanFragment:
+    """Return the fragment with the additions and gates of the roles whose clusters its steps change."""
+    own = [step for step in part.steps if (tier := find_tier(platform, step.target)) and usages[tier].joins]
+    roles = {platform.tiers[find_tier(platform, step.target) or ""].role for step in own}
     wanted = compute_targets(platform, facts)
     return merge_fragments(
-        [part, *(registry.RULES[role].plan_additions(platform, facts, mine, wanted) for role in sorted(roles))]
+        [part, *(registry.RULES[role].plan_additions(platform, facts, own, wanted) for role in sorted(roles))]
     )

@@ -1,4 +1,4 @@
-"""Database proxies: one has the VRRP address that the shop writes to; all have the same list of members."""
+"""Rules for database proxies: one holds the VIP that the shop connects to, and all have the same backend list."""
 
 from collections.abc import Mapping
 
@@ -11,14 +11,14 @@ from thems_jobs.core.schema.platform import Platform
 
 
 def compute_usage(_platform: Platform, facts: Facts, tier: str) -> TierUsage:
-    """Given the facts, return how the shop uses the proxies."""
+    """Return each database proxy's usage: VIP, sessions and health."""
     return TierUsage(
         machines={machine.name: _machine_usage(facts, machine.name) for machine in facts.list_machines(tier)}
     )
 
 
 def _machine_usage(facts: Facts, name: str) -> MachineUsage:
-    """A proxy without the address has no sessions, as they end when the address moves."""
+    """Return a proxy's usage. One without the VIP has no sessions, because a failover ends them."""
     cluster = facts.get(DatabaseFacts).cluster
     if cluster is None:
         return MachineUsage()
@@ -32,7 +32,7 @@ BackendLists = Mapping[str, BackendList | Unknown]
 
 
 def get_backend_lists(facts: Facts) -> BackendLists:
-    """Return the proxies' answers in the same form as the balancers'."""
+    """Return the proxies' backend lists by VM name, in the same form as the load balancers'."""
     return {
         name: BackendList(
             {server: _as_server(facts, server, backend) for server, backend in proxy.backends.items()},
@@ -48,9 +48,9 @@ def _as_server(facts: Facts, name: str, backend: Backend) -> BackendServer:
 
 
 def _is_drained(facts: Facts, name: str, backend: Backend) -> bool:
-    """True if a leaving machine is down on a proxy because of its own maintenance switch, or because it is dead.
+    """Return whether a draining member is down on a proxy because it is in maintenance mode or unreachable.
 
-    That is the only way to drain a member behind ProxySQL. If a serving member is switched off, a person did that.
+    That is the only way to drain a member behind ProxySQL. On a serving member, maintenance mode was set by hand.
     """
     machine, member = facts.machines.get(name), member_status(facts, name)
     if backend.status != "down" or machine is None or machine.phase is not Phase.DRAINING:
@@ -59,7 +59,7 @@ def _is_drained(facts: Facts, name: str, backend: Backend) -> bool:
 
 
 def is_up(views: BackendLists, name: str) -> bool:
-    """True if a member passes any proxy's own check."""
+    """Return whether a member passes the health check of any proxy."""
     seen = [view.servers[name] for view in views.values() if isinstance(view, BackendList) and name in view.servers]
     return any(server.up for server in seen)
 

@@ -1,4 +1,4 @@
-"""What is special about each kind of machine. This is the only list of roles."""
+"""The registry of roles and their rules. This is the only list of roles."""
 
 from collections.abc import Mapping, Sequence
 
@@ -20,13 +20,13 @@ RULES: dict[str, RoleRules] = {
 
 
 def compute_tier_usages(platform: Platform, facts: Facts) -> TierUsages:
-    """Given the facts, return how each tier is used now, according to its role. Called once after each look."""
+    """Return each tier's current usage according to its role, by tier name."""
     return {name: RULES[tier.role].compute_usage(platform, facts, name) for name, tier in platform.tiers.items()}
 
 
 def collect_role_additions(
     platform: Platform, facts: Facts, steps: Sequence[Step], targets: Mapping[str, int]
 ) -> list[PlanFragment]:
-    """Given a plan's steps and the tiers' targets, return what each of the platform's roles adds to the plan."""
+    """Return the steps, gates and warnings that each of the platform's roles adds to a plan."""
     there = dict.fromkeys(tier.role for tier in platform.tiers.values())
     return [RULES[role].plan_additions(platform, facts, steps, targets) for role in there]

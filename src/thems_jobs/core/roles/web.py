@@ -1,4 +1,4 @@
-"""Web machines: they are behind the balancers, whose lists give each its share of the visitors."""
+"""Rules for web servers: they are the load balancers' backends, and their weights set their share of the traffic."""
 
 import re
 from collections.abc import Collection, Mapping, Sequence
@@ -17,41 +17,42 @@ from thems_jobs.core.rules import (
     TierUsage,
     compute_backend_usage,
 )
-from thems_jobs.core.schema.platform import ConfigError, Platform, Store, Uploads
+from thems_jobs.core.schema.platform import ConfigError, Platform
+from thems_jobs.core.schema.shop import Uploads
+from thems_jobs.core.schema.store import Store
 from thems_jobs.core.shop import deploy
 from thems_jobs.core.shop.manifest import URL, URL_FORM
 
-# For this long after a machine or balancer starts to serve, the balancers' own checks may not have finished.
+# For this long after a web server or load balancer starts serving, HAProxy's health checks may not have finished.
 HEALTH_CHECK_GRACE_S = 15.0
-# Measured with WooCommerce 11: Debian, Apache and two memories for compiled code; what runs every minute.
+# Measured with WooCommerce 11: Debian, Apache and two OPcaches, plus the tasks that run every minute.
 MACHINE_MIB = 360 + 110
-WORKER_MIB = 48  # a page of the shop or its administration takes 10 to 28 MiB, and PHP itself 13
-UPLOADS_PATH = "/wp-content/uploads/"  # where WordPress looks for them
+WORKER_MIB = 48  # a shop or wp-admin request takes 10 to 28 MiB, and PHP itself 13
+UPLOADS_PATH = "/wp-content/uploads/"  # WordPress' default URL path for uploads
 RELAY = re.compile(r"|[A-Za-z0-9.-]+:[0-9]{1,5}")
 ADDRESS = re.compile(r"https?://[a-z0-9.-]+(:[0-9]{1,5})?")
 
 
 def compute_usage(platform: Platform, facts: Facts, tier: str) -> TierUsage:
-    """Given the facts, return how the balancers use the web machines."""
+    """Return how the load balancers use the web servers."""
     balancing, cluster = platform.balancing, platform.database.cluster if platform.database else None
     if tier != balancing.web_tier:
         return TierUsage()
     return TierUsage(
         machines={machine.name: _machine_usage(facts, machine) for machine in facts.list_machines(tier)},
         front=balancing.balancer_tier,
-        front_label="the balancers",
+        front_label="the load balancers",
         backend_lists=facts.get(BalancerFacts).serving,
-        first_weight=balancing.admit_weight,
+        first_weight=balancing.initial_weight,
         needs=cluster.tier if cluster else "",
         setup_actions=deploy.STEPS if facts.known_record.delivered.release else (),
     )
 
 
 def _machine_usage(facts: Facts, machine: Machine) -> MachineUsage:
-    """If a balancer does not answer, assume that it has visitors on the machine.
+    """Return a web server's usage. An unreachable load balancer is assumed to have connections to it.
 
-    Besides the serving balancers, one that has the VRRP address counts too, whatever its phase, because it gets
-    visitors.
+    A load balancer that is not serving also counts if it holds the VIP, because it then receives traffic.
     """
     name, seen = machine.name, facts.get(BalancerFacts)
     counting = [
@@ -64,9 +65,9 @@ def _machine_usage(facts: Facts, machine: Machine) -> MachineUsage:
     )
     views = [view for view in (*seen.serving.values(), *seen.not_serving.values()) if isinstance(view, BackendList)]
     checks = [view.servers[name].up for view in views if name in view.servers]
-    health = "" if not checks else "ok" if any(checks) else "the balancers report it down"
-    use = compute_backend_usage(seen.serving, name, machine.address)
-    return replace(use, quiet=quiet, health=health, completed_setup=deploy.list_completed_actions(facts, machine))
+    health = "" if not checks else "ok" if any(checks) else "the load balancers report it down"
+    usage = compute_backend_usage(seen.serving, name, machine.address)
+    return replace(usage, quiet=quiet, health=health, completed_setup=deploy.list_completed_actions(facts, machine))
 
 
 # Gates
@@ -75,46 +76,45 @@ def _machine_usage(facts: Facts, machine: Machine) -> MachineUsage:
 def plan_additions(
     platform: Platform, facts: Facts, steps: Sequence[Step], _targets: Mapping[str, int]
 ) -> PlanFragment:
-    """Given a plan's steps, return why its steps on web machines must not be taken now, if there is a reason.
+    """Return the refusals and warnings for a plan's steps on web servers.
 
-    Their capacity can be restored if any balancer answers. Everything else waits until all balancers are healthy.
+    Undraining needs only one reachable load balancer. All other steps need all load balancers to be healthy.
     """
     balancing, steps_of = platform.balancing, group_by_tier(platform, steps)
-    mine, of_balancers = (steps_of.get(tier, []) for tier in (balancing.web_tier, balancing.balancer_tier))
-    if not mine:
+    own, of_balancers = (steps_of.get(tier, []) for tier in (balancing.web_tier, balancing.balancer_tier))
+    if not own:
         return PlanFragment()
     refusals = balancer.check_any_reachable(
         facts, [step.target for step in of_balancers if step.action is Action.SERVE]
     )
-    in_vain = tuple(step.key for step in steps if step.action is Action.RESTORE) if refusals else ()
-    if any(step.action is not Action.RESTORE for step in mine):
+    redundant = tuple(step.key for step in steps if step.action is Action.UNDRAIN) if refusals else ()
+    if any(step.action is not Action.UNDRAIN for step in own):
         refusals += balancer.check_balancers(platform, facts, {step.target for step in of_balancers})
         refusals += _check_backend_consistency(facts, balancing.web_tier, {step.target for step in steps})
-        made = {step.target for step in mine if step.action is Action.CLONE}
+        made = {step.target for step in own if step.action is Action.CLONE}
         refusals += _too_many_connections(platform, facts, made)
-    return PlanFragment(refusals=tuple(refusals), redundant_steps=in_vain, warnings=warn_low_memory(platform))
+    return PlanFragment(refusals=tuple(refusals), redundant_steps=redundant, warnings=warn_low_memory(platform))
 
 
 def warn_low_memory(platform: Platform) -> tuple[str, ...]:
-    """Return a warning if the kernel would end pages of a WooCommerce shop on machines of this size."""
+    """Return a warning if the web servers have so little memory that the OOM killer would end PHP workers."""
     name = platform.balancing.web_tier
     tier = platform.tiers[name]
     needed = MACHINE_MIB + tier.php_workers * WORKER_MIB
     if tier.memory_mib >= needed:
         return ()
-    told = (
-        f"tier {name}: {tier.memory_mib} MiB are too little for {tier.php_workers} PHP workers: with WooCommerce, "
-        f"pages would end half-way. Give the machines {needed} MiB (memory_mib), or fewer php_workers"
+    warning = (
+        f"tier {name}: {tier.memory_mib} MiB is too little for {tier.php_workers} PHP workers: with WooCommerce, "
+        f"requests would run out of memory. Raise memory_mib to {needed}, or lower php_workers"
     )
-    return (told,)
+    return (warning,)
 
 
 def _check_backend_consistency(facts: Facts, tier: str, touched: Collection[str]) -> list[Refusal]:
-    """All balancers must see the same machines up; otherwise the one with the address may have fewer than it seems.
+    """Refuse if the load balancers disagree on a backend's health: the VIP holder may have fewer than it seems.
 
-    Machines that the plan changes (`touched`) are left out: the plan itself corrects names, weights and addresses that
-    differ between the lists, and a leaving machine need not be healthy. So are machines that have only just started to
-    serve.
+    VMs that the plan changes (`touched`) are skipped: the plan corrects their names, weights and addresses, and a VM
+    that is being removed need not be healthy. VMs that have only just started serving are skipped too.
     """
     settled = {
         machine.name
@@ -132,57 +132,62 @@ def _check_backend_consistency(facts: Facts, tier: str, touched: Collection[str]
                 Refusal(
                     "balancers-disagree", machine.name,
                     f"down for {' and '.join(down)}, up for {' and '.join(sorted(seen.keys() - set(down)))}",
-                    "all balancers see it up, or all see it down",
-                    "Check the network between them, or replace the wrong one: thems-jobs provision --replace NAME.",
+                    "all load balancers see it up, or all see it down",
+                    "Check the network between them, or replace the faulty one: thems-jobs provision --replace NAME.",
                 )
             )  # fmt: skip
     return refusals
 
 
 def _too_many_connections(platform: Platform, facts: Facts, made: Collection[str]) -> list[Refusal]:
-    """All PHP workers together must fit the database's connections, even while old and new machines overlap."""
+    """Refuse if all PHP workers exceed the database's connection limit, counting old and new VMs together."""
     tier, database = platform.balancing.web_tier, platform.database
     if not database:
         return []
     there = {machine.name for machine in facts.list_machines(tier) if machine.exists or machine.clone == "cloning"}
     count, workers = len(there | {*made}), platform.tiers[tier].php_workers
-    room = database.max_connections - database.reserved_connections
-    if count * workers <= room:
+    capacity = database.max_connections - database.reserved_connections
+    if count * workers <= capacity:
         return []
     return [
         Refusal(
-            "database-connections", f"tier {tier}", f"{count} machines × {workers} PHP workers = {count * workers}",
-            f"at most {room} ({database.max_connections} connections less "
-            f"{database.reserved_connections} kept free)",
-            "Lower php_workers, ask for fewer machines, or raise the database's max_connections.",
+            "database-connections", f"tier {tier}", f"{count} VMs × {workers} PHP workers = {count * workers}",
+            f"at most {capacity} ({database.max_connections} connections less "
+            f"{database.reserved_connections} reserved)",
+            "Lower php_workers, use fewer web servers, or raise the database's max_connections.",
         )
     ]  # fmt: skip
 
 
-# What steps change
+# Prediction
 
 
 def predict(platform: Platform, facts: Facts, step: Step, before: Machine | None) -> Facts:
-    """Given a step that succeeded on a web machine, return the facts with the balancers' lists as they are then."""
+    """Return the facts with releases and backend lists as they will be after a step on a web server succeeds."""
     facts = deploy.predict(facts, step)
-    full = dict.fromkeys((Action.WIDEN, Action.SERVE, Action.RESTORE), FULL_WEIGHT)
-    weights = {**full, Action.ADMIT: platform.balancing.admit_weight, Action.WITHDRAW: 0, Action.RETIRE: None}
-    if step.action is Action.AWAIT_UP:
+    full = dict.fromkeys((Action.RAISE_WEIGHT, Action.SERVE, Action.UNDRAIN), FULL_WEIGHT)
+    weights = {
+        **full,
+        Action.ADD_BACKEND: platform.balancing.initial_weight,
+        Action.DRAIN: 0,
+        Action.REMOVE_BACKEND: None,
+    }
+    if step.action is Action.AWAIT_HEALTHY:
         return _predict_healthy(facts, step.target)
     if step.action not in weights or find_tier(platform, step.target) != platform.balancing.web_tier:
         return facts
     facts = _with_weight(platform, facts, step.target, weights[step.action])
-    return _predict_consistent_health(facts, before) if before and step.action is Action.RESTORE else facts
+    return _predict_consistent_health(facts, before) if before and step.action is Action.UNDRAIN else facts
 
 
 def _with_weight(platform: Platform, facts: Facts, name: str, weight: int | None) -> Facts:
-    """Return the facts with the machine at this weight in every balancer's list, or removed from it (None)."""
+    """Return the facts with the VM at this weight in every backend list. None removes it."""
     views, balancers = dict[str, BackendList | Unknown](), facts.get(BalancerFacts)
     for key, view in balancers.serving.items():
         if isinstance(view, BackendList):
             old = view.servers.get(name)
             servers = {server: state for server, state in view.servers.items() if server != name}
-            if weight or (weight == 0 and old):  # a machine that is to get no visitors need not be added
+            if weight or (weight == 0 and old):  # draining does not add a missing backend
                 address = get_address(platform, name)
                 checked = old is not None and old.address == address and old.up
                 servers[name] = BackendServer(address, weight, checked, 0)
@@ -201,64 +206,64 @@ def _predict_healthy(facts: Facts, name: str) -> Facts:
 
 
 def _predict_consistent_health(facts: Facts, machine: Machine) -> Facts:
-    """Given a machine that was put back into all lists, return the facts with it up everywhere if it was up anywhere.
+    """Return the facts with an undrained VM up on every load balancer if it was up on any.
 
-    Not if it is then configured again, because the plan waits for the checks after that.
+    This does not apply if it will be reconfigured, because the plan then waits for the health checks.
     """
     views = [view for view in facts.get(BalancerFacts).reachable.values() if machine.name in view.servers]
     outdated = machine.converged != facts.configurations.get(machine.tier, machine.converged)
-    well = any(view.servers[machine.name].up for view in views)
-    return _predict_healthy(facts, machine.name) if well and not outdated else facts
+    healthy = any(view.servers[machine.name].up for view in views)
+    return _predict_healthy(facts, machine.name) if healthy and not outdated else facts
 
 
-# The platform file
+# Validation
 
 
 def validate(platform: Platform) -> list[ConfigError]:
-    """Given a platform, return the mistakes in its `shop` section."""
+    """Return the validation errors in the `shop` section."""
     shop, found = platform.shop, list[ConfigError]()
     if shop is None:
         return []
     if platform.database is None or platform.database.cluster is None:
-        found.append(ConfigError("shop", "no database.cluster", "one: WordPress keeps everything there"))
-    if not ADDRESS.fullmatch(shop.address):
-        found.append(
-            ConfigError("shop.address", repr(shop.address), "https://HOST, with a port if it needs one, no path")
-        )
+        found.append(ConfigError("shop", "no database.cluster", "a database cluster for WordPress"))
+    if not ADDRESS.fullmatch(shop.url):
+        found.append(ConfigError("shop.url", repr(shop.url), "https://HOST, with a port if it needs one, no path"))
     if shop.repository and not URL.fullmatch(shop.repository.url):
         found.append(ConfigError("shop.repository.url", repr(shop.repository.url), URL_FORM))
-    if shop.advisories and not shop.advisories.url.startswith("https://"):
-        found.append(ConfigError("shop.advisories.url", repr(shop.advisories.url), "https://…"))
-    if not RELAY.fullmatch(shop.mail_relay):
+    if shop.vulnerability_feed and not shop.vulnerability_feed.url.startswith("https://"):
+        found.append(ConfigError("shop.vulnerability_feed.url", repr(shop.vulnerability_feed.url), "https://…"))
+    if not RELAY.fullmatch(shop.smtp_relay):
         found.append(
-            ConfigError("shop.mail_relay", repr(shop.mail_relay), "HOST:PORT, for example mail.example.com:25")
+            ConfigError("shop.smtp_relay", repr(shop.smtp_relay), "HOST:PORT, for example mail.example.com:25")
         )
-    if shop.mail_login and not shop.mail_relay:
-        found.append(ConfigError("shop.mail_login", "no shop.mail_relay", "one: that is where WordPress logs in"))
+    if shop.smtp_login and not shop.smtp_relay:
+        found.append(ConfigError("shop.smtp_login", "no shop.smtp_relay", "an SMTP relay to log in to"))
     if "@" not in shop.administrator.email:
-        found.append(ConfigError("shop.administrator.email", repr(shop.administrator.email), "an e-mail address"))
-    bucket = platform.store.buckets.get(shop.bucket) if platform.store else None
-    if shop.bucket and (bucket is None or bucket.public):
-        found.append(ConfigError("shop.bucket", repr(shop.bucket), "one of store.buckets that is not public"))
+        found.append(ConfigError("shop.administrator.email", repr(shop.administrator.email), "an email address"))
+    bucket = platform.store.buckets.get(shop.release_bucket) if platform.store else None
+    if shop.release_bucket and (bucket is None or bucket.public):
+        found.append(
+            ConfigError("shop.release_bucket", repr(shop.release_bucket), "one of store.buckets that is not public")
+        )
     return found + (_validate_uploads(platform.store, shop.uploads) if shop.uploads else [])
 
 
 def _validate_uploads(store: Store | None, uploads: Uploads) -> list[ConfigError]:
     if store is None or store.cluster is None:
-        return [ConfigError("shop.uploads", "no store.cluster", "one: the balancers pass uploads on to it")]
+        return [ConfigError("shop.uploads", "no store.cluster", "a cluster that the load balancers serve uploads from")]
     found, buckets = list[ConfigError](), store.buckets
-    if uploads.address and not ADDRESS.fullmatch(uploads.address):
+    if uploads.url and not ADDRESS.fullmatch(uploads.url):
         found.append(
-            ConfigError("shop.uploads.address", repr(uploads.address), "https://HOST, which leads to the balancers")
+            ConfigError("shop.uploads.url", repr(uploads.url), "https://HOST, resolving to the load balancers")
         )
-    if uploads.pictures not in buckets or buckets[uploads.pictures].path != UPLOADS_PATH:
+    if uploads.public_bucket not in buckets or buckets[uploads.public_bucket].path != UPLOADS_PATH:
         expected = f"one of store.buckets that is served, with path: {UPLOADS_PATH}"
-        found.append(ConfigError("shop.uploads.pictures", repr(uploads.pictures), expected))
-    if uploads.others not in buckets or buckets[uploads.others].public:
+        found.append(ConfigError("shop.uploads.public_bucket", repr(uploads.public_bucket), expected))
+    if uploads.private_bucket not in buckets or buckets[uploads.private_bucket].public:
         expected = "one of store.buckets that is not public"
-        found.append(ConfigError("shop.uploads.others", repr(uploads.others), expected))
-    if not {uploads.pictures, uploads.others} <= {*store.cluster.users.get(uploads.user, ())}:
-        expected = "one of store.cluster.users who may use both buckets"
+        found.append(ConfigError("shop.uploads.private_bucket", repr(uploads.private_bucket), expected))
+    if not {uploads.public_bucket, uploads.private_bucket} <= {*store.cluster.users.get(uploads.user, ())}:
+        expected = "one of store.cluster.users with access to both buckets"
         found.append(ConfigError("shop.uploads.user", repr(uploads.user), expected))
     return found
 
@@ -266,15 +271,15 @@ def _validate_uploads(store: Store | None, uploads: Uploads) -> list[ConfigError
 RULES = RoleRules(
     compute_usage=compute_usage, plan_additions=plan_additions, predict=predict, validate=validate,
     conditions={
-        "canary-visits": "enough visitors to compare",
-        "canary-failures": "fails as rarely as the others",
-        "canary-refusals": "refuses as few pages as the others",
+        "canary-low-traffic": "enough traffic to compare",
+        "canary-5xx-rate": "5xx rate no higher than the others'",
+        "canary-4xx-rate": "4xx rate no higher than the others'",
         "canary-slow": "as fast as the others",
-        "canary-errors": "logs no errors of its own",
+        "canary-log-errors": "no new errors in its log",
     },
     gates={
-        "balancers-disagree": ("the balancers agree", TRAFFIC_ACTIONS),
-        "database-connections": ("the PHP workers fit the database", TRAFFIC_ACTIONS),
+        "balancers-disagree": ("backend health is consistent", TRAFFIC_ACTIONS),
+        "database-connections": ("PHP workers ≤ max_connections", TRAFFIC_ACTIONS),
     },
     capacity=frozenset({"database-connections"}),
 )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Approvals: once somebody has approved a plan, a later run may do what remains of it, and nothing else."""
+"""Approvals. After a plan is approved, a later run may perform the rest of it, and nothing else."""
 
 from dataclasses import replace
 
@@ -8,12 +8,11 @@ from thems_jobs.core.record import Approval
 
 
 def approve(plan: Plan, by: str, at: float, digest: str) -> Approval:
-    """Given a plan and who approved it, return what the record keeps: which machines may be added or removed, and which
-    claims may be changed how."""
+    """Return the approval: the VMs that the plan adds or changes ("up") and removes ("down"), and its claims."""
     down = {change.machine for change in plan.changes if change.kind == "remove"}
-    down |= {step.target for step in plan.steps if step.action is Action.STAND_BY}  # its tier does not get them
-    # Maybe by the name of one that goes, or only for a piece of work.
-    made = {change.machine for change in plan.changes if change.kind in ("make", "finish", "renew")}
+    down |= {step.target for step in plan.steps if step.action is Action.PARK}  # they do not serve in their tier
+    # A created VM may also be in `down`: it reuses the name of a removed VM, or it is temporary.
+    made = {change.machine for change in plan.changes if change.kind in ("create", "finish", "renew")}
     up = ({step.target for step in plan.steps if not step.action.about.needs_no_approval} - down) | made
     claims = {f"{step.target}: {step.note}" for step in plan.steps if step.action is Action.CLAIM}
     changes = {"up": tuple(sorted(up)), "down": tuple(sorted(down)), "claims": tuple(sorted(claims))}
@@ -21,18 +20,18 @@ def approve(plan: Plan, by: str, at: float, digest: str) -> Approval:
 
 
 def list_temporary_vms(approved: Approval | None) -> frozenset[str]:
-    """Return the machines that an approved plan both makes and removes: they are for one piece of work."""
+    """Return the temporary VMs of an approved plan: those that it both creates and removes."""
     changes = approved.changes if approved else {}
     return frozenset(changes.get("up", ())) & frozenset(changes.get("down", ()))
 
 
 def list_leftover_vms(approved: Approval | None) -> frozenset[str]:
-    """Return the spare machines that the runs before this one may have left."""
+    """Return the temporary VMs that earlier runs may have left behind."""
     return frozenset(approved.changes.get("left", ())) if approved else frozenset()
 
 
 def get_approved_machines(facts: Facts) -> frozenset[str] | None:
-    """Return the machines that the run at work may change, or None if none is at work."""
+    """Return the VMs that the active run may change, or None if no run is active."""
     record = facts.known_record
     if record.approved is None or record.lease is None or record.lease.until <= facts.at:
         return None
@@ -40,18 +39,18 @@ def get_approved_machines(facts: Facts) -> frozenset[str] | None:
 
 
 def inherit_leftovers(approved: Approval, before: Approval | None) -> Approval:
-    """Given what is approved now and what was before, return the former, with what the run before may have left."""
+    """Return `approved` with the temporary VMs that the previous approval may have left behind."""
     names = tuple(sorted(list_temporary_vms(before) | list_leftover_vms(before)))
     return replace(approved, changes={**approved.changes, "left": names}) if names else approved
 
 
 def covers(approved: Approval, plan: Plan) -> bool:
-    """True if everything that the plan does to machines and claims was approved."""
+    """Return whether the approval covers all of the plan's changes to VMs and claims."""
     return not _describe_unapproved(approved, plan)
 
 
 def _describe_unapproved(approved: Approval, plan: Plan) -> list[str]:
-    """Given what was approved, return in words what else the plan does."""
+    """Describe each change in the plan that the approval does not cover."""
     now = approve(plan, "", 0, "").changes
     words = {"up": "{} is added or changed", "down": "{} is removed", "claims": "claim {}"}
     return [
@@ -61,7 +60,7 @@ def _describe_unapproved(approved: Approval, plan: Plan) -> list[str]:
 
 
 def is_fulfilled(approved: Approval, facts: Facts) -> bool:
-    """True if all machines are as approved: serving, or gone."""
+    """Return whether the approved changes are complete: each VM serves, is in the warm pool, or was removed."""
     up = [facts.machines[name] for name in approved.changes.get("up", ()) if name in facts.machines]
     there = {name for name, machine in facts.machines.items() if not machine.idle}
     done = (Phase.SERVING, Phase.READY)
@@ -69,9 +68,9 @@ def is_fulfilled(approved: Approval, facts: Facts) -> bool:
 
 
 def check_approval(plan: Plan, expected: str, approved: Approval | None) -> list[Refusal]:
-    """Given the approved digest, return a refusal unless the plan is the approved one, or what remains of it.
+    """Return a refusal unless the plan has the `expected` digest, or is the rest of that plan.
 
-    `approved` is what the record knows about that plan, if anything.
+    `expected` is "" if any plan is acceptable. `approved` is the approval in the record, if any.
     """
     if not expected or plan.digest == expected:
         return []
@@ -86,6 +85,7 @@ def check_approval(plan: Plan, expected: str, approved: Approval | None) -> list
     return [
         Refusal(
             "plan-changed", "plan", f"{new}its digest is {plan.digest}", f"{expected}, or what remains of that plan",
-            "The platform has changed since the approval: read the new plan and, if it is right, approve it.",
+            "The platform or the version of thems-jobs has changed since the approval. Review the new plan and "
+            "approve it again.",
         )
     ]  # fmt: skip

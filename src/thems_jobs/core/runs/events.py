@@ -3,14 +3,14 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-FREEZE_BEFORE_S = 3600.0  # nothing risky is begun this long before an event asks for its machines
+FREEZE_BEFORE_S = 3600.0  # change freeze: no risky run starts this long before an event's VMs are requested
 
 
 @dataclass(frozen=True)
 class Event:
-    """A time during which tiers need this many machines. Times are unix seconds.
+    """A period in which tiers need a given number of VMs. Times are Unix time in seconds.
 
-    The machines are requested `lead_s` seconds before the start, so that all of them serve when it begins.
+    The VMs are requested `lead_s` seconds before the start, so that all of them serve when it begins.
     """
 
     name: str
@@ -21,9 +21,9 @@ class Event:
 
     @property
     def begins_at(self) -> float:
-        """When its machines are requested."""
+        """When its VMs are requested."""
         return self.starts_at - self.lead_s
 
     def is_near(self, at: float) -> bool:
-        """True during the event, and shortly before its machines are requested."""
+        """Return whether `at` is between the start of the change freeze and the end of the event."""
         return self.begins_at - FREEZE_BEFORE_S <= at < self.ends_at

@@ -1,4 +1,4 @@
-"""How long a plan will take, for each machine and as a whole."""
+"""Duration estimates for a plan, per VM and in total."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -9,14 +9,14 @@ from thems_jobs.core.runs.timeline import simulate_timeline
 
 @dataclass(frozen=True)
 class Estimate:
-    """How many seconds something should take; `assumed` if any part of it has never been measured here."""
+    """An expected duration. `assumed` is True if any part of it was never measured on this platform."""
 
     seconds: float
     assumed: bool
 
 
 def estimate_machines(plan: Plan, measured: Mapping[str, float]) -> dict[str, Estimate]:
-    """Given measured seconds by action, return how long each machine's own steps should take, without other waits."""
+    """Estimate each VM's own steps, without waits for other VMs. `measured` maps actions to seconds."""
     sums: dict[str, Estimate] = {}
     for step in plan.steps:
         seconds, assumed = estimate_step_s(step, measured)
@@ -26,6 +26,6 @@ def estimate_machines(plan: Plan, measured: Mapping[str, float]) -> dict[str, Es
 
 
 def estimate_plan(plan: Plan, measured: Mapping[str, float]) -> Estimate:
-    """Given measured seconds by action, return how long the whole plan should take."""
+    """Estimate the duration of the entire plan. `measured` maps actions to seconds."""
     ends = [end for _, end in simulate_timeline(plan, measured).values()]
     return Estimate(max(ends, default=0.0), any(estimate_step_s(step, measured)[1] for step in plan.steps))

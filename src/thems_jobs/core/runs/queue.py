@@ -1,8 +1,8 @@
-"""Who waits for whom: only one run at a time changes a platform, and people come before scheduled runs.
+"""The run queue: only one run at a time changes a platform, and manual runs take priority over scheduled runs.
 
-Runs that people start wait for one another, first come, first served. A waiting run is listed in the record, and keeps
-renewing its entry. A scheduled run never waits: it does not start while another run is at work or waiting, and gives
-way if one starts to wait.
+Manual runs wait for the lock in order of arrival. A waiting run has an entry in the record, which it keeps renewing.
+A scheduled run never waits: it does not start while another run is active or queued, and it yields as soon as
+another run joins the queue.
 """
 
 from collections.abc import Callable
@@ -17,7 +17,7 @@ IsAlive = Callable[[Lease], bool]
 
 
 def find_run_ahead(record: Record, token: str, is_alive: IsAlive) -> Lease | None:
-    """Given a run's token, return who comes before it, or None if it is its turn."""
+    """Return the first live run ahead of the run with `token`, or None if that run may take the lock."""
     others = [record.lease] if record.lease and record.lease.token != token else []
     for ask in record.asks:
         if ask.token == token:
@@ -27,31 +27,31 @@ def find_run_ahead(record: Record, token: str, is_alive: IsAlive) -> Lease | Non
 
 
 def enqueue(record: Record, ask: Lease, is_alive: IsAlive) -> Record:
-    """Given a waiting run, return the record with it in the queue, and without dead runs.
+    """Return the record with `ask` in the queue, and without the entries of dead runs.
 
-    If its entry is there already, and does not need renewing yet, the record is returned unchanged.
+    If the entry exists and needs no renewal yet, return the record unchanged.
     """
-    there = next((other for other in record.asks if other.token == ask.token), None)
-    if there and ask.until - there.until < QUEUE_ENTRY_TTL_S / 2:
+    existing = next((other for other in record.asks if other.token == ask.token), None)
+    if existing and ask.until - existing.until < QUEUE_ENTRY_TTL_S / 2:
         return record
-    asks = [ask if other is there else other for other in record.asks if other is there or is_alive(other)]
-    if there is None:  # perhaps because a run of an earlier version, which knows no queue, wrote the record
+    asks = [ask if other is existing else other for other in record.asks if other is existing or is_alive(other)]
+    if existing is None:  # a run whose entry had expired regains its place
         asks = sorted([*asks, ask], key=lambda other: other.since)
     return replace(record, asks=tuple(asks))
 
 
 def remove_run(record: Record, token: str) -> Record:
-    """Given a run's token, return the record without its lease and its place in the queue."""
+    """Return the record without the lease and the queue entry of the run with `token`."""
     lease = None if record.lease and record.lease.token == token else record.lease
     return replace(record, lease=lease, asks=tuple(ask for ask in record.asks if ask.token != token))
 
 
 def format_queue_note(lease: Lease, zone: str) -> str:
-    """Given a run that comes first, return what whoever approves a plan should know about it."""
-    return f"{lease.holder} comes first ({describe_lease(lease, zone)}): this run waits for its turn, then plans again"
+    """Return the note that tells a plan's approver about the run ahead in the queue."""
+    return f"{lease.holder} comes first ({describe_lease(lease, zone)}): this run waits for the lock, then plans again"
 
 
 def describe_lease(lease: Lease, zone: str) -> str:
-    """Given a lease, return in words what it is for, since when (in this time zone), and whether it gives way."""
+    """Describe a lease: its job, its start in time zone `zone`, and whether it yields."""
     since = f" since {format_time(lease.since, zone)}" if lease.since else ""
-    return f"{lease.work or 'a run'}{since}{', gives way at its next step' if lease.gives_way else ''}"
+    return f"{lease.work or 'a run'}{since}{', yields at its next step' if lease.gives_way else ''}"

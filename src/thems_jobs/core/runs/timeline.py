@@ -1,4 +1,4 @@
-"""When each step of a plan should start and end, simulated in the way the runner works."""
+"""The expected start and end of each step of a plan, from a simulation of the runner's scheduling."""
 
 import heapq
 from collections.abc import Iterable, Mapping
@@ -16,15 +16,15 @@ class _Barrier:
 
 
 def simulate_timeline(plan: Plan, measured: Mapping[str, float]) -> dict[str, tuple[float, float]]:
-    """Given measured seconds by action, return when each step should start and end, in seconds from now.
+    """Return each step's expected (start, end) in seconds from now, by key. `measured` maps actions to seconds.
 
-    Every step starts as soon as its predecessors are done and a slot is free; waits go first. If a plan waits for
-    itself, which planners never produce, the steps that can never begin are left out.
+    Every step starts as soon as its predecessors are done and a slot is free; waits go first. Steps in a dependency
+    cycle, which planners never produce, are omitted.
     """
     steps = plan.steps
     waiting_for, ready = _barriers(steps)
     free, queues = dict(plan.slots), dict[str, list[int]]()
-    spans, under_way, now = dict[str, tuple[float, float]](), list[tuple[float, int]](), 0.0
+    spans, running, now = dict[str, tuple[float, float]](), list[tuple[float, int]](), 0.0
 
     def begin(indices: Iterable[int]) -> None:
         for index in indices:
@@ -33,7 +33,7 @@ def simulate_timeline(plan: Plan, measured: Mapping[str, float]) -> dict[str, tu
                 free[step.slot] = free.get(step.slot, 1) - 1
             end = now + estimate_step_s(step, measured)[0]
             spans[step.key] = (now, end)
-            heapq.heappush(under_way, (end, index))
+            heapq.heappush(running, (end, index))
 
     while True:
         begin(index for index in ready if steps[index].wait or not steps[index].slot)
@@ -43,11 +43,11 @@ def simulate_timeline(plan: Plan, measured: Mapping[str, float]) -> dict[str, tu
         for slot, queue in queues.items():
             while queue and free.get(slot, 1) > 0:
                 begin([heapq.heappop(queue)])
-        if not under_way:
+        if not running:
             return spans
-        now, ready = under_way[0][0], []
-        while under_way and under_way[0][0] <= now:
-            _, index = heapq.heappop(under_way)
+        now, ready = running[0][0], []
+        while running and running[0][0] <= now:
+            _, index = heapq.heappop(running)
             if steps[index].slot:
                 free[steps[index].slot] += 1
             ready += _passed(waiting_for.get(steps[index].key, ()))
@@ -55,7 +55,7 @@ def simulate_timeline(plan: Plan, measured: Mapping[str, float]) -> dict[str, tu
 
 
 def _barriers(steps: tuple[Step, ...]) -> tuple[dict[str, list[_Barrier]], list[int]]:
-    """Given steps, return the barriers that wait for each key, and the steps that wait for nothing.
+    """Return the barriers that wait for each step key, and the indices of the steps without predecessors.
 
     Steps with the same predecessors share a barrier, so that even plans with thousands of steps are fast.
     """
@@ -76,7 +76,7 @@ def _barriers(steps: tuple[Step, ...]) -> tuple[dict[str, list[_Barrier]], list[
 
 
 def _passed(barriers: Iterable[_Barrier]) -> list[int]:
-    """Given barriers for which one more step has finished, return the steps that may begin now."""
+    """Count one finished predecessor for each barrier, and return the indices of the steps that can now start."""
     passed = list[int]()
     for barrier in barriers:
         barrier.missing -= 1

@@ -1,40 +1,49 @@
-"""Which machines stand near visitors in other countries, as the platform file says it."""
+"""The `edges` section of the platform file."""
 
 from dataclasses import dataclass
 from typing import Annotated
 
 from thems_jobs.core.schema.local_file import STRICT, LocalFile
 
-EDGE = "edge"  # their Ansible role, and what people name in place of a tier
+EDGE = "edge"  # the Ansible role of edges; commands accept it in place of a tier
 
 
 @dataclass(frozen=True)
 class Host:
-    """A Debian machine that is for this alone, wherever it is: the jobs reach it by SSH, and visitors by HTTPS."""
+    """One edge host."""
 
     address: str
-    host_key: str  # its public SSH host key, "ssh-ed25519 AAAA…", so that no other machine is taken for it
-    countries: tuple[str, ...] = ()  # whose visitors it is near to, as "US"
+    """IPv4 address, for both SSH and HTTPS."""
+    host_key: str
+    """Public SSH host key, such as `ssh-ed25519 AAAA…`. Any other key is rejected."""
+    countries: tuple[str, ...] = ()
+    """Two-letter codes of the countries that this edge serves, such as `US`."""
     __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Dns:
-    """The edges answer for the shop's names themselves, and lead each visitor to the machine near him."""
+    """GeoDNS on the edges."""
 
-    domain: str  # at your DNS provider, who has edge-us.DOMAIN lead to edge-us
-    countries_file: Annotated[str, LocalFile()]  # which address is in which country, in MaxMind's format (.mmdb)
+    domain: str
+    """Domain at your DNS provider, in which `NAME.DOMAIN` resolves to the edge called NAME."""
+    geoip_file: Annotated[str, LocalFile()]
+    """GeoIP country database in MaxMind's format (`.mmdb`)."""
     __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Edges:
-    """Machines that have pictures and everybody's pages on their disks, and ask home for all else."""
+    """The edge caches."""
 
     hosts: dict[str, Host]
-    home: str = ""  # the address at which they find the balancers; "": balancing.address
-    disk_gib: int = 20  # for what they keep; nothing of it is needed again
-    dns: Dns | None = None  # None: your DNS provider leads visitors to them
-    # The authority of visitors' certificate, if that is not a public one.
-    ca_file: Annotated[str | None, LocalFile("CA certificate of visitors' authority")] = None
+    """Dedicated Debian hosts at any provider, by name."""
+    origin: str = ""
+    """IPv4 address at which the edges reach the load balancers. If omitted, `balancing.vip`."""
+    cache_gib: int = 20
+    """Size of the disk cache on each edge, in GiB; at least 2."""
+    dns: Dns | None = None
+    """GeoDNS served by the edges themselves. If omitted, your DNS provider must direct visitors to the edges."""
+    ca_file: Annotated[str | None, LocalFile("CA certificate of the public TLS certificate")] = None
+    """Certificate of the CA that issued the public TLS certificate. Only for a private CA."""
     __pydantic_config__ = STRICT

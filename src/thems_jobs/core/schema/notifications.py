@@ -1,4 +1,4 @@
-"""Who is told how runs end, as the platform file says it."""
+"""The `notifications` section of the platform file."""
 
 from dataclasses import dataclass
 from typing import Annotated, Literal
@@ -8,9 +8,10 @@ from thems_jobs.core.schema.local_file import STRICT, LocalFile
 
 @dataclass(frozen=True)
 class NotificationConfig:
-    """Whom the jobs tell how their runs ended, and of which endings."""
+    """Recipients of notifications, and the outcomes that trigger them."""
 
-    # An address in each line, as Apprise writes them: tgram://TOKEN/CHAT, mailto://HOST?to=PERSON
-    addresses_file: Annotated[str, LocalFile("addresses for messages", "THEMS_MESSAGES_FILE")]
-    about: tuple[Literal["halted", "refused", "degraded", "done"], ...] = ("halted", "refused", "degraded")
+    urls_file: Annotated[str, LocalFile("notification URLs", "THEMS_MESSAGES_FILE")]
+    """File with one Apprise URL per line, such as `tgram://TOKEN/CHAT` or `mailto://HOST?to=ADDRESS`."""
+    outcomes: tuple[Literal["halted", "refused", "degraded", "done"], ...] = ("halted", "refused", "degraded")
+    """Outcomes of a run that trigger a notification."""
     __pydantic_config__ = STRICT

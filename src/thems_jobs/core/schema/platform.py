@@ -1,6 +1,7 @@
-"""The contents of a platform file, as plain values.
+"""The model of the platform file. config/platform_file.py loads it; core/validation.py validates it.
 
-Here is only its shape. platform_file.py reads it; platform_rules.py has its rules.
+In all modules of this package, the docstring below a field is the only description of its key. The JSON Schema and
+docs/reference/configuration.md are generated from it, so write Markdown and give the unit.
 """
 
 import ipaddress
@@ -9,427 +10,329 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Annotated, Literal
 
+from thems_jobs.core.schema.database import Database
 from thems_jobs.core.schema.edges import Edges
-from thems_jobs.core.schema.local_file import STRICT as _STRICT
-from thems_jobs.core.schema.local_file import LocalFile
+from thems_jobs.core.schema.local_file import STRICT, LocalFile
 from thems_jobs.core.schema.notifications import NotificationConfig
+from thems_jobs.core.schema.shop import ShopConfig
+from thems_jobs.core.schema.store import Store
 from thems_jobs.core.schema.zabbix import ZabbixConfig
 
-RANGE_LIMIT = 65536  # ids or addresses of one tier: a longer range must be a typing mistake
+RANGE_LIMIT = 65536  # VMIDs or IP addresses per tier; a longer range must be a typo
 ADDRESS_RANGE = re.compile(r"^\s*(\S+?)\s*-\s*(\S+)\s*$")
 
 
 @dataclass(frozen=True)
 class ProxmoxConfig:
-    """Where the cluster is, and what we may use of it."""
+    """Access to the Proxmox cluster, and the resources that the platform may use."""
 
     endpoints: tuple[str, ...]
+    """API URLs, such as `https://pve1.example.com:8006`. The first reachable one is used; list several for failover."""
     token_id: str
+    """ID of the API token: `user@realm!token`. `doctor` checks its privileges."""
     token_file: Annotated[str, LocalFile("API token", "THEMS_PROXMOX_TOKEN_FILE")]
+    """File with only the token's secret. It must not be world-readable."""
     pool: str
+    """Resource pool of the platform's VMs. Nothing outside it is changed."""
     record_vmid: int
+    """VMID of the record: a diskless VM that never starts, whose description holds the lease and the claims."""
     nodes: tuple[str, ...]
+    """Proxmox nodes on which VMs may be placed."""
     ca_file: Annotated[str | None, LocalFile("CA certificate")] = None
-    clones_per_storage: int = 4  # more at once only queue on Proxmox's 10 s storage lock
-    memory_reserve_mib: int = 2048  # per node, left for Proxmox itself
-    cpu_overcommit_ratio: float = 4.0  # virtual cores per physical core
-    __pydantic_config__ = _STRICT
+    """Certificate of the cluster's CA. If omitted, the system trust store is used. TLS is always verified."""
+    clones_per_storage: int = 4
+    """Concurrent clones per storage. More would only queue on Proxmox's 10-second storage lock."""
+    memory_reserve_mib: int = 2048
+    """Memory kept free on each node for Proxmox itself and for VMs migrated there, in MiB."""
+    cpu_overcommit_ratio: float = 4.0
+    """Highest number of virtual cores per physical core, counting all VMs of a node."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Reach:
-    """How to reach the machines: directly, or through a network namespace of this host, as in the lab.
-
-    `pretended`: not at all, as there are none. This folder of the lab's says which would answer.
-    """
+    """The lab's alternatives to a direct connection."""
 
     netns: Annotated[str | None, LocalFile()] = None
-    pretended: Annotated[str | None, LocalFile()] = None
-    __pydantic_config__ = _STRICT
+    """Path of the network namespace on the control node through which the VMs are reached."""
+    simulated: Annotated[str | None, LocalFile()] = None
+    """State directory of a simulated lab, which has no real VMs."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class SshConfig:
-    """The operators' account on every machine."""
+    """The SSH account on every VM."""
 
     user: str
+    """Account that cloud-init creates on every VM, with sudo."""
     key_file: Annotated[str, LocalFile("SSH key", "THEMS_SSH_KEY_FILE")]
-    # The key before that one: machines that know only this get the new one with it. "": there is none any more.
+    """Private key without a passphrase."""
     old_key_file: Annotated[str, LocalFile("old SSH key", "THEMS_OLD_SSH_KEY_FILE")] = ""
-    __pydantic_config__ = _STRICT
+    """Previous private key, only during a key rotation: `provision` uses it to install the new one."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Template:
-    """What a tier's machines are cloned from. `image` is the volume that it is built from.
-
-    The newest `keep_templates` are kept; older ones are removed once no machine depends on them.
-    """
+    """The VM template of a tier."""
 
     name: str
+    """Name of the template. Only tiers with the same role may share one."""
     vmid: int
+    """VMID of the template."""
     storage: str
+    """Proxmox storage for its disk. Unless all nodes share it, VMs can only be created on the two with a template."""
     image: str | None = None
+    """Volume of the Debian cloud image that `template build` starts from, such as `local:import/debian.qcow2`."""
     max_age_days: int = 35
+    """Age in days after which no VM is cloned from the template until it is rebuilt."""
     keep_templates: int = 2
-    __pydantic_config__ = _STRICT
+    """Number of builds to retain. A build removes older ones that no VM depends on."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Network:
-    """The addresses of a tier: machine number n has the n-th address of the range.
-
-    `bridge` is a bridge of the nodes, or a vnet of Proxmox's SDN, whose zone is `zone`.
-    """
+    """The network of a tier."""
 
     bridge: str
+    """Bridge on the nodes, or a VNet of Proxmox SDN."""
     addresses: str
+    """Dedicated IPv4 range `FIRST-LAST` with at least `maximum` + 1 addresses. VM number n gets the n-th address."""
     prefix: int
+    """Prefix length of the subnet, 8 to 30."""
     gateway: str | None = None
+    """IPv4 address of the default gateway."""
     vlan: int | None = None
+    """VLAN tag, 1 to 4094. If omitted, traffic is untagged."""
     zone: str | None = None
-    __pydantic_config__ = _STRICT
+    """SDN zone, if `bridge` is a VNet."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Health:
-    """The health check of a tier's machines."""
+    """The HTTP health check of a tier."""
 
     port: int
+    """TCP port."""
     path: str = "/healthz"
+    """URL path."""
     status: int = 200
-    __pydantic_config__ = _STRICT
+    """HTTP status of a healthy VM."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Tier:
-    """Machines of one kind: how many there may be, how large, and where."""
+    """A group of identical VMs."""
 
     role: Literal["web", "balancer", "database", "proxy", "store", "monitor"]
+    """Ansible role that configures the VMs."""
     template: Template
+    """The template that the VMs are cloned from."""
     minimum: int
+    """Number of VMs that must be in service at all times."""
     baseline: int
+    """Number of VMs outside events."""
     maximum: int
+    """Number of VMs that no claim may exceed."""
     cores: int
+    """Virtual CPU cores per VM."""
     memory_mib: int
+    """Memory per VM, in MiB."""
     disk_gib: int
+    """Disk size per VM, in GiB."""
     vmids: str
+    """Dedicated range `FIRST-LAST` with at least `maximum` + 1 VMIDs. An unmanaged VM in it blocks every run."""
     network: Network
+    """The VMs' network interface and IP addresses."""
     health: Health
-    placement: Literal["spread", "strict-spread"] = "spread"  # strict: never two on one node
+    """The HTTP health check of each VM."""
+    placement: Literal["spread", "strict-spread"] = "spread"
+    """Anti-affinity: `spread` prefers nodes with fewer VMs of the tier; `strict-spread` never puts two on one node."""
     php_workers: int = 0
-    php_extensions: tuple[str, ...] = ()  # besides the usual ones, as Debian names them: `ldap` for php-ldap
+    """PHP-FPM workers per web server; set it for the role `web`. Each may hold one database connection and needs
+    48 MiB with WooCommerce, on top of 470 MiB for the VM itself."""
+    php_extensions: tuple[str, ...] = ()
+    """Additional PHP extensions by their Debian names: `ldap` for the package `php-ldap`."""
     demo_pages: bool = False
-    ready: int = 0  # besides: so many wait switched off, configured, until an event or a failure needs them
+    """Whether web servers get the lab's demo pages. Not for production."""
+    warm_pool: int = 0
+    """Number of standby VMs, configured and powered off until an event or a failure needs them. At most `maximum`
+    minus `baseline`. Not for the roles `store` and `monitor`."""
     cpu: str = "x86-64-v2-AES"  # Proxmox's own default, kvm64, lacks AES and SSE4
-    __pydantic_config__ = _STRICT
+    """Proxmox CPU type. The default has AES and allows migration between different nodes; `host` passes the node's
+    CPU through."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class AcmeConfig:
-    """Who issues visitors' certificates to a program, by ACME. Whoever has the key has our account there."""
+    """The ACME CA and the account there."""
 
-    key_file: Annotated[str, LocalFile("key of our account at the authority", "THEMS_AUTHORITY_KEY_FILE")]
-    url: str = "https://acme-v02.api.letsencrypt.org/directory"
-    # Of its own HTTPS, if that is not a public one.
-    ca_file: Annotated[str | None, LocalFile("CA certificate of visitors' authority")] = None
-    __pydantic_config__ = _STRICT
+    account_key_file: Annotated[str, LocalFile("ACME account key", "THEMS_AUTHORITY_KEY_FILE")]
+    """Private key of the ACME account."""
+    directory_url: str = "https://acme-v02.api.letsencrypt.org/directory"
+    """URL of the ACME directory. The default is Let's Encrypt."""
+    ca_file: Annotated[str | None, LocalFile("CA certificate of the ACME server")] = None
+    """Certificate of the CA that issued the ACME server's own certificate. Only for a private CA."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Https:
-    """How the balancers speak with visitors: with a certificate from a file, or from an authority.
+    """TLS termination on the load balancers."""
 
-    The file has a certificate, its chain and its private key, as PEM.
-    """
-
-    certificate_file: Annotated[str, LocalFile("visitors' certificate", "THEMS_CERTIFICATE_FILE")] = ""
-    authority: AcmeConfig | None = None
-    names: tuple[str, ...] = ()  # besides the shop's own
+    certificate_file: Annotated[str, LocalFile("TLS certificate", "THEMS_CERTIFICATE_FILE")] = ""
+    """PEM file with the certificate, its chain and its private key. Set either this or `acme`."""
+    acme: AcmeConfig | None = None
+    """Automatic issuance and renewal of the certificate with ACME."""
+    extra_domains: tuple[str, ...] = ()
+    """Domains for the certificate besides those of `shop.url` and `shop.uploads.url`."""
     port: int = 443
-    only_s: int = (
-        300  # how long a browser that was here comes by HTTPS alone (Strict-Transport-Security); 0: it may choose
-    )
-    __pydantic_config__ = _STRICT
+    """TCP port for HTTPS."""
+    hsts_max_age_s: int = 300
+    """HSTS `max-age` in seconds; 0 disables HSTS."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Balancing:
-    """The one public address, and the tiers behind it."""
+    """The load balancers and the tier behind them."""
 
-    address: str
+    vip: str
+    """Public virtual IP (IPv4). keepalived moves it to another load balancer on failover."""
     router_id: int
+    """VRRP router ID of the load balancers, 1 to 255; unique in the network."""
     balancer_tier: str
+    """Tier of the load balancers (role `balancer`)."""
     web_tier: str
-    admit_weight: int = 10  # of 100: a machine's first share of the visitors
+    """Tier of the web servers (role `web`)."""
+    initial_weight: int = 10
+    """HAProxy weight of a new web server until it has proved healthy, 1 to 100. Full weight is 100."""
     port: int = 80
-    https: Https | None = None  # None: somebody in front of the balancers speaks it, or nobody
-    page_memory_s: int = 0  # how long people without a cart or login get the same page from memory; 0: never
-    limits: dict[str, int] = field(default_factory=dict)  # by kind: how often one address may do it in ten minutes
-    unlimited: tuple[str, ...] = ()  # networks that may do it as often as they like
-    in_front: tuple[str, ...] = ()  # networks that name each visitor's address in X-Forwarded-For, such as a CDN's
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class Application:
-    """The shop's own database account, created once together with its database."""
-
-    database: str
-    user: str
-    password_file: Annotated[str, LocalFile("shop's database password", "THEMS_SHOP_DATABASE_PASSWORD_FILE")]
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class BackupConfig:
-    """Where copies of all data are kept: in a folder of the machine that runs the jobs, or sealed in a bucket."""
-
-    folder: Annotated[str, LocalFile()] = ""  # a share that outlives that machine
-    bucket: str = ""  # one of store.buckets
-    # An age identity; copies in a bucket can be read only with it.
-    key_file: Annotated[
-        str, LocalFile("key of the backups", "THEMS_BACKUP_KEY_FILE", lambda backup: bool(backup.bucket))
-    ] = ""
-    fresh_s: float = 3600.0  # a copy of that age still counts as one made before a change
-    # Of how many days, weeks and months one copy stays; keeping.py has the rule.
-    keep_daily: int = 14
-    keep_weekly: int = 9
-    keep_monthly: int = 12
-    keep: int | None = None  # in the files of earlier versions: how many copies
-    __pydantic_config__ = _STRICT
-
-    def __str__(self) -> str:
-        return f"s3://{self.bucket}" if self.bucket else self.folder
-
-
-@dataclass(frozen=True)
-class DatabaseCluster:
-    """The Galera cluster and its proxies, where we run them."""
-
-    tier: str
-    proxy_tier: str
-    address: str  # of the proxies, by VRRP
-    router_id: int
-    # It signs the database machines' certificates; every connection of ours verifies it.
-    ca_file: Annotated[str, LocalFile("database CA certificate")]
-    ca_key_file: Annotated[str, LocalFile("database CA key", "THEMS_DATABASE_CA_KEY_FILE")]
-    password_file: Annotated[str, LocalFile("database password", "THEMS_DATABASE_PASSWORD_FILE")]
-    application: Application
-    flavour: Literal["mariadb", "percona"] = "mariadb"
-    proxy: Literal["haproxy", "proxysql"] = "haproxy"
-    port: int = 3306
-    user: str = "thems"  # the jobs' account on every database machine
-    proxysql_user: str = "thems"  # of ProxySQL's admin interface
-    proxysql_password_file: Annotated[
-        str | None,
-        LocalFile("ProxySQL password", "THEMS_PROXYSQL_PASSWORD_FILE", lambda cluster: cluster.proxy == "proxysql"),
-    ] = None
-    gcache_mib: int = 128  # Galera's own default
-    sample_s: float = 2.0  # between the two samples of receive queue and flow control
-    receive_queue_limit: float = 10.0  # write sets waiting on one member; Galera stops the writers at 100 by default
-    flow_control_limit_ratio: float = 0.05  # share of the time between samples
-    backup: BackupConfig | None = None  # None: no backup before members are removed
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class Database:
-    """How many connections the web machines may use, and the cluster itself if it is ours to run."""
-
-    max_connections: int
-    reserved_connections: int = 20
-    cluster: DatabaseCluster | None = None
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class BucketConfig:
-    """One bucket of the object store, and how long it keeps what was replaced or deleted."""
-
-    public: bool = False  # everybody may read objects whose names they know
-    path: str = ""  # of a public bucket: where in the shop the balancers serve its objects, as /wp-content/uploads/
-    old_versions_days: int | None = None  # None: what is replaced or deleted is gone
-    locked_days: int | None = None  # how long nobody can delete an object after it was written, not even the jobs
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class StoreCluster:
-    """The machines of the object store, where we run them."""
-
-    tier: str
-    # It signs their certificates; whoever has one administers the store, so it is for nothing else.
-    ca_file: Annotated[str, LocalFile("store's CA certificate")]
-    ca_key_file: Annotated[str, LocalFile("store's CA key", "THEMS_STORE_CA_KEY_FILE")]
-    users: dict[str, tuple[str, ...]] = field(default_factory=dict)  # the buckets that each may use, and nothing else
-    # Where the jobs keep the names of all objects every night; "": nowhere.
-    names_folder: Annotated[str, LocalFile()] = ""
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class ReplicaConfig:
-    """An S3 store elsewhere that has all that ours has, should ours be lost. It has buckets of the same names."""
-
-    endpoint: str  # https://HOST[:PORT]
-    key_file: Annotated[str, LocalFile("secret of the copy's S3 key", "THEMS_STORE_COPY_KEY_FILE")]
-    user: str = "thems"  # an access key that cannot remove old versions
-    ca_file: Annotated[str | None, LocalFile("CA certificate of the copy's endpoint")] = None
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class Store:
-    """The object store: machines of ours (`cluster`), or somebody else's S3 (`endpoint`)."""
-
-    # In a cluster of ours, the users' secrets are derived from it.
-    key_file: Annotated[str, LocalFile("secret of the jobs' S3 key", "THEMS_STORE_KEY_FILE")]
-    buckets: dict[str, BucketConfig] = field(default_factory=dict)
-    cluster: StoreCluster | None = None
-    endpoint: str = ""  # https://HOST[:PORT]
-    user: str = "thems"  # the jobs' access key there
-    # The authority of the endpoint's certificate, if it is not a public one.
-    ca_file: Annotated[str | None, LocalFile("CA certificate of the store's endpoint")] = None
-    copy: ReplicaConfig | None = None  # None: what is lost here is lost
-    __pydantic_config__ = _STRICT
+    """TCP port for HTTP."""
+    https: Https | None = None
+    """TLS termination, with a redirect from HTTP. Omit it if a proxy or CDN in front terminates TLS."""
+    page_cache_ttl_s: int = 0
+    """Seconds for which the full-page cache serves a page to anonymous visitors, up to 600; 0 disables the cache.
+    Stale pages are served while the web servers or the database are down."""
+    rate_limits: dict[str, int] = field(default_factory=dict)
+    """Requests per client IP in ten minutes, by kind; 0 blocks that kind. Omitted kinds keep their defaults. A client
+    that also requests other pages and images, as browsers do, gets ten times the limit."""
+    rate_limit_allowlist: tuple[str, ...] = ()
+    """CIDR ranges that are exempt from rate limits."""
+    trusted_proxies: tuple[str, ...] = ()
+    """CIDR ranges of proxies or CDNs whose `X-Forwarded-For` header is trusted. Rate limiting needs it to see client
+    IPs."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class LogsConfig:
-    """The machine that keeps the logs of all."""
+    """The log server."""
 
     tier: str
-    address: str  # where all machines send to, by VRRP, so that the machine can be replaced
+    """Tier of the log server (role `monitor`)."""
+    vip: str
+    """Virtual IP (IPv4) that all VMs ship logs to. It stays the same when the log server is replaced."""
     router_id: int
-    # It signs all machines' certificates for this, and nothing else: each line bears the name in its machine's.
-    ca_file: Annotated[str, LocalFile("CA certificate of the logs")]
-    ca_key_file: Annotated[str, LocalFile("CA key of the logs", "THEMS_LOGS_CA_KEY_FILE")]
-    # A folder with `victoria-logs` and `vlagent`, which are in no package.
-    programs: Annotated[str, LocalFile()]
-    kept_days: int = 30
-    report_to: tuple[str, ...] = ()  # who gets the daily report by mail
-    # A folder for copies of all lines, on the machine that runs the jobs. "": there are none.
+    """VRRP router ID of the log server, 1 to 255; unique in the network."""
+    ca_file: Annotated[str, LocalFile("log CA certificate")]
+    """Certificate of a dedicated CA for mTLS. Each log entry carries the name from its sender's certificate."""
+    ca_key_file: Annotated[str, LocalFile("log CA key", "THEMS_LOGS_CA_KEY_FILE")]
+    """Private key of that CA."""
+    binaries_folder: Annotated[str, LocalFile()]
+    """Directory on the control node with the binaries `victoria-logs` and `vlagent`, which Debian does not package."""
+    retention_days: int = 30
+    """Days for which log entries are retained."""
+    report_to: tuple[str, ...] = ()
+    """Email addresses for the daily report and the report after each event. Requires `shop.smtp_relay`."""
     backup_folder: Annotated[str, LocalFile()] = ""
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class Administrator:
-    """The first account of a new shop. Its password is made if there is no such file yet."""
-
-    name: str
-    email: str
-    password_file: Annotated[str, LocalFile(variable="THEMS_SHOP_ADMINISTRATOR_FILE")]
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class Uploads:
-    """Where the shop's uploads lie: two of store.buckets, and the one of store.cluster.users who writes them."""
-
-    pictures: str  # for everybody, served at /wp-content/uploads/
-    others: str  # what plugins keep beside them, such as files that only their buyers may get
-    user: str
-    address: str = ""  # https://static.example.com, if pages are to name pictures there; it leads to the balancers, too
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class SiteRepository:
-    """The git repository that has the site's list, and gets its lock. The key is for SSH, and may push."""
-
-    url: str
-    key_file: Annotated[str, LocalFile("SSH key for the site's repository", "THEMS_SITE_KEY_FILE")] = ""
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class VulnerabilityFeedConfig:
-    """Who lists known holes in plugins and themes, in the form of Wordfence Intelligence."""
-
-    url: str
-    # With the key of our account there.
-    key_file: Annotated[str, LocalFile("key for the list of known holes", "THEMS_ADVISORIES_KEY_FILE")] = ""
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class SmtpLogin:
-    """The shop's account at its mail relay."""
-
-    user: str
-    password_file: Annotated[str, LocalFile("password for the mail relay", "THEMS_MAIL_PASSWORD_FILE")]
-    __pydantic_config__ = _STRICT
-
-
-@dataclass(frozen=True)
-class ShopConfig:
-    """The WordPress that visitors get."""
-
-    address: str  # where visitors find it, as https://shop.example.com
-    # The list of what it consists of; its lock lies beside it. In the repository, if there is one.
-    site: Annotated[str, LocalFile(used=lambda shop: shop.repository is None)]
-    # A long random text, from which WordPress' keys are made.
-    key_file: Annotated[str, LocalFile("key of the shop", "THEMS_SHOP_KEY_FILE")]
-    administrator: Administrator
-    folder: Annotated[str, LocalFile()]  # for downloads and releases; it may be lost
-    repository: SiteRepository | None = None  # None: the list is on the machine that runs the jobs
-    bucket: str = ""  # one of store.buckets, where releases are kept for all
-    uploads: Uploads | None = None  # None: on the machine that took them
-    advisories: VulnerabilityFeedConfig | None = None  # None: nobody watches for holes
-    mail_relay: str = ""  # HOST:PORT, to which WordPress gives its mails; "": it sends none
-    mail_login: SmtpLogin | None = None  # None: the relay knows the web machines
-    __pydantic_config__ = _STRICT
+    """Directory on the control node for nightly log backups. If omitted, there are none."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Timeouts:
-    """How many seconds to wait before giving up. The run then halts and names the machine."""
+    """Timeouts of a run."""
 
     api_s: float = 30.0
+    """Seconds for one response of the Proxmox API."""
     clone_s: float = 1200.0
+    """Seconds for one clone, including the wait for the storage lock."""
     boot_s: float = 300.0
+    """Seconds from starting a VM until SSH login works."""
     converge_s: float = 900.0
-    sync_s: float = 7200.0  # a member's first copy of all data
-    up_s: float = 60.0
-    soak_s: float = 7200.0  # until a canary has had visitors enough to be judged
+    """Seconds for one Ansible run, for all VMs that it configures together."""
+    state_transfer_s: float = 7200.0
+    """Seconds for a Galera state transfer (SST), or for evacuating a storage VM."""
+    health_check_s: float = 60.0
+    """Seconds until a new VM passes the load balancers' health checks."""
+    soak_s: float = 7200.0
+    """Seconds until a canary has had enough traffic to be evaluated."""
     drain_s: float = 600.0
+    """Seconds for connection draining. Must exceed the slowest request."""
     stop_s: float = 180.0
-    backup_s: float = 3600.0  # until Proxmox has backed up a machine that must be changed
+    """Seconds for a clean shutdown."""
+    proxmox_backup_s: float = 3600.0
+    """Seconds until a Proxmox backup (vzdump) releases a VM that must be changed or removed."""
     destroy_s: float = 300.0
+    """Seconds for destroying a VM and its disk."""
     lease_s: float = 120.0
-    patience_s: float = 90.0  # how long a gate may stay closed during a run before it halts
-    turn_s: float = 3600.0  # how long a run that somebody started waits for its turn
-    __pydantic_config__ = _STRICT
+    """Seconds until the lease (the run lock) of a crashed run expires; at least 30."""
+    gate_s: float = 90.0
+    """Seconds for which a gate may stay closed in the middle of a run."""
+    lock_wait_s: float = 3600.0
+    """Seconds for which a manually started run waits for the run lock."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Platform:
-    """One shop platform."""
+    """A platform file: one shop and its infrastructure."""
 
     name: str
+    """Prefix of all VM names (`NAME-TIER-NUMBER`). It identifies the VMs, so never change it."""
     proxmox: ProxmoxConfig
+    """Access to the Proxmox VE cluster, and the resources that the platform may use."""
     ssh: SshConfig
+    """SSH access to the VMs."""
     balancing: Balancing
+    """Load balancing: virtual IP, TLS, full-page cache and rate limits."""
     tiers: dict[str, Tier]
+    """Groups of identical VMs, by name."""
     reach: Reach = field(default_factory=Reach)
+    """Only for the lab. If omitted, the control node connects to the VMs directly."""
     database: Database | None = None
+    """The database. If omitted, scaling does not check the connection limit."""
     store: Store | None = None
-    logs: LogsConfig | None = None  # None: each machine keeps its own
-    zabbix: ZabbixConfig | None = None  # None: nobody watches
+    """Object storage (S3) for uploads, releases and backups."""
+    logs: LogsConfig | None = None
+    """Central log server (VictoriaLogs). If omitted, logs stay on each VM."""
+    zabbix: ZabbixConfig | None = None
+    """Monitoring and alerting with Zabbix. If omitted, there is none."""
     shop: ShopConfig | None = None
-    edges: Edges | None = None  # None: all visitors come to the balancers
-    messages: NotificationConfig | None = None  # None: nobody is told
+    """The WordPress site; requires `database.cluster`. Web servers show a placeholder until the first deployment."""
+    edges: Edges | None = None
+    """Edge caches (CDN) for media and cacheable pages; requires `balancing.https`."""
+    notifications: NotificationConfig | None = None
+    """Notifications about the outcome of runs, by Telegram, email, Slack or any other service that Apprise supports."""
     timeouts: Timeouts = field(default_factory=Timeouts)
-    time_zone: str = "UTC"  # in which people write and read times
-    keep_old_hours: float = 20.0  # how long an OS upgrade keeps the machines that it replaced, switched off
-    __pydantic_config__ = _STRICT
+    """Timeouts, each at most a week. When one expires, the run halts and names the VM. It is safe to run it again."""
+    time_zone: str = "UTC"
+    """IANA time zone in which times are entered and shown, such as `Europe/Warsaw`."""
+    rollback_retention_hours: float = 20.0
+    """Hours for which an OS upgrade retains replaced VMs, powered off, for `os-rollback`; 0 to 168. They are removed
+    earlier if new VMs need their names, VMIDs or disk space. Below 24, they are gone by the next nightly upgrade."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class ConfigError:
-    """One wrong value: its path in the file, what was found and what is expected."""
+    """One validation error: the dotted key, the value found and what is expected."""
 
     path: str
     found: str
@@ -440,7 +343,7 @@ class ConfigError:
 
 
 def is_address(text: str, version: int = 4) -> bool:
-    """True if a text is an IP address of this version."""
+    """Return whether `text` is an IP address of this version."""
     try:
         return ipaddress.ip_address(text).version == version
     except ValueError:
@@ -448,7 +351,7 @@ def is_address(text: str, version: int = 4) -> bool:
 
 
 def is_network(text: str) -> bool:
-    """True if a text is an IP address or a network."""
+    """Return whether `text` is an IP address or a CIDR range."""
     try:
         return bool(ipaddress.ip_network(text))
     except ValueError:
@@ -457,7 +360,7 @@ def is_network(text: str) -> bool:
 
 @cache
 def list_addresses(network: Network) -> tuple[str, ...]:
-    """Given a network, return its addresses in order; index 0 belongs to machine number 1."""
+    """Return the IP addresses in order; index 0 is VM number 1. Raise ValueError if the range is invalid."""
     match = ADDRESS_RANGE.match(network.addresses)
     if not match:
         raise ValueError(f"{network.addresses!r} is not a range FIRST-LAST")
@@ -468,23 +371,23 @@ def list_addresses(network: Network) -> tuple[str, ...]:
 
 
 def summarize_networks(network: Network) -> list[str]:
-    """Given a network, return its addresses as few networks, for programs that take only so many words."""
+    """Return the address range as the fewest CIDR ranges, for configuration files that limit the words per line."""
     addresses = list_addresses(network)
     ends = ipaddress.IPv4Address(addresses[0]), ipaddress.IPv4Address(addresses[-1])
-    return [str(one) for one in ipaddress.summarize_address_range(*ends)]
+    return [str(cidr) for cidr in ipaddress.summarize_address_range(*ends)]
 
 
 def get_vmid_range(tier: Tier) -> range:
-    """Given a tier, return the VMIDs its machines may have."""
+    """Return the tier's VMIDs. Raise ValueError if the range is invalid."""
     first, _, last = tier.vmids.partition("-")
     vmids = range(int(first), int(last) + 1)
     if vmids.stop > 1_000_000_000 or vmids.stop - vmids.start > RANGE_LIMIT:
-        raise ValueError(f"{tier.vmids!r} has more than {RANGE_LIMIT} ids, or ids above 999999999")
+        raise ValueError(f"{tier.vmids!r} has more than {RANGE_LIMIT} VMIDs, or VMIDs above 999999999")
     return vmids
 
 
 def build_hardware_options(tier: Tier) -> dict[str, str | int]:
-    """Given a tier, return the hardware of its machines and templates, as options for Proxmox."""
+    """Return the hardware of the tier's VMs and templates as Proxmox options; see qm.conf(5)."""
     network = tier.network
     tag = f",tag={network.vlan}" if network.vlan else ""
     return {

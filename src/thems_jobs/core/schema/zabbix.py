@@ -1,4 +1,4 @@
-"""Which Zabbix watches the machines, as the platform file says it, and the secrets that follow from its key."""
+"""The `zabbix` section of the platform file, and the secrets that are derived from its key."""
 
 import hashlib
 import re
@@ -12,39 +12,46 @@ FRONTEND_URL = re.compile(r"https://(?P<host>[A-Za-z0-9.-]+)(:(?P<port>[0-9]{1,5
 
 @dataclass(frozen=True)
 class Telegram:
-    """The chat that is told of problems, and the bot that writes there."""
+    """The Telegram bot and chat for alerts."""
 
-    token_file: Annotated[str, LocalFile("token of the Telegram bot", "THEMS_TELEGRAM_TOKEN_FILE")]
-    chat: int  # its id; those of groups are negative
-    address: str = "https://api.telegram.org"
+    token_file: Annotated[str, LocalFile("Telegram bot token", "THEMS_TELEGRAM_TOKEN_FILE")]
+    """File with the bot's token."""
+    chat: int
+    """ID of the chat. Groups have negative IDs."""
+    url: str = "https://api.telegram.org"
+    """Base URL of the Telegram Bot API."""
     __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class ZabbixConfig:
-    """What watches all machines: ours, on the machine that keeps the logs, or that of the house (`address`)."""
+    """A managed Zabbix server on the log server, or an existing one (`url`)."""
 
-    # A long random text, from which the secrets of all agents are made, and those of our Zabbix' accounts.
-    key_file: Annotated[str, LocalFile("key of Zabbix", "THEMS_ZABBIX_KEY_FILE")]
-    address: str = ""  # of the house's pages, as https://zabbix.example.com
-    # Of an account there that may read, create and change hosts, templates and maintenances.
+    key_file: Annotated[str, LocalFile("Zabbix key", "THEMS_ZABBIX_KEY_FILE")]
+    """File with a random secret. The agents' pre-shared keys and the managed server's passwords are derived from it."""
+    url: str = ""
+    """Frontend URL of an existing Zabbix server (7.0 or newer). If omitted, Zabbix is installed on the log server."""
     token_file: Annotated[
-        str | None, LocalFile("token for Zabbix", "THEMS_ZABBIX_TOKEN_FILE", lambda zabbix: bool(zabbix.address))
+        str | None, LocalFile("Zabbix API token", "THEMS_ZABBIX_TOKEN_FILE", lambda zabbix: bool(zabbix.url))
     ] = None
-    # The authority of its certificate, if that is not a public one.
-    ca_file: Annotated[str | None, LocalFile("CA certificate of Zabbix")] = None
-    server: str = ""  # HOST[:PORT] to which the agents send, if that is not the host of `address` with port 10051
-    telegram: Telegram | None = None  # None: people look at Zabbix themselves
-    mail_to: str = ""  # whom a balancer writes to when nobody watches any more, by shop.mail_relay; "": nobody
+    """File with an API token that may read, create and change hosts, templates and maintenance. Required with `url`."""
+    ca_file: Annotated[str | None, LocalFile("Zabbix CA certificate")] = None
+    """Certificate of the CA that issued the frontend's certificate. Only for a private CA."""
+    server: str = ""
+    """`HOST[:PORT]` of the Zabbix server or proxy for the agents. If omitted, the host of `url`, port 10051."""
+    telegram: Telegram | None = None
+    """Alerts by Telegram. If omitted, problems appear only in Zabbix."""
+    watchdog_email: str = ""
+    """Email address that the watchdog alerts when monitoring is down. Requires `logs` and `shop.smtp_relay`."""
     __pydantic_config__ = STRICT
 
 
-def get_server_address(zabbix: ZabbixConfig, ours: str) -> str:
-    """Return where agents send to, given the address of the machine that has a Zabbix of ours."""
-    found = FRONTEND_URL.fullmatch(zabbix.address)
-    return zabbix.server or (found["host"] if found else ours)
+def get_server_address(zabbix: ZabbixConfig, log_server: str) -> str:
+    """Return the HOST[:PORT] that agents send to. `log_server` is the address of a managed Zabbix server."""
+    match = FRONTEND_URL.fullmatch(zabbix.url)
+    return zabbix.server or (match["host"] if match else log_server)
 
 
-def derive_secret(key: str, whose: str) -> str:
-    """Given the key's text, return the secret of an agent ("agent NAME") or account; the Ansible roles do the same."""
-    return hashlib.sha256(f"{whose} {key}".encode()).hexdigest()
+def derive_secret(key: str, owner: str) -> str:
+    """Derive the secret of an agent ("agent NAME") or an account from the key. The Ansible roles do the same."""
+    return hashlib.sha256(f"{owner} {key}".encode()).hexdigest()

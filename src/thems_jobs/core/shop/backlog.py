@@ -1,11 +1,11 @@
-"""What waits in the shop, for others or for a person."""
+"""The shop's backlog: queued emails and stuck payments."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
 class QueuedEmails:
-    """Mails that the relay would not take: how many, since when (unix seconds), and what it said about the last one."""
+    """Emails that the SMTP relay has not accepted: their count, since when (Unix time), and the last error."""
 
     waiting: int
     since: float
@@ -14,7 +14,7 @@ class QueuedEmails:
 
 @dataclass(frozen=True)
 class StuckPayments:
-    """How many orders hang because of their payment through PayU, and since when (unix seconds)."""
+    """The number of orders with a stuck PayU payment, and since when (Unix time)."""
 
     hanging: int
     since: float
@@ -22,7 +22,7 @@ class StuckPayments:
 
 @dataclass(frozen=True)
 class Backlog:
-    """All of it; None where nothing waits, or nobody could be asked."""
+    """Both backlogs. A field is None if nothing is waiting or the shop could not be queried."""
 
     mails: QueuedEmails | None = None
     payments: StuckPayments | None = None

@@ -1,7 +1,7 @@
-"""How a release comes to the web machines that serve, and how they go back to the one before.
+"""Plans that deploy a release to the serving web servers, or roll back to the previous one.
 
-It is unpacked on all of them while visitors get the old one. Then one machine brings the database to what it needs, and
-all of them switch within a moment. So no machine has to be drained, and no visitor meets two releases for long.
+The release is unpacked on all of them while the old one still serves. One of them then runs the database migrations,
+and all activate it almost at once. No web server has to be drained, and two releases serve side by side only briefly.
 """
 
 from collections.abc import Mapping
@@ -13,20 +13,20 @@ from thems_jobs.core.record import Record, ReleaseState
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop.lockfile import summarize_changes
 
-DATABASE = "database"  # the target of the step that brings it up to date
-VISITORS = "visitors"  # the target of the step that watches what they get
-ERROR_WATCH_S = 30.0  # how long a new release is watched; if its pages stop, it is taken back
-WATCH_WITHIN_S = 300.0  # a run that goes on later than this after a release came watches it no more
-INSTALL_SLOT = "release"  # the slot for machines that get an archive
+DATABASE = "database"  # target of the migration step
+VISITORS = "visitors"  # target of the step that watches live traffic for fatal errors
+ERROR_WATCH_S = 30.0  # how long a new release is watched; fatal errors in that time roll it back
+WATCH_WITHIN_S = 300.0  # a run resumed later than this after the deployment skips the error watch
+INSTALL_SLOT = "release"  # concurrency slot for uploading and unpacking archives
 INSTALLS_AT_ONCE = 4
-STEPS = (Action.INSTALL, Action.SWITCH)  # that each machine needs
+STEPS = (Action.UNPACK_RELEASE, Action.ACTIVATE_RELEASE)  # required on every web server
 
 
 @dataclass(frozen=True)
 class InstalledReleases:
-    """The releases on one web machine: the one that its visitors get, and all that are unpacked.
+    """The releases on one web server: `current` is active, `kept` are all that are unpacked.
 
-    `slow`: why its pages take longer than they could, "" if they do not.
+    `slow` is the reason why its response times are degraded, or "".
     """
 
     current: str
@@ -39,9 +39,9 @@ ReleasesByMachine = Mapping[str, InstalledReleases | Unknown]
 
 @dataclass(frozen=True)
 class ReleaseFacts:
-    """What each web machine has; those that were not asked are missing.
+    """Installed releases by VM name. Web servers that were not queried are absent.
 
-    `altered` are the files that somebody has changed by hand, with the release that they belong to.
+    `altered` maps a VM name to (release, files of that release that were modified by hand).
     """
 
     installed: ReleasesByMachine = field(default_factory=dict)
@@ -49,63 +49,63 @@ class ReleaseFacts:
 
 
 def get_all_installed(facts: Facts) -> ReleasesByMachine:
-    """Given the facts, return what the web machines have; those that were not asked are missing."""
+    """Return the installed releases by VM name. Web servers that were not queried are absent."""
     return facts.get(ReleaseFacts).installed
 
 
 def get_installed(facts: Facts, name: str) -> InstalledReleases | None:
-    """Given a machine, return its releases, or None if it gave no answer."""
-    answer = get_all_installed(facts).get(name)
-    return answer if isinstance(answer, InstalledReleases) else None
+    """Return a web server's releases, or None if it was not queried or did not respond."""
+    status = get_all_installed(facts).get(name)
+    return status if isinstance(status, InstalledReleases) else None
 
 
 def list_machines_with_release(platform: Platform, facts: Facts, release: str) -> list[Machine]:
-    """Return the serving web machines that have unpacked this release."""
+    """Return the serving web servers on which this release is unpacked."""
     web = [machine for machine in facts.list_machines(platform.balancing.web_tier) if machine.phase is Phase.SERVING]
     return [machine for machine in web if (seen := get_installed(facts, machine.name)) and release in seen.kept]
 
 
 def warn_modified_files(facts: Facts) -> tuple[str, ...]:
-    """Return a warning for each machine where somebody has changed files by hand, in the release that it still has."""
+    """Return a warning for each web server whose files of the current release were modified by hand."""
     seen, release = facts.get(ReleaseFacts).altered, facts.known_record.delivered.release
     return tuple(
-        f"{name}: somebody has changed {summarize_changes(files)}: if that is needed, put it into a plugin on the site's list; "
-        f"the original is back after thems-jobs provision --replace {name}"
+        f"{name}: modified by hand: {summarize_changes(files)}. To keep the change, move it into a plugin in the "
+        f"site manifest. To restore the original: thems-jobs provision --replace {name}"
         for name, (of, files) in seen.items()
         if files and of == release
     )
 
 
 def warn_slow_machines(facts: Facts) -> tuple[str, ...]:
-    """Return a warning for each machine whose pages take longer than they could."""
+    """Return a warning for each web server with degraded response times."""
     return tuple(
-        f"{name}: {seen.slow}, so its pages take longer. There: sudo thems-release renew"
+        f"{name}: {seen.slow}, so it responds more slowly. Run on that VM: sudo thems-release renew"
         for name, seen in get_all_installed(facts).items()
         if isinstance(seen, InstalledReleases) and seen.slow
     )
 
 
 def list_completed_actions(facts: Facts, machine: Machine) -> tuple[Action, ...]:
-    """Given a machine, return which steps to the platform's release it has behind it.
+    """Return the deployment steps that a web server has completed for the platform's current release.
 
-    One that serves and does not say what it has is left alone.
+    A serving web server that does not report its releases counts as complete, so that it is left unchanged.
     """
     seen, release = get_installed(facts, machine.name), facts.known_record.delivered.release
     if seen is None:
         return STEPS if machine.phase is Phase.SERVING else ()
     if release not in seen.kept:
         return ()
-    return STEPS if seen.current == release else (Action.INSTALL,)
+    return STEPS if seen.current == release else (Action.UNPACK_RELEASE,)
 
 
-def plan(platform: Platform, facts: Facts, release: str, why: str) -> Plan:
-    """Given a release, return the remaining steps until it is the platform's and all serving machines have it."""
+def plan(platform: Platform, facts: Facts, release: str, reason: str) -> Plan:
+    """Return the remaining steps to make `release` current and activate it on all serving web servers."""
     machines = [m for m in facts.list_machines(platform.balancing.web_tier) if m.phase is Phase.SERVING]
     there = {machine.name: seen for machine in machines if (seen := get_installed(facts, machine.name))}
     if not there:
         return Plan(refusals=(_no_web_server_refusal(platform, facts, machines),))
     installing = [
-        Step(Action.INSTALL, name, slot=INSTALL_SLOT, note=release)
+        Step(Action.UNPACK_RELEASE, name, slot=INSTALL_SLOT, note=release)
         for name, seen in there.items()
         if release not in seen.kept
     ]
@@ -114,32 +114,34 @@ def plan(platform: Platform, facts: Facts, release: str, why: str) -> Plan:
         steps.append(Step(Action.PUBLISH, DATABASE, before, note=release))
         before = frozenset({steps[-1].key})
     late = [name for name, seen in there.items() if seen.current != release]
-    steps += [Step(Action.SWITCH, name, before | {f"{Action.INSTALL} {name}"}, note=release) for name in late]
+    steps += [
+        Step(Action.ACTIVATE_RELEASE, name, before | {f"{Action.UNPACK_RELEASE} {name}"}, note=release) for name in late
+    ]
     nodes = {machine.name: machine.node for machine in machines}
     return Plan(
         tuple(steps),
-        changes=tuple(Change("release", name, nodes[name], why) for name in late),
+        changes=tuple(Change("release", name, nodes[name], reason) for name in late),
         slots={INSTALL_SLOT: INSTALLS_AT_ONCE},
         warnings=tuple(
-            f"{machine.name} does not answer, so it keeps its release: repair it with thems-jobs provision"
+            f"{machine.name} is unreachable and keeps its old release. Repair it with thems-jobs provision"
             for machine in machines if machine.name not in there
         ),
     )  # fmt: skip
 
 
 def add_error_watch(facts: Facts, release: str, rest: Plan) -> Plan:
-    """Given the steps that bring a new release to visitors, add that somebody watches what these get.
+    """Return the deployment plan `rest` with a step that watches live traffic for fatal errors.
 
-    With a shop's first release, there is none to go back to.
+    A shop's first release is not watched, because there is nothing to roll back to.
     """
     delivered = facts.known_record.delivered
     comes = bool(delivered.release) and any(step.action is Action.PUBLISH for step in rest.steps)
     came = delivered.release == release and bool(delivered.since) and facts.at < delivered.since + WATCH_WITHIN_S
     if not (comes or came) or rest.refusals:
         return rest
-    # Not behind the switches: if one of them fails, visitors of the other machines have the release.
-    after = frozenset(step.key for step in rest.steps if step.action is not Action.SWITCH)
-    step = Step(Action.WATCH, VISITORS, after, note=release)
+    # Independent of the activation steps: if one fails, the other web servers still serve the new release.
+    after = frozenset(step.key for step in rest.steps if step.action is not Action.ACTIVATE_RELEASE)
+    step = Step(Action.WATCH_ERRORS, VISITORS, after, note=release)
     return replace(rest, steps=(*rest.steps, step))
 
 
@@ -147,49 +149,51 @@ def _no_web_server_refusal(platform: Platform, facts: Facts, machines: list[Mach
     reasons = {f"{name}: {seen.reason}" for name, seen in get_all_installed(facts).items() if isinstance(seen, Unknown)}
     return Refusal(
         "no-web-machine", f"tier {platform.balancing.web_tier}",
-        "; ".join(sorted(reasons)) or f"{len(machines)} machines serve, and none was asked",
-        "at least one web machine that serves and answers", "Repair them first: thems-jobs provision.",
+        "; ".join(sorted(reasons)) or f"{len(machines)} web servers are serving, and none was queried",
+        "at least one serving, reachable web server", "Repair them first: thems-jobs provision.",
     )  # fmt: skip
 
 
 def predict(facts: Facts, step: Step) -> Facts:
-    """Given a step that has succeeded, return the facts with its effect on releases."""
+    """Return the facts with the installed releases as they will be after `step` succeeds."""
     delivered, name = facts.known_record.delivered, step.target
     release = step.note or delivered.release
     if step.action not in STEPS or not release:
         return facts
     seen = get_installed(facts, name) or InstalledReleases("", frozenset())
-    seen = replace(seen, kept=seen.kept | {release}, current=release if step.action is Action.SWITCH else seen.current)
+    seen = replace(
+        seen, kept=seen.kept | {release}, current=release if step.action is Action.ACTIVATE_RELEASE else seen.current
+    )
     return facts.updated(replace(facts.get(ReleaseFacts), installed={**get_all_installed(facts), name: seen}))
 
 
 def predict_release_state(facts: Facts, step: Step) -> Facts:
-    """Given that a release was tried, published or watched, return the facts with the new record."""
+    """Return the facts with the record as it will be after a staging test, migration or error watch succeeds."""
     record, delivered = facts.known_record, facts.known_record.delivered
     match step.action:
-        case Action.TRY:
+        case Action.TEST_RELEASE:
             delivered = mark_tested(delivered, step.note)
         case Action.PUBLISH:
             delivered = mark_published(delivered, step.note, facts.at)
-        case Action.WATCH:
+        case Action.WATCH_ERRORS:
             delivered = replace(delivered, since=0.0)
     return replace(facts, record=replace(record, delivered=delivered))
 
 
 def mark_tested(delivered: ReleaseState, release: str, locks_s: float = 0.0) -> ReleaseState:
-    """Given the platform's releases, return them once this one went well on a spare machine."""
+    """Return the release state after `release` has passed its staging test."""
     return replace(delivered, tried=release, locks_s=locks_s)
 
 
 def is_deployed(record: Record, release: str) -> bool:
-    """True if this is the platform's release, and no run has left anything unfinished."""
+    """Return whether `release` is current and no run is active or unfinished."""
     return record.delivered.release == release and not (record.lease or record.approved or record.intents)
 
 
 def mark_published(delivered: ReleaseState, release: str, at: float = 0.0) -> ReleaseState:
-    """Given the platform's releases, return them once it has this one, since a moment from which on it is watched."""
+    """Return the release state with `release` current. `at` (Unix time) is the start of the error watch."""
     if release == delivered.release:
         return delivered
-    if release == delivered.before:  # somebody went back
+    if release == delivered.before:  # a rollback
         return ReleaseState(release, "", undone=delivered.release)
     return ReleaseState(release, delivered.release, since=at if delivered.release else 0.0)

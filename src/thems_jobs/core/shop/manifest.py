@@ -1,84 +1,102 @@
-"""What a shop consists of, as a person writes it: WordPress, plugins and themes, which versions, and from where."""
+"""The model and validation of the site manifest. The docstring below a field is the only description of its key."""
 
 import re
 from dataclasses import dataclass, field
 
+from thems_jobs.core.schema.local_file import STRICT
 from thems_jobs.core.schema.platform import ConfigError
 from thems_jobs.core.shop.versions import is_constraint
 from thems_jobs.core.times import HOURS_OF_A_DAY
 
-_STRICT = {"extra": "forbid"}  # for pydantic: an unknown key is a mistake
 CORE = "wordpress"
 PAGE = re.compile(r"/[^\s\\\"']*")
 MAX_RELEASE_AGE_H = 720
 SLUG = re.compile(r"[a-z0-9][a-z0-9-]{0,99}")
 LANGUAGE = re.compile(r"|[a-z]{2,3}(_[A-Z]{2})?(_[a-z]+)?")
 URL = re.compile(r"(https|ssh|file)://[^:]*(:\d+/.*)?")
-URL_FORM = "the address of a repository, https://… or ssh://…, without a password"
-CONSTRAINTS = "the versions that are allowed, as *, 10.2.1, 10.2.* or '>=10.2, <11'"
+URL_FORM = "a repository URL, https://… or ssh://…, without a password"
+CONSTRAINTS = "a version constraint, such as *, 10.2.1, 10.2.* or '>=10.2, <11'"
 
 
 @dataclass(frozen=True)
 class Component:
-    """WordPress itself, a plugin or a theme. It comes from wordpress.org unless another place is named."""
+    """WordPress core, a plugin or a theme. The source is wordpress.org unless `folder`, `git` or `zip` is set."""
 
     version: str = "*"
-    folder: str = ""  # relative to the list: our own plugins and themes, kept in git
-    git: str = ""  # a repository, whose tags are the versions
-    zip: str = ""  # https://…; {key} in it stands for the content of key_file
-    key_file: str = ""  # for git, an SSH key; on the machine that runs the jobs, never beside the list
-    __pydantic_config__ = _STRICT
+    """Version constraint, such as `*` (the latest), `10.2.1`, `10.2.*` or `>=10.2, <11`."""
+    folder: str = ""
+    """Source directory, relative to the manifest. Set at most one of `folder`, `git` and `zip`."""
+    git: str = ""
+    """`https://` or `ssh://` URL of a git repository whose tags are the versions."""
+    zip: str = ""
+    """`https://` URL of a ZIP archive. `{key}` in it is replaced by the content of `key_file`."""
+    key_file: str = ""
+    """Absolute path on the control node of the SSH key for `git`, or of the license key for `zip`."""
+    __pydantic_config__ = STRICT
 
 
 @dataclass(frozen=True)
 class Manifest:
-    """The list. All plugins on it are active, in this order; so is the theme."""
+    """A site manifest: the WordPress core, plugins and themes of a shop."""
 
     title: str
+    """Site title of a new shop."""
     theme: str
+    """Slug of the active theme. It must be listed in `themes`."""
     core: Component = field(default_factory=Component)
+    """WordPress core. Here and in `plugins` and `themes`, a plain value is short for `version`: `core: 6.9.*`."""
     plugins: dict[str, Component] = field(default_factory=dict)
+    """Plugins by slug, with the same keys as `core`. Exactly these are active, in this order."""
     themes: dict[str, Component] = field(default_factory=dict)
-    language: str = ""  # "" is American English
-    pages: tuple[str, ...] = ("/",)  # that a web machine must show before visitors get a new release there
-    wait_hours: float = 0.0  # after wordpress.org has published a version: others find its faults meanwhile
-    quiet_hours: str = ""  # when hourly updates may hold up all orders for long, as 02:00-05:00
-    __pydantic_config__ = _STRICT
+    """Themes by slug, with the same keys as `core`. A child theme needs its parent here, too."""
+    language: str = ""
+    """WordPress locale of a new shop, such as `pl_PL`. If omitted, American English."""
+    smoke_test_pages: tuple[str, ...] = ("/",)
+    """URL paths that each web server must render before it activates a new release."""
+    min_release_age_hours: float = 0.0
+    """Hours after its publication on wordpress.org before a version is deployed, 0 to 720. New components, patch
+    releases of WordPress core and security fixes do not wait."""
+    maintenance_window: str = ""
+    """Daily period, such as `02:00-05:00`, in which scheduled updates may run database migrations that block orders
+    for more than five seconds. If omitted, such updates wait for a manual run."""
+    __pydantic_config__ = STRICT
 
     @property
     def components(self) -> dict[str, Component]:
-        """All parts by key: `wordpress`, `plugins/…` and `themes/…`."""
+        """All components, keyed by `wordpress`, `plugins/SLUG` and `themes/SLUG`."""
         plugins = {f"plugins/{slug}": part for slug, part in self.plugins.items()}
         return {CORE: self.core, **plugins, **{f"themes/{slug}": part for slug, part in self.themes.items()}}
 
 
 def validate(site: Manifest) -> list[ConfigError]:
-    """Given a list whose types are right, return the mistakes in it."""
+    """Return all validation errors of a manifest; [] if it is valid."""
     found = list[ConfigError]()
     if site.theme not in site.themes:
         found.append(
             ConfigError("theme", repr(site.theme), f"one of the themes below: {', '.join(site.themes) or 'none'}")
         )
     if not LANGUAGE.fullmatch(site.language):
-        found.append(ConfigError("language", repr(site.language), "a language as WordPress names it: pl_PL"))
-    found += [ConfigError("pages", repr(page), "paths, as /cart/") for page in site.pages if not PAGE.fullmatch(page)]
-    if not 0 <= site.wait_hours <= MAX_RELEASE_AGE_H:
-        found.append(ConfigError("wait_hours", repr(site.wait_hours), f"0 to {MAX_RELEASE_AGE_H} hours"))
-    if site.quiet_hours and not HOURS_OF_A_DAY.fullmatch(site.quiet_hours):
-        found.append(ConfigError("quiet_hours", repr(site.quiet_hours), "two times of a day, as '02:00-05:00'"))
+        found.append(ConfigError("language", repr(site.language), "a WordPress locale, such as pl_PL"))
+    invalid = [page for page in site.smoke_test_pages if not PAGE.fullmatch(page)]
+    found += [ConfigError("smoke_test_pages", repr(page), "URL paths, such as /cart/") for page in invalid]
+    hours, window = site.min_release_age_hours, site.maintenance_window
+    if not 0 <= hours <= MAX_RELEASE_AGE_H:
+        found.append(ConfigError("min_release_age_hours", repr(hours), f"0 to {MAX_RELEASE_AGE_H} hours"))
+    if window and not HOURS_OF_A_DAY.fullmatch(window):
+        found.append(ConfigError("maintenance_window", repr(window), "a time range, such as '02:00-05:00'"))
     for key, part in site.components.items():
         path = "core" if key == CORE else key.replace("/", ".")
         if key != CORE and not SLUG.fullmatch(key.partition("/")[2]):
-            found.append(ConfigError(path, repr(key), "the name of its folder: small letters, digits and dashes"))
+            found.append(ConfigError(path, repr(key), "a slug: lower-case letters, digits and dashes"))
         if not is_constraint(part.version):
             found.append(ConfigError(f"{path}.version", repr(part.version), CONSTRAINTS))
-        if len([place for place in (part.folder, part.git, part.zip) if place]) > 1:
-            found.append(ConfigError(path, "several places", "one of folder, git and zip"))
+        if len([source for source in (part.folder, part.git, part.zip) if source]) > 1:
+            found.append(ConfigError(path, "several sources", "one of folder, git and zip"))
         if part.git and not URL.fullmatch(part.git):
             found.append(ConfigError(f"{path}.git", repr(part.git), URL_FORM))
         if part.key_file and not part.key_file.startswith("/"):
-            expected = "an absolute path: no secret is kept in git"
+            expected = "an absolute path: secrets do not belong in git"
             found.append(ConfigError(f"{path}.key_file", repr(part.key_file), expected))
         if part.zip and not part.zip.startswith("https://"):
-            found.append(ConfigError(f"{path}.zip", repr(part.zip), "an address that begins with https://"))
+            found.append(ConfigError(f"{path}.zip", repr(part.zip), "an https:// URL"))
     return found

@@ -1,64 +1,64 @@
-"""What belongs to a picture or page that must be gone, and who still has it."""
+"""Purging of pages and media: which objects belong to an image, and which VMs still serve a URL."""
 
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-# What WordPress adds to the name of a picture for its sizes, and for what somebody edited. Plugins add other formats,
-# and a document's first page is a picture, too: offer-pdf.jpg.
+# Suffixes that WordPress adds to an image's name for resized and edited versions. Plugins add other formats, and a
+# document's first page gets a preview image: offer-pdf.jpg.
 VARIANT_SUFFIX = r"(-e\d{9,})?(-scaled|-rotated|-\d+x\d+)?"
 FORMAT = r"\.(webp|avif|jpe?g|png)"
 SIZE = re.compile(r"(.+?)(-scaled|-rotated|-\d+x\d+|-e\d{9,})(\.\w+)", re.DOTALL)
-UNKNOWN = 0  # in place of an HTTP status: no answer
+UNKNOWN = 0  # in place of an HTTP status: no response
 
 
 @dataclass(frozen=True)
 class PurgeTarget:
-    """One address that people want gone. A picture is an object in a bucket; a page has none."""
+    """One URL to purge. For media, `bucket` and `name` identify the object; for a page both are ""."""
 
-    address: str  # a path, as browsers write it
+    address: str  # URL path, percent-encoded
     bucket: str = ""
     name: str = ""
 
     @property
     def stem(self) -> str:
-        """What the names of a picture and all its sizes begin with."""
+        """The common prefix of the object names of an image and all its sizes."""
         stem, _, ending = self.name.rpartition(".")
         return self.name if "/" in ending else stem or self.name
 
     def includes(self, name: str) -> bool:
-        """True if an object is this picture, or a size or another format that was made of it."""
+        """Return whether an object is this image, or a size or format derived from it."""
         ending = self.name.removeprefix(self.stem)
         made = f"{VARIANT_SUFFIX}{re.escape(ending)}({FORMAT})?|-{re.escape(ending[1:])}{VARIANT_SUFFIX}{FORMAT}"
         return bool(re.fullmatch(f"{re.escape(self.stem)}({made})", name))
 
     @property
     def original(self) -> str:
-        """If this is named like a size of another picture, that picture's name, else ""."""
+        """The original's object name if this one is named like a resized image, otherwise ""."""
         match = SIZE.fullmatch(self.name)
         return f"{match[1]}{match[3]}" if match else ""
 
 
 @dataclass(frozen=True)
 class PurgeResult:
-    """What one machine shows at an address: who, and why it counts as gone or not."""
+    """Whether the VM `who` still serves a URL, with the reason."""
 
     who: str
     address: str
-    has: bool | None  # None: it is not known
+    has: bool | None  # None: unknown
     why: str = ""
-    made: bool = False  # WordPress makes this page, so it is shown anew
+    made: bool = False  # WordPress still generates this page
 
 
 def build_purge_results(who: str, statuses: Mapping[str, Iterable[int]], pictures: Iterable[str]) -> list[PurgeResult]:
-    """Given the HTTP statuses that a machine's visitors get, by address, return what that says of each."""
+    """Return one result per URL. `statuses` maps each URL to the HTTP statuses that the VM `who` returned for it."""
     return [_build_purge_result(who, address, {*seen}, address in pictures) for address, seen in statuses.items()]
 
 
 def _build_purge_result(who: str, address: str, seen: set[int], picture: bool) -> PurgeResult:
     if any(200 <= status < 300 for status in seen):
-        return PurgeResult(who, address, True, "still shows it" if picture else "shows it anew", made=not picture)
-    if silent := {status for status in seen if status == UNKNOWN or status >= 429}:
-        status = max(silent)
-        return PurgeResult(who, address, None, f"answered {status}" if status else "did not answer")
+        return PurgeResult(who, address, True, "still serves it" if picture else "regenerates it", made=not picture)
+    if failed := {status for status in seen if status == UNKNOWN or status >= 429}:
+        status = max(failed)
+        return PurgeResult(who, address, None, f"returned {status}" if status else "did not respond")
     return PurgeResult(who, address, False)

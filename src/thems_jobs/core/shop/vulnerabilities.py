@@ -1,4 +1,4 @@
-"""Known holes in WordPress, plugins and themes: which of them a shop has."""
+"""Matching of the installed WordPress core, plugins and themes against a vulnerability feed."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -11,7 +11,7 @@ ANY = "*"
 
 @dataclass(frozen=True)
 class VersionRange:
-    """Versions from `first` to `last`; ANY is no limit. `without_…`: all between, but not that one."""
+    """Versions from `first` to `last`. ANY means unbounded; `without_first` and `without_last` exclude that bound."""
 
     first: str
     last: str
@@ -19,33 +19,31 @@ class VersionRange:
     without_last: bool = False
 
     def contains(self, version: str) -> bool:
-        """Return whether a version is one of them."""
-        mine = sort_key(version)
-        late = self.first == ANY or (
-            mine > sort_key(self.first) if self.without_first else mine >= sort_key(self.first)
-        )
-        early = self.last == ANY or (mine < sort_key(self.last) if self.without_last else mine <= sort_key(self.last))
+        """Return whether the version is in this range."""
+        key = sort_key(version)
+        late = self.first == ANY or (key > sort_key(self.first) if self.without_first else key >= sort_key(self.first))
+        early = self.last == ANY or (key < sort_key(self.last) if self.without_last else key <= sort_key(self.last))
         return late and early
 
 
 @dataclass(frozen=True)
 class Vulnerability:
-    """One hole of one part: its key as in the lock, a sentence about it, and the versions that have it."""
+    """One vulnerability: the component's key in the lock file, a title, and the affected version ranges."""
 
     key: str
     title: str
     spans: tuple[VersionRange, ...]
 
     def affects(self, version: str) -> bool:
-        """Return whether a version of the part has it."""
+        """Return whether this version of the component is vulnerable."""
         return any(span.contains(version) for span in self.spans)
 
 
-def vulnerable_components(parts: Mapping[str, Locked], holes: Iterable[Vulnerability]) -> dict[str, str]:
-    """Given what a shop has, return its parts with a hole, and a sentence about the first one of each."""
+def vulnerable_components(components: Mapping[str, Locked], feed: Iterable[Vulnerability]) -> dict[str, str]:
+    """Return {component key: description of its first vulnerability} for each vulnerable component."""
     found = dict[str, str]()
-    for hole in holes:
-        part = parts.get(hole.key)
-        if part and hole.affects(part.version):
-            found.setdefault(hole.key, f"{hole.key.rpartition('/')[2]} {part.version}: {hole.title}")
+    for entry in feed:
+        component = components.get(entry.key)
+        if component and entry.affects(component.version):
+            found.setdefault(entry.key, f"{entry.key.rpartition('/')[2]} {component.version}: {entry.title}")
     return found

@@ -1,4 +1,4 @@
-"""An HTTPS server that speaks the API of Proxmox VE 9.1 well enough for the clients people use with it."""
+"""An HTTPS server that imitates the Proxmox VE 9.1 API closely enough for common API clients."""
 
 import socket
 from collections.abc import Mapping
@@ -34,7 +34,7 @@ class ApiServer:
         self._listener.wait()
 
     def close(self) -> None:
-        """Accept no more requests. Guests keep running."""
+        """Stop accepting requests. Guests keep running."""
         self._listener.close()
         self._control.close()
         self._cluster.stats.close()
@@ -52,15 +52,16 @@ def create_api_server(
     root_password: Path | None = None,
     of_nodes: Mapping[str, socket.socket] | None = None,
 ) -> ApiServer:
-    """Given bound sockets, return a server on them. `of_nodes` are those of single nodes, which hang if their node
-    does; the others always answer. The control socket and the file with root@pam's password are next to state_dir by
-    default; a missing password is created."""
+    """Create an API server on bound sockets. `of_nodes` are per-node sockets, which hang when their node's API does.
+
+    The control socket and root@pam's password file default to siblings of `state_dir`. A missing password is generated.
+    """
     root_password = root_password or state_dir.parent / "root-password"
     cluster = Cluster(state_dir, hypervisor, latencies, settings or Settings(), root_password)
     counts = RequestCounts()
-    doors = [*(("", listening) for listening in sockets), *(of_nodes or {}).items()]
+    endpoints = [*(("", listening) for listening in sockets), *(of_nodes or {}).items()]
     listener = HttpsListener(
-        doors, certificate, key,
+        endpoints, certificate, key,
         lambda request: handle_request(cluster, counts, request), lambda node: cluster.faults.has_lost(node, "api"),
     )  # fmt: skip
     control_socket = ControlSocket(

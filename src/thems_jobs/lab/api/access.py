@@ -1,4 +1,4 @@
-"""Users, tokens, tickets, roles, access control lists and pools: everything rights are made of."""
+"""Authentication and authorization: users, tokens, tickets, roles, ACLs and pools. See pveum(1)."""
 
 import base64
 import copy
@@ -23,7 +23,7 @@ TICKET_LIFE_S = 7200
 
 
 class Access:
-    """What Proxmox keeps in user.cfg, token.cfg and its keys. Reading needs no lock: entries are replaced whole."""
+    """The content of Proxmox's user.cfg and token.cfg. Reads need no lock, since `entries` is replaced atomically."""
 
     def __init__(self, state_dir: Path, root_password: Path) -> None:
         self._file = state_dir / "access.json"
@@ -36,7 +36,7 @@ class Access:
         )
         self._key = self._private_file(self._key_file, secrets.token_hex(32)).encode()
         self._private_file(root_password, secrets.token_urlsafe(18))
-        self.refused_tokens: set[str] = set()  # by a fault
+        self.refused_tokens: set[str] = set()  # injected faults
         self.free_tags = True  # False: datacenter.cfg says user-tag-access: user-allow=none
 
     @staticmethod
@@ -48,47 +48,47 @@ class Access:
 
     @contextmanager
     def edit(self) -> Iterator[dict[str, Any]]:
-        """Yield a copy of the entries to change; it replaces them if the block ends without an error."""
+        """Yield a copy of the entries for editing, and save it if the block succeeds."""
         with self._lock:
             entries = copy.deepcopy(self.entries)
             yield entries
             write_json(self._file, entries)
             self.entries = entries
 
-    # Who is calling?
+    # Authentication
 
     def authenticate_token(self, header: str) -> str:
-        """Given `user@realm!id=secret`, return the token's id. Raise the bare 401 if it is not valid."""
+        """Return the token id of `user@realm!id=secret`. Raise a bare 401 if it is invalid."""
         token_id, _, value = header.strip().partition("=")
         token = self.entries["tokens"].get(token_id)
         if (
             token is None
             or token_id in self.refused_tokens
             or not hmac.compare_digest(token["value"], value)
-            or not self._alive(token)
-            or not self._alive(self.entries["users"].get(token_id.partition("!")[0]))
+            or not self._is_active(token)
+            or not self._is_active(self.entries["users"].get(token_id.partition("!")[0]))
         ):
             raise ApiError(401, "Authentication failed!", bare=True)
         return token_id
 
     def authenticate_ticket(self, ticket: str) -> str:
-        """Given a ticket, return its user. Raise the bare 401 if it is not valid."""
+        """Return the user of a ticket. Raise a bare 401 if it is invalid."""
         user = self._ticket_user(ticket)
         if user is None:
             raise ApiError(401, "Authentication failed!", bare=True)
         return user
 
     def check_csrf(self, user: str, token: str | None) -> None:
-        """Raise the bare 401 unless the header CSRFPreventionToken is one we gave to that user."""
+        """Raise a bare 401 unless this CSRFPreventionToken was issued to the user."""
         stamp, _, signature = (token or "").partition(":")
         if not hmac.compare_digest(signature, self._sign(f"{stamp}:{user}")):
             raise ApiError(401, "Permission denied - invalid csrf token", bare=True)
 
     def log_in(self, user: str, password: str) -> dict[str, Any]:
-        """Given a user and password (or a ticket, to renew it), return ticket and CSRF token. Raise 401 with a body."""
+        """Return a ticket and a CSRF token. `password` may be a ticket to renew. Raise a 401 with a body on failure."""
         known = self.entries["users"].get(user)
-        if not self._alive(known) or not (
-            self._ticket_user(password) == user or self._password_is(user, known, password)
+        if not self._is_active(known) or not (
+            self._ticket_user(password) == user or self._is_password_valid(user, known, password)
         ):
             raise ApiError(401, "authentication failure")
         stamp = f"{int(time.time()):08X}"
@@ -101,16 +101,16 @@ class Access:
         }
 
     def create_token(self, privsep: int, expire: int, comment: str | None) -> dict[str, Any]:
-        """Return the entry of a new token; its value is shown this once."""
+        """Return the entry of a new token, with a random secret in `value`."""
         token = {"value": str(uuid.uuid4()), "privsep": privsep, "expire": expire}
         return {**token, "comment": comment} if comment else token
 
     def hash_password(self, password: str) -> str:
-        """Return salt and hash of a password."""
+        """Return a salted scrypt hash in the form SALT$HASH."""
         salt = secrets.token_hex(8)
         return f"{salt}${hashlib.scrypt(password.encode(), salt=salt.encode(), n=4096, r=8, p=1).hex()}"
 
-    def _password_is(self, user: str, known: dict[str, Any], password: str) -> bool:
+    def _is_password_valid(self, user: str, known: dict[str, Any], password: str) -> bool:
         if user == ROOT:
             return hmac.compare_digest(self._root_password.read_text().strip().encode(), password.encode())
         salt, _, digest = known.get("password", "").partition("$")
@@ -123,21 +123,21 @@ class Access:
         if len(parts) != 3 or parts[0] != "PVE" or not hmac.compare_digest(signature, self._sign(plain)):
             return None
         age_s = time.time() - int(parts[2], 16)
-        return parts[1] if age_s < TICKET_LIFE_S and self._alive(self.entries["users"].get(parts[1])) else None
+        return parts[1] if age_s < TICKET_LIFE_S and self._is_active(self.entries["users"].get(parts[1])) else None
 
     def _sign(self, text: str) -> str:
         return base64.b64encode(hmac.digest(self._key, text.encode(), "sha256")).decode()
 
     @staticmethod
-    def _alive(entry: dict[str, Any] | None) -> bool:
+    def _is_active(entry: dict[str, Any] | None) -> bool:
         if entry is None or not entry.get("enable", 1):
             return False
         return not entry.get("expire") or entry["expire"] > time.time()
 
-    # What may they do?
+    # Authorization
 
     def get_privileges(self, who: str, path: str) -> dict[str, int]:
-        """Given a user or token and a path, return its privileges there, each with 1 if it is inherited below."""
+        """Return the privileges of a user or token at a path, as {name: 1 if it propagates, else 0}."""
         path = "/" + path.strip("/")
         if who == ROOT:
             return dict.fromkeys(PRIVILEGES, 1)
@@ -158,7 +158,7 @@ class Access:
         return granted
 
     def _from_roles(self, who: str, path: str) -> dict[str, int]:
-        """The deepest entry that applies replaces those above it."""
+        """Return the privileges from the deepest applicable ACL entry, which overrides those above it."""
         found: dict[str, int] = {}
         parts = [part for part in path.split("/") if part]
         for depth in range(len(parts) + 1):
@@ -193,7 +193,7 @@ class Access:
         return next(iter(self._pools_of(f"/vms/{vmid}")), None)
 
     def remove_vm(self, vmid: int) -> None:
-        """Remove a destroyed VM from pools and access control lists."""
+        """Remove a destroyed VM from pools and ACLs."""
         with self.edit() as entries:
             entries["acl"].pop(f"/vms/{vmid}", None)
             for pool in entries["pools"].values():

@@ -1,4 +1,4 @@
-"""Calls about users, tokens, roles and access control lists."""
+"""API handlers for users, tokens, roles and ACLs."""
 
 from typing import Any
 
@@ -13,7 +13,7 @@ TOP_PATHS = ("/", "/access", "/nodes", "/pool", "/sdn", "/storage", "/vms")
 
 
 def open_ticket_page(_call: Call) -> None:
-    """GET access/ticket: nothing; it exists for login pages."""
+    """GET access/ticket: return nothing. The endpoint exists for login pages."""
 
 
 def log_in(call: Call) -> dict[str, Any]:
@@ -24,7 +24,7 @@ def log_in(call: Call) -> dict[str, Any]:
 
 
 def get_permissions(call: Call) -> dict[str, dict[str, int]]:
-    """GET access/permissions: privileges by path, 1 where they are inherited below."""
+    """GET access/permissions: return {path: {privilege: 1 if it propagates, else 0}}."""
     who = call.params.get("userid", call.who)
     if who != call.who and not who.startswith(f"{call.who}!"):
         call.require("/access", "Sys.Audit")
@@ -100,7 +100,7 @@ def change_user(call: Call) -> None:
 
 
 def delete_user(call: Call) -> None:
-    """DELETE access/users/{userid}: also removes its tokens and rights."""
+    """DELETE access/users/{userid}: also removes its tokens and ACL entries."""
     userid = call.params["userid"]
     with call.cluster.access.edit() as entries:
         _user(entries, userid)
@@ -137,7 +137,7 @@ def read_token(call: Call) -> dict[str, Any]:
 
 
 def create_token(call: Call) -> dict[str, Any]:
-    """POST one token: its value is shown this once."""
+    """POST one token. Only this response contains its secret."""
     params, access, name = call.params, call.cluster.access, _token_id(call)
     with access.edit() as entries:
         _user(entries, params["userid"])
@@ -159,7 +159,7 @@ def change_token(call: Call) -> dict[str, Any]:
 
 
 def delete_token(call: Call) -> None:
-    """DELETE one token, with its rights."""
+    """DELETE one token, with its ACL entries."""
     name = _token_id(call)
     with call.cluster.access.edit() as entries:
         _token(entries, name)
@@ -226,7 +226,7 @@ def _check_own_role(entries: dict[str, Any], roleid: str) -> None:
 
 
 def list_acl(call: Call) -> list[dict[str, Any]]:
-    """GET access/acl: the entries at paths whose rights the caller may change or audit."""
+    """GET access/acl: list the entries that the caller may modify or audit."""
     sees_all = call.has_privileges("/access", "Sys.Audit", "Permissions.Modify", any_of=True)
     return [
         {"path": path, "ugid": who, "roleid": role, "propagate": propagate, "type": "token" if "!" in who else "user"}

@@ -1,4 +1,4 @@
-"""The guest agent: results wrapped twice, errors as 500, and three seconds of silence if no agent runs."""
+"""API handlers for the guest agent. Results are nested in `result`; without an agent, calls fail after 3 s."""
 
 import base64
 import binascii
@@ -12,20 +12,20 @@ from thems_jobs.lab.api.errors import make_server_error
 from thems_jobs.lab.api.power import is_agent_enabled, ping_agent
 from thems_jobs.lab.hypervisor import GuestError
 
-EXEC_ERROR_WAIT_S = 1.0  # how long a missing program may take to be noticed
+EXEC_ERROR_WAIT_S = 1.0  # time allowed for detecting a missing executable
 OUTPUT_BYTES = 16 * 1024 * 1024
 
 
 @dataclass
 class Execution:
-    """One program started in a guest."""
+    """A command started in a guest."""
 
     ended: threading.Event = field(default_factory=threading.Event)
     result: tuple[int, bytes, bytes] | None = None
     error: str | None = None
 
 
-# By VMID and pid. This process never reuses a pid, so nobody gets the result of another's program.
+# Keyed by (VMID, PID). PIDs are never reused, so results cannot be mixed up.
 _executions: dict[tuple[int, int], Execution] = {}
 _pids = itertools.count(1000)
 
@@ -58,7 +58,7 @@ def get_host_name(call: Call) -> dict[str, Any]:
 
 
 def get_time(call: Call) -> dict[str, Any]:
-    """GET agent/get-time: nanoseconds."""
+    """GET agent/get-time: return Unix time in nanoseconds."""
     return {"result": int(_output(call, ["date", "+%s%N"]))}
 
 
@@ -72,7 +72,7 @@ def get_os_info(call: Call) -> dict[str, Any]:
 
 
 def run_command(call: Call) -> dict[str, Any]:
-    """POST agent: the same commands, by name."""
+    """POST agent: run the agent command named by the parameter `command`."""
     known = {
         "ping": ping,
         "network-get-interfaces": get_network_interfaces,
@@ -96,14 +96,14 @@ def shutdown(call: Call) -> dict[str, Any]:
 
 
 def execute(call: Call) -> dict[str, Any]:
-    """POST agent/exec: start a program, return its pid. A missing program is an error at once."""
+    """POST agent/exec: start a command and return its PID. A missing executable fails immediately."""
     _check_agent(call)
-    argv, given = call.params["command"], call.params.get("input-data", "").encode()
+    argv, stdin = call.params["command"], call.params.get("input-data", "").encode()
     execution = Execution()
 
     def run() -> None:
         try:
-            execution.result = call.cluster.hypervisor.exec_in_guest(call.vmid, argv, given)
+            execution.result = call.cluster.hypervisor.exec_in_guest(call.vmid, argv, stdin)
         except GuestError as error:
             execution.error = str(error)
         execution.ended.set()
@@ -170,8 +170,8 @@ def _output(call: Call, argv: list[str]) -> str:
     return str(out.decode())
 
 
-def _call_agent(question: Any) -> Any:
+def _call_agent(operation: Any) -> Any:
     try:
-        return question()
+        return operation()
     except GuestError as error:
         raise make_server_error(f"Agent error: {error}") from error

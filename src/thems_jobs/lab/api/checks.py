@@ -1,4 +1,4 @@
-"""Check requests against the API's schema: types, limits, formats. All wrong parameters are reported at once."""
+"""Request validation against the API schema: types, ranges and formats. All errors are reported at once."""
 
 import re
 from typing import Any
@@ -16,7 +16,7 @@ FALSE_WORDS = ("0", "off", "no", "false")
 
 
 def validate_parameters(endpoint: Endpoint, given: dict[str, Any]) -> dict[str, Any]:
-    """Given the parameters of a request, return them typed. Raise 400 with a text for each wrong one."""
+    """Return the parameters converted to their types. Raise a 400 with a message for each invalid one."""
     errors: Errors = {}
     typed: dict[str, Any] = {}
     for name, value in given.items():
@@ -36,8 +36,8 @@ def validate_parameters(endpoint: Endpoint, given: dict[str, Any]) -> dict[str, 
 
 
 def parse_property_string(text: str, option: str, shape: Shape) -> dict[str, str]:
-    """Given a checked property string such as `shared:8,size=8G`, return its keys; the leading bare value has its
-    default key. Aliases are resolved: for virtio=MAC both model and macaddr are returned."""
+    """Parse a validated property string such as `shared:8,size=8G`. A leading bare value gets the default key and
+    aliases are resolved: virtio=MAC yields both model and macaddr."""
     return _property_pairs(text, option, shape, {})
 
 
@@ -48,7 +48,7 @@ def _check_requires(name: str, shape: Shape, given: dict[str, Any], errors: Erro
 
 
 def _typed(value: Any, where: str, option: str, shape: Shape, errors: Errors) -> Any:
-    """Return the value in its type, or note in errors, at `where`, why it is wrong."""
+    """Convert a value to its type. If it is invalid, store the reason in `errors[where]`."""
     kind = shape.get("type", "string")
     if kind == "array":
         return _typed_array(value, where, option, shape, errors)
@@ -117,7 +117,7 @@ def _check_text(text: str, where: str, option: str, shape: Shape, errors: Errors
 
 
 def _perl_pattern(pattern: str) -> str:
-    """Perl writes compiled patterns as (?^:...), which Python does not know."""
+    """Translate Perl's (?^:...) groups, which Python does not support."""
     return pattern.replace("(?^:", "(?:")
 
 
@@ -137,9 +137,9 @@ def _check_format(text: str, where: str, option: str, shape: Shape, errors: Erro
     if _is_list_format(name):
         name, parts = name.removesuffix("-list"), split_list(text)
     check = CHECKS.get(name)
-    why = next((why for part in parts if check and (why := check(part))), None)
-    if why:
-        errors[where] = f"invalid format - {why}\n"
+    reason = next((reason for part in parts if check and (reason := check(part))), None)
+    if reason:
+        errors[where] = f"invalid format - {reason}\n"
 
 
 def _property_pairs(text: str, option: str, shape: Shape, errors: Errors) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""A VM's cloud-init data, and how it differs from what the guest was started with."""
+"""API handlers for a VM's cloud-init data."""
 
 from typing import Any
 from urllib.parse import unquote
@@ -18,13 +18,13 @@ def list_cloudinit(call: Call) -> list[Values]:
 
 
 def regenerate(call: Call) -> None:
-    """PUT cloudinit: nothing to do, as every start rebuilds the drive; a running guest keeps its old one until then."""
+    """PUT cloudinit: only check the lock. The drive is rebuilt at every start and does not change before that."""
     vm = call.vm
     vm.check_lock()
 
 
 def dump(call: Call) -> str:
-    """GET cloudinit/dump: the text of one of the files on the drive."""
+    """GET cloudinit/dump: return the user, network or meta data."""
     vm = call.vm
     makers: dict[str, Any] = {"user": _user_data, "network": _network_data, "meta": _meta_data}
     text: str = makers[call.params["type"]](call, vm.merged)

@@ -1,4 +1,4 @@
-"""The simulated cluster: its state, hypervisor and faults, in one place for all calls."""
+"""The simulated cluster (state, hypervisor and faults) and the context of an API call."""
 
 import threading
 import time
@@ -25,7 +25,7 @@ ROOT_PARAMETERS = ("skiplock", "keepActive", "migratedfrom", "stateuri")
 
 
 class Cluster:
-    """Everything a call may read or change."""
+    """The state that all API calls share."""
 
     def __init__(
         self, state_dir: Path, hypervisor: Hypervisor, latencies: Latencies, settings: Settings, root_password: Path
@@ -49,25 +49,25 @@ class Cluster:
         self.ha: dict[str, dict[str, str]] = read_json(self._ha_file, {})  # by resource id, such as vm:100
 
     def change_ha(self, sid: str, entry: dict[str, str] | None) -> None:
-        """Write an HA resource, or remove it."""
+        """Save an HA resource, or remove it if `entry` is None."""
         others = {key: value for key, value in self.ha.items() if key != sid}
         self.ha = {**others, sid: entry} if entry else others
         write_json(self._ha_file, self.ha)
 
     @property
     def local_node(self) -> str:
-        """The node that answers what is sent to none in particular: the first that is well, if there is one."""
+        """The node that serves the shared endpoint: the first healthy one, or the first if none is healthy."""
         names = [node.name for node in self.settings.nodes]
         return next((name for name in names if not self.faults.has_lost(name, "api", "cluster")), names[0])
 
     def list_members(self, node: str) -> set[str]:
-        """Given a node, return those that it is in touch with, itself included. Some may have left the cluster."""
+        """Return the nodes that `node` can reach on the cluster network, including itself."""
         if self.faults.has_lost(node, "cluster"):
             return {node}
         return {other.name for other in self.settings.nodes if not self.faults.has_lost(other.name, "cluster")}
 
     def is_quorate(self, node: str) -> bool:
-        """Tell whether a node may write to the cluster's file system. Those that stay together have quorum."""
+        """Return whether a node may write to the cluster filesystem. All nodes that are not partitioned have quorum."""
         return not self.faults.quorum_lost and not self.faults.has_lost(node, "cluster")
 
     @contextmanager
@@ -79,7 +79,7 @@ class Cluster:
         shared: bool = False,
         log: Callable[[str], None] | None = None,
     ) -> Iterator[None]:
-        """Hold the lock of a VM's config file. Raise 500 if others hold it for too long."""
+        """Hold the lock on a VM's config file. Raise a 500 on timeout."""
         wait_s = self.settings.lock_wait_s if timeout_s is None else timeout_s
         name = f"/var/lock/qemu-server/lock-{vmid}.conf"
         with self.locks.hold(name, wait_s, shared=shared, log=log):
@@ -87,7 +87,7 @@ class Cluster:
 
     @contextmanager
     def lock_storage(self, storage: str) -> Iterator[None]:
-        """Hold the lock under which a storage allocates. Raise 500 if others hold it for too long."""
+        """Hold a storage's allocation lock. Raise a 500 on timeout."""
         if self.volumes.get_spec(storage).shared:
             text: str | None = f"cfs-lock 'storage-{storage}' error: got lock request timeout"
         else:
@@ -99,18 +99,18 @@ class Cluster:
 
 @dataclass
 class Call:
-    """One request, allowed and checked, passed to the function that carries it out."""
+    """The context of one request, as passed to its handler."""
 
     cluster: Cluster
     who: str  # user or token
     params: dict[str, Any]
-    at: str  # the node that was asked
-    extra: dict[str, Any] = field(default_factory=dict)  # what the answer has besides `data`
-    proxied: bool = False  # another node has answered
+    at: str  # the node that received the request
+    extra: dict[str, Any] = field(default_factory=dict)  # response fields besides `data`
+    proxied: bool = False  # the request was forwarded to another node
 
     @property
     def node(self) -> str:
-        """The node in the path; localhost is the one that answers."""
+        """The node in the path; `localhost` means the node that received the request."""
         name: str = self.params["node"]
         return self.at if name == "localhost" else name
 
@@ -122,7 +122,7 @@ class Call:
 
     @property
     def vm(self) -> Vm:
-        """The VM in the path. Raise the 500 that says there is none."""
+        """The VM in the path. Raises a 500 if it does not exist."""
         return self.cluster.configs.get(self.vmid, self.node)
 
     def fork(self, kind: str, subject: str | int, work: Callable[[Task], None]) -> str:
@@ -130,7 +130,7 @@ class Call:
         return self.cluster.tasks.fork(self.node, kind, subject, self.who, work)
 
     def has_privileges(self, path: str, *names: str, any_of: bool = False) -> bool:
-        """Tell whether the caller has all (or any) of the privileges at that path."""
+        """Return whether the caller has all (or any) of the privileges at that path."""
         granted = self.cluster.access.get_privileges(self.who, path)
         return any(name in granted for name in names) if any_of else all(name in granted for name in names)
 
@@ -142,7 +142,7 @@ class Call:
             raise make_permission_error(f"{path}, {missing}")
 
     def require_vm(self, vmid: int, pool: str | None, *names: str, any_of: bool = False) -> None:
-        """Like demand, for a VM that is in a pool or will be."""
+        """Like require(), but also accept privileges on the VM's current or future pool."""
         if not (pool and self.has_privileges(f"/pool/{pool}", *names, any_of=any_of)):
             self.require(f"/vms/{vmid}", *names, any_of=any_of)
 

@@ -1,4 +1,4 @@
-"""The configuration files of the VMs, as in the cluster's file system: one per VMID, on one node."""
+"""The VM config files, as in the cluster filesystem (pmxcfs): one per VMID, owned by one node."""
 
 import hashlib
 import json
@@ -15,7 +15,7 @@ Values = dict[str, Any]
 
 @dataclass(frozen=True)
 class Vm:
-    """A VM's current config. Never changed in place; `pending` changes apply at the next cold start."""
+    """A VM's config (immutable). `pending` changes apply at the next cold start."""
 
     vmid: int
     node: str
@@ -37,12 +37,12 @@ class Vm:
 
     @property
     def is_template(self) -> bool:
-        """Tell whether this is a template."""
+        """Whether the VM is a template."""
         return bool(self.values.get("template"))
 
     @property
     def uncached_fields(self) -> Values:
-        """The fields that lists show at once, without pvestatd: lock and tags."""
+        """The fields that lists show without waiting for pvestatd: lock and tags."""
         return {key: self.values[key] for key in ("lock", "tags") if key in self.values}
 
     def apply_pending(self) -> "Vm":
@@ -50,13 +50,13 @@ class Vm:
         return replace(self, values=self.merged, pending={}, pending_delete=())
 
     def check_lock(self) -> None:
-        """Raise `VM is locked (...)` if it is."""
+        """Raise the 500 `VM is locked (...)` if the config has a lock."""
         if lock := self.values.get("lock"):
             raise make_server_error(f"VM is locked ({lock})")
 
 
 class Configs:
-    """All VMs of the cluster. A change is on disk before anybody sees it."""
+    """All VMs of the cluster. Changes are written to disk before they become visible."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -74,23 +74,23 @@ class Configs:
             self._vms[vm.vmid] = vm
 
     def list_all(self) -> list[Vm]:
-        """Return all VMs by VMID."""
+        """Return all VMs, sorted by VMID."""
         with self._lock:
             return [self._vms[vmid] for vmid in sorted(self._vms)]
 
     def find(self, vmid: int) -> Vm | None:
-        """Return the VM, on whichever node, or None."""
+        """Return the VM, regardless of its node, or None."""
         return self._vms.get(vmid)
 
     def get(self, vmid: int, node: str) -> Vm:
-        """Return the VM of that node. Raise the 500 that says there is none."""
+        """Return the VM. Raise a 500 if it is not on that node."""
         vm = self._vms.get(vmid)
         if vm is None or vm.node != node:
             raise make_not_found_error(vmid, node)
         return vm
 
     def create(self, vmid: int, node: str, values: Values) -> Vm:
-        """Make a new file; the cluster's file system refuses a second one with that id on another node."""
+        """Create a config file. Raise a 500, as pmxcfs does, if the VMID exists on any node."""
         with self._lock:
             if vmid in self._vms:
                 path = f"/etc/pve/nodes/{node}/qemu-server/{vmid}.conf"
@@ -98,7 +98,7 @@ class Configs:
             return self.save(Vm(vmid, node, values))
 
     def save(self, vm: Vm) -> Vm:
-        """Write the VM's file, on the node it names."""
+        """Write the VM's config file on `vm.node`, and remove it from the previous node."""
         with self._lock:
             old = self._vms.get(vm.vmid)
             content = {"values": vm.values, "pending": vm.pending, "pending_delete": vm.pending_delete}
@@ -114,7 +114,7 @@ class Configs:
         return self.save(replace(vm, values=changed))
 
     def remove(self, vmid: int) -> None:
-        """Remove the file."""
+        """Remove the VM's config file."""
         with self._lock:
             vm = self._vms.pop(vmid, None)
             if vm:

@@ -1,7 +1,7 @@
-"""The control socket: faults, latencies and counters, changed from outside while the API runs.
+"""The control socket, which injects faults, sets latencies and reads counters while the API runs.
 
-One JSON object per line in, one out. `{"do": "clone", "kind": "fail", "times": 2, "text": "..."}` and so on;
-the functions below are the commands, their keyword arguments the keys. A mistake is answered with `error`.
+Each line is a JSON request, such as `{"do": "clone", "kind": "fail", "times": 2}`, and gets one line in response.
+An invalid request gets a response with `error`.
 """
 
 import contextlib
@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 
 class Control:
-    """The commands."""
+    """The commands. Method and parameter names are the protocol, which running labs speak: do not rename them."""
 
     def __init__(self, cluster: Cluster, counts: RequestCounts, read_certificate: Callable[[], None]) -> None:
         self._cluster = cluster
@@ -49,7 +49,7 @@ class Control:
         }
 
     def clear(self) -> Reply:
-        """End all faults; latencies stay."""
+        """Clear all faults. Latencies are unchanged."""
         self._cluster.faults.clear()
         self._cluster.volumes.full.clear()
         self._cluster.access.refused_tokens.clear()
@@ -57,16 +57,16 @@ class Control:
         return {}
 
     def latencies(self, **seconds: float) -> Reply:
-        """Change any of the latencies (api/settings.py has them); return all."""
+        """Set fields of settings.Latencies, and return all of them."""
         known = asdict(self._cluster.latencies)
         for name, value in seconds.items():
             if name not in known or not isinstance(value, int | float) or value < 0:
-                raise ValueError(f"{name}={value!r}: expected one of {', '.join(known)} and a number from 0 up")
+                raise ValueError(f"{name}={value!r}: expected one of {', '.join(known)} and a non-negative number")
             setattr(self._cluster.latencies, name, int(value) if name == "clone_slots_per_storage" else float(value))
         return {"latencies": asdict(self._cluster.latencies)}
 
     def requests(self, *, reset: bool = False) -> Reply:
-        """Return how often each call was made."""
+        """Return the number of requests per endpoint."""
         counts = self._counts.read(reset=reset)
         return {"total": sum(counts.values()), "requests": counts}
 
@@ -77,8 +77,8 @@ class Control:
         text: str = CloneFault.text,
         seconds: float = 0.0,
     ) -> Reply:
-        """Let the next clones fail with a text, be slow, hang, or lose their worker: it leaves a half-made VM and, for
-        `dead_lock_s`, the storage's lock."""
+        """Make the next clones fail with `text`, run slowly, hang, or lose their worker. A lost worker leaves a
+        partial VM behind, and the storage stays locked for `dead_lock_s`."""
         if kind not in ("fail", "slow", "hang", "lost"):
             raise ValueError(f"kind={kind!r}: expected fail, slow, hang or lost")
         self._cluster.faults.arm_clones(CloneFault(kind, text, seconds), times)
@@ -94,23 +94,23 @@ class Control:
         executed: bool = True,
         delay_s: float = 0.0,
     ) -> Reply:
-        """Lose the answers to the next requests whose path matches, after (or before) their effect; status 0: only
-        delay them."""
+        """Fail the next requests whose path matches, after they take effect (or before, if `executed` is false).
+        Status 0 only delays them."""
         self._cluster.faults.arm_answers(AnswerFault(method, path, status, text, executed, delay_s), times)
         return {}
 
     def storage(self, storage: str, *, full: bool) -> Reply:
-        """Fill a storage, or empty it again."""
+        """Mark a storage as full, or clear that fault."""
         self._cluster.volumes.get_spec(storage)
-        _put(self._cluster.volumes.full, storage, full)
+        _set_membership(self._cluster.volumes.full, storage, full)
         return {}
 
     def node(self, node: str, *, offline: bool) -> Reply:
-        """Cut a node's power, or restore it. Its guests are off until then, its tasks are lost, and HA fences it."""
+        """Power a node off or on. Powering off stops its guests, kills its tasks and makes HA fence it."""
         if self._cluster.settings.find_node(node) is None:
             raise ValueError(f"no node {node!r}")
         returns = not offline and node in self._cluster.faults.offline_nodes
-        _put(self._cluster.faults.offline_nodes, node, offline)
+        _set_membership(self._cluster.faults.offline_nodes, node, offline)
         if returns:
             self._cluster.booted_at[node] = time.time()
             start_after_boot(self._cluster, node)
@@ -125,47 +125,47 @@ class Control:
         return {}
 
     def half_node(self, node: str, lost: Lost, *, back: bool = False) -> Reply:
-        """Let a node lose its statistics, storages, API or cluster while its machines run on, or give that back.
+        """Degrade a node while its VMs keep running, or restore it with `back`. See faults.Lost.
 
-        What the cluster forgets after five minutes without statistics, it forgets at once.
+        The node's statistics expire immediately, not after the usual five minutes.
         """
         if self._cluster.settings.find_node(node) is None or lost not in get_args(Lost):
             known = ", ".join(spec.name for spec in self._cluster.settings.nodes)
             raise ValueError(f"{lost!r} of {node!r}: expected one of {', '.join(get_args(Lost))}, of {known}")
-        _put(self._cluster.faults.half_there.setdefault(node, set()), lost, not back)
+        _set_membership(self._cluster.faults.half_there.setdefault(node, set()), lost, not back)
         self.forget(node)
         return {}
 
     def forget(self, node: str) -> Reply:
-        """Let the cluster forget a node's statistics, as after five minutes without any, until there are new ones."""
+        """Expire a node's statistics, as happens after five minutes without an update."""
         self._cluster.stats.drop_node(node)
         self._cluster.stats.collect()
         return {}
 
     def agent(self, vm: int | str, *, silent: bool) -> Reply:
-        """Let the agent of a VM (id or name) never answer, or answer again."""
-        _put(self._cluster.faults.silent_agents, str(vm), silent)
+        """Make the guest agent of a VM (VMID or name) unresponsive, or restore it."""
+        _set_membership(self._cluster.faults.silent_agents, str(vm), silent)
         return {}
 
     def boot(self, vm: int | str | None = None, *, never: bool = True, times: int = 0) -> Reply:
-        """Let a VM (id or name), or the next started ones, never boot."""
+        """Prevent a VM (VMID or name), or the next `times` VMs that start, from booting."""
         if vm is not None:
-            _put(self._cluster.faults.dead_boots, str(vm), never)
+            _set_membership(self._cluster.faults.dead_boots, str(vm), never)
         self._cluster.faults.arm_boots(times)
         return {}
 
     def quorum(self, *, lost: bool) -> Reply:
-        """Make the cluster's file system read-only, or writable again."""
+        """Make the cluster filesystem read-only, or writable again."""
         self._cluster.faults.quorum_lost = lost
         return {}
 
     def token(self, token: str, *, refused: bool) -> Reply:
         """Refuse a token, or accept it again."""
-        _put(self._cluster.access.refused_tokens, token, refused)
+        _set_membership(self._cluster.access.refused_tokens, token, refused)
         return {}
 
     def tags(self, *, free: bool) -> Reply:
-        """Let everybody who may configure a VM tag it, or only those who may change the whole cluster."""
+        """Allow tagging for all users who may configure a VM (`free`), or only for those with Sys.Modify on /."""
         self._cluster.access.free_tags = free
         return {}
 
@@ -175,7 +175,7 @@ class Control:
         return {}
 
     def lock(self, vm: int | str, lock: str | None) -> Reply:
-        """Write or remove the config lock of a VM, such as backup."""
+        """Set a VM's config lock, such as `backup`, or remove it."""
         found = self._vm(vm)
         self._cluster.configs.change(found, lock=lock)
         return {}
@@ -197,7 +197,7 @@ class Control:
         tags: str | None = None,
         description: str | None = None,
     ) -> Reply:
-        """Create a VM that thems-jobs knows nothing about, as if by hand."""
+        """Create an unmanaged VM, as an administrator might by hand."""
         values = {"name": name, "cores": 1, "memory": "512", "tags": tags, "description": description}
         given = {key: value for key, value in values.items() if value is not None}
         self._cluster.configs.create(vmid, node or self._cluster.local_node, given)
@@ -207,7 +207,7 @@ class Control:
         return {}
 
     def cut(self, vm: int | str, *, cut: bool) -> Reply:
-        """Unplug the network cable of a guest, or plug it in."""
+        """Disconnect a guest from the network, or reconnect it."""
         self._cluster.hypervisor.cut_network(self._vm(vm).vmid, cut)
         return {}
 
@@ -217,7 +217,7 @@ class Control:
         return {}
 
     def kill(self, vm: int | str) -> Reply:
-        """Cut a guest's power, as a crash of its QEMU would."""
+        """Power a guest off hard, as if QEMU had crashed."""
         self._cluster.guests.power_off(self._vm(vm).vmid)
         return {}
 
@@ -232,7 +232,7 @@ class Control:
         return found[0]
 
 
-def _put(names: set[T], name: T, present: bool) -> None:
+def _set_membership(names: set[T], name: T, present: bool) -> None:
     if present:
         names.add(name)
     else:
@@ -240,7 +240,7 @@ def _put(names: set[T], name: T, present: bool) -> None:
 
 
 class ControlSocket:
-    """Answers commands on a unix socket that only root may use."""
+    """A server for the commands, on a Unix socket that only the lab's owner can use."""
 
     def __init__(self, path: Path, control: Control) -> None:
         self._path = path
@@ -260,11 +260,11 @@ class ControlSocket:
         self._thread = threading.Thread(target=self._accept, name="control", daemon=True)
 
     def start(self) -> None:
-        """Start answering."""
+        """Start serving in a background thread."""
         self._thread.start()
 
     def close(self) -> None:
-        """Stop answering and remove the socket."""
+        """Stop serving and remove the socket."""
         with contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
         self._socket.close()

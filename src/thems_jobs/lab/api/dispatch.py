@@ -1,4 +1,4 @@
-"""From request to answer, in Proxmox's order: caller, path, permission, node, schema, effect."""
+"""Request handling in Proxmox's order: authentication, routing, permissions, proxying, validation, execution."""
 
 import json
 import logging
@@ -23,8 +23,8 @@ log = logging.getLogger(__name__)
 
 PREFIX = "/api2/json"
 PUBLIC_ENDPOINTS = {("GET", "/access/ticket"), ("POST", "/access/ticket")}
-STORAGES = "/nodes/{node}/storage"  # what asks a node's storages themselves
-# Besides reading, a cluster without quorum allows only calls that do not write to its file system.
+STORAGES = "/nodes/{node}/storage"  # prefix of the endpoints that access a node's storage
+# Without quorum, a cluster allows only reads and the calls that do not write to the cluster filesystem.
 NO_CLUSTER_WRITE = re.compile(r"/status/|/agent|/tasks/|/access/ticket")
 
 
@@ -36,7 +36,7 @@ class Request:
     target: str  # path and query
     headers: dict[str, str]  # names in lower case
     body: bytes
-    at: str = ""  # the node whose endpoint it reached; "": one that answers for all
+    at: str = ""  # the node whose endpoint received it; "" for the shared endpoint
 
 
 @dataclass(frozen=True)
@@ -46,7 +46,7 @@ class Response:
     status: int
     reason: str
     body: bytes
-    proxied: bool = False  # it came from another node than the one that was asked
+    proxied: bool = False  # the request was forwarded to another node
 
 
 class RequestCounts:
@@ -57,12 +57,12 @@ class RequestCounts:
         self._counts: Counter[str] = Counter()
 
     def add(self, name: str) -> None:
-        """Count one."""
+        """Count one request."""
         with self._lock:
             self._counts[name] += 1
 
     def read(self, *, reset: bool) -> dict[str, int]:
-        """Return the counts and reset them."""
+        """Return the counts, and clear them if `reset` is set."""
         with self._lock:
             counts = dict(sorted(self._counts.items()))
             if reset:
@@ -71,7 +71,7 @@ class RequestCounts:
 
 
 def handle_request(cluster: Cluster, counts: RequestCounts, request: Request) -> Response:
-    """Given a request, carry it out and return the answer, whatever happens."""
+    """Handle a request and return the response. Every exception becomes an error response."""
     if cluster.latencies.api_s > 0:
         time.sleep(cluster.latencies.api_s)
     at = request.at or cluster.local_node
@@ -93,7 +93,7 @@ def _error_response(error: ApiError) -> Response:
     if error.bare:
         return Response(error.status, error.text, b"")
     if not error.text.isascii():
-        return Response(596, "Broken pipe", b"")  # such a text kills the connection between the daemons
+        return Response(596, "Broken pipe", b"")  # non-ASCII text breaks the pveproxy-pvedaemon connection
     content: dict[str, Any] = {"data": None, "message": error.text.rstrip("\n") + "\n"}
     if error.errors:
         content["errors"] = error.errors
@@ -157,8 +157,8 @@ def _reach_node(cluster: Cluster, call: Call) -> str:
     name = str(call.params["node"])
     node = call.at if name == "localhost" else name
     if cluster.settings.find_node(node) is None:
-        why = "Name or service not known"
-        raise make_server_error(f"hostname lookup '{name}' failed - failed to get address info for: {name}: {why}")
+        reason = "Name or service not known"
+        raise make_server_error(f"hostname lookup '{name}' failed - failed to get address info for: {name}: {reason}")
     if node in cluster.faults.offline_nodes:
         time.sleep(cluster.settings.unreachable_s)
         raise make_gateway_error(595, "No route to host")
@@ -186,7 +186,7 @@ def _authenticate(cluster: Cluster, request: Request) -> str:
 
 
 def _parameters(request: Request, query: str) -> dict[str, Any]:
-    """Parameters of the body and of the query; a repeated key becomes a list."""
+    """Return the parameters from the body and the query string. A repeated key becomes a list."""
     given: dict[str, Any] = {}
     if request.method in ("POST", "PUT"):
         if request.headers.get("content-type", "").partition(";")[0].strip() == "application/json":

@@ -1,4 +1,4 @@
-"""Making, attaching and removing the volumes behind a VM's drives."""
+"""Creating, attaching and removing the volumes behind a VM's drives."""
 
 import re
 from pathlib import Path
@@ -26,7 +26,7 @@ def make_volume(
     source: Path | None = None,
     base: Volume | None = None,
 ) -> Volume:
-    """Allocate a disk: empty, a copy of the directory source, or a linked clone of base. Raise 500 if it fails."""
+    """Allocate a disk: empty, a copy of directory `source`, or a linked clone of `base`. Raise a 500 on failure."""
     with cluster.lock_storage(storage):
         volume = cluster.volumes.allocate(
             storage, node, vmid, size=size, suffix=suffix, blank=base.blank if base else source is None, base=base
@@ -52,7 +52,7 @@ def make_cloudinit_volume(cluster: Cluster, storage: str, node: str, vmid: int) 
 
 
 def check_storages(call: Call, options: Values) -> None:
-    """Raise 403 or 500 unless the caller may allocate on the storages the new drives name."""
+    """Raise a 403 or 500 unless the caller may allocate on the storages of the new drives."""
     for option, text in options.items():
         keys = parse_drive(option, text)
         storage = keys["file"].partition(":")[0]
@@ -69,7 +69,7 @@ def check_storages(call: Call, options: Values) -> None:
 
 
 def attach(cluster: Cluster, node: str, vmid: int, option: str, text: str, values: Values) -> str:
-    """Given what a request says of a drive, make what it asks for and return the text for the config."""
+    """Create, import or look up the volume of a requested drive, and return the drive's config value."""
     keys = parse_drive(option, text)
     storage, _, name = keys["file"].partition(":")
     suffix = keys.pop("format", "raw")
@@ -78,7 +78,7 @@ def attach(cluster: Cluster, node: str, vmid: int, option: str, text: str, value
             if "cloudinit" in drive["file"] and other != option:
                 raise make_server_error(f"{option} - cloud-init drive is already attached at '{other}'")
         volume = make_cloudinit_volume(cluster, storage, node, vmid)
-        return format_drive({**keys, "file": volume.volid, "media": "cdrom"})  # it has a size once it was written
+        return format_drive({**keys, "file": volume.volid, "media": "cdrom"})  # the size is added at first start
     if "import-from" in keys:
         volume = _import(cluster, storage, node, vmid, keys.pop("import-from"), suffix)
     elif re.fullmatch(r"\d+(?:\.\d+)?", name):
@@ -113,7 +113,7 @@ def find_image(cluster: Cluster, node: str, volid: str) -> Image:
 
 
 def list_images(cluster: Cluster, node: str) -> dict[str, Image]:
-    """Return by name the images that the node's own `local` has."""
+    """Return the importable images on the node's `local` storage, by name."""
     images = cluster.settings.images.items()
     return {name: image for name, image in images if image.node in (None, node) and image.source.exists()}
 

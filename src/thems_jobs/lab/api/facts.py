@@ -1,4 +1,4 @@
-"""The calls the lab serves, with what the real API says about each: parameters, permissions, where it runs."""
+"""The endpoints that the lab serves, with their real schema from facts.json: parameters, permissions, proxying."""
 
 import json
 import re
@@ -9,7 +9,7 @@ from typing import Any
 
 Shape = dict[str, Any]  # a schema: type, format, enum, minimum ... as the API viewer of Proxmox VE states them
 
-# How many numbered options there are of each kind. A name such as net[n] in the facts stands for net0 .. net31.
+# The number of slots of each numbered option. In facts.json, net[n] stands for net0 to net31.
 NUMBERED = {
     "hostpci": 16, "ide": 4, "ipconfig": 32, "net": 32, "numa": 8, "parallel": 3, "sata": 6, "scsi": 31,
     "serial": 4, "unused": 256, "usb": 14, "virtio": 16, "virtiofs": 10,
@@ -18,7 +18,7 @@ NUMBERED = {
 
 @dataclass(frozen=True)
 class Endpoint:
-    """One method of one path."""
+    """An HTTP method on an API path."""
 
     method: str
     path: str  # with {names}
@@ -29,7 +29,7 @@ class Endpoint:
     for_tokens: bool
 
     def find_schema(self, name: str) -> Shape | None:
-        """Return the schema of a parameter, numbered ones included, or None if the call does not know it."""
+        """Return the schema of a parameter, including numbered ones, or None if the endpoint does not have it."""
         if name in self.parameters:
             return self.parameters[name]
         numbered = re.fullmatch(r"([a-z]+)(0|[1-9][0-9]*)", name)
@@ -40,7 +40,7 @@ class Endpoint:
 
 @cache
 def load_endpoints() -> tuple[tuple[re.Pattern[str], dict[str, Endpoint]], ...]:
-    """Return a pattern per served path with its methods."""
+    """Return (path pattern, endpoints by method) for every served path."""
     facts = json.loads(files(__package__).joinpath("facts.json").read_text())
     served = []
     for path, methods in facts["paths"].items():
@@ -64,7 +64,7 @@ def load_endpoints() -> tuple[tuple[re.Pattern[str], dict[str, Endpoint]], ...]:
 
 
 def find(method: str, path: str) -> tuple[Endpoint, dict[str, str]] | None:
-    """Given a method and a path below /api2/json, return the call and the values in its path, or None."""
+    """Return the endpoint and path parameters for a method and a path below /api2/json, or None."""
     for pattern, methods in load_endpoints():
         match = pattern.fullmatch(path)
         if match and method in methods:
@@ -73,5 +73,5 @@ def find(method: str, path: str) -> tuple[Endpoint, dict[str, str]] | None:
 
 
 def _pattern(path: str) -> re.Pattern[str]:
-    """A volume id may contain slashes, all else ends at one."""
+    """Compile a path template. Only the `volume` parameter may contain slashes."""
     return re.compile(re.sub(r"\{(\w+)\}", lambda m: f"(?P<{m[1]}>{'.+' if m[1] == 'volume' else '[^/]+'})", path))

@@ -1,4 +1,4 @@
-"""State on disk: JSON files that are whole at any moment."""
+"""Atomically written JSON files for the API's state."""
 
 import json
 import os
@@ -8,7 +8,7 @@ from typing import Any
 
 
 def write_json(path: Path, content: Any) -> None:
-    """Replace the file, readable by root only, so that a reader sees the old or the new content."""
+    """Replace the file atomically. Only its owner can read it."""
     path.parent.mkdir(parents=True, exist_ok=True)
     descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=".new-")
     with os.fdopen(descriptor, "w") as file:

@@ -1,4 +1,4 @@
-"""The named formats of the API's strings. Each check returns None or why the text is wrong."""
+"""The API's named string formats. Each check returns an error message, or None if the value is valid."""
 
 import ipaddress
 import re
@@ -9,35 +9,35 @@ Check = Callable[[str], str | None]
 
 
 def split_list(text: str) -> list[str]:
-    """Given a list in one string, return its parts: commas, semicolons, blanks and NUL separate."""
+    """Split a list parameter at commas, semicolons, whitespace and NUL."""
     return [part for part in re.split(r"[,;\s\0]+", text) if part]
 
 
-def _matches(pattern: str, why: str) -> Check:
+def _matches(pattern: str, message: str) -> Check:
     compiled = re.compile(pattern)
-    return lambda text: None if compiled.fullmatch(text) else why.replace("%s", text)
+    return lambda text: None if compiled.fullmatch(text) else message.replace("%s", text)
 
 
-def _is_address(version: int | None, why: str) -> Check:
+def _is_address(version: int | None, message: str) -> Check:
     def check(text: str) -> str | None:
         try:
             address = ipaddress.ip_address(text)
         except ValueError:
-            return why
-        return None if version in (None, address.version) else why
+            return message
+        return None if version in (None, address.version) else message
 
     return check
 
 
-def _is_network(version: int | None, words: tuple[str, ...], why: str) -> Check:
+def _is_network(version: int | None, words: tuple[str, ...], message: str) -> Check:
     def check(text: str) -> str | None:
         if text in words:
             return None
         try:
             interface = ipaddress.ip_interface(text)
         except ValueError:
-            return why
-        return None if "/" in text and version in (None, interface.version) else why
+            return message
+        return None if "/" in text and version in (None, interface.version) else message
 
     return check
 
@@ -104,7 +104,7 @@ CHECKS: dict[str, Check] = {
     "email-opt": _matches(r"|\S+@\S+\.\S+", "value does not look like a valid email address"),
 }  # fmt: skip
 
-# Property strings the API viewer only names; the keys are those of `man qm`.
+# Property strings for which the API viewer gives only a name. The keys are from qm(1).
 _TEXT = {"type": "string", "optional": 1}
 _NUMBER = {"type": "integer", "optional": 1}
 PROPERTY_STRINGS: dict[str, dict[str, Any]] = {
@@ -127,7 +127,7 @@ PROPERTY_STRINGS: dict[str, dict[str, Any]] = {
     "pve-startup-order": dict.fromkeys(("order", "up", "down"), _NUMBER),
 }  # fmt: skip
 
-# The key a property string may leave out before its first value.
+# The key that may be omitted before the first value of a property string.
 DEFAULT_KEYS = {
     "agent": "enabled", "net[n]": "model", "machine": "type", "memory": "current", "vga": "type",
     "pve-qm-boot": "legacy", "pve-startup-order": "order", "numa[n]": "cpus", "virtiofs[n]": "dirid", "usb[n]": "host",

@@ -1,4 +1,4 @@
-"""The guests' power and agents: the hypervisor's answers, with latencies and faults added."""
+"""The guests' power state and agents: the hypervisor, with latencies and faults applied."""
 
 import contextlib
 import threading
@@ -12,18 +12,18 @@ from thems_jobs.lab.hypervisor import GuestError, GuestSpec, Hypervisor
 
 
 class Guests:
-    """A guest has power if the hypervisor says so, or while it is still in its (slow, or endless) BIOS."""
+    """The guests' power state. A guest also counts as running during a delayed or hung boot."""
 
     def __init__(self, hypervisor: Hypervisor, latencies: Latencies, faults: Faults) -> None:
         self._hypervisor = hypervisor
         self._latencies = latencies
         self._faults = faults
         self._lock = threading.RLock()
-        self._booting: dict[int, threading.Event] = {}  # set: power was cut in the meantime
+        self._booting: dict[int, threading.Event] = {}  # set if powered off during the boot
         self._since: dict[int, float] = {}
 
     def power_on(self, vm: Vm, spec: GuestSpec | None, disk: Path | None) -> None:
-        """Start the guest. If it has no disk to boot from, or a fault says so, it has power but does nothing."""
+        """Start the guest. Without a boot disk, or with a boot fault, it is powered on but never boots."""
         cut = threading.Event()
         with self._lock:
             self._since[vm.vmid] = time.time()
@@ -41,7 +41,7 @@ class Guests:
 
     def _boot_slowly(self, spec: GuestSpec, disk: Path, cut: threading.Event) -> None:
         if not cut.wait(self._latencies.boot_s):
-            with contextlib.suppress(GuestError):  # QEMU runs, but nothing in it does
+            with contextlib.suppress(GuestError):  # the VM stays powered on without booting
                 self._boot(spec, disk, cut)
 
     def _boot(self, spec: GuestSpec, disk: Path, cut: threading.Event) -> None:
@@ -53,32 +53,32 @@ class Guests:
                 self._booting.pop(spec.vmid, None)
 
     def power_off(self, vmid: int) -> None:
-        """Cut the power."""
+        """Power the guest off hard."""
         self._cancel_boot(vmid)
         self._hypervisor.kill(vmid)
 
     def request_shutdown(self, vmid: int) -> None:
-        """Press the power button. A guest that has not booted ignores it."""
+        """Request a clean shutdown. A guest that has not booted ignores it."""
         if vmid not in self._booting:
             self._hypervisor.shutdown(vmid)
 
     def is_running(self, vmid: int) -> bool:
-        """Tell whether the guest has power."""
+        """Return whether the guest is powered on."""
         return vmid in self._booting or self._hypervisor.is_running(vmid)
 
     def get_uptime_s(self, vmid: int) -> int:
-        """Return seconds since power on (or since the API saw it run first); 0 when off."""
+        """Return the seconds since power-on (or since the API first saw it running); 0 if it is off."""
         if not self.is_running(vmid):
             self._since.pop(vmid, None)
             return 0
         return int(time.time() - self._since.setdefault(vmid, time.time()))
 
     def get_memory_used(self, vmid: int) -> int:
-        """Return bytes the guest uses."""
+        """Return the guest's memory use in bytes."""
         return 0 if vmid in self._booting else self._hypervisor.get_memory_used(vmid)
 
     def is_agent_up(self, vm: Vm) -> bool:
-        """Tell whether a guest-ping is answered."""
+        """Return whether the agent responds to guest-ping."""
         if vm.vmid in self._booting or self._faults.is_silent(vm.vmid, vm.values.get("name", "")):
             return False
         return self._hypervisor.ping_agent(vm.vmid)

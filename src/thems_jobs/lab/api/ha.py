@@ -1,4 +1,4 @@
-"""High availability: which VMs it manages, and where it moves them when their node is fenced."""
+"""Proxmox HA: its resources, and their recovery when a node is fenced. See ha-manager(1)."""
 
 import hashlib
 import threading
@@ -11,7 +11,7 @@ from thems_jobs.lab.api.configs import Values, Vm
 from thems_jobs.lab.api.errors import make_server_error
 from thems_jobs.lab.api.power import start_vm
 
-RECOVERED = ("started", "enabled", "stopped")  # in any other state a resource stays where it is
+RECOVERED = ("started", "enabled", "stopped")  # resources in other states are not relocated
 START = ("started", "enabled")
 
 
@@ -23,7 +23,7 @@ def list_resources(call: Call) -> list[Values]:
 
 
 def get_current_status(call: Call) -> list[Values]:
-    """GET cluster/ha/status/current: quorum, master, each node's manager, and what they look after."""
+    """GET cluster/ha/status/current: list the quorum, the master, each node's LRM and the services."""
     cluster, nodes = call.cluster, [node.name for node in call.cluster.settings.nodes]
     quorate = int(cluster.is_quorate(call.at))
     rows: list[Values] = [
@@ -50,7 +50,7 @@ def read_resource(call: Call) -> Values:
 
 
 def add_resource(call: Call) -> None:
-    """POST cluster/ha/resources: the VM must be there."""
+    """POST cluster/ha/resources. The VM must exist."""
     sid = _sid(call)
     if sid in call.cluster.ha:
         raise make_server_error(f"resource ID '{sid}' already defined")
@@ -66,13 +66,13 @@ def remove_resource(call: Call) -> None:
 
 
 def _sid(call: Call) -> str:
-    """An id without a type means a VM."""
+    """Return the resource id. The type defaults to `vm`."""
     sid = str(call.params["sid"])
     return sid if ":" in sid else f"vm:{sid}"
 
 
 def fence_later(cluster: Cluster, node: str) -> None:
-    """Given a node without power, move its resources to another node if it is still off once fencing is over."""
+    """Relocate a node's HA resources after `fence_s`, if the node is still offline."""
 
     def fence() -> None:
         time.sleep(cluster.latencies.fence_s)

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 
 from thems_jobs.lab.api.errors import ApiError, make_server_error
 
-READY_S = 15.0  # longer than anybody waits for a lock
+READY_S = 15.0  # longer than any lock timeout
 
 
 class Locks:
@@ -64,7 +64,7 @@ class Locks:
 
 
 class Slots:
-    """A number of slots per name, which may change at any time. 0 means no limit."""
+    """Named semaphores whose limit may change at any time. A limit of 0 means unlimited."""
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
@@ -87,7 +87,7 @@ class Slots:
 
 
 def hold(lock: AbstractContextManager[None], seconds: float) -> bool:
-    """Hold a lock for that long, in the background; return whether it was free."""
+    """Hold a lock for `seconds` in a background thread. Return whether it was acquired."""
     ready = threading.Event()
 
     def wait() -> None:

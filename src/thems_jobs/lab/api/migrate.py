@@ -1,4 +1,4 @@
-"""Moving a VM to another node."""
+"""API handlers for VM migration."""
 
 from dataclasses import replace
 
@@ -11,7 +11,7 @@ from thems_jobs.lab.api.values import parse_drives
 
 
 def get_preconditions(call: Call) -> Values:
-    """GET migrate: what prevents it."""
+    """GET migrate: return the preconditions of a migration."""
     vm, settings = call.vm, call.cluster.settings
     local = [{"volid": volid, "cdrom": 0} for volid in _local_volumes(call.cluster, vm)]
     return {
@@ -47,8 +47,8 @@ def migrate_vm(call: Call) -> str:
             vm.check_lock()
             local = _local_volumes(cluster, vm)
             if local and running and not with_disks:
-                why = f"can't live migrate attached local disks without with-local-disks option\n{local[0]}"
-                raise make_server_error(f"migration aborted: {why}")
+                reason = f"can't live migrate attached local disks without with-local-disks option\n{local[0]}"
+                raise make_server_error(f"migration aborted: {reason}")
             vm = cluster.configs.change(vm, lock="migrate")
             task.log(f"starting migration of VM {vmid} to node '{target}'")
             try:

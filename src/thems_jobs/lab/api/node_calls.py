@@ -1,4 +1,4 @@
-"""Calls about the cluster and its nodes."""
+"""API handlers for the cluster and its nodes."""
 
 import hashlib
 import time
@@ -23,7 +23,7 @@ def get_version(_call: Call) -> dict[str, str]:
 
 
 def get_cluster_status(call: Call) -> list[dict[str, Any]]:
-    """GET cluster/status: quorum and nodes, as the node sees them that was asked."""
+    """GET cluster/status: list quorum and nodes as seen by the node that received the request."""
     nodes, members = call.cluster.settings.nodes, call.cluster.list_members(call.at)
     quorate = int(call.cluster.is_quorate(call.at))
     entries: list[dict[str, Any]] = [
@@ -120,7 +120,7 @@ def _pools(call: Call) -> list[dict[str, Any]]:
 
 
 def _sum_usage(vms: list[dict[str, Any]]) -> dict[str, Any]:
-    """Given a pool's running VMs, return the pool's usage. Without any, the fields are missing."""
+    """Return the total usage of a pool's running VMs. Like Proxmox, return no fields if there are none."""
     if not vms:
         return {}
     sums = {key: sum(vm[key] for vm in vms) for key in ("maxcpu", "maxmem", "mem")}
@@ -138,7 +138,7 @@ def _zones(call: Call) -> list[dict[str, Any]]:
 
 
 def list_nodes(call: Call) -> list[dict[str, Any]]:
-    """GET nodes. The fingerprints only have the right form: all nodes of the lab share one certificate."""
+    """GET nodes. The fingerprints are dummies: all nodes of the lab share one certificate."""
     return [
         {**entry, "ssl_fingerprint": hashlib.sha256(entry["node"].encode()).digest().hex(":").upper()}
         for entry in _describe_nodes(call)
@@ -149,17 +149,17 @@ def _describe_nodes(call: Call) -> list[dict[str, Any]]:
     """Return the nodes: sizes and usage only for callers with Sys.Audit, and only while there are statistics."""
     entries, members = [], call.cluster.list_members(call.at)
     for node in call.cluster.settings.nodes:
-        heard = call.cluster.stats.has_node_stats(node.name, call.at)
-        status = "offline" if node.name not in members else "online" if heard else "unknown"
+        has_stats = call.cluster.stats.has_node_stats(node.name, call.at)
+        status = "offline" if node.name not in members else "online" if has_stats else "unknown"
         entry: dict[str, Any] = {"id": f"node/{node.name}", "type": "node", "node": node.name, "status": status}
-        if heard and call.has_privileges(f"/nodes/{node.name}", "Sys.Audit"):
-            use = _use(call, node)
-            entry.update({key: use[key] for key in use if status == "online" or key.startswith("max")}, level="")
+        if has_stats and call.has_privileges(f"/nodes/{node.name}", "Sys.Audit"):
+            usage = _node_usage(call, node)
+            entry.update({key: usage[key] for key in usage if status == "online" or key.startswith("max")}, level="")
         entries.append(entry)
     return entries
 
 
-def _use(call: Call, node: NodeSpec) -> dict[str, Any]:
+def _node_usage(call: Call, node: NodeSpec) -> dict[str, Any]:
     return {
         "maxcpu": node.cores,
         "cpu": 0.02,
@@ -172,31 +172,31 @@ def _use(call: Call, node: NodeSpec) -> dict[str, Any]:
 
 
 def get_node_index(_call: Call) -> list[dict[str, str]]:
-    """GET nodes/{node}: what is below it."""
+    """GET nodes/{node}: list the subpaths."""
     return [{"name": name} for name in ("network", "qemu", "status", "storage", "tasks", "version")]
 
 
 def get_node_status(call: Call) -> dict[str, Any]:
     """GET nodes/{node}/status."""
     node = next(node for node in call.cluster.settings.nodes if node.name == call.node)
-    use = _use(call, node)
-    free = use["maxmem"] - use["mem"]
+    usage = _node_usage(call, node)
+    free = usage["maxmem"] - usage["mem"]
     return {
-        "uptime": use["uptime"],
-        "cpu": use["cpu"],
+        "uptime": usage["uptime"],
+        "cpu": usage["cpu"],
         "wait": 0,
         "idle": 0,
         "loadavg": ["0.10", "0.10", "0.10"],
         "cpuinfo": {"cpus": node.cores, "cores": node.cores, "sockets": 1, **CPU},
         "boot-info": {"mode": "legacy-bios"},
         "current-kernel": {"sysname": "Linux", "release": "6.17.2-1-pve", "version": "#1 SMP", "machine": "x86_64"},
-        "memory": {"total": use["maxmem"], "used": use["mem"], "free": free, "available": free},
+        "memory": {"total": usage["maxmem"], "used": usage["mem"], "free": free, "available": free},
         "swap": {"total": 0, "used": 0, "free": 0},
         "rootfs": {
             "total": ROOT_FS,
-            "used": use["disk"],
-            "free": ROOT_FS - use["disk"],
-            "avail": ROOT_FS - use["disk"],
+            "used": usage["disk"],
+            "free": ROOT_FS - usage["disk"],
+            "avail": ROOT_FS - usage["disk"],
         },
         "ksm": {"shared": 0},
         "pveversion": f"pve-manager/{VERSION['version']}/{VERSION['repoid']}",
@@ -225,6 +225,6 @@ def list_networks(call: Call) -> list[dict[str, Any]]:
 
 
 def get_cluster_options(call: Call) -> dict[str, Any]:
-    """GET cluster/options: only who may set tags can differ from the default."""
+    """GET cluster/options. Only user-tag-access can differ from the default."""
     access = {} if call.cluster.access.free_tags else {"user-tag-access": {"user-allow": "none"}}
     return {**access, "allowed-tags": list_allowed_tags(call), "description": "", "mac_prefix": "BC:24:11"}

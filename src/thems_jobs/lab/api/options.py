@@ -1,4 +1,4 @@
-"""The options of a VM's config: who may set which, and what applies to a running VM at once."""
+"""VM config options: the privileges that they require, and which ones are hot-pluggable."""
 
 import re
 import subprocess
@@ -44,7 +44,7 @@ def check_option_rights(call: Call, vmid: int, pool: str | None, options: Values
 
 
 def check_ssh_keys(options: Values) -> None:
-    """Raise 500 unless ssh-keygen finds a public key among those that are given."""
+    """Raise a 500 unless ssh-keygen finds a valid public key in `sshkeys`."""
     if keys := options.get("sshkeys"):
         command = ["ssh-keygen", "-l", "-f", "-"]
         if subprocess.run(command, input=unquote(keys).encode(), capture_output=True, check=False).returncode:
@@ -63,7 +63,7 @@ def check_tags(call: Call, vmid: int, old: str, new: str) -> None:
 
 
 def list_allowed_tags(call: Call) -> list[str]:
-    """Return the tags that the caller may set for sure: those in use that it sees, unless tags are administrators'."""
+    """Return the tags of the VMs that the caller can see; none if tagging is restricted to administrators."""
     if not (call.cluster.access.free_tags or call.has_privileges("/", "Sys.Modify")):
         return []
     seen = [vm for vm in call.cluster.configs.list_all() if call.has_privileges(f"/vms/{vm.vmid}", "VM.Audit")]
@@ -98,7 +98,7 @@ def _privilege(option: str, value: str | None) -> str:
 
 
 def is_hotpluggable(option: str) -> bool:
-    """Tell whether this option can change in a running VM without a cold start (hotplug=network,disk,usb)."""
+    """Return whether this option can change in a running VM without a cold start (hotplug=network,disk,usb)."""
     if option in HOTPLUGGABLE or CLOUD_INIT.fullmatch(option):
         return True
     return bool(re.fullmatch(r"(?:net|scsi|virtio|unused|usb)\d+", option))

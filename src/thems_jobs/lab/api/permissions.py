@@ -1,4 +1,4 @@
-"""May the caller make this call at all? Each endpoint's rule is the real API's."""
+"""Endpoint permission checks, using the rules from the real API's schema."""
 
 import re
 from typing import Any
@@ -24,21 +24,21 @@ def _check(rule: list[Any], call: Call) -> None:
             for part in rule[1:]:
                 _check(part, call)
         case "or":
-            if not any(_holds(part, call) for part in rule[1:]):
+            if not any(_is_satisfied(part, call) for part in rule[1:]):
                 raise make_permission_error()
         case "perm":
             _check_privileges(rule, call)
         case "perm-modify":
-            _check_modify(_filled(rule[1], call), call)
+            _check_modify(_expand_path(rule[1], call), call)
         case "userid-param":
             _check_user(rule[1], call)
         case "userid-group":
             call.require("/access/groups", *rule[1], any_of=True)
         case _:
-            raise AssertionError(f"the facts state a permission rule nobody reads: {rule[0]}")
+            raise AssertionError(f"facts.json has an unsupported permission rule: {rule[0]}")
 
 
-def _holds(rule: list[Any], call: Call) -> bool:
+def _is_satisfied(rule: list[Any], call: Call) -> bool:
     try:
         _check(rule, call)
     except ApiError:
@@ -52,10 +52,10 @@ def _check_privileges(rule: list[Any], call: Call) -> None:
     needed = options.get("require_param")
     if needed and needed not in call.params:
         raise make_permission_error()
-    call.require(_filled(path, call), *names, any_of=bool(options.get("any")))
+    call.require(_expand_path(path, call), *names, any_of=bool(options.get("any")))
 
 
-def _filled(path: str, call: Call) -> str:
+def _expand_path(path: str, call: Call) -> str:
     return re.sub(r"\{(\w+)\}", lambda match: str(call.params.get(match[1], "")), path)
 
 

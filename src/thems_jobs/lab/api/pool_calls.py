@@ -1,4 +1,4 @@
-"""Calls about pools."""
+"""API handlers for pools."""
 
 from typing import Any
 
@@ -11,7 +11,7 @@ NOT_IN_MEMBERS = ("pool", "tags", "hastate")  # only cluster/resources has these
 
 
 def list_pools(call: Call) -> list[dict[str, Any]]:
-    """GET pools: those the caller may see; with poolid that one and its members."""
+    """GET pools: list the pools that the caller may see, or with `poolid`, that pool and its members."""
     poolid = call.params.get("poolid")
     if poolid is not None:
         call.require(f"/pool/{poolid}", "Pool.Audit")
@@ -25,7 +25,7 @@ def list_pools(call: Call) -> list[dict[str, Any]]:
 
 
 def read_pool(call: Call) -> dict[str, Any]:
-    """GET pools/{poolid}: comment and members."""
+    """GET pools/{poolid}: return the comment and members."""
     poolid, kind = call.params["poolid"], call.params.get("type")
     pool = call.cluster.access.entries["pools"].get(poolid)
     if pool is None:
@@ -51,7 +51,7 @@ def create_pool(call: Call) -> None:
 
 
 def change_pool(call: Call) -> None:
-    """PUT pools: comment and members."""
+    """PUT pools: change the comment and members."""
     poolid, remove = call.params["poolid"], bool(call.params.get("delete"))
     with call.cluster.access.edit() as entries:
         pool = entries["pools"].get(poolid)
@@ -100,7 +100,7 @@ def _change_storage(call: Call, pool: dict[str, Any], storage: str, *, remove: b
 
 
 def delete_pool(call: Call) -> None:
-    """DELETE pools: only an empty one."""
+    """DELETE pools. The pool must be empty."""
     poolid = call.params["poolid"]
     with call.cluster.access.edit() as entries:
         pool = entries["pools"].get(poolid)

@@ -1,4 +1,4 @@
-"""Power operations. All are tasks. A start that succeeded does not mean that the guest has booted."""
+"""API handlers for power operations. All run as tasks. A successful start does not mean that the guest has booted."""
 
 import hashlib
 import json
@@ -32,7 +32,7 @@ POLL_S = 0.25
 
 
 def get_current_status(call: Call) -> Values:
-    """GET status/current: the actual state, which lists show later."""
+    """GET status/current: return the live state, which lists show only after a delay."""
     vm = call.vm
     status = call.cluster.stats.describe_on_node(vm)
     status |= {"qmpstatus": status["status"], "ha": {"managed": int(_under_ha(call))}}
@@ -48,7 +48,7 @@ def get_current_status(call: Call) -> Values:
 
 
 def is_agent_enabled(values: Values) -> bool:
-    """Tell whether the guest agent's device is there."""
+    """Return whether the guest agent is enabled in the config."""
     return bool(re.match(r"(?:enabled=)?(?:1|on|yes|true)\b", str(values.get("agent", "0"))))
 
 
@@ -63,7 +63,7 @@ def start(call: Call) -> str:
 
 
 def start_vm(cluster: Cluster, vmid: int, node: str, task: Task, *, skiplock: bool = False) -> None:
-    """Apply pending changes and switch the VM on. Raise 500 with the reason if that is impossible."""
+    """Apply pending changes and power the VM on. Raise a 500 with the reason on failure."""
     with cluster.lock_vm(vmid, log=task.log):
         vm = cluster.configs.get(vmid, node)
         if vm.is_template:
@@ -79,7 +79,7 @@ def start_vm(cluster: Cluster, vmid: int, node: str, task: Task, *, skiplock: bo
 
 
 def _with_cloudinit_written(cluster: Cluster, vm: Vm) -> Vm:
-    """Given a VM that starts, return it with the size of its cloud-init drive, which is written now."""
+    """Add the size to a starting VM's cloud-init drive, which Proxmox writes at this point."""
     drives = {option: drive for option, drive in parse_drives(vm.values).items() if "cloudinit" in drive["file"]}
     sizes = {option: format_drive({**drive, "size": "4M"}) for option, drive in drives.items() if "size" not in drive}
     return cluster.configs.change(vm, **sizes) if sizes else vm
@@ -89,13 +89,13 @@ def _under_ha(call: Call) -> bool:
     return f"vm:{call.vmid}" in call.cluster.ha
 
 
-def _request_ha_state(call: Call, kind: str, state: str, do: Callable[[Task], None]) -> str:
-    """Start a task that only asks high availability to start or stop a VM, which does so some time later."""
+def _request_ha_state(call: Call, kind: str, state: str, action: Callable[[Task], None]) -> str:
+    """Start a task that only requests an HA state. HA starts or stops the VM `ha_s` later."""
     cluster, vmid, node, sid = call.cluster, call.vmid, call.node, f"vm:{call.vmid}"
 
     def later() -> None:
         time.sleep(cluster.latencies.ha_s)
-        cluster.tasks.fork(node, "qmstart" if state == "started" else "qmshutdown", vmid, ROOT, do)
+        cluster.tasks.fork(node, "qmstart" if state == "started" else "qmshutdown", vmid, ROOT, action)
 
     def work(task: Task) -> None:
         cluster.change_ha(sid, {**cluster.ha[sid], "state": state})
@@ -106,7 +106,7 @@ def _request_ha_state(call: Call, kind: str, state: str, do: Callable[[Task], No
 
 
 def start_after_boot(cluster: Cluster, node: str) -> None:
-    """Start what a node starts once it has booted: its VMs with `onboot`, but not those that HA looks after."""
+    """Start the VMs with `onboot` on a node that has just booted, except those managed by HA."""
     for vm in cluster.configs.list_all():
         if vm.node == node and int(vm.values.get("onboot", 0)) and f"vm:{vm.vmid}" not in cluster.ha:
             cluster.tasks.fork(node, "qmstart", vm.vmid, ROOT, partial(start_vm, cluster, vm.vmid, node))
@@ -142,13 +142,13 @@ def switch_on(cluster: Cluster, vm: Vm, task: Task) -> None:
 
 
 def _upgrade_s(cluster: Cluster, vm: Vm) -> float | None:
-    """Return how long cloud-init upgrades packages at the first boot, which it does unless told not to."""
+    """Return the duration of cloud-init's package upgrade at first boot, or None if there is no upgrade."""
     upgrades = has_cloudinit_drive(vm.values) and bool(vm.values.get("ciupgrade", 1))
     return cluster.latencies.upgrade_s if upgrades else None
 
 
 def build_guest_spec(vm: Vm) -> GuestSpec:
-    """Given a config, return the guest. Without a cloud-init drive it gets no address, user or key."""
+    """Return the guest settings of a config. Without a cloud-init drive, there is no IP address, user or key."""
     values = vm.values
     nic = next(iter(parse_nics(values).values()), {})
     name = values.get("name", f"VM{vm.vmid}")
@@ -171,7 +171,7 @@ def build_guest_spec(vm: Vm) -> GuestSpec:
     )
 
 
-def _running_or_gone(cluster: Cluster, vmid: int, node: str) -> bool:
+def _is_running_on_node(cluster: Cluster, vmid: int, node: str) -> bool:
     vm = cluster.configs.find(vmid)
     if vm is None or vm.node != node:
         raise make_server_error(f"unable to find configuration file for VM {vmid} on node '{node}'")
@@ -179,7 +179,7 @@ def _running_or_gone(cluster: Cluster, vmid: int, node: str) -> bool:
 
 
 def stop(call: Call) -> str:
-    """POST stop: pull the plug."""
+    """POST stop: power the VM off hard."""
     cluster, vmid, node, skiplock = call.cluster, call.vmid, call.node, call.check_skiplock()
     overrule = call.params.get("overrule-shutdown")
 
@@ -189,7 +189,7 @@ def stop(call: Call) -> str:
                 if other.kind == "qmshutdown" and other.subject == str(vmid):
                     other.stop()
         with cluster.lock_vm(vmid, log=task.log):
-            if not _running_or_gone(cluster, vmid, node):
+            if not _is_running_on_node(cluster, vmid, node):
                 return
             if not skiplock:
                 cluster.configs.get(vmid, node).check_lock()
@@ -200,13 +200,13 @@ def stop(call: Call) -> str:
 
 
 def shutdown(call: Call) -> str:
-    """POST shutdown: ask the guest and wait; pull the plug only with forceStop."""
+    """POST shutdown: request a clean shutdown and wait. On timeout, power off hard only with forceStop."""
     cluster, vmid, node, skiplock = call.cluster, call.vmid, call.node, call.check_skiplock()
     timeout_s, force = call.params.get("timeout", SHUTDOWN_S), bool(call.params.get("forceStop"))
 
     def work(task: Task) -> None:
         with cluster.lock_vm(vmid, log=task.log):
-            if not _running_or_gone(cluster, vmid, node):
+            if not _is_running_on_node(cluster, vmid, node):
                 return
             if not skiplock:
                 cluster.configs.get(vmid, node).check_lock()
@@ -235,7 +235,7 @@ def _wait_until_off(cluster: Cluster, vmid: int, task: Task, timeout_s: float, *
 
 
 def ping_agent(cluster: Cluster, vm: Vm) -> bool:
-    """Tell whether the agent answers a ping. An answer comes at once; silence takes the whole timeout."""
+    """Return whether the agent responds to a ping. A failure takes the full timeout."""
     deadline = time.monotonic() + cluster.settings.agent_wait_s
     while not cluster.guests.is_agent_up(vm):
         if time.monotonic() > deadline or not cluster.guests.is_running(vm.vmid):
@@ -260,7 +260,7 @@ def reboot(call: Call) -> str:
 
 
 def reset(call: Call) -> str:
-    """POST reset: the reset button; pending changes stay pending."""
+    """POST reset: reset the VM without applying pending changes."""
     cluster, vmid, node, skiplock = call.cluster, call.vmid, call.node, call.check_skiplock()
     _check_running(call)
 
@@ -282,8 +282,8 @@ def _check_running(call: Call) -> None:
 
 
 def _clean_up_later(cluster: Cluster, vmid: int, node: str, *, start_again: bool = False) -> None:
-    """The hook that runs after a guest has ended. If the guest was started again, the hook thinks it never ended, and
-    holds its lock."""
+    """Imitate `qm cleanup`, which runs after a guest exits. If the guest was restarted in the meantime, it waits for
+    another exit while holding the VM's lock."""
 
     def clean_up() -> None:
         time.sleep(cluster.settings.cleanup_delay_s)

@@ -1,4 +1,4 @@
-"""The privileges of Proxmox VE 9 and the roles it comes with."""
+"""The privileges and built-in roles of Proxmox VE 9. See pveum(1)."""
 
 _VM_CONFIG = {
     "VM.Config.CDROM", "VM.Config.CPU", "VM.Config.Cloudinit", "VM.Config.Disk", "VM.Config.HWType",

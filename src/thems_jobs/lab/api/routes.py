@@ -1,4 +1,4 @@
-"""Which function carries out which call. A test compares this table with the API's schema."""
+"""The routing table: (method, path) to handler. A test compares it with the API's schema."""
 
 from collections.abc import Callable
 from typing import Any

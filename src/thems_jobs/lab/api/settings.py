@@ -1,4 +1,4 @@
-"""The simulated cluster's parts, latencies and timeouts."""
+"""The simulated cluster's nodes, storages, latencies and timeouts."""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,10 +16,10 @@ class Latencies:
     boot_s: float = 0.0
     clone_slots_per_storage: int = 0
     api_s: float = 0.0
-    upgrade_s: float = 0.0  # how long cloud-init upgrades packages at the end of a first boot, and holds apt's lock
-    dead_lock_s: float = 120.0  # the lock of a storage outlives a worker that was killed with it
-    ha_s: float = 10.0  # from a request to start or stop a machine under HA until that happens
-    fence_s: float = 120.0  # from a node's death until HA has moved its resources
+    upgrade_s: float = 0.0  # cloud-init's package upgrade at first boot, during which apt is locked
+    dead_lock_s: float = 120.0  # how long a storage lock outlives a killed worker
+    ha_s: float = 10.0  # from a start or stop request until HA acts on it
+    fence_s: float = 120.0  # from a node failure until HA has relocated its resources
 
 
 @dataclass(frozen=True)
@@ -45,9 +45,9 @@ class StorageSpec:
 
 @dataclass(frozen=True)
 class Image:
-    """A disk image offered for import: its directory, and the size it claims to have.
+    """A disk image available for import: its directory and its reported size.
 
-    Each node has a `local` storage of its own, so an image is only on the node it was downloaded to. None: on all.
+    `node` is the node whose `local` storage has the image. None means all nodes.
     """
 
     source: Path
@@ -64,17 +64,17 @@ class Settings:
         StorageSpec("local", "dir", shared=False, size_gib=200, content="images,import,iso,snippets"),
         StorageSpec("shared", "nfs", shared=True, size_gib=1000, content="images"),
     )
-    vnets: dict[str, str] = field(default_factory=dict)  # of the SDN, on every node: name and zone
+    vnets: dict[str, str] = field(default_factory=dict)  # SDN vnets on all nodes, as name: zone
     images: dict[str, Image] = field(default_factory=dict)  # by name, offered as local:import/NAME
     stats_period_s: float = 10.0  # pvestatd
-    forget_s: float = 300.0  # how long the cluster remembers the statistics of a node that sends none
+    forget_s: float = 300.0  # how long a node's statistics stay valid without an update
     auth_delay_s: float = 3.0  # before a 401
     lock_wait_s: float = 10.0  # lock of a config file, lock of a storage
-    new_id_wait_s: float = 1.0  # locks taken by a clone
+    new_id_wait_s: float = 1.0  # timeout of the locks taken by a clone
     agent_wait_s: float = 3.0  # guest-ping
     proxy_wait_s: float = 30.0  # pveproxy waiting for pvedaemon or another node
     unreachable_s: float = 3.0  # until "No route to host"
-    cleanup_delay_s: float = 1.0  # from the end of a guest to `qm cleanup`
+    cleanup_delay_s: float = 1.0  # from a guest's exit to `qm cleanup`
     cleanup_hold_s: float = 30.0  # `qm cleanup` holding the lock of a guest that was started again
     daemon_workers: int = 3  # pvedaemon, per node
 

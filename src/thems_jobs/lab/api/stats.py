@@ -1,4 +1,4 @@
-"""What each node's pvestatd saw in its last round. Lists show this, so they lag."""
+"""An imitation of pvestatd, which samples VMs and nodes periodically. Lists show these samples, so they lag."""
 
 import threading
 import time
@@ -15,7 +15,7 @@ PRESSURES = [f"pressure{of}{share}" for of in ("cpu", "io", "memory") for share 
 
 
 class Stats:
-    """Status of VMs and nodes as of the last round of each node. The cluster forgets it if no other round follows."""
+    """The latest status samples of VMs and nodes. A node's samples expire after `forget_s` without an update."""
 
     def __init__(self, configs: Configs, guests: Guests, settings: Settings, faults: Faults) -> None:
         self._configs = configs
@@ -24,36 +24,35 @@ class Stats:
         self._faults = faults
         self._vms: dict[int, dict[str, Any]] = {}
         self._memory: dict[str, int] = {}
-        self._heard_at: dict[str, float] = {}  # by node
-        self._lock = threading.Lock()  # held for a round
+        self._sampled_at: dict[str, float] = {}  # by node
+        self._lock = threading.Lock()  # held while sampling
         self._closed = threading.Event()
-        self._thread = threading.Thread(target=self._rounds, name="pvestatd", daemon=True)
+        self._thread = threading.Thread(target=self._collect_periodically, name="pvestatd", daemon=True)
 
     def start(self) -> None:
-        """Make the first round now and the others in the background."""
+        """Take the first sample now, and further ones in a background thread."""
         self.collect()
         self._thread.start()
 
     def close(self) -> None:
-        """Stop."""
+        """Stop sampling."""
         self._closed.set()
 
     def get_vm_stats(self, vm: Vm, at: str) -> dict[str, Any]:
-        """Return a VM's fields as the node `at` has them: only status `unknown` until a round has seen it, or once the
-        node's are forgotten."""
+        """Return a VM's fields as known to node `at`: only status `unknown` if it has no valid sample."""
         seen = self.sample_vm(vm) if self._is_own(vm.node, at) else self._vms.get(vm.vmid)
         return {"status": "unknown"} if seen is None or not self.has_node_stats(vm.node, at) else dict(seen)
 
     def has_node_stats(self, node: str, at: str) -> bool:
-        """Tell whether the node `at` has statistics of a node."""
-        return self._is_own(node, at) or self._is_remembered(node)
+        """Return whether node `at` has statistics for `node`."""
+        return self._is_own(node, at) or self._has_valid_sample(node)
 
     def _is_own(self, node: str, at: str) -> bool:
-        """True if a node is asked about itself after it has left the cluster."""
+        """Return whether a partitioned node is reporting on itself."""
         return node == at and self._faults.has_lost(node, "cluster") and not self._faults.has_lost(node, "statistics")
 
-    def _is_remembered(self, node: str) -> bool:
-        return time.monotonic() - self._heard_at.get(node, float("-inf")) < self._settings.forget_s
+    def _has_valid_sample(self, node: str) -> bool:
+        return time.monotonic() - self._sampled_at.get(node, float("-inf")) < self._settings.forget_s
 
     def get_node_memory_used(self, node: str) -> int:
         """Return the bytes in use on a node."""
@@ -64,12 +63,12 @@ class Stats:
         self._vms.pop(vmid, None)
 
     def drop_node(self, node: str) -> None:
-        """Drop what is known of a node, as after minutes without a round there."""
+        """Expire a node's statistics."""
         with self._lock:
-            self._heard_at.pop(node, None)
+            self._sampled_at.pop(node, None)
 
     def collect(self) -> None:
-        """Make a round on every node that can."""
+        """Sample every node whose pvestatd can report."""
         with self._lock:
             self._collect()
 
@@ -84,7 +83,7 @@ class Stats:
         self._memory = {**self._memory, **memory}
         old = {vm.vmid: self._vms[vm.vmid] for vm in vms if vm.node not in sending and vm.vmid in self._vms}
         self._vms = {**old, **seen}
-        self._heard_at.update(dict.fromkeys(sending, time.monotonic()))
+        self._sampled_at.update(dict.fromkeys(sending, time.monotonic()))
 
     def sample_vm(self, vm: Vm) -> dict[str, Any]:
         """Return a VM's current fields."""
@@ -120,6 +119,6 @@ class Stats:
             seen |= {"pid": 10000 + vm.vmid, **dict.fromkeys(PRESSURES, 0)}
         return seen
 
-    def _rounds(self) -> None:
+    def _collect_periodically(self) -> None:
         while not self._closed.wait(self._settings.stats_period_s):
             self.collect()

@@ -1,4 +1,4 @@
-"""Calls about storages and their content."""
+"""API handlers for storages and their content."""
 
 import time
 from typing import Any
@@ -10,7 +10,7 @@ from thems_jobs.lab.api.formats import split_list
 from thems_jobs.lab.api.settings import GIB, MIB, StorageSpec
 from thems_jobs.lab.api.tasks import Task
 
-HISTORY_POINTS, HISTORY_STEP_S = 70, 43200  # of a month
+HISTORY_POINTS, HISTORY_STEP_S = 70, 43200  # one month
 VIEW_PRIVILEGES = ("Datastore.Audit", "Datastore.AllocateSpace")
 
 
@@ -59,7 +59,7 @@ def get_storage_status(call: Call) -> dict[str, Any]:
 
 
 def get_storage_history(call: Call) -> list[dict[str, Any]]:
-    """GET nodes/{node}/storage/{storage}/rrddata: a lab is young, so only the last point has values."""
+    """GET nodes/{node}/storage/{storage}/rrddata. The lab keeps no history, so only the last point has values."""
     status, now = get_storage_status(call), int(time.time())
     points = [{"time": now - HISTORY_STEP_S * number} for number in range(HISTORY_POINTS - 1, -1, -1)]
     return [*points[:-1], {**points[-1], "total": float(status["total"]), "used": float(status["used"])}]
@@ -80,7 +80,7 @@ def _status(call: Call, spec: StorageSpec) -> dict[str, Any]:
 
 
 def list_content(call: Call) -> list[dict[str, Any]]:
-    """GET nodes/{node}/storage/{storage}/content: images of VMs the caller may see, and what can be imported."""
+    """GET nodes/{node}/storage/{storage}/content: list the VM disks the caller may see, and importable images."""
     name, kind = call.params["storage"], call.params.get("content")
     spec = call.cluster.volumes.get_spec(name)
     entries: list[dict[str, Any]] = []

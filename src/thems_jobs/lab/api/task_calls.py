@@ -1,4 +1,4 @@
-"""Calls about tasks. A token sees only its own tasks, a user those of all its tokens, and Sys.Audit all."""
+"""API handlers for tasks. A token sees its own tasks, a user also those of its tokens, and Sys.Audit sees all."""
 
 from collections.abc import Callable
 from typing import Any
@@ -12,7 +12,7 @@ RECENT_TASKS = 25  # per node, in /cluster/tasks
 TERM_WAIT_S = 5  # from SIGTERM to SIGKILL
 
 
-def _is_of(user: str, who: str) -> bool:
+def _is_own(user: str, who: str) -> bool:
     return user == who or user.startswith(f"{who}!")
 
 
@@ -22,7 +22,7 @@ def _task(call: Call) -> Task:
     if parts is None:
         raise make_parameter_error({"upid": "unable to parse worker upid"})
     task = call.cluster.tasks.find(upid)
-    if not _is_of(parts["user"], call.who):
+    if not _is_own(parts["user"], call.who):
         call.require(f"/nodes/{call.node}", "Sys.Audit")
     if task is None or task.node != call.node:
         raise make_parameter_error({"upid": "no such task"})
@@ -30,7 +30,7 @@ def _task(call: Call) -> Task:
 
 
 def get_task_index(call: Call) -> list[dict[str, str]]:
-    """GET tasks/{upid}: what is below it."""
+    """GET tasks/{upid}: list the subpaths."""
     if UPID.fullmatch(call.params["upid"]) is None:
         raise make_parameter_error({"upid": "unable to parse worker upid"})
     return [{"name": "log"}, {"name": "status"}]
@@ -58,7 +58,7 @@ def get_task_log(call: Call) -> list[dict[str, Any]]:
 def stop_task(call: Call) -> None:
     """DELETE tasks/{upid}: stop the worker, if it still runs."""
     task = _task(call)
-    if not _is_of(task.user, call.who):
+    if not _is_own(task.user, call.who):
         call.require(f"/nodes/{call.node}", "Sys.Modify")
     if task.status is None:
         task.stop()
@@ -67,7 +67,7 @@ def stop_task(call: Call) -> None:
 
 
 def list_tasks(call: Call) -> list[dict[str, Any]]:
-    """GET tasks of a node: newest first; unless asked for, only finished ones."""
+    """GET nodes/{node}/tasks: list tasks, newest first; by default only finished ones."""
     params = call.params
     source = params.get("source", "archive")
     tasks = call.cluster.tasks.list_active() if source in ("active", "all") else []
@@ -75,7 +75,7 @@ def list_tasks(call: Call) -> list[dict[str, Any]]:
     sees_all = call.has_privileges(f"/nodes/{call.node}", "Sys.Audit")
     wanted = _filter(params)
     listed = [
-        task for task in tasks if task.node == call.node and (sees_all or _is_of(task.user, call.who)) and wanted(task)
+        task for task in tasks if task.node == call.node and (sees_all or _is_own(task.user, call.who)) and wanted(task)
     ]
     first, limit = params.get("start", 0), params.get("limit", 50)
     call.extra["total"] = len(listed)
@@ -88,7 +88,7 @@ def _entry(task: Task) -> dict[str, Any]:
     return {**describe(task), "endtime": task.ended_at, "status": task.status}
 
 
-def _kind_of_end(task: Task) -> str:
+def _classify_status(task: Task) -> str:
     if task.status is None or task.status == "unexpected status":
         return "unknown"
     if task.status.startswith("WARNINGS: "):
@@ -103,7 +103,7 @@ def _filter(params: dict[str, Any]) -> Callable[[Task], bool]:
 
     def wanted(task: Task) -> bool:
         return (
-            (not ends or (task.status is not None and _kind_of_end(task) in ends))
+            (not ends or (task.status is not None and _classify_status(task) in ends))
             and params.get("typefilter") in (None, task.kind)
             and ("vmid" not in params or task.subject == str(params["vmid"]))
             and params.get("userfilter", "").lower() in task.user.lower()
@@ -114,7 +114,7 @@ def _filter(params: dict[str, Any]) -> Callable[[Task], bool]:
 
 
 def list_recent_tasks(call: Call) -> list[dict[str, Any]]:
-    """GET cluster/tasks: the last ones of every node."""
+    """GET cluster/tasks: list the most recent tasks of every node."""
     recent = []
     for node in call.cluster.settings.nodes:
         sees_all = call.has_privileges(f"/nodes/{node.name}", "Sys.Audit")
@@ -123,7 +123,7 @@ def list_recent_tasks(call: Call) -> list[dict[str, Any]]:
         recent += [
             _describe_recent(task, is_newest=task is of_node[0])
             for task in of_node
-            if sees_all or _is_of(task.user, call.who)
+            if sees_all or _is_own(task.user, call.who)
         ]
     return recent
 

@@ -1,4 +1,4 @@
-"""Tasks: a UPID at once, a worker in a thread, a log, and an exit status that is OK or the error text itself."""
+"""Proxmox tasks. Each has a UPID, a worker thread, a log, and an exit status: OK or the error message."""
 
 import itertools
 import json
@@ -23,16 +23,16 @@ UPID = re.compile(
 
 
 class TaskStopped(Exception):
-    """Somebody deleted the running task: the worker got SIGTERM."""
+    """The running task was stopped through the API: its worker received SIGTERM."""
 
 
 class WorkerDied(BaseException):
-    """The worker is gone without a last line: killed, or its node crashed. Nothing is cleaned up."""
+    """The worker was killed or its node crashed. It writes no final log line and cleans nothing up."""
 
 
 @dataclass
 class Task:
-    """One task. Its worker logs and sleeps through it."""
+    """A task. Its worker uses it to log and to sleep interruptibly."""
 
     upid: str
     node: str
@@ -59,19 +59,19 @@ class Task:
         self.log(f"WARN: {text}")
 
     def sleep(self, seconds: float | None) -> None:
-        """Work for that long, or for ever. Raise TaskStopped or WorkerDied if that happens in the meantime."""
+        """Sleep for `seconds` (None: indefinitely). Raise TaskStopped or WorkerDied if interrupted."""
         self._signal.wait(seconds)
         self.check()
 
     def check(self) -> None:
-        """Raise TaskStopped or WorkerDied if that has happened."""
+        """Raise TaskStopped or WorkerDied if the task was stopped or killed."""
         if self._died:
             raise WorkerDied
         if self._signal.is_set():
             raise TaskStopped
 
     def stop(self, *, died: bool = False) -> None:
-        """Send the worker SIGTERM, or let it die."""
+        """Simulate SIGTERM to the worker, or SIGKILL if `died` is set."""
         self._died = died
         self._signal.set()
 
@@ -121,14 +121,14 @@ class Tasks:
             work(task)
             status = f"WARNINGS: {task.warnings}" if task.warnings else "OK"
         except WorkerDied:
-            task.log_file.write_text("")  # what it had said was never written
+            task.log_file.write_text("")  # its buffered output is lost
             self._finish(task, "unexpected status", None)
             return
         except TaskStopped:
             status = "received interrupt"
         except (ApiError, GuestError) as error:
             status = str(error)
-        except Exception as error:  # whatever happens in a worker, its task ends and says so
+        except Exception as error:  # any failure must end the task with an error status
             task.log(traceback.format_exc())
             status = f"{type(error).__name__}: {error}"
         if status == "OK" or status.startswith("WARNINGS: "):
@@ -172,10 +172,10 @@ class Tasks:
 
 
 def describe(task: Task) -> dict[str, Any]:
-    """Return what lists and status answers have in common."""
+    """Return the fields that task lists and status responses share."""
     parts = UPID.fullmatch(task.upid)
     if parts is None:
-        raise AssertionError(f"a UPID of our own does not parse: {task.upid}")
+        raise AssertionError(f"cannot parse a UPID that the lab generated: {task.upid}")
     user, _, token = task.user.partition("!")
     entry: dict[str, Any] = {
         "upid": task.upid, "node": task.node, "pid": int(parts["pid"], 16), "pstart": int(parts["pstart"], 16),

@@ -1,4 +1,4 @@
-"""Reading and writing single values of a VM's config: drives, NICs, tags, cloud-init keys."""
+"""Parsing and formatting of VM config values: drives, NICs, tags and cloud-init options."""
 
 import ipaddress
 import re
@@ -23,12 +23,12 @@ def get_drive_schema(option: str) -> Shape:
     found = find("PUT", "/nodes/n/qemu/100/config")
     shape = found[0].find_schema(option) if found else None
     if shape is None:
-        raise AssertionError(f"{option} is no drive")
+        raise AssertionError(f"{option} is not a drive option")
     return shape
 
 
 def parse_drive(option: str, text: str) -> dict[str, str]:
-    """Given `shared:100/vm-100-disk-0.raw,size=8G`, return its keys; the volume is in `file`."""
+    """Parse a drive such as `shared:100/vm-100-disk-0.raw,size=8G`. The volume id is under `file`."""
     return parse_property_string(text, option, get_drive_schema(option))
 
 
@@ -44,12 +44,12 @@ def parse_drives(values: Values) -> dict[str, dict[str, str]]:
 
 
 def is_disk(drive: dict[str, str]) -> bool:
-    """Tell whether a drive is a disk, not a CD or a cloud-init drive."""
+    """Return whether a drive is a disk, not a CD or a cloud-init drive."""
     return drive.get("media") != "cdrom" and "cloudinit" not in drive["file"]
 
 
 def has_cloudinit_drive(values: Values) -> bool:
-    """Tell whether one of the drives is a cloud-init drive."""
+    """Return whether one of the drives is a cloud-init drive."""
     return any("cloudinit" in drive["file"] for drive in parse_drives(values).values())
 
 
@@ -83,12 +83,12 @@ def get_disk_size(values: Values) -> int:
 
 
 def normalize_tags(text: str) -> str:
-    """Given tags with any separator, return them lower-cased, unique, sorted, joined by semicolons; a blank if none."""
+    """Return the tags lower-cased, deduplicated, sorted and joined by semicolons; a single space if there are none."""
     return ";".join(sorted({tag.lower() for tag in split_list(text)})) or " "
 
 
 def ensure_mac(text: str) -> str:
-    """Given a NIC such as `virtio,bridge=vmbr0`, return it with a MAC address, as `virtio=MAC,bridge=vmbr0`."""
+    """Add a MAC address if the NIC has none: `virtio,bridge=vmbr0` becomes `virtio=MAC,bridge=vmbr0`."""
     keys = parse_nic(text)
     mac = keys.get("macaddr") or generate_mac()
     rest = sorted((key, value) for key, value in keys.items() if key not in ("model", "macaddr"))
@@ -96,22 +96,22 @@ def ensure_mac(text: str) -> str:
 
 
 def replace_mac(text: str) -> str:
-    """Given a NIC, return it with another MAC address."""
+    """Return the NIC's property string with a new MAC address."""
     keys = parse_nic(text)
     return ensure_mac(re.sub(r"^[^,]*", keys["model"], text, count=1))
 
 
 def generate_mac() -> str:
-    """Return an unused MAC address."""
+    """Return a random MAC address with Proxmox's prefix."""
     return ":".join([MAC_PREFIX, *(f"{byte:02X}" for byte in secrets.token_bytes(3))])
 
 
 def parse_nic(text: str) -> dict[str, str]:
-    """Given a NIC's property string, return its keys."""
+    """Parse a NIC's property string."""
     found = find("PUT", "/nodes/n/qemu/100/config")
     shape = found[0].find_schema("net0") if found else None
     if shape is None:
-        raise AssertionError("the facts know no net0")
+        raise AssertionError("facts.json has no schema for net0")
     return parse_property_string(text, "net0", shape)
 
 
@@ -136,5 +136,5 @@ def parse_addresses(values: Values) -> tuple[tuple[str, ...], str | None]:
 
 
 def parse_ssh_keys(values: Values) -> tuple[str, ...]:
-    """Return the public keys; they are kept URL-encoded."""
+    """Return the public keys; the config stores them URL-encoded."""
     return tuple(line for line in unquote(str(values.get("sshkeys", ""))).splitlines() if line.strip())

@@ -1,4 +1,4 @@
-"""Reading and changing a VM's config. A PUT with `digest` is a true compare-and-swap: both happen under the lock."""
+"""API handlers for a VM's config. A PUT with `digest` is an atomic compare-and-swap under the VM's lock."""
 
 import base64
 import hashlib
@@ -48,13 +48,13 @@ def get_pending(call: Call) -> list[Values]:
 
 
 def put_config(call: Call) -> None:
-    """PUT config: change it now."""
+    """PUT config: change the config synchronously."""
     _check(call)
     _change(call)
 
 
 def post_config(call: Call) -> str:
-    """POST config: change it in a task."""
+    """POST config: change the config in a task."""
     _check(call)
 
     def work(task: Task) -> None:
@@ -69,7 +69,7 @@ def extract_options(params: dict[str, Any]) -> Values:
 
 
 def _check(call: Call) -> None:
-    """Check what can be checked before the lock is taken."""
+    """Run the checks that do not need the lock."""
     options, deleted = extract_options(call.params), split_list(call.params.get("delete", ""))
     reverted = split_list(call.params.get("revert", ""))
     skiplock = call.check_skiplock()
@@ -153,7 +153,7 @@ def _with(call: Call, vm: Vm, key: str, value: Any, *, later: bool) -> Vm:
 
 
 def prepare_value(call: Call, vm: Vm, key: str, value: Any) -> Any:
-    """Given a requested option, return the value to store; this may create a drive."""
+    """Return the value to store for a requested option. This may create a drive."""
     if key == "tags":
         return normalize_tags(value)
     if key == "cipassword":

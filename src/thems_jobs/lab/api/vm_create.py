@@ -19,7 +19,7 @@ QEMU_VERSION = "10.1.2"
 
 
 def list_vms(call: Call) -> list[Values]:
-    """GET qemu: the VMs of the node that the caller may see, as they are now."""
+    """GET qemu: list the live state of the node's VMs that the caller may see."""
     return [
         call.cluster.stats.describe_on_node(vm)
         for vm in call.cluster.configs.list_all()
@@ -28,13 +28,13 @@ def list_vms(call: Call) -> list[Values]:
 
 
 def get_vm_index(_call: Call) -> list[Values]:
-    """GET qemu/{vmid}: what is below it."""
+    """GET qemu/{vmid}: list the subpaths."""
     names = ("config", "pending", "clone", "status", "agent", "migrate", "resize", "template", "cloudinit")
     return [{"subdir": name} for name in names]
 
 
 def create_vm(call: Call) -> str:
-    """POST qemu: a new VM, with its drives."""
+    """POST qemu: create a VM with its drives."""
     vmid, pool = call.vmid, call.params.get("pool")
     options = extract_options(call.params)
     _check_may_create(call, vmid, pool)
@@ -162,7 +162,7 @@ def _check_bases_unused(cluster: Cluster, vm: Vm) -> None:
 
 
 def make_template(call: Call) -> str:
-    """POST template: the disks become bases."""
+    """POST template: convert the VM to a template and its disks to base volumes."""
     cluster, vmid, node = call.cluster, call.vmid, call.node
     _check_can_be_template(cluster, call.vm)
 

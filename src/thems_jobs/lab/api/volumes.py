@@ -11,8 +11,8 @@ from thems_jobs.lab.api.errors import make_server_error
 from thems_jobs.lab.api.files import read_json, write_json
 from thems_jobs.lab.api.settings import GIB, MIB, Settings, StorageSpec
 
-BASE_USE = GIB  # what a new storage already holds
-LINKED_USE = 256 * MIB  # what a linked clone takes at first
+BASE_USE = GIB  # space used on an empty storage
+LINKED_USE = 256 * MIB  # initial space used by a linked clone
 UNITS = {"": 1, "K": 1024, "M": MIB, "G": GIB, "T": 1024 * GIB}
 
 
@@ -27,7 +27,7 @@ class Volume:
     used: int
     made_at: int
     directory: str | None  # below the disks' directory; None for a cloud-init drive
-    blank: bool  # nothing was ever written to it, so nothing boots from it
+    blank: bool  # never written to, so not bootable
     parent: str | None = None  # the base a linked clone needs
 
     @property
@@ -42,17 +42,17 @@ class Volume:
 
     @property
     def format(self) -> str:
-        """Format, from the name's end."""
+        """The image format, from the file name's suffix."""
         return self.name.rpartition(".")[2]
 
     @property
     def is_cloudinit(self) -> bool:
-        """Tell whether it is a cloud-init drive."""
+        """Whether this is a cloud-init drive."""
         return "cloudinit" in self.name
 
 
 class Volumes:
-    """All volumes of the cluster, and the storages that a fault has filled."""
+    """All volumes of the cluster. `full` names the storages that an injected fault marks as full."""
 
     def __init__(self, state_dir: Path, settings: Settings) -> None:
         self._file = state_dir / "volumes.json"
@@ -159,7 +159,7 @@ class Volumes:
             return base.volid
 
     def change(self, volid: str, **values: object) -> None:
-        """Change size, node or blankness of a volume."""
+        """Change fields of a volume, such as its size or node."""
         with self._lock:
             self._save({**self._volumes, volid: replace(self._volumes[volid], **values)})  # type: ignore[arg-type]
 
@@ -180,7 +180,7 @@ class Volumes:
 
 
 def parse_size(text: str) -> int:
-    """Given `10G`, return bytes."""
+    """Convert a size such as `10G` to bytes."""
     match = re.fullmatch(r"(\d+(?:\.\d+)?)([KMGT]?)", text)
     if match is None:
         raise make_server_error(f"unable to parse size '{text}'")
@@ -188,7 +188,7 @@ def parse_size(text: str) -> int:
 
 
 def format_size(size: int) -> str:
-    """Given bytes, return them as in `size=10G`."""
+    """Format bytes as Proxmox does, for example as `10G`."""
     for unit in ("T", "G", "M", "K"):
         if size % UNITS[unit] == 0:
             return f"{size // UNITS[unit]}{unit}"

@@ -1,4 +1,4 @@
-"""thems-jobs lab: a whole platform on one Debian machine, for newcomers, tests and rehearsals."""
+"""The `thems-jobs lab` commands: a complete platform on one Debian host, for evaluation and tests."""
 
 import json
 import os
@@ -15,8 +15,7 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
-from thems_jobs.lab import acme_server, faults, mailbox, monitor, network, shoppers
-from thems_jobs.lab import load_generator as shop_visitors
+from thems_jobs.lab import acme_server, faults, load_generator, mailbox, monitor, network, shoppers
 from thems_jobs.lab.apt_repository import AptRepository, publish_update
 from thems_jobs.lab.cli import suggestions
 from thems_jobs.lab.cli.common import (  # fmt: skip
@@ -43,18 +42,16 @@ from thems_jobs.lab.site import write_site
 
 SHOPPERS_PAUSE_S = 2.0  # between two orders of one shopper
 
-app = typer.Typer(
-    name="lab",
-    rich_markup_mode=None,
-)
+app = typer.Typer(name="lab", rich_markup_mode=None)
 app.add_typer(fault)
 
 
 @app.callback(invoke_without_command=True)
 def lab(context: typer.Context) -> None:
-    """Run a whole platform on this machine: real machines behind an API that answers like Proxmox VE.
+    """Run a local test platform.
 
-    Without a command: what to try on the lab that is up.
+    The VMs are systemd-nspawn containers behind an API that imitates Proxmox VE. Without a command, this prints
+    suggested commands for the running lab.
     """
     if context.invoked_subcommand is None:
         with exit_on_error(REFUSED):
@@ -67,39 +64,39 @@ def up(
     directory: DirOption = DEFAULT_DIRECTORY,
     cache: Annotated[
         Path | None,
-        typer.Option(envvar="THEMS_LAB_CACHE", help="Folder for root filesystems and templates [default: DIR/cache]."),
+        typer.Option(envvar="THEMS_LAB_CACHE", help="Cache of root filesystems and templates [default: DIR/cache]."),
     ] = None,
-    node_memory: Annotated[int, typer.Option(min=1, help="Memory each of the two nodes claims to have, in GiB.")] = 16,
+    node_memory: Annotated[int, typer.Option(min=1, help="Memory that each of the two nodes reports, in GiB.")] = 16,
     previous: Annotated[
         bool,
         typer.Option(
-            "--previous-debian", help="Also offer the previous Debian, as local:import/debian-previous.qcow2."
+            "--previous-debian", help="Also offer the previous Debian release, as local:import/debian-previous.qcow2."
         ),
     ] = False,
-    pretended: Annotated[
-        bool, typer.Option("--pretended", help="Have no machines, only an API that pretends; this needs no root.")
+    simulated: Annotated[
+        bool, typer.Option("--simulated", help="Run only the API, with simulated VMs. Does not need root.")
     ] = False,
-    templates: Annotated[
-        bool, typer.Option(help="Begin with the templates that were built in an earlier lab, if there are any.")
-    ] = True,
+    templates: Annotated[bool, typer.Option(help="Reuse the templates cached by an earlier lab.")] = True,
 ) -> None:
-    """Start the lab. The first start builds its root filesystem and takes about 70 s, later ones take 2 s.
+    """Start the lab.
+
+    The first start builds the root filesystem and takes about 70 s. Later starts take 2 s.
 
     Example: thems-jobs lab up && export THEMS_PLATFORM=/var/lib/thems-lab/platform.yaml
     """
-    layout = get_layout(directory, pretended)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # what is half up is taken down
+    layout = get_layout(directory, simulated)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # clean up a partial start
     began = time.monotonic()
 
     def report(line: str) -> None:
         print(f"{time.monotonic() - began:6.1f} s  {line}", file=sys.stderr, flush=True)
 
     images = ("debian", "debian-previous") if previous else ("debian",)
-    platform = find_resource("platforms", "pretended.yaml" if pretended else "lab.yaml")
-    wishes = LabOptions((cache or layout.cache).absolute(), node_memory, images, platform, pretended, templates)
+    platform = find_resource("platforms", "simulated.yaml" if simulated else "lab.yaml")
+    options = LabOptions((cache or layout.cache).absolute(), node_memory, images, platform, simulated, templates)
     with exit_on_error(REFUSED):
-        fresh = start_lab(layout, wishes, report)
-    state = f"is up after {time.monotonic() - began:.1f} s" if fresh else "was up already; nothing was changed"
+        fresh = start_lab(layout, options, report)
+    state = f"is up after {time.monotonic() - began:.1f} s" if fresh else "is already running; nothing was changed"
     print(f"The lab in {layout.directory} {state}. API for this host: {find_endpoint(layout)} (CA: {layout.api_ca})")
     print(f"Next: export THEMS_PLATFORM={layout.platform}")
 
@@ -107,9 +104,9 @@ def up(
 @app.command()
 def down(
     directory: DirOption = DEFAULT_DIRECTORY,
-    purge: Annotated[bool, typer.Option("--purge", help="Also remove the cache in the folder.")] = False,
+    purge: Annotated[bool, typer.Option("--purge", help="Also remove the cache in the lab directory.")] = False,
 ) -> None:
-    """Take the lab down. Only its cache is left, with its templates, so that the next start is quick.
+    """Stop and remove the lab. Only its cache remains.
 
     Example: thems-jobs lab down --purge
     """
@@ -126,32 +123,32 @@ def down(
 @app.command()
 def site(
     parts: Annotated[
-        Path | None, typer.Option(help="A folder with wordpress, woocommerce and storefront, to use instead.")
+        Path | None, typer.Option(help="Directory with local wordpress, woocommerce and storefront.")
     ] = None,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
-    """Write the list of a small shop, for wordpress-update. It is WooCommerce where wordpress.org can be reached.
+    """Write a demo site manifest. It uses WooCommerce if wordpress.org is reachable.
 
     Example: thems-jobs lab site && thems-jobs wordpress-update
     """
     with exit_on_error(REFUSED):
         layout, _ = find_running_lab(directory)
-        said = write_site(layout.site, parts.absolute() if parts else None)
-    print(f"{layout.site}/site.yaml {said}.")
+        message = write_site(layout.site, parts.absolute() if parts else None)
+    print(f"{layout.site}/site.yaml {message}.")
 
 
-@app.command()
-def pages(directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Have the balancers keep pages in memory, from the next provision on.
+@app.command("page-cache")
+def enable_page_cache(directory: DirOption = DEFAULT_DIRECTORY) -> None:
+    """Enable the full-page cache at the next provision.
 
-    Example: thems-jobs lab pages && thems-jobs provision
+    Example: thems-jobs lab page-cache && thems-jobs provision
     """
     _enable_feature("pages", require_running_lab(directory))
 
 
 @app.command()
 def store(directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Have uploads in an object store of three machines of its own, from the next provision on.
+    """Add object storage for uploads. The next provision creates its three nodes.
 
     Example: thems-jobs lab store && thems-jobs template build store && thems-jobs provision
     """
@@ -160,7 +157,7 @@ def store(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 
 @app.command()
 def https(directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Start an authority that issues certificates, and have the balancers speak HTTPS, from the next provision on.
+    """Start a test ACME CA and enable HTTPS at the next provision.
 
     Example: thems-jobs lab https && thems-jobs provision; thems-jobs certificate
     """
@@ -168,43 +165,42 @@ def https(directory: DirOption = DEFAULT_DIRECTORY) -> None:
     with exit_on_error(REFUSED):
         acme_server.start(layout)
     _enable_feature("https", layout)
-    print(
-        f"Then the shop is at {layout.shop}. Browsers trust it once they know {acme_server.get_root_certificate_path(layout)}"
-    )
+    root = acme_server.get_root_certificate_path(layout)
+    print(f"The shop will then be at {layout.shop}. To trust it, import this CA certificate into your browser: {root}")
 
 
-def _enable_feature(what: str, layout: LabLayout) -> None:
+def _enable_feature(feature: str, layout: LabLayout) -> None:
     with exit_on_error(REFUSED):
-        changed = suggestions.enable_feature(layout.platform, what)
-    print(f"{layout.platform} {'now says so' if changed else 'said so already'}. Next: thems-jobs provision")
+        changed = suggestions.enable_feature(layout.platform, feature)
+    print(f"{layout.platform} {'now enables it' if changed else 'already enables it'}. Next: thems-jobs provision")
 
 
-@app.command("monitor")
-def keep_logs(
+@app.command("log-server")
+def add_log_server(
     directory: DirOption = DEFAULT_DIRECTORY,
     cache: Annotated[
-        Path | None, typer.Option(envvar="THEMS_LAB_CACHE", help="Folder for the programs [default: DIR/cache].")
+        Path | None, typer.Option(envvar="THEMS_LAB_CACHE", help="Cache of the binaries [default: DIR/cache].")
     ] = None,
 ) -> None:
-    """Add a machine that keeps the logs of all. The first time, its programs are built, which needs Go.
+    """Add a log server. The first run needs Go to build VictoriaLogs.
 
-    Example: thems-jobs lab monitor && thems-jobs template build monitor --yes && thems-jobs provision
+    Example: thems-jobs lab log-server && thems-jobs template build monitor --yes && thems-jobs provision
     """
     with exit_on_error(REFUSED):
         layout, _ = find_running_lab(directory)
         changed = monitor.add_log_server(layout, (cache or layout.cache).absolute())
-    print(f"{layout.platform} {'now has one' if changed else 'had one already'}.")
+    print(f"{layout.platform} {'now has a log server' if changed else 'already has a log server'}.")
     print("Next: thems-jobs template build monitor --yes && thems-jobs provision")
 
 
 @app.command("zabbix")
-def watch(
+def enable_zabbix(
     directory: DirOption = DEFAULT_DIRECTORY,
     cache: Annotated[
-        Path | None, typer.Option(envvar="THEMS_LAB_CACHE", help="Folder for the programs [default: DIR/cache].")
+        Path | None, typer.Option(envvar="THEMS_LAB_CACHE", help="Cache of the binaries [default: DIR/cache].")
     ] = None,
 ) -> None:
-    """Have Zabbix watch all machines, from the one that keeps their logs. Without that one, add it first.
+    """Add Zabbix monitoring, and the log server that it runs on.
 
     Example: thems-jobs lab zabbix && thems-jobs template build --yes && thems-jobs provision
     """
@@ -213,31 +209,31 @@ def watch(
         folder = (cache or layout.cache).absolute()
         monitor.add_log_server(layout, folder)
         changed = monitor.enable_zabbix(layout, folder)
-    print(f"{layout.platform} {'now has it' if changed else 'had it already'}.")
+    print(f"{layout.platform} {'now enables Zabbix' if changed else 'already enables Zabbix'}.")
     print("Next: thems-jobs template build --yes && thems-jobs provision")
 
 
 @app.command()
 def updates(directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Publish a newer version of a harmless package that all machines have, as Debian does with security updates.
+    """Publish a dummy security update for all VMs.
 
     Example: thems-jobs lab updates && thems-jobs os-upgrade balancer
     """
     with exit_on_error(REFUSED):
         layout, _ = find_running_lab(directory)
         if not layout.apt_repository.is_dir():
-            raise LabError("the machines of this lab are pretended, or older than this command: start a new lab")
+            raise LabError("a simulated lab has no APT repository: start a lab without --simulated")
         package = publish_update(AptRepository(layout.apt_repository))
-    print(f"{package.stem} is out. Next: thems-jobs os-upgrade balancer")
+    print(f"{package.stem} is published. Next: thems-jobs os-upgrade balancer")
 
 
 @app.command()
 def mail(directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Show the mails that the shop has sent: none of them leaves the lab."""
+    """Show the email that the shop has sent. None leaves the lab."""
     with exit_on_error(REFUSED):
         layout, _ = find_running_lab(directory)
     found = [mailbox.format_email(each) for each in mailbox.read_emails(layout.mail)]
-    print("\n---\n\n".join(found) if found else "The shop has sent no mail yet.")
+    print("\n---\n\n".join(found) if found else "The shop has sent no email yet.")
 
 
 @app.command()
@@ -245,7 +241,7 @@ def status(
     directory: DirOption = DEFAULT_DIRECTORY,
     as_json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
 ) -> None:
-    """Show the lab's machines with state, address and memory.
+    """List the lab's VMs with state, IP address and memory.
 
     Example: thems-jobs lab status --json
     """
@@ -253,9 +249,9 @@ def status(
         layout, endpoint = find_running_lab(directory)
         client = RootClient(layout, endpoint)
         machines = [_machine_row(client, vm, config) for vm, config in list_machines(client)]
-        wrong = faults.send_control_command(layout.control, {"do": "show"})
+        active_faults = faults.send_control_command(layout.control, {"do": "show"})
     if as_json:
-        print(json.dumps({"endpoint": endpoint, "machines": machines, **wrong}, indent=2))
+        print(json.dumps({"endpoint": endpoint, "machines": machines, **active_faults}, indent=2))
         return
     table = Table("vmid", "name", "node", "state", "address", "memory", "tags")
     for row in machines:
@@ -290,11 +286,11 @@ def _address(config: dict[str, Any]) -> str:
 
 @app.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
 def ssh(
-    name: Annotated[str, typer.Argument(help="The machine's name or VMID.")],
-    command: Annotated[list[str] | None, typer.Argument(help="What to run there; a shell if nothing is given.")] = None,
+    name: Annotated[str, typer.Argument(help="The VM's name or VMID.")],
+    command: Annotated[list[str] | None, typer.Argument(help="The command to run. [default: a shell]")] = None,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
-    """Log in to a machine. Its host key is read through the guest agent first, and always checked.
+    """Log in to a VM by SSH. Its host key is verified through the guest agent.
 
     Example: thems-jobs lab ssh shop-web-1 sudo journalctl -n 20
     """
@@ -317,10 +313,10 @@ def ssh(
 
 @app.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
 def enter(
-    command: Annotated[list[str] | None, typer.Argument(help="What to run; a shell if nothing is given.")] = None,
+    command: Annotated[list[str] | None, typer.Argument(help="The command to run. [default: a shell]")] = None,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
-    """Run a command on this host, inside the lab's network.
+    """Run a command in the lab's network namespace.
 
     Example: thems-jobs lab enter curl -s http://10.77.0.10/
     """
@@ -338,14 +334,14 @@ def _inside(layout: LabLayout, command: list[str]) -> list[str]:
 def latencies(
     clone: Annotated[float | None, typer.Option(min=0, help="Seconds a clone takes.")] = None,
     boot: Annotated[float | None, typer.Option(min=0, help="Seconds before a started guest begins to boot.")] = None,
-    clone_slots: Annotated[int | None, typer.Option(min=0, help="Clones at once per storage; 0: no limit.")] = None,
-    api: Annotated[float | None, typer.Option(min=0, help="Seconds before each answer of the API.")] = None,
+    clone_slots: Annotated[int | None, typer.Option(min=0, help="Parallel clones per storage; 0: no limit.")] = None,
+    api: Annotated[float | None, typer.Option(min=0, help="Seconds before each API response.")] = None,
     upgrade: Annotated[float | None, typer.Option(min=0, help="Seconds a first boot spends on upgrades.")] = None,
-    fence: Annotated[float | None, typer.Option(min=0, help="Seconds until HA moves a dead node's machines.")] = None,
+    fence: Annotated[float | None, typer.Option(min=0, help="Seconds until HA moves a dead node's VMs.")] = None,
     dead_lock: Annotated[float | None, typer.Option(min=0, help="Seconds a lost clone's storage stays locked.")] = None,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
-    """Make the lab as slow as a real cluster. 0 switches a delay off; all of them are shown.
+    """Set and show delays that imitate a real cluster. 0 disables a delay.
 
     Example: thems-jobs lab latencies --clone 20 --boot 15 --clone-slots 4
     """
@@ -358,22 +354,22 @@ def latencies(
     )
 
 
-@app.command()
-def visitors(
-    url: Annotated[str | None, typer.Argument(help="The page they look at. [default: the shop's first]")] = None,
-    count: Annotated[int, typer.Option("--count", min=1, help="Visitors at the same time.")] = 20,
-    pause: Annotated[float, typer.Option(min=0, help="Seconds between an answer and the next request.")] = 0.5,
-    slow_url: Annotated[str | None, typer.Option(help="A page that takes long. [default: ten seconds]")] = None,
-    slow_count: Annotated[int, typer.Option(min=0, help="Visitors of the slow page.")] = 2,
-    buyers: Annotated[int, typer.Option("--shoppers", min=0, help="Others who fill carts and order.")] = 0,
-    seconds: Annotated[float | None, typer.Option(min=0, help="For how long. [default: until Ctrl-C]")] = None,
+@app.command("traffic")
+def generate_traffic(
+    url: Annotated[str | None, typer.Argument(help="The URL to request. [default: the shop's home page]")] = None,
+    count: Annotated[int, typer.Option("--count", min=1, help="Concurrent clients.")] = 20,
+    pause: Annotated[float, typer.Option(min=0, help="Seconds between a response and the next request.")] = 0.5,
+    slow_url: Annotated[str | None, typer.Option(help="A slow URL. [default: a ten-second page]")] = None,
+    slow_count: Annotated[int, typer.Option(min=0, help="Clients that request the slow URL.")] = 2,
+    buyers: Annotated[int, typer.Option("--shoppers", min=0, help="Additional clients that place orders.")] = 0,
+    seconds: Annotated[float | None, typer.Option(min=0, help="Duration. [default: until Ctrl-C]")] = None,
     stop_file: Annotated[Path | None, typer.Option(help="Stop as soon as this file exists.")] = None,
-    report: Annotated[Path | None, typer.Option(help="JSON file to write, every second.")] = None,
+    report: Annotated[Path | None, typer.Option(help="JSON report, rewritten every second.")] = None,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
-    """Send visitors to the shop, and count the requests that fail. Exits with 5 if there were any.
+    """Generate load and count failed requests. Exits with 5 if any fail.
 
-    Example: thems-jobs lab visitors --count 30 --seconds 60 --report visitors.json
+    Example: thems-jobs lab traffic --count 30 --seconds 60 --report traffic.json
     """
     with exit_on_error(REFUSED):
         layout, _ = find_running_lab(directory)
@@ -381,12 +377,12 @@ def visitors(
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())
-    threading.Thread(target=_set_when_over, args=(stop, seconds, stop_file), daemon=True).start()
-    trusted = acme_server.get_root_certificate_path(layout)
-    crowds = [shop_visitors.LoadProfile(count, url or f"{layout.shop}/", pause, 15.0, trusted)]
+    threading.Thread(target=_stop_when_done, args=(stop, seconds, stop_file), daemon=True).start()
+    ca_file = acme_server.get_root_certificate_path(layout)
+    profiles = [load_generator.LoadProfile(count, url or f"{layout.shop}/", pause, 15.0, ca_file)]
     if slow_count > 0:
         slow = slow_url or f"{layout.shop}/slow.php?seconds=10"
-        crowds.append(shop_visitors.LoadProfile(slow_count, slow, pause, 60.0, trusted))
+        profiles.append(load_generator.LoadProfile(slow_count, slow, pause, 60.0, ca_file))
     orders = shoppers.Orders()
     threads = [
         threading.Thread(target=shoppers.run_shopper, args=(layout, stop, orders, SHOPPERS_PAUSE_S))
@@ -394,10 +390,10 @@ def visitors(
     ]
     for thread in threads:
         thread.start()
-    summary = shop_visitors.generate_load(crowds, stop, report.absolute() if report else None)
+    summary = load_generator.generate_load(profiles, stop, report.absolute() if report else None)
     for thread in threads:
         thread.join()
-    print("\n".join(shop_visitors.format_load_summary(summary)))
+    print("\n".join(load_generator.format_load_summary(summary)))
     lost = orders.find_lost(layout) if buyers else set()
     if buyers:
         print("\n".join(orders.format_summary(lost)))
@@ -405,7 +401,7 @@ def visitors(
         raise typer.Exit(DEGRADED)
 
 
-def _set_when_over(stop: threading.Event, seconds: float | None, stop_file: Path | None) -> None:
+def _stop_when_done(stop: threading.Event, seconds: float | None, stop_file: Path | None) -> None:
     """Set the event once the seconds have passed or the file exists."""
     began = time.monotonic()
     while not stop.wait(0.2):

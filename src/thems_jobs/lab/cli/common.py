@@ -1,4 +1,4 @@
-"""What all commands of `thems-jobs lab` share: finding the lab that is up, asking it, and ending in one sentence."""
+"""Helpers shared by the `thems-jobs lab` commands: finding the running lab, querying it, and reporting errors."""
 
 import json
 import os
@@ -23,12 +23,12 @@ DEGRADED = 5
 HALTED = 6
 ABORTED = 143
 
-DirOption = Annotated[Path, typer.Option("--dir", envvar="THEMS_LAB_DIR", help="The lab's folder.")]
+DirOption = Annotated[Path, typer.Option("--dir", envvar="THEMS_LAB_DIR", help="The lab directory.")]
 
 
 @contextmanager
 def exit_on_error(code: int) -> Iterator[None]:
-    """Turn an error into its sentence on stderr and the exit code."""
+    """Print a lab error to stderr and exit with `code`; exit with 143 on Ctrl-C."""
     try:
         yield
     except (LabError, GuestError, OSError) as error:
@@ -39,13 +39,13 @@ def exit_on_error(code: int) -> Iterator[None]:
         raise typer.Exit(ABORTED) from None
 
 
-def get_layout(directory: Path, pretended: bool = False) -> LabLayout:
-    """Return the lab's layout. Exit 2 unless this is root, or the lab has no machines."""
+def get_layout(directory: Path, simulated: bool = False) -> LabLayout:
+    """Return the lab's layout. Exit with 2 unless the user is root or the lab is simulated."""
     layout = LabLayout(directory.absolute())
-    if os.geteuid() != 0 and not pretended and not layout.fake_machines.is_dir():
+    if os.geteuid() != 0 and not simulated and not layout.fake_machines.is_dir():
         print(
             "thems-jobs lab: the lab needs root (mounts, network namespaces, control groups): run it with sudo, or try "
-            "`thems-jobs lab up --pretended`",
+            "`thems-jobs lab up --simulated`",
             file=sys.stderr,
         )
         raise typer.Exit(USAGE)
@@ -53,7 +53,7 @@ def get_layout(directory: Path, pretended: bool = False) -> LabLayout:
 
 
 def find_running_lab(directory: Path) -> tuple[LabLayout, str]:
-    """Return layout and API address of a lab that is up. Raise LabError when it is not."""
+    """Return the layout and API URL of the running lab. Raise LabError if it is not running."""
     layout = get_layout(directory)
     endpoint = find_endpoint(layout)
     if endpoint is None:
@@ -62,25 +62,25 @@ def find_running_lab(directory: Path) -> tuple[LabLayout, str]:
 
 
 def require_running_lab(directory: Path) -> LabLayout:
-    """Return the layout of a lab that is up, with machines. Exit 4 when it is not."""
+    """Return the layout of the running lab. Exit with 4 if it is not running or is simulated."""
     with exit_on_error(REFUSED):
         layout, _ = find_running_lab(directory)
         if layout.fake_machines.is_dir():
-            raise LabError("the machines of this lab are pretended, so nobody could see any of it")
+            raise LabError("this feature needs real VMs: start a lab without --simulated")
     return layout
 
 
 def list_machines(client: RootClient) -> Iterator[tuple[dict[str, Any], dict[str, Any]]]:
-    """Yield each VM's entry and config. Names come from the config: the list of the cluster lags behind."""
+    """Yield each VM's cluster/resources entry and config. Take names from the config, because the entry lags."""
     for vm in sorted(client.call("GET", "/cluster/resources", type="vm"), key=lambda vm: int(vm["vmid"])):
         yield vm, client.call("GET", f"{format_vm_path(vm)}/config")
 
 
 def find_machine(client: RootClient, name: str) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Given a machine's name or VMID, return it with its configuration."""
+    """Return the entry and config of the VM with this name or VMID. Raise LabError unless exactly one matches."""
     found = [(vm, config) for vm, config in list_machines(client) if name in (config.get("name"), str(vm["vmid"]))]
     if len(found) != 1:
-        raise LabError(f"{len(found)} machines are called {name!r}; `thems-jobs lab status` lists all, with VMIDs")
+        raise LabError(f"{len(found)} VMs are named {name!r}; `thems-jobs lab status` lists all, with VMIDs")
     return found[0]
 
 
@@ -89,11 +89,11 @@ def format_vm_path(vm: dict[str, Any]) -> str:
 
 
 def run_control_command(directory: Path, command: dict[str, Any]) -> None:
-    """Send a command to the lab's control socket and print the answer, if there is one."""
+    """Send a command to the lab's control socket and print the response, or `done` if it is empty."""
     with exit_on_error(REFUSED):
         layout, _ = find_running_lab(directory)
         try:
-            answer = faults.send_control_command(layout.control, command)
+            response = faults.send_control_command(layout.control, command)
         except (OSError, ValueError) as error:
             raise LabError(f"{command['do']}: {error}") from error
-    print(json.dumps(answer, indent=2) if answer else "done")
+    print(json.dumps(response, indent=2) if response else "done")

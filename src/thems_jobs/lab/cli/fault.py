@@ -1,4 +1,4 @@
-"""thems-jobs lab fault: make something go wrong, on purpose."""
+"""The `thems-jobs lab fault` commands: fault injection."""
 
 from typing import Annotated, Any
 
@@ -17,17 +17,15 @@ from thems_jobs.lab.cli.common import (
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.layout import DEFAULT_DIRECTORY
 
-fault = typer.Typer(
-    name="fault", help="Make something go wrong, on purpose.", no_args_is_help=True, rich_markup_mode=None
-)
-TimesOption = Annotated[int, typer.Option(min=1, help="How many times.")]
-OffOption = Annotated[bool, typer.Option("--off", help="End this fault.")]
+fault = typer.Typer(name="fault", help="Inject faults.", no_args_is_help=True, rich_markup_mode=None)
+TimesOption = Annotated[int, typer.Option(min=1, help="How many times the fault occurs.")]
+OffOption = Annotated[bool, typer.Option("--off", help="Clear this fault.")]
 MachineArgument = Annotated[str, typer.Argument(help="Name or VMID.")]
 
 
 @fault.command("slow-clones")
 def slow_clones(
-    seconds: Annotated[float, typer.Argument(help="How many seconds longer each takes.")],
+    seconds: Annotated[float, typer.Argument(help="Additional seconds per clone.")],
     times: TimesOption = 1,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
@@ -37,7 +35,7 @@ def slow_clones(
 
 @fault.command("fail-clone")
 def fail_clone(
-    text: Annotated[str, typer.Option(help="The error that the task ends with.")] = faults.CloneFault.text,
+    text: Annotated[str, typer.Option(help="The task's error message.")] = faults.CloneFault.text,
     times: TimesOption = 1,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
@@ -47,13 +45,13 @@ def fail_clone(
 
 @fault.command("hang-clone")
 def hang_clone(times: TimesOption = 1, directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Make the next clones hang for ever. Example: thems-jobs lab fault hang-clone"""
+    """Make the next clones hang. Example: thems-jobs lab fault hang-clone"""
     run_control_command(directory, {"do": "clone", "kind": "hang", "times": times})
 
 
 @fault.command("lost-task")
 def lost_task(times: TimesOption = 1, directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Kill the workers of the next clones (`unexpected status`). Example: thems-jobs lab fault lost-task"""
+    """Kill the workers of the next clones. Example: thems-jobs lab fault lost-task"""
     run_control_command(directory, {"do": "clone", "kind": "lost", "times": times})
 
 
@@ -61,11 +59,11 @@ def lost_task(times: TimesOption = 1, directory: DirOption = DEFAULT_DIRECTORY) 
 def lost_answer(
     path: Annotated[str, typer.Argument(help="Regular expression for the path below /api2/json.")],
     method: Annotated[str, typer.Option(help="Regular expression for the method.")] = ".*",
-    code: Annotated[int, typer.Option(help="595: before the effect; 596: the effect happens.")] = 596,
+    code: Annotated[int, typer.Option(help="595: the request has no effect; 596: it takes effect.")] = 596,
     times: TimesOption = 1,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
-    """Lose some of the API's answers. Example: thems-jobs lab fault lost-answer /clone --method POST"""
+    """Drop API responses. Example: thems-jobs lab fault lost-answer /clone --method POST"""
     run_control_command(
         directory,
         {"do": "answer", "path": path, "method": method, "status": code, "executed": code == 596, "times": times},
@@ -74,7 +72,7 @@ def lost_answer(
 
 @fault.command("api-down")
 def api_down(
-    requests: Annotated[int, typer.Option(min=1, help="Requests that are answered 595 without effect.")] = 1000,
+    requests: Annotated[int, typer.Option(min=1, help="Number of requests to reject with status 595.")] = 1000,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
     """Make the API unreachable until `fault clear`. Example: thems-jobs lab fault api-down"""
@@ -86,18 +84,18 @@ def api_down(
 
 @fault.command("never-boots")
 def never_boots(
-    name: Annotated[str | None, typer.Argument(help="Name or VMID. [default: the next machine to start]")] = None,
+    name: Annotated[str | None, typer.Argument(help="Name or VMID. [default: the next VM to start]")] = None,
     off: OffOption = False,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
-    """Let a machine start, but never boot. Example: thems-jobs lab fault never-boots shop-web-3"""
+    """Make a VM hang at boot. Example: thems-jobs lab fault never-boots shop-web-3"""
     target: dict[str, Any] = {"times": 1} if name is None else {"vm": name, "never": not off}
     run_control_command(directory, {"do": "boot", **target})
 
 
 @fault.command("dead-machine")
 def dead_machine(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Cut a machine's power; with --off, switch it on again. Example: thems-jobs lab fault dead-machine shop-web-2"""
+    """Power a VM off hard. With --off, start it again. Example: thems-jobs lab fault dead-machine shop-web-2"""
     if not off:
         run_control_command(directory, {"do": "kill", "vm": name})
         return
@@ -110,25 +108,25 @@ def dead_machine(name: MachineArgument, off: OffOption = False, directory: DirOp
 
 @fault.command("frozen-machine")
 def frozen_machine(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Freeze a machine. Example: thems-jobs lab fault frozen-machine shop-web-2"""
+    """Freeze a VM. Example: thems-jobs lab fault frozen-machine shop-web-2"""
     run_control_command(directory, {"do": "freeze", "vm": name, "frozen": not off})
 
 
 @fault.command("backup")
 def backup(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Lock a machine, as a backup by Proxmox does. Example: thems-jobs lab fault backup shop-web-2"""
+    """Lock a VM as a Proxmox backup does. Example: thems-jobs lab fault backup shop-web-2"""
     run_control_command(directory, {"do": "lock", "vm": name, "lock": None if off else "backup"})
 
 
-@fault.command("cut")
-def cut(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Pull a machine's network cable. Example: thems-jobs lab fault cut shop-balancer-1"""
+@fault.command("partition")
+def partition(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
+    """Disconnect a VM from the network. Example: thems-jobs lab fault partition shop-balancer-1"""
     run_control_command(directory, {"do": "cut", "vm": name, "cut": not off})
 
 
 @fault.command("agent-silent")
 def agent_silent(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Silence a machine's guest agent. Example: thems-jobs lab fault agent-silent shop-web-1"""
+    """Make a VM's guest agent unresponsive. Example: thems-jobs lab fault agent-silent shop-web-1"""
     run_control_command(directory, {"do": "agent", "vm": name, "silent": not off})
 
 
@@ -148,28 +146,28 @@ def node_down(
     off: OffOption = False,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
-    """Cut the power of a node and all its machines. Example: thems-jobs lab fault node-down pve2"""
+    """Power off a node and all its VMs. Example: thems-jobs lab fault node-down pve2"""
     run_control_command(directory, {"do": "node", "node": node, "offline": not off})
 
 
-@fault.command("half-node")
-def half_node(
+@fault.command("degraded-node")
+def degraded_node(
     node: Annotated[str, typer.Argument(help="Name of a node.")] = "pve2",
     lost: Annotated[
         str,
         typer.Option(
-            help="statistics: their daemon was stopped. storage: all that asks for storages hangs, statistics too. "
-            "api: the node's API hangs. cluster: the others do not see the node any more, nor it them."
+            help="statistics: pvestatd is stopped. storage: storage access hangs, including pvestatd. "
+            "api: the node's API hangs. cluster: the node is partitioned from the cluster network."
         ),
     ] = "storage",
     off: OffOption = False,
     directory: DirOption = DEFAULT_DIRECTORY,
 ) -> None:
-    """Let a node lose something, while all its machines run on.
+    """Degrade a node while its VMs keep running.
 
-    What a cluster forgets of such a node after five minutes, the lab's forgets at once.
+    Its statistics expire immediately; a real cluster keeps them for five minutes.
 
-    Example: thems-jobs lab fault half-node --lost api
+    Example: thems-jobs lab fault degraded-node --lost api
     """
     run_control_command(directory, {"do": "half-node", "node": node, "lost": lost, "back": off})
 
@@ -182,5 +180,5 @@ def list_faults(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 
 @fault.command("clear")
 def clear(directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """End all faults, except cut, dead and frozen machines. Example: thems-jobs lab fault clear"""
+    """Clear faults. Partitioned, dead and frozen VMs need --off. Example: thems-jobs lab fault clear"""
     run_control_command(directory, {"do": "clear"})

@@ -1,4 +1,4 @@
-"""What to try on a lab that is up. `thems-jobs lab` and the end of the demo say it, one line each, to be copied."""
+"""Suggested commands for a running lab, printed by `thems-jobs lab` and the demo as lines to copy."""
 
 import os
 import re
@@ -8,34 +8,34 @@ from pathlib import Path
 
 from thems_jobs.lab.layout import ADDRESS, DEFAULT_DIRECTORY, SHOP_NAME, LabLayout
 
-# Commands for a lab with the demo's shop, and what each shows. A rehearsal runs them all, in this order.
+# Command: description, for a lab with the demo's shop. A nightly test runs them all in this order.
 SUGGESTIONS = {
-    "thems-jobs status": "which machines serve, and how many visitors each has",
-    "thems-jobs provision --replace shop-web-1 --yes": "replace a web machine while the shop is open",
-    "thems-jobs lab fault dead-machine shop-web-2 && thems-jobs provision --yes": "cut its power, and repair it",
-    "thems-jobs galera-health --for restart shop-db-2": "could the database do without this member for a minute?",
-    "thems-jobs backup --yes && thems-jobs restore-test --yes": "prove that a backup can be used",
-    "thems-jobs lab updates && thems-jobs os-upgrade balancer --yes": "an update is out: one machine has it first",
-    "thems-jobs node pve2": "what to do before this Proxmox node is rebooted",
-    "thems-jobs lab pages && thems-jobs provision --yes": "keep pages in the balancers' memory",
+    "thems-jobs status": "show the VMs and their traffic",
+    "thems-jobs provision --replace shop-web-1 --yes": "replace a web server with zero downtime",
+    "thems-jobs lab fault dead-machine shop-web-2 && thems-jobs provision --yes": "power a VM off, then repair it",
+    "thems-jobs galera-health --for restart shop-db-2": "check that this Galera member can be restarted",
+    "thems-jobs backup --yes && thems-jobs restore-test --yes": "back up the database and verify the backup",
+    "thems-jobs lab updates && thems-jobs os-upgrade balancer --yes": "roll out an update, starting with a canary",
+    "thems-jobs node-check pve2": "check that this Proxmox node can be rebooted",
+    "thems-jobs lab page-cache && thems-jobs provision --yes": "enable the full-page cache",
     "thems-jobs lab store && thems-jobs template build store --yes && thems-jobs provision --yes": (
-        "keep uploads in an object store of three machines"
+        "store uploads on three object storage nodes"
     ),
     "thems-jobs lab https && thems-jobs provision --yes; thems-jobs certificate --yes": (
-        "speak HTTPS, with a certificate from an authority"
+        "enable HTTPS with a certificate from a test ACME CA"
     ),
-    "thems-jobs lab mail": "the mails that the shop has sent",
+    "thems-jobs lab mail": "show the email that the shop has sent",
 }
 SIMULATED_SUGGESTIONS = {
-    "thems-jobs status": "which machines would serve",
-    "thems-jobs scale --tier web=4 --event gala --until '3 hours' --yes": "claim web machines for an event",
-    "thems-jobs scale --end gala --yes": "give them back",
-    "thems-jobs node pve2": "what to do before this Proxmox node is rebooted",
+    "thems-jobs status": "show the simulated VMs",
+    "thems-jobs scale --tier web=4 --event gala --until '3 hours' --yes": "scale out for an event",
+    "thems-jobs scale --end gala --yes": "scale back in",
+    "thems-jobs node-check pve2": "check that this Proxmox node can be rebooted",
 }
 
 
 def format_shell_setup(layout: LabLayout) -> str:
-    """Return the line that lets a shell find the commands and this lab."""
+    """Return the `export` line that points a shell at thems-jobs and this lab."""
     found = {"PATH": f"{shlex.quote(str(Path(sys.executable).parent))}:$PATH"}
     found["THEMS_PLATFORM"] = shlex.quote(str(layout.platform))
     if layout.directory != DEFAULT_DIRECTORY or os.environ.get("THEMS_LAB_DIR"):
@@ -44,17 +44,17 @@ def format_shell_setup(layout: LabLayout) -> str:
 
 
 def format_suggestions(layout: LabLayout) -> list[str]:
-    """Return what to try on a lab that is up: each command with a comment, after the settings that they need."""
+    """Return shell lines: the `export` line, then each suggested command with a comment."""
     lines = SIMULATED_SUGGESTIONS if layout.fake_machines.is_dir() else SUGGESTIONS
     return [
         format_shell_setup(layout),
         *(f"{command}  # {what}" for command, what in lines.items()),
-        "thems-jobs lab down  # remove all",
+        "thems-jobs lab down  # remove the lab",
     ]
 
 
 def enable_feature(platform: Path, what: str) -> bool:
-    """Given a lab's platform file, have its lines for `pages`, `https` or `store` count. Return False if they do so."""
+    """Uncomment the platform file's lines marked `#pages`, `#https` or `#store`. Return False if already enabled."""
     text = platform.read_text()
     changed = re.sub(rf"^( *)#{what} ", r"\1", text, flags=re.MULTILINE)
     if what == "https" and (port := re.search(r"^    port: (\d+)$", changed, re.MULTILINE)):

@@ -1,4 +1,4 @@
-"""When the certificates end that machines show one another, and who gets a new one."""
+"""Expiry of the VMs' mTLS certificates, and which of them are due for renewal."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -13,7 +13,7 @@ from thems_jobs.ops.clients import Clients
 
 
 def list_mtls_tiers(platform: Platform) -> list[str]:
-    """Return the tiers whose machines get certificates from an authority of the platform."""
+    """Return the tiers whose VMs get certificates from one of the platform's CAs."""
     return [
         tier
         for tier in platform.tiers
@@ -22,25 +22,25 @@ def list_mtls_tiers(platform: Platform) -> list[str]:
 
 
 def fetch_certificate_expiries(platform: Platform, clients: Clients, facts: Facts) -> dict[str, float]:
-    """Return when the first certificate of each serving machine ends, by name, unless that is known already."""
+    """Return the earliest certificate expiry (Unix time) by name, for serving VMs where it is not known yet."""
 
-    def ask(machine: Machine) -> float | None:
+    def query(machine: Machine) -> float | None:
         try:
             return fetch_earliest_expiry(clients.ssh, machine.address)
-        except ThemsError:  # whoever needs the machine says so
+        except ThemsError:  # reported by the steps that need this VM
             return None
 
     tiers = list_mtls_tiers(platform)
     serving = [m for m in facts.machines.values() if m.tier in tiers and m.reachable and m.phase is Phase.SERVING]
-    asked = [machine for machine in serving if not (machine.certified_until or machine.run.renewed)]
-    told = zip(asked, clients.clock.map_parallel(ask, asked), strict=True)
-    return {machine.name: ends_at for machine, ends_at in told if ends_at is not None}
+    pending = [machine for machine in serving if not (machine.certified_until or machine.run.renewed)]
+    results = zip(pending, clients.clock.map_parallel(query, pending), strict=True)
+    return {machine.name: ends_at for machine, ends_at in results if ends_at is not None}
 
 
 def add_certificate_expiries(facts: Facts, ends: Mapping[str, float]) -> Facts:
-    """Given when the certificates of machines end, add that to the facts.
+    """Return the facts with these certificate expiries.
 
-    If that is in some months, the machine counts as one that was never configured: then it gets a new one.
+    A VM whose certificate is due for renewal is marked as unconfigured, so that the next plan issues a new one.
     """
     machines = dict(facts.machines)
     for name, ends_at in ends.items():

@@ -1,6 +1,6 @@
-"""Looks at a platform: at everything once, then only at what was touched or is under way.
+"""Observation of a platform: one full refresh, then only what was changed or is in progress.
 
-Requests are not free for the cluster, so tasks are read for all machines at once, and only when they may have finished.
+To limit the load on the Proxmox API, tasks are polled for all VMs at once, and only when one may have finished.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -36,42 +36,42 @@ from thems_jobs.ops.inventory.task_durations import TASKS_IDLE_POLL_S, is_task_p
 from thems_jobs.ops.inventory.templates import collect_template_facts
 from thems_jobs.ops.roles.registry import EFFECTS
 
-CLONE_VISIBLE_S = 10.0  # by then, a requested clone is among the cluster's tasks, or never will be
+CLONE_VISIBLE_S = 10.0  # a requested clone appears in the task list within this time, or never
 
 
 def observe(
     platform: Platform,
     clients: Clients,
     previous: Facts | None,
-    look: RefreshScope,
+    scope: RefreshScope,
     promoted: Collection[Promotion] = (Promotion.DONE,),
-    asked: Collection[str] | None = None,
+    roles: Collection[str] | None = None,
 ) -> Facts:
-    """Given the previous facts and what to look at again, return the current facts. Without previous ones, look at
-    everything. Machines may be cloned from templates that are `promoted` so far.
+    """Return the current facts, refreshing the requested scope, or everything if `previous` is None.
 
-    A job that makes no machines and changes only those of some roles is faster if it has only those `asked`. It still
-    sees all machines, but not how the others are, nor which addresses are free.
+    `promoted` are the promotion states of templates that may be cloned. `roles` limits the role-specific queries,
+    which speeds up jobs that create no VMs: all VMs are still listed, but the health of other roles and the free IP
+    addresses are not checked.
 
-    Raise Unreachable if the cluster does not answer, because nothing can be decided then.
+    Raise Unreachable if the Proxmox cluster does not respond.
     """
-    if previous is None or look.full:
-        return _observe_all(platform, clients, previous, promoted, asked)
+    if previous is None or scope.full:
+        return _observe_all(platform, clients, previous, promoted, roles)
     facts = replace(previous, at=clients.clock.now())
-    if look.record or any(name not in facts.machines for name in look.touched):
-        facts = _follow_record(platform, facts, look.record or clients.read_record())
-    facts = _follow_tasks(platform, clients, facts, look)
-    facts = _follow_boots(clients, facts, look)
-    facts = _follow_starts(platform, clients, facts, look)
-    facts = _follow_locks(clients, facts, look)
-    if {template.name for known in facts.templates.values() for template in known} & look.touched:  # judged
+    if scope.record or any(name not in facts.machines for name in scope.touched):
+        facts = _follow_record(platform, facts, scope.record or clients.read_record())
+    facts = _follow_tasks(platform, clients, facts, scope)
+    facts = _follow_boots(clients, facts, scope)
+    facts = _follow_starts(platform, clients, facts, scope)
+    facts = _follow_locks(clients, facts, scope)
+    if {template.name for known in facts.templates.values() for template in known} & scope.touched:  # new verdict
         facts = replace(
             facts, **collect_template_facts(platform, clients.proxmox.fetch_resources(), clients.proxmox, promoted)
         )
-    return _observe_roles(platform, clients, facts, look, asked)
+    return _observe_roles(platform, clients, facts, scope, roles)
 
 
-# Everything
+# Full refresh
 
 
 def _observe_all(
@@ -79,45 +79,45 @@ def _observe_all(
     clients: Clients,
     before: Facts | None,
     promoted: Collection[Promotion],
-    asked: Collection[str] | None,
-    cut: Collection[str] = (),
+    roles: Collection[str] | None,
+    partitioned: Collection[str] = (),
 ) -> Facts:
-    """Read everything, in parallel where possible. `cut` are nodes that the others say are offline, but that answer.
+    """Read everything, in parallel where possible. `partitioned` are nodes that are reported offline but respond.
 
-    If `before` is only a moment old, read again only the VMs that the list of all VMs shows as changed, and no unused
-    addresses. Writing the lease has meanwhile proved that there is quorum.
+    `before`, if given, is only moments old. Then only VMs that the cluster's VM list shows as changed are read again,
+    and free IP addresses are not probed. The lease has been written since, which proves quorum.
     """
-    proxmox, at_once = clients.proxmox, clients.clock.map_parallel
-    cut = cut or [
+    proxmox, in_parallel = clients.proxmox, clients.clock.map_parallel
+    partitioned = partitioned or [
         node.name for node in (before.nodes.values() if before else ()) if node.degradation is NodeDegradation.CUT
     ]
-    resources = proxmox.fetch_resources(cut)  # also finds the record
+    resources = proxmox.fetch_resources(partitioned)  # also finds the record
     if before is None:
         resources = _query_nodes_directly(platform, clients, resources)
     token_ends_at = before.token_expires_at if before else _read_token_expiry(clients)
     if before is None or not before.quorate:
-        quorate, known = at_once(lambda question: question(), (proxmox.is_quorate, clients.read_record))
+        quorate, known = in_parallel(lambda call: call(), (proxmox.is_quorate, clients.read_record))
     else:
         quorate, known = True, before.record
-    rows, cut_off = select_candidate_rows(platform, resources, known)
+    rows, unreachable = select_candidate_rows(platform, resources, known)
     same = _unchanged(platform, before, rows) if before else {}
     rows = [row for row in rows if row.vmid not in same]
-    configs = dict(zip(rows, at_once(lambda row: _config(clients, row), rows), strict=True))
+    configs = dict(zip(rows, in_parallel(lambda row: _config(clients, row), rows), strict=True))
     templates = _templates(platform, clients, resources, before, promoted)
-    machines, strangers, remains = classify_vms(platform, drop_unreachable(known, cut_off), configs)
-    if remains:  # these may be clones that are still running, or have only just finished
+    machines, unmanaged, orphaned = classify_vms(platform, drop_unreachable(known, unreachable), configs)
+    if orphaned:  # may be clones that are in progress or have just finished
         cloning = proxmox.is_cloning()
-        remains = [left for left in remains if left.kept or (not cloning and _stays_locked(clients, left))]
-    read = [machine for machine in machines.values() if machine.vmid not in same]  # not only promised any more
-    machines, seconds, old = split_duplicates(platform, [*same.values(), *read])
-    strangers += seconds
+        orphaned = [orphan for orphan in orphaned if orphan.kept or (not cloning and _stays_locked(clients, orphan))]
+    read = [machine for machine in machines.values() if machine.vmid not in same]  # may replace a mere reservation
+    machines, duplicates, old = split_duplicates(platform, [*same.values(), *read])
+    unmanaged += duplicates
     facts = Facts(
         at=clients.clock.now(),
         record=known,
         machines=machines,
-        unmanaged_vms=tuple(strangers),
-        unreachable_vms=mark_running(platform, cut_off, before.taken_addresses if before else ()),
-        orphaned_vms=(*remains, *old),
+        unmanaged_vms=tuple(unmanaged),
+        unreachable_vms=mark_running(platform, unreachable, before.taken_addresses if before else ()),
+        orphaned_vms=(*orphaned, *old),
         nodes=compute_other_usage(resources, machines.values()),
         storages=resources.storages,
         **templates,
@@ -134,24 +134,24 @@ def _observe_all(
             else _read_task_history(clients)
         ),
     )
-    if before or (asked is not None and not cut_off):
-        return _observe_guests(platform, clients, facts, asked)
+    if before or (roles is not None and not unreachable):
+        return _observe_guests(platform, clients, facts, roles)
     now: Facts
-    now, taken = at_once(
-        lambda question: question(),
+    now, taken = in_parallel(
+        lambda call: call(),
         (
-            lambda: _observe_guests(platform, clients, facts, asked),
+            lambda: _observe_guests(platform, clients, facts, roles),
             lambda: _find_taken_addresses(platform, clients, machines.values()),
         ),
     )
-    now = replace(now, taken_addresses=taken, unreachable_vms=mark_running(platform, cut_off, taken))
-    if not cut and (found := _find_partitioned_nodes(clients, now)):
-        return _observe_all(platform, clients, None, promoted, asked, found)
+    now = replace(now, taken_addresses=taken, unreachable_vms=mark_running(platform, unreachable, taken))
+    if not partitioned and (found := _find_partitioned_nodes(clients, now)):
+        return _observe_all(platform, clients, None, promoted, roles, found)
     return now
 
 
 def _read_token_expiry(clients: Clients) -> float:
-    """Return when the API token expires (unix time); 0 if never, or unknown. It only feeds a warning."""
+    """Return when the API token expires (Unix time); 0 if never or unknown. It is only used for a warning."""
     try:
         token = clients.proxmox.fetch_token()
     except ThemsError:  # doctor reports it
@@ -160,7 +160,7 @@ def _read_token_expiry(clients: Clients) -> float:
 
 
 def _read_task_history(clients: Clients) -> dict[str, Any]:
-    """Return how long recent tasks took; see `history`. It only tunes estimates and polling, so it may be empty."""
+    """Return recent task durations. They only tune estimates and polling, so errors are ignored."""
     try:
         return measure_task_durations(clients.proxmox.list_tasks())
     except ThemsError:
@@ -168,27 +168,27 @@ def _read_task_history(clients: Clients) -> dict[str, Any]:
 
 
 def _query_nodes_directly(platform: Platform, clients: Clients, resources: Resources) -> Resources:
-    """Return the cluster's resources with those of our nodes marked that are online, but do not answer."""
-    ours = sorted({vm.node for vm in resources.vms if vm.pool == platform.proxmox.pool})
-    online = [name for name in ours if name in resources.nodes and resources.nodes[name].online]
-    answers = zip(online, clients.clock.map_parallel(clients.proxmox.is_node_reachable, online), strict=True)
-    return resources.mark_unreachable(name for name, well in answers if not well)
+    """Return the resources with the platform's nodes marked if they are reported online but do not respond."""
+    managed = sorted({vm.node for vm in resources.vms if vm.pool == platform.proxmox.pool})
+    online = [name for name in managed if name in resources.nodes and resources.nodes[name].online]
+    responses = zip(online, clients.clock.map_parallel(clients.proxmox.is_node_reachable, online), strict=True)
+    return resources.mark_unreachable(name for name, healthy in responses if not healthy)
 
 
 def _find_partitioned_nodes(clients: Clients, facts: Facts) -> list[str]:
-    """Return the offline nodes that answer all the same. Only those with a machine that runs are worth the time."""
+    """Return the nodes that are reported offline but respond. Only nodes with a running VM are probed."""
     offline = [node.name for node in facts.nodes.values() if not node.online and node.degradation is None]
-    half = [name for name in offline if any(vm.runs and vm.node == name for vm in facts.unreachable_vms)]
-    return [name for name in half if clients.proxmox.is_node_reachable(name)]
+    suspects = [name for name in offline if any(vm.runs and vm.node == name for vm in facts.unreachable_vms)]
+    return [name for name in suspects if clients.proxmox.is_node_reachable(name)]
 
 
-def _observe_guests(platform: Platform, clients: Clients, facts: Facts, asked: Collection[str] | None) -> Facts:
-    """Given the facts from Proxmox, add those from the running machines."""
+def _observe_guests(platform: Platform, clients: Clients, facts: Facts, roles: Collection[str] | None) -> Facts:
+    """Add the state reported by the running VMs to the facts from Proxmox."""
     known = list(facts.machines.values())
-    knocks = clients.clock.map_parallel(
+    probes = clients.clock.map_parallel(
         lambda machine: _may_run(machine) and clients.ssh.is_reachable(machine.address), known
     )
-    machines = {m.name: _apply_ssh_probe(clients, m, ssh_open) for m, ssh_open in zip(known, knocks, strict=True)}
+    machines = {m.name: _apply_ssh_probe(clients, m, ssh_open) for m, ssh_open in zip(known, probes, strict=True)}
     clients.ssh.trust_host_keys(
         {machine.address: machine.host_key for machine in machines.values() if machine.host_key}
     )
@@ -196,39 +196,39 @@ def _observe_guests(platform: Platform, clients: Clients, facts: Facts, asked: C
     clients.ssh.log_in(serving)
     facts = replace(facts, machines=machines)
     seen, ends = clients.clock.map_parallel(
-        lambda question: question(),
+        lambda call: call(),
         (
-            lambda: _observe_roles(platform, clients, facts, None, asked),
-            lambda: fetch_certificate_expiries(platform, clients, facts) if asked is None else {},
+            lambda: _observe_roles(platform, clients, facts, None, roles),
+            lambda: fetch_certificate_expiries(platform, clients, facts) if roles is None else {},
         ),
     )
     return add_certificate_expiries(seen, ends)
 
 
 def _find_taken_addresses(platform: Platform, clients: Clients, machines: Iterable[Machine]) -> dict[str, str]:
-    """Return which addresses in our ranges answer although no machine of ours that runs has them.
+    """Return the IP addresses in the platform's ranges that respond but belong to no running managed VM.
 
-    An address that does not answer takes two seconds.
+    Probing an unused address takes two seconds.
     """
     ranges = {address for tier in platform.tiers.values() for address in list_addresses(tier.network)}
     free = sorted(ranges - {machine.address for machine in machines if _may_run(machine)})
     found = clients.clock.map_parallel(clients.ssh.is_reachable_after_arp, free)
-    return {address: "a machine answers there" for address, taken in zip(free, found, strict=True) if taken}
+    return {address: "another host responds there" for address, taken in zip(free, found, strict=True) if taken}
 
 
 def _config(clients: Clients, row: VmRow) -> VmConfig | None:
-    """Given a row, return the VM's configuration, or None if it is a container or no longer exists."""
+    """Return a VM's configuration, or None if it is a container or no longer exists."""
     return clients.proxmox.fetch_config(row.node, row.vmid) if row.kind == "qemu" else None
 
 
-def _stays_locked(clients: Clients, left: UnmanagedVm) -> bool:
-    """Given a VM that a failed clone seems to have left, return whether it is still unchanged."""
-    config = clients.proxmox.fetch_config(left.node, left.vmid)
-    return config is not None and (config.lock == "clone" or left.why == OLD_DUPLICATE)
+def _stays_locked(clients: Clients, orphan: UnmanagedVm) -> bool:
+    """Return whether a VM that appears to be orphaned is still in that state."""
+    config = clients.proxmox.fetch_config(orphan.node, orphan.vmid)
+    return config is not None and (config.lock == "clone" or orphan.why == OLD_DUPLICATE)
 
 
 def _unchanged(platform: Platform, before: Facts, rows: Iterable[VmRow]) -> dict[int, Machine]:
-    """Given facts from a moment ago, return by id the machines that the list of all VMs shows as unchanged."""
+    """Return by VMID the VMs that the cluster's VM list shows as unchanged since `before`."""
     known = {machine.vmid: machine for machine in before.machines.values() if machine.configured}
     return {
         row.vmid: machine
@@ -244,7 +244,7 @@ def _unchanged(platform: Platform, before: Facts, rows: Iterable[VmRow]) -> dict
 def _templates(
     platform: Platform, clients: Clients, resources: Resources, before: Facts | None, promoted: Collection[Promotion]
 ) -> dict[str, Any]:
-    """Return what there is to know about templates; see `templates_of_tiers`."""
+    """Return the template facts, reusing those of `before` if still valid. See `collect_template_facts`."""
     online = {node.name for node in resources.nodes.values() if node.online}
     listed = {(row.vmid, row.node, row.name) for row in resources.vms if row.template and row.node in online}
     known = [template for templates in before.templates.values() for template in templates] if before else []
@@ -258,14 +258,14 @@ def _templates(
 
 
 def _may_run(machine: Machine) -> bool:
-    """False if the machine is switched off on purpose: an address that does not answer takes two seconds."""
+    """Return False for a VM that is intentionally powered off, which saves a two-second probe."""
     return not machine.idle or machine.running
 
 
 def _apply_ssh_probe(clients: Clients, machine: Machine, ssh_open: bool) -> Machine:
-    """Given whether its SSH port answers, return the machine with its power state, which is read only if in doubt.
+    """Return the VM with its power state. Proxmox is only queried if the SSH port is closed.
 
-    The list of all VMs lags by up to ten seconds; an open port does not.
+    The cluster's VM list lags by up to ten seconds; an open port does not.
     """
     if not machine.complete:
         return machine
@@ -275,17 +275,17 @@ def _apply_ssh_probe(clients: Clients, machine: Machine, ssh_open: bool) -> Mach
 
 
 def _with_host_key(clients: Clients, machine: Machine) -> Machine:
-    """Given a machine that answers, return it with its host key, read through the guest agent if necessary."""
+    """Return a reachable VM with its host key, read through the guest agent if necessary."""
     if machine.host_key:
         return machine
     return replace(machine, host_key=clients.read_host_key(machine.node, machine.vmid))
 
 
-# What is under way
+# Operations in progress
 
 
 def _follow_record(platform: Platform, facts: Facts, record: Record | Unknown) -> Facts:
-    """Given the current record, add it to the facts, with any machines to which it has given a new id."""
+    """Return the facts with the current record, and with the VMs for which it reserves a new VMID."""
     there = drop_unreachable(record, facts.unreachable_vms)
     intents = {} if isinstance(there, Unknown) else there.intents
     machines = dict(facts.machines)
@@ -297,27 +297,27 @@ def _follow_record(platform: Platform, facts: Facts, record: Record | Unknown) -
             fresh = build_reserved_machine(platform, name, intent.vmid)
             machines[name] = fresh.updated(clone_attempt=attempt, clone_after=after)
     machines = {name: m for name, m in machines.items() if m.exists or m.run.task or name in intents}
-    promised = frozenset(intent.vmid for intent in intents.values())
-    return replace(facts, record=record, machines=machines, taken_vmids=facts.taken_vmids | promised)
+    reserved = frozenset(intent.vmid for intent in intents.values())
+    return replace(facts, record=record, machines=machines, taken_vmids=facts.taken_vmids | reserved)
 
 
 def _taken_vmids(resources: Resources, record: Record | Unknown) -> frozenset[int]:
-    """Return all ids in use on the cluster, and those that are reserved for machines of ours."""
+    """Return all VMIDs that are in use on the cluster or reserved in the record."""
     intents = {} if isinstance(record, Unknown) else record.intents
     return frozenset((*(row.vmid for row in resources.vms), *(intent.vmid for intent in intents.values())))
 
 
-def _follow_tasks(platform: Platform, clients: Clients, facts: Facts, look: RefreshScope) -> Facts:
-    """Look at machines that are being cloned, stopped or removed."""
+def _follow_tasks(platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope) -> Facts:
+    """Refresh the VMs that are being cloned, stopped or destroyed."""
     waited = {
         step.target: step.action
-        for step in look.waits
+        for step in scope.waits
         if step.action in (Action.AWAIT_CLONE, Action.AWAIT_STOP, Action.AWAIT_DESTROY)
     }
     names = [name for name in waited if name in facts.machines]
     unclear = [
         name
-        for name in look.touched
+        for name in scope.touched
         if (machine := facts.machines.get(name)) and not machine.exists and not machine.run.task
     ]
     if not unclear and not is_task_poll_due(facts, waited):
@@ -325,7 +325,7 @@ def _follow_tasks(platform: Platform, clients: Clients, facts: Facts, look: Refr
     facts = replace(facts, polled_at=facts.at)
     tasks = {task.upid: task for task in clients.proxmox.list_tasks()} if names else {}
     resources: Resources | None = None
-    machines, remains = dict(facts.machines), list(facts.orphaned_vms)
+    machines, orphaned = dict(facts.machines), list(facts.orphaned_vms)
     for name in sorted({*names, *unclear}):
         machine = machines[name]
         task = _task_of(clients, tasks, machine)
@@ -337,7 +337,7 @@ def _follow_tasks(platform: Platform, clients: Clients, facts: Facts, look: Refr
         if after and not after.exists and task and task.has_storage_lock_error:
             after = _defer_clone(facts, after)
         if after and after.locked == "clone" and not after.exists:
-            remains.append(UnmanagedVm(after.vmid, name, "", FAILED_CLONE.format(error), after.node))
+            orphaned.append(UnmanagedVm(after.vmid, name, "", FAILED_CLONE.format(error), after.node))
             after = replace(after, locked="")
         if after:
             machines[name] = after
@@ -345,23 +345,23 @@ def _follow_tasks(platform: Platform, clients: Clients, facts: Facts, look: Refr
             del machines[name]
     facts = exclude_idle_vms(platform, facts, facts.machines.keys() - machines.keys())
     taken = _taken_vmids(resources, facts.record) if resources else facts.taken_vmids
-    return replace(facts, machines=machines, orphaned_vms=tuple(remains), taken_vmids=taken)
+    return replace(facts, machines=machines, orphaned_vms=tuple(orphaned), taken_vmids=taken)
 
 
 def _defer_clone(facts: Facts, machine: Machine) -> Machine:
-    """Given a machine whose clone met a locked storage, return it so that the same clone is tried after a pause."""
+    """Schedule a retry for a clone that failed on a storage lock, up to LOCK_ATTEMPTS attempts."""
     if machine.run.clone_attempt >= LOCK_ATTEMPTS:
         return machine
     return machine.updated(clone="", clone_attempt=machine.run.clone_attempt + 1, clone_after=facts.at + LOCK_PAUSE_S)
 
 
 def _explain_lost_clone(platform: Platform, facts: Facts, machine: Machine, tasks: Iterable[Task]) -> str:
-    """Given a clone that another run started, return why it will never finish, or "" while one may be under way."""
+    """Return why another run's clone will never finish, or "" if it may still be in progress."""
     intent = facts.known_record.intents.get(machine.name)
     if machine.locked != "clone" or intent is None or facts.at - intent.at < CLONE_VISIBLE_S:
         return ""
-    ours = [task for task in tasks if task.kind == "qmclone" and task.user == platform.proxmox.token_id]
-    return "" if any(task.ended_at is None for task in ours) else CLONE_LOST
+    managed = [task for task in tasks if task.kind == "qmclone" and task.user == platform.proxmox.token_id]
+    return "" if any(task.ended_at is None for task in managed) else CLONE_LOST
 
 
 def _task_of(clients: Clients, tasks: Mapping[str, Task], machine: Machine) -> Task | None:
@@ -373,9 +373,9 @@ def _task_of(clients: Clients, tasks: Mapping[str, Task], machine: Machine) -> T
 def _after_task(
     platform: Platform, clients: Clients, facts: Facts, machine: Machine, error: str, resources: Resources
 ) -> Machine | None:
-    """Given a machine whose task has ended (or is an earlier run's), return its current state, or None if it is gone.
+    """Return the state of a VM whose task has ended or belongs to an earlier run; None if the VM is gone.
 
-    If a clone's task was lost, the VM stays locked, and only root can remove it; so another one is created.
+    If a clone task died, the VM stays locked and only root can remove it, so a replacement is created.
     """
     row = next((row for row in resources.vms if row.vmid == machine.vmid), None)
     config = clients.proxmox.fetch_config(row.node, row.vmid) if row else None
@@ -392,7 +392,7 @@ def _after_task(
         return None
     if not seen.exists:
         return seen.updated(clone_attempt=machine.run.clone_attempt)
-    if error and seen.locked == "clone":  # lost before it joined our pool
+    if error and seen.locked == "clone":  # the task died before the VM joined the pool
         return seen.updated(exists=False, clone=error, clone_attempt=machine.run.clone_attempt)
     running = clients.proxmox.is_running(row.node, row.vmid) if machine.power else seen.running
     remembered = RunMemory(
@@ -401,16 +401,16 @@ def _after_task(
     )  # fmt: skip
     return replace(
         seen, running=running, power=error if machine.power else "", clone="", run=remembered,
-        host_key=seen.host_key or machine.host_key, was_locked=machine.was_locked, ssh_open=running and machine.ssh_open,
-        converged=machine.converged, health=machine.health,
+        host_key=seen.host_key or machine.host_key, was_locked=machine.was_locked,
+        ssh_open=running and machine.ssh_open, converged=machine.converged, health=machine.health,
     )  # fmt: skip
 
 
-def _follow_boots(clients: Clients, facts: Facts, look: RefreshScope) -> Facts:
-    """Try the SSH port of booting machines; read the host key of those that answer."""
+def _follow_boots(clients: Clients, facts: Facts, scope: RefreshScope) -> Facts:
+    """Probe the SSH port of booting VMs, and read the host keys of those that respond."""
     booting = [
         facts.machines[step.target]
-        for step in look.waits
+        for step in scope.waits
         if step.action is Action.AWAIT_BOOT and step.target in facts.machines
     ]
     if not booting:
@@ -420,9 +420,9 @@ def _follow_boots(clients: Clients, facts: Facts, look: RefreshScope) -> Facts:
     return replace(facts, machines={**facts.machines, **{machine.name: machine for machine in seen}})
 
 
-def _follow_starts(platform: Platform, clients: Clients, facts: Facts, look: RefreshScope) -> Facts:
-    """Find booting machines that are not running: they failed to start, or have died."""
-    waited = [step.target for step in look.waits if step.action is Action.AWAIT_BOOT]
+def _follow_starts(platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope) -> Facts:
+    """Detect VMs that should be booting but failed to start or have crashed."""
+    waited = [step.target for step in scope.waits if step.action is Action.AWAIT_BOOT]
     booting = [machine for name in waited if (machine := facts.machines.get(name)) and not machine.ssh_open]
     due = [m for m in booting if facts.at - max(m.run.task_at, facts.listed_at) >= TASKS_IDLE_POLL_S]
     if not due:
@@ -439,17 +439,15 @@ def _follow_starts(platform: Platform, clients: Clients, facts: Facts, look: Ref
                 machines[machine.name] = after
             else:
                 del machines[machine.name]
-        elif (
-            not task or task.ended_at is not None
-        ):  # the list lags: believe that a VM is running, but verify that it is not
+        elif not task or task.ended_at is not None:  # the VM list lags: trust "running", but verify "stopped"
             running = clients.proxmox.is_running(machine.node, machine.vmid)
             machines[machine.name] = machine.updated(power="", task="", running=running)
     return replace(facts, machines=machines, listed_at=facts.at)
 
 
-def _follow_locks(clients: Clients, facts: Facts, look: RefreshScope) -> Facts:
-    """Check whether Proxmox has unlocked the machines that wait for it; the list of all VMs shows locks at once."""
-    waited = [step.target for step in look.waits if step.action is Action.AWAIT_UNLOCK]
+def _follow_locks(clients: Clients, facts: Facts, scope: RefreshScope) -> Facts:
+    """Check whether Proxmox has released the awaited locks. The cluster's VM list shows locks without delay."""
+    waited = [step.target for step in scope.waits if step.action is Action.AWAIT_UNLOCK]
     occupied = [machine for name in waited if (machine := facts.machines.get(name)) and machine.is_locked_by_proxmox]
     if not occupied or facts.at - facts.locks_at < TASKS_IDLE_POLL_S:
         return facts
@@ -464,21 +462,21 @@ def _probe_ssh(clients: Clients, machine: Machine) -> Machine:
     try:
         return _with_host_key(clients, machine.updated(ssh_open=True, running=True, power="", task=""))
     except ThemsError:
-        return machine  # no agent yet, or no VM any more; the wait has a deadline
+        return machine  # the agent is not up yet or the VM is gone; the wait has a timeout
 
 
-# How machines are used
+# Role-specific state
 
 
 def _observe_roles(
-    platform: Platform, clients: Clients, facts: Facts, again: RefreshScope | None, asked: Collection[str] | None
+    platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope | None, roles: Collection[str] | None
 ) -> Facts:
-    """Let these roles look at their machines, then note which are healthy, and since when they have no connections."""
+    """Run the roles' observers, then update each VM's health and the time since which a draining VM is idle."""
     seen, there = facts, {tier.role for tier in platform.tiers.values()}
     for role, effects in EFFECTS.items():
-        if role in there and (asked is None or role in asked):
-            seen = effects.look(platform, clients, seen, again)
-    if seen is facts and again and not any(step.action.about.polls_peers for step in again.waits):
+        if role in there and (roles is None or role in roles):
+            seen = effects.observe(platform, clients, seen, scope)
+    if seen is facts and scope and not any(step.action.about.polls_peers for step in scope.waits):
         return facts
     tiers = registry.compute_tier_usages(platform, seen)
     uses = {name: tiers[machine.tier].get(name) for name, machine in seen.machines.items()}

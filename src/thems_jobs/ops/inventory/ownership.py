@@ -1,4 +1,4 @@
-"""Sorts a cluster's VMs: ours, foreign ones that look like ours, and those left by failed clones."""
+"""Classification of a cluster's VMs as managed, unmanaged or orphaned."""
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
@@ -20,114 +20,114 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.inventory.templates import TAG
 
 CLONE_LOST = "its task died and left it locked"
-# What left a machine behind.
+# Causes of orphaned VMs; each completes "left by …".
 FAILED_CLONE = "a failed clone: {}"
-OLD_DUPLICATE = "an OS upgrade, and there is a new machine of its name"
-RENAMED = "somebody who named it {}"
+OLD_DUPLICATE = "an OS upgrade; a new VM now has its name"
+RENAMED = "a manual rename to {}"
 IDLE_TAGS = frozenset(f"phase-{phase}" for phase in IDLE)
-CONTAINER = "it is a container"  # ours are all VMs, so there is no need to check who made it
+CONTAINER = "it is a container"  # containers are never managed
 
 
 def select_candidate_rows(
     platform: Platform, resources: Resources, record: Record | Unknown
 ) -> tuple[list[VmRow], list[UnmanagedVm]]:
-    """Return the VMs that are ours or look like ours, and separately those of them on nodes that do not answer.
+    """Return the VMs that look managed: those on reachable nodes, and those on unreachable nodes.
 
-    Templates and the record VM are left out.
+    Templates and the record VM are excluded.
     """
     intents = {} if isinstance(record, Unknown) else record.intents
-    promised = {intent.vmid: name for name, intent in intents.items()}
-    silent = {node.name: node.problem for node in resources.nodes.values() if not node.is_reachable}
+    reserved = {intent.vmid: name for name, intent in intents.items()}
+    node_problems = {node.name: node.problem for node in resources.nodes.values() if not node.is_reachable}
     rows = [
         row
         for row in resources.vms
         if not row.template
         and row.vmid != platform.proxmox.record_vmid
-        and (row.vmid in promised or resembles_managed_vm(platform, row.vmid, row.name, row.pool, row.tags))
+        and (row.vmid in reserved or resembles_managed_vm(platform, row.vmid, row.name, row.pool, row.tags))
     ]
-    cut_off = [
-        UnmanagedVm(r.vmid, r.name or promised.get(r.vmid, ""), r.pool, f"node {r.node} {silent[r.node]}", r.node,
-                 kept=not IDLE_TAGS.isdisjoint(r.tags))
+    unreachable = [
+        UnmanagedVm(r.vmid, r.name or reserved.get(r.vmid, ""), r.pool, f"node {r.node} {node_problems[r.node]}",
+                    r.node, kept=not IDLE_TAGS.isdisjoint(r.tags))
         for r in rows
-        if r.node in silent and TAG not in r.tags
+        if r.node in node_problems and TAG not in r.tags
     ]  # fmt: skip
-    return [row for row in rows if row.node not in silent], cut_off
+    return [row for row in rows if row.node not in node_problems], unreachable
 
 
-def drop_unreachable(record: Record | Unknown, cut_off: Collection[UnmanagedVm]) -> Record | Unknown:
-    """Given the VMs on offline nodes, return the record without the machines that these are, as they exist already.
+def drop_unreachable(record: Record | Unknown, unreachable: Collection[UnmanagedVm]) -> Record | Unknown:
+    """Return the record without the reservations of VMs that already exist on unreachable nodes.
 
-    Creating them again would give two machines the same name and address once the node is back.
+    Creating them again would duplicate a name and an IP address once the node returns.
     """
     if isinstance(record, Unknown):
         return record
-    away = {vm.vmid for vm in cut_off}
-    return replace(record, intents={n: intent for n, intent in record.intents.items() if intent.vmid not in away})
+    vmids = {vm.vmid for vm in unreachable}
+    return replace(record, intents={n: intent for n, intent in record.intents.items() if intent.vmid not in vmids})
 
 
 def classify_vms(
     platform: Platform, record: Record | Unknown, configs: Mapping[VmRow, VmConfig | None]
 ) -> tuple[dict[str, Machine], list[UnmanagedVm], list[UnmanagedVm]]:
-    """Given these VMs, return our machines, the foreign VMs, and those left by failed clones.
+    """Return the managed VMs by name, the unmanaged VMs, and the orphaned VMs.
 
-    Intents for names that the platform file no longer has a place for are ignored.
+    Reservations for names that the platform file no longer declares are ignored.
     """
     intents = {} if isinstance(record, Unknown) else record.intents
     intents = {name: intent for name, intent in intents.items() if is_declared(platform, name)}
     names = {intent.vmid: name for name, intent in intents.items()}
-    found, strangers, remains = list[Machine](), list[UnmanagedVm](), list[UnmanagedVm]()
+    found, unmanaged, orphaned = list[Machine](), list[UnmanagedVm](), list[UnmanagedVm]()
 
-    def turn_away(row: VmRow, name: str, why: str) -> None:
+    def reject(row: VmRow, name: str, reason: str) -> None:
         if row.vmid in names:
-            taken = f"VM {row.vmid} is taken: {why}"
+            taken = f"VM {row.vmid} is taken: {reason}"
             found.append(replace(build_reserved_machine(platform, names[row.vmid], row.vmid), clone=taken))
         else:
-            strangers.append(UnmanagedVm(row.vmid, name, row.pool, why))
+            unmanaged.append(UnmanagedVm(row.vmid, name, row.pool, reason))
 
     for row, config in configs.items():
         if row.kind != "qemu":
-            turn_away(row, row.name, CONTAINER)
+            reject(row, row.name, CONTAINER)
             continue
         if config is None or config.lock == "create":
             continue  # it disappeared between two requests, or is not finished yet
         if is_image(platform, row.vmid, row.pool, config.description):
             continue  # a template that is, or was just now, being built
-        ours_but_for_pool = _joins_pool_next(platform, row, config)
-        if row.vmid in names and (config.lock == "clone" or ours_but_for_pool):
+        awaits_pool = _joins_pool_next(platform, row, config)
+        if row.vmid in names and (config.lock == "clone" or awaits_pool):
             name = names[row.vmid]
             found.append(
                 replace(build_reserved_machine(platform, name, row.vmid), exists=True, locked="clone", node=row.node)
             )
             continue
         stamp = read_stamp(config.description)
-        why = ownership_problem(platform, row.vmid, config.name, row.pool, stamp)
-        if not why:
+        reason = ownership_problem(platform, row.vmid, config.name, row.pool, stamp)
+        if not reason:
             found.append(_build_machine(platform, row, config))
         elif stamp and stamp.phase in SWITCHED_OFF and row.status != "running" and _only_renamed(platform, row, stamp):
             by = RENAMED.format(config.name)
-            remains.append(UnmanagedVm(row.vmid, stamp.machine, row.pool, by, row.node, kept=True))
-        elif row.vmid not in names and (config.is_half_cloned or (config.lock == "clone" and ours_but_for_pool)):
-            remains.append(UnmanagedVm(row.vmid, config.name, row.pool, FAILED_CLONE.format(CLONE_LOST), row.node))
+            orphaned.append(UnmanagedVm(row.vmid, stamp.machine, row.pool, by, row.node, kept=True))
+        elif row.vmid not in names and (config.is_half_cloned or (config.lock == "clone" and awaits_pool)):
+            orphaned.append(UnmanagedVm(row.vmid, config.name, row.pool, FAILED_CLONE.format(CLONE_LOST), row.node))
         else:
-            turn_away(row, config.name, why)
-    machines, seconds, old = split_duplicates(platform, found)
+            reject(row, config.name, reason)
+    machines, duplicates, old = split_duplicates(platform, found)
     for name, intent in intents.items():
         if name not in machines:
             machines[name] = build_reserved_machine(platform, name, intent.vmid)
-    return machines, [*strangers, *seconds], [*remains, *old]
+    return machines, [*unmanaged, *duplicates], [*orphaned, *old]
 
 
 def split_duplicates(
     platform: Platform, found: Iterable[Machine]
 ) -> tuple[dict[str, Machine], list[UnmanagedVm], list[UnmanagedVm]]:
-    """Given machines, return one of each name, any duplicates as foreign VMs, and those that are only left over.
+    """Return one VM per name, the duplicates (as unmanaged VMs), and idle duplicates (as orphaned VMs).
 
-    A run that was delayed for longer than its lease may have created a machine that another run also created. A person
-    must look into that. The one that serves counts, or else the one that got further, or else the older one. What is
-    left over was kept on a node that went offline; Proxmox forgot its name, so a new machine got it.
+    A run that stalled beyond its lease may have created the same VM as another run. An operator must resolve that. The
+    serving VM is preferred, then the more advanced one, then the older one. An idle duplicate was retained on a node
+    that went offline: Proxmox no longer listed its name, so the name was reused.
     """
     machines: dict[str, Machine] = {}
-    seconds, old = list[UnmanagedVm](), list[UnmanagedVm]()
+    duplicates, old = list[UnmanagedVm](), list[UnmanagedVm]()
 
     def order(machine: Machine) -> tuple[bool, bool, bool, bool, int]:
         serves, drains = machine.phase is Phase.SERVING, machine.phase is Phase.DRAINING
@@ -138,30 +138,29 @@ def split_duplicates(
         if first is not machine and machine.idle:
             old.append(UnmanagedVm(machine.vmid, machine.name, platform.proxmox.pool, OLD_DUPLICATE, machine.node))
         elif first is not machine and machine.exists:
-            why = f"it is a second {machine.name}; the first is VM {first.vmid}"
-            seconds.append(UnmanagedVm(machine.vmid, machine.name, platform.proxmox.pool, why))
-    return machines, seconds, old
+            reason = f"it duplicates the name {machine.name} of VM {first.vmid}"
+            duplicates.append(UnmanagedVm(machine.vmid, machine.name, platform.proxmox.pool, reason))
+    return machines, duplicates, old
 
 
 def compute_other_usage(resources: Resources, machines: Iterable[Machine]) -> dict[str, Node]:
-    """Given our machines, return the nodes with what all other VMs use there."""
-    ours = {m.vmid for m in machines if (m.exists and not m.template) or m.clone == "cloning"}
+    """Return the nodes by name, with only the CPU and memory used by VMs other than `machines`."""
+    managed = {m.vmid for m in machines if (m.exists and not m.template) or m.clone == "cloning"}
     nodes = dict(resources.nodes)
     for row in resources.vms:
-        if row.vmid in ours and not row.template and (node := nodes.get(row.node)):
+        if row.vmid in managed and not row.template and (node := nodes.get(row.node)):
             memory_mib, cores = node.memory_used_mib - row.memory_mib, node.cores_used - row.cores
             nodes[row.node] = replace(node, memory_used_mib=memory_mib, cores_used=cores)
     return nodes
 
 
 def _only_renamed(platform: Platform, row: VmRow, stamp: Stamp) -> bool:
-    """True if a VM that has another name than its stamp says would be ours by that name."""
+    """Return whether a VM would be managed if it still had the name in its stamp."""
     return row.vmid == stamp.vmid and not ownership_problem(platform, row.vmid, stamp.machine, row.pool, stamp)
 
 
 def _joins_pool_next(platform: Platform, row: VmRow, config: VmConfig) -> bool:
-    """True if a VM is ours, or a template's copy, but not in our pool yet: Proxmox adds a clone to its pool last, after
-    unlocking it."""
+    """Return whether a VM is a managed clone without a pool. Proxmox adds a clone to its pool after unlocking it."""
     pool = platform.proxmox.pool
     copy = is_image(platform, row.vmid, pool, config.description)
     return not row.pool and (
@@ -170,14 +169,14 @@ def _joins_pool_next(platform: Platform, row: VmRow, config: VmConfig) -> bool:
 
 
 def build_reserved_machine(platform: Platform, name: str, vmid: int) -> Machine:
-    """Given one of our names and the id reserved for it, return the machine that is to be created."""
+    """Return the placeholder for a VM that has a reserved VMID but does not exist yet."""
     return Machine(name, find_tier(platform, name) or "", vmid, get_address(platform, name))
 
 
 def _build_machine(platform: Platform, row: VmRow, config: VmConfig) -> Machine:
-    """Given a VM that is ours, return it as a machine."""
+    """Convert a managed VM's row and configuration to a Machine."""
     stamp = read_stamp(config.description)
-    assert stamp is not None  # noqa: S101 - `doubts` found none, so there is a stamp
+    assert stamp is not None  # noqa: S101 - `ownership_problem` requires a stamp
     configured = set(build_tags(stamp)) <= set(config.tags)
     return Machine(
         name=config.name,

@@ -1,4 +1,4 @@
-"""Finds the VMs that are becoming templates, whichever run began them, and sees how far along they are."""
+"""Discovery of unfinished template builds and their progress, including builds of earlier runs."""
 
 import re
 from collections.abc import Sequence
@@ -21,12 +21,13 @@ def find_partial_templates(
     platform: Platform, tier_name: str, for_upgrade: bool, clients: Clients, images: Sequence[TemplateCandidate],
     templates: Sequence[TemplateImage], since: float, roles: str,
 ) -> dict[str, Machine]:  # fmt: skip
-    """Given the current templates, return the VMs that are becoming one, and an empty entry for each yet to come.
+    """Return the tier's build VMs by name, with placeholders for builds that have not started.
 
-    A useful one gets the name of the template, or of its copy if there is a template already.
+    A resumable VM is keyed by the template's name, or by the copy's name if a current template exists. Any other is
+    keyed by NAME-VMID.
     """
     tier, address = platform.tiers[tier_name], get_build_address(platform.tiers[tier_name])
-    homes = {template.node for template in templates}
+    nodes = {template.node for template in templates}
     name, copy = tier.template.name, format_copy_name(tier)
     machines = {key: Machine(key, tier_name, 0, address) for key in (name, copy)}
     next_one = copy if templates else name
@@ -34,10 +35,10 @@ def find_partial_templates(
         stamp, config = found.stamp, found.config
         if not stamp or stamp.tier != tier_name or config.is_template or config.lock == "clone":
             continue
-        useless = machines[next_one].exists or found.row.node in homes or len(homes) >= COPIES
-        useless = useless or needs_rebuild(stamp, tier, roles, since)
-        useless = useless or (stamp.promotion is Promotion.PENDING) is not for_upgrade
-        key = f"{name}-{found.row.vmid}" if useless else next_one
+        stale = machines[next_one].exists or found.row.node in nodes or len(nodes) >= COPIES
+        stale = stale or needs_rebuild(stamp, tier, roles, since)
+        stale = stale or (stamp.promotion is Promotion.PENDING) is not for_upgrade
+        key = f"{name}-{found.row.vmid}" if stale else next_one
         blank = Machine(key, tier_name, found.row.vmid, address, node=found.row.node)
         machines[key] = observe_partial_template(clients, blank, config, stamp)
     return machines
@@ -47,16 +48,16 @@ def find_running_build(
     platform: Platform, tier_name: str, clients: Clients, templates: Sequence[TemplateImage],
     resources: Resources, record: Record | Unknown,
 ) -> dict[str, Machine]:  # fmt: skip
-    """Return the machine with the create or copy task of an earlier run, if there is one.
+    """Return the VM of an earlier run's unfinished create or copy task, by name; {} if there is none.
 
-    Until Proxmox has finished, the VM is in no pool and may have no name, so only the task shows that it is ours. A
-    copy's task names the template. So do the tasks of new machines, but their ids are in the record.
+    Until the task ends, the VM is in no pool and may have no name, so only the task identifies it. A copy task names
+    the source template. So do ordinary clone tasks, but their VMIDs are reserved in the record.
     """
     tier = platform.tiers[tier_name]
     ids, sources = {*list_image_vmids(tier)}, {template.vmid for template in templates}
     blank = Machine(format_copy_name(tier) if templates else tier.template.name, tier_name, 0, get_build_address(tier))
-    promised = set() if isinstance(record, Unknown) else {intent.vmid for intent in record.intents.values()}
-    locked = [row for row in resources.vms if row.lock == "clone" and row.vmid in ids - promised]
+    reserved = set() if isinstance(record, Unknown) else {intent.vmid for intent in record.intents.values()}
+    locked = [row for row in resources.vms if row.lock == "clone" and row.vmid in ids - reserved]
     for task in clients.proxmox.list_tasks():
         if task.ended_at is not None or task.user != platform.proxmox.token_id:
             continue
@@ -69,7 +70,7 @@ def find_running_build(
 
 
 def observe_partial_template(clients: Clients, machine: Machine, config: VmConfig, stamp: ImageStamp | None) -> Machine:
-    """Given a VM that is becoming a template, return it as a machine, with its host key if available."""
+    """Return a build VM with its current state, including its host key if available."""
     running = clients.proxmox.is_running(machine.node, machine.vmid)
     ssh_open = running and clients.ssh.is_reachable(machine.address, PROBE_TIMEOUT_S)
     host_key = clients.read_host_key(machine.node, machine.vmid) if ssh_open else ""
@@ -84,20 +85,19 @@ def observe_partial_template(clients: Clients, machine: Machine, config: VmConfi
 
 
 def _first_boot(clients: Clients, machine: Machine) -> str:
-    """Return what a machine's first boot is still doing, or "" if it has finished or there is no cloud-init.
+    """Return what the VM's first boot is still doing; "" if it has finished or there is no cloud-init.
 
-    SSH answers long before the end. The last thing to run is the package upgrade, during which nothing else can be
-    installed.
+    SSH is available long before the end. The last stage is the package upgrade, which blocks other installations.
     """
     try:
-        said = clients.ssh.run(machine.address, ["cloud-init", "status"])
+        result = clients.ssh.run(machine.address, ["cloud-init", "status"])
     except Unreachable as error:
-        return f"it refuses our login: {error.detail.rstrip('.')}"
-    busy = re.search(r"^status: (running|not run|not started)", said.output, re.MULTILINE)
+        return f"SSH login failed: {error.detail.rstrip('.')}"
+    busy = re.search(r"^status: (running|not run|not started)", result.output, re.MULTILINE)
     return "cloud-init is upgrading its packages" if busy else ""
 
 
 def _disk_gib(config: VmConfig) -> int:
-    """Given a configuration, return the size of its disk, or 0 if unknown."""
+    """Return the size of the VM's disk in GiB, or 0 if unknown."""
     size = config.options.get("scsi0", "").rpartition("size=")[2].partition(",")[0]
     return int(float(size[:-1]) * GIB_IN[size[-1]]) if size[-1:] in GIB_IN else 0

@@ -1,4 +1,4 @@
-"""How long the tasks of Proxmox take, and so when it is worth asking whether one has ended."""
+"""Durations of Proxmox tasks, and the polling intervals derived from them."""
 
 from collections.abc import Collection, Iterable, Mapping
 from statistics import fmean
@@ -8,19 +8,18 @@ from thems_jobs.clients.proxmox import Task
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.plan import Action
 
-# Between two reads of the cluster's tasks, if one may have finished: shortest at an age at which earlier ones ended,
-# otherwise a share of its age. An average would fit neither linked clones nor full ones.
+# Polling is fastest at the ages at which earlier tasks ended; otherwise the interval is a fraction of the task's age.
+# An average duration would fit neither linked clones nor full clones.
 TASKS_POLL_S, TASKS_SOONEST_S, TASKS_LATE = 2.0, 0.4, 0.25
-TASKS_NEAR_S = 1.0  # Proxmox tells whole seconds
-TASKS_IDLE_POLL_S = 10.0  # and if none can have finished yet
+TASKS_NEAR_S = 1.0  # Proxmox reports whole seconds
+TASKS_IDLE_POLL_S = 10.0  # while no task can have finished yet
 TASKS = {  # the wait for each kind of Proxmox task
     "qmclone": Action.AWAIT_CLONE, "qmshutdown": Action.AWAIT_STOP, "qmdestroy": Action.AWAIT_DESTROY,
 }  # fmt: skip
 
 
 def measure_task_durations(tasks: Iterable[Task]) -> dict[str, Any]:
-    """Given the cluster's latest tasks, return how many seconds the kinds that we wait for took: on average, and
-    each."""
+    """Return the `Facts` fields `history` (mean seconds) and `task_durations` (all values), by waiting action."""
     seconds: dict[str, list[float]] = {}
     for task in tasks:
         if task.kind in TASKS and task.ended_at is not None and not task.error:
@@ -32,7 +31,7 @@ def measure_task_durations(tasks: Iterable[Task]) -> dict[str, Any]:
 
 
 def is_task_poll_due(facts: Facts, waited: Mapping[str, Action]) -> bool:
-    """True if a task that we wait for may have finished, judging by how long earlier ones took."""
+    """Return whether an awaited task may have finished, based on the durations of earlier tasks."""
     since = facts.at - facts.polled_at
     for name, action in waited.items():
         machine = facts.machines.get(name)
@@ -44,7 +43,7 @@ def is_task_poll_due(facts: Facts, waited: Mapping[str, Action]) -> bool:
 
 
 def compute_poll_interval(runs_s: float, took_s: Collection[float]) -> float:
-    """Given a task's age, and how long earlier ones of its kind took, return how often to ask for it now."""
+    """Return the polling interval in seconds for a task aged `runs_s`, given the durations of earlier ones."""
     if any(abs(runs_s - seconds) <= TASKS_NEAR_S for seconds in took_s):
         return TASKS_SOONEST_S
     if runs_s < 0.9 * min(took_s, default=0.0):

@@ -1,4 +1,4 @@
-"""Finds templates: those that can be cloned, old ones, and VMs that are becoming one."""
+"""Discovery of templates: current ones, old ones, and builds in progress."""
 
 import re
 from collections.abc import Collection, Iterable, Iterator
@@ -10,13 +10,13 @@ from thems_jobs.core.facts import ImageStamp, Machine, Promotion, TemplateImage
 from thems_jobs.core.machines.image import is_image, read_image_stamp, select_newest_builds, templates_to_keep
 from thems_jobs.core.schema.platform import Platform
 
-TAG = "thems-template"  # the tag of all templates that we build
-BASE = re.compile(r"\bbase-(\d+)-disk-")  # in the volume name of a linked clone, with its template's id
+TAG = "thems-template"  # on every template that thems-jobs builds
+BASE = re.compile(r"\bbase-(\d+)-disk-")  # in the volume name of a linked clone, captures the template's VMID
 
 
 @dataclass(frozen=True)
 class TemplateCandidate:
-    """A VM with a template's name. `stamp` is None if we did not build it."""
+    """A VM with a template's name. `stamp` is None if thems-jobs did not build it."""
 
     row: VmRow
     config: VmConfig
@@ -24,17 +24,17 @@ class TemplateCandidate:
 
 
 def find_images(platform: Platform, tier: str, resources: Resources, proxmox: Proxmox) -> Iterator[TemplateCandidate]:
-    """Given a tier, return its templates and VMs becoming one: the VM with the declared id, and all that we made.
+    """Yield a tier's templates and build VMs: the VM with the declared VMID, and all that thems-jobs built.
 
-    VMs with another name or in another pool are left out, and so are those on offline nodes: if the newest template is
-    on one, an older template is cloned.
+    VMs with another name, in another pool or on an offline node are skipped. If the newest template is on an offline
+    node, an older one is therefore cloned.
     """
     wanted, pool = platform.tiers[tier].template, platform.proxmox.pool
     offline = {node.name for node in resources.nodes.values() if not node.online}
     for row in resources.vms:
         if row.node in offline:
-            continue  # we cannot find out what it is
-        # A new VM has no name in the list of all VMs yet.
+            continue  # its configuration cannot be read
+        # A new VM has no name in the cluster's VM list yet.
         if row.vmid != wanted.vmid and (row.pool != pool or row.name not in ("", wanted.name)):
             continue
         config = proxmox.fetch_config(row.node, row.vmid) if row.kind == "qemu" else None
@@ -49,7 +49,7 @@ def find_images(platform: Platform, tier: str, resources: Resources, proxmox: Pr
 def collect_template_facts(
     platform: Platform, resources: Resources, proxmox: Proxmox, among: Collection[Promotion]
 ) -> dict[str, Any]:
-    """Return what `Facts` say about templates: by tier its newest one of these, with its copies; and other builds."""
+    """Return the template fields of `Facts`: each tier's newest template in a state `among`, and all other builds."""
     images = {tier: [*find_images(platform, tier, resources, proxmox)] for tier in platform.tiers}
     found = {tier: select_newest_templates(mine, among) for tier, mine in images.items()}
     others = [t for mine in images.values() for t in _templates(mine) if t.promotion not in among]
@@ -65,18 +65,14 @@ def collect_template_facts(
 def select_newest_templates(
     images: Iterable[TemplateCandidate], among: Collection[Promotion] = (Promotion.DONE,)
 ) -> tuple[TemplateImage, ...]:
-    """Given a tier's templates, return the one that its machines are cloned from now, and its copies on other nodes.
-
-    Templates that are not promoted count only if asked for.
-    """
+    """Return the newest template whose promotion state is in `among`, and its copies on other nodes."""
     templates = [template for template in _templates(images) if template.promotion in among]
     newest = max((template.built_at for template in templates), default=0.0)
     return tuple(sorted((t for t in templates if t.built_at == newest), key=lambda template: template.vmid))
 
 
 def _templates(images: Iterable[TemplateCandidate]) -> list[TemplateImage]:
-    """Return the templates among these VMs. A promotion or its refusal counts for all copies: one's node may have been
-    offline at the time."""
+    """Return the finished templates. A promotion state applies to all copies, because a node may have missed it."""
     templates = [
         TemplateImage(
             found.config.name, found.row.vmid, found.row.node,
@@ -94,7 +90,7 @@ def _templates(images: Iterable[TemplateCandidate]) -> list[TemplateImage]:
 
 
 def find_image_nodes(platform: Platform, tier: str, resources: Resources, proxmox: Proxmox) -> frozenset[str]:
-    """Given a tier, return our online nodes that have the image for its template."""
+    """Return the platform's online nodes that have the tier's cloud image."""
     image = platform.tiers[tier].template.image or ""
     storage = image.partition(":")[0]
     seeing = {s.node for s in resources.storages if s.name == storage and s.active} & {*platform.proxmox.nodes}
@@ -104,40 +100,40 @@ def find_image_nodes(platform: Platform, tier: str, resources: Resources, proxmo
 def find_old_templates(
     platform: Platform, tier: str, images: list[TemplateCandidate], resources: Resources, proxmox: Proxmox
 ) -> dict[str, Machine]:
-    """Given a tier's templates, return by name those beyond the ones to keep, each with the machines that depend on it.
+    """Return the templates beyond the retention count by NAME-VMID, each with its linked clones.
 
-    Only templates that we made, in our pool, count; others are not ours to remove. While any of our machines is on an
-    offline node, nobody can tell which template it depends on, so all are kept.
+    Only managed templates in the platform's pool are considered. While any of the pool's VMs is on an offline node, its
+    template cannot be determined, so all are retained.
     """
     online = {node.name for node in resources.nodes.values() if node.online}
     if any(row.pool == platform.proxmox.pool and row.node not in online for row in resources.vms):
         return {}
-    ours = [
+    managed = [
         (found.stamp, found) for found in images
         if found.stamp and found.config.is_template and found.stamp.tier == tier
         and TAG in found.config.tags and not found.config.protection
     ]  # fmt: skip
-    staying = select_newest_builds((stamp.built_at for stamp, _ in ours), templates_to_keep(platform.tiers[tier]))
+    staying = select_newest_builds((stamp.built_at for stamp, _ in managed), templates_to_keep(platform.tiers[tier]))
     staying += [template.built_at for template in select_newest_templates(images)]  # newer ones may have failed
-    old = [(stamp, found) for stamp, found in ours if stamp.built_at not in staying]
-    rests = _find_linked_clones(platform, resources, proxmox) if old else {}
+    old = [(stamp, found) for stamp, found in managed if stamp.built_at not in staying]
+    clones = _find_linked_clones(platform, resources, proxmox) if old else {}
     return {
         (name := f"{found.config.name}-{found.row.vmid}"): Machine(
             name, tier, found.row.vmid, "", exists=True, node=found.row.node, digest=found.config.digest,
-            locked=found.config.lock, image=stamp, template=True, linked_clones=tuple(rests.get(found.row.vmid, ())),
+            locked=found.config.lock, image=stamp, template=True, linked_clones=tuple(clones.get(found.row.vmid, ())),
         )
         for stamp, found in old
     }  # fmt: skip
 
 
 def _find_linked_clones(platform: Platform, resources: Resources, proxmox: Proxmox) -> dict[int, list[str]]:
-    """Return, by template id, the names of the VMs in our pool whose disks depend on it."""
-    rests: dict[int, list[str]] = {}
+    """Return the names of the pool's linked clones by template VMID."""
+    clones: dict[int, list[str]] = {}
     for row in resources.vms:
         if row.pool != platform.proxmox.pool or row.kind != "qemu":
             continue
         config = proxmox.fetch_config(row.node, row.vmid)
         text = " ".join(config.options.values()) if config else ""
         for vmid in {int(vmid) for vmid in BASE.findall(text)} - {row.vmid}:
-            rests.setdefault(vmid, []).append(row.name or f"VM {row.vmid}")
-    return rests
+            clones.setdefault(vmid, []).append(row.name or f"VM {row.vmid}")
+    return clones

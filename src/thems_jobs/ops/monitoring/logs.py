@@ -1,4 +1,4 @@
-"""What runs have to do with the logs of all machines. They go on if the machine that keeps them is away."""
+"""Access to the central logs during runs. A run continues if the log server is down."""
 
 import logging
 from collections.abc import Iterable
@@ -29,34 +29,34 @@ from thems_jobs.ops.clients import Clients
 
 log = logging.getLogger(__name__)
 
-MAX_ENTRIES = 8  # lines that explain why a run halted
-ARRIVED_S, POLL_S = 8.0, 2.0  # by then, a machine's last lines have arrived
-TIMEOUT_S = 5.0  # whoever takes longer counts as away
-BACKLOG_PROGRAM = "/usr/local/sbin/thems-unsent"  # machines of an earlier version have none
+MAX_ENTRIES = 8  # log entries shown for a halted run
+ARRIVED_S, POLL_S = 8.0, 2.0  # a VM's latest entries arrive within this time
+TIMEOUT_S = 5.0  # a slower host is treated as unreachable
+BACKLOG_PROGRAM = "/usr/local/sbin/thems-unsent"  # may be missing on old VMs
 RUN_LOG_FIELDS = {"machine": "jobs", "app": "thems-jobs"}
 
 
 def find_reachable(platform: Platform, clients: Clients, tier: str) -> dict[str, str]:
-    """Given a tier, return the addresses of its machines that run, by name, once their host keys are known."""
+    """Return {name: IP address} for a tier's running VMs whose host key can be read, and trust those keys."""
     found = dict[str, str]()
     for row in clients.proxmox.fetch_resources().vms:
-        ours = row.pool == platform.proxmox.pool and not row.template and row.status == "running"
-        if ours and find_tier(platform, row.name) == tier and (key := clients.read_host_key(row.node, row.vmid)):
+        managed = row.pool == platform.proxmox.pool and not row.template and row.status == "running"
+        if managed and find_tier(platform, row.name) == tier and (key := clients.read_host_key(row.node, row.vmid)):
             found[row.name] = get_address(platform, row.name)
             clients.ssh.trust_host_keys({found[row.name]: key})
     return found
 
 
 def open_logs(platform: Platform, clients: Clients) -> Logs:
-    """Return the logs of all machines. Raise Unreachable if no machine of the tier runs."""
+    """Return a client for the log server. Raise Unreachable if it is not running."""
     tier = platform.logs.tier if platform.logs else ""
     for name, address in find_reachable(platform, clients, tier).items():
         return Logs(clients.ssh, name, address)
-    raise Unreachable(f"tier {tier}", "the machine that keeps all logs does not run.")
+    raise Unreachable(f"tier {tier}", "the log server is not running.")
 
 
 def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outcome:
-    """Given how a run ended, keep a line about it. If it halted, return it with the last lines that explain why."""
+    """Log a run's outcome. If the run halted, return the outcome with the log entries that explain why."""
     try:
         logs = open_logs(platform, clients)
         logs.write(build_log_entry(outcome))
@@ -66,12 +66,12 @@ def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outco
             with parsing_response("VictoriaLogs", "the query for recent errors"):
                 return replace(outcome, lines=_fetch_last_errors(platform, clients, logs, outcome))
     except ThemsError as error:
-        log.warning("This run is not in the logs of all machines: %s", error)
+        log.warning("This run was not recorded on the log server: %s", error)
     return outcome
 
 
 def build_log_entry(outcome: Outcome) -> dict[str, str]:
-    """Given how a run ended, return the line that is kept of it."""
+    """Return the log entry for a run's outcome. Reports parse its fields and `_msg`, so keep their format."""
     took = humanize.format_seconds(outcome.ended_at - outcome.started_at)
     word = format_outcome(outcome)
     quiet = outcome.exit is ExitCode.OK and not outcome.steps and outcome.started_by.startswith(BY_TIMER)
@@ -85,23 +85,25 @@ def build_log_entry(outcome: Outcome) -> dict[str, str]:
 
 
 def find_shipping_problems(platform: Platform, clients: Clients, facts: Facts) -> list[str]:
-    """Return a sentence for each serving machine whose logs do not arrive, and when the oldest lines will be lost."""
+    """Return a warning for each serving VM with a log backlog, and one if the log server is unreachable."""
     if platform.logs is None:
         return []
     machines = [m for m in facts.machines.values() if m.reachable and m.phase is Phase.SERVING]
     queues = zip(machines, clients.clock.map_parallel(partial(fetch_log_queue, clients), machines), strict=True)
-    said = [backlog_warning(machine.name, queue, facts.at, platform.time_zone) for machine, queue in queues if queue]
+    warnings = [
+        backlog_warning(machine.name, queue, facts.at, platform.time_zone) for machine, queue in queues if queue
+    ]
     try:
         open_logs(platform, clients).find("_time:1m | limit 1", answer_s=TIMEOUT_S)
     except ThemsError as error:
-        said.insert(0, f"{error.subject}: {error.detail} Until it is back, all machines keep their logs.")
-    return [sentence for sentence in said if sentence]
+        warnings.insert(0, f"{error.subject}: {error.detail} All VMs buffer their logs until it is back.")
+    return [message for message in warnings if message]
 
 
 def fetch_page_latencies(
     platform: Platform, clients: Clients, machines: Iterable[str], since: float
 ) -> dict[str, tuple[float, float]]:
-    """Return within how many ms half of each machine's pages came, and 95 %; {} if nobody can tell."""
+    """Return {VM name: (median, 95th percentile)} of page response times in ms; {} if the logs are unavailable."""
     if platform.logs is None:
         return {}
     try:
@@ -113,7 +115,7 @@ def fetch_page_latencies(
 
 
 def fetch_log_queue(clients: Clients, machine: Machine) -> LogBacklog | None:
-    """Return how many of a machine's log lines wait to be sent; None if it does not say."""
+    """Return a VM's backlog of unsent log entries, or None if it is unavailable."""
     try:
         return parse_backlog(clients.ssh.run(machine.address, ["sudo", BACKLOG_PROGRAM], "", TIMEOUT_S).output)
     except ThemsError:
@@ -121,7 +123,7 @@ def fetch_log_queue(clients: Clients, machine: Machine) -> LogBacklog | None:
 
 
 def _fetch_last_errors(platform: Platform, clients: Clients, logs: Logs, outcome: Outcome) -> tuple[str, ...]:
-    """Return the last error of the machines at which the run halted, with what led to it; () if they noted none."""
+    """Return the last error logged by the VMs at which the run halted, with its context; () if there is none."""
     named = dict.fromkeys(refusal.subject for refusal in outcome.refusals)
     machines = [name for name in named if find_tier(platform, name)]
     query, until = build_errors_query(machines, outcome.started_at), clients.clock.now() + ARRIVED_S

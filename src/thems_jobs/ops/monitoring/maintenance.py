@@ -1,6 +1,6 @@
-"""While a run works on machines, Zabbix tells nobody that they are away. If the run dies, that ends by itself.
+"""Zabbix maintenance windows that suppress alerts while a run works on VMs. They expire if the run dies.
 
-Machines that begin to serve meanwhile are known at once.
+VMs that start serving during the run are registered in Zabbix immediately.
 """
 
 import logging
@@ -19,24 +19,21 @@ from thems_jobs.ops.monitoring.zabbix import open_zabbix, sync_hosts
 log = logging.getLogger(__name__)
 
 DURATION_S, RENEW_S = 300.0, 60.0  # Zabbix ends it at the next full minute
-START_TIMEOUT_S = 5.0  # how long a run waits at most until Zabbix knows of its work; only once if that is in vain
+START_TIMEOUT_S = 5.0  # maximum wait for a window to start; not repeated while Zabbix is unresponsive
 
 
 class MaintenanceWindow:
-    """What one job does, as Zabbix knows it: maintenances, kept up to date by a thread of its own.
-
-    Without a Zabbix, nothing happens.
-    """
+    """The Zabbix maintenance window of one job, renewed by a background thread. It does nothing without Zabbix."""
 
     def __init__(self, platform: Platform, clients: Clients) -> None:
         self._platform, self._clients = platform, clients
         self._names = set[str]()
-        self._asked, self._known, self._over = threading.Event(), threading.Event(), threading.Event()
-        self._answers = True
+        self._wake, self._confirmed, self._ended = threading.Event(), threading.Event(), threading.Event()
+        self._responsive = True
         self._thread: threading.Thread | None = None
 
     def wrap(self, job: Job) -> Job:
-        """Return the job with its steps announced before they begin."""
+        """Wrap a job so that each VM is put into maintenance before its first step."""
         if self._platform.zabbix is None:
             return job
 
@@ -44,63 +41,60 @@ class MaintenanceWindow:
             self._announce([facts.machines[s.target] for s in steps if s.target in facts.machines])
             done = job.perform(steps, facts)
             if any(step.action is Action.SERVE for step in steps):
-                self._asked.set()  # so that Zabbix knows the machine now, not when the run ends
+                self._wake.set()  # register the VM now, not at the end of the run
             return done
 
         return replace(job, perform=perform)
 
     def _announce(self, machines: Sequence[Machine]) -> None:
-        """Have Zabbix know that these are worked on, and wait for that if it watches any of them."""
+        """Add VMs to the window. Wait for Zabbix to confirm if any of them is serving, and therefore monitored."""
         new = [machine for machine in machines if machine.name not in self._names]
         if not new:
             return
-        self._known.clear()
+        self._confirmed.clear()
         self._names |= {machine.name for machine in new}
-        self._asked.set()
+        self._wake.set()
         if self._thread is None:
-            self._thread = threading.Thread(target=self._renew_loop, name="planned work", daemon=True)
+            self._thread = threading.Thread(target=self._renew_loop, name="maintenance", daemon=True)
             self._thread.start()
-        if (
-            self._answers
-            and any(machine.phase is Phase.SERVING for machine in new)
-            and not self._known.wait(START_TIMEOUT_S)
-        ):
-            self._answers = False
+        monitored = any(machine.phase is Phase.SERVING for machine in new)
+        if self._responsive and monitored and not self._confirmed.wait(START_TIMEOUT_S):
+            self._responsive = False
 
     def _renew_loop(self) -> None:
-        made = [""]  # the maintenances, the newest last
-        while not self._over.is_set():
-            self._asked.clear()
+        made = [""]  # maintenance IDs, newest last
+        while not self._ended.is_set():
+            self._wake.clear()
             try:
-                zabbix = open_zabbix(self._platform, self._clients)  # each time: its machine may be replaced
+                zabbix = open_zabbix(self._platform, self._clients)  # reconnect: its VM may be replaced
                 until = self._clients.clock.now() + DURATION_S
                 made.append(zabbix.start_maintenance(self._platform.name, sorted(self._names), until, made[-1]))
-                self._answers = True
-                if not self._asked.is_set():
-                    self._known.set()
+                self._responsive = True
+                if not self._wake.is_set():
+                    self._confirmed.set()
                 if sync_hosts(self._platform, self._clients, zabbix).create:
-                    self._asked.set()  # these are worked on, too
+                    self._wake.set()  # extend the window to the new hosts
             except ThemsError as error:
-                log.info("Zabbix does not know of this work, and may tell people of it: %s", error)
-                self._answers = False
-                self._known.set()
-            if not self._over.is_set():
-                self._asked.wait(RENEW_S)
+                log.info("No Zabbix maintenance window, so this run may trigger alerts: %s", error)
+                self._responsive = False
+                self._confirmed.set()
+            if not self._ended.is_set():
+                self._wake.wait(RENEW_S)
         try:
             zabbix = open_zabbix(self._platform, self._clients)
             sync_hosts(self._platform, self._clients, zabbix)
-            self._answers = True
+            self._responsive = True
             zabbix.end_maintenances(made)
-        except ThemsError as error:  # the maintenances end by themselves
+        except ThemsError as error:  # the windows expire on their own
             log.info("%s", error)
-            self._answers = False
+            self._responsive = False
 
     def end(self, within_s: float) -> None:
-        """Have Zabbix know what machines there are now, and that the work is over, if that is possible in time."""
+        """Sync the hosts and end the window, waiting at most `within_s` seconds."""
         if self._thread is None:
             return
-        self._over.set()
-        self._asked.set()
+        self._ended.set()
+        self._wake.set()
         self._thread.join(within_s)
-        if self._thread.is_alive() or not self._answers:
-            log.warning("Zabbix does not know of the changes yet, but will within minutes.")
+        if self._thread.is_alive() or not self._responsive:
+            log.warning("Zabbix is not updated yet; it will be within minutes.")

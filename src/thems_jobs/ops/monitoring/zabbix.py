@@ -1,4 +1,4 @@
-"""What runs have to do with Zabbix. They go on without it: what they could not tell it, the next comparison does."""
+"""Access to Zabbix during runs. A run continues if Zabbix is down; the next sync catches up."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -23,19 +23,19 @@ from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.monitoring.logs import find_reachable
 from thems_jobs.tls import create_context
 
-TIMEOUT_S = 60.0  # to import all templates is a lot of work
+TIMEOUT_S = 60.0  # importing all templates is slow
 PASSWORD_LENGTH = 20
 
 
 def open_zabbix(platform: Platform, clients: Clients) -> Zabbix:
-    """Return the Zabbix that watches a platform. Raise Unreachable if it is ours, and its machine does not run."""
+    """Return a client for the platform's Zabbix. Raise Unreachable if it is built in and its VM is not running."""
     settings = platform.zabbix
-    assert settings  # noqa: S101 - who asks knows that there is one
-    if settings.address:
-        url, token = urlsplit(settings.address), read_text(Path(settings.token_file or ""), "token", SECRET_LIMIT)
+    assert settings  # noqa: S101 - callers check that Zabbix is configured
+    if settings.url:
+        url, token = urlsplit(settings.url), read_text(Path(settings.token_file or ""), "token", SECRET_LIMIT)
         trusted = create_context(settings.ca_file)
         connect = partial(HTTPSConnection, url.hostname or "", url.port, timeout=TIMEOUT_S, context=trusted)
-        return Zabbix(settings.address, connect, token.strip(), url.path)
+        return Zabbix(settings.url, connect, token.strip(), url.path)
     name, address = _machine_of(platform, clients)
     return Zabbix(
         name, partial(_connect_via_ssh, clients.ssh, address), derive_secret(read_master_key(platform), "jobs")
@@ -43,36 +43,36 @@ def open_zabbix(platform: Platform, clients: Clients) -> Zabbix:
 
 
 def open_ui_tunnel(platform: Platform, clients: Clients) -> tuple[str, Callable[[socket], None]]:
-    """Return the password of the account `operator` of our Zabbix, and what lets a browser's connection speak with it.
+    """Return the built-in Zabbix's `operator` password, and a function that forwards a socket to its web UI.
 
-    Raise UsageError if it is not ours, and Unreachable if its machine does not run.
+    Raise UsageError if an existing Zabbix server is used, and Unreachable if the monitoring VM is not running.
     """
-    if platform.zabbix and platform.zabbix.address:
-        raise UsageError("usage", "--page", [f"your Zabbix has its pages at {platform.zabbix.address}."])
+    if platform.zabbix and platform.zabbix.url:
+        raise UsageError("usage", "--web-ui", [f"your Zabbix server's web UI is at {platform.zabbix.url}."])
     _, address = _machine_of(platform, clients)
 
-    def pass_on(connection: socket) -> None:
+    def forward(connection: socket) -> None:
         with connection:
             clients.ssh.forward(address, UI_PORT, connection)
 
-    return derive_secret(read_master_key(platform), "operator")[:PASSWORD_LENGTH], pass_on
+    return derive_secret(read_master_key(platform), "operator")[:PASSWORD_LENGTH], forward
 
 
 def _machine_of(platform: Platform, clients: Clients) -> tuple[str, str]:
-    """Return name and address of the machine that has our Zabbix."""
+    """Return the name and IP address of the VM that runs the built-in Zabbix."""
     tier = platform.logs.tier if platform.logs else ""
     for name, address in find_reachable(platform, clients, tier).items():
         return name, address
-    raise Unreachable(f"tier {tier}", "the machine that has Zabbix does not run.")
+    raise Unreachable(f"tier {tier}", "the Zabbix VM is not running.")
 
 
 def read_master_key(platform: Platform) -> str:
-    """Return the text from which the secrets of all agents are made."""
+    """Return the key from which the Zabbix secrets are derived; "" without Zabbix."""
     return read_text(Path(platform.zabbix.key_file), "key", SECRET_LIMIT).strip() if platform.zabbix else ""
 
 
 def _connect_via_ssh(ssh: Ssh, address: str) -> HTTPConnection:
-    """Return a connection to the pages of our Zabbix, which only their own machine can reach."""
+    """Connect to the built-in Zabbix frontend through SSH, because it only listens on localhost."""
     connection = HTTPConnection("127.0.0.1")
     connection.sock = ssh.open_tunnel(address, UI_PORT)
     connection.sock.settimeout(TIMEOUT_S)
@@ -80,7 +80,7 @@ def _connect_via_ssh(ssh: Ssh, address: str) -> HTTPConnection:
 
 
 def sync_hosts(platform: Platform, clients: Clients, zabbix: Zabbix) -> Changes:
-    """Have Zabbix know exactly the machines that there are; return what was changed. Raise ThemsError if that fails."""
+    """Sync the Zabbix hosts with the existing VMs and return the changes. Raise ThemsError on failure."""
     sync_templates(zabbix)
     vms = _vms(platform, clients)
     changes = compare(
@@ -93,7 +93,7 @@ def sync_hosts(platform: Platform, clients: Clients, zabbix: Zabbix) -> Changes:
 
 
 def sync_templates(zabbix: Zabbix) -> None:
-    """Have Zabbix know our templates as they are now. Raise ThemsError if that fails."""
+    """Import the platform's templates into Zabbix if they have changed. Raise ThemsError on failure."""
     there = zabbix.fetch_template_versions([*templates.STOCK_TEMPLATES, templates.MACHINE])
     document = templates.build_export(there)
     if there.get(templates.MACHINE) != templates.compute_version(document):
@@ -103,7 +103,7 @@ def sync_templates(zabbix: Zabbix) -> None:
 
 
 def _vms(platform: Platform, clients: Clients) -> list[Vm]:
-    """Return the cluster's VMs that may be ours. Its list has the names of new ones only after seconds."""
+    """Return the VMs that may be managed. A new VM's name takes seconds to appear in the cluster's VM list."""
     seen, found = clients.proxmox.fetch_resources(), list[Vm]()
     for row in seen.vms:
         if not row.template and (row.pool == platform.proxmox.pool or not row.name):
@@ -116,6 +116,6 @@ def _vms(platform: Platform, clients: Clients) -> list[Vm]:
 
 
 def convert_vm_row(row: VmRow) -> Vm:
-    """Given a VM as the cluster lists it, return what counts here. On a node that is down, it may run."""
+    """Convert a row of the cluster's VM list. A VM on an offline node is assumed to be running."""
     phases = [phase for phase in Phase if f"phase-{phase}" in row.tags]
     return Vm(row.vmid, row.name, phases[0] if phases else None, row.status != "stopped")

@@ -1,4 +1,4 @@
-"""Balancers: their lists of web machines, and the VRRP address that one of them has."""
+"""Load balancers: Ansible variables, backend lists, the public certificate and the VIP."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -8,7 +8,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from thems_jobs.clients.certificates import fetch_pem as fetch_certificate
-from thems_jobs.clients.certificates import inspect_certificate as look_at_certificate
+from thems_jobs.clients.certificates import inspect_certificate
 from thems_jobs.clients.certificates import install as install_certificate
 from thems_jobs.config.certificate_file import read_certificate
 from thems_jobs.core.certificate import Certificate, certificates_due
@@ -27,84 +27,90 @@ from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import vrrp
 
-LARGEST_CACHE_MIB = 4095  # haproxy's limit
+LARGEST_CACHE_MIB = 4095  # the limit of HAProxy's `total-max-size`
 
 
 def build_variables(platform: Platform, name: str) -> dict[str, Any]:
     """Return the variables for the Ansible role `balancer`."""
     tier, balancing, edges = platform.tiers[name], platform.balancing, platform.edges or Edges({})
+    web = platform.tiers[balancing.web_tier]
     return {
         "balancer_port": balancing.port,
         "balancer_health_port": tier.health.port,
         "balancer_health_path": tier.health.path,
-        "balancer_server_health_path": platform.tiers[balancing.web_tier].health.path,
-        "balancer_vrrp_address": balancing.address,
-        "balancer_limits": get_rate_limits(platform),
-        # The shop asks for its own pages, too.
-        "balancer_unlimited": [*balancing.unlimited, *summarize_networks(platform.tiers[balancing.web_tier].network)],
-        "balancer_in_front": [*balancing.in_front, *(host.address for host in edges.hosts.values())],
-        "balancer_server_pages": platform.tiers[balancing.web_tier].php_workers,
+        "balancer_server_health_path": web.health.path,
+        "balancer_vrrp_address": balancing.vip,
+        "balancer_rate_limits": _name_rate_limit_buckets(get_rate_limits(platform)),
+        # The web servers are allowlisted, because the shop requests its own pages.
+        "balancer_rate_limit_allowlist": [*balancing.rate_limit_allowlist, *summarize_networks(web.network)],
+        "balancer_trusted_proxies": [*balancing.trusted_proxies, *(host.address for host in edges.hosts.values())],
+        "balancer_server_maxconn": web.php_workers,
         **_https(platform),
         **_page_cache(platform, tier),
         **_media_cache(platform, tier),
         **_uploads(platform),
         **_watchdog(platform),
-        **vrrp.build_variables(tier, balancing.address, balancing.router_id),
+        **vrrp.build_variables(tier, balancing.vip, balancing.router_id),
     }
 
 
-def _https(platform: Platform) -> dict[str, Any]:
-    """Return how visitors' connections are encrypted: by the balancers, or by somebody in front of them."""
-    https = platform.balancing.https
-    if https and https.authority:
-        from thems_jobs.clients.acme import compute_thumbprint  # it takes a while to import
+def _name_rate_limit_buckets(limits: dict[str, int]) -> dict[str, int]:
+    """Key the limits by HAProxy's bucket names. `password` stays: deployed releases send it in X-Costly."""
+    return {"password" if kind == "password_reset" else kind: limit for kind, limit in limits.items()}
 
-        account = {"balancer_authority_account": compute_thumbprint(https.authority)}
-        return {"balancer_https_port": https.port, "balancer_https_only_s": https.only_s, **account}
+
+def _https(platform: Platform) -> dict[str, Any]:
+    """Return the TLS variables. TLS is terminated by the load balancers or by a proxy in front of them."""
+    https = platform.balancing.https
+    if https and https.acme:
+        from thems_jobs.clients.acme import compute_thumbprint  # slow to import
+
+        account = {"balancer_acme_thumbprint": compute_thumbprint(https.acme)}
+        return {"balancer_https_port": https.port, "balancer_hsts_max_age_s": https.hsts_max_age_s, **account}
     if https:
         digest = read_certificate(Path(https.certificate_file)).digest
-        settings = {"balancer_https_port": https.port, "balancer_https_only_s": https.only_s}
+        settings = {"balancer_https_port": https.port, "balancer_hsts_max_age_s": https.hsts_max_age_s}
         return settings | {"balancer_certificate": digest}
-    return {"balancer_visitors_speak": platform.shop.address.partition(":")[0] if platform.shop else "http"}
+    return {"balancer_client_scheme": platform.shop.url.partition(":")[0] if platform.shop else "http"}
 
 
 def _page_cache(platform: Platform, tier: Tier) -> dict[str, Any]:
-    """Return whose pages the balancers keep in memory, and which of them tell each other of new ones."""
-    if platform.shop is None or not platform.balancing.page_memory_s:
+    """Return the page cache variables: TTL, cached hosts, and the peers that receive purges."""
+    if platform.shop is None or not platform.balancing.page_cache_ttl_s:
         return {}
     return {
-        "balancer_pages_s": platform.balancing.page_memory_s,
-        "balancer_pages_host": urlsplit(platform.shop.address).netloc,
-        "balancer_pages_names": list(platform.balancing.https.names) if platform.balancing.https else [],
+        "balancer_cache_ttl_s": platform.balancing.page_cache_ttl_s,
+        "balancer_cache_host": urlsplit(platform.shop.url).netloc,
+        "balancer_cache_names": list(platform.balancing.https.extra_domains) if platform.balancing.https else [],
         "balancer_peers": list(list_addresses(tier.network)),
     }
 
 
 def list_secrets(platform: Platform, _tier: str) -> dict[str, Any]:
-    """Return the paths of visitors' certificate and the mail account's password, on the machine that runs the jobs."""
+    """Return the control node's paths of the public certificate and the watchdog's SMTP password."""
     https, found = platform.balancing.https, dict[str, Any]()
     if https and https.certificate_file:
         found["balancer_secrets"] = {"certificate_file": https.certificate_file}
-    if platform.zabbix and platform.zabbix.mail_to and platform.shop and platform.shop.mail_login:
-        found["watch_secrets"] = {"password_file": platform.shop.mail_login.password_file}
+    if platform.zabbix and platform.zabbix.watchdog_email and platform.shop and platform.shop.smtp_login:
+        found["watchdog_secrets"] = {"password_file": platform.shop.smtp_login.password_file}
     return found
 
 
 def _media_cache(platform: Platform, tier: Tier) -> dict[str, Any]:
-    """Return which buckets of the object store the balancers serve, and how much of them they keep in memory."""
+    """Return the buckets that the load balancers serve, and the size of their media cache."""
     buckets = platform.store.buckets if platform.store else {}
     uploads = platform.shop.uploads if platform.shop else None
     served = {bucket.path: name for name, bucket in buckets.items() if bucket.path}
     return {
-        "balancer_pictures": served,
-        "balancer_pictures_host": urlsplit(uploads.address).netloc if uploads else "",
-        "balancer_pictures_from": [url.removeprefix("http://") for url in list_endpoints(platform)] if served else [],
-        "balancer_pictures_mib": min(tier.memory_mib // 4, LARGEST_CACHE_MIB),
+        "balancer_media": served,
+        "balancer_media_host": urlsplit(uploads.url).netloc if uploads else "",
+        "balancer_store_nodes": [url.removeprefix("http://") for url in list_endpoints(platform)] if served else [],
+        "balancer_media_cache_mib": min(tier.memory_mib // 4, LARGEST_CACHE_MIB),
     }
 
 
 def _uploads(platform: Platform) -> dict[str, Any]:
-    """Return where web machines reach the store, and which addresses may do so."""
+    """Return the port through which the web servers reach object storage, and the IP addresses allowed to use it."""
     cluster = platform.store.cluster if platform.store else None
     if cluster is None or platform.shop is None or platform.shop.uploads is None:
         return {}
@@ -116,26 +122,26 @@ def _uploads(platform: Platform) -> dict[str, Any]:
 
 
 def _watchdog(platform: Platform) -> dict[str, Any]:
-    """Return whom a balancer writes to when the monitoring machine is dead, and how."""
+    """Return the variables of the watchdog, which sends an email when the monitoring VM is down."""
     zabbix, logs, shop = platform.zabbix, platform.logs, platform.shop
-    if zabbix is None or not zabbix.mail_to or logs is None or shop is None:
+    if zabbix is None or not zabbix.watchdog_email or logs is None or shop is None:
         return {}
-    user = shop.mail_login.user if shop.mail_login else ""
-    sender = user if "@" in user else f"thems-jobs@{urlsplit(shop.address).hostname}"
+    user = shop.smtp_login.user if shop.smtp_login else ""
+    sender = user if "@" in user else f"thems-jobs@{urlsplit(shop.url).hostname}"
     return {
-        "watch_monitor": f"{logs.address}:{platform.tiers[logs.tier].health.port}",
-        "watch_pages": list_watchdog_endpoints(platform),
-        "watch_address": platform.balancing.address,
-        "watch_mail": {"relay": shop.mail_relay, "user": user, "from": sender, "to": zabbix.mail_to},
+        "watchdog_monitor": f"{logs.vip}:{platform.tiers[logs.tier].health.port}",
+        "watchdog_pages": list_watchdog_endpoints(platform),
+        "watchdog_address": platform.balancing.vip,
+        "watchdog_mail": {"relay": shop.smtp_relay, "user": user, "from": sender, "to": zabbix.watchdog_email},
     }
 
 
-def observe_role(platform: Platform, clients: Clients, facts: Facts, again: RefreshScope | None) -> Facts:
-    """Ask all balancers that may be configured, in parallel.
+def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope | None) -> Facts:
+    """Query all load balancers that may be configured, in parallel.
 
-    If a run died while creating one, it may have the VRRP address although its stamp does not say that it serves.
+    A load balancer left by an interrupted run may hold the VIP although it is not stamped as serving.
     """
-    if again is not None and not _is_affected(platform, facts, again):
+    if scope is not None and not _is_affected(platform, facts, scope):
         return facts
     hosts = {
         machine.name: machine
@@ -144,45 +150,47 @@ def observe_role(platform: Platform, clients: Clients, facts: Facts, again: Refr
     }
     views = clients.balancers.fetch_states({name: machine.address for name, machine in hosts.items()})
     serving = {name: view for name, view in views.items() if hosts[name].phase is Phase.SERVING}
-    aside = {name: view for name, view in views.items() if name not in serving}
-    address = platform.balancing.address
+    not_serving = {name: view for name, view in views.items() if name not in serving}
+    address = platform.balancing.vip
     holders = tuple(name for name, view in views.items() if isinstance(view, BackendList) and address in view.holds)
-    facts = facts.updated(replace(facts.get(BalancerFacts), serving=serving, not_serving=aside, vip_holders=holders))
-    held = _observe_certificates(platform, clients, facts, again)
+    facts = facts.updated(
+        replace(facts.get(BalancerFacts), serving=serving, not_serving=not_serving, vip_holders=holders)
+    )
+    held = _observe_certificates(platform, clients, facts, scope)
     return facts.updated(replace(facts.get(BalancerFacts), certificates=held)) if held else facts
 
 
 def _observe_certificates(
-    platform: Platform, clients: Clients, facts: Facts, again: RefreshScope | None
+    platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope | None
 ) -> dict[str, Certificate | None]:
-    """Return visitors' certificate by balancer. A balancer that does not answer is left out."""
+    """Return the public certificate by load balancer, omitting unreachable ones. One from a file has the key ""."""
     https, known = platform.balancing.https, facts.get(BalancerFacts).certificates
     if https is None:
         return {}
-    if not https.authority:
+    if not https.acme:
         return {**known} if known else {"": read_certificate(Path(https.certificate_file))}
     there = facts.get(BalancerFacts).reachable.keys()
-    asked = there if again is None else {name for name in there if name in again.touched or name not in known}
+    names = there if scope is None else {name for name in there if name in scope.touched or name not in known}
     held = {name: one for name, one in known.items() if name in there}
-    for name in sorted(asked):
+    for name in sorted(names):
         with suppress(Unreachable, StepFailed):
-            held[name] = look_at_certificate(clients.ssh, name, facts.machines[name].address)
+            held[name] = inspect_certificate(clients.ssh, name, facts.machines[name].address)
     return held
 
 
-def _is_affected(platform: Platform, facts: Facts, again: RefreshScope) -> bool:
-    """True if a step may have changed the balancers' lists or what they see, or if we are waiting for them.
+def _is_affected(platform: Platform, facts: Facts, scope: RefreshScope) -> bool:
+    """Return whether a step may have changed the backend lists or backend health, or is waiting for them.
 
-    A web machine that is still being created is not in any list.
+    A web server that is still being built is not in any backend list.
     """
     web = platform.balancing.web_tier
-    making = {m.name for m in facts.list_machines(web) if m.phase in (None, Phase.BUILDING) and not m.run.warm}
-    names = (again.touched - making) | {step.target for step in again.waits if step.action.about.polls_peers}
+    building = {m.name for m in facts.list_machines(web) if m.phase in (None, Phase.BUILDING) and not m.run.warm}
+    names = (scope.touched - building) | {step.target for step in scope.waits if step.action.about.polls_peers}
     return any(find_tier(platform, name) in (web, platform.balancing.balancer_tier) for name in names)
 
 
 def copy_backend_list(platform: Platform, clients: Clients, facts: Facts, balancers: Sequence[Machine]) -> None:
-    """Give new balancers the same list and certificate as their peers. One that was switched off has old ones."""
+    """Give new load balancers the current backend list and certificate. A woken VM has outdated ones."""
     port = platform.tiers[platform.balancing.web_tier].health.port
     weights = {Phase.SERVING: FULL_WEIGHT, Phase.DRAINING: 0}
     table: dict[str, tuple[str, int | None]] = {
@@ -198,22 +206,22 @@ def copy_backend_list(platform: Platform, clients: Clients, facts: Facts, balanc
 
 
 def issue_certificate(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Give a balancer visitors' certificate: the one that another has, or a new one from the authority."""
+    """Install the public certificate on a load balancer: a peer's if it is current, or a new one from the ACME CA."""
     https = platform.balancing.https
-    authority = https.authority if https else None
-    assert authority  # noqa: S101 - otherwise there is no such step
+    acme = https.acme if https else None
+    assert acme  # noqa: S101 - otherwise there is no such step
     if not _copy_peer_certificate(platform, clients, facts, facts.machines[step.target]):
-        from thems_jobs.clients.acme import request_certificate  # it takes a while to import
+        from thems_jobs.clients.acme import request_certificate  # slow to import
 
-        pem = request_certificate(authority, list_certificate_domains(platform))
+        pem = request_certificate(acme, list_certificate_domains(platform))
         install_certificate(clients.ssh, step.target, facts.machines[step.target].address, pem)
     return {}
 
 
 def _copy_peer_certificate(platform: Platform, clients: Clients, facts: Facts, balancer: Machine) -> bool:
-    """Copy the certificate of another balancer, if one has what visitors need; return whether that is so."""
+    """Copy a current certificate from another load balancer. Return whether there was one."""
     https, held = platform.balancing.https, facts.get(BalancerFacts).certificates
-    if https is None or not https.authority:  # then Ansible has brought it from its file
+    if https is None or not https.acme:  # Ansible installs a certificate from a file
         return False
     others = held.keys() - certificates_due(held, list_certificate_domains(platform), facts.at).keys() - {balancer.name}
     for name in sorted(others):
@@ -224,7 +232,7 @@ def _copy_peer_certificate(platform: Platform, clients: Clients, facts: Facts, b
 
 
 def switch_over(_platform: Platform, clients: Clients, facts: Facts, balancer: Machine) -> None:
-    """Make a balancer hand its VRRP address to a peer. One that does not answer has none to hand over."""
+    """Move the VIP from a load balancer to a peer. An unreachable one is assumed not to hold it."""
     if not isinstance(facts.get(BalancerFacts).serving.get(balancer.name), Unknown):
         clients.balancers.switch_over(balancer.name, balancer.address)
 
@@ -232,8 +240,8 @@ def switch_over(_platform: Platform, clients: Clients, facts: Facts, balancer: M
 EFFECTS = Effects(
     variables=build_variables,
     secrets=list_secrets,
-    look=observe_role,
-    begin=copy_backend_list,
-    hand_over=switch_over,
-    steps={Action.CERTIFY: issue_certificate},
+    observe=observe_role,
+    prepare=copy_backend_list,
+    switch_over=switch_over,
+    steps={Action.ISSUE_CERTIFICATE: issue_certificate},
 )

@@ -1,4 +1,4 @@
-"""The members of the database cluster: read in parallel, changed one by one."""
+"""Galera members: queried in parallel, changed one at a time."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -37,63 +37,63 @@ from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import proxy
 from thems_jobs.ops.roles.proxy import query_proxies
 
-NEW_VIEW_S = 10.0  # by then the others agree that a member has left, even if its goodbye was lost (5 s)
+NEW_VIEW_S = 10.0  # for a new cluster view after a member leaves, even if its leave message is lost (5 s)
 POLL_S = 0.2
-FRESH_S = 4.0  # between two looks at all members and proxies, while a machine is on its way to them
+FRESH_S = 4.0  # interval for polling all members and proxies while a node is booting or joining
 
 
-def observe_role(platform: Platform, clients: Clients, facts: Facts, again: RefreshScope | None) -> Facts:
-    """Ask members and proxies again if any of them was touched, or if we are waiting for one."""
-    if again is not None and not _is_affected(platform, again) and not _due(platform, clients, facts, again):
+def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope | None) -> Facts:
+    """Query the members and proxies, unless no step has changed one or is waiting for one."""
+    if scope is not None and not _is_affected(platform, scope) and not _due(platform, clients, facts, scope):
         return facts
-    window_s = 0.0 if again and again.last else None
-    return _observe_passwords(platform, clients, observe_databases(platform, clients, facts, window_s), again)
+    window_s = 0.0 if scope and scope.last else None
+    return _observe_passwords(platform, clients, observe_databases(platform, clients, facts, window_s), scope)
 
 
-def _is_affected(platform: Platform, again: RefreshScope) -> bool:
-    """True if a step has touched a member or a proxy, or waits for what the others say of one."""
-    asking = [s.target for s in again.waits if s.action.about.polls_peers and s.action is not Action.AWAIT_SYNC]
-    tiers = {find_tier(platform, name) or "" for name in (*again.touched, *asking)}
+def _is_affected(platform: Platform, scope: RefreshScope) -> bool:
+    """Return whether a step has changed a member or a proxy, or is waiting for its peers' view of one."""
+    waiting = [s.target for s in scope.waits if s.action.about.polls_peers and s.action is not Action.AWAIT_SYNC]
+    tiers = {find_tier(platform, name) or "" for name in (*scope.touched, *waiting)}
     return any(is_database(platform, tier) or is_proxy(platform, tier) for tier in tiers)
 
 
-def _due(platform: Platform, clients: Clients, facts: Facts, again: RefreshScope) -> bool:
-    """True if a joining machine has all data now, or if one is on its way and the last look was some seconds ago.
+def _due(platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope) -> bool:
+    """Return whether a joining node has synced, or a node is joining or waking and the facts are stale.
 
-    One that slept joins as soon as it has booted, so the gates must have fresh facts by then.
+    A standby node joins as soon as it has booted, so the gates need fresh facts by then.
     """
-    waits, machines = {step.target: step.action for step in again.waits}, list_database_machines(platform, facts)
+    waits, machines = {step.target: step.action for step in scope.waits}, list_database_machines(platform, facts)
     joining = {m.name: m.address for m in machines if waits.get(m.name) is Action.AWAIT_SYNC}
     waking = any(waits.get(m.name) is Action.AWAIT_BOOT and m.stamp and m.stamp.data for m in machines)
     if (joining or waking) and facts.at - facts.get(DatabaseFacts).seen_at >= FRESH_S:
         return True
-    answers = require_database_clients(clients).members.fetch_members(joining, 0.0) if joining else {}
-    return any(has_all_data(answer) for answer in answers.values())
+    responses = require_database_clients(clients).members.fetch_members(joining, 0.0) if joining else {}
+    return any(has_all_data(response) for response in responses.values())
 
 
-def _observe_passwords(platform: Platform, clients: Clients, facts: Facts, again: RefreshScope | None) -> Facts:
-    """Add whether the accounts have the platform's passwords: at every full look, and until they have."""
+def _observe_passwords(platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope | None) -> Facts:
+    """Add whether the accounts accept the configured passwords. Checked on every full refresh, and until they do."""
     known, member = facts.get(DatabaseFacts), passwords.choose_account_member(platform, facts)
-    if not member or (again is not None and known.passwords == PasswordState()):
+    if not member or (scope is not None and known.passwords == PasswordState()):
         return facts
     logins = require_database_clients(clients).members.check_passwords(member, facts.machines[member].address)
     return facts.updated(replace(known, passwords=logins))
 
 
 def observe_databases(platform: Platform, clients: Clients, facts: Facts, window_s: float | None) -> Facts:
-    """Given the facts about the machines, add the current answers of databases and proxies.
+    """Return the facts with the current state of the Galera members and the proxies.
 
-    How well members keep up is measured over `window_s`; None: as the platform file says.
+    Replication lag and flow control are sampled over `window_s` seconds; None uses the platform file's setting.
     """
     settings, databases = get_cluster_config(platform), clients.databases
     if settings is None or databases is None:
         return facts
     machines = [machine for machine in facts.list_machines(settings.tier) if machine.complete]
-    # A machine that is shutting down would delay everything, and so would one that boots and has no part yet.
+    # Skip VMs that are shutting down, or booting for the first time: they would delay every query.
     up = [m for m in machines if m.running and m.power != "stopping" and (not m.power or m.phase in SERVED)]
-    # If a run was killed, we may not know that it configured a machine whose database is already copying data.
+    # After a killed run, a node may be receiving an SST although its stamp does not show it as configured.
     up = [machine for machine in up if machine.converged or (machine.ssh_open and machine.host_key)]
-    relied_on = {machine.name: machine.address for machine in up if machine.phase is Phase.SERVING}
+    in_service = {machine.name: machine.address for machine in up if machine.phase is Phase.SERVING}
     moving = {machine.name: machine.address for machine in up if machine.phase is not Phase.SERVING}
     proxies = {
         machine.name: machine.address
@@ -102,30 +102,30 @@ def observe_databases(platform: Platform, clients: Clients, facts: Facts, window
     }
     addresses = {machine.name: machine.address for machine in machines}
     copied = _find_backup_sources(databases)
-    told_by_serving, told_by_others, seen = clients.clock.map_parallel(
-        lambda question: question(),
+    from_serving, from_others, seen = clients.clock.map_parallel(
+        lambda call: call(),
         (
-            lambda: databases.members.fetch_members(relied_on, window_s),
-            lambda: databases.members.fetch_members(
-                moving, 0.0
-            ),  # for these, it does not matter yet how well they keep up
+            lambda: databases.members.fetch_members(in_service, window_s),
+            lambda: databases.members.fetch_members(moving, 0.0),  # their lag does not matter yet
             lambda: query_proxies(clients, databases, proxies, addresses),
         ),
     )
-    answers = {**told_by_serving, **told_by_others}
+    responses = {**from_serving, **from_others}
     serving = {name: view for name, view in seen.items() if facts.machines[name].phase is Phase.SERVING}
-    standings = read_member_states(clients, [m for m in machines if _to_be_read(facts, m, answers)])
+    states = read_member_states(clients, [m for m in machines if _needs_state_query(facts, m, responses)])
     before = facts.get(DatabaseFacts)
-    kept = {name: before.member_states[name] for name in answers if name in before.member_states} | standings
-    kept = {name: standing for name, standing in kept.items() if isinstance(answers.get(name), Unknown)}
-    known = {machine.name: _progress(machine, answers, kept) for machine in machines}
+    kept = {name: before.member_states[name] for name in responses if name in before.member_states} | states
+    kept = {name: state for name, state in kept.items() if isinstance(responses.get(name), Unknown)}
+    known = {machine.name: _progress(machine, responses, kept) for machine in machines}
     facts = replace(facts, machines={**facts.machines, **known}).updated(replace(before, member_states=kept))
-    cluster = build_cluster(platform, facts, answers, serving)
-    holders = tuple(name for name, view in seen.items() if isinstance(view, Proxy) and settings.address in view.holds)
+    cluster = build_cluster(platform, facts, responses, serving)
+    holders = tuple(name for name, view in seen.items() if isinstance(view, Proxy) and settings.vip in view.holds)
     copied |= _find_backup_sources(databases)  # including backups that started or ended in the meantime
-    aside = {name: view for name, view in seen.items() if name not in serving}
+    not_serving = {name: view for name, view in seen.items() if name not in serving}
     cluster = (
-        replace(cluster, vip_holders=holders, being_backed_up=copied, proxies_not_serving=aside) if cluster else None
+        replace(cluster, vip_holders=holders, being_backed_up=copied, proxies_not_serving=not_serving)
+        if cluster
+        else None
     )
     newest = databases.backups.find_latest() if databases.backups else None
     return facts.updated(replace(before, cluster=cluster, seen_at=facts.at, member_states=kept, backup=newest))
@@ -135,24 +135,24 @@ def _find_backup_sources(databases: DatabaseClients) -> frozenset[str]:
     return databases.backups.in_progress if databases.backups else frozenset()
 
 
-def _to_be_read(facts: Facts, machine: Machine, answers: Mapping[str, Member | Unknown]) -> bool:
-    """True if only the machine's own program can tell the state of its database, and we do not have a lasting answer.
+def _needs_state_query(facts: Facts, machine: Machine, responses: Mapping[str, Member | Unknown]) -> bool:
+    """Return whether thems-galera must be queried: the database is not responding and no cached state is valid.
 
-    A stopped database does not change until a step starts it. Reading one that was killed takes seconds.
+    A stopped database does not change until a step starts it. Reading the position after a crash takes seconds.
     """
-    if not isinstance(answers.get(machine.name), Unknown) or not (machine.ssh_open and machine.host_key):
+    if not isinstance(responses.get(machine.name), Unknown) or not (machine.ssh_open and machine.host_key):
         return False
     known = facts.get(DatabaseFacts).member_states.get(machine.name)
     return not isinstance(known, MemberState) or known.running or machine.joining
 
 
 def read_member_states(clients: Clients, machines: Sequence[Machine]) -> dict[str, MemberState | Unknown]:
-    """Given machines, return the state of each database, from the machine's own program, in parallel."""
-    programs = require_database_clients(clients).machines
+    """Query thems-galera on these nodes in parallel. Return their states by name; Unknown on errors."""
+    nodes = require_database_clients(clients).machines
 
     def read(machine: Machine) -> MemberState | Unknown:
         try:
-            return programs.fetch_state(machine.name, machine.address)
+            return nodes.fetch_state(machine.name, machine.address)
         except ThemsError as error:
             return Unknown(error.detail)
 
@@ -161,34 +161,33 @@ def read_member_states(clients: Clients, machines: Sequence[Machine]) -> dict[st
 
 
 def _progress(
-    machine: Machine, answers: Mapping[str, Member | Unknown], standings: Mapping[str, MemberState | Unknown]
+    machine: Machine, responses: Mapping[str, Member | Unknown], states: Mapping[str, MemberState | Unknown]
 ) -> Machine:
-    """Given a database machine, return it with whether its database is joining the cluster.
+    """Return a database node with its `joining` flag updated.
 
-    If the database answers, it says so itself. If not, it may still be copying data, which the machine's own program
-    knows.
+    A responding database reports this itself. Otherwise it may be receiving an SST, which thems-galera reports.
     """
-    answer, standing = answers.get(machine.name), standings.get(machine.name)
-    if isinstance(answer, Member):
-        # While it receives what it missed, it may not count as one of them for half a minute.
-        receives = answer.status == "Primary" and answer.state in (1, 3)
-        return replace(machine, joining=(machine.joining or receives) and not has_all_data(answer))
-    if isinstance(standing, MemberState):
-        return replace(machine, joining=standing.running)
-    return machine if isinstance(standing, Unknown) else replace(machine, joining=False)
+    response, state = responses.get(machine.name), states.get(machine.name)
+    if isinstance(response, Member):
+        # During an IST (wsrep_local_state 1 or 3), it may not count as a member for half a minute.
+        receives = response.status == "Primary" and response.state in (1, 3)
+        return replace(machine, joining=(machine.joining or receives) and not has_all_data(response))
+    if isinstance(state, MemberState):
+        return replace(machine, joining=state.running)
+    return machine if isinstance(state, Unknown) else replace(machine, joining=False)
 
 
 # Members
 
 
 def add_password(_platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Have the database accept the platform's passwords besides those that machines still have."""
+    """Add the configured passwords to the accounts, keeping the old ones that VMs still use."""
     ensure_passwords(require_database_clients(clients), facts.machines[step.target])
     return {}
 
 
 def ensure_passwords(databases: DatabaseClients, machine: Machine) -> None:
-    """Have all members accept the platform's passwords, if any account of this one refuses it."""
+    """Add the configured password, cluster-wide, to each account that rejects it on this member."""
     refused = databases.members.check_passwords(machine.name, machine.address).refused
     new = {user: password for user, password in databases.members.passwords.items() if user in refused}
     if new:
@@ -196,47 +195,47 @@ def ensure_passwords(databases: DatabaseClients, machine: Machine) -> None:
 
 
 def revoke_password(_platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Have the database refuse all earlier passwords."""
+    """Revoke all previous passwords."""
     databases, machine = require_database_clients(clients), facts.machines[step.target]
     databases.machines.revoke_old_passwords(machine.name, machine.address, databases.members.passwords)
     return {}
 
 
 def bootstrap(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Start a cluster that has never existed on its first machine, or continue an attempt that was interrupted."""
+    """Bootstrap a new cluster on its first node, or resume an interrupted attempt."""
     databases, machine = require_database_clients(clients), facts.machines[step.target]
     others = [other for other in list_database_machines(platform, facts) if other.name != machine.name]
     if any(other.phase is not Phase.BUILDING for other in others if other.exists and other.phase):
         raise StepFailed(
-            machine.name, "other machines have been members: a new cluster would lose their data.",
+            machine.name, "other nodes have been members: a new cluster would lose their data.",
             "Find out which one has the newest data: thems-jobs galera-recover.", "galera-all-down",
         )  # fmt: skip
-    standing = databases.machines.fetch_state(machine.name, machine.address)
+    state = databases.machines.fetch_state(machine.name, machine.address)
     running = [other.address for other in others if other.exists and other.running]
-    if standing.uuid == NIL_UUID:
-        standing = replace(standing, seqno=-1)
-    databases.machines.bootstrap(machine.name, machine.address, standing, running)
+    if state.uuid == NIL_UUID:
+        state = replace(state, seqno=-1)
+    databases.machines.bootstrap(machine.name, machine.address, state, running)
     return {}
 
 
 def join(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Start a machine's database so that it joins the others, if possible without taking data from the writer.
+    """Start a node's database and join the cluster, preferring donors other than the writer.
 
-    Only members of its own release can give it their files. The first member of a newer release gets a copy beforehand.
+    An SST needs a donor of the same release series. The first node of a newer series is seeded from a backup.
     """
     machine, present = facts.machines[step.target], _present(platform, facts, step.target)
     if not present:
         raise Transient(machine.name, "there is no member that it could join.")
     readers = [other for other in present if other.name not in find_writers(facts)]
     donors = sorted(readers, key=lambda other: (other.node != machine.node, other.name))
-    standing = require_database_clients(clients).machines.fetch_state(machine.name, machine.address)
-    if standing.running:
+    state = require_database_clients(clients).machines.fetch_state(machine.name, machine.address)
+    if state.running:
         return {"joining": True}
-    own = parse_release_series(standing.version)
+    own = parse_release_series(state.version)
     alike = [other for other in present if parse_release_series(get_database_version(facts, other.name)) in (own, ())]
     if own and alike != present:
         if not alike:
-            seed_from_backup(require_database_clients(clients), facts, machine, standing, [*donors, *present])
+            seed_from_backup(require_database_clients(clients), facts, machine, state, [*donors, *present])
         donors = [other for other in donors if other in alike] or alike or donors
     names, addresses = [donor.name for donor in donors], [other.address for other in present]
     require_database_clients(clients).machines.join(machine.name, machine.address, names, addresses)
@@ -244,62 +243,62 @@ def join(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapp
 
 
 def seed_from_backup(
-    databases: DatabaseClients, facts: Facts, machine: Machine, standing: MemberState, older: Sequence[Machine]
+    databases: DatabaseClients, facts: Facts, machine: Machine, state: MemberState, older: Sequence[Machine]
 ) -> None:
-    """Give the first machine of a newer release all data, in a copy that an older member prepares for it.
+    """Seed the first node of a newer release series from a backup that an older member prepares.
 
-    It gets what is written in the meantime when it joins. Raise EffectFailed if it cannot use the others' data.
+    It receives later writes by IST when it joins. Raise StepFailed if it cannot use the other members' data.
     """
     version = get_database_version(facts, older[0].name)
-    problem = f"its database is {standing.version}, but that of {older[0].name} is {version}: "
-    if parse_release_series(standing.version) < parse_release_series(version):
+    problem = f"its database is {state.version}, but that of {older[0].name} is {version}: "
+    if parse_release_series(state.version) < parse_release_series(version):
         raise StepFailed(
             machine.name, f"{problem}an older release cannot read a newer one's data.",
-            "Build the tier's template from the members' image, then replace this machine.", "database-release",
+            "Build the tier's template from the members' image, then replace this node.", "database-version-mismatch",
         )  # fmt: skip
-    if standing.uuid == NIL_UUID:
+    if state.uuid == NIL_UUID:
         if databases.backups is None:
             raise StepFailed(
-                machine.name, f"{problem}that takes a copy, but there is no folder for it.",
-                "Name one in the platform file (database.cluster.backup).", "database-release",
+                machine.name, f"{problem}it must be seeded from a backup, but none is configured.",
+                "Set database.cluster.backup in the platform file.", "database-version-mismatch",
             )  # fmt: skip
         donor = next((other for other in older if other.converged == facts.configurations.get(other.tier)), None)
         if donor is None:
             raise StepFailed(
-                machine.name, f"{problem}that takes a copy, but no member is configured to prepare one yet.",
-                "Run thems-jobs provision, then the same command again.", "database-release",
+                machine.name, f"{problem}it needs a backup, but no member is configured to prepare one yet.",
+                "Run thems-jobs provision, then the same command again.", "database-version-mismatch",
             )  # fmt: skip
-        copy = databases.backups.save(donor.name, lambda: databases.machines.start_backup(donor.address, False))
-        with databases.backups.open_backup(copy) as content:
-            standing = databases.machines.restore(machine.name, machine.address, content)
-    answers = databases.members.fetch_members({other.name: other.address for other in older}, 0.0).values()
-    if not any(isinstance(answer, Member) and can_donate_ist(answer, standing.seqno) for answer in answers):
+        backup = databases.backups.save(donor.name, lambda: databases.machines.start_backup(donor.address, False))
+        with databases.backups.open_backup(backup) as content:
+            state = databases.machines.restore(machine.name, machine.address, content)
+    responses = databases.members.fetch_members({other.name: other.address for other in older}, 0.0).values()
+    if not any(isinstance(response, Member) and can_donate_ist(response, state.seqno) for response in responses):
         raise StepFailed(
-            machine.name, f"{problem}more has been written since its copy was made than the members keep.",
-            "Raise database.cluster.gcache_mib, or wait for a quiet hour; then replace this machine.",
-            "database-release",
+            machine.name, f"{problem}the writes since its backup exceed the members' gcache.",
+            "Raise database.cluster.gcache_mib, or wait for low traffic; then replace this node.",
+            "database-version-mismatch",
         )  # fmt: skip
 
 
 def leave(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Stop a machine's database cleanly, and make sure that the cluster loses exactly that one member.
+    """Stop a node's database cleanly and verify that the cluster loses exactly that member.
 
-    Right before that, ask all members again whether the others can continue without it, and whether anybody is using
-    it, even directly instead of through the proxies. From then on it refuses queries.
+    First check again that the other members can continue without it, and that it has no sessions, including direct
+    ones that bypass the proxies. From then on it rejects queries.
     """
     databases, machine = require_database_clients(clients), facts.machines[step.target]
     if machine.name in find_writers(facts):
-        raise Transient(machine.name, "it is still the writer: that must be handed over first.")
+        raise Transient(machine.name, "it is still the writer: a switchover must come first.")
     databases.machines.await_upgrade(machine.address)
     addresses = {other.name: other.address for other in _present(platform, facts, machine.name)}
     staying = databases.members.fetch_members({**addresses, machine.name: machine.address}, 0.0)
     own = staying.pop(machine.name)
-    if why := describe_stop_blocker(own, staying):
-        raise Transient(machine.name, f"it cannot be stopped: {why}.")
+    if reason := describe_stop_blocker(own, staying):
+        raise Transient(machine.name, f"it cannot be stopped: {reason}.")
     if isinstance(own, Member):
         databases.members.reject_queries(machine.name, machine.address, on=True)
     left = databases.machines.leave(machine.name, machine.address)
-    # A killed run may have left another one on its way, which the members may count or not.
+    # A killed run may have left another node joining, which may or may not count towards the cluster size.
     coming = sum(other.joining for other in list_database_machines(platform, facts) if other.name != machine.name)
     least = len(staying) if coming else count_remaining_members(own, staying)
     _await_size(clients, machine.name, addresses, range(least, least + coming + 1))
@@ -307,17 +306,17 @@ def leave(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
 
 
 def _await_size(clients: Clients, left: str, addresses: Mapping[str, str], expected: range) -> None:
-    """Raise EffectFailed unless all these members soon count the expected number after one has left."""
+    """Raise StepFailed unless all these members soon report the expected cluster size."""
     deadline = clients.clock.now() + NEW_VIEW_S
     while True:
-        answers = require_database_clients(clients).members.fetch_members(addresses, 0.0)
-        sizes = {name: answer.size if isinstance(answer, Member) else None for name, answer in answers.items()}
+        responses = require_database_clients(clients).members.fetch_members(addresses, 0.0)
+        sizes = {name: response.size if isinstance(response, Member) else None for name, response in responses.items()}
         if set(sizes.values()) <= set(expected):
             return
         if clients.clock.now() > deadline:
             break
         clients.clock.wait([], POLL_S)
-    seen = ", ".join(f"{name} counts {size or 'nobody'}" for name, size in sorted(sizes.items()))
+    seen = ", ".join(f"{name} counts {size or 'none'}" for name, size in sorted(sizes.items()))
     raise StepFailed(
         left, f"it has left, so there should be {' or '.join(map(str, expected))} members, but {seen}.",
         "Run thems-jobs galera-health before you do anything else.", "galera-size",
@@ -325,17 +324,17 @@ def _await_size(clients: Clients, left: str, addresses: Mapping[str, str], expec
 
 
 def back_up(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Back up all data of a serving member to the platform's backup folder."""
+    """Back up a serving member to the platform's backup storage."""
     del platform
     save_backup(require_database_clients(clients), facts, step, stopped=False)
     return {}
 
 
 def save_backup(databases: DatabaseClients, facts: Facts, step: Step, stopped: bool) -> None:
-    """Back up the data of the step's machine, whose database is running or `stopped`."""
+    """Back up the step's node. `stopped` tells whether its database is stopped."""
     machine = facts.machines[step.target]
     if databases.backups is None:
-        raise ValueError("a backup on a platform that has no folder for it")
+        raise ValueError("backup on a platform without backup storage")
     begin = partial(databases.machines.start_backup, machine.address, stopped)
     databases.backups.save(machine.name, begin, tidy=not stopped)
 
@@ -346,40 +345,42 @@ def verify_data(platform: Platform, clients: Clients, facts: Facts, machine: Mac
     if not present:
         return
     source = present[0]
-    wrong = databases.members.compare_data((source.name, source.address), (machine.name, machine.address))
-    if wrong:
-        raise Transient(machine.name, f"its data differs from that of {source.name}: {'; '.join(wrong[:3])}.")
+    differences = databases.members.compare_data((source.name, source.address), (machine.name, machine.address))
+    if differences:
+        raise Transient(machine.name, f"its data differs from that of {source.name}: {'; '.join(differences[:3])}.")
 
 
 def _present(platform: Platform, facts: Facts, besides: str) -> list[Machine]:
-    """Return the other machines whose databases are members with all data."""
+    """Return the synced members other than `besides`."""
     return [m for m in list_database_machines(platform, facts) if m.name != besides and has_joined(facts, m.name)]
 
 
 def _set_weight(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step], weight: int | None) -> str:
-    """Set the members' weight on every proxy. A silent proxy does not keep a member from getting its share back."""
+    """Set the members' weight on every proxy. An unreachable proxy does not block undraining."""
     known = facts.get(DatabaseFacts)
     cluster = known.cluster
-    answering = {name: view for name, view in (cluster.proxies if cluster else {}).items() if isinstance(view, Proxy)}
-    if cluster and answering and steps[0].action is Action.RESTORE:
-        facts = facts.updated(replace(known, cluster=replace(cluster, proxies=answering)))
-    stood_s = proxy.update_backends(platform, clients, facts, steps, weight)
-    return "" if stood_s is None else f"writes were interrupted for at most {humanize.format_seconds(stood_s)}"
+    reachable = {name: view for name, view in (cluster.proxies if cluster else {}).items() if isinstance(view, Proxy)}
+    if cluster and reachable and steps[0].action is Action.UNDRAIN:
+        facts = facts.updated(replace(known, cluster=replace(cluster, proxies=reachable)))
+    interrupted_s = proxy.update_backends(platform, clients, facts, steps, weight)
+    return (
+        "" if interrupted_s is None else f"writes were interrupted for at most {humanize.format_seconds(interrupted_s)}"
+    )
 
 
 EFFECTS = Effects(
-    look=observe_role,
+    observe=observe_role,
     variables=proxy.build_database_variables,
     secrets=proxy.list_secrets,
     check=verify_data,
-    share=_set_weight,
+    set_weight=_set_weight,
     drained_by_switch=uses_proxysql,
     steps={
         Action.BOOTSTRAP: bootstrap,
         Action.JOIN: join,
         Action.LEAVE: leave,
         Action.BACKUP: back_up,
-        Action.ACCEPT: add_password,
-        Action.REVOKE: revoke_password,
+        Action.ADD_PASSWORD: add_password,
+        Action.REVOKE_PASSWORD: revoke_password,
     },
 )

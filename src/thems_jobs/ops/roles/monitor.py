@@ -1,4 +1,4 @@
-"""The machine that keeps the logs of all, and what every machine must know to send it its own."""
+"""The monitoring VM (log server, Zabbix, notifier), and the log shipping settings of all VMs."""
 
 import hashlib
 from collections.abc import Mapping, Sequence
@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from thems_jobs.clients.victorialogs import Logs
-from thems_jobs.config.platform_file import LOG_PROGRAMS, list_required_files
+from thems_jobs.config.platform_file import LOG_BINARIES, list_required_files
 from thems_jobs.core.facts import LOGS_SHIPPED, LOGS_STUCK, SERVED, Facts, Machine
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.logs import describe_lost_logs
@@ -22,97 +22,96 @@ from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.monitoring.logs import TIMEOUT_S, fetch_log_queue
 from thems_jobs.ops.roles import vrrp
 
-PORT = 9440  # where machines leave their logs
-ALERTS_PORT = 9441  # where the machine itself hears how the sender of alerts is
+PORT = 9440  # log ingestion
+ALERTS_PORT = 9441  # local health endpoint of the Telegram notifier
 PROGRAM = "/usr/local/sbin/thems-logs"
 FINAL_ENTRY_MARKER = "leaves"
-# There are three ways: the journal, files that are followed, and haproxy's own. In a file of slow requests or
-# statements, the last one counts as whole only after some seconds.
+# Logs are shipped from three sources: the journal, tailed files and HAProxy's socket. The last entry of a slow
+# request or slow query log only counts as complete after some seconds.
 FLUSH_SCRIPT = f"""
 find /var/log /var/lib/mysql -maxdepth 1 -name '*slow*.log' -newermt '4 seconds ago' | grep -q . && sleep 4
-logger --tag thems-jobs "This machine {FINAL_ENTRY_MARKER}: $1j" && echo "$1j"
+logger --tag thems-jobs "This VM {FINAL_ENTRY_MARKER}: $1j" && echo "$1j"
 if grep -qs /var/log/thems-left /etc/thems-logs/rsyslog.conf; then
-    echo "This machine {FINAL_ENTRY_MARKER}: $1f" >> /var/log/thems-left.log && echo "$1f"
+    echo "This VM {FINAL_ENTRY_MARKER}: $1f" >> /var/log/thems-left.log && echo "$1f"
 fi
 if [ -S /var/lib/haproxy/dev/log ]; then
-    logger --socket /var/lib/haproxy/dev/log --tag haproxy "This machine {FINAL_ENTRY_MARKER}: $1h" && echo "$1h"
+    logger --socket /var/lib/haproxy/dev/log --tag haproxy "This VM {FINAL_ENTRY_MARKER}: $1h" && echo "$1h"
 fi
 """
 
 
 def build_variables(platform: Platform, name: str) -> dict[str, Any]:
-    """Return the variables for the Ansible role `monitor`, and for `zabbix` if it is to watch from there."""
+    """Return the variables for the Ansible role `monitor`, and for `zabbix_server` if Zabbix is built in."""
     tier, logs = platform.tiers[name], platform.logs
-    assert logs  # noqa: S101 - or the platform file is wrong
-    watches = platform.zabbix is not None and not platform.zabbix.address
+    assert logs  # noqa: S101 - ensured by validation
+    built_in = platform.zabbix is not None and not platform.zabbix.url
     return {
-        **({"zabbix_database_mib": max(64, tier.memory_mib // 8)} if watches else {}),
+        **({"zabbix_server_database_mib": max(64, tier.memory_mib // 8)} if built_in else {}),
         **_telegram(platform),
         "monitor_port": PORT,
         "monitor_health_port": tier.health.port,
         "monitor_health_path": tier.health.path,
-        "monitor_kept_days": logs.kept_days,
+        "monitor_retention_days": logs.retention_days,
         "monitor_memory_mib": tier.memory_mib // 3,
-        "monitor_vrrp_address": logs.address,
-        **vrrp.build_variables(tier, logs.address, logs.router_id),
+        "monitor_vrrp_address": logs.vip,
+        **vrrp.build_variables(tier, logs.vip, logs.router_id),
     }
 
 
 def _telegram(platform: Platform) -> dict[str, Any]:
-    """Return whom the machine tells of problems."""
+    """Return the variables of the Telegram notifier; {} if it is not configured."""
     if platform.zabbix is None or platform.zabbix.telegram is None:
         return {}
-    telegram, house = platform.zabbix.telegram, platform.zabbix.address
+    telegram, existing = platform.zabbix.telegram, platform.zabbix.url
     return {
-        "alerts_chat": str(telegram.chat), "alerts_address": telegram.address, "alerts_zone": platform.time_zone,
-        "monitor_alerts_port": ALERTS_PORT,
-        **({"alerts_zabbix": f"{house.rstrip('/')}/api_jsonrpc.php"} if house else {}),
+        "telegram_alerts_chat": str(telegram.chat), "telegram_alerts_address": telegram.url,
+        "telegram_alerts_zone": platform.time_zone, "monitor_alerts_port": ALERTS_PORT,
+        **({"telegram_alerts_zabbix": f"{existing.rstrip('/')}/api_jsonrpc.php"} if existing else {}),
     }  # fmt: skip
 
 
 def list_secrets(platform: Platform, _tier: str) -> dict[str, Any]:
-    """Return the paths of the tokens for Telegram and the house's Zabbix, on the machine that runs the jobs."""
+    """Return the control node's paths of the tokens for Telegram and for an existing Zabbix server."""
     zabbix = platform.zabbix
     if zabbix is None or zabbix.telegram is None:
         return {}
-    house = {"zabbix_token_file": zabbix.token_file, "zabbix_ca_file": zabbix.ca_file} if zabbix.address else {}
-    return {
-        "alerts_secrets": list_required_files(zabbix.telegram) | {name: file for name, file in house.items() if file}
-    }
+    existing = {"zabbix_token_file": zabbix.token_file, "zabbix_ca_file": zabbix.ca_file} if zabbix.url else {}
+    files = list_required_files(zabbix.telegram) | {name: file for name, file in existing.items() if file}
+    return {"telegram_alerts_secrets": files}
 
 
 def build_shared_variables(platform: Platform, _tier: str) -> dict[str, Any]:
-    """Return where the logs of all machines go."""
+    """Return the log shipper's variables, which apply to all VMs."""
     logs = platform.logs
-    assert logs  # noqa: S101 - or the platform file is wrong
-    digests = [_digest(Path(logs.programs) / program) for program in LOG_PROGRAMS]
-    return {"logs_to": f"{logs.address}:{PORT}", "logs_programs_digest": " ".join(digests)}
+    assert logs  # noqa: S101 - ensured by validation
+    digests = [_digest(Path(logs.binaries_folder) / name) for name in LOG_BINARIES]
+    return {"log_shipper_to": f"{logs.vip}:{PORT}", "log_shipper_programs_digest": " ".join(digests)}
 
 
 def list_shared_secrets(platform: Platform, _tier: str) -> dict[str, Any]:
-    """Return the paths of the programs and of the authority, on the machine that runs the jobs."""
+    """Return the control node's paths of the log binaries and the log CA."""
     logs = platform.logs
-    assert logs  # noqa: S101 - or the platform file is wrong
-    return {"logs_programs": logs.programs, "logs_secrets": list_required_files(logs)}
+    assert logs  # noqa: S101 - ensured by validation
+    return {"log_shipper_programs": logs.binaries_folder, "log_shipper_secrets": list_required_files(logs)}
 
 
 @cache
 def _digest(program: Path) -> str:
-    """Return a short digest of a program, or "" if it is not there, which is found when a run begins."""
+    """Return a short checksum of a binary, or "" if it is missing. That is reported when a run starts."""
     if not program.is_file():
         return ""
     with program.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()[:12]
 
 
-def observe_role(platform: Platform, clients: Clients, facts: Facts, again: RefreshScope | None) -> Facts:
-    """Ask the machine once, and again if it was touched or is on trial; and whether awaited log lines have arrived."""
+def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope | None) -> Facts:
+    """Check the log server's health, again if it changed or is a canary, and check for awaited log entries."""
     logs = platform.logs
     machines = facts.list_machines(logs.tier) if logs else []
-    if again is not None:
-        facts = _observe_final_entries(clients, facts, machines, again)
-        asked = again.touched | {step.target for step in again.waits if step.action is Action.AWAIT_SOAK}
-        if not any(machine.name in asked for machine in machines):
+    if scope is not None:
+        facts = _observe_final_entries(clients, facts, machines, scope)
+        affected = scope.touched | {step.target for step in scope.waits if step.action is Action.AWAIT_SOAK}
+        if not any(machine.name in affected for machine in machines):
             return facts
     found = dict[str, str]()
     for machine in machines:
@@ -126,23 +125,25 @@ def observe_role(platform: Platform, clients: Clients, facts: Facts, again: Refr
     return facts.updated(replace(facts.get(LogServerFacts), health=found))
 
 
-def _observe_final_entries(clients: Clients, facts: Facts, keepers: Sequence[Machine], again: RefreshScope) -> Facts:
-    """Ask whether the last log lines of leaving machines have arrived. Whoever does not answer is not asked again."""
-    waited = {step.target for step in again.waits if step.action is Action.AWAIT_LINES}
+def _observe_final_entries(
+    clients: Clients, facts: Facts, log_servers: Sequence[Machine], scope: RefreshScope
+) -> Facts:
+    """Check whether the departing VMs' final log entries have arrived. A failed log server is not queried again."""
+    waited = {step.target for step in scope.waits if step.action is Action.AWAIT_LOGS}
     leaving, health = [m for name, m in facts.machines.items() if name in waited], facts.get(LogServerFacts).health
-    keeper = next((machine for machine in keepers if health.get(machine.name) == "ok"), None)
-    if not leaving or keeper is None:
+    log_server = next((machine for machine in log_servers if health.get(machine.name) == "ok"), None)
+    if not leaving or log_server is None:
         return facts
     wanted = f"{FINAL_ENTRY_MARKER} " + " or ".join(
-        f'"{word}"' for machine in leaving for word in machine.run.last_words
+        f'"{word}"' for machine in leaving for word in machine.run.log_markers
     )
     try:
-        lines = Logs(clients.ssh, keeper.name, keeper.address).find(f"_time:1h {wanted}", answer_s=TIMEOUT_S)
+        lines = Logs(clients.ssh, log_server.name, log_server.address).find(f"_time:1h {wanted}", answer_s=TIMEOUT_S)
     except ThemsError as error:
-        return facts.updated(replace(facts.get(LogServerFacts), health={**health, keeper.name: error.detail}))
-    said, machines = " ".join(line.get("_msg", "") for line in lines), dict(facts.machines)
+        return facts.updated(replace(facts.get(LogServerFacts), health={**health, log_server.name: error.detail}))
+    text, machines = " ".join(line.get("_msg", "") for line in lines), dict(facts.machines)
     for machine in leaving:
-        if all(word in said for word in machine.run.last_words):
+        if all(word in text for word in machine.run.log_markers):
             machines[machine.name] = machine.updated(lines=LOGS_SHIPPED)
         elif facts.at - machine.run.signed_off_at > LOG_FLUSH_TIMEOUT_S:
             machines[machine.name] = machine.updated(lines=LOGS_STUCK)
@@ -150,16 +151,16 @@ def _observe_final_entries(clients: Clients, facts: Facts, keepers: Sequence[Mac
 
 
 def flush_logs(_platform: Platform, clients: Clients, facts: Facts, leaving: Machine) -> tuple[str, ...]:
-    """Have a machine write a last line in every way by which its lines reach us, and return what marks each."""
+    """Make a VM write a final entry to each of its log sources. Return the entries' markers."""
     mark = f"{leaving.vmid}-{int(facts.at * 1000)}"
-    answer = clients.ssh.run(leaving.address, ["sudo", "sh", "-c", FLUSH_SCRIPT, "sh", mark])
-    if answer.code:
-        raise StepFailed(leaving.name, f"it cannot write its last log lines: {answer.error.strip()[:200]}")
-    return tuple(answer.output.split())
+    result = clients.ssh.run(leaving.address, ["sudo", "sh", "-c", FLUSH_SCRIPT, "sh", mark])
+    if result.code:
+        raise StepFailed(leaving.name, f"it cannot write its final log entries: {result.error.strip()[:200]}")
+    return tuple(result.output.split())
 
 
 def check_log_loss(platform: Platform, clients: Clients, _facts: Facts, leaving: Machine) -> str:
-    """Return what is lost of the logs of a machine that is about to be stopped for good."""
+    """Describe the logs that will be lost when this VM is stopped permanently, or return ""."""
     if (
         platform.logs is None
         or leaving.phase not in SERVED
@@ -169,16 +170,16 @@ def check_log_loss(platform: Platform, clients: Clients, _facts: Facts, leaving:
         return ""
     queue = fetch_log_queue(clients, leaving) if leaving.reachable else None
     if queue is None:
-        return f"{leaving.name} goes, and nobody knows whether its last log lines have arrived."
+        return f"{leaving.name} is being removed; it is unknown whether its last log entries have arrived."
     return describe_lost_logs(leaving.name, queue, platform.time_zone)
 
 
 def back_up_logs(_platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Copy the logs of all machines to the folder for them."""
-    machine, copies = facts.machines[step.target], clients.log_copies
-    if copies is None:
-        raise ValueError("a copy of the logs on a platform that has no folder for it")
-    copies.save(machine.name, lambda: clients.ssh.spawn(machine.address, ["sudo", PROGRAM, "save"]))
+    """Back up the central logs to `logs.backup_folder`."""
+    machine, backups = facts.machines[step.target], clients.log_copies
+    if backups is None:
+        raise ValueError("log backup on a platform without logs.backup_folder")
+    backups.save(machine.name, lambda: clients.ssh.spawn(machine.address, ["sudo", PROGRAM, "save"]))
     return {}
 
 
@@ -187,8 +188,8 @@ EFFECTS = Effects(
     secrets=list_secrets,
     variables_for_all=build_shared_variables,
     secrets_for_all=list_shared_secrets,
-    look=observe_role,
-    sign_off=flush_logs,
-    lost_with=check_log_loss,
+    observe=observe_role,
+    flush_logs=flush_logs,
+    describe_loss=check_log_loss,
     steps={Action.BACKUP: back_up_logs},
 )

@@ -1,4 +1,4 @@
-"""Database proxies: their lists of members, and the VRRP address that one of them has."""
+"""Database proxies: Ansible variables, backend lists and the VIP."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -26,7 +26,7 @@ from thems_jobs.ops.clients import Clients, DatabaseClients, require_database_cl
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import vrrp
 
-SWITCHOVER_S = 15.0  # by then, every proxy has a new writer after the old one was drained
+SWITCHOVER_S = 15.0  # time for every proxy to switch to a new writer after the old one is drained
 POLL_S = 0.2
 
 
@@ -41,8 +41,8 @@ def build_variables(platform: Platform, name: str) -> dict[str, Any]:
         "proxy_port": settings.port,
         "proxy_health_port": tier.health.port,
         "proxy_health_path": tier.health.path,
-        "proxy_vrrp_address": settings.address,
-        **vrrp.build_variables(tier, settings.address, settings.router_id),
+        "proxy_vrrp_address": settings.vip,
+        **vrrp.build_variables(tier, settings.vip, settings.router_id),
     }
 
 
@@ -52,7 +52,7 @@ def build_database_variables(platform: Platform, _tier: str) -> dict[str, Any]:
     if database is None or settings is None:
         return {}
     members = platform.tiers[settings.tier]
-    told = {
+    values = {
         "flavour": settings.flavour,
         "proxy": settings.proxy,
         "port": settings.port,
@@ -67,11 +67,11 @@ def build_database_variables(platform: Platform, _tier: str) -> dict[str, Any]:
         "memory_mib": members.memory_mib,
         "cores": members.cores,
     }
-    return {"database_settings": told}
+    return {"database_settings": values}
 
 
 def list_secrets(platform: Platform, _tier: str) -> dict[str, Any]:
-    """Return the paths of the secrets for both roles, on the machine that runs the jobs.
+    """Return the control node's paths of the secrets for the `database` and `proxy` roles.
 
     They are separate from the variables, because their paths differ between checkouts and must not change the digest.
     """
@@ -86,7 +86,7 @@ def list_secrets(platform: Platform, _tier: str) -> dict[str, Any]:
 
 
 def _own_secrets(platform: Platform, tier: str) -> dict[str, Any]:
-    """HAProxy passes everything on as it comes, and needs none."""
+    """Return the secrets for ProxySQL. HAProxy only forwards TCP and needs none."""
     settings = get_cluster_config(platform)
     return list_secrets(platform, tier) if settings and settings.proxy == "proxysql" else {}
 
@@ -94,37 +94,38 @@ def _own_secrets(platform: Platform, tier: str) -> dict[str, Any]:
 def query_proxies(
     clients: Clients, databases: DatabaseClients, hosts: dict[str, str], members: dict[str, str]
 ) -> dict[str, Proxy | Unknown]:
+    """Return the state of each proxy by name. `hosts` (proxies) and `members` map names to IP addresses."""
     proxysql = databases.proxysql
     if proxysql is None:
         return clients.balancers.fetch_proxy_states(hosts)
     views, held = clients.clock.map_parallel(
-        lambda question: question(),
+        lambda call: call(),
         (lambda: proxysql.fetch_states(hosts, members), lambda: _fetch_all_addresses(clients, hosts)),
     )
     return {name: _with_addresses(views[name], held[name]) for name in hosts}
 
 
 def _fetch_all_addresses(clients: Clients, hosts: dict[str, str]) -> dict[str, tuple[str, ...] | Unknown]:
-    """Return all addresses of each machine, because ProxySQL does not know about the one that keepalived moves."""
+    """Return each VM's IP addresses, because ProxySQL does not know whether it holds the VIP."""
 
-    def ask(name: str) -> tuple[str, ...] | Unknown:
+    def query(name: str) -> tuple[str, ...] | Unknown:
         try:
             return fetch_ip_addresses(clients.ssh, name, hosts[name])
         except ThemsError as error:
             return Unknown(error.detail)
 
     names = list(hosts)
-    return dict(zip(names, clients.clock.map_parallel(ask, names), strict=True))
+    return dict(zip(names, clients.clock.map_parallel(query, names), strict=True))
 
 
 def fetch_ip_addresses(ssh: Ssh, name: str, address: str) -> tuple[str, ...]:
-    """Given a machine, return its current IPv4 addresses. Raise Unreachable if it does not answer."""
-    answer = ssh.run(address, ["ip", "-json", "-4", "address", "show"])
+    """Return a VM's current IPv4 addresses. Raise Unreachable if they cannot be read."""
+    result = ssh.run(address, ["ip", "-json", "-4", "address", "show"])
     try:
-        links: list[dict[str, Any]] = json.loads(answer.output if answer.code == 0 else "")
+        links: list[dict[str, Any]] = json.loads(result.output if result.code == 0 else "")
         return tuple(str(entry["local"]) for link in links for entry in link["addr_info"])
     except (ValueError, KeyError, TypeError) as error:
-        raise Unreachable(name, f"it does not list its addresses: {answer.error.strip()[:200]}") from error
+        raise Unreachable(name, f"cannot list its IP addresses: {result.error.strip()[:200]}") from error
 
 
 def _with_addresses(view: Proxy | Unknown, held: tuple[str, ...] | Unknown) -> Proxy | Unknown:
@@ -133,16 +134,16 @@ def _with_addresses(view: Proxy | Unknown, held: tuple[str, ...] | Unknown) -> P
     return held if isinstance(held, Unknown) else replace(view, holds=held)
 
 
-# The members in the proxies' lists
+# Backend lists
 
 
 def update_backends(
     platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step], weight: int | None
 ) -> float | None:
-    """Add the steps' machines to every proxy's list (any weight), drain them (0) or remove them (None).
+    """Add the steps' nodes to every proxy's backend list (any weight), drain them (0) or remove them (None).
 
-    If the writer is drained, the next machine in the list takes over, and every proxy must confirm it. Return for how
-    many seconds at most writes were interrupted, or None if no writer was drained.
+    If the writer is drained, the next node in the list takes over, and every proxy must confirm the switchover. Return
+    the maximum write interruption in seconds, or None if no writer was drained.
     """
     settings = get_cluster_config(platform)
     if settings is None or facts.get(DatabaseFacts).cluster is None:
@@ -169,16 +170,16 @@ def _change_haproxy(
     known = {name: facts.machines[name].address for name in names if name in facts.machines}
     wanted = {name: (f"{known[name]}:{port}" if name in known else "", use) for name in names}
     order, least = _order(platform, facts, names, weight), 1 if weight == 0 else 0
-    for name, address in known.items() if weight else ():  # it was about to leave or to sleep, but stays after all
+    for name, address in known.items() if weight else ():  # its removal or parking may have been cancelled
         member = member_status(facts, name)
-        ours = facts.machines[name].phase in (Phase.DRAINING, Phase.BUILDING)  # on one that serves, somebody did it
-        if ours and member and not is_in_service(member):
+        in_transition = facts.machines[name].phase in (Phase.DRAINING, Phase.BUILDING)  # else an administrator set it
+        if in_transition and member and not is_in_service(member):
             require_database_clients(clients).members.reject_queries(name, address, on=False)
     clients.balancers.set_backends(hosts, wanted, least_serving=least, generations=_generations(facts), order=order)
 
 
 def _order(platform: Platform, facts: Facts, names: Sequence[str], weight: int | None) -> list[str]:
-    """Return the order for every proxy's list: the present writer first unless it is drained; drained ones last."""
+    """Return the backend order for all proxies: the current writer first unless it is drained; drained nodes last."""
     proxies = [proxy for proxy in get_proxies(facts).values() if isinstance(proxy, Proxy)]
     seen = dict.fromkeys(name for proxy in proxies for name in proxy.backends)
     first = choose_writer(platform, facts)
@@ -192,15 +193,12 @@ def _change_proxysql(
     platform: Platform, clients: Clients, facts: Facts, hosts: Mapping[str, str], names: Sequence[str],
     weight: int | None,
 ) -> None:  # fmt: skip
-    """ProxySQL's monitor decides which members are used, so a member is drained with its own switch, which it obeys.
+    """Update ProxySQL. Its monitor decides which members are used, so a member is drained by a switch on the member.
 
-    Changing the writer in the list cuts sessions. Percona's switch lets them finish, so then the list stays as it is.
+    Changing the writer in the backend list cuts sessions. Percona's switch lets them finish, so the list is unchanged.
     """
-    settings, databases, proxysql = (
-        get_cluster_config(platform),
-        require_database_clients(clients),
-        require_database_clients(clients).proxysql,
-    )
+    settings, databases = get_cluster_config(platform), require_database_clients(clients)
+    proxysql = databases.proxysql
     known = {name: facts.machines[name].address for name in names if name in facts.machines}
     if weight:
         for name, address in known.items():
@@ -213,12 +211,12 @@ def _change_proxysql(
     if weight == 0:
         require_other_members(proxysql.fetch_states(hosts, members) if proxysql else {}, frozenset(names))
         for name, address in known.items():
-            if member_status(facts, name):  # a dead one has no sessions, and the proxies know that it is dead
+            if member_status(facts, name):  # a dead member has no sessions, and the proxies already avoid it
                 databases.members.reject_queries(name, address, on=True)
 
 
 def require_other_members(views: Mapping[str, Proxy | Unknown], drained: frozenset[str]) -> None:
-    """Raise Transient if a proxy would have no member left for sessions, Unreachable if one does not answer."""
+    """Raise Transient if draining would leave a proxy without a member, or Unreachable if a proxy is down."""
     for name, view in views.items():
         if isinstance(view, Unknown):
             raise Unreachable(name, view.reason)
@@ -227,14 +225,14 @@ def require_other_members(views: Mapping[str, Proxy | Unknown], drained: frozens
 
 
 def _generations(facts: Facts) -> dict[str, str]:
-    """Return the last known generation of every proxy's list."""
+    """Return the last known generation of every proxy's backend list."""
     return {name: proxy.generation for name, proxy in get_proxies(facts).items() if isinstance(proxy, Proxy)}
 
 
 def _await_another_writer(
     platform: Platform, clients: Clients, hosts: Mapping[str, str], facts: Facts, drained: frozenset[str]
 ) -> None:
-    """Raise Transient if, after a while, a proxy still sends sessions to a drained machine."""
+    """Wait until no proxy routes to a drained node. Raise Transient after SWITCHOVER_S."""
     addresses = {machine.name: machine.address for machine in list_database_machines(platform, facts) if machine.exists}
     deadline = clients.clock.now() + SWITCHOVER_S
     while True:
@@ -248,15 +246,15 @@ def _await_another_writer(
 
 
 def _used(proxy: Proxy) -> frozenset[str]:
-    """Return the members that a proxy sends sessions to, or would."""
+    """Return the members that a proxy routes sessions to or could fail over to."""
     return frozenset({proxy.writer, *(name for name, backend in proxy.backends.items() if backend.status == "up")})
 
 
-# Proxies themselves
+# Proxy VMs
 
 
 def copy_backend_list(platform: Platform, clients: Clients, facts: Facts, proxies: Sequence[Machine]) -> None:
-    """Give new proxies the same list as their peers; the very first one gets the members that serve already."""
+    """Give new proxies their peers' backend list. The first proxy gets the members that are already serving."""
     settings, proxysql = get_cluster_config(platform), require_database_clients(clients).proxysql
     if settings is None:
         return
@@ -275,31 +273,27 @@ def copy_backend_list(platform: Platform, clients: Clients, facts: Facts, proxie
 
 
 def check_proxy(_platform: Platform, clients: Clients, _facts: Facts, machine: Machine) -> None:
-    """Raise Transient if a machine's ProxySQL refuses our login, or has no hostgroups for the cluster."""
+    """Raise Transient if a VM's ProxySQL rejects the login or has no hostgroups for the cluster."""
     proxysql = require_database_clients(clients).proxysql
     if proxysql is not None:
         proxysql.check(machine.name, machine.address)
 
 
 def switch_over(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> None:
-    """If a proxy has the VRRP address, make it hand the address to a peer, which ends its sessions.
+    """Move the VIP from a proxy to a peer if it holds it. This ends the proxy's sessions.
 
-    A proxy that does not answer has none to hand over.
+    An unreachable proxy is assumed not to hold the VIP.
     """
     if isinstance(get_proxies(facts).get(machine.name), Unknown):
         return
     settings = get_cluster_config(platform)
     if require_database_clients(clients).proxysql is None:
         clients.balancers.switch_over(machine.name, machine.address)
-    elif settings and settings.address in fetch_ip_addresses(clients.ssh, machine.name, machine.address):
+    elif settings and settings.vip in fetch_ip_addresses(clients.ssh, machine.name, machine.address):
         clients.balancers.release_vips(machine.name, machine.address)
 
 
-def _machines(platform: Platform, facts: Facts) -> list[Machine]:
-    settings = get_cluster_config(platform)
-    return facts.list_machines(settings.tier) if settings else []
-
-
 EFFECTS = Effects(
-    variables=build_variables, secrets=_own_secrets, check=check_proxy, begin=copy_backend_list, hand_over=switch_over
-)
+    variables=build_variables, secrets=_own_secrets, check=check_proxy, prepare=copy_backend_list,
+    switch_over=switch_over,
+)  # fmt: skip

@@ -1,10 +1,10 @@
-"""What each kind of machine adds to observing and performing. This is the only list of roles here."""
+"""The side effects of each role. This is the only list of roles in `ops`."""
 
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import balancer, database, monitor, proxy, store, web
 
-# They observe in this order: first those that know their own machines, then those that also know about others.
+# Roles are observed in this order: first those that only query their own VMs, then those that depend on others.
 EFFECTS: dict[str, Effects] = {
     "database": database.EFFECTS,
     "store": store.EFFECTS,
@@ -16,5 +16,5 @@ EFFECTS: dict[str, Effects] = {
 
 
 def get_effects(platform: Platform, tier: str) -> Effects:
-    """Given a tier, return its role's actions."""
+    """Return the side effects of a tier's role."""
     return EFFECTS[platform.tiers[tier].role]

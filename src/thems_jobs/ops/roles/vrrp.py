@@ -1,4 +1,4 @@
-"""The variables for the Ansible role `vrrp`, which balancers and proxies share."""
+"""The variables for the Ansible role `vrrp`, which all tiers with a VIP share."""
 
 from typing import Any
 
@@ -6,7 +6,7 @@ from thems_jobs.core.schema.platform import Tier, list_addresses
 
 
 def build_variables(tier: Tier, address: str, router_id: int) -> dict[str, Any]:
-    """Given a tier whose machines share an address, return the variables that they need for it."""
+    """Return the keepalived variables for a tier whose VMs share the VIP `address`."""
     return {
         "vrrp_address": address,
         "vrrp_prefix": tier.network.prefix,

@@ -1,4 +1,4 @@
-"""Makes a release from a site's list: chooses versions, gets what is new, and puts all of it into one archive."""
+"""Release builds: resolve the site manifest's versions, download new components, and pack them into one archive."""
 
 import json
 import time
@@ -28,77 +28,83 @@ from thems_jobs.errors import Refused, ThemsError, Unreachable
 OUR_SOURCE = "this package"
 LAST_BUILD_FILE = "made.json"
 MANIFEST = ".release.json"
-MAX_CANDIDATES = 10  # versions of a part, from the newest on, until one works with the shop's WordPress
-SECRET_LIMIT = 4096  # bytes of a key for downloads
+MAX_CANDIDATES = 10  # versions to try per component, newest first, for one that is compatible
+SECRET_LIMIT = 4096  # maximum size of a download key, in bytes
 
 
 @dataclass
 class ReleaseBuilder:
-    """Where the parts of a site come from. `home` is the folder of its list; `say` tells a person what goes on."""
+    """A builder of releases from a site manifest. `home` is its directory; `on_progress` receives messages."""
 
     site: Manifest
     home: Path
     archives: Archives
     org: WordPressOrg
     old: Lock
-    say: Callable[[str], None] = lambda _: None
-    holes: Sequence[Vulnerability] = ()  # that are known in its parts
-    contents: dict[str, Content] = field(default_factory=dict)  # by source: what was read already
-    taken: dict[str, Locked] = field(default_factory=dict)  # by source: what it is, as its headers say
-    dates: dict[str, float] = field(default_factory=dict)  # by source: when it was published, in unix seconds
-    waiting: list[str] = field(default_factory=list)  # newer versions that are not taken yet, and why
-    warnings: list[str] = field(default_factory=list)  # parts that wait until a person does something
-    silent: dict[str, Unreachable] = field(default_factory=dict)  # by key, parts that nobody told anything about
-    anew: bool = False  # then only parts that cannot be had are taken from the release that the shop has
-    stays: set[str] = field(default_factory=set)  # the keys of those
+    on_progress: Callable[[str], None] = lambda _: None
+    vulnerabilities: Sequence[Vulnerability] = ()  # of the manifest's components
+    contents: dict[str, Content] = field(default_factory=dict)  # by source: files already read
+    taken: dict[str, Locked] = field(default_factory=dict)  # by source: metadata from the component's headers
+    dates: dict[str, float] = field(default_factory=dict)  # by source: publication time (Unix time)
+    waiting: list[str] = field(default_factory=list)  # newer versions that are deferred, with reasons
+    warnings: list[str] = field(default_factory=list)  # components that need manual action
+    unreachable: dict[str, Unreachable] = field(default_factory=dict)  # by key: components whose source is unreachable
+    force: bool = False  # reuse only unavailable components from the deployed release
+    unavailable: set[str] = field(default_factory=set)  # keys of the unavailable components
 
     @cached_property
     def last_build(self) -> Lock:
-        """The lock of the last release that was made here. It may wait for a quiet hour, or for a person."""
+        """The lock of the last release built here, which may still await a maintenance window or an approval."""
         return read_lock(self.archives.folder / LAST_BUILD_FILE)
 
     @cached_property
     def current_components(self) -> Mapping[str, Content]:
-        """The parts of the shop's present release, if its archive is at hand."""
+        """The files of the deployed release by component, if its archive is available."""
         return self.archives.read_components(self.old.release)
 
-    def resolve(self, anew: bool) -> Lock:
-        """Return the lock that the list asks for now, with its release, which is made if it is new, or `anew`.
+    def resolve(self, force: bool) -> Lock:
+        """Resolve the manifest and return its lock. Build the release if it is new or `force` is set.
 
-        A part that cannot be had now stays as the shop has it, and the others go on. Raise Refused or Unreachable if
-        the shop has nothing yet, or if parts do not fit together.
+        An unavailable component stays at its deployed version while the others are updated. Raise Refused or
+        Unreachable if there is no deployed version to fall back on, or if requirements conflict.
         """
-        self.anew = anew
+        self.force = force
         parts = self._parts()
         packs = {key: part for key, part in self.old.parts.items() if key.startswith(LANGUAGES)}
         self.contents[OUR_SOURCE] = read_folder(resources.find_resource("wordpress", "release"))
-        listed = (self.site.theme, [*self.site.plugins], self.site.pages, self.site.language)
+        listed = (self.site.theme, [*self.site.plugins], self.site.smoke_test_pages, self.site.language)
         manifest = compute_checksum({MANIFEST: repr(listed).encode()})
-        ours = compute_checksum({"all": (compute_checksum(self.contents[OUR_SOURCE]) + manifest).encode()})
-        parts[BUNDLED_KEY] = Locked(__version__, OUR_SOURCE, ours)
+        checksum = compute_checksum({"all": (compute_checksum(self.contents[OUR_SOURCE]) + manifest).encode()})
+        parts[BUNDLED_KEY] = Locked(__version__, OUR_SOURCE, checksum)
         new = replace(self.old, parts=parts | packs)
-        _stop_on([*lockfile.check_checksums(self.old, new), *lockfile.check_requirements(parts)])
-        if new == self.old and not anew:
+        _raise_refusals([*lockfile.check_checksums(self.old, new), *lockfile.check_requirements(parts)])
+        if new == self.old and not force:
             return new
         made = self.last_build
-        if not anew and self.archives.is_cached(made.release) and _without_translations(made.parts) == parts:
+        if not force and self.archives.is_cached(made.release) and _without_translations(made.parts) == parts:
             return replace(new, parts=made.parts, release=made.release)
         parts |= self._translations(parts)
-        self.say("Making one release of all parts")
+        self.on_progress("Building the release")
         new = replace(new, parts=parts, release=self.build_release(parts))
         write_lock(self.archives.folder / LAST_BUILD_FILE, new)
         return new
 
     def _parts(self) -> dict[str, Locked]:
-        """Return all parts as they are to be. After WordPress itself, those with known holes are asked for first."""
-        holes = {hole.key for hole in self.holes if (had := self.old.parts.get(hole.key)) and hole.affects(had.version)}
+        """Resolve all components: WordPress core first, then the vulnerable ones, then the rest."""
+        vulnerabilities = {
+            vuln.key
+            for vuln in self.vulnerabilities
+            if (had := self.old.parts.get(vuln.key)) and vuln.affects(had.version)
+        }
         parts = dict[str, Locked]()
-        for key in sorted(self.site.components, key=lambda key: (key != CORE, key not in holes)):
-            if settled := self._find_pinned(key, parts[CORE].version if parts else ""):
+        for key in sorted(self.site.components, key=lambda key: (key != CORE, key not in vulnerabilities)):
+            if settled := self._resolve_component(key, parts[CORE].version if parts else ""):
                 parts[key] = settled
-        if self.silent and all(key in self.silent for key, part in self.site.components.items() if not part.folder):
-            raise next(iter(self.silent.values()))
-        for _ in parts:  # one may need another that waits
+        if self.unreachable and all(
+            key in self.unreachable for key, part in self.site.components.items() if not part.folder
+        ):
+            raise next(iter(self.unreachable.values()))
+        for _ in parts:  # a component may depend on a deferred one
             for one in lockfile.check_requirements(parts):
                 had, new = self.old.parts.get(one.subject), parts[one.subject]
                 if had and had != new:
@@ -106,10 +112,10 @@ class ReleaseBuilder:
                     parts[one.subject] = had
         return parts
 
-    def _find_pinned(self, key: str, core: str) -> Locked | None:
-        """Return a part as the list asks for it, or as the shop has it if that is impossible now.
+    def _resolve_component(self, key: str, core: str) -> Locked | None:
+        """Resolve one component, falling back to its deployed version if that fails.
 
-        None if the shop does without it, as before.
+        Return None if it fails and the component is not deployed yet.
         """
         part, had = self.site.components[key], self.old.parts.get(key)
         try:
@@ -118,24 +124,24 @@ class ReleaseBuilder:
             self.contents.pop(part.folder, None)
             is_needed = had is None and key in (CORE, f"themes/{self.site.theme}")
             is_lost = had and "://" not in had.source and key not in self.current_components
-            is_unwanted = had and error.reference == "requirement-unmet" and not allows(part.version, had.version)
+            is_unwanted = had and error.reference == "version-conflict" and not allows(part.version, had.version)
             if not self.old.parts or is_needed or is_lost or is_unwanted:
                 raise
-            self.stays.add(key)
-            stays = f"{_name(key)} {f'stays at {had.version}' if had else 'is not there yet'}: {error.detail}"
+            self.unavailable.add(key)
+            note = f"{_name(key)} {f'stays at {had.version}' if had else 'is not installed yet'}: {error.detail}"
             if isinstance(error, Unreachable):
-                self.silent[key] = error
-                self.waiting.append(stays)
+                self.unreachable[key] = error
+                self.waiting.append(note)
             else:
-                self.warnings.append(stays)
+                self.warnings.append(note)
             return had
 
     def build_release(self, parts: Mapping[str, Locked]) -> str:
-        """Make a release of these parts, and return its name."""
+        """Build a release from these components and return its ID."""
         return self.archives.build(self._files(parts))
 
     def _translations(self, parts: Mapping[str, Locked]) -> dict[str, Locked]:
-        """Return what there is in the site's language. It changes as people translate, so it is got anew."""
+        """Return the language packs for the site's language. They change over time, so they are downloaded again."""
         found = dict[str, Locked]()
         if self.site.language in ("", "en_US"):
             return found
@@ -146,7 +152,7 @@ class ReleaseBuilder:
         return found
 
     def _translation(self, key: str, version: str) -> Locked | None:
-        """Return a part's translation, or the one that the shop has until there is one of this version."""
+        """Return a component's language pack, or the deployed one if this version has none yet."""
         path, language = self._download_of(key), self.site.language
         with suppress(Unreachable):
             if found := self.org.download_language(key, version, language, path):
@@ -165,7 +171,7 @@ class ReleaseBuilder:
         return path
 
     def _choose_version(self, key: str, part: Component, core: str) -> Locked:
-        """Given a part, return the newest version that the list allows and nothing speaks against."""
+        """Return the newest version that the manifest allows and that is not blocked, incompatible or too new."""
         if part.folder:
             content = self.contents[part.folder] = read_folder(self.home / part.folder)
             return describe_component(key, content, part.folder)
@@ -173,62 +179,62 @@ class ReleaseBuilder:
         fitting = [part.version] if part.zip else select_allowed(offered, part.version)
         if not fitting:
             some = ", ".join(sorted(offered, key=sort_key)[-5:])
-            _stop_on([_unmet(key, f"there are {some}, …", f"a version that fits {part.version}")])
+            _raise_refusals([_unmet(key, f"available: {some}, …", f"a version that matches {part.version}")])
         for version in reversed(fitting[-MAX_CANDIDATES:]):
-            why = self._reason_to_wait(key, version, offered[version], core)
-            if not why:
+            reason = self._reason_to_wait(key, version, offered[version], core)
+            if not reason:
                 self.waiting += [f"{_name(key)} {waits}"] if waits else []
-                return self._known(key, version, offered[version]) or self._fetched(key, offered[version])
-            waits = waits or f"{version} {why}"
-        unmet = _unmet(key, f"WordPress is {core or 'new'}", f"a version that can be taken now; {waits}")
-        raise Refused(unmet.reference, "the site's list", str(unmet))
+                return self._known(key, version, offered[version]) or self._download(key, offered[version])
+            waits = waits or f"{version} {reason}"
+        unmet = _unmet(key, f"WordPress is {core or 'new'}", f"an eligible version; {waits}")
+        raise Refused(unmet.reference, "the site manifest", str(unmet))
 
     def _known(self, key: str, version: str, url: str) -> Locked | None:
-        """Return a version as the shop has it, or the last release that was made, or None."""
+        """Return this version's entry from the deployed lock or the last build, or None."""
         known = (one.parts.get(key) for one in (self.old, self.last_build))
         return next((had for had in known if had and (had.version, had.source) == (version, url)), None)
 
     def _reason_to_wait(self, key: str, version: str, url: str, core: str) -> str:
-        """Return why a version is not taken now, or ""."""
-        if why := self.old.left_out.get(f"{key} {version}"):
-            return f"is left out: {why}"
+        """Return why a version is not eligible now, or ""."""
+        if reason := self.old.left_out.get(f"{key} {version}"):
+            return f"is blocked: {'its release was rolled back' if reason == lockfile.ROLLED_BACK_REASON else reason}"
         had = self._known(key, version, url)
         wordpress, php, published_at = (had.wordpress, had.php, 0.0) if had else self._read_requirements(key, url)
         if core and sort_key(wordpress) > sort_key(core):
             return f"waits for WordPress {wordpress}"
         if self.old.php and sort_key(php) > sort_key(self.old.php):
-            return f"needs PHP {php}, and the web machines have {self.old.php}"
-        left_s = published_at + self.site.wait_hours * 3600 - time.time()
-        return (
-            f"is new, and waits for {format_duration(left_s)}"
-            if left_s > 0 and not self._is_urgent(key, version)
-            else ""
-        )
+            return f"needs PHP {php}, and the web servers have {self.old.php}"
+        left_s = published_at + self.site.min_release_age_hours * 3600 - time.time()
+        if left_s > 0 and not self._is_urgent(key, version):
+            return f"is too new and waits for {format_duration(left_s)}"
+        return ""
 
     def _is_urgent(self, key: str, version: str) -> bool:
-        """True for what the shop does not have yet, and for what closes holes, as WordPress' own corrections do."""
+        """Return whether a version skips the minimum age: a new component, a core patch release or a security fix."""
         had = self.old.parts.get(key)
         if had is None or (key == CORE and version.split(".")[:2] == had.version.split(".")[:2]):
             return True
-        return any(hole.key == key and hole.affects(had.version) and not hole.affects(version) for hole in self.holes)
+        return any(
+            vuln.key == key and vuln.affects(had.version) and not vuln.affects(version) for vuln in self.vulnerabilities
+        )
 
     def _read_requirements(self, key: str, url: str) -> tuple[str, str, float]:
-        """Return which WordPress and PHP a version needs, and when it was published.
+        """Return the WordPress and PHP versions that a download requires, and its publication time.
 
-        Only its archive tells, so that is noted: nothing is downloaded every hour to be left out.
+        These are only in the archive, so they are cached to avoid downloading an ineligible version every hour.
         """
-        notes, told = self._download_of(key).with_name("needs.json"), dict[str, list[Any]]()
-        with suppress(FileNotFoundError, ValueError):  # they may be lost
-            told = json.loads(notes.read_text())
-        if url not in told:
-            part = self._fetched(key, url)
-            told[url] = [part.wordpress, part.php, self.dates.get(url, 0.0)]
-            notes.write_text(json.dumps(told))
-        wordpress, php, published_at = told[url]
+        cache_file, cache = self._download_of(key).with_name("needs.json"), dict[str, list[Any]]()
+        with suppress(FileNotFoundError, ValueError):  # only a cache
+            cache = json.loads(cache_file.read_text())
+        if url not in cache:
+            part = self._download(key, url)
+            cache[url] = [part.wordpress, part.php, self.dates.get(url, 0.0)]
+            cache_file.write_text(json.dumps(cache))
+        wordpress, php, published_at = cache[url]
         return str(wordpress), str(php), float(published_at)
 
     def _list_versions(self, key: str, part: Component) -> Mapping[str, str]:
-        """Return the versions that there are of a part, and the source of each."""
+        """Return {version: source} for all available versions of a component."""
         if part.zip:
             return {part.version: part.zip}
         if part.git:
@@ -240,12 +246,12 @@ class ReleaseBuilder:
     def _repository(self, key: str, part: Component) -> Repository:
         return Repository(part.git, self.archives.folder / "downloads" / key.replace("/", "-"), part.key_file)
 
-    def _fetched(self, key: str, url: str) -> Locked:
-        """Get a part, unless that was done already, and return it with what its headers say."""
+    def _download(self, key: str, url: str) -> Locked:
+        """Download a component, unless already done, and return its lock entry."""
         if url in self.taken:
             return self.taken[url]
         part = self.site.components[key]
-        self.say(f"Getting {_name(key)} from {url}")
+        self.on_progress(f"Downloading {_name(key)} from {url}")
         if part.git:
             checkout = self._repository(key, part).fetch(url.rpartition("#")[2])
             content = self.contents[url] = read_folder(checkout, keep_stray=True)
@@ -260,14 +266,14 @@ class ReleaseBuilder:
         return self.taken[url]
 
     def _files(self, parts: Mapping[str, Locked]) -> Iterator[tuple[str, bytes]]:
-        """Give all files of the release, in a fixed order; but not the plugins and themes that WordPress brings."""
+        """Yield (path, content) for the release in a fixed order, without the plugins and themes bundled in core."""
         for key, part in parts.items():
-            may_stay = self.old.parts.get(key) == part and (not self.anew or key in self.stays)
+            may_stay = self.old.parts.get(key) == part and (not self.force or key in self.unavailable)
             if part.source not in self.contents and may_stay and key in self.current_components:
                 self.contents[part.source] = self.current_components[key]
             if part.source not in self.contents:
-                again = self._fetched(key, part.source)
-                _stop_on(lockfile.check_checksums(Lock({key: part}), Lock({key: again})))
+                scope = self._download(key, part.source)
+                _raise_refusals(lockfile.check_checksums(Lock({key: part}), Lock({key: scope})))
         of = {key: self.contents[part.source] for key, part in parts.items()}
         for name, data in sorted(of[CORE].items()):
             if not name.startswith(("wp-content/plugins/", "wp-content/themes/")) and name != "wp-config.php":
@@ -280,14 +286,13 @@ class ReleaseBuilder:
         yield MANIFEST, json.dumps(self._manifest(of), sort_keys=True).encode()
 
     def _manifest(self, of: Mapping[str, Content]) -> dict[str, object]:
-        """Return what the release itself must know: its plugins and its theme are active by being on the list."""
+        """Return the content of .release.json: the active plugins and theme, and the smoke test pages."""
         theme = parse_headers(of[f"themes/{self.site.theme}"]["style.css"])
         listed = [slug for slug in self.site.plugins if f"plugins/{slug}" in of]
         plugins = [f"{slug}/{find_main_file(key := f'plugins/{slug}', of[key])}" for slug in listed]
         template = theme.get("Template") or self.site.theme
-        return {
-            "plugins": plugins, "stylesheet": self.site.theme, "template": template, "pages": self.site.pages or ("/",)
-        }  # fmt: skip
+        pages = self.site.smoke_test_pages or ("/",)
+        return {"plugins": plugins, "stylesheet": self.site.theme, "template": template, "pages": pages}
 
 
 def _name(key: str) -> str:
@@ -299,9 +304,9 @@ def _without_translations(parts: Mapping[str, Locked]) -> dict[str, Locked]:
 
 
 def _unmet(key: str, measured: str, required: str) -> Refusal:
-    return Refusal("requirement-unmet", key, measured, required, "Change the versions in the site's list.")
+    return Refusal("version-conflict", key, measured, required, "Change the versions in the site manifest.")
 
 
-def _stop_on(refusals: list[Refusal]) -> None:
+def _raise_refusals(refusals: list[Refusal]) -> None:
     if refusals:
-        raise Refused(refusals[0].reference, "the site's list", " ".join(str(refusal) for refusal in refusals))
+        raise Refused(refusals[0].reference, "the site manifest", " ".join(str(refusal) for refusal in refusals))

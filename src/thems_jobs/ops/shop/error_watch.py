@@ -1,4 +1,4 @@
-"""Reads what PHP notes on web machines while visitors get a new release."""
+"""Monitoring of the web servers' PHP error logs after a release is activated."""
 
 from collections.abc import Callable, Mapping
 
@@ -7,22 +7,23 @@ from thems_jobs.core.shop.deploy import ERROR_WATCH_S
 from thems_jobs.ops.clients import Clients
 
 FATAL = ("PHP Fatal error", "PHP Parse error")
-BASELINE_S = 3600.0  # an error from so long before the release is not its fault
-POLL_S = 5.0  # between two looks
+BASELINE_S = 3600.0  # errors also seen in this period before the release are not attributed to it
+POLL_S = 5.0
 
 
 def watch_fatal_errors(
     clients: Clients, machines: Mapping[str, str], since: float, is_new: Callable[[str], bool],
     must_end: Callable[[], bool],
 ) -> str | None:  # fmt: skip
-    """Given machines' addresses and when visitors got the release, return the error that stops its pages, or "".
+    """Watch for new fatal errors after the activation at `since` (Unix time). Return the first one, or "".
 
-    `is_new` tells whether an error is about something that has changed. Return None if the watch `must_end` early.
+    `machines` maps names to IP addresses. `is_new` tells whether an error involves a changed component. Return None if
+    the watch ends early, on a stop request or because `must_end` returns True.
     """
     until = clients.clock.now() + ERROR_WATCH_S
     while True:
-        noted = fetch_errors(clients.ssh, machines, since - BASELINE_S)
-        if found := next(filter(is_new, find_new_errors(noted, since)), ""):
+        logged = fetch_errors(clients.ssh, machines, since - BASELINE_S)
+        if found := next(filter(is_new, find_new_errors(logged, since)), ""):
             return found
         if clients.clock.now() > until:
             return ""
@@ -31,10 +32,10 @@ def watch_fatal_errors(
         clients.clock.wait([], POLL_S)
 
 
-def find_new_errors(noted: Mapping[str, Errors], since: float) -> list[str]:
-    """Given what each machine has noted, return what has ended pages more than once since then, and never before."""
+def find_new_errors(logged: Mapping[str, Errors], since: float) -> list[str]:
+    """Return the fatal errors that occurred more than once since `since` (Unix time), and never before."""
     seconds = dict[str, list[int]]()
-    for errors in noted.values():
+    for errors in logged.values():
         for error, moments in errors.items():
             seconds.setdefault(error, []).extend(moments)
     return [

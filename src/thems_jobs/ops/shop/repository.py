@@ -1,4 +1,4 @@
-"""The site's list and its lock, in a folder or in a git repository. A new lock goes back to where it came from."""
+"""Access to the site manifest and its lock file, in a local directory or a git repository."""
 
 import fcntl
 from collections.abc import Callable, Iterator
@@ -8,42 +8,42 @@ from pathlib import Path
 
 from thems_jobs.clients.git import Repository
 from thems_jobs.config.site_file import get_lock_path, write_lock
-from thems_jobs.core.schema.platform import ShopConfig
+from thems_jobs.core.schema.shop import ShopConfig
 from thems_jobs.core.shop.lockfile import Lock, write
 
 
 @dataclass(frozen=True)
 class SiteFiles:
-    """Both files of a shop. Their path is the list's; `site_file` reads them."""
+    """The location of a shop's manifest and lock file. `config.site_file` parses them."""
 
     shop: ShopConfig
 
     def fetch_manifest(self) -> Path:
-        """Return the list as it is now. Raise Unreachable if git cannot be asked."""
+        """Fetch the repository, if any, and return the manifest's path. Raise Unreachable if git fails."""
         repository = self._repository()
-        return (repository.fetch() if repository else Path()) / self.shop.site
+        return (repository.fetch() if repository else Path()) / self.shop.manifest
 
     def get_cached_manifest(self) -> Path:
-        """Return the list as this computer had it last, without asking git."""
+        """Return the path of the last fetched manifest, without contacting git."""
         repository = self._repository()
-        return (repository.folder if repository else Path()) / self.shop.site
+        return (repository.folder if repository else Path()) / self.shop.manifest
 
     @contextmanager
-    def lock_folder(self, say: Callable[[str], None] = lambda _: None) -> Iterator[None]:
-        """Keep other runs on this computer from working with the shop's folder at the same time."""
-        folder = Path(self.shop.folder)
+    def lock_folder(self, on_progress: Callable[[str], None] = lambda _: None) -> Iterator[None]:
+        """Lock the shop's cache directory against other runs on this control node."""
+        folder = Path(self.shop.cache_folder)
         folder.mkdir(parents=True, exist_ok=True)
         with (folder / "in-use").open("w") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                say("Waiting for another run that is making a release")
+                on_progress("Waiting for another run that is building a release")
                 fcntl.flock(file, fcntl.LOCK_EX)
             yield
 
     def write_lockfile(self, lock: Lock, message: str) -> None:
-        """Write the lock. Raise Unreachable or EffectFailed if git does not take it."""
-        path = get_lock_path(Path(self.shop.site))
+        """Write the lock file, and push it if it is in git. Raise Unreachable or StepFailed if the push fails."""
+        path = get_lock_path(Path(self.shop.manifest))
         if repository := self._repository():
             repository.push(str(path), write(lock), message)
         else:
@@ -51,4 +51,4 @@ class SiteFiles:
 
     def _repository(self) -> Repository | None:
         place = self.shop.repository
-        return Repository(place.url, Path(self.shop.folder) / "site", place.key_file) if place else None
+        return Repository(place.url, Path(self.shop.cache_folder) / "site", place.key_file) if place else None

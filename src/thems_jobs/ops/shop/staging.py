@@ -1,4 +1,4 @@
-"""Tries a release on a spare web machine, with a database that was started from the newest backup on another one."""
+"""The staging test: a release runs on a temporary web server, with a temporary database from the latest backup."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -21,23 +21,21 @@ from thems_jobs.ops.clients import Clients, require_database_clients
 from thems_jobs.ops.perform import guard_by_lease
 from thems_jobs.ops.roles.web import deploy_release
 
-PORT = 8098  # where a web machine serves a release on trial
-MAX_DIFF_RATIO = 0.1  # of a page's pixels; updates of WooCommerce that kept their looks changed up to 6 %
-CHECKOUT = "an order"  # the last of the pages that are looked at
-PAYMENT, PAYU = "a payment through PayU", "thems-payu"  # if the plugin is on the site's list
-NO_BROWSER = (
-    "There is no Chromium on this machine: pages were asked for, but nobody looked at them, or ordered anything."
-)
-UNPAID = "No order could be paid through PayU on trial, with the present release neither."
-NOTICED_S = 1.0
-LOCKS = "Bringing the database up to date stops all orders for {:.0f} s."
+PORT = 8098  # where a web server serves the release under test
+MAX_DIFF_RATIO = 0.1  # of a page's pixels; WooCommerce updates without design changes altered up to 6 %
+CHECKOUT = "an order"  # label of the test order among the captured pages
+PAYMENT, PAYU = "a payment through PayU", "thems-payu"  # tested if the site manifest lists the plugin
+NO_BROWSER = "Chromium is not installed on the control node: pages were requested, without screenshots or a test order."
+UNPAID = "The PayU test payment failed on staging, also with the current release."
+NOTICED_S = 1.0  # longer migration locks are reported
+LOCKS = "The database migrations block all orders for {:.0f} s."
 
 Pages = Mapping[str, PageCapture]
 
 
 @dataclass
 class StagingEnvironment:
-    """Where releases are tried. `about`: what a first installation would need."""
+    """The temporary VMs on which releases are tested. `about` holds the settings for a first installation."""
 
     platform: Platform
     clients: Clients
@@ -46,118 +44,123 @@ class StagingEnvironment:
     site: Manifest
     about: Mapping[str, Any]
     database: Mapping[str, str] = field(default_factory=dict)
-    before: Pages = field(default_factory=dict)  # with the present release
+    before: Pages = field(default_factory=dict)  # captured with the current release
 
     def start_database(self) -> None:
-        """Start a database from the newest backup; it takes the place of the one that was tried with before."""
+        """Start a staging database from the latest backup, replacing any previous one."""
         databases, settings = require_database_clients(self.clients), get_cluster_config(self.platform)
-        copy = self.facts.get(DatabaseFacts).backup
-        spare = find_temporary_vm(self.platform, self.facts, settings.tier) if settings else None
-        if settings is None or spare is None or databases.backups is None or not isinstance(copy, Backup):
-            raise Transient(self.web.name, "the spare database machine, or the backup, is no longer there.")
+        backup = self.facts.get(DatabaseFacts).backup
+        temporary = find_temporary_vm(self.platform, self.facts, settings.tier) if settings else None
+        if settings is None or temporary is None or databases.backups is None or not isinstance(backup, Backup):
+            raise Transient(self.web.name, "the temporary database node or the backup no longer exists.")
         user = settings.application
-        with databases.backups.open_backup(copy) as content:
-            lent = databases.machines.start_staging_database(spare.name, spare.address, user.user, content)
-        self.database = {**lent, "name": user.database, "user": user.user}
+        with databases.backups.open_backup(backup) as content:
+            database = databases.machines.start_staging_database(temporary.name, temporary.address, user.user, content)
+        self.database = {**database, "name": user.database, "user": user.user}
 
     def serve(self, release: str) -> Mapping[str, Any]:
-        """Serve a release with the borrowed database. Raise EffectFailed if it does not work."""
+        """Serve a release with the staging database. Raise StepFailed if it does not work."""
         deploy_release(self.clients, self.facts, self.web, release)
         site = {**self.about, "database": self.database}
         return self.clients.releases.serve_staging(self.web.name, self.web.address, release, site)
 
     @contextmanager
     def open_browser(self) -> Iterator[BrowserSession | None]:
-        """Give somebody who visits the spare machine with a real browser, or None if there is none."""
+        """Yield a browser session for the staging web server, or None if Chromium is not installed."""
         if not browser.is_installed():
             yield None
             return
         balancing, shop = self.platform.balancing, self.platform.shop
         if shop is None:
-            raise ValueError("a trial on a platform that has no shop")
-        secure, pictures = balancing.https, shop.uploads.address if shop.uploads else ""
-        balancers = (
-            f"https://{balancing.address}:{secure.port}" if secure else f"http://{balancing.address}:{balancing.port}"
-        )
-        with browser.open_browser(shop.address, f"http://{self.web.address}:{PORT}", balancers, pictures) as visitor:
-            yield visitor
+            raise ValueError("staging test on a platform without a shop")
+        secure, pictures = balancing.https, shop.uploads.url if shop.uploads else ""
+        balancers = f"https://{balancing.vip}:{secure.port}" if secure else f"http://{balancing.vip}:{balancing.port}"
+        with browser.open_browser(shop.url, f"http://{self.web.address}:{PORT}", balancers, pictures) as session:
+            yield session
 
-    def capture_pages(self, visitor: BrowserSession | None, twice: bool = False) -> Pages:
-        """Look at all pages of the site's list, perhaps `twice`, and order something."""
-        if visitor is None:
+    def capture_pages(self, session: BrowserSession | None, twice: bool = False) -> Pages:
+        """Capture the smoke test pages, optionally `twice`, and place a test order. Return {} without a browser."""
+        if session is None:
             return {}
-        pages = {**{page: visitor.capture(page, twice) for page in self.site.pages}, CHECKOUT: visitor.place_order()}
-        return {**pages, PAYMENT: visitor.place_order(by_payu=True)} if PAYU in self.site.plugins else pages
+        pages = {page: session.capture(page, twice) for page in self.site.smoke_test_pages}
+        pages[CHECKOUT] = session.place_order()
+        return {**pages, PAYMENT: session.place_order(by_payu=True)} if PAYU in self.site.plugins else pages
 
-    def compare(self, visitor: BrowserSession | None, after: Pages) -> tuple[ScreenshotPair, ...]:
-        """Compare all pages with those of the present release, and put their pictures beside the report."""
-        if visitor is None:
+    def compare(self, session: BrowserSession | None, after: Pages) -> tuple[ScreenshotPair, ...]:
+        """Compare the pages with those of the current release, and save the screenshots with the report."""
+        if session is None:
             return ()
-        shown = []
+        screenshots = []
         for number, page in enumerate(after):
             old, new = f"page-{number}-before.jpeg", f"page-{number}-after.jpeg"
             if folder := self.clients.report:
                 (folder / old).write_bytes(self.before[page].picture)
                 (folder / new).write_bytes(after[page].picture)
-            shown.append(
-                ScreenshotPair(page, old, new, round(visitor.compute_diff_ratio(self.before[page], after[page]), 3))
+            screenshots.append(
+                ScreenshotPair(page, old, new, round(session.compute_diff_ratio(self.before[page], after[page]), 3))
             )
-        return tuple(shown)
+        return tuple(screenshots)
 
 
-def run_staging_test(ground: StagingEnvironment, present: str, new: str, looks_right: bool) -> StepResult:
-    """Given the shop's release and a new one, try both with the same data; write down if the new one may be delivered.
+def run_staging_test(staging: StagingEnvironment, current: str, new: str, accept_visual_changes: bool) -> StepResult:
+    """Test the current and the new release on the same data. If the new one passes, store that in the record.
 
-    What the present one cannot do either, as an order in a shop that sells nothing, is not held against the new one.
+    Faults that the current release has too, such as a failed order in a shop without products, are ignored.
     """
-    ground.start_database()
-    with ground.open_browser() as visitor:
+    staging.start_database()
+    with staging.open_browser() as session:
         try:
-            ground.serve(present)
+            staging.serve(current)
         except StepFailed as error:
             raise StepFailed(
-                error.subject, f"the present release does not work with the newest backup: {error.detail}",
-                "Find out why, first: thems-jobs restore-test says whether the backup is sound.", "trial-impossible",
+                error.subject, f"the current release does not work with the latest backup: {error.detail}",
+                "Find the cause first. To verify the backup: thems-jobs restore-test", "staging-baseline-failed",
             ) from error  # fmt: skip
-        ground.before = ground.capture_pages(visitor, twice=True)  # which shows what is never the same
+        staging.before = staging.capture_pages(session, twice=True)  # twice, to detect dynamic content
         try:
-            locks_s = float(ground.serve(new)["locked_s"])
+            locks_s = float(staging.serve(new)["locked_s"])
         except StepFailed as error:
             return StepResult(error)
-        after = ground.capture_pages(visitor)
-        shown = ground.compare(visitor, after)
-    if objection := _find_rejection(ground, after, () if looks_right else shown):
-        return StepResult(objection, screenshots=shown)
-    change = guard_by_lease(ground.facts, lambda r: replace(r, delivered=deploy.mark_tested(r.delivered, new, locks_s)))
-    words = [NO_BROWSER] if visitor is None else []
+        after = staging.capture_pages(session)
+        screenshots = staging.compare(session, after)
+    if rejection := _find_rejection(staging, after, () if accept_visual_changes else screenshots):
+        return StepResult(rejection, screenshots=screenshots)
+    change = guard_by_lease(
+        staging.facts, lambda r: replace(r, delivered=deploy.mark_tested(r.delivered, new, locks_s))
+    )
+    words = [NO_BROWSER] if session is None else []
     words += [LOCKS.format(locks_s)] if locks_s > NOTICED_S else []
     words += [UNPAID] if any(browser.NO_ORDER in fault for fault in after.get(PAYMENT, PageCapture(b"")).faults) else []
-    return StepResult(record=ground.clients.proxmox.change_record(change), message=" ".join(words), screenshots=shown)
+    return StepResult(
+        record=staging.clients.proxmox.change_record(change), message=" ".join(words), screenshots=screenshots
+    )
 
 
-def is_release_broken(ground: StagingEnvironment, release: str) -> bool:
-    """Return whether another release fails, too, with a fresh copy of the data."""
-    ground.start_database()
-    with ground.open_browser() as visitor:
+def is_release_broken(staging: StagingEnvironment, release: str) -> bool:
+    """Return whether a release fails the staging test, using a freshly restored database."""
+    staging.start_database()
+    with staging.open_browser() as session:
         try:
-            ground.serve(release)
+            staging.serve(release)
         except StepFailed:
             return True
-        return bool(_new_faults(ground.before, ground.capture_pages(visitor)))
+        return bool(_new_faults(staging.before, staging.capture_pages(session)))
 
 
-def _find_rejection(ground: StagingEnvironment, after: Pages, shown: Sequence[ScreenshotPair]) -> ThemsError | None:
-    """Return why a release must not be delivered after all, or None."""
-    if faults := _new_faults(ground.before, after):
-        remedy = "Visitors still have the release before. Mend it, or take its part off the site's list."
-        return StepFailed(ground.web.name, f"with the new release, {'; '.join(faults[:3])}.", remedy, "release-failed")
-    strangest = max(shown, key=lambda one: one.differs_ratio, default=None)
-    if strangest is None or strangest.differs_ratio <= MAX_DIFF_RATIO:
+def _find_rejection(
+    staging: StagingEnvironment, after: Pages, screenshots: Sequence[ScreenshotPair]
+) -> ThemsError | None:
+    """Return the error for new faults or a visual regression, or None if the release may be deployed."""
+    if faults := _new_faults(staging.before, after):
+        remedy = "The live shop is unchanged. Fix the cause, or remove the component from the site manifest."
+        return StepFailed(staging.web.name, f"with the new release, {'; '.join(faults[:3])}.", remedy, "release-failed")
+    worst = max(screenshots, key=lambda one: one.differs_ratio, default=None)
+    if worst is None or worst.differs_ratio <= MAX_DIFF_RATIO:
         return None
     return StepFailed(
-        f"page {strangest.page}", f"{100 * strangest.differs_ratio:.0f} % of it look different with the new release.",
-        "Compare its pictures in the report. If they are right: thems-jobs wordpress-update --looks-right",
-        "release-looks-different",
+        f"page {worst.page}", f"{100 * worst.differs_ratio:.0f} % of its pixels differ with the new release.",
+        "Compare the screenshots in the report. To accept them: thems-jobs wordpress-update --accept-visual-changes",
+        "visual-regression",
     )  # fmt: skip
 
 

@@ -1,17 +1,17 @@
 -- Ansible managed
--- Made once, by the member that makes the cluster; the same again changes no password of the jobs or the shop: data that
--- is older or newer than this file has its own, and the jobs see to it that those of all machines are accepted.
+-- Run by the member that bootstraps the cluster. A rerun changes neither the jobs' nor the shop's password: restored
+-- data may have other passwords than this file, and the jobs ensure that those in use on all VMs are accepted.
 
--- The jobs: look at everything, take a member out of service, compare what members hold.
+-- The jobs: read status, take a member out of service, compare data between members.
 CREATE USER IF NOT EXISTS 'thems'@'%' IDENTIFIED BY 'it''s a \\secret' REQUIRE SSL;
 GRANT PROCESS, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN ON *.* TO 'thems'@'%';
--- Who holds locks: that is how backups and schema changes are seen.
+-- Metadata locks reveal running backups and schema changes.
 GRANT SELECT ON performance_schema.metadata_locks TO 'thems'@'%';
 GRANT SELECT ON performance_schema.threads TO 'thems'@'%';
 -- Which accounts still accept an old password.
 GRANT SELECT (Host, User, User_attributes) ON mysql.user TO 'thems'@'%';
 
--- The shop. CREATE DATABASE makes commits there fail (1213), even if it exists already: findings/create-database-….sh
+-- The shop. CREATE DATABASE makes concurrent commits fail (1213), even if it exists: findings/create-database-….sh
 SET @make = IF(EXISTS(SELECT 1 FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = 'shop'),
     'DO 0', 'CREATE DATABASE `shop` CHARACTER SET utf8mb4');
 PREPARE make FROM @make;
@@ -20,11 +20,11 @@ CREATE USER IF NOT EXISTS 'shop'@'%' IDENTIFIED BY 'another';
 GRANT ALL PRIVILEGES ON `shop`.* TO 'shop'@'%';
 GRANT SELECT ON `shop`.* TO 'thems'@'%';
 
--- The machine's own system user: clustercheck, and copies of data for new members.
+-- The local system user, for clustercheck and SST.
 CREATE USER IF NOT EXISTS 'mysql'@'localhost' IDENTIFIED WITH auth_socket;
 GRANT PROCESS, CONNECTION_ADMIN ON *.* TO 'mysql'@'localhost';
 
--- Backups, on the machine itself; a session of it tells everybody that one is under way.
+-- Local backups. A session of this user signals that a backup is running.
 CREATE USER IF NOT EXISTS 'thems_backup'@'localhost' IDENTIFIED BY '804cc58708beb873c176e9d57bac1b42eb57a1993b836b8235583e91b1f76600';
 ALTER USER 'thems_backup'@'localhost' IDENTIFIED BY '804cc58708beb873c176e9d57bac1b42eb57a1993b836b8235583e91b1f76600';
 GRANT BACKUP_ADMIN, RELOAD, PROCESS, LOCK TABLES, REPLICATION CLIENT ON *.* TO 'thems_backup'@'localhost';

@@ -1,4 +1,4 @@
-"""What edges need, and what is said of those that cannot have it."""
+"""Edge caches: planned steps, status messages and validation."""
 
 from dataclasses import replace
 
@@ -12,13 +12,14 @@ from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.roles.balancer import BalancerFacts
 from thems_jobs.core.schema.edges import Dns, Edges, Host
-from thems_jobs.core.schema.platform import Administrator, Https, Platform, ShopConfig
+from thems_jobs.core.schema.platform import Https, Platform
+from thems_jobs.core.schema.shop import Administrator, ShopConfig
 
 CERTIFICATE, OLD = (
     Certificate(("shop.example.com",), 9e9, "new", 2.0),
     Certificate(("shop.example.com",), 9e9, "old", 1.0),
 )
-WELL = Edge("edge", "as it should be", True, 0.08, True, CERTIFICATE, ("0.0.0.0:443",), "debian 13")
+HEALTHY = Edge("edge", "digest", True, 0.08, True, CERTIFICATE, ("0.0.0.0:443",), "debian 13")
 HOSTS = {name: Host(f"203.0.113.{n}", "ssh-ed25519 AAAA") for n, name in enumerate(("us", "br"), 1)}
 
 
@@ -35,16 +36,16 @@ def platform() -> Platform:
 def seen(platform: Platform, **edges: Edge | Unknown) -> Facts:
     facts = sound_facts(platform)
     held = replace(facts.get(BalancerFacts), certificates={"": CERTIFICATE})
-    return facts.updated(held, EdgeFacts("as it should be", {"us": WELL, "br": WELL, **edges}))
+    return facts.updated(held, EdgeFacts("digest", {"us": HEALTHY, "br": HEALTHY, **edges}))
 
 
-def test_one_edge_after_the_other_is_made_and_the_balancers_know_them_first(platform: Platform) -> None:
+def test_edges_are_configured_one_at_a_time_after_the_load_balancers(platform: Platform) -> None:
     new = Edge(system="debian 12")
     home = Plan((Step(Action.CONVERGE, "shop-lb-1"), Step(Action.CONVERGE, "shop-web-1")))
-    plan = add_edge_steps(platform, seen(platform, us=new, br=replace(WELL, certificate=OLD)), home)
-    assert [step.key for step in plan.steps[2:]] == ["converge us", "certify us", "certify br"]
+    plan = add_edge_steps(platform, seen(platform, us=new, br=replace(HEALTHY, certificate=OLD)), home)
+    assert [step.key for step in plan.steps[2:]] == ["converge us", "issue-certificate us", "issue-certificate br"]
     assert [step.after for step in plan.steps[2:]] == [
-        {"converge shop-lb-1"}, {"converge us"}, {"certify us"},
+        {"converge shop-lb-1"}, {"converge us"}, {"issue-certificate us"},
     ]  # fmt: skip
     assert add_edge_steps(platform, seen(platform), Plan()) == Plan()
 
@@ -52,64 +53,64 @@ def test_one_edge_after_the_other_is_made_and_the_balancers_know_them_first(plat
 @pytest.mark.parametrize(
     ("edge", "why"),
     [
-        (Unknown("cannot be asked: no answer."), "cannot be asked: no answer"),
-        (replace(WELL, role="web"), "is a machine with role web, and was left alone"),
-        (Edge(others=("0.0.0.0:80",), system="debian 12"), "has a program at 0.0.0.0:80, and was left alone"),
-        (Edge(system="ubuntu 24.04"), "has ubuntu 24.04, and was left alone: an edge needs Debian 12"),
+        (Unknown("is unreachable: timed out."), "is unreachable: timed out"),
+        (replace(HEALTHY, role="web"), "has the role web and was skipped"),
+        (Edge(others=("0.0.0.0:80",), system="debian 12"), "has a service listening on 0.0.0.0:80 and was skipped"),
+        (Edge(system="ubuntu 24.04"), "runs ubuntu 24.04 and was skipped: an edge needs Debian 12"),
     ],
 )
-def test_a_machine_that_is_no_edge_is_left_alone_and_the_others_go_on(
+def test_an_unsuitable_host_is_skipped_and_the_other_edges_continue(
     platform: Platform, edge: Edge | Unknown, why: str
 ) -> None:
-    plan = add_edge_steps(platform, seen(platform, us=edge, br=replace(WELL, serves=False)), Plan())
+    plan = add_edge_steps(platform, seen(platform, us=edge, br=replace(HEALTHY, serves=False)), Plan())
     assert [step.key for step in plan.steps] == ["converge br"]
     assert [warning for warning in plan.warnings if warning.startswith(f"us {why}")]
     assert describe_edge_state(edge)[0].startswith(why)
 
 
 def test_a_renewed_certificate_goes_from_the_balancers_to_the_edges_under_one_approval(platform: Platform) -> None:
-    renewal = Plan((Step(Action.CERTIFY, "shop-lb-1"),))
-    plan = add_edge_steps(platform, seen(platform, br=Edge(system="debian 12")), renewal, [Action.CERTIFY])
-    assert [step.key for step in plan.steps] == ["certify shop-lb-1", "certify us"]
-    assert plan.steps[1].after == {"certify shop-lb-1"}
+    renewal = Plan((Step(Action.ISSUE_CERTIFICATE, "shop-lb-1"),))
+    plan = add_edge_steps(platform, seen(platform, br=Edge(system="debian 12")), renewal, [Action.ISSUE_CERTIFICATE])
+    assert [step.key for step in plan.steps] == ["issue-certificate shop-lb-1", "issue-certificate us"]
+    assert plan.steps[1].after == {"issue-certificate shop-lb-1"}
 
 
-def test_what_an_edge_does_is_said() -> None:
-    assert describe_edge_state(WELL) == ("serves, and home answers it within 0.08 s", True)
-    assert "does not reach home" in describe_edge_state(replace(WELL, home_s=None))[0]
-    assert "balancing.in_front" in describe_edge_state(replace(WELL, known=False))[0]
-    assert "no edge yet" in describe_edge_state(Edge(system="debian 12"))[0]
+def test_the_state_of_an_edge_is_described() -> None:
+    assert describe_edge_state(HEALTHY) == ("is serving; the origin responds within 0.08 s", True)
+    assert "cannot reach the origin" in describe_edge_state(replace(HEALTHY, home_s=None))[0]
+    assert "balancing.trusted_proxies" in describe_edge_state(replace(HEALTHY, known=False))[0]
+    assert "not configured yet" in describe_edge_state(Edge(system="debian 12"))[0]
 
 
-def test_what_to_enter_at_a_dns_provider_is_said_word_for_word(platform: Platform) -> None:
+def test_the_required_dns_records_are_listed_exactly(platform: Platform) -> None:
     hosts = {"us": replace(HOSTS["us"], countries=("US", "CA")), "br": HOSTS["br"]}
     by_country = replace(platform, edges=Edges(hosts))
     assert describe_dns_records(by_country, "us", "198.51.100.1") == (
-        "At your DNS provider, have shop.example.com lead to 203.0.113.1 for visitors from US, CA, and to 198.51.100.1 "
-        "for all others."
+        "At your DNS provider, make shop.example.com resolve to 203.0.113.1 for clients from US, CA, and to "
+        "198.51.100.1 for all others."
     )
-    assert "docs/edges.md" in describe_dns_records(by_country, "br", "198.51.100.1")
+    assert "docs/how-to/edge-caches.md" in describe_dns_records(by_country, "br", "198.51.100.1")
     themselves = replace(platform, edges=Edges(hosts, dns=Dns("example.com", "countries.mmdb")))
     assert validate(themselves) == []
     assert describe_dns_records(themselves, "us", "198.51.100.1") == (
-        "At your DNS provider, enter us.example.com A 203.0.113.1, br.example.com A 203.0.113.2; "
-        "and for shop.example.com nothing but NS us.example.com and NS br.example.com."
+        "At your DNS provider, create us.example.com A 203.0.113.1, br.example.com A 203.0.113.2; "
+        "and for shop.example.com only NS us.example.com and NS br.example.com."
     )
     assert [is_dns_only(themselves, name) for name in hosts] == [False, True]
 
 
-def test_whoever_answers_for_names_is_not_alone_and_has_one(platform: Platform) -> None:
+def test_geodns_needs_two_edges_and_a_domain_other_than_the_shop_s(platform: Platform) -> None:
     alone = Edges({"us": replace(HOSTS["us"], countries=("usa",))}, dns=Dns("shop.example.com", "countries.mmdb"))
-    found = [mistake.path for mistake in validate(replace(platform, edges=alone))]
+    found = [error.path for error in validate(replace(platform, edges=alone))]
     assert found == ["edges.hosts.us.countries", "edges.hosts", "edges.dns.domain"]
 
 
-def test_mistakes_about_edges_are_named(platform: Platform) -> None:
+def test_validation_errors_name_the_invalid_edge_settings(platform: Platform) -> None:
     assert validate(platform) == []
     assert validate(make_platform()) == []
     wrong = Edges({"shop-web-1": Host("us.example.com", "AAAA")}, "home", 1)
     found = validate(replace(platform, edges=wrong, balancing=replace(platform.balancing, https=None)))
-    assert [mistake.path for mistake in found] == [
+    assert [error.path for error in found] == [
         "edges", "edges.hosts.shop-web-1.address", "edges.hosts.shop-web-1.host_key", "edges.hosts.shop-web-1",
-        "edges.home", "edges.disk_gib",
+        "edges.origin", "edges.cache_gib",
     ]  # fmt: skip

@@ -1,4 +1,4 @@
-"""What would be done to Jenkins' jobs: after any of the steps, the rest is what remains; nothing is ever deleted."""
+"""Planning jobs-sync: replanning after any steps gives the remaining steps, and no job is ever deleted."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -11,8 +11,8 @@ NAMES = ("a", "b", "c", "left", "stopped", "theirs")
 
 
 def xml(name: str, text: str = "as declared", disabled: bool = False, marked: bool = True) -> str:
-    said = f"{text} {format_marker(name)}" if marked else text
-    fields = f"<description>{said}</description><disabled>{str(disabled).lower()}</disabled>"
+    description = f"{text} {format_marker(name)}" if marked else text
+    fields = f"<description>{description}</description><disabled>{str(disabled).lower()}</disabled>"
     return f"<flow-definition>{fields}</flow-definition>"
 
 
@@ -22,7 +22,7 @@ def definitions(broken: tuple[str, ...] = ()) -> Definitions:
 
 
 def after(wanted: Definitions, live: LiveJobs, steps: tuple[Step, ...]) -> LiveJobs:
-    """Return what is live after these steps."""
+    """Return the jobs in Jenkins after these steps."""
     jobs, folder = dict(live.jobs), live.folder
     texts = {job.name: job.xml for job in wanted.jobs}
     for step in steps:
@@ -54,24 +54,24 @@ def found(name: str, state: str) -> str | Unknown:
     st.data(),
 )  # fmt: skip
 def test_after_any_of_the_steps_the_rest_remains(
-    states: dict[str, str], broken: set[str], disable_left: bool, data: st.DataObject
+    states: dict[str, str], broken: set[str], disable_orphans: bool, data: st.DataObject
 ) -> None:
     wanted = definitions(tuple(sorted(broken)))
     jobs = {f"shop/{name}": found(name, state) for name, state in states.items() if state != "missing"}
     live = LiveJobs(0.0, bool(jobs), jobs)
-    sync = plan_sync(wanted, live, disable_left)
+    sync = plan_sync(wanted, live, disable_orphans)
     check(sync, wanted, live)
     done = data.draw(st.lists(st.sampled_from(sync.plan.steps), unique=True) if sync.plan.steps else st.just([]))
     keys = {step.key for step in done}
     possible = tuple(step for step in sync.plan.steps if step.key in keys and step.after <= keys)
-    rest = plan_sync(wanted, after(wanted, live, possible), disable_left)
+    rest = plan_sync(wanted, after(wanted, live, possible), disable_orphans)
     remaining = {(step.key, step.note) for step in sync.plan.steps if step not in possible}
     assert {(step.key, step.note) for step in rest.plan.steps} == remaining
-    assert plan_sync(wanted, after(wanted, live, sync.plan.steps), disable_left).plan.steps == ()
+    assert plan_sync(wanted, after(wanted, live, sync.plan.steps), disable_orphans).plan.steps == ()
 
 
 def check(sync: SyncPlan, wanted: Definitions, live: LiveJobs) -> None:
-    """What is planned is about our own jobs, and what cannot be done is said."""
+    """Assert that the plan changes only managed jobs and refuses every invalid definition."""
     ours = {job.name for job in wanted.jobs}
     for step in sync.plan.steps:
         assert step.target in ours | {"shop"} or (step.action is Action.DISABLE_JOB and step.target in sync.orphans)
@@ -79,10 +79,10 @@ def check(sync: SyncPlan, wanted: Definitions, live: LiveJobs) -> None:
     for name, text in live.jobs.items():
         undefined = name not in ours and name.rpartition("/")[2] not in wanted.broken
         if undefined and (isinstance(text, Unknown) or "Defined in git" not in text):
-            assert name not in sync.orphans, "what is not marked as ours is not ours"
+            assert name not in sync.orphans, "a job without the marker is unmanaged"
 
 
-def test_an_approval_is_of_what_is_lost_as_much_as_of_what_comes() -> None:
+def test_the_plan_digest_covers_the_job_configuration_that_is_overwritten() -> None:
     plans = [
         plan_sync(
             definitions(),

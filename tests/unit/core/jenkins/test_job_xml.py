@@ -1,4 +1,4 @@
-"""config.xml as what it says: what Jenkins rewrites means nothing, what people change does, secrets are not shown."""
+"""Comparing config.xml: Jenkins' own rewrites are ignored, manual changes are detected, secrets are masked."""
 
 import random
 from xml.etree import ElementTree as Xml
@@ -39,7 +39,7 @@ def root() -> Xml.Element:
 
 
 def shuffled(element: Xml.Element, chance: random.Random) -> None:
-    """Put everything whose order means nothing into another order, with versions and whitespace."""
+    """Shuffle everything whose order is irrelevant, and add plugin versions and whitespace."""
     element.attrib = dict(
         chance.sample([*element.attrib.items(), ("plugin", f"x@{chance.random()}")], len(element.attrib) + 1)
     )
@@ -53,7 +53,7 @@ def shuffled(element: Xml.Element, chance: random.Random) -> None:
 
 
 @given(st.randoms(use_true_random=False))
-def test_order_versions_and_whitespace_mean_nothing(chance: random.Random) -> None:
+def test_order_versions_and_whitespace_are_ignored(chance: random.Random) -> None:
     other = root()
     shuffled(other, chance)
     assert normalize("<?xml version='1.1' encoding='UTF-8'?>\n" + Xml.tostring(other, encoding="unicode")) == normalize(
@@ -62,7 +62,7 @@ def test_order_versions_and_whitespace_mean_nothing(chance: random.Random) -> No
 
 
 @given(st.randoms(use_true_random=False))
-def test_any_text_that_changes_is_seen(chance: random.Random) -> None:
+def test_any_changed_text_is_detected(chance: random.Random) -> None:
     other = root()
     parents = {child: parent for parent in other.iter() for child in parent}
     leaf = chance.choice([e for e in other.iter() if e.text and e.text.strip() and not len(e) and e.tag != "sandbox"])
@@ -83,7 +83,7 @@ def test_any_text_that_changes_is_seen(chance: random.Random) -> None:
         ("<properties>", f"<properties><{TRIGGERS}><triggers/></{TRIGGERS}>"),
     ],
 )
-def test_what_jenkins_adds_by_itself_means_nothing(old: str, new: str) -> None:
+def test_defaults_that_jenkins_adds_are_ignored(old: str, new: str) -> None:
     assert old in JOB
     assert normalize(JOB.replace(old, new)) == normalize(JOB)
 
@@ -99,7 +99,7 @@ def test_what_jenkins_adds_by_itself_means_nothing(old: str, new: str) -> None:
         ("CpsScmFlowDefinition", "CpsFlowDefinition"),
     ],
 )
-def test_what_people_change_means_something(old: str, new: str) -> None:
+def test_manual_changes_are_detected(old: str, new: str) -> None:
     assert old in JOB
     assert normalize(JOB.replace(old, new)) != normalize(JOB)
 
@@ -108,7 +108,7 @@ def test_what_people_change_means_something(old: str, new: str) -> None:
     "text",
     ["", "<a>", "not XML", "<!DOCTYPE html><html></html>", '<!DOCTYPE x [<!ENTITY e "e">]><x>&e;</x>', "<a/><b/>"],
 )
-def test_what_is_no_config_xml_is_refused(text: str) -> None:
+def test_invalid_config_xml_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="it "):
         normalize(text)
 
@@ -134,7 +134,7 @@ def test_secrets_are_not_shown(secret: str) -> None:
     assert "********" in shown
 
 
-def test_a_difference_in_a_secret_alone_is_said() -> None:
+def test_a_difference_in_only_a_secret_is_reported() -> None:
     before, after = (normalize(JOB.replace("<actions/>", f"<authToken>{token}</authToken>")) for token in ("a", "b"))
     assert format_diff(before, after) == "(a secret differs, which is not shown)"
     assert format_diff(before, before) == ""

@@ -1,4 +1,4 @@
-"""Which disks will be full within two weeks, as people read it."""
+"""Early warnings: disks that will be full within two weeks, clock skew, and the end of security support."""
 
 import subprocess
 import time
@@ -21,45 +21,45 @@ GIB = 1024
 
 
 @pytest.mark.parametrize(
-    ("rooms", "said"),
+    ("usage", "message"),
     [
         ([(0, 10, 22)], ""),
         ([(13, 9, 23), (0, 10, 22)], ""),
         ([(13, 10, 22), (0, 23, 9)], "/ has 9.0 GiB left, and 1.0 GiB are added every day: it will be full in 9 days"),
         ([(40, 1, 31), (3, 23, 9), (0, 23, 9)], ""),  # it has stopped growing
         ([(2, 23, 9), (0, 20, 12)], ""),
-        ([(0.1, 10, 22), (0, 20, 12)], ""),  # an import says nothing about weeks
+        ([(0.1, 10, 22), (0, 20, 12)], ""),  # a single import is not a trend
         ([(0, 31, 1)], "/ has 1.0 GiB left: it is nearly full"),
     ],
 )
-def test_what_will_be_full_is_said_with_the_reason(rooms: list[tuple[float, int, int]], said: str) -> None:
-    seen = [DiskSample(NOW - days * DAY, "/", used * GIB, free * GIB) for days, used, free in rooms]
-    assert describe_filling_disks(seen) == [said][: bool(said)]
+def test_a_filling_disk_is_reported_with_the_reason(usage: list[tuple[float, int, int]], message: str) -> None:
+    seen = [DiskSample(NOW - days * DAY, "/", used * GIB, free * GIB) for days, used, free in usage]
+    assert describe_filling_disks(seen) == [message][: bool(message)]
 
 
-def test_the_program_on_the_machines_says_what_is_read_here() -> None:
+def test_the_output_of_the_script_on_the_vms_is_parsed() -> None:
     program = resources.find_resource("ansible", "roles/base/files/room.sh")
-    told = subprocess.run(["sh", program], capture_output=True, text=True, check=True).stdout
-    seen = parse_disk_samples(f"nonsense\n{told}")
-    assert seen, told
-    assert all(abs(room.at - time.time()) < 60 and room.disk.startswith("/") for room in seen)
+    reported = subprocess.run(["sh", program], capture_output=True, text=True, check=True).stdout
+    seen = parse_disk_samples(f"nonsense\n{reported}")
+    assert seen, reported
+    assert all(abs(sample.at - time.time()) < 60 and sample.disk.startswith("/") for sample in seen)
 
 
-def test_a_wrong_clock_is_noticed_and_what_it_wrote_down_does_not_count() -> None:
-    """As after a node's reboot with an old clock: a store refuses whoever is a quarter of an hour off."""
+def test_clock_skew_is_detected_and_samples_from_the_future_are_ignored() -> None:
+    """This can follow a node reboot. S3 rejects requests from a clock that is 15 minutes off."""
     hour = 3600
     text = f"{int(NOW) + 9 * hour} / 90 10\n{int(NOW) - 9 * hour} / 10 90\n{int(NOW)} / 10 90\n"
     seen = parse_disk_samples(text)
-    assert [room.at for room in seen] == [NOW - 9 * hour, NOW]
+    assert [sample.at for sample in seen] == [NOW - 9 * hour, NOW]
     assert describe_clock_skew(seen, NOW + 10) == describe_clock_skew([], NOW) == ""
     assert describe_clock_skew(seen, NOW + hour).startswith("its clock is 1 h slow")
     assert describe_clock_skew(seen, NOW - 2 * hour).startswith("its clock is 2 h fast")
 
 
-def test_a_release_without_security_updates_is_told_half_a_year_before() -> None:
+def test_the_end_of_security_support_is_reported_half_a_year_ahead() -> None:
     end = datetime(2028, 6, 30, tzinfo=UTC).timestamp()
-    for days, told in ((200, False), (170, True), (-10, True)):
+    for days, reported in ((200, False), (170, True), (-10, True)):
         now = end - days * DAY
-        said = list_early_warnings(f"{int(now)} / 10 90\nrelease bookworm\n", now)
-        assert [sentence for sentence in said if "until 2028-06-30" in sentence] == said
-        assert bool(said) is told, days
+        message = list_early_warnings(f"{int(now)} / 10 90\nrelease bookworm\n", now)
+        assert [sentence for sentence in message if "end on 2028-06-30" in sentence] == message
+        assert bool(message) is reported, days

@@ -1,4 +1,4 @@
-"""Each gate broken alone gives exactly its own refusal; a sound platform gives none."""
+"""Each failing gate gives exactly its own refusal; a healthy platform gives none."""
 
 from dataclasses import replace
 from typing import Any
@@ -23,10 +23,11 @@ from thems_jobs.core.plan import Action
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.record import Lease
 from thems_jobs.core.roles.balancer import BalancerFacts
-from thems_jobs.core.schema.platform import Database, Platform
+from thems_jobs.core.schema.database import Database
+from thems_jobs.core.schema.platform import Platform
 
 PLATFORM = make_platform()
-DATABASE = make_platform(database=Database(max_connections=80))  # room for six machines of ten workers
+DATABASE = make_platform(database=Database(max_connections=80))  # enough for six web servers of ten workers
 NARROW = make_platform(maximum=3, web_addresses="10.77.1.11-10.77.1.13")
 FULL = {name: Node(name, True, 64, 0, 4096, 2048) for name in ("pve1", "pve2")}
 SEEN = sound_facts(PLATFORM).get(BalancerFacts).serving["shop-lb-1"]
@@ -39,7 +40,7 @@ def references(platform: Platform, facts: Facts, **wanted: int) -> list[str]:
     return sorted({refusal.reference for refusal in plan_tiers(platform, facts, wanted or {"web": 6}).refusals})
 
 
-def test_a_sound_platform_is_refused_nothing() -> None:
+def test_a_healthy_platform_passes_all_gates() -> None:
     assert references(PLATFORM, sound_facts(PLATFORM)) == []
 
 
@@ -48,7 +49,7 @@ def test_a_sound_platform_is_refused_nothing() -> None:
     [
         ("no-quorum", {"quorate": False}),
         ("record-unreadable", {"record": Unknown("its description contains no record")}),
-        ("foreign-machine", {"unmanaged_vms": (UnmanagedVm(1150, "postgres", "lab", "it is in pool 'lab'"),)}),
+        ("unmanaged-vm", {"unmanaged_vms": (UnmanagedVm(1150, "postgres", "lab", "it is in pool 'lab'"),)}),
         ("template-missing", {"templates": {"lb": (TemplateImage("debian", 900, "pve1", AT),)}}),
         ("template-too-old", {"templates": {"web": (TemplateImage("debian", 900, "pve1", AT - 36 * 86400),)}}),
         ("storage-full", {"storages": tuple(Storage("shared", n, True, True, 31 * 1024) for n in ("pve1", "pve2"))}),
@@ -56,28 +57,28 @@ def test_a_sound_platform_is_refused_nothing() -> None:
         ("node-capacity", {"nodes": {}}),
         ("balancer-unreachable", {"serving": {"shop-lb-1": SEEN, "shop-lb-2": Unknown("no route to host")}}),
         ("no-balancer", {"serving": {}, "vip_holders": ()}),
-        ("unknown-server", {"serving": {"shop-lb-1": BY_HAND, "shop-lb-2": SEEN}}),
-        ("vrrp-holder", {"vip_holders": ()}),
-        ("vrrp-holder", {"vip_holders": ("shop-lb-1", "shop-lb-2")}),
+        ("unknown-backend", {"serving": {"shop-lb-1": BY_HAND, "shop-lb-2": SEEN}}),
+        ("vip-holder", {"vip_holders": ()}),
+        ("vip-holder", {"vip_holders": ("shop-lb-1", "shop-lb-2")}),
         ("balancers-disagree", {"serving": {"shop-lb-1": HALF_DOWN, "shop-lb-2": SEEN}}),
-        ("vmids-used-up", {"taken_vmids": frozenset(range(1100, 1200))}),
+        ("vmid-range-exhausted", {"taken_vmids": frozenset(range(1100, 1200))}),
     ],
 )
 def test_one_thing_wrong_is_one_refusal(reference: str, changes: dict[str, Any]) -> None:
     assert references(PLATFORM, sound_facts(PLATFORM, **changes)) == [reference]
 
 
-def test_storages_and_nodes_that_are_not_known_refuse() -> None:
+def test_a_storage_that_no_node_has_is_refused() -> None:
     plan = plan_tiers(PLATFORM, sound_facts(PLATFORM, storages=()), {"web": 6})
     assert [refusal.reference for refusal in plan.refusals] == ["node-capacity"]
     assert "no node has access to storage shared" in plan.refusals[0].measured
 
 
-def test_all_closed_gates_are_told_not_the_first() -> None:
+def test_all_failing_gates_are_reported() -> None:
     facts = sound_facts(
         PLATFORM, quorate=False, vip_holders=(), unmanaged_vms=(UnmanagedVm(1150, "x", "", "it is in no pool"),)
     )
-    assert references(PLATFORM, facts) == ["foreign-machine", "no-quorum", "vrrp-holder"]
+    assert references(PLATFORM, facts) == ["no-quorum", "unmanaged-vm", "vip-holder"]
 
 
 def test_php_workers_must_fit_the_database() -> None:
@@ -85,38 +86,38 @@ def test_php_workers_must_fit_the_database() -> None:
     assert references(DATABASE, sound_facts(DATABASE), web=7) == ["database-connections"]
 
 
-def test_php_workers_must_fit_the_machine() -> None:
+def test_php_workers_must_fit_the_memory_of_the_vm() -> None:
     small, large = (
         replace(
             PLATFORM, tiers={**PLATFORM.tiers, "web": replace(PLATFORM.tiers["web"], memory_mib=mib, php_workers=4)}
         )
         for mib in (512, 768)
     )
-    said = plan_tiers(small, sound_facts(small), {"web": 3}).warnings
-    assert any("512 MiB are too little for 4 PHP workers" in line and "662 MiB" in line for line in said)
+    warnings = plan_tiers(small, sound_facts(small), {"web": 3}).warnings
+    assert any("512 MiB is too little for 4 PHP workers" in line and "memory_mib to 662," in line for line in warnings)
     assert not plan_tiers(large, sound_facts(large), {"web": 3}).warnings
 
 
-def test_old_and_new_machines_overlap_at_the_database() -> None:
+def test_old_and_new_web_servers_both_count_towards_database_connections() -> None:
     facts = sound_facts(DATABASE, web=6)
     plan = plan_tiers(DATABASE, facts, {"web": 6}, frozenset({"shop-web-1"}))
     assert [refusal.reference for refusal in plan.refusals] == ["database-connections"]
 
 
-def test_addresses_can_run_out() -> None:
-    facts = sound_facts(NARROW, taken_addresses={"10.77.1.13": "a machine answers there"})
-    assert references(NARROW, facts, web=3) == ["addresses-used-up"]
+def test_ip_addresses_can_run_out() -> None:
+    facts = sound_facts(NARROW, taken_addresses={"10.77.1.13": "a host responds there"})
+    assert references(NARROW, facts, web=3) == ["ip-range-exhausted"]
 
 
-def test_claims_can_ask_for_more_than_the_maximum() -> None:
+def test_a_target_above_the_maximum_is_refused() -> None:
     assert references(PLATFORM, sound_facts(PLATFORM), web=9) == ["above-maximum"]
 
 
-def test_too_few_may_not_stay() -> None:
+def test_a_target_below_the_minimum_is_refused() -> None:
     assert references(PLATFORM, sound_facts(PLATFORM, web=3), web=1) == ["below-minimum"]
 
 
-def test_a_machine_on_a_node_that_is_offline_cannot_be_changed() -> None:
+def test_a_vm_on_an_offline_node_cannot_be_changed() -> None:
     nodes = {"pve1": Node("pve1", True, 64, 0, 1 << 18, 0), "pve2": Node("pve2", False)}
     facts = sound_facts(PLATFORM, web=3, nodes=nodes)
     facts = replace(facts, machines=facts.machines | {"shop-web-2": serving(PLATFORM, "web", 2, "pve2", running=False)})
@@ -124,33 +125,33 @@ def test_a_machine_on_a_node_that_is_offline_cannot_be_changed() -> None:
     assert references(PLATFORM, facts, web=3) == ["node-offline"]
 
 
-def test_what_gives_capacity_back_passes_closed_gates() -> None:
+def test_undraining_ignores_failing_gates() -> None:
     views = {name: replace(SEEN, servers={n: replace(s, weight=0) for n, s in SEEN.servers.items()})
              for name in ("shop-lb-1", "shop-lb-2")}  # fmt: skip
     closed = {"quorate": False, "vip_holders": (), "unmanaged_vms": (UnmanagedVm(1150, "x", "", "it is in no pool"),)}
     plan = plan_tiers(PLATFORM, sound_facts(PLATFORM, serving=views, **closed), {"web": 2})
-    assert {step.action for step in plan.steps} == {Action.RESTORE}
+    assert {step.action for step in plan.steps} == {Action.UNDRAIN}
     assert plan.refusals == ()
 
 
-def test_a_platform_without_balancers_makes_them_first() -> None:
+def test_a_platform_without_load_balancers_creates_them_first() -> None:
     facts = sound_facts(PLATFORM, web=0, lb=0, vip_holders=())
     plan = plan_tiers(PLATFORM, facts, {"web": 2, "lb": 2})
     assert plan.refusals == ()
     serve = {"serve shop-lb-1", "serve shop-lb-2"}
-    assert all(serve <= step.after for step in plan.steps if step.action is Action.ADMIT)
+    assert all(serve <= step.after for step in plan.steps if step.action is Action.ADD_BACKEND)
 
 
-def test_a_balancer_that_the_plan_replaces_need_not_answer() -> None:
+def test_a_load_balancer_that_the_plan_replaces_need_not_be_reachable() -> None:
     facts = sound_facts(PLATFORM)
     facts = seeing(facts, serving={"shop-lb-1": SEEN, "shop-lb-2": Unknown("no route to host")})
     plan = plan_tiers(PLATFORM, facts, {"web": 3, "lb": 2}, frozenset({"shop-lb-2"}))
     assert plan.refusals == ()
     first = {"serve shop-lb-3", "await-destroy shop-lb-2"}
-    assert all(first <= step.after for step in plan.steps if step.action is Action.ADMIT)
+    assert all(first <= step.after for step in plan.steps if step.action is Action.ADD_BACKEND)
 
 
-def test_balancers_that_are_all_down_are_brought_up_although_nobody_holds_the_address() -> None:
+def test_load_balancers_that_are_all_down_are_started_although_none_holds_the_vip() -> None:
     facts = sound_facts(
         PLATFORM, vip_holders=(), serving=dict.fromkeys(("shop-lb-1", "shop-lb-2"), Unknown("no route"))
     )
@@ -160,7 +161,7 @@ def test_balancers_that_are_all_down_are_brought_up_although_nobody_holds_the_ad
     assert references(PLATFORM, facts, web=3) == ["balancer-unreachable", "no-balancer"]
 
 
-def test_two_tiers_do_not_get_the_same_room() -> None:
+def test_two_tiers_are_not_allocated_the_same_capacity() -> None:
     there = 2 * 1024 + 512
     room = {"pve1": Node("pve1", True, 64, 0, 2048 + there + 1024 + 512, 0)}
     storages = (Storage("shared", "pve1", True, True, 1 << 20),)
@@ -178,49 +179,47 @@ def test_a_held_lease_names_the_holder_and_how_long() -> None:
 
 
 def with_balancer(facts: Facts, number: int, **changes: Any) -> Facts:
-    """Given facts, return them with a third balancer, which is not asked unless it serves."""
+    """Return the facts with one more load balancer, which is only queried if it is serving."""
     other = serving(PLATFORM, "lb", number, **changes)
     return replace(facts, machines={**facts.machines, other.name: other})
 
 
 @pytest.mark.parametrize("phase", [Phase.DRAINING, Phase.BUILDING])
-def test_whoever_holds_the_address_must_be_a_balancer_that_is_asked_and_changed(phase: Phase) -> None:
-    """Else machines would be stopped that its visitors still use."""
+def test_the_vip_holder_must_be_a_serving_load_balancer(phase: Phase) -> None:
+    """Otherwise, web servers that still receive its traffic would be stopped."""
     facts = with_balancer(sound_facts(PLATFORM, web=4, vip_holders=("shop-lb-3",)), 3, phase=phase)
     (refusal,) = plan_tiers(PLATFORM, facts, {"web": 2}).refusals
-    assert refusal.reference == "vrrp-holder"
-    assert refusal.measured == "held by shop-lb-3, which does not serve"
+    assert refusal.reference == "vip-holder"
+    assert refusal.measured == "held by shop-lb-3, which is not serving"
 
 
 @pytest.mark.parametrize("phase", [Phase.DRAINING, Phase.BUILDING])
-def test_a_holder_that_does_not_serve_gives_the_address_away_before_the_tables_are_changed(phase: Phase) -> None:
+def test_a_holder_that_is_not_serving_releases_the_vip_before_backends_change(phase: Phase) -> None:
     facts = with_balancer(sound_facts(PLATFORM, web=4, vip_holders=("shop-lb-3",)), 3, phase=phase)
-    gone = serving(
-        PLATFORM, "web", 4, phase=Phase.DRAINING
-    )  # in no table that is asked, so nothing but the stop is left
+    gone = serving(PLATFORM, "web", 4, phase=Phase.DRAINING)  # in no backend list, so it only has to be stopped
     views = {name: replace(SEEN, servers=sound_facts(PLATFORM, web=3).get(BalancerFacts).serving["shop-lb-1"].servers)  # type: ignore[union-attr]
              for name in facts.get(BalancerFacts).serving}  # fmt: skip
     facts = seeing(facts, machines={**facts.machines, gone.name: gone}, serving=views)
     plan = plan_tiers(PLATFORM, facts, {"web": 2, "lb": 2})
     assert plan.refusals == ()
-    later = [step for step in plan.steps if step.key in ("withdraw shop-web-3", "stop shop-web-4")]
+    later = [step for step in plan.steps if step.key in ("drain shop-web-3", "stop shop-web-4")]
     assert len(later) == 2
-    assert all("withdraw shop-lb-3" in step.after for step in later)
+    assert all("drain shop-lb-3" in step.after for step in later)
 
 
-def test_a_holder_that_is_being_made_serves_before_the_tables_are_changed() -> None:
+def test_a_holder_that_is_being_built_serves_before_backends_change() -> None:
     facts = with_balancer(sound_facts(PLATFORM, web=4, lb=1, vip_holders=("shop-lb-2",)), 2, phase=Phase.BUILDING)
     plan = plan_tiers(PLATFORM, facts, {"web": 2, "lb": 2})
     assert plan.refusals == ()
-    assert all("serve shop-lb-2" in step.after for step in plan.steps if step.action is Action.WITHDRAW)
+    assert all("serve shop-lb-2" in step.after for step in plan.steps if step.action is Action.DRAIN)
 
 
 def disagreeing(**changes: Any) -> Facts:
-    """Facts in which shop-lb-1 finds a web machine down that shop-lb-2 finds up."""
+    """Return facts in which a web server is down for shop-lb-1 and up for shop-lb-2."""
     return sound_facts(PLATFORM, web=2, serving={"shop-lb-1": HALF_DOWN, "shop-lb-2": SEEN}, **changes)
 
 
-def test_balancers_that_disagree_are_named_with_what_each_finds() -> None:
+def test_load_balancers_that_disagree_are_named_with_the_state_each_reports() -> None:
     facts = sound_facts(PLATFORM, web=4)
     seen = facts.get(BalancerFacts).serving["shop-lb-2"]
     assert isinstance(seen, BackendList)
@@ -232,16 +231,16 @@ def test_balancers_that_disagree_are_named_with_what_each_finds() -> None:
     ]
 
 
-def test_whoever_is_replaced_may_be_seen_otherwise_by_one_balancer() -> None:
-    """That is how such a disagreement can end."""
+def test_a_disagreement_about_a_vm_that_is_being_replaced_is_accepted() -> None:
+    """Replacing the VM is how the disagreement is resolved."""
     for name in ("shop-web-1", "shop-lb-1", "shop-lb-2"):
         plan = plan_tiers(PLATFORM, disagreeing(), {"web": 2, "lb": 2}, frozenset({name}))
         assert plan.refusals == (), name
 
 
 @pytest.mark.parametrize("name", ["shop-web-1", "shop-lb-1"])
-def test_who_has_only_just_begun_to_serve_may_not_be_checked_yet(name: str) -> None:
-    """A run that was killed at that moment goes on."""
+def test_a_vm_that_has_just_started_serving_need_not_have_passed_health_checks_yet(name: str) -> None:
+    """A run that was killed at that moment can be resumed."""
     facts = disagreeing()
     machine = facts.machines[name]
     assert machine.stamp is not None
@@ -249,11 +248,11 @@ def test_who_has_only_just_begun_to_serve_may_not_be_checked_yet(name: str) -> N
     assert references(PLATFORM, replace(facts, machines={**facts.machines, name: machine})) == []
 
 
-def test_a_wrong_address_in_one_table_is_put_right_at_once() -> None:
-    """It is neither nothing to do nor a reason to refuse."""
+def test_a_wrong_address_in_one_backend_list_is_corrected_at_once() -> None:
+    """It is neither ignored nor refused."""
     astray = replace(SEEN, servers={**SEEN.servers, "shop-web-1": BackendServer("10.9.9.9:80", 100, False, 0)})
     plan = plan_tiers(PLATFORM, sound_facts(PLATFORM, serving={"shop-lb-1": astray, "shop-lb-2": SEEN}), {"web": 2})
-    assert [step.key for step in plan.steps] == ["restore shop-web-1"]
+    assert [step.key for step in plan.steps] == ["undrain shop-web-1"]
     assert plan.refusals == ()
     other_port = {name: replace(server, address=f"{server.address}:8080") for name, server in SEEN.servers.items()}
     facts = sound_facts(PLATFORM, serving={"shop-lb-1": replace(SEEN, servers=other_port), "shop-lb-2": SEEN})
@@ -270,7 +269,7 @@ def test_a_wrong_address_in_one_table_is_put_right_at_once() -> None:
         {**SEEN.servers, "shop-web-9": BackendServer("10.77.1.19:80", 0, False, 0)},
     ],
 )
-def test_tables_that_differ_because_a_run_was_killed_between_them_are_made_alike(
+def test_backend_lists_that_differ_after_a_killed_run_are_reconciled(
     view: dict[str, BackendServer],
 ) -> None:
     facts = sound_facts(PLATFORM, serving={"shop-lb-1": replace(SEEN, servers=view), "shop-lb-2": SEEN})

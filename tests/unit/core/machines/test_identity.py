@@ -1,4 +1,4 @@
-"""Which machine is ours: names, addresses, ids and stamps."""
+"""VM ownership: names, IP addresses, VMIDs and stamps."""
 
 import json
 from dataclasses import replace
@@ -36,26 +36,26 @@ OURS: dict[str, Any] = {"vmid": 1102, "name": "shop-web-3", "pool": "shop", "sta
         ("shop-web-1-2", None), ("shop-web-²", None), ("shop-web-٣", None), ("", None), ("-1", None), ("web-1", None),
     ],
 )  # fmt: skip
-def test_a_name_tells_the_tier(name: str, tier: str | None) -> None:
+def test_the_name_determines_the_tier(name: str, tier: str | None) -> None:
     assert find_tier(PLATFORM, name) == tier
 
 
 def test_addresses_follow_the_number() -> None:
     assert get_address(PLATFORM, "shop-web-1") == "10.77.1.11"
     assert get_address(PLATFORM, "shop-web-50") == "10.77.1.60"
-    for name in ("shop-web-51", "shop-web-99999999999999999999", "somebody"):
+    for name in ("shop-web-51", "shop-web-99999999999999999999", "unrelated"):
         with pytest.raises(IndexError):
             get_address(PLATFORM, name)
 
 
-def test_names_are_free_when_nobody_has_the_name_or_the_address() -> None:
-    facts = sound_facts(PLATFORM, taken_addresses={"10.77.1.13": "a machine answers there"})
+def test_a_name_is_free_if_neither_it_nor_its_address_is_in_use() -> None:
+    facts = sound_facts(PLATFORM, taken_addresses={"10.77.1.13": "a host responds there"})
     facts = replace(facts, unmanaged_vms=(UnmanagedVm(5, "shop-web-5", "", "no pool"),))
     assert find_free_names(PLATFORM, "web", facts, 2, frozenset({"shop-web-6"})) == ["shop-web-4", "shop-web-7"]
 
 
 @given(st.frozensets(st.integers(1090, 1210)), st.integers(0, 120))
-def test_ids_are_free_different_and_of_the_tier(taken: frozenset[int], count: int) -> None:
+def test_vmids_are_free_distinct_and_in_the_range_of_the_tier(taken: frozenset[int], count: int) -> None:
     tier = PLATFORM.tiers["web"]
     chosen = choose_vmids(tier, taken, count)
     assert len(set(chosen)) == len(chosen) == min(count, len(set(get_vmid_range(tier)) - taken))
@@ -70,7 +70,7 @@ def test_a_stamp_survives_a_round_trip(stamp: Stamp) -> None:
 
 
 @given(st.text())
-def test_no_description_makes_it_stumble(text: str) -> None:
+def test_no_description_raises_an_error(text: str) -> None:
     for candidate in (text, "{" + text, '{"phase": "serving", ' + text + "}"):
         read_stamp(candidate)
 
@@ -84,11 +84,11 @@ def test_a_stamp_of_the_wrong_shape_is_none(change: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "{", "[1]", "{}", "null", "[" * 8000, '{"a":' * 2000, "hello {world}"])
-def test_what_is_no_stamp_is_none(text: str) -> None:
+def test_text_that_is_not_a_stamp_gives_none(text: str) -> None:
     assert read_stamp(text) is None
 
 
-def test_our_own_machine_raises_no_doubt() -> None:
+def test_a_managed_vm_has_no_ownership_problem() -> None:
     assert ownership_problem(PLATFORM, **OURS) == ""
 
 
@@ -103,15 +103,15 @@ def test_our_own_machine_raises_no_doubt() -> None:
         ({"pool": ""}, "it is in no pool"),
         ({"stamp": replace(STAMP, platform="other")}, "its stamp says platform 'other'"),
         ({"stamp": replace(STAMP, tier="lb")}, "its stamp says tier 'lb'"),
-        ({"name": "shop-db-3", "stamp": replace(STAMP, machine="shop-db-3")}, "the platform file has no place for it"),
-        ({"name": "shop-web-51", "stamp": replace(STAMP, machine="shop-web-51")}, "has no place for it"),
+        ({"name": "shop-db-3", "stamp": replace(STAMP, machine="shop-db-3")}, "the platform file does not declare it"),
+        ({"name": "shop-web-51", "stamp": replace(STAMP, machine="shop-web-51")}, "does not declare it"),
     ],
 )
-def test_copies_namesakes_and_strangers_are_not_ours(changes: dict[str, Any], reason: str) -> None:
+def test_clones_duplicate_names_and_foreign_vms_are_unmanaged(changes: dict[str, Any], reason: str) -> None:
     assert reason in ownership_problem(PLATFORM, **OURS | changes)
 
 
-def test_what_stands_in_our_way_is_seen() -> None:
+def test_vms_that_resemble_managed_ones_are_detected() -> None:
     assert resembles_managed_vm(PLATFORM, 1150, "postgres", "", ())
     assert resembles_managed_vm(PLATFORM, 5000, "shop-web-7", "", ())
     assert resembles_managed_vm(PLATFORM, 5000, "postgres", "shop", ("thems",))
@@ -123,7 +123,7 @@ def test_tags_are_in_proxmox_order() -> None:
     assert build_tags(STAMP) == ("phase-serving", "thems", "tier-web")
 
 
-def test_a_slip_of_the_pen_in_a_range_costs_no_memory() -> None:
+def test_a_mistyped_huge_range_is_rejected_before_it_is_expanded() -> None:
     tier = PLATFORM.tiers["web"]
     with pytest.raises(ValueError, match="more than"):
         list_addresses(replace(tier.network, addresses="1.0.0.0-200.0.0.0"))
@@ -132,7 +132,7 @@ def test_a_slip_of_the_pen_in_a_range_costs_no_memory() -> None:
             get_vmid_range(replace(tier, vmids=vmids))
 
 
-def test_numbers_and_ids_of_a_machine_are_its_own() -> None:
+def test_the_vmid_and_the_address_follow_the_number_of_the_vm() -> None:
     tier: Tier = PLATFORM.tiers["web"]
     machine = serving(PLATFORM, "web", 3)
     assert (machine.vmid, machine.address) == (get_vmid_range(tier).start + 2, list_addresses(tier.network)[2])

@@ -1,4 +1,4 @@
-"""Building templates: the stamp, the ids, and that whatever a dead run left is finished or made anew."""
+"""Building templates: stamps, VMIDs, and finishing or rebuilding the leftovers of a killed run."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -58,21 +58,21 @@ def made(making: TemplateStage = TemplateStage.MADE, **changes: Any) -> Machine:
 
 
 def standing(*nodes: str, built_at: float = AT, roles: str = ROLE) -> dict[str, tuple[TemplateImage, ...]]:
-    """A template on each of these nodes."""
+    """Return a template on each of these nodes."""
     return {"web": tuple(TemplateImage(NAME, 900 + n, node, built_at, roles) for n, node in enumerate(nodes))}
 
 
 def after(facts: Facts, step: Step) -> Facts:
-    """What the world is like after one step."""
+    """Return the facts after one step."""
     machine = facts.machines[step.target]
-    up = {"running": True, "ssh_open": True, "host_key": "known", "power": "", "first_boot": "it upgrades"}
+    up = {"running": True, "ssh_open": True, "host_key": "known", "power": "", "first_boot": "upgrading"}
     changes: dict[Action, dict[str, Any]] = {
         Action.CREATE: {"power": "creating", "vmid": 900, "node": step.node},
         Action.AWAIT_CREATE: {"power": "", "exists": True, "image": stamp(), "disk_gib": 2},
         Action.COPY: {"power": "copying", "vmid": 901, "node": step.node},
         Action.AWAIT_COPY: {"power": "", "exists": True, "image": stamp(TemplateStage.SEALED, roles=ROLE, built_at=AT)},
-        Action.GROW: {"power": "growing"},
-        Action.AWAIT_GROW: {"power": "", "disk_gib": 8},
+        Action.RESIZE_DISK: {"power": "growing"},
+        Action.AWAIT_RESIZE: {"power": "", "disk_gib": 8},
         Action.START: {"power": "starting"},
         Action.AWAIT_BOOT: up,
         Action.AWAIT_UPGRADE: {"first_boot": ""},
@@ -92,7 +92,7 @@ def after(facts: Facts, step: Step) -> Facts:
 
 
 def played(platform: Platform, facts: Facts) -> Iterator[tuple[str, Facts]]:
-    """Every step from these facts to the end, with the facts after it."""
+    """Yield the key of every remaining step, with the facts after it."""
     for _ in range(40):
         plan = plan_build(platform, "web", AT - 1, facts)
         assert not plan.refusals
@@ -108,8 +108,8 @@ def played(platform: Platform, facts: Facts) -> Iterator[tuple[str, Facts]]:
 
 
 BUILT = [
-    "create", "await-create", "grow", "await-grow", "start", "await-boot", "await-upgrade", "bake", "seal", "stop",
-    "await-stop", "convert", "await-convert",
+    "create", "await-create", "resize-disk", "await-resize", "start", "await-boot", "await-upgrade", "bake",
+    "seal", "stop", "await-stop", "convert", "await-convert",
 ]  # fmt: skip
 
 
@@ -119,42 +119,42 @@ def test_from_nothing_every_step_leaves_the_rest_of_the_plan(platform: Platform)
     assert steps == [*(f"{action} {NAME}" for action in BUILT), *(f"{action} {COPY}" for action in copied)]
 
 
-def test_on_a_storage_that_nodes_do_not_share_it_is_built_on_the_second_node_too(platform: Platform) -> None:
+def test_on_local_storage_the_template_is_built_on_the_second_node_too(platform: Platform) -> None:
     storages = tuple(Storage("shared", node, False, True, 500_000) for node in ("pve1", "pve2"))
     steps = list(played(platform, nothing(storages=storages)))
     assert [key for key, _ in steps] == [f"{action} {name}" for name in (NAME, COPY) for action in BUILT]
     assert {template.node for template in steps[-1][1].templates["web"]} == {"pve1", "pve2"}
 
 
-def test_a_run_that_finds_what_a_dead_one_left_ends_with_a_template_and_its_copy(platform: Platform) -> None:
+def test_a_run_after_a_killed_one_ends_with_a_template_and_its_copy(platform: Platform) -> None:
     for _, facts in played(platform, nothing()):
         if any(machine.power in ("creating", "copying", "converting") for machine in facts.machines.values()):
-            continue  # seen by its task, or by being a template
+            continue  # detected by its task, or by being a template
         machines = {name: machine.updated(power="", task="") for name, machine in facts.machines.items()}
         end = list(played(platform, replace(facts, machines=machines)))
         templates = (end[-1][1] if end else facts).templates["web"]
         assert [(template.node, template.roles) for template in templates] == [("pve1", ROLE), ("pve2", ROLE)]
 
 
-def test_a_template_made_before_there_were_copies_gets_one(platform: Platform) -> None:
+def test_a_template_without_a_copy_gets_one(platform: Platform) -> None:
     plan = plan_build(platform, "web", AT - 1, nothing(templates=standing("pve2")))
     assert [step.key for step in plan.steps][:1] == [f"copy {COPY}"]
-    assert [(change.kind, change.node) for change in plan.changes] == [("make", "pve1")]
+    assert [(change.kind, change.node) for change in plan.changes] == [("create", "pve1")]
 
 
-def test_where_no_second_node_can_take_a_copy_the_template_is_made_and_the_plan_says_so(platform: Platform) -> None:
+def test_without_a_second_node_for_the_copy_the_template_is_built_with_a_warning(platform: Platform) -> None:
     nodes = {**nothing().nodes, "pve2": Node("pve2", False)}
     alone = plan_build(platform, "web", AT - 1, nothing(nodes=nodes))
     assert {step.target for step in alone.steps} == {NAME}
     assert "is only on pve1" in alone.warnings[0]
-    full = tuple(Storage("shared", node, True, True, 12 * 1024) for node in nodes)  # room for one disk of 8 GiB
-    assert "has room on shared" in plan_build(platform, "web", AT - 1, nothing(storages=full)).warnings[0]
+    full = tuple(Storage("shared", node, True, True, 12 * 1024) for node in nodes)  # space for one disk of 8 GiB
+    assert "has free space on shared" in plan_build(platform, "web", AT - 1, nothing(storages=full)).warnings[0]
     single = replace(platform, proxmox=replace(platform.proxmox, nodes=("pve1",)))
     assert plan_build(single, "web", AT - 1, nothing()).warnings == ()
 
 
-def test_it_is_made_where_its_image_is_and_the_plan_names_that_node(platform: Platform) -> None:
-    """Also if another node has more room."""
+def test_the_template_is_built_on_the_node_that_has_its_image(platform: Platform) -> None:
+    """This holds even if another node has more free capacity."""
     nodes = {**nothing().nodes, "pve2": Node("pve2", True, 64, 0, 1 << 20, 0)}
     for node in nodes:
         plan = plan_build(platform, "web", AT - 1, nothing(nodes=nodes, image_nodes={IMAGE: frozenset({node})}))
@@ -165,7 +165,7 @@ def test_it_is_made_where_its_image_is_and_the_plan_names_that_node(platform: Pl
     ]
 
 
-def test_a_storage_that_may_hold_no_images_to_import_is_named_with_the_command(platform: Platform) -> None:
+def test_a_storage_without_import_content_is_named_with_the_command_that_fixes_it(platform: Platform) -> None:
     local = Storage("local", "pve1", False, True, 500_000, frozenset({"iso", "vztmpl"}))
     facts = nothing(image_nodes={}, storages=(*nothing().storages, local))
     assert (
@@ -173,14 +173,14 @@ def test_a_storage_that_may_hold_no_images_to_import_is_named_with_the_command(p
     )
 
 
-def test_a_machine_without_a_guest_agent_is_waited_for_by_that_name(platform: Platform) -> None:
+def test_the_wait_reason_names_a_missing_guest_agent(platform: Platform) -> None:
     mute = made(running=True, ssh_open=True)
     wait = plan_build(platform, "web", AT - 1, with_machine(mute)).steps[0].wait
     assert wait
-    assert wait.reason.startswith("SSH answers, but its guest agent does not")
+    assert wait.reason.startswith("SSH responds, but its guest agent does not")
 
 
-def test_what_cannot_be_finished_is_gone_before_the_next_one_takes_its_address(platform: Platform) -> None:
+def test_an_unusable_leftover_is_destroyed_before_its_address_is_reused(platform: Platform) -> None:
     left = replace(made(TemplateStage.SEALING, running=True), name="debian-900")
     facts = nothing(machines={**nothing().machines, left.name: left})
     steps = {step.key: step for step in plan_build(platform, "web", AT - 1, facts).steps}
@@ -190,7 +190,7 @@ def test_what_cannot_be_finished_is_gone_before_the_next_one_takes_its_address(p
     assert steps["create debian"].after == {"await-destroy debian-900"}
 
 
-def test_a_sealing_of_our_own_is_gone_on_with(platform: Platform) -> None:
+def test_sealing_that_this_run_started_is_continued(platform: Platform) -> None:
     own = made(TemplateStage.SEALING, running=True, ssh_open=True, host_key="known")
     assert plan_build(platform, "web", AT - 1, with_machine(own)).steps[0].action is Action.SEAL
 
@@ -210,7 +210,7 @@ def test_a_sealing_of_our_own_is_gone_on_with(platform: Platform) -> None:
         (stamp(TemplateStage.MADE, source="local:import/debian-previous.qcow2"), True),
     ],
 )
-def test_what_cannot_be_finished_is_known(platform: Platform, left: ImageStamp, useless: bool) -> None:
+def test_leftovers_that_need_a_rebuild_are_detected(platform: Platform, left: ImageStamp, useless: bool) -> None:
     assert needs_rebuild(left, platform.tiers["web"], ROLE, AT - 1) is useless
 
 
@@ -233,27 +233,27 @@ def test_what_cannot_be_finished_is_known(platform: Platform, left: ImageStamp, 
     ],
     ids=["baked", "roles-changed", "sealed", "being-created"],
 )
-def test_what_is_half_made_is_finished(platform: Platform, machine: Machine, first: Action) -> None:
+def test_a_partial_template_is_finished(platform: Platform, machine: Machine, first: Action) -> None:
     assert plan_build(platform, "web", AT - 1, with_machine(machine)).steps[0].action is first
 
 
-def test_a_fresh_template_of_todays_roles_needs_no_other(platform: Platform) -> None:
+def test_a_fresh_template_with_current_roles_is_not_rebuilt(platform: Platform) -> None:
     since = compute_fresh_since(platform.tiers["web"], AT)
     for built_at, roles, needed in [(AT, ROLE, False), (since - 1, ROLE, True), (AT, "old", True), (AT, "", True)]:
         facts = nothing(templates=standing("pve1", "pve2", built_at=built_at, roles=roles))
         assert bool(plan_build(platform, "web", since, facts).steps) is needed
 
 
-def test_another_image_in_the_platform_file_is_reason_enough_for_a_new_template(platform: Platform) -> None:
+def test_a_changed_image_in_the_platform_file_triggers_a_new_template(platform: Platform) -> None:
     def of(source: str) -> Facts:
         return nothing(templates={"web": tuple(replace(t, source=source) for t in standing("pve1", "pve2")["web"])})
 
     assert plan_build(platform, "web", AT - 1, of("local:import/debian.qcow2")).steps == ()
-    assert plan_build(platform, "web", AT - 1, of("")).steps == ()  # an older version has made it
+    assert plan_build(platform, "web", AT - 1, of("")).steps == ()  # built by an older version
     assert Action.CREATE in {s.action for s in plan_build(platform, "web", AT - 1, of("local:import/old.qcow2")).steps}
 
 
-def test_another_storage_in_the_platform_file_is_reason_enough_for_a_new_template(platform: Platform) -> None:
+def test_a_changed_storage_in_the_platform_file_triggers_a_new_template(platform: Platform) -> None:
     def on(storage: str) -> Facts:
         return nothing(templates={"web": tuple(replace(t, storage=storage) for t in standing("pve1", "pve2")["web"])})
 
@@ -261,7 +261,7 @@ def test_another_storage_in_the_platform_file_is_reason_enough_for_a_new_templat
     assert Action.CREATE in {step.action for step in plan_build(platform, "web", AT - 1, on("retired")).steps}
 
 
-def test_what_is_left_beside_a_good_template_is_removed(platform: Platform) -> None:
+def test_leftovers_beside_a_good_template_are_removed(platform: Platform) -> None:
     left = replace(made(), name="debian-1199", vmid=1199)
     facts = nothing(machines={**nothing().machines, left.name: left}, templates=standing("pve1", "pve2"))
     assert [step.action for step in plan_build(platform, "web", AT - 1, facts).steps] == [
@@ -284,14 +284,14 @@ def test_the_first_template_has_the_declared_id_and_later_ones_the_highest_free_
 @pytest.mark.parametrize(
     ("changes", "reference"),
     [
-        ({"taken_addresses": {"10.77.1.60": "a machine answers there"}}, "addresses-used-up"),
-        ({"taken_vmids": frozenset({900, *range(1100, 1200)})}, "vmids-used-up"),
+        ({"taken_addresses": {"10.77.1.60": "a host responds there"}}, "ip-range-exhausted"),
+        ({"taken_vmids": frozenset({900, *range(1100, 1200)})}, "vmid-range-exhausted"),
         ({"storages": (Storage("shared", "pve1", True, True, 100),)}, "storage-full"),
         ({"nodes": {"pve1": Node("pve1", False)}}, "node-capacity"),
         ({"quorate": False}, "no-quorum"),
     ],
 )
-def test_what_a_build_needs_and_does_not_have_is_refused(platform: Platform, changes: Any, reference: str) -> None:
+def test_a_build_with_a_missing_prerequisite_is_refused(platform: Platform, changes: Any, reference: str) -> None:
     refusals = plan_build(platform, "web", AT - 1, nothing(**changes)).refusals
     assert [refusal.reference for refusal in refusals] == [reference]
 
@@ -301,10 +301,10 @@ def test_without_a_declared_image_a_build_is_refused() -> None:
     assert [refusal.reference for refusal in refusals] == ["image-missing"]
 
 
-def test_a_stamp_is_read_as_it_was_written_and_known_from_a_copy(platform: Platform) -> None:
+def test_a_stamp_survives_a_round_trip_and_does_not_match_a_clone(platform: Platform) -> None:
     mine = stamp(TemplateStage.SEALED, roles=ROLE, built_at=AT, promotion=Promotion.PENDING)
     text = write_image_stamp(mine)
-    assert '"trial": "on trial"' in text, "versions before this one read and write it so"
+    assert '"trial": "on trial"' in text, "earlier versions read and write this format"
     assert read_image_stamp(text + "\n") == mine
     assert is_image(platform, 900, "shop", text)
     assert not is_image(platform, 901, "shop", text)
@@ -331,8 +331,8 @@ def removed(plan: Plan) -> list[str]:
     return [step.target for step in plan.steps if step.action is Action.DESTROY]
 
 
-def test_old_templates_go_but_those_that_machines_rest_on_and_the_newest_that_stay(platform: Platform) -> None:
-    """The facts hold those beyond the one place that a new template cannot take."""
+def test_old_templates_are_removed_except_the_newest_and_those_with_linked_clones(platform: Platform) -> None:
+    """Only templates other than the current one are listed as VMs in these facts."""
     templates = old(901, 30), old(902, 60), old(903, 90, linked_clones=("shop-web-1",)), old(904, 120)
     plan = plan_build(platform, "web", AT - 1, with_templates(*templates, fresh=True))
     assert removed(plan) == ["debian-902", "debian-904"]
@@ -347,7 +347,7 @@ def test_a_template_and_its_copy_stay_or_go_together(platform: Platform) -> None
     assert removed(plan) == ["debian-903", "debian-904"]
 
 
-def test_they_go_after_the_new_one_is_there_and_the_plan_says_so_beforehand(platform: Platform) -> None:
+def test_old_templates_are_planned_for_removal_after_the_new_one_exists(platform: Platform) -> None:
     templates = old(901, 30), old(902, 60)
     before = plan_build(platform, "web", AT - 1, with_templates(*templates, fresh=False))
     assert removed(before) == ["debian-901", "debian-902"]
@@ -358,8 +358,8 @@ def test_they_go_after_the_new_one_is_there_and_the_plan_says_so_beforehand(plat
     ]
 
 
-def test_one_that_proxmox_would_not_remove_is_kept_with_a_word(platform: Platform) -> None:
-    templates = old(901, 30), old(902, 60, in_use="somebody's clone rests on it")
+def test_a_template_that_proxmox_cannot_remove_is_kept_with_a_warning(platform: Platform) -> None:
+    templates = old(901, 30), old(902, 60, in_use="an unmanaged clone uses it")
     plan = plan_build(platform, "web", AT - 1, with_templates(*templates, fresh=True))
     assert plan.steps == ()
-    assert plan.warnings == ("Template VM 902 is kept: somebody's clone rests on it.",)
+    assert plan.warnings == ("Template VM 902 is kept: an unmanaged clone uses it.",)

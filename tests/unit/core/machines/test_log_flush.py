@@ -1,4 +1,4 @@
-"""A machine that leaves stays on until all its log lines have arrived, for a day at most, and is in nobody's way."""
+"""A VM that is being removed runs until its logs are shipped, for at most a day, and blocks nothing."""
 
 from dataclasses import replace
 
@@ -13,15 +13,15 @@ from thems_jobs.core.roles.monitor import LogServerFacts
 
 PLATFORM = with_logs(make_platform())
 DAY_S = 86400.0
-LEFT = ["switch-off", "await-stop", "discard", "await-destroy"]
-SENT = ["sign-off", "await-lines"]
+LEFT = ["switch-off", "await-stop", "destroy-idle", "await-destroy"]
+SENT = ["flush-logs", "await-logs"]
 
 
-def seen(keeper: str, web: int = 3) -> Facts:
-    """A platform with a web machine too many, and how the machine that keeps all logs is."""
+def seen(health: str, web: int = 3) -> Facts:
+    """Return facts with one surplus web server and a log server whose health is `health`."""
     facts, monitor = sound_facts(PLATFORM, web), serving(PLATFORM, "monitor", 1)
     machines = {**facts.machines, monitor.name: monitor}
-    return replace(facts, machines=machines).updated(LogServerFacts({monitor.name: keeper}))
+    return replace(facts, machines=machines).updated(LogServerFacts({monitor.name: health}))
 
 
 def planned(facts: Facts, web: int = 2) -> Plan:
@@ -35,32 +35,38 @@ def done_to(plan: Plan, name: str) -> list[str]:
 
 
 def held() -> Facts:
-    """The surplus machine has left while nobody took its logs."""
-    facts = seen("it does not answer")
+    """Return the facts after the surplus VM was removed from service while the log server was down."""
+    facts = seen("it does not respond")
     return predict.predict_plan(PLATFORM, facts, planned(facts))
 
 
-def test_its_last_lines_arrive_before_it_is_stopped() -> None:
+def test_an_unfinished_load_balancer_that_holds_the_vip_flushes_its_logs() -> None:
+    facts, new = seen("ok", web=2), serving(PLATFORM, "lb", 1, phase=Phase.BUILDING)
+    facts = replace(facts, machines={**facts.machines, new.name: new})
+    assert {*SENT} <= {*done_to(plan_tiers(PLATFORM, facts, {"lb": 1}, frozenset({new.name})), new.name)}
+
+
+def test_logs_are_flushed_before_the_vm_is_stopped() -> None:
     steps = done_to(planned(seen("ok")), "shop-web-3")
-    assert steps == ["withdraw", "await-drain", "retire", *SENT, "stop", "await-stop", "destroy", "await-destroy"]
+    assert steps == ["drain", "await-drain", "remove-backend", *SENT, "stop", "await-stop", "destroy", "await-destroy"]
 
 
-def test_while_nobody_takes_them_it_stays_and_nothing_is_left_to_do() -> None:
-    before = seen("it does not answer")
-    assert done_to(planned(before), "shop-web-3") == ["withdraw", "await-drain", "retire", "hold"]
+def test_while_the_log_server_is_down_the_vm_is_held_and_the_plan_ends() -> None:
+    before = seen("it does not respond")
+    assert done_to(planned(before), "shop-web-3") == ["drain", "await-drain", "remove-backend", "hold-for-logs"]
     facts = held()
     assert facts.machines["shop-web-3"].phase is Phase.SENDING
     assert [machine.name for machine in facts.list_machines("web")] == ["shop-web-1", "shop-web-2"]
     assert planned(facts).steps == ()
 
 
-def test_an_approval_holds_whether_they_are_taken_or_not() -> None:
-    assert planned(seen("ok")).digest == planned(seen("it does not answer")).digest
+def test_an_approval_holds_whether_the_log_server_is_up_or_down() -> None:
+    assert planned(seen("ok")).digest == planned(seen("it does not respond")).digest
     back = held().updated(LogServerFacts({"shop-monitor-1": "ok"}))
-    assert planned(back).approval_scope == (), "what a later run does needs no approval"
+    assert planned(back).approval_scope == (), "the later cleanup needs no approval"
 
 
-def test_a_later_run_removes_it_once_they_are_taken_and_after_a_day_in_any_case() -> None:
+def test_a_later_run_removes_the_vm_once_its_logs_are_shipped_or_after_a_day() -> None:
     facts = held()
     back = facts.updated(LogServerFacts({"shop-monitor-1": "ok"}))
     assert done_to(planned(back), "shop-web-3") == [*SENT, *LEFT]
@@ -68,14 +74,14 @@ def test_a_later_run_removes_it_once_they_are_taken_and_after_a_day_in_any_case(
     assert done_to(planned(replace(facts, at=AT + DAY_S + 1)), "shop-web-3") == LEFT
 
 
-def test_lines_that_do_not_arrive_do_not_stop_a_run() -> None:
+def test_stuck_logs_do_not_stop_a_run() -> None:
     facts = seen("ok")
     stuck = facts.machines["shop-web-3"].updated(lines=LOGS_STUCK)
     facts = replace(facts, machines={**facts.machines, stuck.name: stuck})
-    assert done_to(planned(facts), "shop-web-3")[-1] == "hold"
+    assert done_to(planned(facts), "shop-web-3")[-1] == "hold-for-logs"
 
 
-def test_it_goes_at_once_if_a_new_machine_needs_its_room() -> None:
+def test_a_held_vm_is_removed_at_once_if_a_new_vm_needs_its_capacity() -> None:
     facts = held()
     reserve = PLATFORM.proxmox.memory_reserve_mib
     used = {name: sum(PLATFORM.tiers[m.tier].memory_mib for m in facts.machines.values() if m.node == name)
@@ -87,10 +93,10 @@ def test_it_goes_at_once_if_a_new_machine_needs_its_room() -> None:
     assert "await-destroy shop-web-3" in clone.after
 
 
-@pytest.mark.parametrize("keeper", ["ok", "it does not answer"])
-def test_the_machine_that_keeps_them_waits_for_nobody(keeper: str) -> None:
-    plan = plan_tiers(PLATFORM, seen(keeper, web=2), {"monitor": 1}, frozenset({"shop-monitor-1"}))
-    assert not {"sign-off", "await-lines", "hold"} & {*done_to(plan, "shop-monitor-1")}
+@pytest.mark.parametrize("health", ["ok", "it does not respond"])
+def test_the_log_server_does_not_wait_for_its_own_logs(health: str) -> None:
+    plan = plan_tiers(PLATFORM, seen(health, web=2), {"monitor": 1}, frozenset({"shop-monitor-1"}))
+    assert not {"flush-logs", "await-logs", "hold-for-logs"} & {*done_to(plan, "shop-monitor-1")}
 
 
 @pytest.mark.parametrize("phase", [Phase.SENDING, Phase.KEPT, Phase.READY])
@@ -104,4 +110,4 @@ def test_a_vm_that_is_being_destroyed_does_not_change_the_names_of_new_ones(phas
     assert done_to(plan, "shop-lb-2") == ["await-destroy"]
     for step in find_ready_steps(plan, frozenset()):
         rest = plan_tiers(platform, predict.predict_step(platform, facts, plan, step), {"lb": 2})
-        assert [change.machine for change in rest.changes if change.kind == "make"] == ["shop-lb-3"], step.key
+        assert [change.machine for change in rest.changes if change.kind == "create"] == ["shop-lb-3"], step.key

@@ -1,4 +1,4 @@
-"""Whether two machines have the same packages, and since when security updates are pending."""
+"""Comparing the packages of two VMs, and the age of pending security updates."""
 
 import pytest
 
@@ -18,11 +18,11 @@ HAS = Packages("trixie", {"apache2": "2.4.65", "openssl": "3.5.1"})
         (Packages("trixie", {"apache2": "2.4.65", "openssl": "3.5.1"}, broken=("curl",)), False),
     ],
 )
-def test_a_digest_is_that_of_packages_and_versions(other: Packages, same: bool) -> None:
+def test_the_digest_covers_packages_and_versions(other: Packages, same: bool) -> None:
     assert (other.digest == HAS.digest) is same
 
 
-def test_what_only_the_machine_has_is_no_difference() -> None:
+def test_packages_that_only_the_vm_has_are_not_a_difference() -> None:
     template = TemplatePackages("trixie", {"apache2": "2.4.66", "libnew": "1"}, "")
     assert diff_packages(template, HAS) == {"apache2": ("2.4.66", "2.4.65"), "libnew": ("1", "")}
 
@@ -32,12 +32,12 @@ def machine(since: float = 0, security: bool = True, refreshed_at: float = NOW -
     return Packages("trixie", {}, pending=pending, refreshed_at=refreshed_at)
 
 
-def test_a_security_update_is_pending_since_the_first_machine_knew_of_it() -> None:
+def test_a_security_update_is_pending_since_the_first_vm_saw_it() -> None:
     assert find_security_updates([machine(200), machine(100), machine(50, security=False)], NOW) == {"openssl": 100}
     assert find_security_updates([machine(50, security=False), machine()], NOW) == {}
 
 
-def test_a_tier_that_has_not_asked_lately_knows_nothing() -> None:
+def test_stale_package_lists_give_an_unknown_result() -> None:
     old = machine(100, refreshed_at=NOW - 3 * 86400)
-    assert isinstance(find_security_updates([old, Unknown("it does not answer")], NOW), Unknown)
+    assert isinstance(find_security_updates([old, Unknown("it does not respond")], NOW), Unknown)
     assert find_security_updates([old, machine()], NOW) == {}

@@ -1,4 +1,4 @@
-"""Building the templates of several tiers in one run: at once, as far as there is room."""
+"""Building the templates of several tiers in one run: in parallel, as far as capacity allows."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -19,7 +19,7 @@ NODES = ("pve1", "pve2")
 
 
 def two_tiers() -> Platform:
-    """Each with a template of its own: 1024 MiB of memory and 8 GiB of disk, and 512 MiB and 4 GiB."""
+    """Return a platform with a template per tier: 1024 MiB of memory and 8 GiB of disk, and 512 MiB and 4 GiB."""
     platform = make_platform()
     own = {
         name: replace(tier, template=replace(tier.template, name=f"shop-{name}", vmid=900 + number, image=IMAGE))
@@ -43,7 +43,7 @@ def nothing(platform: Platform, memory_mib: int = 65536, free_mib: int = 500_000
 
 
 def after(platform: Platform, facts: Facts, step: Step) -> Facts:
-    """What the world is like after one step."""
+    """Return the facts after one step."""
     machine = facts.machines[step.target]
     tier = machine.tier
     if step.action is Action.AWAIT_CONVERT:
@@ -61,8 +61,8 @@ def after(platform: Platform, facts: Facts, step: Step) -> Facts:
             "exists": True,
             "image": replace(stamp, making=TemplateStage.SEALED, roles=ROLE),
         },
-        Action.GROW: {"power": "growing"},
-        Action.AWAIT_GROW: {"power": "", "disk_gib": 8},
+        Action.RESIZE_DISK: {"power": "growing"},
+        Action.AWAIT_RESIZE: {"power": "", "disk_gib": 8},
         Action.START: {"power": "starting"},
         Action.AWAIT_BOOT: {"running": True, "ssh_open": True, "host_key": "known", "power": "", "first_boot": "busy"},
         Action.AWAIT_UPGRADE: {"first_boot": ""},
@@ -76,7 +76,7 @@ def after(platform: Platform, facts: Facts, step: Step) -> Facts:
 
 
 def played(platform: Platform, facts: Facts) -> Iterator[tuple[Plan, list[Step], Facts]]:
-    """Every plan until nothing remains, with its heads, all of which are then done, and the facts after them."""
+    """Yield every plan until none remains, with its ready steps and the facts after all of those."""
     for _ in range(60):
         plan = plan_builds(platform, TIERS, facts)
         assert not plan.refusals
@@ -89,37 +89,37 @@ def played(platform: Platform, facts: Facts) -> Iterator[tuple[Plan, list[Step],
     raise AssertionError("it does not end")
 
 
-def test_templates_are_built_at_once_and_every_plan_is_the_rest_of_the_one_before() -> None:
+def test_templates_are_built_in_parallel_and_every_plan_is_the_rest_of_the_previous_one() -> None:
     platform = two_tiers()
-    looks = list(played(platform, nothing(platform)))
-    assert {step.key for step in looks[0][1]} == {"create shop-web", "create shop-lb"}
-    for (plan, done, _), (following, _, _) in pairwise(looks):
+    rounds = list(played(platform, nothing(platform)))
+    assert {step.key for step in rounds[0][1]} == {"create shop-web", "create shop-lb"}
+    for (plan, done, _), (following, _, _) in pairwise(rounds):
         assert {s.key for s in following.steps} == {s.key for s in plan.steps} - {s.key for s in done}
-    assert {tier: len(made) for tier, made in looks[-1][2].templates.items()} == {"web": 2, "lb": 2}
+    assert {tier: len(made) for tier, made in rounds[-1][2].templates.items()} == {"web": 2, "lb": 2}
 
 
-def test_a_template_without_room_beside_the_others_comes_after_them_and_closes_no_gate_meanwhile() -> None:
-    """One node has room for either, the other for none."""
+def test_a_template_that_does_not_fit_beside_the_others_is_built_later_and_fails_no_gate() -> None:
+    """One node has capacity for either template, the other for neither."""
     platform = two_tiers()
     reserve = platform.proxmox.memory_reserve_mib
     facts = nothing(platform, memory_mib=reserve + 1024)
     facts = replace(facts, nodes={**facts.nodes, "pve2": Node("pve2", True, 16, 0, 0, 0)})
-    looks = list(played(platform, facts))
-    assert [step.key for step in looks[0][1]] == ["create shop-web"]
-    for _, _, later in looks:
+    rounds = list(played(platform, facts))
+    assert [step.key for step in rounds[0][1]] == ["create shop-web"]
+    for _, _, later in rounds:
         there = [m for m in later.machines.values() if m.exists and m.running]
-        assert len(there) <= 1, "they are never there together"
-    assert {tier: len(made) for tier, made in looks[-1][2].templates.items()} == {"web": 2, "lb": 2}
+        assert len(there) <= 1, "they never run at the same time"
+    assert {tier: len(made) for tier, made in rounds[-1][2].templates.items()} == {"web": 2, "lb": 2}
 
 
-def test_a_storage_must_have_room_for_all_of_them() -> None:
+def test_the_storage_must_have_space_for_all_templates() -> None:
     platform = two_tiers()
     refused = plan_builds(platform, TIERS, nothing(platform, free_mib=10 * 1024)).refusals
     assert [refusal.reference for refusal in refused] == ["storage-full"]
     assert "GiB for the template" in refused[0].required
 
 
-def test_what_closes_all_of_them_is_said_once() -> None:
+def test_a_gate_that_fails_for_all_templates_is_reported_once() -> None:
     platform = two_tiers()
     refused = plan_builds(platform, TIERS, replace(nothing(platform), quorate=False)).refusals
     assert [refusal.reference for refusal in refused] == ["no-quorum"]

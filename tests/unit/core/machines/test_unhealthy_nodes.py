@@ -1,4 +1,4 @@
-"""Nodes that are away, half there, or none of our business: what is counted, and what is advised."""
+"""Proxmox nodes that are offline, degraded or unused: which VMs count, and what is advised."""
 
 from dataclasses import replace
 
@@ -13,11 +13,11 @@ from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.planners.health import check_platform_health
 
 PLATFORM = make_platform()
-WHY = "node pve9 does not answer"
+WHY = "node pve9 does not respond"
 
 
 def away(*vms: UnmanagedVm) -> Facts:
-    """Two web machines and two balancers that serve, and these VMs on a node that does not answer."""
+    """Return facts with two web servers and two load balancers serving, and these VMs on an unresponsive node."""
     sound = sound_facts(PLATFORM)
     return replace(
         sound,
@@ -31,7 +31,7 @@ def made(facts: Facts, target: int) -> int:
     return sum(step.action is Action.CLONE for step in steps)
 
 
-def test_a_machine_that_runs_is_counted_and_a_dead_one_is_replaced() -> None:
+def test_a_running_vm_is_counted_and_a_dead_one_is_replaced() -> None:
     vm = UnmanagedVm(1103, "shop-web-3", "shop", WHY, "pve9")
     for runs, count in ((True, 3), (False, 2)):
         facts = away(replace(vm, runs=runs))
@@ -40,7 +40,7 @@ def test_a_machine_that_runs_is_counted_and_a_dead_one_is_replaced() -> None:
         assert made(facts, 4) == 4 - count
 
 
-def test_a_balancer_that_runs_unseen_closes_what_would_leave_it_an_old_list() -> None:
+def test_an_unreachable_running_load_balancer_blocks_changes_to_the_backend_list() -> None:
     vm = UnmanagedVm(1001, "shop-lb-3", "shop", WHY, "pve9")
     assert plan_tiers(PLATFORM, away(vm), {"web": 4}).refusals == ()
     refusals = plan_tiers(PLATFORM, away(replace(vm, runs=True)), {"web": 4}).refusals
@@ -49,16 +49,18 @@ def test_a_balancer_that_runs_unseen_closes_what_would_leave_it_an_old_list() ->
 
 
 @pytest.mark.parametrize("name", ["shop-web-3", ""])
-def test_what_answers_at_its_address_runs_even_if_its_name_is_forgotten(name: str) -> None:
+def test_a_vm_that_responds_at_its_address_is_running_even_if_its_name_is_unknown(name: str) -> None:
     vms, address = (
         [UnmanagedVm(1103, name, "shop", WHY), UnmanagedVm(1104, name, "shop", WHY)][: 1 if name else 2],
         "10.77.1.13",
     )
     assert [vm.runs for vm in mark_running(PLATFORM, vms, {address: ""})] == [True, False][: len(vms)]
-    assert not any(vm.runs for vm in mark_running(PLATFORM, vms, {"10.77.2.11": ""})), "that is a balancer's"
+    assert not any(vm.runs for vm in mark_running(PLATFORM, vms, {"10.77.2.11": ""})), (
+        "that is a load balancer's address"
+    )
 
 
-def test_a_node_that_has_nothing_of_ours_is_none_of_our_business() -> None:
+def test_a_node_without_managed_vms_is_ignored() -> None:
     sound = sound_facts(PLATFORM)
     lab = replace(sound, nodes={**sound.nodes, "test-lab": Node("test-lab", False)})
     assert check_platform_health(PLATFORM, lab) == []
@@ -67,7 +69,7 @@ def test_a_node_that_has_nothing_of_ours_is_none_of_our_business() -> None:
     ]
 
 
-def test_a_question_mark_is_no_death() -> None:
+def test_a_node_with_unknown_status_is_not_treated_as_dead() -> None:
     sound = sound_facts(PLATFORM)
     grey = replace(sound, nodes={**sound.nodes, "pve2": Node("pve2", True, degradation=NodeDegradation.GREY)})
     refusals = check_platform_health(PLATFORM, grey)
@@ -75,7 +77,7 @@ def test_a_question_mark_is_no_death() -> None:
     assert "leave them alone" in refusals[0].remedy
 
 
-def test_machines_that_go_to_another_storage_than_declared_are_told() -> None:
+def test_vms_that_go_to_another_storage_than_declared_give_a_warning() -> None:
     template = TemplateImage("debian", 900, "pve1", sound_facts(PLATFORM).at - 60, storage="old")
     storages = tuple(replace(storage, name="old") for storage in sound_facts(PLATFORM).storages)
     facts = sound_facts(PLATFORM, templates={"web": (template,)}, storages=storages)

@@ -1,4 +1,4 @@
-"""Whom the platform file may name for problems."""
+"""The recipients of alerts in the platform file."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from thems_jobs.config.platform_file import read_platform
 from thems_jobs.errors import UsageError
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
 
-ADDRESS = "  # address: https://zabbix.example.com\n  # token_file: /etc/thems-jobs/zabbix-token\n"
+ADDRESS = "  # url: https://zabbix.example.com\n  # token_file: /etc/thems-jobs/zabbix-token\n"
 
 
 def read(folder: Path, old: str, new: str) -> None:
@@ -24,21 +24,26 @@ def test_a_chat_is_a_number(tmp_path: Path) -> None:
         read(tmp_path, "chat: -1001234567890", "chat: on-call")
 
 
-def test_who_is_to_write_mails_needs_a_relay(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match=r"zabbix\.mail_to.*shop\.mail_relay"):
-        read(tmp_path, "  mail_relay: mail.example.com:25\n", "")
+def test_the_watchdog_email_needs_an_smtp_relay(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=r"zabbix\.watchdog_email.*shop\.smtp_relay"):
+        read(tmp_path, "  smtp_relay: mail.example.com:25\n", "")
 
 
-@pytest.mark.parametrize("house", [False, True])
-def test_the_monitoring_machine_tells_people_and_the_balancers_watch_it(tmp_path: Path, *, house: bool) -> None:
+@pytest.mark.parametrize("external", [False, True])
+def test_the_monitoring_vm_sends_alerts_and_the_load_balancers_run_its_watchdog(
+    tmp_path: Path, *, external: bool
+) -> None:
     text = whole_example()
     assert ADDRESS in text
-    (tmp_path / "platform.yaml").write_text(text.replace(ADDRESS, ADDRESS.replace("# ", "")) if house else text)
+    (tmp_path / "platform.yaml").write_text(text.replace(ADDRESS, ADDRESS.replace("# ", "")) if external else text)
     platform = read_platform(tmp_path / "platform.yaml", {})
-    teller, balancer = collect_variables(platform, "monitor"), collect_variables(platform, "balancer")
-    assert teller["alerts_chat"] == "-1001234567890"
-    assert teller.get("alerts_zabbix") == ("https://zabbix.example.com/api_jsonrpc.php" if house else None)
-    assert collect_secrets(platform, "monitor")["alerts_secrets"]["token_file"] == "/etc/thems-jobs/telegram-token"
-    assert "alerts_secrets" not in collect_secrets(platform, "balancer")
-    assert balancer["watch_monitor"] == "192.0.2.30:8404"
-    assert balancer["watch_mail"]["to"] == "ops@example.com"
+    monitor, balancer = collect_variables(platform, "monitor"), collect_variables(platform, "balancer")
+    assert monitor["telegram_alerts_chat"] == "-1001234567890"
+    assert monitor.get("telegram_alerts_zabbix") == ("https://zabbix.example.com/api_jsonrpc.php" if external else None)
+    assert (
+        collect_secrets(platform, "monitor")["telegram_alerts_secrets"]["token_file"]
+        == "/etc/thems-jobs/telegram-token"
+    )
+    assert "telegram_alerts_secrets" not in collect_secrets(platform, "balancer")
+    assert balancer["watchdog_monitor"] == "192.0.2.30:8404"
+    assert balancer["watchdog_mail"]["to"] == "ops@example.com"

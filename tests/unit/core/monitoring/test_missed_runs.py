@@ -1,4 +1,4 @@
-"""A job that stopped coming says nothing. What came before tells that it is missing."""
+"""Detecting scheduled jobs that stopped running, from the intervals of their earlier runs."""
 
 from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.monitoring.missed_runs import describe_missed_runs
@@ -10,17 +10,24 @@ def lines(command: str, *hours_ago: float, outcome: str = "ok") -> list[dict[str
     return [{"_time": format_iso(NOW - hours * HOUR), "command": command, "outcome": outcome} for hours in hours_ago]
 
 
-def test_a_timers_job_that_no_longer_comes_is_missed_and_one_that_comes_seldom_is_not() -> None:
+def test_a_missed_run_is_reported_according_to_the_usual_interval_of_the_job() -> None:
     nightly, hourly = "thems-jobs backup --report-dir report", "thems-jobs scale --expire --yes"
     assert not describe_missed_runs(lines(nightly, 80, 56, 32) + lines(hourly, 3, 2, 1), NOW, "UTC")
-    told = describe_missed_runs(lines(nightly, 104, 80, 56) + lines(hourly, 5, 4, 3), NOW, "UTC")
-    assert [sentence.partition(" has not come since")[0] for sentence in told] == ["backup", "scale --expire"]
-    assert not describe_missed_runs(lines(nightly, 300, 200), NOW, "UTC"), "nobody knows how often it should come"
+    reported = describe_missed_runs(lines(nightly, 104, 80, 56) + lines(hourly, 5, 4, 3), NOW, "UTC")
+    assert [sentence.partition(" has not run since")[0] for sentence in reported] == ["backup", "scale --expire"]
+    assert not describe_missed_runs(lines(nightly, 300, 200), NOW, "UTC"), "two runs are too few to infer the interval"
 
 
 def test_the_last_run_counts() -> None:
-    halted = lines("thems-jobs os-upgrade --nightly --yes", 20, outcome="halted")
+    halted = lines("thems-jobs os-upgrade --scheduled --yes", 20, outcome="halted")
     assert [sentence.split(":")[0][:17] for sentence in describe_missed_runs(halted, NOW, "UTC")] == [
         "os-upgrade halted"
     ]
-    assert not describe_missed_runs(halted + lines("thems-jobs os-upgrade --nightly --yes", 1), NOW, "UTC")
+    assert not describe_missed_runs(halted + lines("thems-jobs os-upgrade --scheduled --yes", 1), NOW, "UTC")
+
+
+def test_a_renamed_command_continues_the_history_of_its_old_name() -> None:
+    old = lines("thems-jobs make-ready --scheduled", 8, 7, 6) + lines("thems-jobs store-copy --lately", 8, 7, 6)
+    new = lines("thems-jobs warm-pool --scheduled", 0.5) + lines("thems-jobs store-replicate --incremental", 0.5)
+    assert not describe_missed_runs(old + new, NOW, "UTC")
+    assert [text.split()[0] for text in describe_missed_runs(old, NOW, "UTC")] == ["store-replicate", "warm-pool"]

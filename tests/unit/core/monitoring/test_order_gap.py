@@ -1,4 +1,4 @@
-"""The alarm that matters most to a shop: nobody orders, although people would have by now."""
+"""The alert for an unusually long time without orders."""
 
 from datetime import datetime
 from zoneinfo import ZoneInfo
@@ -16,7 +16,7 @@ def at(text: str) -> float:
 
 
 def ordered(until: float, each_hour: float = 5, weeks: int = 8) -> dict[int, int]:
-    """A shop where people order from eight to midnight, twice as often on Sundays."""
+    """Return orders per hour for a shop that sells from 08:00 to midnight, twice as much on Sundays."""
     found, end = {}, int(until // HOUR) * HOUR
     for hour in range(end - weeks * 7 * DAY, end, HOUR):
         local = datetime.fromtimestamp(hour, ZoneInfo(ZONE))
@@ -28,21 +28,21 @@ def ordered(until: float, each_hour: float = 5, weeks: int = 8) -> dict[int, int
 @pytest.mark.parametrize(
     ("last", "now", "strange"),
     [
-        ("2026-11-10T15:00", "2026-11-10T16:00", False),  # five were to be expected
+        ("2026-11-10T15:00", "2026-11-10T16:00", False),  # five orders were expected
         ("2026-11-10T15:00", "2026-11-10T17:00", True),
         ("2026-11-08T15:00", "2026-11-08T16:00", True),  # on a Sunday, an hour is long
-        ("2026-11-10T23:59", "2026-11-11T08:30", False),  # at night, eight are not
+        ("2026-11-10T23:59", "2026-11-11T08:30", False),  # at night, eight hours are normal
         ("2026-11-10T23:59", "2026-11-11T10:00", True),
-        ("2026-10-24T23:59", "2026-10-25T08:30", False),  # nor is the night in which the clock is changed
+        ("2026-10-24T23:59", "2026-10-25T08:30", False),  # also in the night when daylight saving time ends
     ],
 )
 def test_it_depends_on_hour_and_weekday(last: str, now: str, strange: bool) -> None:
-    said = order_gap_warning(ordered(at(last)), at(last), at(now), ZONE)
-    assert bool(said) is strange
-    assert not strange or "Try to buy something" in said
+    warning = order_gap_warning(ordered(at(last)), at(last), at(now), ZONE)
+    assert bool(warning) is strange
+    assert not strange or "Place a test order" in warning
 
 
-def test_an_event_last_week_makes_no_ordinary_day_strange() -> None:
+def test_an_event_last_week_causes_no_alert_on_an_ordinary_day() -> None:
     last = at("2026-11-10T15:00")
     hours = ordered(last) | {int(last) - 7 * DAY + n * HOUR: 500 for n in range(-3, 4)}
     assert not order_gap_warning(hours, last, last + HOUR, ZONE)
@@ -55,7 +55,7 @@ def test_holidays_are_quiet() -> None:
     assert not order_gap_warning(hours, last, last + 4 * HOUR, ZONE)
 
 
-def test_a_small_or_a_new_shop_is_no_alarm() -> None:
+def test_a_small_or_new_shop_causes_no_alert() -> None:
     last = at("2026-11-10T15:00")
     assert not order_gap_warning({}, 0, last, ZONE)
     daily = {int(last) - n * DAY: 1 for n in range(50)}

@@ -1,4 +1,4 @@
-"""What the jobs tell Zabbix: nothing while all is well, and otherwise what is wrong and what to do."""
+"""The problems sent to Zabbix: none for a healthy platform, otherwise what is wrong and what to do."""
 
 from dataclasses import replace
 
@@ -19,53 +19,56 @@ def wrong(facts: Facts, known: ExtraStatus = NOTHING) -> dict[str, str]:
     return {key: text for key, text in describe_problems(PLATFORM, facts, known).items() if text}
 
 
-def test_nothing_is_said_while_all_is_well() -> None:
+def test_a_healthy_platform_has_no_problems() -> None:
     assert describe_problems(PLATFORM, sound_facts(PLATFORM), ExtraStatus()).keys() == PROBLEMS.keys()
     assert not wrong(sound_facts(PLATFORM))
 
 
 @pytest.mark.parametrize(
-    ("holders", "said"),
+    ("holders", "message"),
     [
-        ((), "lb: no machine has its address"),
-        (("shop-lb-1", "shop-lb-2"), "lb: shop-lb-1 and shop-lb-2 have its address"),
+        ((), "lb: no VM holds the VIP"),
+        (("shop-lb-1", "shop-lb-2"), "lb: shop-lb-1 and shop-lb-2 hold the VIP"),
     ],
 )
-def test_exactly_one_machine_has_the_shared_address(holders: tuple[str, ...], said: str) -> None:
-    assert wrong(sound_facts(PLATFORM, vip_holders=holders)) == {"addresses": said}
+def test_exactly_one_vm_must_hold_the_vip(holders: tuple[str, ...], message: str) -> None:
+    assert wrong(sound_facts(PLATFORM, vip_holders=holders)) == {"addresses": message}
 
 
-def test_missing_and_ill_machines_are_named_but_not_while_a_run_is_at_work() -> None:
+def test_missing_and_unhealthy_vms_are_reported_except_during_a_run() -> None:
     facts = sound_facts(PLATFORM)
-    ill = serving(PLATFORM, "web", 2, health="503 from the health check")
-    facts = replace(facts, machines={**facts.machines, ill.name: ill})
-    told = wrong(facts)["machines"]
-    assert "web: 1 of 2 serve: thems-jobs provision web" in told
-    assert "shop-web-2: 503 from the health check" in told
+    unhealthy = serving(PLATFORM, "web", 2, health="503 from the health check")
+    facts = replace(facts, machines={**facts.machines, unhealthy.name: unhealthy})
+    problems = wrong(facts)["machines"]
+    assert "web: 1 of 2 serving: thems-jobs provision web" in problems
+    assert "shop-web-2: 503 from the health check" in problems
 
     record = replace(facts.known_record, lease=Lease("token", "anna", AT + 60))
     assert "machines" not in describe_problems(PLATFORM, replace(facts, record=record), ExtraStatus())
 
 
-def test_an_edge_that_is_not_well_is_named() -> None:
-    well = Edge("edge", "", serves=True, home_s=0.08, known=True, system="debian 13")
-    seen = EdgeFacts("", {"edge-us": well, "edge-br": replace(well, serves=False), "edge-in": Unknown("no answer")})
-    told = wrong(sound_facts(PLATFORM).updated(seen))
-    assert told == {"machines": "edge-br does not serve: thems-jobs provision edge · edge-in no answer"}
+def test_an_unhealthy_edge_is_reported() -> None:
+    healthy = Edge("edge", "", serves=True, home_s=0.08, known=True, system="debian 13")
+    seen = EdgeFacts(
+        "", {"edge-us": healthy, "edge-br": replace(healthy, serves=False), "edge-in": Unknown("timed out")}
+    )
+    problems = wrong(sound_facts(PLATFORM).updated(seen))
+    assert problems == {"machines": "edge-br is not serving: thems-jobs provision edge · edge-in timed out"}
 
 
-def test_what_waits_in_the_shop_is_told_with_what_to_do() -> None:
+def test_backlogs_in_the_shop_are_reported() -> None:
     known = ExtraStatus(
-        vulnerabilities=["form 1.2: anybody can log in"], backlog=Backlog(QueuedEmails(2, AT, "no route"), StuckPayments(1, AT)),
-        late_actions=3, late_since=AT, orders="Nobody has ordered for 3 h.",
+        vulnerabilities=["form 1.2: anybody can log in"],
+        backlog=Backlog(QueuedEmails(2, AT, "no route"), StuckPayments(1, AT)),
+        late_actions=3, late_since=AT, orders="No orders for 3 h.",
     )  # fmt: skip
-    told = wrong(sound_facts(PLATFORM), known)
-    assert told.keys() == {"holes", "mails", "payments", "actions", "orders"}
-    assert told["mails"].startswith("2 mails since ")
-    assert "3 actions are late" in told["actions"]
+    problems = wrong(sound_facts(PLATFORM), known)
+    assert problems.keys() == {"holes", "mails", "payments", "actions", "orders"}
+    assert problems["mails"].startswith("2 emails since ")
+    assert "3 actions are overdue" in problems["actions"]
 
 
-def test_each_concern_has_its_item_and_its_trigger() -> None:
+def test_each_problem_has_an_item_and_a_trigger() -> None:
     templates = build_export()["zabbix_export"]["templates"]
     platform = templates[-1]
     items = {item["key"]: item for item in platform["items"]}
@@ -74,5 +77,5 @@ def test_each_concern_has_its_item_and_its_trigger() -> None:
            for part in (template, item, *item["triggers"])]  # fmt: skip
     assert len({*ids}) == sum(1 + 2 * len(template["items"]) for template in templates)
     assert all(len(one) == 32 and one[12] == "4" and one[16] in "89ab" for one in ids), (
-        "Zabbix takes UUIDs of version 4"
+        "Zabbix requires version 4 UUIDs"
     )

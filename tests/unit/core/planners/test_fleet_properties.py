@@ -1,4 +1,4 @@
-"""What every plan must hold, whatever the facts: doing any heads of it leads to the rest of it, and harms nobody."""
+"""Properties of every plan: running any of its ready steps leaves the rest of it, and does no harm."""
 
 from collections import Counter
 from dataclasses import replace
@@ -30,13 +30,13 @@ def keys(plan: Plan) -> set[str]:
 
 
 def difference(rest: Plan, plan: Plan, done: set[str]) -> dict[str, set[str]]:
-    """Given the plan before and after some steps were done, return what should not have come or gone."""
+    """Return the steps that were unexpectedly added or lost when replanning after `done`."""
     added, lost = keys(rest) - (keys(plan) - done), (keys(plan) - done) - keys(rest)
     return {"added": added, "lost": lost, "done": done} if added or lost else {}
 
 
 def visited(facts: Facts) -> set[str]:
-    """Web machines that serve and to which at least one balancer sends new visitors."""
+    """Return the serving web servers to which at least one load balancer sends new requests."""
     views = [view for view in facts.get(BalancerFacts).serving.values() if isinstance(view, BackendList)]
     return {
         m.name
@@ -47,18 +47,18 @@ def visited(facts: Facts) -> set[str]:
 
 
 def assert_harmless(platform: Platform, before: Facts, after: Facts, plan: Plan) -> None:
-    """Given the facts before and after some steps, find no harm done by them."""
+    """Assert that the steps between `before` and `after` did no harm."""
     least = min(len(visited(before)), platform.tiers["web"].minimum)
-    assert len(visited(after)) >= least, "fewer machines serve than the minimum"
+    assert len(visited(after)) >= least, "fewer VMs are serving than the minimum"
     for what in ("vmid", "address"):
         counts = Counter(getattr(m, what) for m in after.machines.values() if m.vmid)
-        assert counts.most_common(1)[0][1] == 1 if counts else True, f"two machines share a {what}"
-    strangers = {stranger.name for stranger in before.unmanaged_vms}
-    assert not strangers & {step.target for step in plan.steps}, "a step for a stranger"
+        assert counts.most_common(1)[0][1] == 1 if counts else True, f"two VMs share a {what}"
+    unmanaged = {vm.name for vm in before.unmanaged_vms}
+    assert not unmanaged & {step.target for step in plan.steps}, "a step for an unmanaged VM"
 
 
 def choose(platform: Platform, facts: Facts, draw: Any) -> tuple[dict[str, int], frozenset[str]]:
-    """Given facts, choose what is asked for: the claims' targets, for some tiers, with machines to be replaced."""
+    """Draw a request: the claims' targets for some tiers, and the VMs to replace."""
     wanted = compute_targets(platform, facts)
     wanted = {tier: wanted[tier] for tier in draw(st.sampled_from([("lb", "web"), ("lb", "web"), ("web",), ("lb",)]))}
     candidates = sorted(name for name, machine in facts.machines.items() if machine.tier in wanted)
@@ -72,7 +72,7 @@ def open_plan(plan: Plan) -> bool:
 
 @RUNS
 @given(worlds(sound=True), st.data())
-def test_any_heads_lead_to_the_rest_of_the_plan_and_at_last_to_the_targets(
+def test_any_ready_steps_lead_to_the_rest_of_the_plan_and_finally_to_the_targets(
     world: tuple[Platform, Facts], data: Any
 ) -> None:
     platform, facts = world
@@ -81,7 +81,7 @@ def test_any_heads_lead_to_the_rest_of_the_plan_and_at_last_to_the_targets(
     rounds = 0
     while open_plan(plan) and plan.steps:
         ready = find_ready_steps(plan, frozenset())
-        assert ready, "a plan that waits for itself"
+        assert ready, "the plan is deadlocked"
         chosen = data.draw(st.lists(st.sampled_from(ready), min_size=1, unique_by=lambda step: step.key))
         before = facts
         for step in chosen:
@@ -106,7 +106,7 @@ def test_any_heads_lead_to_the_rest_of_the_plan_and_at_last_to_the_targets(
 
 
 def promised_mib(platform: Platform, facts: Facts) -> Counter[str]:
-    """What our machines on each node have, or will have; those that are only kept stay switched off."""
+    """Return the memory allocated to managed VMs on each node. Idle VMs are powered off and do not count."""
     taken = Counter[str]()
     for machine in facts.machines.values():
         if not machine.idle and (machine.exists or machine.clone == "cloning"):
@@ -116,10 +116,8 @@ def promised_mib(platform: Platform, facts: Facts) -> Counter[str]:
 
 @RUNS
 @given(worlds(sound=True), st.data())
-def test_no_node_gets_more_machines_over_a_whole_run_than_it_has_room_for(
-    world: tuple[Platform, Facts], data: Any
-) -> None:
-    """Clones begin one wave after the other, and their nodes are chosen anew each time."""
+def test_no_node_exceeds_its_capacity_during_a_run(world: tuple[Platform, Facts], data: Any) -> None:
+    """Clones start in waves, and their nodes are chosen again for each wave."""
     platform, facts = world
     room = {name: data.draw(st.integers(0, 8)) * 512 for name in facts.nodes}
     most = {name: room[name] + promised_mib(platform, facts)[name] for name in facts.nodes}
@@ -140,13 +138,13 @@ def test_no_node_gets_more_machines_over_a_whole_run_than_it_has_room_for(
 
 @CASES
 @given(worlds(), st.data())
-def test_a_closed_gate_leaves_only_what_gives_capacity_back(world: tuple[Platform, Facts], data: Any) -> None:
+def test_a_failing_gate_allows_only_undraining(world: tuple[Platform, Facts], data: Any) -> None:
     platform, facts = world
     wanted, replaced = choose(platform, facts, data.draw)
     plan = plan_tiers(platform, facts, wanted, replaced)
     if not plan.refusals:
         return
-    restoring = [step for step in find_ready_steps(plan, frozenset()) if step.action is Action.RESTORE]
+    restoring = [step for step in find_ready_steps(plan, frozenset()) if step.action is Action.UNDRAIN]
     before = facts
     for step in restoring:
         facts = predict.predict_step(platform, facts, plan, step)
@@ -157,34 +155,36 @@ def test_a_closed_gate_leaves_only_what_gives_capacity_back(world: tuple[Platfor
 
 @CASES
 @given(worlds(), st.data())
-def test_every_restore_is_a_head_where_a_balancer_answers(world: tuple[Platform, Facts], data: Any) -> None:
+def test_every_undrain_is_ready_at_once_if_a_load_balancer_is_reachable(
+    world: tuple[Platform, Facts], data: Any
+) -> None:
     platform, facts = world
     plan = plan_tiers(platform, facts, *choose(platform, facts, data.draw))
     answers = any(isinstance(view, BackendList) for view in facts.get(BalancerFacts).serving.values())
-    for step in plan.steps:  # of one that Proxmox works on only the stamp may be missing, which waits
-        if step.action is Action.RESTORE and answers and not facts.machines[step.target].is_locked_by_proxmox:
+    for step in plan.steps:  # a VM locked by Proxmox may only lack its stamp, which has to wait
+        if step.action is Action.UNDRAIN and answers and not facts.machines[step.target].is_locked_by_proxmox:
             assert step in find_ready_steps(plan, frozenset())
 
 
 @CASES
 @given(worlds(), st.data())
-def test_nobody_is_withdrawn_while_a_machine_that_stays_is_not_up(world: tuple[Platform, Facts], data: Any) -> None:
+def test_no_vm_is_drained_before_the_vms_that_stay_are_up(world: tuple[Platform, Facts], data: Any) -> None:
     platform, facts = world
     plan = plan_tiers(platform, facts, *choose(platform, facts, data.draw))
-    coming = {(s.target.split("-")[1], s.key) for s in plan.steps if s.action in (Action.SERVE, Action.RESTORE)}
+    coming = {(s.target.split("-")[1], s.key) for s in plan.steps if s.action in (Action.SERVE, Action.UNDRAIN)}
     for step in plan.steps:
         machine = facts.machines.get(step.target)
-        if step.action is Action.WITHDRAW and machine and machine.phase is Phase.SERVING:
+        if step.action is Action.DRAIN and machine and machine.phase is Phase.SERVING:
             assert {key for tier, key in coming if tier == machine.tier} <= step.after
 
 
 @CASES
 @given(worlds(sound=True), st.data())
-def test_what_is_not_known_refuses(world: tuple[Platform, Facts], data: Any) -> None:
+def test_an_unreadable_record_is_refused(world: tuple[Platform, Facts], data: Any) -> None:
     platform, facts = world
     wanted, replaced = choose(platform, facts, data.draw)
     plan = plan_tiers(platform, facts, wanted, replaced)
-    if all(step.action is Action.RESTORE for step in plan.steps):
+    if all(step.action is Action.UNDRAIN for step in plan.steps):
         return
     blind = replace(facts, record=Unknown("the record VM has no description"))
     again = plan_tiers(platform, blind, wanted, replaced)
@@ -193,7 +193,7 @@ def test_what_is_not_known_refuses(world: tuple[Platform, Facts], data: Any) -> 
 
 @CASES
 @given(worlds(), st.data())
-def test_the_timeline_has_every_step_after_those_before_it(world: tuple[Platform, Facts], data: Any) -> None:
+def test_the_timeline_has_every_step_after_its_dependencies(world: tuple[Platform, Facts], data: Any) -> None:
     platform, facts = world
     plan = plan_tiers(platform, facts, *choose(platform, facts, data.draw))
     spans = simulate_timeline(plan, {})

@@ -1,4 +1,4 @@
-"""Machines that keep data get a new template's packages where they are: one at a time, and the writer last."""
+"""Stateful VMs get a new template's packages in place: one at a time, and the writer last."""
 
 import random
 from dataclasses import replace
@@ -18,7 +18,7 @@ from thems_jobs.core.runs import approval
 
 
 def with_template(promotion: Promotion) -> Facts:
-    """A database cluster that is well, and a template that is newer than its machines."""
+    """Return the facts of a healthy Galera cluster and a template that is newer than its VMs."""
     facts = facts_with_databases(PLATFORM)
     return replace(facts, templates={"db": (TemplateImage("debian", 901, "pve1", AT - 60, promotion=promotion),)})
 
@@ -28,7 +28,7 @@ def plan(facts: Facts, *skipped: str) -> Plan:
 
 
 @pytest.mark.parametrize("seed", sample(range(8), 2))
-def test_any_heads_lead_to_the_rest_and_two_members_always_serve(seed: int) -> None:
+def test_any_ready_steps_lead_to_the_rest_and_two_members_always_serve(seed: int) -> None:
     facts, chance, done = with_template(Promotion.PENDING), random.Random(seed), list[str]()
     vmids = {machine.name: machine.vmid for machine in facts.list_machines("db")}
     whole = remaining = plan(facts)
@@ -43,19 +43,19 @@ def test_any_heads_lead_to_the_rest_and_two_members_always_serve(seed: int) -> N
         remaining = plan(facts)
         assert approval.covers(agreed, remaining), "it goes beyond what was approved"
     assert not list_outdated(facts, "db")
-    assert {machine.name: machine.vmid for machine in facts.list_machines("db")} == vmids, "no machine is replaced"
+    assert {machine.name: machine.vmid for machine in facts.list_machines("db")} == vmids, "no VM is replaced"
     upgrades = [key for key in done if key.startswith("upgrade")]
     assert upgrades[-1] == "upgrade shop-db-1", "the writer goes last"
-    assert done.index("promote debian") < done.index(upgrades[1]), "nobody follows before the first has passed"
-    assert done.index("await-successor shop-db-1") < done.index("leave shop-db-1")
+    assert done.index("promote debian") < done.index(upgrades[1]), "no member follows before the canary has passed"
+    assert done.index("await-failover shop-db-1") < done.index("leave shop-db-1")
 
 
-def test_one_machine_is_upgraded_alone() -> None:
+def test_a_single_vm_can_be_upgraded() -> None:
     targets = {step.target for step in plan(with_template(Promotion.DONE), "shop-db-1", "shop-db-2").steps}
     assert {name for name in targets if name.startswith("shop-db")} - {"shop-db-3"} <= {"shop-db-2"}, "but for a backup"
 
 
-def test_a_member_leaves_only_if_it_can_come_back_with_what_it_missed() -> None:
+def test_a_member_leaves_only_if_it_can_rejoin_by_ist() -> None:
     facts = with_template(Promotion.DONE)
     busy = {name: replace(member, write_bytes_s=1e9) for name, member in cluster_in(facts).members.items()}  # type: ignore[type-var]
     refusals = plan(seeing(facts, cluster=replace(cluster_in(facts), members=busy))).refusals
@@ -71,7 +71,7 @@ def test_a_member_whose_upgrade_failed_gets_its_old_packages_back() -> None:
     )
     back = plan(replace(facts, machines={**facts.machines, canary.name: away}))
     actions = [step.action for step in back.steps]
-    assert "revert" in actions
+    assert "revert-packages" in actions
     assert "reject" in actions
-    assert actions.index("revert") < actions.index("serve")
+    assert actions.index("revert-packages") < actions.index("serve")
     assert [refusal.reference for refusal in back.refusals] == ["canary-failed"]

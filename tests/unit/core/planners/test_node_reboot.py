@@ -1,4 +1,4 @@
-"""Rebooting a Proxmox node: what must be moved first, what is missing afterwards, and how the node is used again."""
+"""Rebooting a Proxmox node: what must be moved first, what is missing afterwards, and rebalancing."""
 
 import random
 from collections import Counter
@@ -29,25 +29,25 @@ def references(found: RebootCheck) -> tuple[list[str], list[str]]:
 
 
 def moved(platform: Platform, facts: Facts, names: frozenset[str], node: str, seed: int = 1) -> Facts:
-    """Carry out what the command would do that replaces these machines elsewhere."""
+    """Return the facts after these VMs were replaced on other nodes."""
     tiers = {facts.machines[name].tier for name in names}
     targets = {tier: len(facts.list_machines(tier)) for tier in tiers}
     plan = partial(plan_tiers, exclude_node(platform, node), targets=targets, replaced=names)
     return follow(platform, facts, lambda now: plan(facts=now), random.Random(seed))[0]
 
 
-def test_a_node_that_can_be_spared_is_rebooted_at_once() -> None:
+def test_a_node_that_can_be_spared_may_be_rebooted_at_once() -> None:
     found = check_reboot(ROOMY, sound_facts(ROOMY), "pve2")
     assert references(found) == ([], [])
     assert (found.first, found.later, found.notes) == ((), (), ())
 
 
-def test_what_a_tier_cannot_spare_is_replaced_elsewhere_first() -> None:
+def test_vms_that_a_tier_cannot_spare_are_replaced_elsewhere_first() -> None:
     facts = sound_facts(TIGHT, web=4)
     assert references(check_reboot(TIGHT, facts, "pve2")) == ([], [])
     found = check_reboot(TIGHT, sound_facts(TIGHT), "pve2")
     assert references(found) == ([], ["below-minimum"])
-    assert found.first == ("thems-jobs provision --replace shop-web-2 --avoid pve2",)
+    assert found.first == ("thems-jobs provision --replace shop-web-2 --exclude-node pve2",)
     after = moved(TIGHT, sound_facts(TIGHT), frozenset({"shop-web-2"}), "pve2")
     assert {machine.node for machine in after.list_machines("web")} == {"pve1"}
     again = check_reboot(TIGHT, after, "pve2")
@@ -56,47 +56,47 @@ def test_what_a_tier_cannot_spare_is_replaced_elsewhere_first() -> None:
     assert again.later == ("thems-jobs provision --replace shop-web-3",), "the other node has them all"
 
 
-def test_machines_that_an_event_has_claimed_stay() -> None:
+def test_capacity_claimed_for_an_event_is_maintained() -> None:
     facts = sound_facts(ROOMY, web=4, record=Record(claims=(Claim("gala", {"web": 4}, AT + 60, "anna"),)))
     found = check_reboot(ROOMY, facts, "pve2")
     assert found.closed[0].required == "at least 4"
-    assert found.first == ("thems-jobs provision --replace shop-web-2 --replace shop-web-4 --avoid pve2",)
+    assert found.first == ("thems-jobs provision --replace shop-web-2 --replace shop-web-4 --exclude-node pve2",)
 
 
 @pytest.mark.parametrize(
-    ("in_s", "closed"), [(7200 + 60, []), (7200 - 60, ["event-near"]), (-60, ["event-near"]), (-3601, [])]
+    ("in_s", "closed"), [(7200 + 60, []), (7200 - 60, ["event-imminent"]), (-60, ["event-imminent"]), (-3601, [])]
 )
 def test_no_node_is_rebooted_around_an_event_of_the_calendar(in_s: float, closed: list[str]) -> None:
-    """Its machines are asked for an hour before it, and it lasts an hour."""
+    """Its VMs are claimed an hour ahead, and it lasts an hour."""
     event = Event("gala", AT + in_s, AT + in_s + 3600, {"web": 4}, 3600)
     assert references(check_reboot(ROOMY, sound_facts(ROOMY), "pve2", [event])) == ([], closed)
 
 
-def test_a_run_that_is_at_work_ends_first() -> None:
+def test_an_active_run_must_end_first() -> None:
     record = Record(Lease("token", "anna@agent", AT + 60))
     assert references(check_reboot(ROOMY, sound_facts(ROOMY, record=record), "pve2")) == ([], ["lease-held"])
 
 
-def test_without_room_elsewhere_it_is_said_that_the_command_would_be_refused() -> None:
+def test_missing_capacity_on_the_other_nodes_is_reported() -> None:
     facts = sound_facts(TIGHT)
     nodes = {**facts.nodes, "pve1": replace(facts.nodes["pve1"], memory_mib=4096)}
     found = check_reboot(TIGHT, replace(facts, nodes=nodes), "pve2")
     assert references(found) == ([], ["below-minimum", "node-capacity"])
 
 
-def test_what_only_this_node_has_is_named() -> None:
+def test_the_record_and_templates_that_only_this_node_has_are_named() -> None:
     facts = sound_facts(ROOMY, record_node="pve1")
     found = check_reboot(ROOMY, facts, "pve1")
     assert found.first == ("qm migrate 1000 pve2  # as root on pve1",)
     assert "no thems-jobs command works" in found.notes[0]
-    assert "no machines can be made for web, lb" in found.notes[1]
+    assert "no VMs can be created for web, lb" in found.notes[1]
     assert check_reboot(ROOMY, facts, "pve2").notes == ()
 
 
 # The database
 
 
-def test_one_member_of_three_can_be_away_and_two_cannot() -> None:
+def test_one_member_of_three_can_be_down_and_two_cannot() -> None:
     platform = replace(BARE, tiers={**BARE.tiers, "web": replace(BARE.tiers["web"], minimum=1)})
     facts = facts_with_databases(platform)
     assert references(check_reboot(platform, facts, "pve3")) == ([], [])
@@ -104,7 +104,7 @@ def test_one_member_of_three_can_be_away_and_two_cannot() -> None:
     found = check_reboot(platform, with_writer(crowded, "shop-db-2"), "pve3")
     assert references(found) == ([], ["below-minimum"])
     assert found.closed[0].required == "at least 2"
-    assert found.first == ("thems-jobs provision --replace shop-db-2 --avoid pve3",), "the writer hands over first"
+    assert found.first == ("thems-jobs provision --replace shop-db-2 --exclude-node pve3",), "the writer moves first"
     after = moved(platform, crowded, frozenset({"shop-db-2"}), "pve3")
     assert references(check_reboot(platform, after, "pve3")) == ([], [])
 
@@ -117,19 +117,19 @@ def test_when_all_members_were_moved_one_returns_to_the_node() -> None:
     assert Counter(machine.node for machine in there.values()) == {"pve1": 3}
 
 
-# Is all well again?
+# Health after the reboot
 
 
-def test_a_machine_that_is_not_back_is_missing_and_reported_once() -> None:
+def test_a_vm_that_is_still_down_is_reported_once() -> None:
     facts = facts_with_databases(BARE)
     assert check_platform_health(BARE, facts) == []
     off = without(BARE, facts, "shop-db-2", lambda machine: replace(machine, running=False, ssh_open=False))
     assert [(r.reference, r.measured) for r in check_platform_health(BARE, off)] == [
-        ("not-serving", "2 of 3 serve (shop-db-2: switched off)")
+        ("platform-degraded", "2 of 3 serving (shop-db-2: switched off)")
     ]
 
 
-def test_a_node_that_is_offline_is_missing_with_its_machines() -> None:
+def test_an_offline_node_is_reported_with_its_vms() -> None:
     facts = sound_facts(ROOMY)
     rest = {name: machine for name, machine in facts.machines.items() if machine.node != "pve2"}
     gone = tuple(UnmanagedVm(m.vmid, m.name, "shop", "node pve2 is offline") for m in facts.machines.values()
@@ -144,8 +144,8 @@ def test_a_node_that_is_offline_is_missing_with_its_machines() -> None:
     assert [refusal.reference for refusal in found.closed][:2] == ["below-minimum", "below-minimum"]
 
 
-def test_a_balancer_that_missed_a_change_is_corrected_by_provision() -> None:
-    """It was away while a machine was made, and does not have it in its list."""
+def test_a_load_balancer_that_missed_a_change_is_corrected_by_provision() -> None:
+    """It was down while a web server was created, so its backend list lacks that server."""
     facts = sound_facts(ROOMY)
     view = facts.get(BalancerFacts).reachable["shop-lb-2"]
     old = replace(view, servers={"shop-web-1": view.servers["shop-web-1"]})
@@ -155,9 +155,9 @@ def test_a_balancer_that_missed_a_change_is_corrected_by_provision() -> None:
     ]
 
 
-def test_balancers_that_disagree_keep_the_platform_from_being_whole() -> None:
+def test_load_balancers_that_disagree_make_the_platform_unhealthy() -> None:
     facts = sound_facts(ROOMY)
-    assert [r.reference for r in check_platform_health(ROOMY, seeing(facts, vip_holders=()))] == ["vrrp-holder"]
+    assert [r.reference for r in check_platform_health(ROOMY, seeing(facts, vip_holders=()))] == ["vip-holder"]
     view = facts.get(BalancerFacts).reachable["shop-lb-2"]
     down = replace(view, servers={**view.servers, "shop-web-1": replace(view.servers["shop-web-1"], up=False)})
     facts = seeing(facts, serving={**facts.get(BalancerFacts).serving, "shop-lb-2": down})

@@ -1,4 +1,4 @@
-"""Kept machines come back all at once, or as many at a time as there is room for; only then do newer ones leave."""
+"""Retained VMs return all at once, or in batches that fit the capacity. Only then are the newer VMs removed."""
 
 import random
 from dataclasses import replace
@@ -13,7 +13,8 @@ from thems_jobs.core.plan import Action, find_ready_steps
 from thems_jobs.core.planners import predict
 from thems_jobs.core.planners.os_rollback import plan_os_rollback
 from thems_jobs.core.runs import approval
-from thems_jobs.core.schema.platform import Database, Platform
+from thems_jobs.core.schema.database import Database
+from thems_jobs.core.schema.platform import Platform
 
 PLATFORM = make_platform(nodes=("pve1", "pve2"), minimum=2, baseline=3, maximum=6)
 OLD, NEW = f"debian@{int(AT) - 86400}", f"debian@{int(AT) - 3600}"
@@ -26,7 +27,7 @@ def from_build(machine: Machine, build: str, phase: Phase = Phase.SERVING) -> Ma
 
 
 def upgraded(web_kept: int = 3, lb_kept: int = 2) -> Facts:
-    """A shop after an OS upgrade: so many of the old machines are kept."""
+    """Return the facts after an OS upgrade, with this many previous VMs retained."""
     facts = sound_facts(PLATFORM, web=3)
     machines = {name: from_build(machine, NEW) for name, machine in facts.machines.items()}
     for tier, first, count in (("web", 4, web_kept), ("lb", 3, lb_kept)):
@@ -39,7 +40,7 @@ def upgraded(web_kept: int = 3, lb_kept: int = 2) -> Facts:
 
 
 def with_room(facts: Facts, more: int) -> Facts:
-    """Return the facts of nodes that have room for `more` web machines each besides those in use."""
+    """Return the facts with spare capacity for `more` web servers on each node."""
     reserve, size = PLATFORM.proxmox.memory_reserve_mib, PLATFORM.tiers["web"].memory_mib
     used = dict.fromkeys(facts.nodes, reserve + more * size)
     for machine in facts.machines.values():
@@ -54,17 +55,17 @@ def with_room(facts: Facts, more: int) -> Facts:
         (PLATFORM, upgraded()),
         (PLATFORM, upgraded(web_kept=1, lb_kept=1)),
         (PLATFORM, with_room(upgraded(), 1)),
-        (replace(PLATFORM, database=Database(max_connections=60)), upgraded()),  # for four web machines
+        (replace(PLATFORM, database=Database(max_connections=60)), upgraded()),  # for four web servers
     ],
-    ids=["all are kept", "some are kept", "little room", "few connections"],
+    ids=["all are retained", "some are retained", "little capacity", "few connections"],
 )
-def test_any_heads_lead_back_and_capacity_never_drops(platform: Platform, facts: Facts, seed: int) -> None:
+def test_any_ready_steps_roll_back_and_capacity_never_drops(platform: Platform, facts: Facts, seed: int) -> None:
     chance, remaining = random.Random(seed), plan_os_rollback(platform, facts, TIERS)
     assert not remaining.refusals, remaining.refusals
     agreed = approval.approve(remaining, "anna", AT, remaining.digest)
     while remaining.steps:
         ready = find_ready_steps(remaining, frozenset())
-        assert ready, "a plan that waits for itself"
+        assert ready, "the plan is deadlocked"
         for step in chance.sample(ready, chance.randint(1, len(ready))):
             facts = predict.predict_step(platform, facts, remaining, step)
             for tier, count in (("web", 3), ("lb", 2)):
@@ -78,22 +79,20 @@ def test_any_heads_lead_back_and_capacity_never_drops(platform: Platform, facts:
     assert [len(facts.list_machines(tier)) for tier in TIERS] == [3, 2]
 
 
-def test_all_come_back_at_once_and_none_is_cloned() -> None:
+def test_all_retained_vms_return_at_once_and_none_is_cloned() -> None:
     remaining = plan_os_rollback(PLATFORM, upgraded(), TIERS)
-    first = {step.target for step in remaining.steps if step.action is Action.RECALL}
+    first = {step.target for step in remaining.steps if step.action is Action.WAKE}
     assert first == {"shop-web-4", "shop-web-5", "shop-web-6", "shop-lb-3", "shop-lb-4"}
-    assert [step.key for step in find_ready_steps(remaining, frozenset())] == ["set-aside debian"]
+    assert [step.key for step in find_ready_steps(remaining, frozenset())] == ["revert-template debian"]
     assert not [step for step in remaining.steps if step.action is Action.CLONE]
 
 
-def test_nobody_goes_back_without_old_machines_nor_twice() -> None:
-    assert [r.reference for r in plan_os_rollback(PLATFORM, upgraded(0, 0), TIERS).refusals] == [
-        "nothing-to-go-back-to"
-    ]
+def test_a_rollback_needs_retained_vms_and_is_not_repeated() -> None:
+    assert [r.reference for r in plan_os_rollback(PLATFORM, upgraded(0, 0), TIERS).refusals] == ["no-rollback-target"]
     facts = upgraded(web_kept=6)
     while (remaining := plan_os_rollback(PLATFORM, facts, ("web",))).steps:
         for step in find_ready_steps(remaining, frozenset()):
             facts = predict.predict_step(PLATFORM, facts, remaining, step)
-    assert facts.list_retained("web"), "more were kept than are needed"
+    assert facts.list_retained("web"), "more were retained than are needed"
     assert not remaining.refusals
     assert remaining.finding.startswith("Nothing to do")

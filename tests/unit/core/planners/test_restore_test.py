@@ -1,4 +1,4 @@
-"""The restore test: one spare machine is made, proves the newest backup, and goes; the cluster never sees it."""
+"""The restore test: a temporary VM verifies the latest backup and is removed. It never joins the cluster."""
 
 import random
 from dataclasses import replace
@@ -21,7 +21,7 @@ def with_backup(**changes: object) -> Facts:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_spare_machine_is_made_used_and_removed(seed: int) -> None:
+def test_a_temporary_vm_is_created_used_and_removed(seed: int) -> None:
     approved = approval.approve(restore_test.plan(PLATFORM, with_backup()), "anna", 0, "")
 
     def remaining(now: Facts) -> Plan:
@@ -31,18 +31,18 @@ def test_a_spare_machine_is_made_used_and_removed(seed: int) -> None:
 
     facts, done = follow(PLATFORM, with_backup(), remaining, random.Random(seed))
     actions = [key.split()[0] for key in done]
-    assert actions.index("converge") < actions.index("prove") < actions.index("destroy")
-    assert not {"join", "serve", "admit", "leave", "withdraw"} & set(actions)
+    assert actions.index("converge") < actions.index("verify-backup") < actions.index("destroy")
+    assert not {"join", "serve", "add-backend", "leave", "drain"} & set(actions)
     assert {machine.name for machine in facts.list_machines("db")} == members(facts) == NAMES
     assert "Nothing to do" in restore_test.plan(PLATFORM, facts).finding
 
 
-def test_every_other_job_removes_a_spare_machine_that_was_left() -> None:
+def test_other_jobs_remove_a_leftover_temporary_vm() -> None:
     facts = with_backup()
     while True:
         plan = restore_test.plan(PLATFORM, facts)
-        step = next(step for step in plan.steps if step.key not in {"settle record"})
-        if step.action is Action.PROVE:
+        step = next(step for step in plan.steps if step.key not in {"clear-reservations record"})
+        if step.action is Action.VERIFY_BACKUP:
             break
         from thems_jobs.core.planners import predict
 
@@ -52,7 +52,7 @@ def test_every_other_job_removes_a_spare_machine_that_was_left() -> None:
     assert {(change.kind, change.machine) for change in left.changes} == {("remove", "shop-db-4")}
 
 
-def test_without_a_backup_or_an_answer_it_says_so() -> None:
+def test_a_missing_backup_or_backup_directory_is_refused() -> None:
     missing = seeing(with_backup(), backup=None)
     assert [refusal.reference for refusal in restore_test.plan(PLATFORM, missing).refusals] == ["backup-missing"]
     away = seeing(missing, backup=Unknown("it does not exist"))

@@ -1,4 +1,4 @@
-"""Machines are replaced by those of a new template; a canary decides whether any follows it."""
+"""Rolling upgrade: VMs are replaced from a new template, and a canary decides whether the others follow."""
 
 import random
 from collections.abc import Callable
@@ -24,7 +24,7 @@ LARGE = make_platform(nodes=("pve1", "pve2", "pve3"), minimum=4, baseline=6, max
 
 
 def with_template(facts: Facts, promotion: Promotion = Promotion.PENDING) -> Facts:
-    """Given facts of machines that serve, return them with a template that is newer than all of them."""
+    """Return the facts with a template that is newer than all VMs."""
     new = (TemplateImage("debian", 901, "pve1", AT - 60, promotion=promotion),)
     return replace(facts, templates=dict.fromkeys(facts.templates, new))
 
@@ -39,9 +39,11 @@ def serving(facts: Facts, tier: str) -> int:
 
 @pytest.mark.parametrize(
     ("platform", "seed"),
-    [*((PLATFORM, seed) for seed in sample(range(10), 2)), (LARGE, 0), (replace(LARGE, keep_old_hours=0), 1)],
+    [*((PLATFORM, seed) for seed in sample(range(10), 2)), (LARGE, 0), (replace(LARGE, rollback_retention_hours=0), 1)],
 )
-def test_any_heads_lead_to_the_rest_until_all_are_from_the_new_template(platform: Platform, seed: int) -> None:
+def test_any_ready_steps_lead_to_the_rest_until_all_vms_are_from_the_new_template(
+    platform: Platform, seed: int
+) -> None:
     web = platform.tiers["web"].baseline
     facts, chance = with_template(sound_facts(platform, web=web)), random.Random(seed)
     whole = plan_rolling_upgrade(platform, facts, ("lb", "web"))
@@ -60,18 +62,18 @@ def test_any_heads_lead_to_the_rest_until_all_are_from_the_new_template(platform
     assert not list_outdated(facts, "lb")
     assert {key for key in done if not key.endswith(" record")} == {s.key for s in whole.steps if s.target != "record"}
     assert sum(key.startswith("await-soak") for key in done) == 1, "one template, one canary"
-    assert done.index("promote debian") < min(done.index(key) for key in done if key.startswith("withdraw"))
+    assert done.index("promote debian") < min(done.index(key) for key in done if key.startswith("drain"))
 
 
 def at_once(platform: Platform, facts: Facts, tier: str) -> int:
-    """Return how many machines are made before the first old one leaves."""
+    """Return how many VMs are created before the first old one is removed."""
     steps = plan_rolling_upgrade(platform, facts, (tier,)).steps
     made = [step for step in steps if step.action is Action.CLONE]
-    return sum(not any(key.startswith(("keep", "await-destroy")) for key in step.after) for step in made)
+    return sum(not any(key.startswith(("retain", "await-destroy")) for key in step.after) for step in made)
 
 
-def test_once_the_template_is_proven_web_machines_follow_several_at_a_time() -> None:
-    """As many as Proxmox clones at once, and as the nodes have room for; balancers one by one."""
+def test_once_the_template_is_promoted_web_servers_follow_in_batches() -> None:
+    """A batch is limited by Proxmox's parallel clones and by capacity. Load balancers go one at a time."""
     facts = with_template(sound_facts(LARGE, web=6), Promotion.DONE)
     assert (at_once(LARGE, facts, "web"), at_once(LARGE, facts, "lb")) == (4, 1)
     assert at_once(LARGE, with_template(sound_facts(LARGE, web=6)), "web") == 1, "the canary goes alone"
@@ -79,13 +81,13 @@ def test_once_the_template_is_proven_web_machines_follow_several_at_a_time() -> 
     assert at_once(addresses, facts, "web") == 2
 
 
-def test_a_template_that_is_good_already_needs_no_canary() -> None:
+def test_a_promoted_template_needs_no_canary() -> None:
     keys = {step.action for step in plan(with_template(sound_facts(PLATFORM, web=3), Promotion.DONE)).steps}
     assert "await-soak" not in keys
     assert "promote" not in keys
 
 
-def test_where_all_are_from_the_template_nothing_is_done() -> None:
+def test_nothing_is_done_if_all_vms_are_from_the_template() -> None:
     facts = with_template(sound_facts(PLATFORM, web=3), Promotion.DONE)
     build = facts.templates["web"][0].build
     machines = {
@@ -96,14 +98,14 @@ def test_where_all_are_from_the_template_nothing_is_done() -> None:
     assert not plan(replace(facts, machines=machines)).steps
 
 
-def test_a_canary_that_failed_loses_its_visitors_and_nobody_follows() -> None:
+def test_a_failed_canary_is_drained_and_no_vm_follows() -> None:
     facts = with_template(sound_facts(PLATFORM, web=3))
     remaining = plan_rolling_upgrade(PLATFORM, facts, ("web",))
     while "await-soak shop-web-4" not in {step.key for step in find_ready_steps(remaining, frozenset())}:
         for step in find_ready_steps(remaining, frozenset()):
             facts = predict.predict_step(PLATFORM, facts, remaining, step)
         remaining = plan_rolling_upgrade(PLATFORM, facts, ("web",))
-    canary = facts.machines["shop-web-4"].updated(soak="5.1 % of its answers failed, 0.1 % of the others'")
+    canary = facts.machines["shop-web-4"].updated(soak="5.1 % of its responses failed, 0.1 % of its peers'")
     facts = replace(facts, machines={**facts.machines, canary.name: canary})
     remaining = plan_rolling_upgrade(PLATFORM, facts, ("web",))
     assert [refusal.reference for refusal in remaining.refusals] == ["canary-failed"]
@@ -118,7 +120,7 @@ def test_a_canary_that_failed_loses_its_visitors_and_nobody_follows() -> None:
 
 
 def until_soak(facts: Facts, tier: str = "web") -> tuple[Facts, str]:
-    """Play the plan until a canary gets its first visitors; return the facts, and its name."""
+    """Run the plan until a canary receives traffic. Return the facts and the canary's name."""
     while True:
         remaining = plan_rolling_upgrade(PLATFORM, facts, (tier,))
         ready = find_ready_steps(remaining, frozenset())
@@ -135,7 +137,7 @@ def image_of(facts: Facts, name: str) -> str:
 
 
 def newer(facts: Facts) -> Facts:
-    """The soak was interrupted, and by the next night there is another template."""
+    """Return the facts with a newer template, as on the night after an interrupted soak."""
     newest = TemplateImage("debian", 902, "pve1", AT - 5, promotion=Promotion.PENDING)
     return replace(facts, templates=dict.fromkeys(facts.templates, (newest,)))
 
@@ -145,7 +147,7 @@ def newer(facts: Facts) -> Facts:
     [newer, lambda facts: replace(facts, configurations=dict.fromkeys(facts.configurations, "another configuration"))],
     ids=["a newer template", "another configuration"],
 )
-def test_the_canary_is_always_from_the_template_on_trial(change: Callable[[Facts], Facts]) -> None:
+def test_the_canary_is_always_from_the_pending_template(change: Callable[[Facts], Facts]) -> None:
     facts, _ = until_soak(with_template(sound_facts(PLATFORM, web=3)))
     facts = change(facts)
     facts, canary = until_soak(facts)
@@ -162,15 +164,15 @@ def seen_by_others(facts: Facts) -> Facts:
     return replace(facts, templates=proven, machines=machines, unpromoted_builds=frozenset(untried))
 
 
-def test_an_event_gets_machines_of_a_proven_template_and_not_the_canary() -> None:
+def test_an_event_gets_vms_from_a_promoted_template_and_not_the_canary() -> None:
     facts, canary = until_soak(with_template(sound_facts(PLATFORM, web=3)))
     facts = seen_by_others(facts)
     changes = {change.machine: change.kind for change in plan_tiers(PLATFORM, facts, {"web": 4}).changes}
-    assert changes == {canary: "remove", "shop-web-5": "make"}
+    assert changes == {canary: "remove", "shop-web-5": "create"}
 
 
 def without_room(facts: Facts) -> Facts:
-    """Return the facts of nodes that have room for these machines and no more."""
+    """Return the facts with capacity for the existing VMs and no more."""
     full = {name: replace(node, memory_mib=PLATFORM.proxmox.memory_reserve_mib) for name, node in facts.nodes.items()}
     for machine in facts.machines.values():
         node, size = full[machine.node], PLATFORM.tiers[machine.tier].memory_mib
@@ -178,7 +180,7 @@ def without_room(facts: Facts) -> Facts:
     return replace(facts, nodes=full)
 
 
-def test_where_room_is_short_an_event_gets_the_room_of_the_canary() -> None:
+def test_if_capacity_is_short_an_event_gets_the_capacity_of_the_canary() -> None:
     facts, canary = until_soak(with_template(sound_facts(PLATFORM, web=3)))
     facts = without_room(seen_by_others(facts))
     remaining = plan_tiers(PLATFORM, facts, {"web": 4})
@@ -200,17 +202,17 @@ def test_where_room_is_short_an_event_gets_the_room_of_the_canary() -> None:
             facts, machines={**facts.machines, canary.name: canary.updated(power="it is stuck", power_attempt=9)}
         ),
     ],
-    ids=["has the address", "cannot be stopped"],
+    ids=["holds the VIP", "cannot be stopped"],
 )
-def test_no_machine_is_made_in_the_room_of_a_canary_that_must_stay(change: Callable[[Facts, Machine], Facts]) -> None:
+def test_the_capacity_of_a_canary_that_must_stay_is_not_reused(change: Callable[[Facts, Machine], Facts]) -> None:
     facts, canary = until_soak(with_template(sound_facts(PLATFORM, web=3)), "lb")
     facts = change(without_room(seen_by_others(facts)), facts.machines[canary])
     assert "node-capacity" in {refusal.reference for refusal in plan_tiers(PLATFORM, facts, {"lb": 3}).refusals}
 
 
-def test_a_canary_that_failed_gets_no_visitors_back_when_the_run_gives_way() -> None:
+def test_a_failed_canary_is_not_undrained_when_the_run_yields() -> None:
     facts, name = until_soak(with_template(sound_facts(PLATFORM, web=3)))
-    worse = facts.machines[name].updated(soak="5.1 % of its answers failed, 0.1 % of the others'")
+    worse = facts.machines[name].updated(soak="5.1 % of its responses failed, 0.1 % of its peers'")
     facts = replace(facts, machines={**facts.machines, name: worse})
     while (remaining := plan_rolling_upgrade(PLATFORM, facts, ("web",))).steps:
         for step in find_ready_steps(remaining, frozenset()):

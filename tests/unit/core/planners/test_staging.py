@@ -1,4 +1,4 @@
-"""A new release is tried on spare machines, which go again, before anything of it reaches the database or visitors."""
+"""A new release is tested on temporary VMs before it reaches the database or visitors."""
 
 import random
 from dataclasses import replace
@@ -36,7 +36,7 @@ def planned(facts: Facts) -> Plan:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_release_is_tried_before_the_database_is_touched_and_nothing_spare_remains(seed: int) -> None:
+def test_a_release_is_tested_before_the_database_is_touched_and_no_temporary_vm_remains(seed: int) -> None:
     begin = with_shop()
     approved = approval.approve(planned(begin), "anna", 0, "")
 
@@ -47,9 +47,14 @@ def test_a_release_is_tried_before_the_database_is_touched_and_nothing_spare_rem
 
     facts, done = follow(PLATFORM, begin, remaining, random.Random(seed))
     actions = [key.split()[0] for key in done]
-    assert actions.index("converge") < actions.index("try") < actions.index("publish") < actions.index("switch")
+    assert (
+        actions.index("converge")
+        < actions.index("test-release")
+        < actions.index("publish")
+        < actions.index("activate-release")
+    )
     assert actions.count("clone") == actions.count("destroy") == 2
-    assert not {"join", "serve", "admit", "leave", "withdraw"} & set(actions)
+    assert not {"join", "serve", "add-backend", "leave", "drain"} & set(actions)
     assert {machine.name for machine in facts.machines.values()} == {
         machine.name for machine in begin.machines.values()
     }
@@ -57,31 +62,31 @@ def test_a_release_is_tried_before_the_database_is_touched_and_nothing_spare_rem
     assert {seen.current for m in facts.list_machines("web") if (seen := get_installed(facts, m.name))} == {NEW}
 
 
-def test_what_needs_no_trial() -> None:
+def test_a_first_install_and_a_rollback_need_no_staging_test() -> None:
     first = with_shop("")
-    assert Action.TRY not in {step.action for step in planned(first).steps}, "there is no shop yet"
+    assert Action.TEST_RELEASE not in {step.action for step in planned(first).steps}, "there is no shop yet"
     back = with_shop(record=Record(delivered=ReleaseState(OLD, NEW)))
-    assert Action.TRY not in {step.action for step in planned(back).steps}, "visitors had it before"
+    assert Action.TEST_RELEASE not in {step.action for step in planned(back).steps}, "that release was live before"
 
 
 def test_without_a_backup_one_is_made_first() -> None:
     (copied,) = (step for step in planned(with_shop(backup=None)).steps if step.action is Action.BACKUP)
-    (tried,) = (step for step in planned(with_shop(backup=None)).steps if step.action is Action.TRY)
+    (tried,) = (step for step in planned(with_shop(backup=None)).steps if step.action is Action.TEST_RELEASE)
     assert copied.key in tried.after
     away = planned(with_shop(backup=Unknown("it does not exist")))
     assert "backup-folder" in {refusal.reference for refusal in away.refusals}
 
 
-def test_spare_machines_that_a_trial_has_left_go_with_the_next_installation() -> None:
+def test_leftover_staging_vms_are_removed_by_the_next_install() -> None:
     facts = with_shop()
-    while (first := find_ready_steps(plan := planned(facts), frozenset())[0]).action is not Action.TRY:
+    while (first := find_ready_steps(plan := planned(facts), frozenset())[0]).action is not Action.TEST_RELEASE:
         facts = predict.predict_step(PLATFORM, facts, plan, first)
     begin = seeing(facts, record=Record(), installed=with_shop("").get(ReleaseFacts).installed)
     approved = approval.approve(planned(begin), "anna", 0, "")
 
     def remaining(now: Facts) -> Plan:
         plan = planned(now)
-        assert approval.covers(approved, plan), "the plan changes on the way"
+        assert approval.covers(approved, plan), "the plan changed during the run"
         return plan
 
     facts, done = follow(PLATFORM, begin, remaining, random.Random(0))
@@ -89,10 +94,10 @@ def test_spare_machines_that_a_trial_has_left_go_with_the_next_installation() ->
     assert facts.machines.keys() == with_shop().machines.keys()
 
 
-def test_the_next_trial_takes_the_spare_database_whose_copy_still_runs() -> None:
-    """It answers like a member, with the accounts of the cluster that it was copied from."""
+def test_the_next_staging_test_reuses_a_staging_database_that_is_still_running() -> None:
+    """It responds like a member, with the accounts of the cluster that was backed up."""
     facts = with_shop()
-    while (first := find_ready_steps(plan := planned(facts), frozenset())[0]).action is not Action.TRY:
+    while (first := find_ready_steps(plan := planned(facts), frozenset())[0]).action is not Action.TEST_RELEASE:
         facts = predict.predict_step(PLATFORM, facts, plan, first)
     (spare,) = {machine.name for machine in facts.list_machines("db")} - members(facts)
     cluster = facts.get(DatabaseFacts).cluster
@@ -101,6 +106,6 @@ def test_the_next_trial_takes_the_spare_database_whose_copy_still_runs() -> None
     assert isinstance(member, Member)
     alone = replace(member, status="Disconnected", uuid="", size=0, ready=False, connected=False)
     plan = planned(seeing(facts, cluster=replace(cluster, arriving={spare: alone})))
-    assert {change.machine for change in plan.changes if change.kind == "make"} == set()
+    assert {change.machine for change in plan.changes if change.kind == "create"} == set()
     assert not {Action.CLONE, Action.LEAVE} & {step.action for step in plan.steps}
     assert f"destroy {spare}" in {step.key for step in plan.steps}

@@ -1,4 +1,4 @@
-"""Machines that wait switched off are made beside the shop, and serve first when somebody needs more."""
+"""The warm pool: standby VMs are built without affecting the shop, and are used first when scaling out."""
 
 import random
 from dataclasses import replace
@@ -17,12 +17,12 @@ from thems_jobs.core.record import Claim, Record
 from thems_jobs.core.runs import approval
 
 PLAIN = make_platform(maximum=10)
-PLATFORM = replace(PLAIN, tiers={**PLAIN.tiers, "web": replace(PLAIN.tiers["web"], ready=3)})
+PLATFORM = replace(PLAIN, tiers={**PLAIN.tiers, "web": replace(PLAIN.tiers["web"], warm_pool=3)})
 BUILD, OLD = f"debian@{int(AT) - 86400}", f"debian@{int(AT) - 9 * 86400}"
 
 
 def with_ready(count: int, build: str = BUILD, **changes: Any) -> Facts:
-    """A shop with two web machines, and so many that are ready."""
+    """Return facts with two serving web servers and `count` standby VMs."""
     facts = sound_facts(PLATFORM)
     machines = dict(facts.machines)
     for number in range(3, 3 + count):
@@ -40,19 +40,19 @@ def actions(plan: Plan) -> set[Action]:
 
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("there", [0, 1])
-def test_any_heads_lead_to_machines_that_are_ready_and_nobody_notices(seed: int, there: int) -> None:
+def test_any_ready_steps_fill_the_warm_pool_without_affecting_serving_vms(seed: int, there: int) -> None:
     chance, facts = random.Random(seed), with_ready(there)
     remaining = plan_warm_pool(PLATFORM, facts)
     agreed = approval.approve(remaining, "cron", AT, remaining.digest)
     while remaining.steps:
         ready = find_ready_steps(remaining, frozenset())
-        assert ready, "a plan that waits for itself"
+        assert ready, "the plan is deadlocked"
         for step in chance.sample(ready, chance.randint(1, len(ready))):
             facts = predict.predict_step(PLATFORM, facts, remaining, step)
         remaining = plan_warm_pool(PLATFORM, facts)
         assert not remaining.refusals, remaining.refusals
         assert approval.covers(agreed, remaining), "it goes beyond what was approved"
-    assert remaining.finding == "Nothing to do: machines that are ready: 3 of web."
+    assert remaining.finding == "Nothing to do: standby VMs: 3 of web."
     assert [m.name for m in facts.list_machines("web")] == ["shop-web-1", "shop-web-2"]
     assert not any(m.running for m in facts.list_standby("web"))
     assert approval.is_fulfilled(agreed, facts)
@@ -60,12 +60,12 @@ def test_any_heads_lead_to_machines_that_are_ready_and_nobody_notices(seed: int,
 
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize(("target", "clones"), [(4, 0), (5, 0), (7, 2)])
-def test_who_needs_machines_gets_those_that_are_ready_first(seed: int, target: int, clones: int) -> None:
+def test_scaling_out_uses_standby_vms_first(seed: int, target: int, clones: int) -> None:
     chance, facts, wanted = random.Random(seed), with_ready(3), {"web": target}
     remaining = plan_with_warm_pool(PLATFORM, facts, wanted)
     started = [change.machine for change in remaining.changes if change.kind == "start"]
     assert len(started) == target - 2 - clones
-    assert all(change.why == "it is ready, switched off: 60 s sooner than a clone" for change in remaining.changes
+    assert all(change.why == "from the warm pool: 60 s sooner than a clone" for change in remaining.changes
                if change.kind == "start")  # fmt: skip
     assert len([step for step in remaining.steps if step.action is Action.CLONE]) == clones
     assert Action.CONVERGE not in actions(remaining) or clones, "it was configured before"
@@ -80,8 +80,8 @@ def test_who_needs_machines_gets_those_that_are_ready_first(seed: int, target: i
     assert sum(is_serving(machine) for machine in facts.list_machines("web")) == target
 
 
-def test_what_changed_while_a_machine_slept_reaches_it_before_its_first_visitor() -> None:
-    """A password or a role that is new is brought up then; a machine with old packages does not serve at all."""
+def test_a_standby_vm_gets_configuration_changes_before_it_receives_traffic() -> None:
+    """A new password or role is applied at start. A VM with outdated packages is not used at all."""
     changed = replace(with_ready(3), configurations=dict.fromkeys(PLATFORM.tiers, "new"))
     late = plan_with_warm_pool(PLATFORM, changed, {"web": 5})
     started = {change.machine for change in late.changes if change.kind == "start"}
@@ -90,31 +90,31 @@ def test_what_changed_while_a_machine_slept_reaches_it_before_its_first_visitor(
         "shop-web-2",
     }
     old = plan_with_warm_pool(PLATFORM, with_ready(3, OLD), {"web": 5})
-    assert Action.RECALL not in actions(old)
+    assert Action.WAKE not in actions(old)
     assert len([step for step in old.steps if step.action is Action.CLONE]) == 3
 
 
-def test_the_timer_brings_up_to_date_what_sleeps() -> None:
+def test_the_scheduled_run_updates_standby_vms() -> None:
     changed = replace(with_ready(3), configurations={**dict.fromkeys(PLATFORM.tiers, ROLE), "web": "new"})
     renewed = plan_warm_pool(PLATFORM, changed)
     assert [change.kind for change in renewed.changes] == ["renew"] * 3
     after = predict.predict_plan(PLATFORM, changed, renewed)
     assert {machine.converged for machine in after.list_standby("web")} == {"new"}
-    anew = plan_warm_pool(PLATFORM, with_ready(3, OLD))
-    assert sorted(change.kind for change in anew.changes) == ["discard"] * 3 + ["make"] * 3
+    rebuilt = plan_warm_pool(PLATFORM, with_ready(3, OLD))
+    assert sorted(change.kind for change in rebuilt.changes) == ["create"] * 3 + ["discard"] * 3
 
 
-def test_one_that_somebody_started_or_whose_node_is_away_is_left_alone() -> None:
-    """Another is made instead."""
+def test_a_standby_vm_that_was_started_manually_is_left_alone() -> None:
+    """Another one is created instead."""
     facts = with_ready(3)
     started = replace(facts.machines["shop-web-3"], running=True)
     facts = replace(facts, machines={**facts.machines, started.name: started})
-    assert [change.kind for change in plan_warm_pool(PLATFORM, facts).changes] == ["make"]
+    assert [change.kind for change in plan_warm_pool(PLATFORM, facts).changes] == ["create"]
     needed = plan_with_warm_pool(PLATFORM, facts, {"web": 5})
     assert started.name not in {step.target for step in needed.steps}
 
 
-def test_a_machine_that_is_ready_counts_for_no_gate_and_its_disk_is_free_for_others() -> None:
+def test_a_standby_vm_counts_for_no_gate_and_its_disk_can_be_reclaimed() -> None:
     facts = with_ready(3, OLD)
     assert len(facts.list_machines("web")) == 2
     assert not plan_tiers(PLATFORM, facts, {"web": 2}).steps
@@ -122,16 +122,16 @@ def test_a_machine_that_is_ready_counts_for_no_gate_and_its_disk_is_free_for_oth
     full = replace(facts, storages=tuple(replace(storage, free_mib=reserve_mib) for storage in facts.storages))
     plan = plan_with_warm_pool(PLATFORM, full, {"web": 5})
     assert not plan.refusals
-    assert len([step for step in plan.steps if step.action is Action.DISCARD]) == 2
+    assert len([step for step in plan.steps if step.action is Action.DESTROY_IDLE]) == 2
 
 
-def test_during_an_event_none_is_made() -> None:
+def test_the_pool_is_not_refilled_during_an_event() -> None:
     gala = Claim("gala", {"web": 5}, AT + 3600, "anna")
     plan = plan_warm_pool(PLATFORM, replace(with_ready(0), record=Record(claims=(gala,))))
     assert (plan.steps, plan.notes) == ((), ("web has an event",))
 
 
-def test_while_machines_that_serve_are_missing_they_come_first() -> None:
+def test_missing_serving_vms_take_priority_over_the_pool() -> None:
     facts = with_ready(0)
     facts = replace(facts, machines={name: m for name, m in facts.machines.items() if name != "shop-web-2"})
     plan = plan_warm_pool(PLATFORM, facts)

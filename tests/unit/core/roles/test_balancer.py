@@ -1,10 +1,11 @@
-"""Which limits apply to visitors."""
+"""Which rate limits apply."""
 
 from dataclasses import replace
 
 from tests.support.sample_platforms import make_platform
 from thems_jobs.core.roles.balancer import DEFAULT_RATE_LIMITS, get_rate_limits
-from thems_jobs.core.schema.platform import Administrator, Https, ShopConfig
+from thems_jobs.core.schema.platform import Https
+from thems_jobs.core.schema.shop import Administrator, ShopConfig
 
 PLATFORM = make_platform()
 SHOP = ShopConfig(
@@ -12,18 +13,18 @@ SHOP = ShopConfig(
 )
 
 
-def test_a_house_changes_some_limits() -> None:
+def test_the_platform_file_overrides_single_rate_limits() -> None:
     assert get_rate_limits(PLATFORM) == DEFAULT_RATE_LIMITS
-    fewer = replace(PLATFORM, balancing=replace(PLATFORM.balancing, limits={"login": 3}))
+    fewer = replace(PLATFORM, balancing=replace(PLATFORM.balancing, rate_limits={"login": 3}))
     assert get_rate_limits(fewer) == DEFAULT_RATE_LIMITS | {"login": 3}
 
 
-def test_nobody_is_limited_while_all_seem_to_have_one_address() -> None:
-    """With HTTPS spoken by somebody in front, all visits come from there."""
+def test_rate_limiting_is_off_while_all_clients_appear_to_have_one_address() -> None:
+    """If an untrusted proxy terminates TLS, all requests come from its address."""
     behind = replace(PLATFORM, shop=SHOP)
     assert get_rate_limits(behind) == {}
     assert (
-        get_rate_limits(replace(behind, balancing=replace(behind.balancing, in_front=("192.0.2.1",))))
+        get_rate_limits(replace(behind, balancing=replace(behind.balancing, trusted_proxies=("192.0.2.1",))))
         == DEFAULT_RATE_LIMITS
     )
     assert (

@@ -1,4 +1,4 @@
-"""The object store's machines: they join and leave one at a time, and leave only when others have their objects."""
+"""Object storage nodes join and leave one at a time, and leave only after their objects are replicated."""
 
 import random
 from dataclasses import replace
@@ -12,18 +12,9 @@ from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
 from thems_jobs.core.roles.store import StoreNode, get_store_nodes, plan_metadata_backup
-from thems_jobs.core.schema.platform import (  # fmt: skip
-    Administrator,
-    Health,
-    Network,
-    Platform,
-    ShopConfig,
-    Store,
-    StoreCluster,
-    Template,
-    Tier,
-    Uploads,
-)
+from thems_jobs.core.schema.platform import Health, Network, Platform, Template, Tier
+from thems_jobs.core.schema.shop import Administrator, ShopConfig, Uploads
+from thems_jobs.core.schema.store import Store, StoreCluster
 from thems_jobs.core.validation import validate
 
 STORE = Tier("store", Template("debian", 900, "shared"), 3, 3, 4, 1, 512, 4, "1500-1509",
@@ -40,7 +31,7 @@ PLATFORM = platform_with_store()
 
 
 def with_store(count: int = 3) -> Facts:
-    """Facts of a store that is whole: every volume is on two machines."""
+    """Return the facts of a healthy store: every volume is on two nodes."""
     facts = sound_facts(PLATFORM)
     fleet = [serving(PLATFORM, "store", n + 1, f"pve{n % 3 + 1}") for n in range(count)]
     listed = frozenset(machine.address for machine in fleet)
@@ -68,7 +59,7 @@ def refused(facts: Facts, target: int = 3, *replaced: str) -> set[tuple[str, str
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_it_is_made_from_nothing_one_machine_after_the_other(seed: int) -> None:
+def test_a_new_store_is_built_one_node_at_a_time(seed: int) -> None:
     facts, done = follow(PLATFORM, sound_facts(PLATFORM), lambda facts: plan(facts), random.Random(seed))
     assert order(done, "bootstrap shop-store-1", "serve shop-store-1", "join shop-store-2", "serve shop-store-2")
     assert order(done, "serve shop-store-2", "join shop-store-3")
@@ -76,70 +67,72 @@ def test_it_is_made_from_nothing_one_machine_after_the_other(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_it_grows_and_shrinks_and_the_leaving_machine_is_emptied_first(seed: int) -> None:
+def test_it_grows_and_shrinks_and_the_leaving_node_is_evacuated_first(seed: int) -> None:
     grown, _ = follow(PLATFORM, with_store(), lambda facts: plan(facts, 4), random.Random(seed))
     assert len(grown.list_machines("store")) == 4
     _, done = follow(PLATFORM, grown, lambda facts: plan(facts, 3), random.Random(seed))
     gone = next(key.removeprefix("destroy ") for key in done if key.startswith("destroy "))
-    assert order(done, f"withdraw {gone}", f"copy {gone}", f"await-copy {gone}", f"leave {gone}", f"stop {gone}")
+    assert order(done, f"drain {gone}", f"copy {gone}", f"await-copy {gone}", f"leave {gone}", f"stop {gone}")
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_machine_that_died_is_replaced_once_its_objects_have_their_copies_again(seed: int) -> None:
+def test_a_dead_node_is_replaced_once_its_objects_are_replicated_again(seed: int) -> None:
     facts = answering(with_store(), shop_store_2=Unknown("no route to host"))
     dead = replace(facts.machines["shop-store-2"], ssh_open=False)
     facts = replace(facts, machines={**facts.machines, dead.name: dead})
     assert refused(facts, 3, "shop-store-2") == set()
     _, done = follow(PLATFORM, facts, lambda facts: plan(facts, 3, "shop-store-2"), random.Random(seed))
-    assert order(done, "serve shop-store-4", "await-copy shop-store-2", "retire shop-store-2", "stop shop-store-2")
+    assert order(
+        done, "serve shop-store-4", "await-copy shop-store-2", "remove-backend shop-store-2", "stop shop-store-2"
+    )
 
 
-def test_for_new_packages_a_machine_stops_with_all_that_it_has() -> None:
+def test_a_node_keeps_its_data_during_a_package_upgrade() -> None:
     facts = with_store()
     steps = plan_tiers(PLATFORM, facts, {"store": 3}, changed={"shop-store-2": Action.UPGRADE}).steps
     done = [step.action for step in steps if step.target == "shop-store-2"]
     assert done.index(Action.LEAVE) < done.index(Action.UPGRADE) < done.index(Action.JOIN)
-    assert not {Action.COPY, Action.AWAIT_COPY, Action.RETIRE} & {*done}
+    assert not {Action.COPY, Action.AWAIT_COPY, Action.REMOVE_BACKEND} & {*done}
 
 
-def test_no_machine_leaves_while_another_is_away_or_objects_lack_a_copy() -> None:
+def test_no_node_leaves_while_another_is_down_or_objects_are_under_replicated() -> None:
     sound = with_store()
     assert refused(sound, 3, "shop-store-2") == set()
     away = answering(sound, shop_store_1=Unknown("no route to host"))
     assert refused(away, 3, "shop-store-2") == {
-        ("store-machine-away", "shop-store-1"),
-        ("store-copies-missing", "tier store"),
+        ("store-node-down", "shop-store-1"),
+        ("store-under-replicated", "tier store"),
     }
-    assert refused(seeing(sound, store_nodes={}), 4) == set(), "a machine more never harms"
+    assert refused(seeing(sound, store_nodes={}), 4) == set(), "adding a node is always safe"
     one = StoreNode(joined=True, ready=True, copies={"9": 2}, data=True)
-    assert refused(answering(sound, shop_store_3=one), 3, "shop-store-2") >= {("store-copies-missing", "tier store")}
+    assert refused(answering(sound, shop_store_3=one), 3, "shop-store-2") >= {("store-under-replicated", "tier store")}
 
 
-def test_the_platform_file_names_the_tier_and_has_three_machines() -> None:
+def test_the_platform_file_must_name_the_tier_and_have_three_nodes() -> None:
     own = {name: replace(t, template=replace(t.template, name=f"debian-{name}")) for name, t in PLATFORM.tiers.items()}
     platform = replace(PLATFORM, tiers=own)
     assert validate(platform) == []
     small = replace(platform, tiers={**platform.tiers, "store": replace(STORE, minimum=2)})
-    assert [mistake.path for mistake in validate(small)] == ["tiers.store.minimum"]
-    assert [mistake.path for mistake in validate(replace(platform, store=None))] == ["tiers.store.role"]
+    assert [error.path for error in validate(small)] == ["tiers.store.minimum"]
+    assert [error.path for error in validate(replace(platform, store=None))] == ["tiers.store.role"]
 
 
-def test_the_names_of_all_objects_are_copied_from_a_machine_that_works() -> None:
-    cluster = replace(CLUSTER, names_folder="/srv/names")
+def test_metadata_is_backed_up_from_a_healthy_node() -> None:
+    cluster = replace(CLUSTER, metadata_backup_folder="/srv/names")
     platform = replace(PLATFORM, store=Store("store-key", cluster=cluster))
     facts = answering(with_store(), shop_store_1=Unknown("no route to host"))
     assert [step.key for step in plan_metadata_backup(platform, facts, facts.at - 60).steps] == ["backup shop-store-2"]
     copied = seeing(facts, metadata_backed_up_at=facts.at - 59)
     assert not plan_metadata_backup(platform, copied, facts.at - 60).steps
-    assert "names_folder" in plan_metadata_backup(PLATFORM, facts, facts.at).notes[0]
+    assert "metadata_backup_folder" in plan_metadata_backup(PLATFORM, facts, facts.at).notes[0]
 
 
-SHOP = ShopConfig("http://shop.example.com", "site", "key", Administrator("admin", "a@example.com", "password"), "releases",
-            uploads=Uploads("uploads", "files", "shop"))  # fmt: skip
+SHOP = ShopConfig("http://shop.example.com", "site", "key", Administrator("admin", "a@example.com", "password"),
+                  "releases", uploads=Uploads("uploads", "files", "shop"))  # fmt: skip
 
 
 def with_another_key() -> tuple[Platform, Facts]:
-    """A platform whose shop has its uploads in the store, and whose file has another key of it."""
+    """Return a platform with uploads in the store, and facts in which the store's key has changed."""
     platform, facts, machines = replace(PLATFORM, shop=SHOP), with_store(), {}
     for name, machine in facts.machines.items():
         had = f"roles+{'same' if machine.tier == 'lb' else 'old'}"
@@ -149,7 +142,7 @@ def with_another_key() -> tuple[Platform, Facts]:
     return platform, replace(facts, machines=machines, configurations=wanted)
 
 
-def test_another_key_goes_to_web_machines_first_and_to_the_whole_store_at_once() -> None:
+def test_a_new_key_goes_to_the_web_servers_first_and_to_the_whole_store_at_once() -> None:
     platform, facts = with_another_key()
 
     def provision(facts: Facts) -> Plan:
@@ -165,7 +158,7 @@ def test_another_key_goes_to_web_machines_first_and_to_the_whole_store_at_once()
 
 
 @pytest.mark.parametrize("targets", [{"store": 3}, {"store": 4}, {"web": 2, "store": 3}])
-def test_another_key_goes_to_all_or_to_none(targets: dict[str, int]) -> None:
+def test_a_new_key_goes_to_all_vms_or_to_none(targets: dict[str, int]) -> None:
     platform, facts = with_another_key()
     references = {refusal.reference for refusal in plan_tiers(platform, facts, targets).refusals}
     assert references == (set() if "web" in targets else {"store-keys-differ"})

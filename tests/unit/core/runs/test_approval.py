@@ -1,4 +1,4 @@
-"""What an approval binds, and when it has been done."""
+"""What an approval covers, and when it is fulfilled."""
 
 from dataclasses import replace
 
@@ -27,7 +27,7 @@ def approved(up: tuple[str, ...] = (), down: tuple[str, ...] = ()) -> Approval:
         (approved(down=("shop-web-4",)), True),
     ],
 )
-def test_it_is_finished_when_all_that_came_serves_and_all_that_went_is_gone(given: Approval, done: bool) -> None:
+def test_it_is_fulfilled_when_all_added_vms_serve_and_all_removed_vms_are_gone(given: Approval, done: bool) -> None:
     facts = sound_facts(PLATFORM)
     half_made: Machine = serving(PLATFORM, "web", 3, phase=Phase.BUILDING)
     facts = replace(facts, machines={**facts.machines, half_made.name: half_made})

@@ -1,4 +1,4 @@
-"""Who waits for whom, as the record tells it."""
+"""The run queue in the record: which run waits for which."""
 
 from dataclasses import replace
 
@@ -30,34 +30,34 @@ def is_alive(lease: Lease) -> bool:
         (Record(asks=(ANNA, BERT)), "run-new", ANNA),
         (Record(lease=replace(WORKS, until=AT), asks=(replace(ANNA, until=AT), BERT)), "run-bert", None),
     ],
-    ids=["free", "held", "holder", "first", "second", "clock", "dead"],
+    ids=["free", "held", "holder", "first", "second", "scheduled", "dead"],
 )
-def test_people_come_in_the_order_of_asking_and_before_the_clock(
+def test_manual_runs_go_in_arrival_order_and_before_scheduled_runs(
     record: Record, token: str, first: Lease | None
 ) -> None:
     assert queue.find_run_ahead(record, token, is_alive) == first
 
 
-def test_who_says_again_that_it_waits_keeps_its_place_and_the_dead_lose_theirs() -> None:
+def test_a_renewed_entry_keeps_its_place_and_expired_entries_are_dropped() -> None:
     record = Record(asks=(ANNA, replace(BERT, until=AT), CARLA))
     again = replace(ANNA, until=AT + 2 * queue.QUEUE_ENTRY_TTL_S)
     assert queue.enqueue(record, again, is_alive).asks == (again, CARLA)
-    assert queue.enqueue(record, replace(ANNA, until=ANNA.until + 1), is_alive) is record, "it was said just now"
+    assert queue.enqueue(record, replace(ANNA, until=ANNA.until + 1), is_alive) is record, "it was renewed just now"
 
 
-def test_a_place_in_the_line_outlives_a_run_that_knows_no_line() -> None:
-    """An earlier version writes the record without what it does not know."""
+def test_a_place_in_the_queue_survives_a_run_that_does_not_know_the_queue() -> None:
+    """An earlier version drops unknown keys when it writes the record."""
     record = queue.enqueue(Record(asks=(CARLA,)), BERT, is_alive)
     assert queue.enqueue(record, ANNA, is_alive).asks == (ANNA, BERT, CARLA)
 
 
-def test_whoever_ends_takes_its_own_lease_and_place_with_it() -> None:
+def test_a_run_that_ends_removes_only_its_own_lease_and_queue_entry() -> None:
     record = Record(lease=WORKS, asks=(ANNA, BERT))
     assert queue.remove_run(record, "run-cron") == Record(asks=(ANNA, BERT))
     assert queue.remove_run(record, "run-anna") == Record(lease=WORKS, asks=(BERT,))
     assert queue.remove_run(record, "run-other") == record
 
 
-def test_people_read_for_whom_they_wait_what_for_and_since_when() -> None:
-    assert queue.describe_lease(WORKS, "UTC") == "scale since 2027-01-15 07:50 UTC, gives way at its next step"
+def test_a_lease_is_described_by_its_work_and_start_time() -> None:
+    assert queue.describe_lease(WORKS, "UTC") == "scale since 2027-01-15 07:50 UTC, yields at its next step"
     assert queue.describe_lease(Lease("t", "an earlier version", AT), "UTC") == "a run"

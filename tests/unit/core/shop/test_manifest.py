@@ -1,4 +1,4 @@
-"""The list of what a shop consists of, its lock, and the versions in both."""
+"""The site manifest, its lock file, and the versions in both."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -49,39 +49,39 @@ def test_a_star_does_not_mean_other_numbers_that_begin_alike() -> None:
     assert allows("10.2.*", "10.2")
 
 
-def test_every_mistake_in_a_list_is_named() -> None:
+def test_every_validation_error_in_a_manifest_is_named() -> None:
     site = Manifest(
         title="Shop", theme="storefrnt", core=Component("newest"), language="polish",
-        quiet_hours="2-5",
+        maintenance_window="2-5",
         plugins={"Woo Commerce": Component(), "ours": Component(folder="ours", zip="https://example.com/ours.zip")},
         themes={"storefront": Component(zip="http://example.com/theme.zip")},
     )  # fmt: skip
-    paths = {mistake.path for mistake in validate(site)}
+    paths = {error.path for error in validate(site)}
     assert paths == {
-        "theme", "language", "quiet_hours", "core.version", "plugins.Woo Commerce", "plugins.ours",
+        "theme", "language", "maintenance_window", "core.version", "plugins.Woo Commerce", "plugins.ours",
         "themes.storefront.zip",
     }  # fmt: skip
 
 
-def test_a_lock_has_a_line_for_each_part_and_is_read_as_it_was_written() -> None:
+def test_a_lock_file_has_a_line_per_component_and_survives_a_round_trip() -> None:
     text = lockfile.write(OLD)
     assert lockfile.read(text) == OLD
     assert [line.split(":")[0].strip('"') for line in text.splitlines()[1:-1]] == [*sorted(OLD.parts), "release"]
 
 
 @pytest.mark.parametrize("text", ["[]", "{}", '{"release": "", "wordpress": {"colour": "red"}}', "half a li"])
-def test_what_is_no_lock_is_refused(text: str) -> None:
+def test_an_invalid_lock_file_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"."):
         lockfile.read(text)
 
 
-def test_who_goes_back_gets_the_parts_from_before_and_the_newer_versions_are_left_out() -> None:
+def test_a_rollback_restores_the_previous_components_and_blocks_the_newer_versions() -> None:
     woocommerce = Locked("10.9.4", "https://wordpress.org/wc2.zip", "b2")
     hats, cards = Locked("1", "https://wordpress.org/hats.zip", "ee"), Locked("1.0", "plugins/gift-cards", "c2")
     changed = {"plugins/woocommerce": woocommerce, "plugins/hats": hats, "plugins/gift-cards": cards}
     updated = lockfile.record_previous_versions(OLD, Lock({**OLD.parts, **changed}, "e" * 64))
     assert lockfile.read(lockfile.write(updated)) == updated
-    assert lockfile.record_previous_versions(updated, updated) == updated, "a run that was killed goes on"
+    assert lockfile.record_previous_versions(updated, updated) == updated, "a killed run can be resumed"
     back = lockfile.roll_back_lock(updated, OLD.release)
     assert (back.parts, back.release) == (OLD.parts, OLD.release)
     assert [*back.left_out] == ["plugins/woocommerce 10.9.4"]
@@ -111,22 +111,22 @@ def test_changes_read_like_a_change_log() -> None:
     assert lockfile.describe_changes(OLD, OLD) == ()
 
 
-def test_the_same_version_with_other_content_is_refused_unless_it_is_our_own() -> None:
+def test_the_same_version_with_another_checksum_is_refused_unless_the_component_is_local() -> None:
     parts = {key: Locked(part.version, part.source, "other") for key, part in OLD.parts.items()}
     refused = lockfile.check_checksums(OLD, Lock(parts))
     assert {refusal.subject for refusal in refused} == {"wordpress", "plugins/woocommerce"}
 
 
-def test_parts_that_need_what_is_not_there_are_refused() -> None:
+def test_components_with_unmet_requirements_are_refused() -> None:
     assert lockfile.check_requirements(OLD.parts) == []
     parts = {key: part for key, part in OLD.parts.items() if key != "plugins/woocommerce"}
     parts["plugins/new"] = Locked("1", "new", "hh", wordpress="7.0")
-    told = {refusal.subject: refusal.required for refusal in lockfile.check_requirements(parts)}
-    assert told == {"plugins/gift-cards": "the plugin woocommerce", "plugins/new": "WordPress 7.0 or newer"}
+    required = {refusal.subject: refusal.required for refusal in lockfile.check_requirements(parts)}
+    assert required == {"plugins/gift-cards": "the plugin woocommerce", "plugins/new": "WordPress 7.0 or newer"}
 
 
 @pytest.mark.parametrize("count", range(1, 9))
-def test_the_part_that_breaks_a_release_is_found_in_a_few_trials(count: int) -> None:
+def test_bisecting_finds_the_component_that_breaks_a_release_in_a_few_tests(count: int) -> None:
     suspects = [f"plugins/{number}" for number in range(count)]
     for wrong in suspects:
         trials = list[Sequence[str]]()

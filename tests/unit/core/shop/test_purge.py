@@ -1,4 +1,4 @@
-"""Which objects belong to a picture that must be gone, and what counts as gone."""
+"""Which objects belong to an image that is purged, and what counts as purged."""
 
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.shop.purge import PurgeResult, PurgeTarget, build_purge_results
@@ -7,7 +7,7 @@ from thems_jobs.output.purge import choose_exit_code
 PICTURES = "/wp-content/uploads/"
 
 
-def test_the_sizes_of_a_picture_go_with_it_and_no_other_picture() -> None:
+def test_the_sizes_of_an_image_are_purged_with_it_and_no_other_image() -> None:
     hat = PurgeTarget("", "uploads", "2026/12/hat.jpg")
     ours = [
         "hat.jpg", "hat-300x200.jpg", "hat-scaled.jpg", "hat-rotated.jpg", "hat-e1700000000000.jpg", "hat.jpg.webp",
@@ -22,7 +22,7 @@ def test_the_sizes_of_a_picture_go_with_it_and_no_other_picture() -> None:
     assert not offer.includes("offer (1).jpg")
 
 
-def test_who_names_a_size_is_told_of_the_picture_but_only_the_size_goes() -> None:
+def test_naming_a_size_purges_only_that_size_and_reports_the_original() -> None:
     size = PurgeTarget("", "uploads", "2026/12/room-20x30.jpg")
     assert size.original == "2026/12/room.jpg"
     assert not size.includes("2026/12/room.jpg")
@@ -30,11 +30,11 @@ def test_who_names_a_size_is_told_of_the_picture_but_only_the_size_goes() -> Non
     assert PurgeTarget("", "uploads", "2026/12/hat.jpg").original == ""
 
 
-def test_gone_is_what_no_visitor_gets() -> None:
+def test_a_url_is_purged_when_no_client_can_fetch_it() -> None:
     def code(status: int, picture: bool = True) -> ExitCode:
         return choose_exit_code(build_purge_results("shop-lb-1", {"/hat": [404, status]}, ["/hat"] if picture else []))
 
     assert [code(404), code(403), code(410), code(301)] == [ExitCode.OK] * 4
     assert [code(200), code(503), code(0), code(429), code(500, picture=False)] == [ExitCode.HALTED] * 5
-    assert code(200, picture=False) == ExitCode.DEGRADED, "WordPress still makes that page"
-    assert choose_exit_code([PurgeResult("shop-lb-2", "", None, "does not answer")]) == ExitCode.HALTED
+    assert code(200, picture=False) == ExitCode.DEGRADED, "WordPress still generates that page"
+    assert choose_exit_code([PurgeResult("shop-lb-2", "", None, "does not respond")]) == ExitCode.HALTED

@@ -1,4 +1,4 @@
-"""Whose a VM is that an intent in the record speaks of, and what ours take of a node."""
+"""Classifying VMs as managed, unmanaged or orphaned, and their share of a node's capacity."""
 
 from dataclasses import replace
 from typing import Any
@@ -38,48 +38,48 @@ def config(vmid: int, name: str, lock: str = "", phase: Phase = Phase.BUILDING) 
     return VmConfig(name, write_stamp(stamp), "digest", build_tags(stamp), lock, False, 0.0, {})
 
 
-def test_an_id_that_a_container_took_is_given_up_for_another() -> None:
+def test_a_vmid_that_a_container_took_is_given_up() -> None:
     record = Record(intents={"shop-web-3": Intent(1102, 1, 0.0)})
     container = row(1102, "cache", kind="lxc")
     rows, _ = select_candidate_rows(PLATFORM, Resources((container,), {}, ()), record)
     assert rows == [container]
-    machines, strangers, _ = classify_vms(PLATFORM, record, {container: None})
+    machines, unmanaged, _ = classify_vms(PLATFORM, record, {container: None})
     assert machines["shop-web-3"].clone == "VM 1102 is taken: it is a container"
     assert not machines["shop-web-3"].exists
-    assert not strangers
+    assert not unmanaged
 
 
 @pytest.mark.parametrize("name", ["shop-web-51", "shop-cache-1"])
 @pytest.mark.parametrize("lock", ["", "clone"])
-def test_what_was_begun_for_a_name_without_a_place_is_a_stranger(name: str, lock: str) -> None:
+def test_a_vm_reserved_for_an_undeclared_name_is_unmanaged(name: str, lock: str) -> None:
     record = Record(intents={name: Intent(1102, 1, 0.0)})
     assert classify_vms(PLATFORM, record, {}) == ({}, [], [])
-    machines, strangers, remains = classify_vms(PLATFORM, record, {row(1102, name): config(1102, name, lock)})
-    assert (machines, remains) == ({}, [])
-    assert [stranger.name for stranger in strangers] == [name]
+    machines, unmanaged, orphaned = classify_vms(PLATFORM, record, {row(1102, name): config(1102, name, lock)})
+    assert (machines, orphaned) == ({}, [])
+    assert [vm.name for vm in unmanaged] == [name]
 
 
-def test_what_a_killed_clone_left_in_our_ranges_is_no_stranger_though_it_has_no_name_and_no_pool() -> None:
-    """Any other VM there without a name is one, and so is what is locked for another reason."""
+def test_a_killed_clone_without_name_and_pool_is_orphaned_not_unmanaged() -> None:
+    """Any other unnamed VM in the range is unmanaged, and so is one with a different lock."""
     left = replace(config(1102, "shop-web-3", "clone"), name="", description=" qmclone temporary file")
-    _, strangers, remains = classify_vms(PLATFORM, Record(), {row(1102, "", pool="", lock="clone"): left})
-    assert ([vm.vmid for vm in remains], strangers) == ([1102], [])
+    _, unmanaged, orphaned = classify_vms(PLATFORM, Record(), {row(1102, "", pool="", lock="clone"): left})
+    assert ([vm.vmid for vm in orphaned], unmanaged) == ([1102], [])
     for other in (replace(left, lock=""), replace(left, lock="backup"), replace(left, description="mine")):
-        _, strangers, remains = classify_vms(PLATFORM, Record(), {row(1102, "", pool="", lock="clone"): other})
-        assert ([vm.vmid for vm in strangers], remains) == ([1102], [])
+        _, unmanaged, orphaned = classify_vms(PLATFORM, Record(), {row(1102, "", pool="", lock="clone"): other})
+        assert ([vm.vmid for vm in unmanaged], orphaned) == ([1102], [])
 
 
-def test_a_machine_that_waits_switched_off_is_in_nobody_s_way_if_somebody_renames_it() -> None:
-    """But it still has the address of its name. One that serves, or that they have started, is a stranger."""
-    for phase, status, strange in (
+def test_a_renamed_standby_vm_blocks_nothing() -> None:
+    """It still holds the IP address of its old name. A renamed VM that serves or was started is unmanaged."""
+    for phase, status, foreign in (
         (Phase.READY, "stopped", False),
         (Phase.READY, "running", True),
         (Phase.SERVING, "stopped", True),
     ):
         renamed = replace(config(1102, "shop-web-3", phase=phase), name="postgres")
         seen = replace(row(1102, "postgres"), status=status)
-        machines, strangers, remains = classify_vms(PLATFORM, Record(), {seen: renamed})
-        assert (machines, bool(strangers), bool(remains)) == ({}, strange, not strange)
+        machines, unmanaged, orphaned = classify_vms(PLATFORM, Record(), {seen: renamed})
+        assert (machines, bool(unmanaged), bool(orphaned)) == ({}, foreign, not foreign)
     facts = Facts(0.0, Record(), orphaned_vms=tuple(classify_vms(PLATFORM, Record(), {row(1102, "postgres"): replace(
         config(1102, "shop-web-3", phase=Phase.READY), name="postgres")})[2]))  # fmt: skip
     assert find_free_names(PLATFORM, "web", facts, 3) == ["shop-web-1", "shop-web-2", "shop-web-4"]
@@ -93,7 +93,7 @@ def test_a_machine_that_waits_switched_off_is_in_nobody_s_way_if_somebody_rename
         ({}, 512, 1),
     ],
 )
-def test_a_machine_s_size_is_that_of_its_configuration(options: dict[str, str], memory_mib: int, cores: int) -> None:
+def test_a_vm_s_size_comes_from_its_configuration(options: dict[str, str], memory_mib: int, cores: int) -> None:
     seen = replace(config(1102, "shop-web-3"), options=options)
     machines, _, _ = classify_vms(PLATFORM, Record(), {row(1102, "shop-web-3"): seen})
     assert (machines["shop-web-3"].memory_mib, machines["shop-web-3"].cores) == (memory_mib, cores)
@@ -101,54 +101,54 @@ def test_a_machine_s_size_is_that_of_its_configuration(options: dict[str, str], 
     assert (machines["shop-web-3"].memory_mib, machines["shop-web-3"].cores) == (0, 0)  # as the template left it
 
 
-def test_others_on_a_node_are_all_but_our_machines() -> None:
+def test_other_usage_of_a_node_excludes_managed_vms() -> None:
     machines, _, _ = classify_vms(PLATFORM, Record(), {row(1102, "shop-web-3"): config(1102, "shop-web-3")})
     rows = (row(1102, "shop-web-3"), row(5000, "postgres", pool=""))
     seen = Resources(rows, {"pve1": Node("pve1", True, 8, 2, 4096, 1024)}, ())
     assert compute_other_usage(seen, machines.values()) == {"pve1": Node("pve1", True, 8, 1, 4096, 512)}
 
 
-def test_what_is_being_created_is_judged_when_it_is_there() -> None:
-    """It has neither pool nor name yet: a template of ours that is being built looks like anybody's."""
+def test_a_vm_that_is_being_created_is_not_classified_yet() -> None:
+    """It has no pool or name yet, so a template that is being built looks like any other VM."""
     nameless = VmConfig("", "", "digest", (), "create", False, 0.0, {})
     assert classify_vms(PLATFORM, Record(), {row(1199, "", pool=""): nameless}) == ({}, [], [])
 
 
-def test_what_a_lost_copy_of_a_template_left_is_no_stranger() -> None:
+def test_an_interrupted_template_copy_is_orphaned_not_unmanaged() -> None:
     stamp = ImageStamp("shop", "shop-web", 1198, "web", TemplateStage.SEALED, "roles", 1.0)
     lost = VmConfig("shop-web", write_image_stamp(stamp), "digest", (), "clone", False, 0.0, {})
-    machines, strangers, remains = classify_vms(PLATFORM, Record(), {row(1198, "shop-web", pool=""): lost})
-    assert (machines, strangers) == ({}, [])
-    assert [left.vmid for left in remains] == [1198]
+    machines, unmanaged, orphaned = classify_vms(PLATFORM, Record(), {row(1198, "shop-web", pool=""): lost})
+    assert (machines, unmanaged) == ({}, [])
+    assert [left.vmid for left in orphaned] == [1198]
 
 
-def test_a_machine_on_an_offline_node_is_not_made_again() -> None:
-    """A run died while it made it: only the record tells which one it is, as Proxmox forgets names of such nodes."""
+def test_a_vm_on_an_offline_node_is_not_created_again() -> None:
+    """The run that created it died. Only the record identifies it, as Proxmox lists no names for offline nodes."""
     record = Record(intents={"shop-web-3": Intent(1102, 1, 0), "shop-web-4": Intent(1103, 1, 0)})
     nodes = {"pve1": Node("pve1", False)}
-    _, cut_off = select_candidate_rows(PLATFORM, Resources((row(1102, ""),), nodes, ()), record)
-    assert [vm.name for vm in cut_off] == ["shop-web-3"]
-    left = drop_unreachable(record, cut_off)
+    _, unreachable = select_candidate_rows(PLATFORM, Resources((row(1102, ""),), nodes, ()), record)
+    assert [vm.name for vm in unreachable] == ["shop-web-3"]
+    left = drop_unreachable(record, unreachable)
     assert isinstance(left, Record)
     assert left.intents.keys() == {"shop-web-4"}
 
 
-def test_an_old_machine_whose_name_a_new_one_got_is_in_nobody_s_way() -> None:
+def test_a_retained_vm_whose_name_was_reused_blocks_nothing() -> None:
     """Its node was offline, and Proxmox had forgotten its name."""
     old, new = row(1102, "shop-web-3"), row(1103, "shop-web-3")
     seen = {old: config(1102, "shop-web-3", phase=Phase.KEPT), new: config(1103, "shop-web-3")}
-    machines, strangers, remains = classify_vms(PLATFORM, Record(), seen)
+    machines, unmanaged, orphaned = classify_vms(PLATFORM, Record(), seen)
     assert machines["shop-web-3"].vmid == 1103
-    assert not strangers
-    assert [describe_orphaned_vm(vm) for vm in remains] == [
-        "VM 1102 (shop-web-3) on pve1 was left by an OS upgrade, and there is a new machine of its name"
+    assert not unmanaged
+    assert [describe_orphaned_vm(vm) for vm in orphaned] == [
+        "VM 1102 (shop-web-3) on pve1 was left by an OS upgrade; a new VM now has its name"
     ]
 
 
-def test_of_an_old_machine_on_an_offline_node_only_the_name_counts() -> None:
+def test_a_retained_vm_on_an_offline_node_only_reserves_its_name() -> None:
     kept = replace(row(1102, "shop-web-3"), tags=("phase-kept", "tier-web", "thems"))
     seen = Resources((kept, row(1103, "shop-web-4")), {"pve1": Node("pve1", False)}, ())
-    _, cut_off = select_candidate_rows(PLATFORM, seen, Record())
-    facts = Facts(0.0, Record(), unreachable_vms=tuple(cut_off))
+    _, unreachable = select_candidate_rows(PLATFORM, seen, Record())
+    facts = Facts(0.0, Record(), unreachable_vms=tuple(unreachable))
     assert [vm.name for vm in list_unreachable_vms(PLATFORM, facts, "web")] == ["shop-web-4"]
     assert find_free_names(PLATFORM, "web", facts, 4) == ["shop-web-1", "shop-web-2", "shop-web-5", "shop-web-6"]

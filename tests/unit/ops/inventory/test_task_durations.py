@@ -1,4 +1,4 @@
-"""How long things take, as the cluster's own tasks tell, where no run of ours has measured it yet."""
+"""Step durations estimated from Proxmox's task history, until a run has measured them."""
 
 from dataclasses import replace
 
@@ -12,7 +12,7 @@ def task(kind: str, seconds: float | None, error: str = "") -> Task:
     return Task("UPID", "pve1", kind, 101, "thems@pve!jobs", 100.0, None if seconds is None else 100.0 + seconds, error)
 
 
-def test_expected_seconds_come_from_tasks_that_ended_well_and_our_own_measurements_win() -> None:
+def test_estimates_come_from_successful_tasks_and_own_measurements_win() -> None:
     tasks = [task("qmclone", 10), task("qmclone", 20), task("qmclone", 500, "got signal 9"), task("qmclone", None),
              task("qmdestroy", 4), task("vzdump", 900)]  # fmt: skip
     found = measure_task_durations(tasks)
@@ -25,6 +25,6 @@ def test_expected_seconds_come_from_tasks_that_ended_well_and_our_own_measuremen
     assert facts.seconds == {"await-clone": 7.0, "await-destroy": 4.0}
 
 
-def test_a_task_is_asked_for_most_often_when_earlier_ones_ended_however_different_they_were() -> None:
+def test_a_task_is_polled_fastest_near_the_durations_of_earlier_tasks() -> None:
     ages_s = (1, 5, 12, 19.5, 20.5, 60, 90)
     assert [compute_poll_interval(age_s, {5, 20, 90}) for age_s in ages_s] == [10, 0.4, 2, 0.4, 0.4, 2, 0.4]

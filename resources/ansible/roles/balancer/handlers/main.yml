@@ -1,12 +1,12 @@
-# At first, it may fail again and again with Debian's own configuration, and then there is nothing to reload. haproxy tries
-# requests again that come meanwhile.
+# Restart, not reload: after installation nginx may be crash-looping on Debian's default configuration.
+# HAProxy retries the requests that arrive meanwhile.
 - name: Restart nginx
   ansible.builtin.systemd_service:
     name: nginx
     state: restarted
     daemon_reload: true
 
-- name: Have haproxy read visitors' certificate
+- name: Reload HAProxy for the TLS certificate
   ansible.builtin.systemd_service:
     name: haproxy
     state: reloaded

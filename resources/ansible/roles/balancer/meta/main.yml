@@ -1,6 +1,6 @@
 galaxy_info:
   author: thems-jobs
-  description: haproxy and keepalived in front of the shop's web machines
+  description: Load balancer with HAProxy, a page cache and VIP failover
   license: MIT
   min_ansible_version: "2.17"
   platforms:

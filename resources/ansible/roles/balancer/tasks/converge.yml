@@ -1,4 +1,4 @@
-- name: Install visitors' certificate
+- name: Install the public TLS certificate
   ansible.builtin.copy:
     src: "{{ balancer_secrets.certificate_file }}"
     dest: "{{ balancer_certificates }}/shop.pem"
@@ -6,9 +6,9 @@
   no_log: true
   diff: false
   when: balancer_secrets is defined
-  notify: Have haproxy read visitors' certificate
+  notify: Reload HAProxy for the TLS certificate
 
-- name: See whether there is a certificate
+- name: Check for a TLS certificate
   ansible.builtin.stat:
     path: "{{ balancer_certificates }}/shop.pem"
     get_checksum: false
@@ -16,15 +16,15 @@
   register: balancer_certificate
   when: balancer_https_port | int > 0
 
-- name: Send visitors to HTTPS if there is one
+- name: Enable the HTTPS redirect if there is a certificate
   ansible.builtin.copy:
     content: "https\n"
-    dest: "{{ balancer_speaks }}"
+    dest: "{{ balancer_https_flag_file }}"
     mode: "0644"
   when: balancer_certificate.stat.exists | default(false)
-  notify: Have haproxy read visitors' certificate
+  notify: Reload HAProxy for the TLS certificate
 
-- name: Share the address with the other balancers
+- name: Configure VIP failover
   ansible.builtin.import_role:
     name: vrrp
     tasks_from: converge
@@ -32,8 +32,8 @@
     vrrp_name: shop
     vrrp_check: /usr/local/sbin/thems-http-200 {{ balancer_health_port }} {{ balancer_health_path }}
 
-- name: Say who gets a mail when nobody watches
+- name: Configure the watchdog
   ansible.builtin.include_role:
-    name: watch
+    name: watchdog
     tasks_from: converge
-  when: watch_monitor is defined
+  when: watchdog_monitor is defined

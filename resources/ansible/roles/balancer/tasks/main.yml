@@ -1,24 +1,24 @@
-- name: Install haproxy with its list of web machines
+- name: Install HAProxy and its backend list
   ansible.builtin.include_role:
     name: haproxy
   vars:
-    haproxy_server_options: "{{ balancer_check }}{{ ' maxconn ' ~ balancer_server_pages if balancer_server_pages }}"
+    haproxy_server_options: "{{ balancer_check }}{{ ' maxconn ' ~ balancer_server_maxconn if balancer_server_maxconn }}"
     haproxy_addresses: "{{ [balancer_vrrp_address] | select | list }}"
 
-- name: Install what tells how well each web machine answers
+- name: Install thems-answers (per-backend response statistics)
   ansible.builtin.copy:
     src: thems-answers
     dest: /usr/local/sbin/thems-answers
     mode: "0755"
 
-- name: Have it forget pictures and pages when it is told to
+- name: Install the cache purge tool
   ansible.builtin.include_role:
     name: base
-    tasks_from: memory
+    tasks_from: cache-purge
 
-- name: Say where its memory is
+- name: Configure the cache purge tool
   ansible.builtin.template:
-    src: memory.json.j2
+    src: cache-purge.json.j2
     dest: /etc/thems-memory.json
     mode: "0644"
 
@@ -26,40 +26,40 @@
   ansible.builtin.include_role:
     name: vrrp
 
-- name: Keep pages in memory for visitors without a cart
-  ansible.builtin.include_tasks: pages.yml
-  when: balancer_pages_host | length > 0
+- name: Set up the page cache
+  ansible.builtin.include_tasks: page-cache.yml
+  when: balancer_cache_host | length > 0
 
-- name: Create the folder for visitors' certificate, which only the master of haproxy reads
+- name: Create the certificate directory, readable only by the HAProxy master
   ansible.builtin.file:
     path: "{{ balancer_certificates }}"
     state: directory
     mode: "0700"
 
-- name: Let visitors stay with HTTP until there is a certificate
+- name: Leave the HTTPS redirect off until there is a certificate
   ansible.builtin.copy:
     content: ""
-    dest: "{{ balancer_speaks }}"
+    dest: "{{ balancer_https_flag_file }}"
     mode: "0644"
     force: false
 
-- name: Install the pages for people who have to wait or come too often
+- name: Install the 429 and waiting room pages
   ansible.builtin.copy:
     src: "{{ item }}"
     dest: "{{ balancer_texts }}/"
     mode: "0644"
-  loop: [please-wait.html, too-often.html, too-often.json, too-often.xml]
-  notify: Reload haproxy
+  loop: [waiting-room.html, 429.html, 429.json, 429.xml]
+  notify: Reload HAProxy
 
-- name: Configure haproxy
+- name: Configure HAProxy
   ansible.builtin.template:
     src: haproxy.cfg.j2
     dest: /etc/haproxy/haproxy.cfg
     mode: "0644"
     validate: haproxy -c -q -f %s -f /etc/haproxy/thems/servers.cfg
-  notify: Reload haproxy
+  notify: Reload HAProxy
 
-- name: Install what writes a mail when nobody watches
+- name: Install the watchdog
   ansible.builtin.include_role:
-    name: watch
-  when: watch_monitor is defined
+    name: watchdog
+  when: watchdog_monitor is defined

@@ -1,23 +1,23 @@
-# Tools that people and the other roles rely on.
+# Tools that operators and the other roles rely on.
 base_packages: [ca-certificates, curl, iproute2, procps, python3, rsyslog, sudo]
 base_time_zone: Etc/UTC
-# Shell commands by which a role forgets, before its machine becomes a template, what clones must not share.
-base_forget: ""
-# Which handler files.yml notifies, if any.
+# Shell commands that remove a role's per-VM state when a template is sealed.
+base_seal_commands: ""
+# The handler that files.yml notifies, if any.
 base_files_notify: []
-# Names that it has besides the machine's own.
+# Subject alternative names besides the VM's name.
 base_certificate_names: []
-# What certificate.yml calls the three files, how many days a certificate is valid, and how many must be left when it runs:
-# more than when the jobs have it run (RENEWED_S).
+# File names for certificate.yml, and the validity in days. A certificate with fewer than base_certificate_left_days
+# is renewed; that must exceed the threshold at which the jobs plan a renewal (MTLS_RENEW_BEFORE_S).
 base_certificate_files:
   authority: ca.pem
   certificate: certificate.pem
   key: key.pem
 base_certificate_days: 825
 base_certificate_links: /var/lib/thems/certificates
-# The command by which running programs load what was changed, "" if they do so by themselves.
+# The command that makes running services load changed certificates. "": they do so automatically.
 base_certificate_load: ""
-# On how many machines that may run at the same time (0: all), and after how many seconds they show a new certificate.
+# On how many VMs it may run at once (0: all), and the seconds until services present a new certificate.
 base_certificate_load_at_once: 0
 base_certificate_seen_s: 0
 base_certificate_left_days: 280

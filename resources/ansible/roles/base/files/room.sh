@@ -1,9 +1,9 @@
 #!/bin/sh
-# How full this machine's disks are, a line for each: unix time, where it is mounted, MiB used, MiB free.
-# `thems-room` prints the lines of the last weeks, and how it is now; `thems-room note`, once a day, writes that down. Then it
-# names the system's release.
+# Disk usage history. Each line has: Unix time, mount point, MiB used, MiB free.
+# `thems-room` prints the samples of the last weeks, the current usage, and the Debian release.
+# `thems-room note` records a sample. It runs daily.
 set -eu
-notes=/var/lib/thems/room
+history_file=/var/lib/thems/room
 
 now() {
     df --local --block-size=1M --output=target,used,avail -x tmpfs -x devtmpfs -x squashfs -x efivarfs 2>/dev/null |
@@ -11,11 +11,11 @@ now() {
 }
 
 if [ "${1:-}" = note ]; then
-    mkdir -p "${notes%/*}"
-    { tail -n 100 "$notes" 2>/dev/null || true; now; } > "$notes.new"
-    mv "$notes.new" "$notes"
+    mkdir -p "${history_file%/*}"
+    { tail -n 100 "$history_file" 2>/dev/null || true; now; } > "$history_file.new"
+    mv "$history_file.new" "$history_file"
 else
-    cat "$notes" 2>/dev/null || true
+    cat "$history_file" 2>/dev/null || true
     now
     sed -n 's/^VERSION_CODENAME=/release /p' /etc/os-release
 fi

@@ -1,6 +1,6 @@
 galaxy_info:
   author: thems-jobs
-  description: what every machine of a shop platform has
+  description: Base configuration of every VM
   license: MIT
   min_ansible_version: "2.17"
   platforms:

@@ -1,9 +1,9 @@
-# Gives the machine a certificate for its address and name, signed by an authority of the platform, and a new one in time.
-# Its key is made here and never leaves the machine. Who includes this says in which folder the three files are, what they
-# are called, and which group may read the key; and where the authority is on the machine that runs the jobs.
-# While the machines get certificates of a new authority, one after the other, all trust both.
-# The authority from before stays trusted as long as the machine's own certificate is from that.
-- name: Trust the authority; if the machine's certificate is no longer good, create a key and request a new one
+# Issues and renews the VM's mTLS certificate for its IP and name, signed by one of the platform's CAs.
+# The private key is generated on the VM and never leaves it. The including role sets the directory, the file names,
+# the group that may read the key, and the CA's paths on the control node.
+# During a CA rotation, all VMs trust both CAs while they get new certificates.
+# A VM trusts the old CA for as long as its own certificate is signed by it.
+- name: Install the CA certificate, and create a key and CSR if renewal is due
   ansible.builtin.shell: |
     set -eu
     cat > "$authority.new"
@@ -21,7 +21,7 @@
       mv "$authority.both" "$authority"
       [ ! -e "$certificate" ] || echo changed
     fi
-    mkdir -p "{{ base_certificate_links }}"  # where the jobs look when certificates end
+    mkdir -p "{{ base_certificate_links }}"  # the jobs read the expiry dates here
     ln -sfn "$PWD/$certificate" "{{ base_certificate_links }}/$(basename "$PWD")"
     good() {
       openssl x509 -in "$certificate" -noout -checkend {{ base_certificate_left_days * 86400 }} &&
@@ -32,17 +32,17 @@
       -subj /CN={{ inventory_hostname }} -keyout "$key.new"
   args:
     chdir: "{{ base_certificate_folder }}"
-    stdin: "{{ lookup('ansible.builtin.file', base_authority) }}"
+    stdin: "{{ lookup('ansible.builtin.file', base_ca_file) }}"
   environment: "{{ base_certificate_files }}"
   register: base_request
   changed_when: base_request.stdout | length > 0
 
-- name: Have the running programs trust both before any machine shows a certificate of the new one
+- name: Load both CAs before any VM presents a certificate from the new one
   ansible.builtin.command: "{{ base_certificate_load }}"
   throttle: "{{ base_certificate_load_at_once }}"
   changed_when: true
   when: "'changed' in base_request.stdout_lines and base_certificate_load | length > 0"
 
-- name: Have it signed, and install it
+- name: Sign and install the certificate
   ansible.builtin.include_tasks: sign.yml
   when: "'CERTIFICATE REQUEST' in base_request.stdout"

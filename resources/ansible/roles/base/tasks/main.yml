@@ -1,18 +1,18 @@
-- name: Install the tools that every machine has
+- name: Install the base packages
   ansible.builtin.include_tasks: packages.yml
   vars:
     base_wanted: "{{ base_packages }}"
 
-- name: Leave upgrades to the jobs
+- name: Disable automatic upgrades
   ansible.builtin.import_tasks: upgrades.yml
 
-- name: Set the time zone to UTC, as in all logs of the platform
+- name: Set the time zone to UTC, which all logs use
   ansible.builtin.file:
     src: /usr/share/zoneinfo/{{ base_time_zone }}
     dest: /etc/localtime
     state: link
 
-- name: Allow SSH logins only by key, without waiting for reverse lookups
+- name: Allow only key-based SSH logins, without reverse DNS lookups
   ansible.builtin.copy:
     dest: /etc/ssh/sshd_config.d/20-thems.conf
     content: |
@@ -23,15 +23,15 @@
     validate: /usr/sbin/sshd -t -f %s
   notify: Reload sshd
 
-- name: Create the folder for journal settings
+- name: Create the journald configuration directory
   ansible.builtin.file:
     path: /etc/systemd/journald.conf.d
     state: directory
     mode: "0755"
 
-# Of several files, whoever follows them (rsyslog, for the logs of all machines) misses what comes into a new one while others go
-# on: so there is one. By default, a service that writes 27,000 lines in half a minute loses the rest.
-- name: Limit the journal's size, and have it keep all lines in one place
+# With split journal files, rsyslog misses entries in a new file while others are being written, so use one file.
+# With the default rate limit, a service that logs 27,000 entries in 30 seconds loses the rest.
+- name: Configure journald size, splitting and rate limit
   ansible.builtin.copy:
     dest: /etc/systemd/journald.conf.d/thems.conf
     content: |
@@ -43,23 +43,23 @@
     mode: "0644"
   notify: Restart journald
 
-- name: Give rsyslog the name under which the journal looks for it
+- name: Enable rsyslog, which creates the syslog.service alias for journald
   ansible.builtin.systemd_service:
     name: rsyslog
     enabled: true
 
-- name: Install what tells how full the disks are
+- name: Install thems-room (disk usage history)
   ansible.builtin.copy:
     src: room.sh
     dest: /usr/local/sbin/thems-room
     mode: "0755"
 
-- name: Have that written down every day
+- name: Record disk usage daily
   ansible.builtin.copy:
     dest: /etc/systemd/system/thems-room.{{ item.kind }}
     content: |
       [Unit]
-      Description=Writes down how full the disks are
+      Description=Disk usage history
       {{ item.settings }}
     mode: "0644"
   loop:
@@ -70,11 +70,11 @@
   loop_control:
     label: "{{ item.kind }}"
 
-- name: Keep SSH and the log running
+- name: Keep SSH, rsyslog and the disk usage timer running
   ansible.builtin.import_tasks: services.yml
   vars:
     base_services:
       - unit: ssh.service
       - unit: rsyslog.service
       - unit: thems-room.timer
-    base_forget: rm -rf /var/lib/thems/room /var/lib/thems/certificates
+    base_seal_commands: rm -rf /var/lib/thems/room /var/lib/thems/certificates

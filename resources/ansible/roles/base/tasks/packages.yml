@@ -1,5 +1,5 @@
-# Most templates already have everything. Then apt, which is slow and needs its lists and python3-apt, is not used.
-- name: Look for packages
+# Templates usually have all packages. Then skip apt, which is slow and needs its index and python3-apt.
+- name: Check for missing packages
   ansible.builtin.command:
     argv: "{{ ['dpkg-query', '--show', '--showformat=${db:Status-Status}\n'] + base_wanted }}"
   register: base_installed

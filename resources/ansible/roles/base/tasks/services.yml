@@ -1,6 +1,6 @@
-# Services that the machine relies on (base_services: units, each with its special settings). One that dies is restarted
-# after a second, however often. One that was stopped is started by thems.target, which converge.yml starts.
-- name: Restart services that die or are stopped
+# Registers essential services (base_services: unit and optional settings). A crashed service is restarted after a
+# second, without limit. A stopped one is started by thems.target, which converge.yml starts.
+- name: Configure automatic restart of services
   ansible.builtin.command:
     cmd: sh
     stdin: "{{ lookup('ansible.builtin.template', 'services.sh.j2') }}"

@@ -1,5 +1,5 @@
-# Address and names are set here; what the request asks for is ignored.
-- name: Sign it on the machine that runs the jobs, which has the authority's key
+# The IP and names are set here. Any in the CSR are ignored.
+- name: Sign the CSR on the control node, which holds the CA key
   ansible.builtin.shell: |
     set -euo pipefail
     openssl x509 -req -in <(cat) -subj /CN={{ inventory_hostname }} -CA "$CA" -CAkey "$CA_KEY" \
@@ -10,14 +10,14 @@
     executable: /bin/bash
     stdin: "{{ base_request.stdout }}"
   environment:
-    CA: "{{ base_authority }}"
-    CA_KEY: "{{ base_authority_key }}"
+    CA: "{{ base_ca_file }}"
+    CA_KEY: "{{ base_ca_key_file }}"
   register: base_signed
   changed_when: true
   delegate_to: localhost
   become: false
 
-# If this is killed between the two, they do not match; the next check notices.
+# If this is killed between the two renames, key and certificate do not match. The next run detects that.
 - name: Install the certificate and its key
   ansible.builtin.shell: |
     set -eu

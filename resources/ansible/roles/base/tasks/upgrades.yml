@@ -1,5 +1,5 @@
-# thems-packages tells what is installed and which upgrades are pending, and changes packages when a job says so.
-- name: Install the package program, and switch off Debian's own upgrades
+# thems-packages reports installed packages and pending upgrades, and changes packages only when a job calls it.
+- name: Install thems-packages and disable unattended upgrades
   ansible.builtin.copy:
     src: "{{ item.file }}"
     dest: "{{ item.place }}"

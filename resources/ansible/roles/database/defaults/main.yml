@@ -1,6 +1,6 @@
-# Values from the platform file, as one variable: flavour (mariadb or percona), cluster_name, port, addresses (every one
-# that a machine of the tier may ever have), user, application_user, application_database, gcache_mib, max_connections,
-# memory_mib, cores. Secrets are paths on the machine that runs the jobs.
+# From the platform file: flavour (mariadb or percona), cluster_name, port, addresses (all possible IPs of the tier),
+# user, application_user, application_database, gcache_mib, max_connections, memory_mib, cores.
+# Secrets are paths on the control node.
 database_settings: {}
 database_secrets: {}
 database_password: "{{ lookup('file', database_secrets.password_file) }}"
@@ -8,28 +8,28 @@ database_application_password: "{{ lookup('file', database_secrets.application_p
 database_address: "{{ ansible_host }}"
 database_member: "{{ inventory_hostname }}"
 
-# The share of memory for InnoDB's pages; the rest is for sessions, Galera's queues and the system.
+# The fraction of RAM for the InnoDB buffer pool. The rest is for sessions, Galera's queues and the OS.
 database_buffer_pool_ratio: 0.5
 # 1: each transaction is durable on its member once acknowledged. 2: if all members lose power, up to a second is lost.
 database_flush_log_at_commit: 1
 database_redo_log_mib: 128
-# 0: reads from the one writer see everything written. Sessions that read from another member set this to 1 themselves.
+# 0 suffices for reads from the single writer. Sessions that read from another member set this to 1 themselves.
 database_sync_wait: 0
-# Nobody writes while the members agree on who is there. Galera repeats its messages after a second, so that takes one
-# to five seconds; with both evs periods, about half a second (findings/galera-joiners-stop-writes.sh). When a silent member
-# counts as dead stays as it is.
-# pc.recovery: members that all lost power do not make a cluster by themselves: galera-recover asks a person.
+# Writes stall during a membership change. Galera retransmits after a second by default, so that takes one to five
+# seconds; with these two evs periods, about half a second (findings/galera-joiners-stop-writes.sh). The timeout for
+# declaring a member dead is unchanged.
+# pc.recovery: after a full outage, the cluster does not bootstrap itself. galera-recover asks the operator.
 database_provider_options:
   - gcache.size={{ database_settings.gcache_mib }}M
   - pc.recovery=false
   - evs.keepalive_period=PT0.1S
   - evs.join_retrans_period=PT0.1S
 database_check_port: 9200
-# Backups use this account, through the machine's own socket. Only the members need its password.
+# The backup account, used over the local socket. Only the members need its password.
 database_backup_user: thems_backup
 database_backup_password: "{{ ('backup ' ~ database_password) | hash('sha256') }}"
 
-# What differs between the two flavours.
+# Differences between MariaDB and Percona XtraDB Cluster.
 database_flavours:
   mariadb:
     packages: [mariadb-server, mariadb-backup, galera-4, rsync, socat, openssl]
@@ -48,7 +48,7 @@ database_flavours:
     program: /usr/sbin/mysqld
     client: /usr/bin/mysql
     backup: /usr/bin/xtrabackup
-    # The server reads these files by name. The package's own mysqld.cnf would start a new cluster, so ours come last.
+    # Files are read in name order. The package's mysqld.cnf would bootstrap a new cluster, so these must sort last.
     config_files: /etc/mysql/mysql.conf.d/zz-
     account_plugin: WITH auth_socket
     provider: /usr/lib/galera4/libgalera_smm.so

@@ -1,5 +1,5 @@
 #!/bin/sh
-# wsrep_sst_mariabackup, which gives a new member all data: MariaDB's own script, without the ten seconds that it waits
-# for the new member to listen. Instead, it tries until that is so: see `sockopt` in the member's settings.
+# Wrapper for MariaDB's SST script wsrep_sst_mariabackup. It removes the donor's fixed ten-second wait for the joiner.
+# The donor retries the connection instead: see `sockopt` in common-mariadb.cnf.j2.
 own=/usr/bin/wsrep_sst_mariabackup
-exec bash -c "$(sed 's/^\( *\)sleep 10$/\1wsrep_log_info "Trying until it listens"/' "$own")" "$own" "$@"
+exec bash -c "$(sed 's/^\( *\)sleep 10$/\1wsrep_log_info "Retrying until the joiner listens"/' "$own")" "$own" "$@"

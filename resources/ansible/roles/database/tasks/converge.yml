@@ -1,5 +1,5 @@
-# Settings take effect when the member next starts. The jobs decide when that is, one member at a time.
-- name: Configure the member and thems-galera, and write the accounts for the member that bootstraps
+# Settings take effect at the member's next start. The jobs schedule restarts, one member at a time.
+- name: Write the member configuration, the thems-galera settings and the bootstrap accounts
   ansible.builtin.import_role:
     name: base
     tasks_from: files
@@ -17,30 +17,30 @@
         text: "{{ lookup('template', 'backup.cnf.j2') }}"
         mode: 600
 
-- name: Give the member its certificate
+- name: Issue the member's mTLS certificate
   ansible.builtin.import_role:
     name: base
     tasks_from: certificate
   vars: &certificate
-    base_authority: "{{ database_secrets.ca_file }}"
-    base_authority_key: "{{ database_secrets.ca_key_file }}"
+    base_ca_file: "{{ database_secrets.ca_file }}"
+    base_ca_key_file: "{{ database_secrets.ca_key_file }}"
     base_certificate_folder: /etc/mysql/thems
     base_certificate_group: mysql
     base_certificate_load: thems-galera take-certificate
 
-# Also if an earlier run was killed before this. Connections stay.
-- name: Have a running member load it
+# Always runs, in case an earlier run was killed before this task. Connections stay open.
+- name: Load the certificate into a running member
   ansible.builtin.command: thems-galera take-certificate
   changed_when: base_request.stdout | length > 0
 
-- name: Trust no other authority any more
+- name: Drop the old CA
   ansible.builtin.import_role:
     name: base
-    tasks_from: one-authority
+    tasks_from: drop-old-ca
   vars: *certificate
 
-# New clusters have it from accounts.sql. Whoever joins one has what the others have.
-- name: Let Zabbix' agent ask a running member that does not know it yet
+# New clusters get the account from accounts.sql, and joiners by state transfer.
+- name: Create the Zabbix agent's database account if it is missing
   ansible.builtin.shell: |
     ask() { {{ database_parts.client }} --batch --skip-column-names --connect-timeout=2 "$@"; }
     [ "$(ask --execute "SELECT COUNT(*) FROM mysql.user WHERE User = 'zabbix'" 2> /dev/null)" = 0 ] || exit 0
@@ -50,4 +50,4 @@
     echo made
   register: database_agent
   changed_when: database_agent.stdout | length > 0
-  when: agent_server is defined
+  when: zabbix_agent_server is defined

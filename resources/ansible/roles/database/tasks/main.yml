@@ -1,11 +1,11 @@
-# Installing the package would start a server that belongs to no cluster and has its own data.
+# Installing the package would start a standalone server with its own data.
 - name: Check whether the database is installed
   ansible.builtin.stat:
     path: "{{ database_parts.program }}"
     get_checksum: false
   register: database_program
 
-- name: Keep a new server from starting by itself
+- name: Mask the service before the first installation
   ansible.builtin.systemd_service:
     name: "{{ database_parts.unit }}"
     masked: true
@@ -18,13 +18,13 @@
   vars:
     base_wanted: "{{ database_parts.packages }}"
 
-- name: Leave starting it to thems-galera
+- name: Unmask the service, which only thems-galera starts
   ansible.builtin.systemd_service:
     name: "{{ database_parts.unit }}"
     masked: false
     enabled: "{{ database_program.stat.exists | ternary(omit, false) }}"
 
-- name: Create the folders for certificates and for changes to the unit
+- name: Create the certificate and unit drop-in directories
   ansible.builtin.file:
     path: "{{ item.path }}"
     state: directory
@@ -39,21 +39,21 @@
   loop_control:
     label: "{{ item.path }}"
 
-- name: Install the program that starts and stops members, and the health check for the proxies
+- name: Install thems-galera and the Galera health endpoint
   ansible.builtin.copy:
     src: "{{ item }}"
     dest: /usr/local/sbin/{{ item }}
     mode: "0755"
   loop: [thems-galera, clustercheck]
 
-- name: Have members that give their data to a new one begin at once
+- name: Install the SST wrapper that skips the donor's delay
   ansible.builtin.copy:
     src: donor.sh
     dest: /usr/local/sbin/wsrep_sst_mariabackup
     mode: "0755"
   when: database_settings.flavour == 'mariadb'
 
-- name: Write the settings that all members share
+- name: Write the shared configuration
   ansible.builtin.template:
     src: "{{ item.src }}"
     dest: "{{ item.dest }}"
@@ -71,7 +71,7 @@
     label: "{{ item.dest }}"
   notify: Restart clustercheck
 
-- name: Run the health check for the proxies; only thems-galera starts the database itself
+- name: Keep the Galera health endpoint running
   ansible.builtin.include_role:
     name: base
     tasks_from: services
@@ -79,7 +79,7 @@
     base_services:
       - unit: clustercheck.socket
       - unit: clustercheck.service
-    base_forget: |
+    base_seal_commands: |
       systemctl stop {{ database_parts.unit }}.service
       cd /var/lib/mysql
       rm -f auto.cnf grastate.dat gvwstate.dat galera.cache

@@ -1,24 +1,24 @@
-# The shop's names; the first is the shop's own.
+# The shop's domains, primary first.
 edge_names: []
-# Where the balancers are for this machine, HOST:PORT, by HTTPS and by HTTP.
-edge_home: ""
-edge_home_http: ""
-# Whom to believe that this is home: the authorities of the balancers' certificate.
-edge_authority: "{{ edge_texts ~ '/home-ca.pem' if edge_home_ca else '/etc/ssl/certs/ca-certificates.crt' }}"
-edge_home_ca: ""
+# HOST:PORT of the origin (the load balancers), for HTTPS and for HTTP.
+edge_origin: ""
+edge_origin_http: ""
+# The CA bundle that verifies the origin's certificate.
+edge_ca_bundle: "{{ edge_texts ~ '/home-ca.pem' if edge_origin_ca else '/etc/ssl/certs/ca-certificates.crt' }}"
+edge_origin_ca: ""
 
-# The names of the edges that answer for the shop's names; []: somebody else does.
+# The edges' names as authoritative DNS servers. []: an external DNS provider is used.
 edge_servers: []
-# The names for which they answer.
+# The zones that they serve.
 edge_zones: []
-# All edges, by address, with the countries whose visitors each is near to.
-edge_near: {}
-# On the machine that runs the jobs: which address is in which country.
+# All edges: IP address to the countries that it serves.
+edge_countries: {}
+# Path of the GeoIP database on the control node.
 edge_countries_file: ""
 
 edge_port: 80
 edge_https_port: 443
-# For this machine alone.
+# Listens on localhost only.
 edge_status_port: 8404
 edge_dns_port: 53
 edge_dns: /etc/powerdns
@@ -27,29 +27,29 @@ edge_certificate: /etc/thems-edge/shop.pem
 edge_texts: /etc/thems-edge
 edge_run: /run/nginx
 edge_cache: /var/cache/nginx
-# How much disk is for what is kept. Nothing of it is needed again.
+# Cache size on disk. The cache is disposable.
 edge_disk_gib: 20
 
-# The names under which pages are kept, as visitors' browsers write them. []: home keeps none in memory, so neither does this machine.
+# The Host headers whose pages are cached. []: the origin has no page cache, so the edge has none.
 edge_pages_hosts: []
-# For how many seconds a page is new; and how old it may be if nobody has asked for it meanwhile.
+# Page TTL, and the time after which an unrequested page is evicted, in seconds.
 edge_pages_s: 10
 edge_oldest_page_s: 600
-# Whether the balancers are told who was shown which page, for the logs of all machines.
-edge_tells_home: false
-# For how many seconds a picture or file is not asked for again.
+# Whether to report page views to the origin, for the access log.
+edge_reports_views: false
+# TTL of media and static files.
 edge_files_s: 300
-# How long home may take for a page.
-edge_answer_s: 130
-# Under which paths the shop has uploads.
-edge_pictures: []
-# Files of WordPress that are never made by PHP: some of those that the role `web` names (shop.conf.j2).
+# Response timeout of the origin.
+edge_origin_timeout_s: 130
+# URL paths of the uploads.
+edge_media_paths: []
+# Extensions of static files that PHP never generates: a subset of those in the role `web` (shop.conf.j2).
 edge_files: [css, js, png, jpg, jpeg, gif, webp, avif, svg, woff, woff2]
-# What people watch or hear in parts, so it is kept in parts.
-edge_films: [mp4, m4v, mov, webm, ogv, mp3, m4a, ogg]
+# Video and audio are requested in ranges, so they are cached in slices.
+edge_stream_extensions: [mp4, m4v, mov, webm, ogv, mp3, m4a, ogg]
 
-# These are the balancers' own lists (balancer_own_cookies and so on), which the jobs pass on.
-edge_own_cookies: []
-edge_script_cookies: []
-edge_marks: {}
-edge_kinds: ""
+# The jobs copy these from the defaults of the role `balancer` (balancer_cache_bypass_cookies and so on).
+edge_cache_bypass_cookies: []
+edge_cache_ignored_cookies: []
+edge_tracking_params: {}
+edge_cache_key_maps: ""

@@ -1,16 +1,16 @@
 #!/bin/sh
-# thems-home PORT FOLDER: keeps some connections home open, so that nobody's order waits for one, and notes whether home answers:
-# FOLDER/home has how many seconds that takes, and 200 if home knows this machine. FOLDER/away is there while it does not answer.
+# thems-home PORT DIR: origin probe. It also keeps connections open, so that orders do not wait for a TLS handshake.
+# DIR/home has the latency in seconds and the status (200: the origin trusts this edge). DIR/away: the origin is down.
 set -u
 url=http://127.0.0.1:$1/home missed=0
 while sleep 3; do
 	for _ in 1 2 3; do
 		curl --silent --max-time 4 --output /dev/null "$url" &
 	done
-	took=$(curl --silent --max-time 4 --output /dev/null --write-out '%{time_total} %{http_code}' "$url")
-	if [ "${took#* }" -gt 0 ] && [ "${took#* }" -lt 502 ]; then
+	result=$(curl --silent --max-time 4 --output /dev/null --write-out '%{time_total} %{http_code}' "$url")
+	if [ "${result#* }" -gt 0 ] && [ "${result#* }" -lt 502 ]; then
 		missed=0
-		echo "$took" > "$2/home.new"
+		echo "$result" > "$2/home.new"
 		mv "$2/home.new" "$2/home"
 		rm -f "$2/away"
 	elif [ "$missed" -eq 0 ]; then

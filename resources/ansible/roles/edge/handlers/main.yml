@@ -1,11 +1,11 @@
-# Debian starts nginx with its own configuration, and a unit without our folders: then a reload is not enough.
-- name: Have nginx read its configuration # noqa: command-instead-of-module (the module cannot do one or the other)
+# Debian starts nginx with its default configuration and without the unit's directories. Then a reload is not enough.
+- name: Reload or restart nginx # noqa: command-instead-of-module (the module has no such fallback)
   ansible.builtin.shell: |
     systemctl daemon-reload
     [ -e "{{ edge_run }}/nginx.pid" ] && nginx -t && systemctl reload nginx || systemctl restart nginx
   changed_when: true
 
-- name: Restart PowerDNS  # the other edges answer meanwhile
+- name: Restart PowerDNS  # the other edges serve DNS meanwhile
   ansible.builtin.systemd_service:
     name: pdns
     state: restarted

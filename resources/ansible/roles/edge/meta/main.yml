@@ -1,6 +1,6 @@
 galaxy_info:
   author: thems-jobs
-  description: nginx near visitors of another country, in front of the shop's balancers
+  description: Edge cache with nginx and optional GeoDNS
   license: MIT
   min_ansible_version: "2.17"
   platforms:

@@ -1,4 +1,4 @@
-# PowerDNS answers for the shop's names. It keeps nothing: all edges have the same zone, and each looks for itself who is alive.
+# GeoDNS with PowerDNS. It is stateless: all edges have the same zone, and each runs its own health checks.
 - name: Install PowerDNS
   ansible.builtin.include_role:
     name: base
@@ -6,19 +6,19 @@
   vars:
     base_wanted: [pdns-server, pdns-backend-bind, pdns-backend-geoip, bind9-host]
 
-- name: Look for its addresses, as Debian's own resolver has port 53 of others
+- name: List the public IPs, because the local resolver has port 53 on others
   ansible.builtin.command: ip -brief -4 address show scope global up
   register: edge_found
   changed_when: false
 
-- name: Say which address is in which country
+- name: Install the GeoIP database
   ansible.builtin.copy:
     src: "{{ edge_countries_file }}"
     dest: "{{ edge_dns }}/countries.mmdb"
     mode: "0644"
   notify: Restart PowerDNS
 
-- name: Write the zone, and for which names it is
+- name: Configure PowerDNS and the zone
   ansible.builtin.template:
     src: "{{ item }}.j2"
     dest: "{{ edge_dns }}/{{ item }}"
@@ -28,7 +28,7 @@
     edge_addresses: "{{ edge_found.stdout | regex_findall('[0-9.]+(?=/)') }}"
   notify: Restart PowerDNS
 
-- name: Keep it running
+- name: Keep PowerDNS running
   ansible.builtin.include_role:
     name: base
     tasks_from: services

@@ -1,5 +1,5 @@
-# Nobody of us has made this machine. Ansible would install that, too, and then not find it before the next run.
-- name: Install what Ansible needs to install packages
+# Edges are not cloned from a template. Ansible would install python3-apt itself, but find it only in the next run.
+- name: Install python3-apt
   ansible.builtin.shell: |
     export DEBIAN_FRONTEND=noninteractive
     apt-get -q update
@@ -14,16 +14,16 @@
   vars:
     base_wanted: [nginx, curl, openssl]
 
-- name: Create the folder of visitors' certificate, which only the master of nginx reads
+- name: Create the certificate directory, readable only by the nginx master
   ansible.builtin.file:
     path: "{{ edge_texts }}"
     state: directory
     mode: "0711"
 
-- name: Show a certificate that nobody trusts until the jobs bring the shop's
+- name: Create a self-signed placeholder until the jobs install the public TLS certificate
   ansible.builtin.shell: |
     umask 077
-    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=nobody -days 36500 \
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=placeholder -days 36500 \
       -keyout "{{ edge_certificate }}.new" -out "{{ edge_certificate }}.public"
     cat "{{ edge_certificate }}.public" >> "{{ edge_certificate }}.new"
     rm "{{ edge_certificate }}.public"
@@ -31,55 +31,55 @@
   args:
     creates: "{{ edge_certificate }}"
 
-- name: Install the page for what cannot be shown while home is away
+- name: Install the error page for origin outages
   ansible.builtin.copy:
-    src: home-away.html
-    dest: "{{ edge_texts }}/home-away.html"
+    src: origin-down.html
+    dest: "{{ edge_texts }}/origin-down.html"
     mode: "0644"
 
-- name: Say by which authority it knows home
+- name: Install the origin's CA certificate
   ansible.builtin.copy:
-    content: "{{ edge_home_ca }}"
+    content: "{{ edge_origin_ca }}"
     dest: "{{ edge_texts }}/home-ca.pem"
     mode: "0644"
-  notify: Have nginx read its configuration
+  notify: Reload or restart nginx
 
 - name: Configure nginx
   ansible.builtin.template:
     src: nginx.conf.j2
     dest: /etc/nginx/nginx.conf
     mode: "0644"
-  notify: Have nginx read its configuration
+  notify: Reload or restart nginx
 
-- name: Install what keeps connections home open
+- name: Install thems-home (origin probe and keep-alive)
   ansible.builtin.copy:
     src: home.sh
     dest: /usr/local/sbin/thems-home
     mode: "0755"
 
-- name: Install its unit
+- name: Install the thems-home unit
   ansible.builtin.copy:
     dest: /etc/systemd/system/thems-home.service
     content: |
       [Unit]
-      Description=Keeps connections home open, and notes whether home answers
+      Description=Origin probe and keep-alive
       After=nginx.service
       [Service]
       ExecStart=/usr/local/sbin/thems-home {{ edge_status_port }} {{ edge_run }}
     mode: "0644"
 
-- name: Have it forget pictures and pages when it is told to
+- name: Install the cache purge tool
   ansible.builtin.include_role:
     name: base
-    tasks_from: memory
+    tasks_from: cache-purge
 
-- name: Say where they are kept
+- name: Configure the cache purge tool
   ansible.builtin.template:
-    src: memory.json.j2
+    src: cache-purge.json.j2
     dest: /etc/thems-memory.json
     mode: "0644"
 
-- name: Keep nginx and that running, and let requests finish when it stops
+- name: Keep nginx and thems-home running, with graceful shutdown
   ansible.builtin.include_role:
     name: base
     tasks_from: services
@@ -95,11 +95,11 @@
           TimeoutStopSec=45
       - unit: thems-home.service
 
-- name: Lead each visitor to the machine near him
+- name: Set up GeoDNS
   ansible.builtin.include_tasks: dns.yml
   when: edge_servers | length > 0
 
-- name: Leave the shop's names to others
+- name: Remove PowerDNS if an external DNS provider is used
   ansible.builtin.shell: |
     rm -f /etc/systemd/system/thems.target.d/pdns.service.conf
     systemctl daemon-reload

@@ -1,4 +1,4 @@
-- name: Reload haproxy
+- name: Reload HAProxy
   ansible.builtin.systemd_service:
     name: haproxy
     state: reloaded

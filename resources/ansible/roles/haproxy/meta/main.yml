@@ -1,6 +1,6 @@
 galaxy_info:
   author: thems-jobs
-  description: haproxy with a list of servers that changes while it runs
+  description: HAProxy with a backend list that is managed at runtime
   license: MIT
   min_ansible_version: "2.17"
   platforms:

@@ -1,35 +1,35 @@
-- name: Install haproxy
+- name: Install HAProxy
   ansible.builtin.include_role:
     name: base
     tasks_from: packages
   vars:
     base_wanted: [haproxy]
 
-- name: Create the folder for the list of servers
+- name: Create the directory of the backend list
   ansible.builtin.file:
     path: /etc/haproxy/thems
     state: directory
     mode: "0755"
 
-- name: Install thems-balancer, which owns the list of servers
+- name: Install thems-balancer (HAProxy backend manager)
   ansible.builtin.copy:
     src: thems-balancer
     dest: /usr/local/sbin/thems-balancer
     mode: "0755"
   register: haproxy_program
 
-- name: Write its settings
+- name: Configure thems-balancer
   ansible.builtin.template:
     src: settings.json.j2
     dest: /etc/haproxy/thems/settings.json
     mode: "0644"
 
-- name: Create an empty list of servers, unless there is one
+- name: Create an empty backend list if there is none
   ansible.builtin.command: thems-balancer create
   args:
     creates: /etc/haproxy/thems/servers.cfg
 
-- name: Keep haproxy running, have it read the list, and let requests finish when it stops
+- name: Keep HAProxy running, with the backend list and graceful shutdown
   ansible.builtin.include_role:
     name: base
     tasks_from: services

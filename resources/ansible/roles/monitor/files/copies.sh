@@ -1,11 +1,11 @@
 #!/bin/bash
-# `thems-logs save` writes a copy of all lines to standard output (tar.gz, a folder for each day), and a note about it to standard
-# error. `thems-logs load` takes such a copy from standard input, and adds its lines to those that this machine has.
+# `thems-logs save` writes a backup of all logs to stdout (tar.gz, one directory per day) and its metadata to stderr.
+# `thems-logs load` reads such a backup from stdin and adds its entries to the existing logs.
 set -euo pipefail
 store=http://127.0.0.1:9428
-copied=http://127.0.0.1:9427 # where a second VictoriaLogs reads the copy
+copied=http://127.0.0.1:9427 # a temporary VictoriaLogs that reads the backup
 
-# They hold what is removed meanwhile.
+# Snapshots keep expired data on disk.
 remove_snapshots() {
     for snapshot in ${made-}; do
         curl --silent --output /dev/null "$store/internal/partition/snapshot/delete?path=$snapshot"
@@ -42,5 +42,5 @@ load() {
 
 case ${1:-} in
     save | load) "$1" ;;
-    *) echo 'save or load?' >&2; exit 2 ;;
+    *) echo 'usage: thems-logs save|load' >&2; exit 2 ;;
 esac

@@ -4,6 +4,6 @@
     systemctl try-restart victoria-logs.service
   changed_when: true
 
-- name: Reload the monitor's haproxy # noqa: command-instead-of-module (it would start it on a template)
+- name: Reload the log server's HAProxy # noqa: command-instead-of-module (it would start it on a template)
   ansible.builtin.command: systemctl try-reload-or-restart haproxy.service
   changed_when: true

@@ -1,6 +1,6 @@
 galaxy_info:
   author: thems-jobs
-  description: the machine that keeps the logs of all (VictoriaLogs)
+  description: Log server (VictoriaLogs)
   license: MIT
   min_ansible_version: "2.17"
   platforms:

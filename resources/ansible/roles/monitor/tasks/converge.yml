@@ -1,10 +1,10 @@
-- name: Give the machine the certificate that others know it by
+- name: Issue the log server's mTLS certificate
   ansible.builtin.include_role:
     name: base
     tasks_from: certificate
   vars: &certificate
-    base_authority: "{{ logs_secrets.ca_file }}"
-    base_authority_key: "{{ logs_secrets.ca_key_file }}"
+    base_ca_file: "{{ log_shipper_secrets.ca_file }}"
+    base_ca_key_file: "{{ log_shipper_secrets.ca_key_file }}"
     base_certificate_folder: /etc/thems-monitor
     base_certificate_group: root
     base_certificate_names: [logs]
@@ -13,34 +13,34 @@
       certificate: logs.pem
       key: logs.pem.key
 
-# Whoever has the key of an old one could write lines in any machine's name. Machines that still have an old certificate keep
-# their lines until they get a new one.
-- name: Trust no other authority any more
+# The old CA's key would allow forging entries for any VM. VMs that still have an old certificate buffer their
+# entries until they get a new one.
+- name: Drop the old CA
   ansible.builtin.include_role:
     name: base
-    tasks_from: one-authority
+    tasks_from: drop-old-ca
   vars: *certificate
 
-- name: Have haproxy read them if they are new # noqa: command-instead-of-module (haproxy may not run yet)
+- name: Reload HAProxy if the certificates changed # noqa: command-instead-of-module (HAProxy may not run yet)
   ansible.builtin.command: systemctl try-reload-or-restart haproxy.service
   changed_when: true
   when: (base_request.stdout ~ base_only.stdout | default('')) | length > 0
 
-# Others that know another time, as from the machine before this one, send once more all that they still have.
-- name: Say since when lines may be missing here
+# VMs that recorded a different time, such as the previous log server's, resend their spool files.
+- name: Record the time of the first start
   ansible.builtin.shell:
-    cmd: date +%s > {{ monitor_ended_hard }}
-    creates: "{{ monitor_ended_hard }}"
+    cmd: date +%s > {{ monitor_crash_time_file }}
+    creates: "{{ monitor_crash_time_file }}"
 
-- name: Configure haproxy
+- name: Configure HAProxy
   ansible.builtin.template:
     src: haproxy.cfg.j2
     dest: /etc/haproxy/haproxy.cfg
     mode: "0644"
     validate: haproxy -c -q -f %s
-  notify: Reload the monitor's haproxy
+  notify: Reload the log server's HAProxy
 
-- name: Hold the address that all machines send to
+- name: Configure the log server's VIP
   ansible.builtin.import_role:
     name: vrrp
     tasks_from: converge
@@ -48,14 +48,14 @@
     vrrp_name: logs
     vrrp_check: /usr/local/sbin/thems-http-200 {{ monitor_health_port }} {{ monitor_health_path }}
 
-- name: Give Zabbix its accounts
+- name: Configure the Zabbix accounts
   ansible.builtin.include_role:
-    name: zabbix
+    name: zabbix_server
     tasks_from: converge
-  when: zabbix_database_mib is defined
+  when: zabbix_server_database_mib is defined
 
-- name: Say who is told of problems
+- name: Configure the Telegram notifier
   ansible.builtin.include_role:
-    name: alerts
+    name: telegram_alerts
     tasks_from: converge
-  when: alerts_chat is defined
+  when: telegram_alerts_chat is defined

@@ -1,11 +1,11 @@
-- name: Install haproxy, which checks who sends logs, and GoAccess, which counts requests
+- name: Install HAProxy for mTLS and GoAccess for traffic reports
   ansible.builtin.include_role:
     name: base
     tasks_from: packages
   vars:
     base_wanted: [haproxy, openssl, curl, goaccess, tzdata]
 
-- name: Create the account that keeps the logs
+- name: Create the VictoriaLogs user
   ansible.builtin.user:
     name: victoria-logs
     system: true
@@ -13,7 +13,7 @@
     create_home: false
     shell: /usr/sbin/nologin
 
-- name: Create the folder of the certificate, which only the master of haproxy reads
+- name: Create the certificate directory, readable only by the HAProxy master
   ansible.builtin.file:
     path: /etc/thems-monitor
     state: directory
@@ -21,18 +21,18 @@
 
 - name: Install VictoriaLogs
   ansible.builtin.copy:
-    src: "{{ logs_programs }}/victoria-logs"
+    src: "{{ log_shipper_programs }}/victoria-logs"
     dest: /usr/local/bin/victoria-logs
     mode: "0755"
   notify: Restart VictoriaLogs
 
-- name: Install what copies the lines
+- name: Install thems-logs (log backup and restore)
   ansible.builtin.copy:
     src: copies.sh
     dest: /usr/local/sbin/thems-logs
     mode: "0755"
 
-- name: Install its unit
+- name: Install the VictoriaLogs unit
   ansible.builtin.template:
     src: victoria-logs.service.j2
     dest: /etc/systemd/system/victoria-logs.service
@@ -43,7 +43,7 @@
   ansible.builtin.include_role:
     name: vrrp
 
-- name: Keep VictoriaLogs and haproxy running
+- name: Keep VictoriaLogs and HAProxy running
   ansible.builtin.include_role:
     name: base
     tasks_from: services
@@ -51,14 +51,14 @@
     base_services:
       - unit: victoria-logs.service
       - unit: haproxy.service
-    base_forget: rm -rf /var/lib/victoria-logs/* /etc/thems-monitor/*
+    base_seal_commands: rm -rf /var/lib/victoria-logs/* /etc/thems-monitor/*
 
-- name: Install Zabbix, if it is to watch from here
+- name: Install the Zabbix server
   ansible.builtin.include_role:
-    name: zabbix
-  when: zabbix_database_mib is defined
+    name: zabbix_server
+  when: zabbix_server_database_mib is defined
 
-- name: Install what tells people of problems
+- name: Install the Telegram notifier
   ansible.builtin.include_role:
-    name: alerts
-  when: alerts_chat is defined
+    name: telegram_alerts
+  when: telegram_alerts_chat is defined

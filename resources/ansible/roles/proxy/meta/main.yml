@@ -1,6 +1,6 @@
 galaxy_info:
   author: thems-jobs
-  description: haproxy or ProxySQL in front of the database machines
+  description: Database proxy (HAProxy or ProxySQL)
   license: MIT
   min_ansible_version: "2.17"
   platforms:

@@ -1,4 +1,4 @@
-- name: Install haproxy with its list of database machines
+- name: Install HAProxy and its backend list
   ansible.builtin.include_role:
     name: haproxy
   vars:
@@ -9,29 +9,29 @@
     haproxy_addresses: "{{ [proxy_vrrp_address] | select | list }}"
     haproxy_grace_s: "{{ proxy_grace_s }}"
 
-- name: Configure haproxy
+- name: Configure HAProxy
   ansible.builtin.template:
     src: haproxy.cfg.j2
     dest: /etc/haproxy/haproxy.cfg
     mode: "0644"
     validate: haproxy -c -q -f %s -f /etc/haproxy/thems/servers.cfg
-  notify: Reload haproxy
+  notify: Reload HAProxy
 
-- name: Install the watch that keeps sessions on the writer
+- name: Install the single-writer guard
   ansible.builtin.copy:
     dest: /etc/systemd/system/thems-balancer-watch.service
     content: |
       [Unit]
-      Description=Close sessions on database machines that are not the writer
+      Description=Single-writer guard for HAProxy
       After=haproxy.service
       [Service]
       ExecStart=/usr/local/sbin/thems-balancer watch
     mode: "0644"
   register: proxy_watch
   changed_when: proxy_watch is changed or haproxy_program is changed
-  notify: Restart the watch of haproxy
+  notify: Restart the HAProxy single-writer guard
 
-- name: Keep the watch running
+- name: Keep the single-writer guard running
   ansible.builtin.include_role:
     name: base
     tasks_from: services

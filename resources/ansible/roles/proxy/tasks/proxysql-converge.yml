@@ -1,12 +1,12 @@
-# Sessions of the admin interface and of the shop use the certificate. ProxySQL finds the three files by these names, and
-# does not start if only some exist. While it runs, it loads a new one when the jobs check it (PROXYSQL RELOAD TLS).
-- name: Give ProxySQL its certificate
+# For admin and client sessions. ProxySQL expects these three file names, and does not start if only some exist.
+# A running ProxySQL loads a new certificate when the jobs check it (PROXYSQL RELOAD TLS).
+- name: Issue ProxySQL's certificate
   ansible.builtin.import_role:
     name: base
     tasks_from: certificate
   vars:
-    base_authority: "{{ database_secrets.ca_file }}"
-    base_authority_key: "{{ database_secrets.ca_key_file }}"
+    base_ca_file: "{{ database_secrets.ca_file }}"
+    base_ca_key_file: "{{ database_secrets.ca_key_file }}"
     base_certificate_folder: "{{ proxy_folder }}"
     base_certificate_group: proxysql
     base_certificate_files:
@@ -14,8 +14,8 @@
       certificate: proxysql-cert.pem
       key: proxysql-key.pem
 
-# ProxySQL reads this file by itself only while it has no settings database (proxysql.db). The passwords are passed
-# here, and are never part of a template.
+# ProxySQL reads this file at startup only if proxysql.db does not exist. The passwords are written here, so that
+# VM templates never contain them.
 - name: Write ProxySQL's settings and accounts
   ansible.builtin.import_role:
     name: base
@@ -33,6 +33,6 @@
     state: started
     daemon_reload: true
 
-- name: Have the running ProxySQL load and save them
+- name: Load and save the settings in the running ProxySQL
   ansible.builtin.command: thems-proxysql configure
   changed_when: false

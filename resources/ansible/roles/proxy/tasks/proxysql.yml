@@ -1,11 +1,11 @@
-# If it started before converge.yml has run, it would create its own settings, account and certificates.
+# If ProxySQL started before converge.yml, it would create default settings, credentials and certificates.
 - name: Check whether ProxySQL is installed
   ansible.builtin.stat:
     path: /usr/bin/proxysql
     get_checksum: false
   register: proxy_program
 
-- name: Keep a new ProxySQL from starting by itself
+- name: Mask ProxySQL before the first installation
   ansible.builtin.systemd_service:
     name: proxysql
     masked: true
@@ -18,29 +18,29 @@
   vars:
     base_wanted: [proxysql2, python3-pymysql]
 
-- name: Install thems-proxysql, which looks after it
+- name: Install thems-proxysql
   ansible.builtin.copy:
     src: thems-proxysql
     dest: /usr/local/sbin/thems-proxysql
     mode: "0755"
   register: proxy_watcher
 
-- name: Install the watch that keeps sessions on the writer and reports whether there is one
+- name: Install the single-writer guard and its health endpoint
   ansible.builtin.template:
     src: thems-proxysql-watch.service.j2
     dest: /etc/systemd/system/thems-proxysql-watch.service
     mode: "0644"
   register: proxy_watch
   changed_when: proxy_watch is changed or proxy_watcher is changed
-  notify: Restart the watch of ProxySQL
+  notify: Restart the ProxySQL single-writer guard
 
-- name: Leave starting ProxySQL to converge.yml
+- name: Unmask ProxySQL, which converge.yml starts
   ansible.builtin.systemd_service:
     name: proxysql
     masked: false
     enabled: "{{ proxy_program.stat.exists | ternary(omit, false) }}"
 
-- name: Keep ProxySQL and its watch running from then on
+- name: Keep ProxySQL and the single-writer guard running
   ansible.builtin.include_role:
     name: base
     tasks_from: services
@@ -48,4 +48,4 @@
     base_services:
       - unit: proxysql.service
       - unit: thems-proxysql-watch.service
-    base_forget: rm -f {{ proxy_folder }}/proxysql.db {{ proxy_folder }}/proxysql-*.pem
+    base_seal_commands: rm -f {{ proxy_folder }}/proxysql.db {{ proxy_folder }}/proxysql-*.pem

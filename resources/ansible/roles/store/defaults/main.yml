@@ -1,15 +1,15 @@
-# Every address that a machine of the tier may ever have: only these reach anything but SSH and S3.
+# All possible IPs of the tier. Other hosts can reach only SSH and S3.
 store_addresses: []
 store_version: ""
-# The users of S3, and the buckets that each may use. Buckets themselves are made by the jobs.
+# S3 users and the buckets that each may use. The jobs create the buckets.
 store_users: {}
 store_buckets: {}
-# Paths on the machine that runs the jobs: the store's authority and the secret of the jobs' own S3 key.
+# Paths on the control node: the storage CA, and the jobs' S3 secret key.
 store_secrets: {}
 store_key: "{{ lookup('file', store_secrets.key_file) }}"
 store_address: "{{ ansible_host }}"
 store_name: "{{ inventory_hostname }}"
-# SeaweedFS keeps objects in volumes, files of this size. Each bucket begins with three.
+# Size of a SeaweedFS volume file. Each bucket starts with three.
 store_volume_mib: 1024
-# SeaweedFS' program comes with thems-jobs, in its own virtual environment.
+# The SeaweedFS binary is installed with thems-jobs, in its virtual environment.
 store_program: "{{ ansible_playbook_python | dirname }}/weed"

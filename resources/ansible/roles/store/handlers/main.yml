@@ -4,7 +4,7 @@
     state: restarted
     daemon_reload: true
 
-# They are the same on all machines, which therefore do this at the same time.
+# All nodes share the keys, so they load them at the same time.
 - name: Load the keys
   ansible.builtin.command: thems-store load
   changed_when: true

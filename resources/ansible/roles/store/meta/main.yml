@@ -1,6 +1,6 @@
 galaxy_info:
   author: thems-jobs
-  description: one machine of an object store (SeaweedFS, with etcd for its names)
+  description: Object storage node (SeaweedFS, with etcd for metadata)
   license: MIT
   min_ansible_version: "2.17"
   platforms:

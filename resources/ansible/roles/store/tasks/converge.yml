@@ -1,4 +1,4 @@
-- name: Write the settings of thems-store, and the keys that the machines and S3's users have
+- name: Write the thems-store settings, JWT signing keys and S3 credentials
   ansible.builtin.import_role:
     name: base
     tasks_from: files
@@ -18,21 +18,21 @@
         mode: 640
     base_files_notify: Load the keys
 
-- name: Give the machine its certificate; the store's programs load a new one by themselves
+- name: Issue the mTLS certificate, which SeaweedFS reloads automatically
   ansible.builtin.import_role:
     name: base
     tasks_from: certificate
   vars: &certificate
-    base_authority: "{{ store_secrets.ca_file }}"
-    base_authority_key: "{{ store_secrets.ca_key_file }}"
+    base_ca_file: "{{ store_secrets.ca_file }}"
+    base_ca_key_file: "{{ store_secrets.ca_key_file }}"
     base_certificate_folder: /etc/thems-store
     base_certificate_group: thems-store
     base_certificate_load: thems-store trust
     base_certificate_load_at_once: 1
     base_certificate_seen_s: 20
 
-- name: Trust no other authority any more
+- name: Drop the old CA
   ansible.builtin.import_role:
     name: base
-    tasks_from: one-authority
+    tasks_from: drop-old-ca
   vars: *certificate

@@ -1,18 +1,18 @@
-# Installing the package would start an etcd of its own. This machine's one is started by `thems-store join`.
-- name: Keep the package's own etcd from ever starting
+# Installing the package would start a standalone etcd. `thems-store join` starts the cluster member instead.
+- name: Mask the package's etcd service
   ansible.builtin.file:
     src: /dev/null
     dest: /etc/systemd/system/etcd.service
     state: link
 
-- name: Install etcd, and what the firewall and certificates need
+- name: Install etcd, nftables and OpenSSL
   ansible.builtin.include_role:
     name: base
     tasks_from: packages
   vars:
     base_wanted: [etcd-server, nftables, openssl]
 
-- name: Create the account that the store's programs run as
+- name: Create the object storage user
   ansible.builtin.user:
     name: thems-store
     system: true
@@ -20,7 +20,7 @@
     create_home: false
     shell: /usr/sbin/nologin
 
-- name: Create its folders
+- name: Create the directories
   ansible.builtin.file:
     path: "{{ item }}"
     state: directory
@@ -35,8 +35,8 @@
     - /var/lib/thems-store/master
     - /var/lib/thems-store/volumes
 
-# Running programs go on with the old file: a new version is used when they start again.
-- name: Install SeaweedFS, and the program that runs it
+# Running processes keep the old binary until they restart.
+- name: Install SeaweedFS and thems-store
   ansible.builtin.copy:
     src: "{{ item.src }}"
     dest: "{{ item.dest }}"
@@ -49,7 +49,7 @@
   loop_control:
     label: "{{ item.dest }}"
 
-- name: Install the units and the settings that all machines share
+- name: Install the units and the shared configuration
   ansible.builtin.template:
     src: "{{ item.src }}"
     dest: "{{ item.dest }}"
@@ -75,13 +75,13 @@
     label: "{{ item.dest }}"
   notify: Load the firewall
 
-- name: Let SeaweedFS find its settings
+- name: Link the SeaweedFS configuration directory
   ansible.builtin.file:
     src: /etc/thems-store
     dest: /etc/seaweedfs
     state: link
 
-- name: Keep the firewall up, and remove old versions every night; only thems-store starts the store itself
+- name: Keep the firewall and the version expiry timer running
   ansible.builtin.include_role:
     name: base
     tasks_from: services

@@ -1,6 +1,6 @@
 galaxy_info:
   author: thems-jobs
-  description: one address that keepalived moves between machines
+  description: Virtual IP failover with keepalived
   license: MIT
   min_ansible_version: "2.17"
   platforms:

@@ -5,7 +5,7 @@
   vars:
     base_wanted: [keepalived]
 
-- name: Install what asks whether a service of the machine's own answers
+- name: Install thems-http-200 (health probe)
   ansible.builtin.copy:
     src: http-200.sh
     dest: /usr/local/sbin/thems-http-200

@@ -1,27 +1,27 @@
 web_port: 80
-# Where Apache and PHP tell this machine how busy they are, if Zabbix watches it.
-web_figures_port: 8097
-# How many pages are built at once; each may hold one database connection.
+# Local port of the Apache and PHP-FPM status pages, for the Zabbix agent.
+web_status_port: 8097
+# Concurrent PHP requests. Each may hold one database connection.
 web_php_workers: 8
-# The PHP version of its Debian.
+# The PHP version of the Debian release.
 web_php_version: "{{ web_php.stdout }}"
-# What payment, parcel and invoice plugins ask for, and `web_php_more`: what the platform file names besides.
+# Extensions that payment, shipping and invoice plugins require, plus those in the platform file (web_php_more).
 web_php_extensions: "{{ ['bcmath', 'curl', 'gd', 'gmp', 'imagick', 'intl', 'mbstring', 'mysql', 'soap', 'xml', 'zip'] + web_php_more }}"
 web_php_more: []
-# How long one page may take in PHP, and how long a stopping machine waits for pages in flight.
+# PHP request timeout, and the graceful shutdown timeout.
 web_page_limit_s: 110
 web_stop_limit_s: 40
 web_upload_limit: 64M
-# The addresses trusted to report the visitor's address.
+# The IPs whose X-Forwarded-For header is trusted.
 web_trusted_proxies: []
-# How this machine reaches the shop as visitors do: `host` and the `address` for it. With `port`, Apache listens there and asks the
-# `balancers`. {}: by DNS.
+# For loopback requests to the shop's URL: `host` and the `address` it resolves to. With `port`, Apache listens there
+# and proxies to `balancers`. {}: use DNS.
 web_own_address: {}
 # Only for demonstrations: /slow.php?seconds=10 keeps a worker busy.
 web_demo_pages: false
-# Where WordPress is: its `address`, and the `database`: address, name and user. {} while the shop has none.
+# WordPress settings: `address` (the URL) and `database` (address, name, user). {}: no WordPress yet.
 web_site: {}
-# Paths on the machine that runs the jobs: the text that WordPress' keys are made from, and its database password.
+# Paths on the control node: the secret that WordPress' keys are derived from, and its passwords.
 web_secrets: {}
 web_key: "{{ lookup('file', web_secrets.key_file) }}"
 web_database_password: "{{ lookup('file', web_secrets.database_password_file) }}"

@@ -1,8 +1,8 @@
 <?php
-// Answers 200 if this machine can serve visitors, otherwise 503 and the reasons.
+// Health check: responds with 200 if this web server is ready, otherwise with 503 and the reasons.
 //
-// /healthz?database also tells whether the database answers. The balancers do not ask: all machines would miss it at once,
-// and no machine would be left for visitors.
+// /healthz?database also reports whether the database is reachable. The load balancers do not check that: a database
+// outage would take all web servers out of service at once.
 function database(string $file): ?string
 {
     if (!$site = json_decode((string) @file_get_contents($file), true)) {
@@ -28,13 +28,13 @@ if ($release === false || !is_file("$release/index.php")) {
     $missing[] = 'no release at /srv/shop/current';
 }
 if (!is_writable('/srv/shop/shared/uploads')) {
-    $missing[] = 'uploads cannot be written';
+    $missing[] = 'the uploads directory is not writable';
 }
 if (!file_exists('/srv/shop/current.sock')) {
-    $missing[] = 'the shop\'s PHP workers do not run';
+    $missing[] = 'PHP-FPM is not running';
 }
 if (get_cfg_var('thems.installed_only') && !extension_loaded('installed_only')) {
-    $missing[] = 'PHP would run what was uploaded';
+    $missing[] = 'the PHP extension installed_only is not loaded, so uploads could be executed';
 }
 http_response_code($missing ? 503 : 200);
 header('Content-Type: application/json');

@@ -1,5 +1,5 @@
 <?php
-// The first release on every web machine: until the shop is installed, it shows which machine answered.
+// The placeholder release: until the shop is deployed, it shows which web server responded.
 header('Content-Type: text/html; charset=utf-8');
 $machine = htmlspecialchars(gethostname());
 $release = htmlspecialchars(basename(__DIR__));

@@ -1,8 +1,8 @@
-// Has PHP run only files that root has installed: no upload, no temporary file, nothing out of an archive or through a filter.
-// PHP asks once for each file, when it compiles it; what it has in memory costs nothing.
+// PHP extension that allows only root-owned files to run: no uploads, temporary files, archives or stream filters.
+// The check runs when a file is compiled, so files in OPcache cost nothing.
 //
-// PHP's own headers would bring 30 packages to the web machines, and with them an update each week. So what is needed of PHP
-// is declared here, and installed-only.sh tries the result with the PHP that is there.
+// PHP's development headers would add 30 packages to the web servers, and with them weekly updates. So the required
+// PHP internals are declared here, and installed-only.sh tests the result against the installed PHP.
 
 enum { HERE = -100, OWNER = 8, REQUIRE = 8, WARNING = 2, COMPILE_ERROR = 64 };
 
@@ -20,17 +20,17 @@ extern int statx(int, const char *, int, unsigned, unsigned *);
 
 static Compile *compile;
 
-// So do all folders above it: somebody may have copied uploads from elsewhere, as root.
+// Check the file and all its parent directories, because root may have copied files into the uploads directory.
 static int belongs_to_root(String *path)
 {
-    static char known[4096];  // the last file that did, and so its folders do
+    static char known[4096];  // the last accepted path, whose directories need no second check
     char name[sizeof known];
     if (path->length >= sizeof name) {
         return 0;
     }
     strcpy(name, path->text);
     for (unsigned long end = path->length; end; end--) {
-        unsigned seen[64] = {0};  // struct statx begins with what it knows; its sixth number is the owner
+        unsigned seen[64] = {0};  // struct statx: word 0 is stx_mask, word 5 is stx_uid
         if (name[end] && name[end] != '/') {
             continue;
         }
@@ -49,12 +49,12 @@ static int belongs_to_root(String *path)
 static void *compile_installed(File *file, int type)
 {
     if (!file->kind && zend_stream_open(file)) {
-        return compile(file, type);  // which says why
+        return compile(file, type);  // let PHP report why it cannot be opened
     }
     if (!strstr(file->name->text, "://") && belongs_to_root(file->path ? file->path : file->name)) {
         return compile(file, type);
     }
-    zend_error(type == REQUIRE ? COMPILE_ERROR : WARNING, "PHP runs only what root has installed, not %s", file->name->text);
+    zend_error(type == REQUIRE ? COMPILE_ERROR : WARNING, "PHP runs only files installed by root, not %s", file->name->text);
     return 0;
 }
 

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Builds PHP's extension installed_only for the PHP that is here, tries it, and prints where it is. Does nothing if it is there.
-# Usage: installed-only.sh [FOLDER]: instead of PHP's own one
+# Builds and tests the PHP extension installed_only, and prints its path. Does nothing if it is up to date.
+# Usage: installed-only.sh [DIRECTORY]   (default: PHP's extension directory)
 set -e
 source=$(dirname "$0")/installed-only.c
 own=$(php -r 'echo PHP_EXTENSION_DIR;')
@@ -15,6 +15,6 @@ ld -shared -z noexecstack -o "$scratch/new.so" "$scratch/object"
 
 echo '<?php return 7;' > "$scratch/page.php"
 try="\$page = '$scratch/page.php'; exit((include \$page) === 7 && !(@include \"php://filter/resource=\$page\") ? 0 : 1);"
-php -d extension="$scratch/new.so" -r "$try" || { echo "installed-only.c does not fit this PHP (API $api)" >&2; exit 1; }
+php -d extension="$scratch/new.so" -r "$try" || { echo "installed-only.c is incompatible with this PHP (API $api)" >&2; exit 1; }
 install -m 644 "$scratch/new.so" "$built"
 echo "$built"

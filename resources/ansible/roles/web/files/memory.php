@@ -1,5 +1,5 @@
 <?php
-// What this PHP has in memory, for thems-release alone: Apache has no address for it. FOLDER is a release; the others lie beside it.
+// OPcache status for thems-release; Apache does not serve it. FOLDER is a release, beside the other releases.
 $releases = dirname($_SERVER['FOLDER']);
 $status = opcache_get_status();
 $files = [];

@@ -1,46 +1,46 @@
 <?php
-// One release of the shop on the command line, for thems-release: php wordpress.php FOLDER schema|plugins|events|mails|payments|go-back
+// Runs a task in one release, for thems-release: php wordpress.php DIR schema|plugins|events|mails|payments|go-back
 //
-// `schema` makes the tables, or brings them to the release's version, and proves it. `plugins` tells plugins that are new
-// on the list that they are active. `events` runs what is due, if it is this machine's turn. `mails` tells which mails wait,
-// and `payments` how many orders hang because of their payment through PayU.
-// `go-back` schedules again what was scheduled before another release came. Standard input has the title, language and first administrator, for
-// `schema`. Prints one line of JSON, with "error" if something went wrong.
+// `schema` installs or migrates the tables and verifies them; it reads title, language and administrator from stdin.
+// `plugins` runs the activation hooks of new plugins. `events` runs WP-Cron if this web server holds the cron lock.
+// `mails` reports the email queue, and `payments` the orders with a stuck PayU payment.
+// `go-back RELEASE` restores the WP-Cron events that were scheduled before RELEASE was deployed.
+// Prints one line of JSON, with the key "error" on failure.
 
-const TURN_S = 150;  // a machine that has not run events for so long has lost its turn
+const CRON_LOCK_S = 150;  // the cron lock expires when its holder has not renewed it for this long
 
 const FATAL = E_ERROR | E_PARSE | E_CORE_ERROR | E_COMPILE_ERROR;
 
 $folder = realpath($argv[1]);
 $finished = false;
-$expected = null;  // what to say if WordPress ends by itself, where it may
+$expected = null;  // the result to print if WordPress is expected to exit by itself
 ob_start();
 register_shutdown_function(static function () use (&$finished, &$expected): void {
     $error = error_get_last();
     $fatal = $error && ($error['type'] & FATAL) ? $error['message'] : '';
     if (!$finished && $expected && !$fatal) {
-        // Whoever ends here ends all; what plugins do at the end of a request comes first.
+        // exit() here would skip the plugins' shutdown functions, so queue it behind them.
         register_shutdown_function(static fn() => finish($expected));
         return;
     }
     if (!$finished) {  // an early exit, wp_die() or a fatal error, of WordPress or any plugin
-        $said = trim(preg_replace('/\s+/', ' ', strip_tags((string) ob_get_clean())));
-        finish(['error' => substr($fatal ?: $said ?: 'it ended without a word', 0, 500)], 1);
+        $output = trim(preg_replace('/\s+/', ' ', strip_tags((string) ob_get_clean())));
+        finish(['error' => substr($fatal ?: $output ?: 'WordPress exited without output', 0, 500)], 1);
     }
 });
 
-function finish(array $told, int $code = 0): never
+function finish(array $result, int $code = 0): never
 {
     global $finished;
     $finished = true;
     while (ob_get_level()) {
         ob_end_clean();
     }
-    echo json_encode($told, JSON_INVALID_UTF8_SUBSTITUTE), "\n";
+    echo json_encode($result, JSON_INVALID_UTF8_SUBSTITUTE), "\n";
     exit($code);
 }
 
-/** Be a request for the front page, as far as WordPress and plugins look at it. */
+/** Simulate a request for the front page, and return the site settings. */
 function visit_front_page(): array
 {
     $site = json_decode((string) file_get_contents(getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json'), true);
@@ -51,7 +51,7 @@ function visit_front_page(): array
     return $site;
 }
 
-/** Return the errors that the database reports from now on. */
+/** Return an object whose key "last" tracks the latest database error. */
 function database_errors(): ArrayObject
 {
     $errors = new ArrayObject();
@@ -65,18 +65,18 @@ function database_errors(): ArrayObject
     return $errors;
 }
 
-/** WordPress would send the administrator a mail with the address of the new shop. */
+/** Suppress the "new site" email to the administrator (a pluggable function). */
 function wp_new_blog_notification(): void
 {
 }
 
-/** Make the tables or change them, then compare them with what this release wants. */
+/** Install or migrate the tables, then verify them against the release's schema. */
 function schema(string $folder, array $given): array
 {
     global $wpdb, $wp_db_version;
     define('WP_INSTALLING', true);
     if ($given['language']) {
-        $GLOBALS['wp_local_package'] = $given['language'];  // a new shop begins with the dates and names of its language
+        $GLOBALS['wp_local_package'] = $given['language'];  // localized defaults for a new shop
     }
     require "$folder/wp-load.php";
     require_once ABSPATH . 'wp-admin/includes/upgrade.php';
@@ -93,15 +93,15 @@ function schema(string $folder, array $given): array
     $version = (int) $wpdb->get_var("SELECT option_value FROM $wpdb->options WHERE option_name = 'db_version'");
     $missing = $version > $wp_db_version ? [] : array_values(array_filter(dbDelta('all', false), is_needed(...)));
     if ($version < $wp_db_version || $missing) {
-        $why = $errors['last'] ?? $wpdb->last_error;
-        finish(['error' => 'the tables are not as this release needs them: ' . implode('; ', [...$missing, $why])], 1);
+        $reason = $errors['last'] ?? $wpdb->last_error;
+        finish(['error' => 'the database schema does not match this release: ' . implode('; ', [...$missing, $reason])], 1);
     }
     return ['installed' => !$installed, 'schema' => $version, 'locked_s' => locked_s(), 'php' => PHP_VERSION];
 }
 
 /**
- * True for what a release cannot do without: tables, columns, and what keeps values unique. Any other index, and a wider
- * column, changes speed and not meaning: a shop may have better ones than WordPress.
+ * Return true if a dbDelta() difference is essential: a table, column or unique key. Other indexes and column
+ * widths affect only performance, and a shop may have tuned them.
  */
 function is_needed(string $difference): bool
 {
@@ -117,7 +117,7 @@ function is_needed(string $difference): bool
     return !array_filter($unique, static fn(array $columns): bool => !array_diff($columns, $wanted[1]));
 }
 
-/** Have the cluster keep all tables: it replicates InnoDB alone, and others may have come from another host. */
+/** Convert all tables to InnoDB, the only engine that Galera replicates. Imported tables may use another. */
 function convert_tables(): void
 {
     global $wpdb;
@@ -130,14 +130,14 @@ function convert_tables(): void
     }
 }
 
-/** Let a new theme take over menus and widgets, as when somebody switches by hand. `$before`: the one that visitors see. */
+/** Migrate menus and widgets to a new theme, as a manual switch does. `$before` is the live release's theme. */
 function switch_to_theme(string $before): void
 {
     $new = get_option('stylesheet');
     $old = get_option('thems_theme') ?: $before;
     if ($old && $old !== $new) {
         $GLOBALS['sidebars_widgets'] = get_option('sidebars_widgets', []);
-        $as_before = static fn(): string => $old;  // the list says otherwise already
+        $as_before = static fn(): string => $old;  // the site manifest already names the new theme
         add_filter('pre_option_stylesheet', $as_before, PHP_INT_MAX);
         switch_theme($new);
         remove_filter('pre_option_stylesheet', $as_before, PHP_INT_MAX);
@@ -152,7 +152,7 @@ function theme_of(string $folder): string
     return json_decode((string) @file_get_contents("$folder/.release.json"), true)['stylesheet'] ?? '';
 }
 
-/** Return how many seconds went into changes of tables: in a cluster, all writes wait for each of them. */
+/** Return the seconds spent on DDL statements, each of which blocks all writes in a Galera cluster. */
 function locked_s(): float
 {
     global $wpdb;
@@ -164,14 +164,14 @@ function install(array $given): void
 {
     $person = $given['administrator'];
     wp_install($given['title'], $person['name'], $person['email'], true, '', $person['password'], $given['language']);
-    // A new shop begins without "Hello world!".
+    // Remove the sample content ("Hello world!").
     foreach (get_posts(['post_type' => ['post', 'page'], 'numberposts' => -1, 'post_status' => 'any']) as $post) {
         wp_delete_post($post->ID, true);
     }
     update_option('permalink_structure', '/%postname%/');
 }
 
-/** Make the administrator if there is none yet: an installation may have been killed before that. */
+/** Create the administrator if there is none: an installation may have been killed before that. */
 function administrator(array $person): void
 {
     if (!get_users(['role' => 'administrator', 'number' => 1])) {
@@ -180,7 +180,7 @@ function administrator(array $person): void
     }
 }
 
-/** Run what plugins do when they are switched on, for those that are new on the list. */
+/** Run the activation hooks of plugins that are new in the site manifest, then the remaining migrations. */
 function plugins(string $folder): array
 {
     define('WP_ADMIN', true);
@@ -203,7 +203,7 @@ function plugins(string $folder): array
     return ['new' => $new, 'locked_s' => locked_s()];
 }
 
-/** Bring WooCommerce's own tables to its version. By itself, it would do so when visitors have the release already. */
+/** Run WooCommerce's database migrations now. It would otherwise run them after the release is live. */
 function update_woocommerce(): void
 {
     if (!class_exists('WC_Install') || !WC_Install::needs_db_update()) {
@@ -213,7 +213,7 @@ function update_woocommerce(): void
     $version = get_option('woocommerce_db_version');
     foreach (WC_Install::get_db_update_callbacks() as $since => $changes) {
         foreach (version_compare($version, $since, '<') ? $changes : [] as $change) {
-            while ($change()) {  // large tables are changed piece by piece
+            while ($change()) {  // large tables are migrated in batches
             }
         }
     }
@@ -221,7 +221,7 @@ function update_woocommerce(): void
     WC_Admin_Notices::remove_notice('update', true);
 }
 
-/** Return a connection to the database, without any code of WordPress or plugins. */
+/** Connect to the database without loading WordPress or plugins. */
 function connection(array $site): mysqli
 {
     ['address' => $host, 'user' => $user, 'password' => $password, 'name' => $name] = $site['database'];
@@ -229,17 +229,17 @@ function connection(array $site): mysqli
     try {
         return new mysqli($host, $user, $password, $name, (int) $port);
     } catch (mysqli_sql_exception $error) {
-        finish(['error' => "the database does not answer: {$error->getMessage()}"], 1);
+        finish(['error' => "the database is unreachable: {$error->getMessage()}"], 1);
     }
 }
 
-/** Return the option that has what was scheduled before a release came. */
+/** Return the name of the option that holds the WP-Cron events from before a release. */
 function scheduled_before(string $release): string
 {
     return 'thems_scheduled_before_' . substr($release, 0, 12);
 }
 
-/** Keep what is scheduled, before a new release can change it; once, as it may come in several attempts. */
+/** Save the WP-Cron events before a release can change them. Retries of the deployment keep the first snapshot. */
 function keep_scheduled(array $site, string $release): void
 {
     $name = scheduled_before($release);
@@ -251,7 +251,7 @@ function keep_scheduled(array $site, string $release): void
     }
 }
 
-/** Schedule again what is missing since a release came that somebody now goes back from. */
+/** Restore the WP-Cron events that were removed since `$release`, which is being rolled back. */
 function go_back(string $folder, string $release): array
 {
     require "$folder/wp-load.php";
@@ -262,7 +262,7 @@ function go_back(string $folder, string $release): array
         foreach ($hooks as $hook => $events) {
             foreach (array_diff_key($events, $there[$hook] ?? []) as $key => $event) {
                 if ($event['schedule'] === false && $at <= time()) {
-                    continue;  // it was to happen once, and has
+                    continue;  // a one-time event that has already run
                 }
                 $now[max($at, time())][$hook][$key] = $event;
                 $added[] = $hook;
@@ -272,11 +272,11 @@ function go_back(string $folder, string $release): array
     ksort($now);
     _set_cron_array($now);
     switch_to_theme(theme_of(dirname($folder) . "/$release"));
-    delete_option(scheduled_before($release));  // should it come again, things may be scheduled otherwise
+    delete_option(scheduled_before($release));  // a redeployment needs a fresh snapshot
     return ['scheduled' => $added];
 }
 
-/** Tell how many mails wait for the relay, since when, and why. */
+/** Return the email queue: its length, the Unix time of the oldest entry, and an error message. */
 function mails(array $site): array
 {
     $found = connection($site)->query(
@@ -286,14 +286,14 @@ function mails(array $site): array
     return ['waiting' => (int) $found['waiting'], 'since' => (float) $found['since'], 'why' => (string) $found['why']];
 }
 
-/** Tell how many orders' payment hangs, and since when, as thems-payu counts them every five minutes. */
+/** Return the number of stuck payments and the time of the oldest, as thems-payu records every five minutes. */
 function payments(array $site): array
 {
     $found = connection($site)->query("SELECT option_value FROM wp_options WHERE option_name = 'thems_payu_hanging'")->fetch_row();
     return $found ? json_decode($found[0], true) : ['orders' => 0, 'since' => 0];
 }
 
-/** Run due events, on one machine of all; it keeps its turn while it works. */
+/** Run due WP-Cron events if this web server gets the cron lock. The holder renews it on each run. */
 function events(string $folder, array $site): array
 {
     $database = connection($site);
@@ -302,7 +302,7 @@ function events(string $folder, array $site): array
     $database->query("INSERT IGNORE INTO wp_options (option_name, option_value, autoload) VALUES ('thems_events', 'nobody 0', 'no')");
     $database->query(
         "UPDATE wp_options SET option_value = '$mine $now' WHERE option_name = 'thems_events' AND "
-        . "(option_value LIKE '$mine %' OR SUBSTRING_INDEX(option_value, ' ', -1) + 0 < $now - " . TURN_S . ')'
+        . "(option_value LIKE '$mine %' OR SUBSTRING_INDEX(option_value, ' ', -1) + 0 < $now - " . CRON_LOCK_S . ')'
     );
     if ($database->affected_rows !== 1) {
         return ['ours' => false];
@@ -313,7 +313,7 @@ function events(string $folder, array $site): array
     return $GLOBALS['expected'];
 }
 
-define('SAVEQUERIES', in_array($argv[2], ['schema', 'plugins'], true));  // with the seconds of each, for locked_s()
+define('SAVEQUERIES', in_array($argv[2], ['schema', 'plugins'], true));  // records query durations for locked_s()
 $site = visit_front_page();
 if ($argv[2] === 'schema') {
     keep_scheduled($site, basename($folder));

@@ -1,14 +1,14 @@
-# In this order: Apache learns where the shop's pages are made before an earlier version's pool for them goes.
-- name: Read units again
+# Handlers run in the order of this file.
+- name: Reload the systemd units
   ansible.builtin.systemd_service:
     daemon_reload: true
-  listen: Renew the shop's PHP
+  listen: Restart the blue-green PHP-FPM instances
 
-- name: Renew the shop's PHP
+- name: Restart the blue-green PHP-FPM instances
   ansible.builtin.command: thems-release renew
   changed_when: true
 
-# Its own message names the file and the line that are wrong; systemd's does not.
+# configtest names the file and line of an error; systemd does not.
 - name: Check Apache's configuration
   ansible.builtin.command: apache2ctl configtest
   changed_when: false
@@ -26,7 +26,7 @@
     state: reloaded
     daemon_reload: true
 
-- name: Restart uploads
+- name: Restart the uploads mount
   ansible.builtin.systemd_service:
     name: thems-uploads
     state: restarted

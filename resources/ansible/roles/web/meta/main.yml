@@ -1,6 +1,6 @@
 galaxy_info:
   author: thems-jobs
-  description: Apache, PHP-FPM and releases of the shop
+  description: Web server with Apache, PHP-FPM and release deployment
   license: MIT
   min_ansible_version: "2.17"
   platforms:

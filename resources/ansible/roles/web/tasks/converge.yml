@@ -1,5 +1,5 @@
-# cloud-init writes /etc/hosts anew at each start, from its template.
-- name: Have the shop's own name lead to the shop
+# cloud-init regenerates /etc/hosts from its template at each boot.
+- name: Add the shop's domain to the hosts file
   ansible.builtin.raw: |
     line='{{ web_own_address.address | default }} {{ web_own_address.host | default }} # the shop'
     for file in /etc/hosts /etc/cloud/templates/hosts.debian.tmpl; do
@@ -12,7 +12,7 @@
   register: web_hosts
   changed_when: web_hosts.stdout | length > 0
 
-- name: Tell WordPress where it is, and give it its secrets
+- name: Write the WordPress settings and secrets
   ansible.builtin.include_role:
     name: base
     tasks_from: files
@@ -25,11 +25,11 @@
         before: true
   when: web_site | length > 0
 
-- name: Show uploads in the object store as a folder
+- name: Mount the upload buckets
   when: web_site.uploads is defined
   block:
-    # The program looks into this file whenever the store refuses what it knows, so nothing restarts.
-    - name: Write its secret
+    # thems-uploads rereads this file when S3 rejects its key, so no restart is needed.
+    - name: Write the S3 secret key
       ansible.builtin.include_role:
         name: base
         tasks_from: files
@@ -41,7 +41,7 @@
             mode: 640
             before: true
 
-    - name: Tell the program where they are
+    - name: Configure thems-uploads
       ansible.builtin.include_role:
         name: base
         tasks_from: files
@@ -51,9 +51,9 @@
             text: "{{ lookup('template', 'uploads.json.j2') }}"
             group: uploads
             mode: 640
-        base_files_notify: Restart uploads
+        base_files_notify: Restart the uploads mount
 
-    - name: Keep it running
+    - name: Keep thems-uploads running
       ansible.builtin.include_role:
         name: base
         tasks_from: services

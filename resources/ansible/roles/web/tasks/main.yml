@@ -5,13 +5,13 @@
   vars:
     base_wanted: "{{ web_packages + ['php-'] | product(web_php_extensions) | map('join') | list }}"
 
-# The version is part of the unit's and the folder's name.
-- name: Ask PHP for its version
+# The version is part of the unit and directory names.
+- name: Read the PHP version
   ansible.builtin.command: php -r 'echo PHP_MAJOR_VERSION, ".", PHP_MINOR_VERSION;'
   register: web_php
   changed_when: false
 
-- name: Give both a name without it, so that nobody has to ask again
+- name: Create version-independent links to the PHP-FPM unit and configuration
   ansible.builtin.file:
     src: "{{ item.src }}"
     dest: "{{ item.dest }}"
@@ -24,8 +24,8 @@
   loop_control:
     label: "{{ item.dest }}"
 
-# Not Apache's: what PHP may read, such as passwords, Apache must not be able to serve.
-- name: Create the accounts that pages run as, those of releases on trial too, and the one of uploads in the store
+# PHP does not run as Apache's user, so that Apache cannot serve files that PHP reads, such as passwords.
+- name: Create the users for the shop, staging and the uploads mount
   ansible.builtin.user:
     name: "{{ item }}"
     system: true
@@ -34,7 +34,7 @@
     shell: /usr/sbin/nologin
   loop: [shop, trial, uploads]
 
-- name: Create the shop's folders
+- name: Create the shop's directories
   ansible.builtin.file:
     path: "{{ item.path }}"
     state: directory
@@ -53,13 +53,13 @@
   loop_control:
     label: "{{ item.path }}"
 
-# Here thems-uploads shows the object store. Without it, nobody can write here: it would stay on this machine.
-- name: Create the folder of uploads in the store
+# PHP cannot write here while it is unmounted, so no upload is stranded on one web server.
+- name: Create the mount point for the upload buckets
   ansible.builtin.command: install --directory --owner=uploads --mode=0755 /srv/shop/shared/store
   args:
     creates: /srv/shop/shared/store
 
-- name: Install the programs that keep the releases and show the uploads
+- name: Install thems-release and thems-uploads
   ansible.builtin.copy:
     src: "{{ item.src }}"
     dest: /usr/local/sbin/{{ item.src }}
@@ -74,20 +74,20 @@
   loop_control:
     label: "{{ item.src }}"
 
-- name: Install what builds the guard against running uploads
+- name: Install the source of the PHP extension that blocks uploaded code
   ansible.builtin.copy:
     src: "{{ item }}"
     dest: /usr/local/lib/{{ item }}
     mode: "0644"
   loop: [installed-only.c, installed-only.sh]
 
-- name: Build that guard, an extension of PHP
+- name: Build the PHP extension installed_only
   ansible.builtin.command: sh /usr/local/lib/installed-only.sh
   register: web_guard
   changed_when: web_guard.stdout | length > 0
-  notify: [Renew the shop's PHP, Reload PHP-FPM]
+  notify: [Restart the blue-green PHP-FPM instances, Reload PHP-FPM]
 
-- name: Install the first release and the health page
+- name: Install the placeholder release and the health check
   ansible.builtin.copy:
     src: "{{ item.src }}"
     dest: "{{ item.dest }}"
@@ -109,14 +109,14 @@
     mode: "0644"
   when: web_demo_pages
 
-- name: Remove the slow page if this is no demonstration
+- name: Remove the slow page unless demo pages are enabled
   ansible.builtin.file:
     path: /srv/shop/health/slow.php
     state: absent
   when: not web_demo_pages
 
-# The links current.sock and next.sock tell which of the two PHPs has the visitors.
-- name: Serve the first release until another is installed
+# current.sock points to the live PHP-FPM instance, and next.sock to the idle one.
+- name: Serve the placeholder until a release is deployed
   ansible.builtin.command: ln -s {{ item.value }} /srv/shop/{{ item.key }}
   args:
     creates: /srv/shop/{{ item.key }}
@@ -144,27 +144,27 @@
       dest: shop.conf
   loop_control:
     label: "{{ item.dest }}"
-  notify: [Renew the shop's PHP, Reload PHP-FPM]
+  notify: [Restart the blue-green PHP-FPM instances, Reload PHP-FPM]
 
-- name: Install the unit of the shop's PHP
+- name: Install the unit of the blue-green PHP-FPM instances
   ansible.builtin.template:
     src: shop-php@.service.j2
     dest: /etc/systemd/system/shop-php@.service
     mode: "0644"
-  notify: Renew the shop's PHP
+  notify: Restart the blue-green PHP-FPM instances
 
-- name: Install the unit of uploads in the store
+- name: Install the thems-uploads unit
   ansible.builtin.template:
     src: thems-uploads.service.j2
     dest: /etc/systemd/system/thems-uploads.service
     mode: "0644"
 
-- name: Let other accounts use the folder that it shows
+- name: Allow other users to access the FUSE mount
   ansible.builtin.lineinfile:
     path: /etc/fuse.conf
     line: user_allow_other
 
-- name: Keep PHP's log from growing for ever
+- name: Rotate the PHP-FPM logs
   ansible.builtin.copy:
     dest: /etc/logrotate.d/shop-php
     content: |
@@ -181,17 +181,16 @@
       }
     mode: "0644"
 
-- name: Remove the default pool and the default site, and the shop's pool of an earlier version
+- name: Remove the default pool and the default site
   ansible.builtin.file:
     path: "{{ item }}"
     state: absent
   loop:
     - /etc/thems-php/pool.d/www.conf
-    - /etc/thems-php/pool.d/shop.conf
     - /etc/apache2/sites-enabled/000-default.conf
   notify: [Reload PHP-FPM, Reload Apache]
 
-- name: Keep PHP and Apache running; when they stop, let requests finish, and stop PHP last
+- name: Keep PHP-FPM and Apache running, with graceful shutdown of Apache first
   ansible.builtin.include_role:
     name: base
     tasks_from: services
@@ -213,14 +212,14 @@
           [Unit]
           After=php{{ web_php_version }}-fpm.service shop-php@1.service shop-php@2.service
 
-- name: Install the timer of what WordPress has scheduled
+- name: Install the WP-Cron runner
   ansible.builtin.template:
     src: "{{ item }}.j2"
     dest: /etc/systemd/system/{{ item }}
     mode: "0644"
   loop: [thems-events.service, thems-events.timer]
 
-- name: Keep that timer running
+- name: Keep the WP-Cron timer running
   ansible.builtin.include_role:
     name: base
     tasks_from: services

@@ -10,18 +10,18 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Begins a payment. At any time, an order has at most one that can be paid.
+ * Starts payments. An order has at most one payable attempt at a time.
  */
 final class Checkout {
 
 	/**
-	 * Return the address where the buyer goes on: PayU's page, or the shop's, if the order turns out to be paid.
+	 * Start a payment and return the redirect URL: PayU's page, or the shop's if the order is already paid.
 	 *
-	 * @param int    $order_id The shop's number of the order.
+	 * @param int    $order_id The shop's order ID.
 	 * @param string $amount   The total, such as 19.99.
 	 * @param string $currency ISO 4217 code.
-	 * @param array  $details  `description`, `customerIp`, `buyer` and `products` as PayU wants them.
-	 * @throws Failure If PayU cannot be reached, or takes no payment in this currency.
+	 * @param array  $details  `description`, `customerIp`, `buyer` and `products` in PayU's format.
+	 * @throws Failure If PayU is unreachable, or no point of sale accepts this currency.
 	 */
 	public static function start( int $order_id, string $amount, string $currency, array $details ): string {
 		$pos = Settings::for_currency( $currency );
@@ -33,7 +33,7 @@ final class Checkout {
 			$order_id,
 			static function () use ( $order_id, $pos, $units, $details ): string {
 				foreach ( Payments::of_order( $order_id ) as $former ) {
-					if ( ! self::is_given_up( $former ) ) {
+					if ( ! self::cancel_attempt( $former ) ) {
 						return Plugin::orders()->page_after( $former );
 					}
 				}
@@ -43,12 +43,12 @@ final class Checkout {
 	}
 
 	/**
-	 * See to it that a former attempt cannot be paid any more. Return false if it has been, perhaps a moment ago.
+	 * Cancel an earlier attempt. Return false if it has been paid, possibly just now.
 	 *
 	 * @param Payment $former The attempt.
 	 * @throws Failure If PayU cannot be reached.
 	 */
-	private static function is_given_up( Payment $former ): bool {
+	private static function cancel_attempt( Payment $former ): bool {
 		if ( $former->is_settled || '' === $former->payu_id ) {
 			return Payment::COMPLETED !== $former->status;
 		}
@@ -65,10 +65,10 @@ final class Checkout {
 	}
 
 	/**
-	 * Create the order at PayU, and return the address of its page.
+	 * Create the order at PayU and return the URL of its payment page.
 	 *
 	 * @param Payment       $payment The attempt.
-	 * @param Point_Of_Sale $pos     Where it is paid.
+	 * @param Point_Of_Sale $pos     The point of sale.
 	 * @param array         $details As for start().
 	 */
 	private static function create( Payment $payment, Point_Of_Sale $pos, array $details ): string {

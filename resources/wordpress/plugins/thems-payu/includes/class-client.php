@@ -1,6 +1,6 @@
 <?php
 /**
- * Speaks PayU's REST API 2.1.
+ * A client for PayU's REST API 2.1.
  *
  * @package Thems\PayU
  */
@@ -10,12 +10,12 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Asks PayU in the name of one point of sale. Every method raises Failure if PayU does not do what it was asked for.
+ * Calls PayU on behalf of one point of sale. Every method throws Failure if the request fails.
  */
 final class Client {
 
 	/**
-	 * How long a buyer is let wait for one answer.
+	 * The timeout per request, in seconds. A buyer may be waiting.
 	 */
 	private const TIMEOUT_S = 10;
 
@@ -27,17 +27,17 @@ final class Client {
 	private $pos;
 
 	/**
-	 * The address of the interface.
+	 * The API's base URL.
 	 *
 	 * @var string
 	 */
 	private $url;
 
 	/**
-	 * Speak for a point of sale.
+	 * Create a client for a point of sale.
 	 *
 	 * @param Point_Of_Sale $pos The point of sale.
-	 * @param string        $url The interface's address, if not the one that is set.
+	 * @param string        $url The API's base URL; by default, that of the configured mode.
 	 */
 	public function __construct( Point_Of_Sale $pos, string $url = '' ) {
 		$this->pos = $pos;
@@ -45,15 +45,15 @@ final class Client {
 	}
 
 	/**
-	 * Return who speaks for the point of sale of a payment.
+	 * Return a client for a payment's point of sale.
 	 *
 	 * @param Payment $payment The payment.
-	 * @throws Failure If it is not set any more.
+	 * @throws Failure If the point of sale is no longer configured.
 	 */
 	public static function of( Payment $payment ): self {
 		$pos = Settings::point_of_sale( $payment->pos_id );
 		if ( null === $pos ) {
-			throw new Failure( Failure::UNAUTHORISED, "The point of sale $payment->pos_id is not set any more." );
+			throw new Failure( Failure::UNAUTHORISED, "The point of sale $payment->pos_id is no longer configured." );
 		}
 		return new self( $pos );
 	}
@@ -61,58 +61,58 @@ final class Client {
 	/**
 	 * Create an order. Return its `orderId` and the `redirectUri` of the page where the buyer pays.
 	 *
-	 * It is not tried again by itself: an answer that was lost does not mean that nothing was created.
+	 * It is never retried: the order may have been created even if the response was lost.
 	 *
-	 * @param array $order As PayU's OrderCreateRequest, without the point of sale.
-	 * @throws Failure If PayU refuses it or does not answer.
+	 * @param array $order PayU's OrderCreateRequest, without `merchantPosId`.
+	 * @throws Failure If PayU rejects it or does not respond.
 	 */
 	public function create( array $order ): array {
 		$answer = $this->ask( 'POST', 'orders', array( 'merchantPosId' => $this->pos->id ) + $order );
 		if ( empty( $answer['orderId'] ) || empty( $answer['redirectUri'] ) ) {
-			throw new Failure( Failure::REFUSED, 'PayU created an order without a page to pay it on.' );
+			throw new Failure( Failure::REFUSED, 'PayU created an order but returned no orderId or redirectUri.' );
 		}
 		return $answer;
 	}
 
 	/**
-	 * Return what PayU knows about an order.
+	 * Return PayU's `order` object.
 	 *
-	 * @param string $id PayU's number of the order.
-	 * @throws Failure If PayU does not know it or does not answer.
+	 * @param string $id PayU's order ID.
+	 * @throws Failure If PayU does not know the order or does not respond.
 	 */
 	public function order( string $id ): array {
 		$answer = $this->ask( 'GET', 'orders/' . rawurlencode( $id ) );
 		if ( ! is_array( $answer['orders'][0] ?? null ) ) {
-			throw new Failure( Failure::REFUSED, "PayU answered without the order $id." );
+			throw new Failure( Failure::REFUSED, "PayU's response does not contain order $id." );
 		}
 		return $answer['orders'][0];
 	}
 
 	/**
-	 * Collect money that PayU holds.
+	 * Capture an authorised payment.
 	 *
-	 * @param string $id PayU's number of the order.
+	 * @param string $id PayU's order ID.
 	 */
 	public function capture( string $id ): void {
 		$this->ask( 'POST', 'orders/' . rawurlencode( $id ) . '/captures' );
 	}
 
 	/**
-	 * Cancel an order, so that it cannot be paid any more, or that held money goes back.
+	 * Cancel an order. It can no longer be paid, and held money is released.
 	 *
-	 * @param string $id PayU's number of the order.
+	 * @param string $id PayU's order ID.
 	 */
 	public function cancel( string $id ): void {
 		$this->ask( 'DELETE', 'orders/' . rawurlencode( $id ) );
 	}
 
 	/**
-	 * Pay money back. Return PayU's `refund`, whose end a notification will tell.
+	 * Request a refund and return PayU's `refund` object. A notification reports the final status later.
 	 *
-	 * @param string $id          PayU's number of the order.
-	 * @param int    $units       How much, in the currency's lowest unit. Never left out: PayU would pay back everything.
-	 * @param string $description Why, for the buyer.
-	 * @param string $reference   Ours. PayU refuses a second refund with the same one.
+	 * @param string $id          PayU's order ID.
+	 * @param int    $units       The amount in minor units. Always sent: without it, PayU refunds everything.
+	 * @param string $description The reason, shown to the buyer.
+	 * @param string $reference   The idempotency key (`extRefundId`). PayU rejects duplicates.
 	 */
 	public function refund( string $id, int $units, string $description, string $reference ): array {
 		$refund = array(
@@ -125,7 +125,7 @@ final class Client {
 	}
 
 	/**
-	 * Return the names of the ways to pay that buyers of this point of sale have.
+	 * Return the names of the payment methods enabled for this point of sale.
 	 *
 	 * @return string[]
 	 */
@@ -140,11 +140,11 @@ final class Client {
 	}
 
 	/**
-	 * Ask, with a new token if PayU does not take the one we have.
+	 * Call the API and return the decoded response. On HTTP 401, retry once with a new token.
 	 *
 	 * @param string     $method HTTP method.
 	 * @param string     $path   Below /api/v2_1/.
-	 * @param array|null $body   What is sent as JSON.
+	 * @param array|null $body   The JSON body, or null.
 	 */
 	private function ask( string $method, string $path, ?array $body = null ): array {
 		$answer = $this->send( $method, $path, $body, $this->token() );
@@ -156,11 +156,11 @@ final class Client {
 	}
 
 	/**
-	 * Send one request of the interface.
+	 * Send one API request.
 	 *
 	 * @param string     $method HTTP method.
 	 * @param string     $path   Below /api/v2_1/.
-	 * @param array|null $body   What is sent as JSON.
+	 * @param array|null $body   The JSON body, or null.
 	 * @param string     $token  The OAuth token.
 	 * @return array|\WP_Error
 	 */
@@ -170,7 +170,7 @@ final class Client {
 			array(
 				'method'      => $method,
 				'timeout'     => self::TIMEOUT_S,
-				'redirection' => 0, // PayU answers 302 for the buyer, with JSON for us.
+				'redirection' => 0, // PayU responds with a 302 meant for the buyer; the JSON is in its body.
 				'headers'     => array(
 					'Authorization' => "Bearer $token",
 					'Content-Type'  => 'application/json',
@@ -182,9 +182,9 @@ final class Client {
 	}
 
 	/**
-	 * Return a token: the one that we have, or a new one.
+	 * Return the cached OAuth token, or request a new one.
 	 *
-	 * @throws Failure If PayU does not accept the client_secret or does not answer.
+	 * @throws Failure If PayU rejects the credentials or does not respond.
 	 */
 	private function token(): string {
 		$token = get_transient( $this->token_name() );
@@ -204,29 +204,29 @@ final class Client {
 		);
 		$found  = self::read( $answer, 'the token' );
 		if ( empty( $found['access_token'] ) ) {
-			throw new Failure( Failure::UNAUTHORISED, 'PayU gave no token.' );
+			throw new Failure( Failure::UNAUTHORISED, 'PayU returned no token.' );
 		}
 		set_transient( $this->token_name(), $found['access_token'], max( 60, (int) ( $found['expires_in'] ?? 0 ) - 300 ) );
 		return $found['access_token'];
 	}
 
 	/**
-	 * Return where the token is kept. New data of the point of sale make a new name, so an old token is not used with them.
+	 * Return the name of the token's transient. It depends on the credentials, so changing them invalidates the token.
 	 */
 	private function token_name(): string {
 		return 'thems_payu_token_' . substr( wp_hash( $this->url . $this->pos->client_id . $this->pos->client_secret ), 0, 16 );
 	}
 
 	/**
-	 * Return the JSON of an answer, or raise what was wrong with it.
+	 * Decode a JSON response.
 	 *
 	 * @param array|\WP_Error $answer From WordPress' HTTP client.
-	 * @param string          $what   What was asked for, for the message.
-	 * @throws Failure If PayU did not do what it was asked for.
+	 * @param string          $what   The request's name, for error messages.
+	 * @throws Failure On a transport error or an HTTP status of 400 or above.
 	 */
 	private static function read( $answer, string $what ): array {
 		if ( is_wp_error( $answer ) ) {
-			throw new Failure( Failure::UNREACHABLE, "PayU did not answer ($what): " . $answer->get_error_message() );
+			throw new Failure( Failure::UNREACHABLE, "PayU did not respond ($what): " . $answer->get_error_message() );
 		}
 		$status = (int) wp_remote_retrieve_response_code( $answer );
 		$found  = json_decode( wp_remote_retrieve_body( $answer ), true );
@@ -239,6 +239,6 @@ final class Client {
 		if ( 401 === $status || 403 === $status ) {
 			$reason = Failure::UNAUTHORISED;
 		}
-		throw new Failure( $reason, "PayU answered $status $word ($what).", $word );
+		throw new Failure( $reason, "PayU returned $status $word ($what).", $word );
 	}
 }

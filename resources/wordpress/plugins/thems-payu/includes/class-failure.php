@@ -1,6 +1,6 @@
 <?php
 /**
- * The one exception of this plugin.
+ * The plugin's only exception class.
  *
  * @package Thems\PayU
  */
@@ -10,16 +10,16 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Something could not be done. The message is for logs; `reason` says what to tell people, and what to try next.
+ * A failed operation. The message is for logs; `reason` selects the user-facing text and the next step.
  */
 final class Failure extends \RuntimeException {
 
-	public const UNREACHABLE  = 'unreachable';  // PayU does not answer, or answers that it is not well.
-	public const UNAUTHORISED = 'unauthorised'; // The point of sale's data are wrong.
-	public const REFUSED      = 'refused';      // PayU understood, and said no.
-	public const BUSY         = 'busy';         // Another request works on the same order.
-	public const MONEY        = 'money';        // An amount that the currency does not have.
-	public const DATABASE     = 'database';     // The database did not do what it was asked for.
+	public const UNREACHABLE  = 'unreachable';  // No response, or HTTP 408, 429 or 5xx.
+	public const UNAUTHORISED = 'unauthorised'; // The point of sale's credentials are wrong or missing.
+	public const REFUSED      = 'refused';      // PayU rejected the request.
+	public const BUSY         = 'busy';         // Another request holds the order's lock.
+	public const MONEY        = 'money';        // The amount is invalid for the currency.
+	public const DATABASE     = 'database';     // A database query failed.
 
 	/**
 	 * One of the constants above.
@@ -29,18 +29,18 @@ final class Failure extends \RuntimeException {
 	public $reason;
 
 	/**
-	 * PayU's own word for it, such as ERROR_ORDER_NOT_UNIQUE.
+	 * PayU's error code, such as ERROR_ORDER_NOT_UNIQUE; empty if none.
 	 *
 	 * @var string
 	 */
 	public $word;
 
 	/**
-	 * Say what went wrong.
+	 * Create the exception.
 	 *
 	 * @param string $reason  One of the constants above.
-	 * @param string $message What happened, without personal data.
-	 * @param string $word    PayU's own word for it, if there is one.
+	 * @param string $message The log message, without personal data.
+	 * @param string $word    PayU's error code, if any.
 	 */
 	public function __construct( string $reason, string $message, string $word = '' ) {
 		parent::__construct( $message );

@@ -1,6 +1,6 @@
 <?php
 /**
- * One request at a time works on an order.
+ * The per-order lock.
  *
  * @package Thems\PayU
  */
@@ -10,18 +10,18 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * A lock that holds on all web machines, also if their databases are members of one Galera cluster: there, neither
- * GET_LOCK() nor SELECT … FOR UPDATE nor add_option() excludes anybody, but the insertion of a unique name does.
+ * A lock that works across all web servers and all members of a Galera cluster. On Galera, GET_LOCK(),
+ * SELECT … FOR UPDATE and add_option() give no mutual exclusion, but inserting a unique key does.
  */
 final class Lock {
 
 	/**
-	 * After this time, whoever had the lock has died.
+	 * After this many seconds, a lock is stale and may be taken over.
 	 */
 	private const DEAD_AFTER_S = 300;
 
 	/**
-	 * How often, and how long each time, somebody waits for it.
+	 * The number of attempts, and the pause between them in microseconds.
 	 */
 	private const TRIES   = 15;
 	private const WAIT_US = 100000;
@@ -34,12 +34,12 @@ final class Lock {
 	private static $held = array();
 
 	/**
-	 * Do something while no other request works on the order.
+	 * Run a callback while holding the order's lock. The lock is reentrant.
 	 *
-	 * @param int      $order_id The shop's number of the order.
-	 * @param callable $work     What is to be done. It must read the order anew.
-	 * @return mixed What it returns.
-	 * @throws Failure If another request goes on working on the order.
+	 * @param int      $order_id The shop's order ID.
+	 * @param callable $work     The callback. It must reload the order.
+	 * @return mixed The callback's return value.
+	 * @throws Failure If another request keeps holding the lock.
 	 */
 	public static function hold( int $order_id, callable $work ) {
 		if ( isset( self::$held[ $order_id ] ) ) {
@@ -50,11 +50,11 @@ final class Lock {
 		$tries = 0;
 		while ( ! self::take( $name, $mark ) ) {
 			if ( ++$tries >= self::TRIES ) {
-				throw new Failure( Failure::BUSY, "Order $order_id is being worked on." );
+				throw new Failure( Failure::BUSY, "Order $order_id is locked by another request." );
 			}
 			usleep( self::WAIT_US );
 		}
-		// What this request has read of the order before may be old by now.
+		// Anything cached before the lock was acquired may be stale.
 		wp_cache_flush_runtime();
 		self::$held[ $order_id ] = true;
 		try {
@@ -75,17 +75,17 @@ final class Lock {
 	/**
 	 * Whether this request has locked the order.
 	 *
-	 * @param int $order_id The shop's number of the order.
+	 * @param int $order_id The shop's order ID.
 	 */
 	public static function is_held( int $order_id ): bool {
 		return isset( self::$held[ $order_id ] );
 	}
 
 	/**
-	 * Take the lock, if it is free or its holder is dead.
+	 * Try to acquire the lock. Succeeds if it is free or stale.
 	 *
-	 * @param string $name The lock.
-	 * @param string $mark Who takes it, and when.
+	 * @param string $name The lock's option name.
+	 * @param string $mark The owner token: Unix time and a random suffix.
 	 */
 	private static function take( string $name, string $mark ): bool {
 		global $wpdb;

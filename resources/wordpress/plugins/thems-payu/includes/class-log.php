@@ -1,6 +1,6 @@
 <?php
 /**
- * What is written down for the shop's owner.
+ * The plugin's log.
  *
  * @package Thems\PayU
  */
@@ -10,12 +10,12 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Logs what happened to which payment. Bodies, buyers and keys are never given to it.
+ * Logs payment events. Never pass it request bodies, buyer data or keys.
  */
 final class Log {
 
 	/**
-	 * Write a line.
+	 * Write a log entry.
 	 *
 	 * @param string $level   `info`, `warning` or `error`.
 	 * @param string $message One sentence.

@@ -1,6 +1,6 @@
 <?php
 /**
- * Hears PayU's notifications.
+ * The webhook for PayU's notifications.
  *
  * @package Thems\PayU
  */
@@ -10,20 +10,20 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * PayU sends a notification again until it gets the status 200. So everything that was understood is answered with it, and
- * nothing else is.
+ * Handles notifications. PayU resends each until it gets HTTP 200, so that status is returned if and only if the
+ * notification was processed.
  */
 final class Notifications {
 
 	private const SPACE = 'thems-payu/v1';
 
 	/**
-	 * PayU's notifications have a few thousand bytes.
+	 * The body size limit. PayU's notifications are a few kilobytes.
 	 */
 	private const MOST_BYTES = 65536;
 
 	/**
-	 * Make the address known to WordPress.
+	 * Register the REST API hooks.
 	 */
 	public static function start(): void {
 		add_action( 'rest_api_init', array( self::class, 'register' ) );
@@ -32,12 +32,12 @@ final class Notifications {
 	}
 
 	/**
-	 * Return the address that PayU is told.
+	 * Return the notification URL (`notifyUrl`).
 	 *
-	 * It works with every kind of permalinks, and goes on working when they are changed. Where WordPress does not know an address,
-	 * it often answers with a page and the status 200, and PayU would never send the notification again.
+	 * It works with any permalink structure and survives a change of it. WordPress often answers unknown URLs with a
+	 * page and HTTP 200, after which PayU would never resend the notification.
 	 *
-	 * @param string $pos_id The POS ID, which says with which key to check the signature.
+	 * @param string $pos_id The POS ID, which selects the key for the signature check.
 	 */
 	public static function address( string $pos_id ): string {
 		return home_url( '/index.php?rest_route=/' . self::SPACE . '/notifications/' . rawurlencode( $pos_id ) );
@@ -53,15 +53,15 @@ final class Notifications {
 			array(
 				'methods'             => 'POST',
 				'callback'            => array( self::class, 'hear' ),
-				'permission_callback' => '__return_true', // The signature says who it is.
+				'permission_callback' => '__return_true', // The signature authenticates the request.
 			)
 		);
 	}
 
 	/**
-	 * Refuse a large body before WordPress decodes it, which would take many times its size of memory.
+	 * Reject an oversized body before WordPress decodes it, which would take many times its size in memory.
 	 *
-	 * @param mixed            $result  What to answer instead of the route.
+	 * @param mixed            $result  The response that replaces the route's, if any.
 	 * @param \WP_REST_Server  $server  Not used.
 	 * @param \WP_REST_Request $request The request.
 	 * @return mixed
@@ -72,7 +72,7 @@ final class Notifications {
 	}
 
 	/**
-	 * Let PayU in where a plugin closes WordPress' REST API to everybody who has not logged in.
+	 * Allow notifications even if another plugin restricts the REST API to logged-in users.
 	 *
 	 * @param mixed $result Null, true, or an error.
 	 * @return mixed
@@ -83,22 +83,22 @@ final class Notifications {
 	}
 
 	/**
-	 * Hear a notification.
+	 * Verify and process a notification.
 	 *
-	 * @param \WP_REST_Request $request What came.
+	 * @param \WP_REST_Request $request The request.
 	 */
 	public static function hear( \WP_REST_Request $request ): \WP_REST_Response {
 		$pos    = Settings::point_of_sale( (string) $request->get_url_params()['pos_id'] );
 		$header = (string) ( $request->get_header( 'OpenPayu-Signature' ) ?? $request->get_header( 'X-OpenPayU-Signature' ) );
 		if ( null === $pos || ! Signature::is_valid( $header, $request->get_body(), $pos->second_key ) ) {
-			Log::write( 'warning', 'A notification was refused: its signature does not fit the second key of a point of sale.' );
+			Log::write( 'warning', 'A notification was rejected: its signature does not match the second key of a point of sale.' );
 			return self::answer( 403, 'signature' );
 		}
 		$body = json_decode( $request->get_body(), true );
 		try {
 			return isset( $body['refund'] ) ? self::hear_refund( $pos, (array) $body ) : self::hear_order( $pos, (array) ( $body['order'] ?? array() ) );
 		} catch ( Failure $failure ) {
-			Log::write( 'warning', 'A notification must come again: ' . $failure->getMessage() );
+			Log::write( 'warning', 'A notification failed and PayU will resend it: ' . $failure->getMessage() );
 			$response = self::answer( 503, $failure->reason );
 			$response->header( 'Retry-After', '60' );
 			return $response;
@@ -106,10 +106,10 @@ final class Notifications {
 	}
 
 	/**
-	 * Hear about an order.
+	 * Process an order notification.
 	 *
-	 * @param Point_Of_Sale $pos   Who has signed it.
-	 * @param array         $order What it says.
+	 * @param Point_Of_Sale $pos   The point of sale that signed it.
+	 * @param array         $order Its `order` object.
 	 */
 	private static function hear_order( Point_Of_Sale $pos, array $order ): \WP_REST_Response {
 		$report  = new Report( $order );
@@ -122,8 +122,8 @@ final class Notifications {
 			return self::answer( 404, 'unknown order' );
 		}
 		if ( Report::MISMATCH === $follows ) {
-			Log::write( 'warning', "A notification for payment $payment->reference names another amount or currency than was sent to PayU." );
-			// If this is true, PayU says the same when asked, and a person must look at the order.
+			Log::write( 'warning', "A notification for payment $payment->reference has a different amount or currency than was sent to PayU." );
+			// Query PayU. If it confirms the mismatch, the order needs manual review.
 			if ( ! $payment->is_settled && '' === Settlement::ask( $payment )->problem ) {
 				return self::answer( 422, 'amount' );
 			}
@@ -133,10 +133,10 @@ final class Notifications {
 	}
 
 	/**
-	 * Hear about a refund.
+	 * Process a refund notification.
 	 *
-	 * @param Point_Of_Sale $pos  Who has signed it.
-	 * @param array         $body What it says.
+	 * @param Point_Of_Sale $pos  The point of sale that signed it.
+	 * @param array         $body The decoded body.
 	 */
 	private static function hear_refund( Point_Of_Sale $pos, array $body ): \WP_REST_Response {
 		$refund  = new Refund( (array) $body['refund'] );
@@ -161,10 +161,10 @@ final class Notifications {
 	}
 
 	/**
-	 * Return an answer. PayU reads the status only; the word is for people who look for a fault.
+	 * Build the response. PayU reads only the status; the body is for troubleshooting.
 	 *
 	 * @param int    $status HTTP status.
-	 * @param string $word   What happened.
+	 * @param string $word   A short description of the outcome.
 	 */
 	private static function answer( int $status, string $word ): \WP_REST_Response {
 		return new \WP_REST_Response( array( 'payu' => $word ), $status );

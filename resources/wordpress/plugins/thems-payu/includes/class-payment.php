@@ -10,7 +10,7 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * What was sent to PayU, and what is known since. The order itself may change after the buyer has gone to pay.
+ * The data sent to PayU and its latest status. The order itself may change after the payment has started.
  */
 final class Payment {
 
@@ -21,28 +21,28 @@ final class Payment {
 	public const CANCELED  = 'CANCELED';
 
 	/**
-	 * Its row.
+	 * The row ID.
 	 *
 	 * @var int
 	 */
 	public $id;
 
 	/**
-	 * The shop's number of the order.
+	 * The shop's order ID.
 	 *
 	 * @var int
 	 */
 	public $order_id;
 
 	/**
-	 * Our reference at PayU, which no other shop has: extOrderId.
+	 * The globally unique reference sent to PayU as `extOrderId`.
 	 *
 	 * @var string
 	 */
 	public $reference;
 
 	/**
-	 * PayU's number; empty if its answer was lost.
+	 * PayU's order ID; empty if its response was lost.
 	 *
 	 * @var string
 	 */
@@ -56,7 +56,7 @@ final class Payment {
 	public $pos_id;
 
 	/**
-	 * In the currency's lowest unit.
+	 * The amount in minor units.
 	 *
 	 * @var int
 	 */
@@ -70,35 +70,35 @@ final class Payment {
 	public $currency;
 
 	/**
-	 * The latest that PayU said: one of the constants above.
+	 * The latest status from PayU: one of the constants above.
 	 *
 	 * @var string
 	 */
 	public $status;
 
 	/**
-	 * Whether the shop has done what follows from a status that is final.
+	 * Whether a final status has been applied to the order.
 	 *
 	 * @var bool
 	 */
 	public $is_settled;
 
 	/**
-	 * What a person must look at; empty if nothing.
+	 * A constant of Problems if the payment needs manual review; otherwise empty.
 	 *
 	 * @var string
 	 */
 	public $problem;
 
 	/**
-	 * When it was made, as a UNIX time.
+	 * The creation time, as Unix time.
 	 *
 	 * @var int
 	 */
 	public $created_at;
 
 	/**
-	 * When PayU was asked last, as a UNIX time; 0 if never.
+	 * When PayU was last queried, as Unix time; 0 if never.
 	 *
 	 * @var int
 	 */
@@ -125,7 +125,7 @@ final class Payment {
 	}
 
 	/**
-	 * Return the amount as people read it, such as 19.99 EUR.
+	 * Return the amount for display, such as 19.99 EUR.
 	 */
 	public function amount(): string {
 		return Money::amount( $this->units, $this->currency ) . " $this->currency";

@@ -1,6 +1,6 @@
 <?php
 /**
- * The table of payments.
+ * The payments table.
  *
  * @package Thems\PayU
  */
@@ -10,16 +10,16 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Keeps one row for each attempt to pay. It is our own table, so it is the same wherever a shop keeps its orders.
+ * Stores one row per payment attempt, in a custom table that is independent of the shop's order storage.
  *
- * A database that does not answer raises Failure: "there is no such payment" must never be said by mistake.
+ * Database errors throw Failure, so that they are never mistaken for "payment not found".
  */
 final class Payments {
 
 	private const SCHEMA = '1';
 
 	/**
-	 * PayU gives buyers a day, and banks may take another one.
+	 * When an open payment counts as stuck. PayU gives buyers a day, and banks may take another.
 	 */
 	private const HANGS_AFTER_S = 2 * DAY_IN_SECONDS;
 
@@ -31,7 +31,7 @@ final class Payments {
 	}
 
 	/**
-	 * Make the table, or bring it up to date.
+	 * Create or migrate the table.
 	 */
 	public static function install(): void {
 		global $wpdb;
@@ -65,7 +65,7 @@ final class Payments {
 	}
 
 	/**
-	 * Make the table after an update that came without activation.
+	 * Create or migrate the table after an update that skipped the activation hook.
 	 */
 	public static function install_if_new(): void {
 		if ( get_option( 'thems_payu_schema' ) !== self::SCHEMA ) {
@@ -74,12 +74,12 @@ final class Payments {
 	}
 
 	/**
-	 * Write down an attempt before PayU hears of it.
+	 * Record a payment attempt before it is sent to PayU.
 	 *
-	 * @param int           $order_id The shop's number of the order.
-	 * @param Point_Of_Sale $pos      Where it will be paid.
-	 * @param int           $units    In the currency's lowest unit.
-	 * @throws Failure If the database does not do it.
+	 * @param int           $order_id The shop's order ID.
+	 * @param Point_Of_Sale $pos      The point of sale.
+	 * @param int           $units    The amount in minor units.
+	 * @throws Failure If the insert fails.
 	 */
 	public static function add( int $order_id, Point_Of_Sale $pos, int $units ): Payment {
 		global $wpdb;
@@ -98,7 +98,7 @@ final class Payments {
 		);
 		$made = self::find( 'reference', $reference );
 		if ( null === $made ) {
-			throw new Failure( Failure::DATABASE, "A payment of order $order_id could not be written down." );
+			throw new Failure( Failure::DATABASE, "A payment of order $order_id could not be recorded." );
 		}
 		return $made;
 	}
@@ -107,7 +107,7 @@ final class Payments {
 	 * Return a payment, or null if there is none.
 	 *
 	 * @param string     $column `id`, `reference` or `payu_id`.
-	 * @param int|string $value  What to look for.
+	 * @param int|string $value  The value to match.
 	 */
 	public static function find( string $column, $value ): ?Payment {
 		$where = array(
@@ -119,9 +119,9 @@ final class Payments {
 	}
 
 	/**
-	 * Return all payments of an order, the newest first.
+	 * Return all payments of an order, newest first.
 	 *
-	 * @param int $order_id The shop's number of the order.
+	 * @param int $order_id The shop's order ID.
 	 * @return Payment[]
 	 */
 	public static function of_order( int $order_id ): array {
@@ -129,9 +129,9 @@ final class Payments {
 	}
 
 	/**
-	 * Return payments that PayU should be asked about now.
+	 * Return the open payments that are due for a status query.
 	 *
-	 * @param int $most How many at once.
+	 * @param int $most The maximum number of rows.
 	 * @return Payment[]
 	 */
 	public static function to_ask_about( int $most ): array {
@@ -139,7 +139,7 @@ final class Payments {
 	}
 
 	/**
-	 * Return payments that a person must look at, the newest first.
+	 * Return up to 50 payments that need manual review, newest first.
 	 *
 	 * @return Payment[]
 	 */
@@ -148,8 +148,8 @@ final class Payments {
 	}
 
 	/**
-	 * Count orders whose payment hangs, and write it down for whoever watches the shop, as the option `thems_payu_hanging`:
-	 * a person must look at them, or PayU has not said how they ended.
+	 * Count the orders with stuck payments and store the result for monitoring, in the option `thems_payu_hanging`.
+	 * A payment is stuck if it needs manual review or is still open after two days.
 	 */
 	public static function count_hanging(): void {
 		global $wpdb;
@@ -160,16 +160,16 @@ final class Payments {
 			)
 		);
 		if ( null !== $found ) {
-			$told = array(
+			$stuck = array(
 				'orders' => (int) $found->orders,
 				'since'  => (int) $found->since,
 			);
-			update_option( 'thems_payu_hanging', wp_json_encode( $told ), false );
+			update_option( 'thems_payu_hanging', wp_json_encode( $stuck ), false );
 		}
 	}
 
 	/**
-	 * Whether the latest payments that arrived were all found by asking, because no notification came within a quarter of an hour.
+	 * Whether the last three completed payments had no notification. Counts those 15 minutes to a week old.
 	 */
 	public static function are_notifications_missing(): bool {
 		global $wpdb;
@@ -184,34 +184,34 @@ final class Payments {
 	}
 
 	/**
-	 * Change a row.
+	 * Update a payment's row.
 	 *
 	 * @param Payment $payment The payment; its properties are not changed.
-	 * @param array   $values  By column.
-	 * @throws Failure If the database does not do it.
+	 * @param array   $values  The new values by column.
+	 * @throws Failure If the update fails.
 	 */
 	public static function change( Payment $payment, array $values ): void {
 		global $wpdb;
 		if ( false === $wpdb->update( self::table(), $values, array( 'id' => $payment->id ) ) ) {
-			throw new Failure( Failure::DATABASE, "Payment $payment->reference could not be changed." );
+			throw new Failure( Failure::DATABASE, "Payment $payment->reference could not be updated." );
 		}
 	}
 
 	/**
-	 * Return the rows that fit.
+	 * Return the payments that match an SQL clause.
 	 *
-	 * @param string     $where What comes after the table's name.
-	 * @param string|int ...$values What belongs to its marks.
+	 * @param string     $where The SQL after the table name.
+	 * @param string|int ...$values The values for its placeholders.
 	 * @return Payment[]
-	 * @throws Failure If the database does not answer.
+	 * @throws Failure If the query fails.
 	 */
 	private static function read( string $where, ...$values ): array {
 		global $wpdb;
 		$rows = $wpdb->get_results(
-			$wpdb->prepare( 'SELECT * FROM ' . self::table() . " $where", ...$values ) // phpcs:ignore WordPress.DB -- Only constant texts come as $where.
+			$wpdb->prepare( 'SELECT * FROM ' . self::table() . " $where", ...$values ) // phpcs:ignore WordPress.DB -- $where is always a constant.
 		);
 		if ( '' !== $wpdb->last_error || ! is_array( $rows ) ) {
-			throw new Failure( Failure::DATABASE, 'The database did not answer.' );
+			throw new Failure( Failure::DATABASE, 'The database query failed.' );
 		}
 		return array_map( static fn( $row ) => new Payment( $row ), $rows );
 	}

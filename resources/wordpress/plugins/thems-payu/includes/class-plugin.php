@@ -1,6 +1,6 @@
 <?php
 /**
- * What is there in every request.
+ * The plugin's entry point.
  *
  * @package Thems\PayU
  */
@@ -10,12 +10,12 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Puts the parts together, for WooCommerce or for another shop that brings its orders.
+ * Connects the components, for WooCommerce or for another shop that implements Orders.
  */
 final class Plugin {
 
 	/**
-	 * Start what this request may need. Without a shop, the plugin does nothing.
+	 * Register the hooks. Without a shop, the plugin does nothing.
 	 */
 	public static function start(): void {
 		if ( class_exists( 'WooCommerce' ) ) {
@@ -31,7 +31,7 @@ final class Plugin {
 	}
 
 	/**
-	 * Return the orders that are paid here: WooCommerce's, or those of the shop that answers this filter.
+	 * Return the shop's orders: WooCommerce's, or those from the `thems_payu_orders` filter. Null without a shop.
 	 */
 	public static function orders(): ?Orders {
 		static $orders = null;

@@ -10,7 +10,7 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * The data that PayU's panel shows for a point of sale. Each takes one currency.
+ * The credentials that PayU's panel shows for a point of sale (POS). Each accepts one currency.
  */
 final class Point_Of_Sale {
 
@@ -29,7 +29,7 @@ final class Point_Of_Sale {
 	public $id;
 
 	/**
-	 * Signs notifications.
+	 * The key that signs notifications.
 	 *
 	 * @var string
 	 */
@@ -50,9 +50,9 @@ final class Point_Of_Sale {
 	public $client_secret;
 
 	/**
-	 * Take the data from the settings.
+	 * Read a row of the settings.
 	 *
-	 * @param array $row With the names of the properties above.
+	 * @param array $row Keyed by the property names above.
 	 */
 	public function __construct( array $row ) {
 		$this->currency      = (string) ( $row['currency'] ?? '' );
@@ -66,7 +66,7 @@ final class Point_Of_Sale {
 	}
 
 	/**
-	 * Whether everything that a payment needs is there.
+	 * Whether all fields required for a payment are set.
 	 */
 	public function is_complete(): bool {
 		return '' !== $this->currency && '' !== $this->id && '' !== $this->second_key && '' !== $this->client_secret;

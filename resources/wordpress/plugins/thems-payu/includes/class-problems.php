@@ -1,6 +1,6 @@
 <?php
 /**
- * What a person must look at.
+ * Payment problems that need manual review.
  *
  * @package Thems\PayU
  */
@@ -10,7 +10,7 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Names the cases in which money and orders do not fit, and says in words what to do.
+ * The ways in which a payment can conflict with its order, each with instructions for shop staff.
  */
 final class Problems {
 
@@ -23,7 +23,7 @@ final class Problems {
 	public const REFUND_UNKNOWN = 'refund-unknown';
 
 	/**
-	 * Return what has happened and what to do, in the language of whoever reads it.
+	 * Return the problem's description and remedy, in the current locale.
 	 *
 	 * @param string  $problem One of the constants above.
 	 * @param Payment $payment The payment.
@@ -31,19 +31,19 @@ final class Problems {
 	public static function in_words( string $problem, Payment $payment ): string {
 		$texts = array(
 			/* translators: %s: an amount with its currency. */
-			self::AMOUNT         => __( 'PayU has received another amount than the %s of this payment. Compare it in PayU\'s panel before you send anything.', 'thems-payu' ),
+			self::AMOUNT         => __( 'PayU received a different amount than the %s of this payment. Check it in PayU\'s panel before you ship anything.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */
-			self::TOTAL          => __( 'The buyer has paid %s, and the order was made more expensive meanwhile. Ask for the rest, or pay the money back.', 'thems-payu' ),
+			self::TOTAL          => __( 'The buyer has paid %s, but the order total has increased since. Ask for the rest, or refund the payment.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */
-			self::CANCELED       => __( '%s arrived after the order had been cancelled. Send the goods if you still have them, or pay the money back.', 'thems-payu' ),
+			self::CANCELED       => __( '%s arrived after the order had been cancelled. Ship the goods if you still have them, or refund the payment.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */
-			self::GONE           => __( '%s arrived for an order that has been deleted. Pay the money back in PayU\'s panel, or restore the order.', 'thems-payu' ),
+			self::GONE           => __( '%s arrived for an order that has been deleted. Refund it in PayU\'s panel, or restore the order.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */
-			self::TWICE          => __( 'The order was already paid, and %s arrived once more. Pay it back in PayU\'s panel.', 'thems-payu' ),
+			self::TWICE          => __( 'The order was already paid, and a second payment of %s arrived. Refund it in PayU\'s panel.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */
-			self::REFUND         => __( 'PayU could not carry out a refund that the order shows. The buyer still waits for money out of the %s.', 'thems-payu' ),
+			self::REFUND         => __( 'PayU could not carry out a refund that the order shows. The buyer is still owed money from the payment of %s.', 'thems-payu' ),
 			/* translators: %s: an amount with its currency. */
-			self::REFUND_UNKNOWN => __( 'A part of the %s was paid back in PayU\'s panel, and the order could not take it over. Enter the refund by hand.', 'thems-payu' ),
+			self::REFUND_UNKNOWN => __( 'Part of the %s was refunded in PayU\'s panel, but the refund could not be added to the order. Enter it manually.', 'thems-payu' ),
 		);
 		return sprintf( $texts[ $problem ] ?? '%s', $payment->amount() );
 	}

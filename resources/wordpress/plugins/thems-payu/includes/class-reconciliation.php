@@ -1,6 +1,6 @@
 <?php
 /**
- * Asks PayU about payments whose notification never came.
+ * Polls PayU for payments whose notification never arrived.
  *
  * @package Thems\PayU
  */
@@ -10,8 +10,8 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Every five minutes, as one of WordPress' scheduled events. Each payment is asked about more and more rarely until PayU says
- * how it ended, also if the shop has cancelled its order meanwhile.
+ * A WP-Cron event that runs every five minutes. It polls each open payment at growing intervals until PayU reports
+ * a final status, even if the shop has cancelled the order.
  */
 final class Reconciliation {
 
@@ -20,15 +20,15 @@ final class Reconciliation {
 	private const EVENT = 'thems_payu_reconcile';
 
 	/**
-	 * So that one run ends long before the next one.
+	 * The batch size, small enough that a run ends long before the next.
 	 */
 	private const MOST_AT_ONCE = 20;
 
 	/**
-	 * See to it that it is scheduled.
+	 * Schedule the event unless it is already scheduled.
 	 */
 	public static function start(): void {
-		// phpcs:ignore WordPress.WP.CronInterval -- It is one query if nothing is open.
+		// phpcs:ignore WordPress.WP.CronInterval -- A run is cheap when no payment is open.
 		add_filter( 'cron_schedules', array( self::class, 'add_interval' ) );
 		add_action( self::EVENT, array( self::class, 'run' ) );
 		if ( ! wp_next_scheduled( self::EVENT ) ) {
@@ -37,16 +37,16 @@ final class Reconciliation {
 	}
 
 	/**
-	 * Take it off the schedule.
+	 * Unschedule the event.
 	 */
 	public static function stop(): void {
 		wp_clear_scheduled_hook( self::EVENT );
 	}
 
 	/**
-	 * Name its interval.
+	 * Add the five-minute interval to WP-Cron's schedules.
 	 *
-	 * @param array $intervals WordPress' own.
+	 * @param array $intervals The existing schedules.
 	 */
 	public static function add_interval( array $intervals ): array {
 		$intervals[ self::EVENT ] = array(
@@ -57,7 +57,7 @@ final class Reconciliation {
 	}
 
 	/**
-	 * Ask about all payments that are due, and count those that hang.
+	 * Poll the payments that are due, and count the stuck ones.
 	 */
 	public static function run(): void {
 		self::ask();
@@ -65,14 +65,14 @@ final class Reconciliation {
 	}
 
 	/**
-	 * Ask about all payments that are due. If PayU cannot be reached, the rest waits for the next time.
+	 * Poll the payments that are due. If PayU is unreachable, leave the rest for the next run.
 	 */
 	private static function ask(): void {
 		foreach ( Payments::to_ask_about( self::MOST_AT_ONCE ) as $payment ) {
 			try {
-				self::look_after( $payment );
+				self::reconcile( $payment );
 			} catch ( Failure $failure ) {
-				Log::write( 'warning', "Payment $payment->reference is still unknown: " . $failure->getMessage() );
+				Log::write( 'warning', "Payment $payment->reference could not be reconciled: " . $failure->getMessage() );
 				if ( Failure::UNREACHABLE === $failure->reason ) {
 					return;
 				}
@@ -82,13 +82,13 @@ final class Reconciliation {
 	}
 
 	/**
-	 * Ask about one payment. If its order has been paid by another one, nobody must pay this one.
+	 * Poll one payment, and cancel it if another payment has already paid its order.
 	 *
 	 * @param Payment $payment The payment.
 	 */
-	private static function look_after( Payment $payment ): void {
+	private static function reconcile( Payment $payment ): void {
 		if ( '' === $payment->payu_id ) {
-			// PayU's answer was lost, so no buyer has ever seen its page. A notification would still be heard.
+			// PayU's response was lost, so the buyer never saw the payment page. A late notification is still processed.
 			Settlement::finish( $payment, Payment::CANCELED );
 			return;
 		}

@@ -1,6 +1,6 @@
 <?php
 /**
- * What PayU says about a refund.
+ * A refund as reported by PayU.
  *
  * @package Thems\PayU
  */
@@ -10,19 +10,19 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Money that goes back to the buyer, on the shop's wish or somebody's in PayU's panel.
+ * A refund issued from the shop or in PayU's panel.
  */
 final class Refund {
 
 	/**
-	 * PayU's number of the refund.
+	 * PayU's refund ID.
 	 *
 	 * @var string
 	 */
 	public $id;
 
 	/**
-	 * In the currency's lowest unit; -1 if it is no such number.
+	 * The amount in minor units; -1 if missing or invalid.
 	 *
 	 * @var int
 	 */
@@ -43,7 +43,7 @@ final class Refund {
 	public $status;
 
 	/**
-	 * Why, in the words of whoever wished it.
+	 * The reason given for the refund.
 	 *
 	 * @var string
 	 */

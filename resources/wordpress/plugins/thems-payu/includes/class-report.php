@@ -1,6 +1,6 @@
 <?php
 /**
- * What PayU says about an order.
+ * An order status as reported by PayU.
  *
  * @package Thems\PayU
  */
@@ -10,27 +10,27 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * The same in a notification and in an answer, and what follows from it for a payment.
+ * PayU's `order` object, from a notification or a query, and its effect on a payment.
  */
 final class Report {
 
-	public const ANOTHER  = 'another';  // It is about another payment.
-	public const MISMATCH = 'mismatch'; // Another amount or currency than was sent to PayU.
-	public const KNOWN    = 'known';    // Nothing new: a repetition, or older than what is known.
+	public const ANOTHER  = 'another';  // It refers to another payment.
+	public const MISMATCH = 'mismatch'; // The amount or currency differs from the one sent to PayU.
+	public const KNOWN    = 'known';    // A duplicate, or older than the recorded status.
 	public const OPEN     = 'open';     // The buyer is still paying.
-	public const HELD     = 'held';     // PayU holds the money until the shop collects it.
+	public const HELD     = 'held';     // PayU holds the money until the shop captures it.
 	public const PAID     = 'paid';
 	public const CANCELED = 'canceled';
 
 	/**
-	 * PayU's number of the order.
+	 * PayU's order ID.
 	 *
 	 * @var string
 	 */
 	public $payu_id;
 
 	/**
-	 * Our reference.
+	 * The payment's reference (`extOrderId`).
 	 *
 	 * @var string
 	 */
@@ -44,7 +44,7 @@ final class Report {
 	private $pos_id;
 
 	/**
-	 * In the currency's lowest unit; -1 if it is no such number.
+	 * The amount in minor units; -1 if missing or invalid.
 	 *
 	 * @var int
 	 */
@@ -58,7 +58,7 @@ final class Report {
 	private $currency;
 
 	/**
-	 * PayU's word for how far it is.
+	 * PayU's order status, such as COMPLETED.
 	 *
 	 * @var string
 	 */
@@ -67,7 +67,7 @@ final class Report {
 	/**
 	 * Read PayU's `order`.
 	 *
-	 * @param array $order As in a notification, or in the answer to a question.
+	 * @param array $order From a notification or an API response.
 	 */
 	public function __construct( array $order ) {
 		$text = static fn( string $key ): string => is_scalar( $order[ $key ] ?? null ) ? (string) $order[ $key ] : '';
@@ -81,11 +81,11 @@ final class Report {
 	}
 
 	/**
-	 * Return what follows for a payment: one of the constants above.
+	 * Return this report's outcome for a payment: one of the constants above.
 	 *
-	 * Notifications come more than once and in any order. Money that has arrived is the last word.
+	 * Notifications may be duplicated and arrive out of order. COMPLETED overrides every other status.
 	 *
-	 * @param Payment $payment As it is known by now.
+	 * @param Payment $payment The payment in its current state.
 	 */
 	public function follows( Payment $payment ): string {
 		$is_same = $payment->reference === $this->reference && $payment->pos_id === $this->pos_id

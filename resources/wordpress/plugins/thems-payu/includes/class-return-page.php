@@ -1,6 +1,6 @@
 <?php
 /**
- * Where buyers come back from PayU.
+ * The URL that buyers return to from PayU.
  *
  * @package Thems\PayU
  */
@@ -10,27 +10,27 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * That a buyer comes back proves nothing. If no notification has come yet, PayU is asked, and the buyer sees the truth.
+ * Handles returning buyers. A return is no proof of payment, so PayU is queried if no notification has arrived yet.
  */
 final class Return_Page {
 
 	/**
-	 * A buyer who reloads the page again and again does not make us ask each time.
+	 * The minimum time between queries, in case the buyer keeps reloading the page.
 	 */
 	private const PAUSE_S = 5;
 
 	/**
-	 * Wait for buyers.
+	 * Register the handler.
 	 *
-	 * PayU adds `error` to the address if somebody has not paid. WordPress, too, has a variable of this name: some values end the
-	 * page, and from the front page's address it takes it away. So buyers are received before WordPress looks at the address.
+	 * PayU appends `error` to the URL of an unpaid order. WordPress has a query variable of the same name: some values
+	 * abort the request, and it is stripped from the front page's URL. So the handler runs before the URL is parsed.
 	 */
 	public static function start(): void {
 		add_action( 'wp_loaded', array( self::class, 'receive' ) );
 	}
 
 	/**
-	 * Return the address for the buyer of a payment.
+	 * Return the URL that PayU redirects the buyer to (`continueUrl`).
 	 *
 	 * @param Payment $payment The payment.
 	 */
@@ -45,10 +45,10 @@ final class Return_Page {
 	}
 
 	/**
-	 * Send the buyer on to the page that fits.
+	 * Redirect a returning buyer to the page for the payment's status.
 	 */
 	public static function receive(): void {
-		// phpcs:disable WordPress.Security.NonceVerification -- The buyer comes from PayU, with a key in the address.
+		// phpcs:disable WordPress.Security.NonceVerification -- The buyer comes from PayU, with a key in the URL.
 		$reference = sanitize_text_field( wp_unslash( $_GET['thems-payu'] ?? '' ) );
 		$key       = sanitize_text_field( wp_unslash( $_GET['key'] ?? '' ) );
 		// phpcs:enable
@@ -65,7 +65,7 @@ final class Return_Page {
 				$payment = Settlement::ask( $payment );
 			}
 		} catch ( Failure $failure ) {
-			Log::write( 'warning', "Payment $payment->reference is not known yet when the buyer comes back: " . $failure->getMessage() );
+			Log::write( 'warning', "Payment $payment->reference could not be checked when the buyer returned: " . $failure->getMessage() );
 		}
 		wp_safe_redirect( Plugin::orders()->page_after( $payment ) );
 		exit;
@@ -74,15 +74,15 @@ final class Return_Page {
 	/**
 	 * Whether the buyer has left PayU's page without paying.
 	 *
-	 * @param Payment $payment The payment as it is known by now.
+	 * @param Payment $payment The payment in its current state.
 	 */
 	public static function has_left( Payment $payment ): bool {
-		$has_error = isset( $_GET['error'] ); // phpcs:ignore WordPress.Security.NonceVerification -- The address had a key.
+		$has_error = isset( $_GET['error'] ); // phpcs:ignore WordPress.Security.NonceVerification -- The URL's key was verified.
 		return Payment::CANCELED === $payment->status || ( $has_error && Payment::COMPLETED !== $payment->status );
 	}
 
 	/**
-	 * Return what proves that PayU got the address from us. The reference alone is also shown in PayU's panel.
+	 * Return the key that authenticates a return URL. The reference is not secret: PayU's panel shows it.
 	 *
 	 * @param string $reference The payment's reference.
 	 */

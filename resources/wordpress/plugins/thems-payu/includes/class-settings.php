@@ -1,6 +1,6 @@
 <?php
 /**
- * What the shop's owner has set.
+ * The plugin's settings.
  *
  * @package Thems\PayU
  */
@@ -10,7 +10,7 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Reads the settings where WooCommerce keeps those of a gateway.
+ * Reads the option in which WooCommerce stores the gateway's settings.
  */
 final class Settings {
 
@@ -22,12 +22,12 @@ final class Settings {
 	);
 
 	/**
-	 * Return the address of PayU's interface.
+	 * Return the base URL of PayU's API.
 	 *
-	 * @param string $mode `live`, `sandbox`, or what is set if left out.
+	 * @param string $mode `live` or `sandbox`; by default, the configured mode.
 	 */
 	public static function url( string $mode = '' ): string {
-		// For tests, against a stand-in. Only who can change the shop's code can set it.
+		// For tests against a fake PayU. It is a constant, so setting it requires access to the shop's code.
 		if ( defined( 'THEMS_PAYU_URL' ) ) {
 			return THEMS_PAYU_URL;
 		}
@@ -42,7 +42,7 @@ final class Settings {
 	}
 
 	/**
-	 * Return all points of sale whose data are complete.
+	 * Return all points of sale with complete credentials.
 	 *
 	 * @return Point_Of_Sale[]
 	 */
@@ -86,7 +86,7 @@ final class Settings {
 	}
 
 	/**
-	 * Return everything as it is stored.
+	 * Return the stored option.
 	 */
 	private static function all(): array {
 		return (array) get_option( self::OPTION, array() );

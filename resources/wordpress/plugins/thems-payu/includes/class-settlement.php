@@ -1,6 +1,6 @@
 <?php
 /**
- * Lets the shop know what PayU has said.
+ * Applies PayU's payment status to the shop.
  *
  * @package Thems\PayU
  */
@@ -10,18 +10,18 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * The only way by which an order becomes paid: notifications, the page after the payment and the reconciliation all end here.
+ * The only code path that marks an order as paid. Notifications, the return page and reconciliation all use it.
  */
 final class Settlement {
 
 	/**
-	 * Do what follows from a report, once. Return what followed: one of the constants of Report.
+	 * Apply a report, idempotently. Return the outcome: a constant of Report.
 	 *
-	 * @param Payment $payment The payment it seems to be about.
-	 * @param Report  $report  What PayU says.
+	 * @param Payment $payment The payment that the report refers to.
+	 * @param Report  $report  The status reported by PayU.
 	 */
 	public static function learn( Payment $payment, Report $report ): string {
-		// Most repetitions end here, without a lock.
+		// Most duplicates are handled here, without the lock.
 		$follows = $report->follows( $payment );
 		if ( in_array( $follows, array( Report::KNOWN, Report::ANOTHER, Report::MISMATCH ), true ) ) {
 			return $follows;
@@ -40,9 +40,9 @@ final class Settlement {
 	}
 
 	/**
-	 * Ask PayU about a payment, and do what follows. Return the payment as it is then.
+	 * Query a payment's status at PayU and apply it. Return the updated payment.
 	 *
-	 * If PayU itself says that another amount was paid, a person must look at it.
+	 * If PayU confirms that a different amount was paid, the order is held for manual review.
 	 *
 	 * @param Payment $payment The payment.
 	 */
@@ -63,9 +63,9 @@ final class Settlement {
 	}
 
 	/**
-	 * Keep an order for a person who looks at it, once.
+	 * Hold an order for manual review, unless the payment is already settled.
 	 *
-	 * @param Payment $payment The payment that does not fit.
+	 * @param Payment $payment The mismatched payment.
 	 * @param string  $problem One of the constants of Problems.
 	 */
 	private static function hold( Payment $payment, string $problem ): void {
@@ -81,11 +81,11 @@ final class Settlement {
 	}
 
 	/**
-	 * Do what follows, under the order's lock. What PayU said is written down first; that it is done, last.
+	 * Apply an outcome under the order lock. The status is recorded first and the settled flag last.
 	 *
-	 * @param Payment $payment As it is known by now.
-	 * @param Report  $report  What PayU says.
-	 * @param string  $follows What follows from it.
+	 * @param Payment $payment The payment in its current state.
+	 * @param Report  $report  The status reported by PayU.
+	 * @param string  $follows The outcome: a constant of Report.
 	 */
 	private static function settle( Payment $payment, Report $report, string $follows ): void {
 		$payment->payu_id = $report->payu_id;
@@ -105,7 +105,7 @@ final class Settlement {
 		$orders = Plugin::orders();
 		if ( Report::PAID === $follows ) {
 			self::finish( $payment, Payment::COMPLETED, $orders->paid( $payment ) );
-			// Nobody must pay this order once more.
+			// Have reconciliation cancel the other open payments, so that the order is not paid twice.
 			foreach ( $open as $other ) {
 				Payments::change( $other, array( 'ask_at' => 0 ) );
 			}
@@ -122,11 +122,11 @@ final class Settlement {
 	}
 
 	/**
-	 * Write down that the shop has done what there was to do.
+	 * Mark a payment as settled.
 	 *
 	 * @param Payment $payment The payment.
-	 * @param string  $status  How it ended.
-	 * @param string  $problem What a person must look at, if anything.
+	 * @param string  $status  Its final status.
+	 * @param string  $problem A constant of Problems, or empty.
 	 */
 	public static function finish( Payment $payment, string $status, string $problem = '' ): void {
 		Payments::change(
@@ -138,7 +138,7 @@ final class Settlement {
 			)
 		);
 		if ( '' !== $problem ) {
-			Log::write( 'warning', "Payment $payment->reference of order $payment->order_id needs a person: $problem." );
+			Log::write( 'warning', "Payment $payment->reference of order $payment->order_id needs manual review: $problem." );
 		}
 	}
 }

@@ -1,6 +1,6 @@
 <?php
 /**
- * How PayU signs what it sends.
+ * Verification of PayU's notification signatures.
  *
  * @package Thems\PayU
  */
@@ -16,7 +16,7 @@ defined( 'ABSPATH' ) || exit;
 final class Signature {
 
 	/**
-	 * What PayU signs with. The sender names one of these, and can choose no other.
+	 * The hash algorithms that PayU uses. Any other is rejected.
 	 */
 	private const ALGORITHMS = array(
 		'MD5'     => 'md5',
@@ -28,10 +28,10 @@ final class Signature {
 	);
 
 	/**
-	 * Whether somebody who knows the key has signed exactly this body.
+	 * Whether the header holds a valid signature of this body.
 	 *
-	 * @param string $header The header OpenPayu-Signature.
-	 * @param string $body   The body as it came, not encoded anew.
+	 * @param string $header The OpenPayu-Signature header.
+	 * @param string $body   The raw body, not re-encoded.
 	 * @param string $key    The point of sale's second key.
 	 */
 	public static function is_valid( string $header, string $body, string $key ): bool {

@@ -1,6 +1,6 @@
 <?php
 /**
- * What a shop does when PayU has said something about an order.
+ * The interface between this plugin and a shop's orders.
  *
  * @package Thems\PayU
  */
@@ -10,53 +10,53 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * The shop's side. All methods but page_after() run under the order's lock, and may be called again after a crash.
+ * Implemented by the shop. All methods but page_after() run under the order lock, and may be repeated after a crash.
  */
 interface Orders {
 
 	/**
-	 * The money has arrived: make the order paid, once.
+	 * Mark the order as paid. Must be idempotent.
 	 *
-	 * @param Payment $payment What was paid.
-	 * @return string Empty, or one of the problems in Problems that a person must look at.
+	 * @param Payment $payment The completed payment.
+	 * @return string Empty, or a constant of Problems if the payment needs manual review.
 	 */
 	public function paid( Payment $payment ): string;
 
 	/**
-	 * PayU holds the money until the shop collects it.
+	 * Record that PayU holds the money until the shop captures it.
 	 *
-	 * @param Payment $payment What is held.
+	 * @param Payment $payment The authorised payment.
 	 */
 	public function authorised( Payment $payment ): void;
 
 	/**
-	 * This payment will not come any more, and no other one is open for the order.
+	 * Record that the payment was cancelled and the order has no other open payment.
 	 *
-	 * @param Payment $payment What was not paid.
+	 * @param Payment $payment The cancelled payment.
 	 */
 	public function not_paid( Payment $payment ): void;
 
 	/**
-	 * PayU has paid money back, or could not.
+	 * Record the outcome of a refund.
 	 *
-	 * @param Payment $payment The payment that it was taken from.
-	 * @param Refund  $refund  What PayU says about the refund.
-	 * @return string Empty, or a problem.
+	 * @param Payment $payment The refunded payment.
+	 * @param Refund  $refund  The refund as reported by PayU.
+	 * @return string Empty, or a constant of Problems.
 	 */
 	public function refunded( Payment $payment, Refund $refund ): string;
 
 	/**
-	 * Tell a person about something that does not fit, and keep the order from being sent or cancelled.
+	 * Flag the order for manual review, and prevent it from being shipped or cancelled.
 	 *
 	 * @param Payment $payment The payment.
-	 * @param string  $problem One of the problems in Problems.
+	 * @param string  $problem A constant of Problems.
 	 */
 	public function hold( Payment $payment, string $problem ): void;
 
 	/**
-	 * Return the address of the page that the buyer sees after PayU's page.
+	 * Return the URL to show the buyer after PayU's page.
 	 *
-	 * @param Payment $payment The payment, as far as it is known by now.
+	 * @param Payment $payment The payment in its current state.
 	 */
 	public function page_after( Payment $payment ): string;
 }

@@ -1,4 +1,4 @@
-/* The way to pay in the checkout block: a name and an explanation. All else happens on PayU's page. */
+/* The payment method for the checkout block: a title and a description. The payment itself is made on PayU's page. */
 ( function ( registry, settings, element, entities ) {
 	const data = settings.getSetting( 'thems_payu_data', {} );
 	const title = entities.decodeEntities( data.title || 'PayU' );

@@ -1,6 +1,6 @@
 <?php
 /**
- * What the shop's staff must know.
+ * Admin notices for shop staff.
  *
  * @package Thems\PayU
  */
@@ -10,14 +10,14 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Shows money that does not fit its order, and says when notifications do not arrive.
+ * Shows payments that need manual review, and warns when notifications are not arriving.
  */
 final class Admin_Notices {
 
 	private const ACTION = 'thems_payu_done';
 
 	/**
-	 * Wait for the pages of the admin area.
+	 * Register the admin hooks.
 	 */
 	public static function start(): void {
 		add_action( 'admin_notices', array( self::class, 'show' ) );
@@ -25,7 +25,7 @@ final class Admin_Notices {
 	}
 
 	/**
-	 * Show what there is to those who look after orders.
+	 * Show the notices to users who can edit orders.
 	 */
 	public static function show(): void {
 		if ( ! current_user_can( 'edit_shop_orders' ) ) {
@@ -37,7 +37,7 @@ final class Admin_Notices {
 			}
 			if ( Payments::are_notifications_missing() ) {
 				/* translators: %s: a link to the settings. */
-				$words = __( 'PayU\'s notifications do not reach this shop. Payments are found all the same, but up to some minutes later. The address may be closed to PayU, or the second key is wrong: %s', 'thems-payu' );
+				$words = __( 'PayU\'s notifications do not reach this shop. Payments are still detected, but up to a few minutes later. The notification URL may be blocked, or the second key is wrong: %s', 'thems-payu' );
 				$link  = '<a href="' . esc_url( Gateway::settings_url() ) . '">' . esc_html__( 'test the connection', 'thems-payu' ) . '</a>';
 				printf( '<div class="notice notice-warning"><p>%s</p></div>', sprintf( esc_html( $words ), $link ) ); // phpcs:ignore WordPress.Security.EscapeOutput -- Both are escaped.
 			}
@@ -47,7 +47,7 @@ final class Admin_Notices {
 	}
 
 	/**
-	 * Show a payment that a person must look at.
+	 * Show the notice for a payment that needs manual review.
 	 *
 	 * @param Payment $payment The payment.
 	 */
@@ -68,18 +68,18 @@ final class Admin_Notices {
 	}
 
 	/**
-	 * Somebody has looked after a payment.
+	 * Mark a payment's problem as resolved. Handles the "Done" button.
 	 */
 	public static function finish(): void {
 		$id = absint( $_GET['payment'] ?? 0 );
 		check_admin_referer( self::ACTION . $id );
 		if ( ! current_user_can( 'edit_shop_orders' ) ) {
-			wp_die( esc_html__( 'Only those who look after orders can do this.', 'thems-payu' ), '', array( 'response' => 403 ) );
+			wp_die( esc_html__( 'Only users who manage orders can do this.', 'thems-payu' ), '', array( 'response' => 403 ) );
 		}
 		$payment = Payments::find( 'id', $id );
 		if ( null !== $payment ) {
 			Payments::change( $payment, array( 'problem' => '' ) );
-			Log::write( 'info', "Payment $payment->reference was looked after by user " . get_current_user_id() . '.' );
+			Log::write( 'info', "Payment $payment->reference was marked as resolved by user " . get_current_user_id() . '.' );
 		}
 		wp_safe_redirect( wp_get_referer() ? wp_get_referer() : admin_url() );
 		exit;

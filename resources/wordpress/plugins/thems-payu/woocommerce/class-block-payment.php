@@ -1,6 +1,6 @@
 <?php
 /**
- * The way to pay in the checkout block.
+ * The payment method in the checkout block.
  *
  * @package Thems\PayU
  */
@@ -12,7 +12,7 @@ use Automattic\WooCommerce\Blocks\Payments\Integrations\AbstractPaymentMethodTyp
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Tells the block what to show. Orders go through the gateway as from the classic checkout.
+ * Supplies the block's display data. Orders go through the gateway, as with the classic checkout.
  */
 final class Block_Payment extends AbstractPaymentMethodType {
 
@@ -31,7 +31,7 @@ final class Block_Payment extends AbstractPaymentMethodType {
 	}
 
 	/**
-	 * Whether the block offers it.
+	 * Whether the block offers this payment method.
 	 */
 	public function is_active(): bool {
 		return 'yes' === $this->get_setting( 'enabled' ) && null !== Settings::for_currency( get_woocommerce_currency() );
@@ -54,7 +54,7 @@ final class Block_Payment extends AbstractPaymentMethodType {
 	}
 
 	/**
-	 * Return what the script needs to know.
+	 * Return the data that block.js reads.
 	 */
 	public function get_payment_method_data(): array {
 		$gateway = WC()->payment_gateways()->payment_gateways()[ Gateway::ID ];

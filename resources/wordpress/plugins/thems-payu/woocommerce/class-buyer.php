@@ -1,6 +1,6 @@
 <?php
 /**
- * What PayU is told about a buyer, and what a buyer is told about PayU.
+ * Buyer data for PayU, and messages for the buyer.
  *
  * @package Thems\PayU
  */
@@ -10,19 +10,19 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Speaks for WooCommerce's orders in both directions.
+ * Builds PayU's order details from a WooCommerce order, and chooses the pages and messages that the buyer sees.
  */
 final class Buyer {
 
 	/**
-	 * The languages of PayU's page.
+	 * The languages that PayU's payment page supports.
 	 */
 	private const LANGUAGES = array( 'bg', 'cs', 'da', 'de', 'el', 'en', 'es', 'et', 'fi', 'fr', 'hr', 'hu', 'it', 'lt', 'lv', 'pl', 'pt', 'ro', 'ru', 'sk', 'sl', 'sr', 'sv', 'tr', 'uk' );
 
 	private const LONGEST_NAME = 255;
 
 	/**
-	 * Return what PayU wants to know besides the amount.
+	 * Return the `description`, `customerIp`, `buyer` and `products` fields of PayU's order request.
 	 *
 	 * @param \WC_Order $order The order.
 	 */
@@ -46,9 +46,9 @@ final class Buyer {
 	}
 
 	/**
-	 * Return the lines that PayU's page shows, which add up to the total.
+	 * Return the line items for PayU's page. They add up to the order total.
 	 *
-	 * Each has the quantity 1 and the whole line's price: prices of single pieces are rounded, and would add up to something else.
+	 * Each has quantity 1 and the line total as its price, because rounded unit prices would not add up.
 	 *
 	 * @param \WC_Order $order The order.
 	 */
@@ -71,10 +71,10 @@ final class Buyer {
 	}
 
 	/**
-	 * Return one line.
+	 * Return one line item.
 	 *
-	 * @param string $name  What people read.
-	 * @param int    $units Its price in the currency's lowest unit.
+	 * @param string $name  The display name.
+	 * @param int    $units The price in minor units.
 	 */
 	private static function line( string $name, int $units ): array {
 		return array(
@@ -85,7 +85,7 @@ final class Buyer {
 	}
 
 	/**
-	 * Return a text as long as PayU takes it.
+	 * Strip tags and truncate a text to PayU's length limit.
 	 *
 	 * @param string $text Any text.
 	 */
@@ -94,48 +94,48 @@ final class Buyer {
 	}
 
 	/**
-	 * Return the page after PayU's. The one that thanks also empties the cart, so it is not for those who have not paid.
+	 * Return the URL to show after PayU's page. The thank-you page empties the cart, so unpaid buyers must not get it.
 	 *
-	 * @param Payment        $payment The payment as it is known by now.
-	 * @param \WC_Order|null $order   Its order, if it is still there.
+	 * @param Payment        $payment The payment in its current state.
+	 * @param \WC_Order|null $order   Its order, or null if deleted.
 	 */
 	public static function page_after( Payment $payment, ?\WC_Order $order ): string {
 		if ( null === $order ) {
 			return wc_get_page_permalink( 'shop' );
 		}
 		if ( $order->needs_payment() && Return_Page::has_left( $payment ) ) {
-			wc_add_notice( __( 'You have not paid yet: PayU did not get your payment. You can try again here, or choose another way to pay.', 'thems-payu' ), 'error' );
+			wc_add_notice( __( 'You have not paid yet: PayU did not receive your payment. You can try again here, or choose another payment method.', 'thems-payu' ), 'error' );
 			return $order->get_checkout_payment_url();
 		}
 		return $order->get_checkout_order_received_url();
 	}
 
 	/**
-	 * Say it on the page after the order if the money has not arrived yet.
+	 * Replace the thank-you text while the payment is unconfirmed.
 	 *
-	 * @param string          $text  WooCommerce's thanks.
-	 * @param \WC_Order|false $order The order, if it is known who asks.
+	 * @param string          $text  WooCommerce's default text.
+	 * @param \WC_Order|false $order The order, or false if the visitor may not view it.
 	 */
 	public static function thanks( $text, $order ): string {
 		if ( ! $order instanceof \WC_Order || Gateway::ID !== $order->get_payment_method() || ! $order->has_status( 'pending' ) ) {
 			return (string) $text;
 		}
-		return esc_html__( 'Thank you. We have your order, and wait for PayU to confirm your payment. You get an e-mail as soon as it has arrived.', 'thems-payu' );
+		return esc_html__( 'Thank you. We have your order and are waiting for PayU to confirm your payment. You will get an email as soon as it arrives.', 'thems-payu' );
 	}
 
 	/**
-	 * Return what a buyer reads when a payment could not begin.
+	 * Return the message for a buyer whose payment could not be started.
 	 *
-	 * @param Failure $failure Why.
+	 * @param Failure $failure The cause.
 	 */
 	public static function sorry( Failure $failure ): string {
 		switch ( $failure->reason ) {
 			case Failure::BUSY:
-				return __( 'Your order is being worked on. Please try again in a moment.', 'thems-payu' );
+				return __( 'Your order is being updated. Please try again in a moment.', 'thems-payu' );
 			case Failure::UNREACHABLE:
-				return __( 'PayU cannot be reached at the moment. Nothing was paid, and your cart is as it was. Please try again in a few minutes, or choose another way to pay.', 'thems-payu' );
+				return __( 'PayU cannot be reached at the moment. Nothing was paid, and your cart is unchanged. Please try again in a few minutes, or choose another payment method.', 'thems-payu' );
 			default:
-				return __( 'This order cannot be paid through PayU. Nothing was paid, and your cart is as it was. Please choose another way to pay.', 'thems-payu' );
+				return __( 'This order cannot be paid through PayU. Nothing was paid, and your cart is unchanged. Please choose another payment method.', 'thems-payu' );
 		}
 	}
 }

@@ -1,6 +1,6 @@
 <?php
 /**
- * Says in words whether payments can work.
+ * The connection test on the settings page.
  *
  * @package Thems\PayU
  */
@@ -10,14 +10,14 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Asks PayU in the name of each point of sale, and this shop at the address for notifications.
+ * Checks each point of sale's credentials at PayU, and the shop's own notification URL.
  */
 final class Connection_Test {
 
 	private const ACTION = 'thems-payu-test';
 
 	/**
-	 * Return the button.
+	 * Return the HTML of the button that starts the test.
 	 */
 	public static function button(): string {
 		$address = wp_nonce_url( add_query_arg( self::ACTION, '1', Gateway::settings_url() ), self::ACTION );
@@ -26,20 +26,20 @@ final class Connection_Test {
 	}
 
 	/**
-	 * Show the result, if somebody has pressed the button.
+	 * Run the test and show its results, if the button was pressed.
 	 */
 	public static function show(): void {
 		if ( ! isset( $_GET[ self::ACTION ] ) || ! current_user_can( 'manage_woocommerce' ) ) {
 			return;
 		}
 		check_admin_referer( self::ACTION );
-		foreach ( self::run() as list( $is_well, $words ) ) {
-			printf( '<div class="notice inline notice-%s"><p>%s</p></div>', $is_well ? 'success' : 'error', esc_html( $words ) );
+		foreach ( self::run() as list( $passed, $message ) ) {
+			printf( '<div class="notice inline notice-%s"><p>%s</p></div>', $passed ? 'success' : 'error', esc_html( $message ) );
 		}
 	}
 
 	/**
-	 * Return for each thing that was tried whether it is well, and a sentence.
+	 * Run all checks and return a pair for each: whether it passed, and a message.
 	 *
 	 * @return array[]
 	 */
@@ -53,19 +53,19 @@ final class Connection_Test {
 	}
 
 	/**
-	 * Ask PayU whether it knows a point of sale.
+	 * Check that PayU accepts the credentials of a point of sale.
 	 *
 	 * @param Point_Of_Sale $pos The point of sale.
 	 */
 	private static function ask_payu( Point_Of_Sale $pos ): array {
 		try {
 			$ways = implode( ', ', ( new Client( $pos ) )->ways_to_pay() );
-			/* translators: 1: a POS ID, 2: a currency, 3: ways to pay. */
-			return array( true, sprintf( __( 'PayU knows the point of sale %1$s (%2$s). Buyers can pay by: %3$s.', 'thems-payu' ), $pos->id, $pos->currency, $ways ) );
+			/* translators: 1: a POS ID, 2: a currency, 3: payment methods. */
+			return array( true, sprintf( __( 'PayU accepts the point of sale %1$s (%2$s). Buyers can pay by: %3$s.', 'thems-payu' ), $pos->id, $pos->currency, $ways ) );
 		} catch ( Failure $failure ) {
 			if ( Failure::UNREACHABLE === $failure->reason ) {
-				/* translators: %s: what the server said. */
-				return array( false, sprintf( __( 'PayU cannot be reached from this server. Ask whoever runs it whether it may open HTTPS connections. (%s)', 'thems-payu' ), $failure->getMessage() ) );
+				/* translators: %s: an error message. */
+				return array( false, sprintf( __( 'PayU cannot be reached from this server. Ask its administrator whether outgoing HTTPS connections are allowed. (%s)', 'thems-payu' ), $failure->getMessage() ) );
 			}
 			if ( self::is_known_to_the_other( $pos ) ) {
 				return array(
@@ -82,7 +82,7 @@ final class Connection_Test {
 	}
 
 	/**
-	 * Whether somebody has mixed up the sandbox and real money.
+	 * Whether the credentials work in the other mode, which means that sandbox and live were mixed up.
 	 *
 	 * @param Point_Of_Sale $pos The point of sale.
 	 */
@@ -96,7 +96,7 @@ final class Connection_Test {
 	}
 
 	/**
-	 * Ask the shop at the address that PayU uses. A notification without a signature must be refused by this plugin, and by nobody else.
+	 * Check the notification URL: an unsigned notification must reach this plugin and be rejected there.
 	 *
 	 * @param Point_Of_Sale $pos The point of sale.
 	 */
@@ -109,12 +109,12 @@ final class Connection_Test {
 				'body'    => '{}',
 			)
 		);
-		$said    = is_wp_error( $answer ) ? $answer->get_error_message() : (string) wp_remote_retrieve_response_code( $answer );
+		$result  = is_wp_error( $answer ) ? $answer->get_error_message() : (string) wp_remote_retrieve_response_code( $answer );
 		if ( '{"payu":"signature"}' === wp_remote_retrieve_body( $answer ) ) {
-			/* translators: %s: an address. */
+			/* translators: %s: a URL. */
 			return array( true, sprintf( __( 'Notifications can arrive at %s, as far as this server can tell.', 'thems-payu' ), $address ) );
 		}
-		/* translators: 1: an address, 2: what was answered. */
-		return array( false, sprintf( __( 'Notifications would be lost: at %1$s, something else than this plugin answers (%2$s). Look for a plugin, firewall or password that closes the address.', 'thems-payu' ), $address, $said ) );
+		/* translators: 1: a URL, 2: an HTTP status or error message. */
+		return array( false, sprintf( __( 'Notifications would be lost: requests to %1$s do not reach this plugin (%2$s). Check for a plugin, firewall or password that blocks this URL.', 'thems-payu' ), $address, $result ) );
 	}
 }

@@ -1,6 +1,6 @@
 <?php
 /**
- * The way to pay that buyers choose.
+ * The payment gateway.
  *
  * @package Thems\PayU
  */
@@ -10,14 +10,14 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * WooCommerce's view of this plugin.
+ * PayU as a WooCommerce payment method.
  */
 class Gateway extends \WC_Payment_Gateway {
 
 	public const ID = 'thems_payu';
 
 	/**
-	 * Describe it to WooCommerce.
+	 * Set up the gateway's properties and settings.
 	 */
 	public function __construct() {
 		$this->id                 = self::ID;
@@ -32,14 +32,14 @@ class Gateway extends \WC_Payment_Gateway {
 	}
 
 	/**
-	 * Return the address of the settings.
+	 * Return the URL of the settings page.
 	 */
 	public static function settings_url(): string {
 		return admin_url( 'admin.php?page=wc-settings&tab=checkout&section=' . self::ID );
 	}
 
 	/**
-	 * Whether it is offered: there must be a point of sale for the currency. PayU is not asked while people only look.
+	 * Whether the gateway is offered, which needs a point of sale for the currency. Makes no request to PayU.
 	 */
 	public function is_available(): bool {
 		$order    = wc_get_order( absint( get_query_var( 'order-pay' ) ) );
@@ -48,24 +48,24 @@ class Gateway extends \WC_Payment_Gateway {
 	}
 
 	/**
-	 * Whether it still has to be set up before it can be switched on.
+	 * Whether the gateway must be configured before it can be enabled.
 	 */
 	public function needs_setup(): bool {
 		return array() === Settings::points_of_sale();
 	}
 
 	/**
-	 * Send a buyer to PayU.
+	 * Start a payment and redirect the buyer to PayU.
 	 *
 	 * @param int $order_id The order.
-	 * @throws \Exception With a sentence for the buyer. WooCommerce shows it, and leaves the cart as it is.
+	 * @throws \Exception With a message for the buyer. WooCommerce shows it and keeps the cart.
 	 */
 	public function process_payment( $order_id ): array {
 		$order = wc_get_order( $order_id );
 		try {
 			$address = Checkout::start( $order->get_id(), (string) $order->get_total(), $order->get_currency(), Buyer::details( $order ) );
 		} catch ( Failure $failure ) {
-			Log::write( 'error', "The payment of order $order_id could not begin: " . $failure->getMessage() );
+			Log::write( 'error', "The payment of order $order_id could not be started: " . $failure->getMessage() );
 			throw new \Exception( esc_html( Buyer::sorry( $failure ) ) );
 		}
 		return array(
@@ -75,11 +75,11 @@ class Gateway extends \WC_Payment_Gateway {
 	}
 
 	/**
-	 * Pay money back.
+	 * Refund an order in part or in full.
 	 *
 	 * @param int         $order_id The order.
-	 * @param string|null $amount   How much.
-	 * @param string      $reason   Why.
+	 * @param string|null $amount   The amount, such as 19.99.
+	 * @param string      $reason   The reason, shown to the buyer.
 	 * @return true|\WP_Error
 	 */
 	public function process_refund( $order_id, $amount = null, $reason = '' ) {
@@ -95,7 +95,7 @@ class Gateway extends \WC_Payment_Gateway {
 	}
 
 	/**
-	 * Save the settings, and say what was not saved.
+	 * Save the settings and show any validation errors.
 	 */
 	public function process_admin_options(): bool {
 		$is_saved = (bool) parent::process_admin_options();
@@ -106,20 +106,20 @@ class Gateway extends \WC_Payment_Gateway {
 	}
 
 	/**
-	 * Show the points of sale.
+	 * Return the HTML for the points of sale field.
 	 *
 	 * @param string $key  The field's name.
-	 * @param array  $data Its description.
+	 * @param array  $data The field definition.
 	 */
 	public function generate_points_of_sale_html( $key, $data ): string {
 		return Settings_Page::points_of_sale( $this->get_field_key( $key ), $data, (array) $this->get_option( $key, array() ) );
 	}
 
 	/**
-	 * Return the points of sale as they are to be stored.
+	 * Validate the submitted points of sale and return the rows to store.
 	 *
 	 * @param string $key   The field's name.
-	 * @param mixed  $value What the form has sent.
+	 * @param mixed  $value The submitted rows.
 	 */
 	public function validate_points_of_sale_field( $key, $value ): array {
 		return Settings_Page::read_points_of_sale( (array) $value, (array) $this->get_option( $key, array() ) );

@@ -1,6 +1,6 @@
 <?php
 /**
- * Follows what the shop does with orders whose payment is open.
+ * Order status changes that affect open payments.
  *
  * @package Thems\PayU
  */
@@ -10,12 +10,12 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Collects held money when an order goes on, and closes payments that nobody should make any more.
+ * Captures held money when an order proceeds, and cancels payments that are no longer needed.
  */
 final class Order_Watch {
 
 	/**
-	 * Listen to WooCommerce.
+	 * Register the WooCommerce hooks.
 	 */
 	public static function start(): void {
 		add_action( 'woocommerce_order_status_changed', array( self::class, 'follow' ), 10, 4 );
@@ -23,18 +23,18 @@ final class Order_Watch {
 	}
 
 	/**
-	 * Tell PayU what an order's new status means for its payments.
+	 * Capture or cancel an order's open payments to match its new status.
 	 *
 	 * @param int       $order_id The order.
 	 * @param string    $from     The old status.
-	 * @param string    $to       The new one.
+	 * @param string    $to       The new status.
 	 * @param \WC_Order $order    The order.
 	 */
 	public static function follow( $order_id, $from, $to, $order ): void {
 		$goes_on    = in_array( $to, array( 'processing', 'completed' ), true );
 		$needs_none = 'cancelled' === $to || ( Gateway::ID !== $order->get_payment_method() && ( $goes_on || 'on-hold' === $to ) );
 		if ( Lock::is_held( (int) $order_id ) || ( ! $goes_on && ! $needs_none ) ) {
-			return; // It is this plugin that has changed the order, or there is nothing to do.
+			return; // This plugin changed the status itself, or there is nothing to do.
 		}
 		foreach ( Payments::of_order( (int) $order_id ) as $payment ) {
 			if ( $payment->is_settled || '' === $payment->payu_id ) {
@@ -48,16 +48,16 @@ final class Order_Watch {
 					$order->add_order_note( __( 'The money that PayU holds is being collected.', 'thems-payu' ) );
 				}
 			} catch ( Failure $failure ) {
-				Log::write( 'warning', "Payment $payment->reference did not follow its order: " . $failure->getMessage() );
-				self::tell( $order, $payment );
+				Log::write( 'warning', "Payment $payment->reference could not be captured or cancelled: " . $failure->getMessage() );
+				self::add_failure_note( $order, $payment );
 			}
 		}
 	}
 
 	/**
-	 * Whether WooCommerce may cancel an order that has waited too long for its money: not if PayU says that it is coming.
+	 * Whether WooCommerce may cancel an unpaid order that timed out. Not while a payment is in progress at PayU.
 	 *
-	 * @param bool      $may   What WooCommerce thinks.
+	 * @param bool      $may   WooCommerce's own decision.
 	 * @param \WC_Order $order The order.
 	 */
 	public static function may_be_cancelled( $may, $order ): bool {
@@ -71,7 +71,7 @@ final class Order_Watch {
 			try {
 				$payment = Settlement::ask( $payment );
 			} catch ( Failure $failure ) {
-				return false; // Nobody knows, so it waits until the next time.
+				return false; // The status is unknown; retry on the next run.
 			}
 			if ( Payment::COMPLETED === $payment->status || ( ! $payment->is_settled && Payment::NEW_ONE !== $payment->status ) ) {
 				return false;
@@ -81,18 +81,18 @@ final class Order_Watch {
 	}
 
 	/**
-	 * Tell the shop's staff that PayU did not do what the order's new status means.
+	 * Add an order note that the capture or cancellation failed.
 	 *
 	 * @param \WC_Order $order   The order.
 	 * @param Payment   $payment Its payment.
 	 */
-	private static function tell( \WC_Order $order, Payment $payment ): void {
+	private static function add_failure_note( \WC_Order $order, Payment $payment ): void {
 		if ( Payment::HELD === $payment->status ) {
 			/* translators: %s: an amount with its currency. */
-			$note = __( 'PayU still holds %s: it was neither collected nor given back. Set the order on hold, and then to its new status once more, or do it in PayU\'s panel.', 'thems-payu' );
+			$note = __( 'PayU still holds %s: it was neither collected nor released. Put the order on hold and then set its new status again, or use PayU\'s panel.', 'thems-payu' );
 		} else {
 			/* translators: %s: an amount with its currency. */
-			$note = __( 'The buyer may still pay %s at PayU: the payment could not be closed. If the money arrives, you will be told.', 'thems-payu' );
+			$note = __( 'The buyer may still pay %s at PayU: the payment could not be cancelled. You will be notified if the money arrives.', 'thems-payu' );
 		}
 		$order->add_order_note( sprintf( $note, $payment->amount() ) );
 	}

@@ -1,6 +1,6 @@
 <?php
 /**
- * Refunds that the shop makes.
+ * Refunds issued from the shop.
  *
  * @package Thems\PayU
  */
@@ -10,19 +10,19 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Asks PayU to pay money back.
+ * Requests refunds from PayU.
  */
 final class Refunds {
 
 	/**
-	 * Pay back a part of an order, or all of it.
+	 * Refund an order in part or in full.
 	 *
-	 * Whatever goes wrong must be returned as an error: WooCommerce then takes the refund out of its books again. An Error that gets
-	 * through to it would leave the refund there, though no money has moved.
+	 * Every failure must be returned as a WP_Error, so that WooCommerce deletes its refund record. An uncaught Error
+	 * would leave the record in place although no money was refunded.
 	 *
 	 * @param int    $order_id The order.
-	 * @param string $amount   How much.
-	 * @param string $reason   Why.
+	 * @param string $amount   The amount, such as 19.99.
+	 * @param string $reason   The reason, shown to the buyer.
 	 * @return true|\WP_Error
 	 */
 	public static function make( int $order_id, string $amount, string $reason ) {
@@ -34,27 +34,27 @@ final class Refunds {
 			return new \WP_Error( 'thems_payu_refund', self::in_words( $failure ) );
 		} catch ( \Throwable $error ) {
 			Log::write( 'error', "Order $order_id could not be refunded: " . get_class( $error ) . '.' );
-			return new \WP_Error( 'thems_payu_refund', __( 'The refund failed because of a fault in the shop. Nothing was paid back. WooCommerce\'s log has more.', 'thems-payu' ) );
+			return new \WP_Error( 'thems_payu_refund', __( 'The refund failed because of an error in the shop. Nothing was refunded. See WooCommerce\'s log for details.', 'thems-payu' ) );
 		}
 	}
 
 	/**
-	 * Ask PayU, under the order's lock: two refunds at the same moment both pass WooCommerce's own check of what is left.
+	 * Send the refund request. Needs the order lock: two concurrent refunds both pass WooCommerce's balance check.
 	 *
 	 * @param int    $order_id The order.
-	 * @param string $amount   How much.
-	 * @param string $reason   Why.
-	 * @throws Failure If PayU refuses it, or it must not even be asked.
+	 * @param string $amount   The amount, such as 19.99.
+	 * @param string $reason   The reason, shown to the buyer.
+	 * @throws Failure If the refund is invalid or PayU rejects it.
 	 */
 	private static function ask_payu( int $order_id, string $amount, string $reason ): void {
 		$order   = wc_get_order( $order_id );
 		$payment = Payments::find( 'payu_id', $order->get_transaction_id() );
 		if ( null === $payment ) {
-			throw new Failure( Failure::UNAUTHORISED, 'Its payment is not known here.' );
+			throw new Failure( Failure::UNAUTHORISED, 'No payment is recorded for it.' );
 		}
 		$units = Money::units( $amount, $payment->currency );
 		if ( $units < 1 || Money::units( (string) $order->get_total_refunded(), $payment->currency ) > $payment->units ) {
-			throw new Failure( Failure::MONEY, "$amount is nothing, or more than is left." );
+			throw new Failure( Failure::MONEY, "$amount is zero or exceeds the refundable amount." );
 		}
 		$refund = self::newest( $order, $units, $payment );
 		$answer = Client::of( $payment )->refund(
@@ -71,10 +71,10 @@ final class Refunds {
 	}
 
 	/**
-	 * Return the refund that this is about. WooCommerce has saved it already, but does not say which one it is.
+	 * Return the matching WooCommerce refund, or null. WooCommerce has already saved it but does not pass its ID.
 	 *
 	 * @param \WC_Order $order   The order.
-	 * @param int       $units   The refund's amount.
+	 * @param int       $units   The refund's amount in minor units.
 	 * @param Payment   $payment The payment.
 	 */
 	private static function newest( \WC_Order $order, int $units, Payment $payment ): ?\WC_Order_Refund {
@@ -87,23 +87,23 @@ final class Refunds {
 	}
 
 	/**
-	 * Return what the shop's staff reads.
+	 * Return the error message for shop staff.
 	 *
-	 * @param Failure $failure Why it failed.
+	 * @param Failure $failure The cause.
 	 */
 	private static function in_words( Failure $failure ): string {
 		switch ( $failure->reason ) {
 			case Failure::UNREACHABLE:
-				return __( 'PayU did not answer, so it is not known whether the buyer gets the money. If so, the refund appears here by itself within some minutes. Only then, or if PayU\'s panel shows none, try again.', 'thems-payu' );
+				return __( 'PayU did not respond, so it is not known whether the buyer was refunded. If so, the refund will appear here within a few minutes. Wait for that, or check PayU\'s panel, before you try again.', 'thems-payu' );
 			case Failure::BUSY:
-				return __( 'Another request works on this order. Nothing was paid back. Try again in a moment.', 'thems-payu' );
+				return __( 'This order is being updated by another request. Nothing was refunded. Try again in a moment.', 'thems-payu' );
 			case Failure::MONEY:
-				return __( 'This amount cannot be paid back: it is zero, more than is left, or has more decimals than the currency.', 'thems-payu' );
+				return __( 'This amount cannot be refunded: it is zero, exceeds the remaining amount, or has too many decimals for the currency.', 'thems-payu' );
 			case Failure::UNAUTHORISED:
-				return __( 'The point of sale that this order was paid at is missing in the settings, or PayU does not accept its data. Nothing was paid back.', 'thems-payu' );
+				return __( 'This order\'s point of sale is missing from the settings, or PayU rejects its credentials. Nothing was refunded.', 'thems-payu' );
 			default:
-				/* translators: %s: PayU's own word, such as ERROR_VALUE_INVALID. */
-				return sprintf( __( 'PayU refused the refund (%s). Nothing was paid back.', 'thems-payu' ), $failure->word );
+				/* translators: %s: PayU's error code, such as ERROR_VALUE_INVALID. */
+				return sprintf( __( 'PayU refused the refund (%s). Nothing was refunded.', 'thems-payu' ), $failure->word );
 		}
 	}
 }

@@ -1,6 +1,6 @@
 <?php
 /**
- * The settings that the shop's owner sees.
+ * The gateway's settings page.
  *
  * @package Thems\PayU
  */
@@ -10,58 +10,58 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * The form's fields. Keys and secrets are never sent back to the browser: an empty field keeps what is stored.
+ * The form fields. Keys and secrets are never sent to the browser; an empty field keeps the stored value.
  */
 final class Settings_Page {
 
 	private const SECRETS = array( 'second_key', 'client_secret' );
 
 	/**
-	 * Return the fields as WooCommerce describes them.
+	 * Return the field definitions for WooCommerce's Settings API.
 	 */
 	public static function fields(): array {
 		return array(
 			'enabled'        => array(
-				'title'   => __( 'Switched on', 'thems-payu' ),
+				'title'   => __( 'Enabled', 'thems-payu' ),
 				'type'    => 'checkbox',
 				'label'   => __( 'Buyers can pay through PayU', 'thems-payu' ),
 				'default' => 'no',
 			),
 			'title'          => array(
-				'title'   => __( 'Name at the checkout', 'thems-payu' ),
+				'title'   => __( 'Title at checkout', 'thems-payu' ),
 				'type'    => 'safe_text',
 				'default' => __( 'Pay online (PayU)', 'thems-payu' ),
 			),
 			'description'    => array(
-				'title'   => __( 'Explanation at the checkout', 'thems-payu' ),
+				'title'   => __( 'Description at checkout', 'thems-payu' ),
 				'type'    => 'textarea',
-				'default' => __( 'By card, bank transfer or phone. You pay on PayU\'s page, and come back here.', 'thems-payu' ),
+				'default' => __( 'Pay by card, bank transfer or phone on PayU\'s page, then return here.', 'thems-payu' ),
 			),
 			'mode'           => array(
 				'title'       => __( 'Money', 'thems-payu' ),
 				'type'        => 'select',
 				'options'     => array(
-					'sandbox' => __( 'Sandbox: nobody pays', 'thems-payu' ),
+					'sandbox' => __( 'Sandbox: no real payments', 'thems-payu' ),
 					'live'    => __( 'Real money', 'thems-payu' ),
 				),
 				'default'     => 'sandbox',
-				'description' => __( 'PayU\'s sandbox has points of sale of its own.', 'thems-payu' ),
+				'description' => __( 'PayU\'s sandbox has its own points of sale.', 'thems-payu' ),
 			),
 			'points_of_sale' => array(
 				'title'       => __( 'Points of sale', 'thems-payu' ),
 				'type'        => 'points_of_sale',
 				'default'     => array(),
-				'description' => __( 'PayU\'s panel shows these data for each point of sale. Each takes one currency. To remove one, empty its POS ID.', 'thems-payu' ),
+				'description' => __( 'PayU\'s panel shows these details for each point of sale. Each accepts one currency. To remove one, clear its POS ID.', 'thems-payu' ),
 			),
 		);
 	}
 
 	/**
-	 * Return the table of points of sale, with an empty line for one more.
+	 * Return the HTML table of points of sale, with an empty row for adding one.
 	 *
-	 * @param string $name   The name of the form's field.
-	 * @param array  $data   The field's description.
-	 * @param array  $stored What is stored.
+	 * @param string $name   The form field's name.
+	 * @param array  $data   The field definition.
+	 * @param array  $stored The stored points of sale.
 	 */
 	public static function points_of_sale( string $name, array $data, array $stored ): string {
 		$columns = array(
@@ -96,11 +96,11 @@ final class Settings_Page {
 	}
 
 	/**
-	 * Return the points of sale as they are to be stored.
+	 * Validate the submitted points of sale and return the rows to store.
 	 *
-	 * @param array $sent   What the form has sent.
-	 * @param array $stored What is stored.
-	 * @throws \Exception With a sentence that WooCommerce shows, if something is missing. What is stored then stays.
+	 * @param array $sent   The submitted rows.
+	 * @param array $stored The stored rows.
+	 * @throws \Exception If a row is incomplete or repeats a currency. WooCommerce shows it and keeps the stored rows.
 	 */
 	public static function read_points_of_sale( array $sent, array $stored ): array {
 		$old  = array_column( $stored, null, 'id' );
@@ -119,7 +119,7 @@ final class Settings_Page {
 			$row['currency'] = strtoupper( $row['currency'] );
 			if ( ! ( new Point_Of_Sale( $row ) )->is_complete() || isset( $rows[ $row['currency'] ] ) ) {
 				/* translators: %s: a POS ID. */
-				throw new \Exception( sprintf( __( 'The point of sale %s was not saved: it needs a currency that no other one has, a second key and a client_secret.', 'thems-payu' ), $row['id'] ) ); // phpcs:ignore WordPress.Security.EscapeOutput.ExceptionNotEscaped -- WooCommerce does, when it shows it.
+				throw new \Exception( sprintf( __( 'The point of sale %s was not saved: it needs a unique currency, a second key and a client_secret.', 'thems-payu' ), $row['id'] ) ); // phpcs:ignore WordPress.Security.EscapeOutput.ExceptionNotEscaped -- WooCommerce escapes it on output.
 			}
 			$rows[ $row['currency'] ] = $row;
 		}

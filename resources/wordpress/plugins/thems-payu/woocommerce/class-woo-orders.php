@@ -10,22 +10,22 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Carries over to WooCommerce's orders what PayU has said. Everything is read anew under the lock: WooCommerce itself does not
- * notice when two requests complete an order, and an order object that was read before would undo the payment.
+ * Applies PayU's results to WooCommerce orders. Orders are always reloaded under the lock: WooCommerce does not
+ * detect two requests completing the same order, and saving a stale order object would undo the payment.
  */
 final class Woo_Orders implements Orders {
 
 	/**
-	 * The meta of a WooCommerce refund: PayU's number of it, and how it ended there.
+	 * Meta keys of a WooCommerce refund: PayU's refund ID, and its final status.
 	 */
 	public const REFUND_ID    = '_thems_payu_refund';
 	private const REFUND_DONE = '_thems_payu_refund_status';
 
 	/**
-	 * The money has arrived.
+	 * Mark the order as paid. Return an empty string, or a constant of Problems.
 	 *
-	 * @param Payment $payment What was paid.
-	 * @throws Failure If the order could not be made paid, so that PayU says it again.
+	 * @param Payment $payment The completed payment.
+	 * @throws Failure If the order could not be marked as paid, so that PayU resends the notification.
 	 */
 	public function paid( Payment $payment ): string {
 		$order = self::order( $payment );
@@ -33,44 +33,44 @@ final class Woo_Orders implements Orders {
 			return Problems::GONE;
 		}
 		if ( $order->get_transaction_id() === $payment->payu_id && $order->get_date_paid() ) {
-			// It went on while PayU held the money. Or a request died after it had made the order paid, and before it reduced the stock.
+			// The order proceeded while PayU held the money, or a request died before it reduced the stock.
 			wc_maybe_reduce_stock_levels( $order->get_id() );
 			return '';
 		}
-		$problem = self::why_not( $order, $payment );
+		$problem = self::find_problem( $order, $payment );
 		if ( '' !== $problem ) {
 			$this->hold( $payment, $problem );
 			return $problem;
 		}
 		$order->payment_complete( $payment->payu_id );
-		// Its answer says little, so look.
+		// The return value is unreliable, so reload the order and verify.
 		wp_cache_flush_runtime();
 		$order = self::order( $payment );
 		if ( null === $order || $order->get_transaction_id() !== $payment->payu_id || ! $order->get_date_paid() ) {
-			throw new Failure( Failure::DATABASE, "Order $payment->order_id could not be made paid." );
+			throw new Failure( Failure::DATABASE, "Order $payment->order_id could not be marked as paid." );
 		}
 		return '';
 	}
 
 	/**
-	 * PayU holds the money.
+	 * Put the order on hold until the authorised payment is captured.
 	 *
-	 * @param Payment $payment What is held.
+	 * @param Payment $payment The authorised payment.
 	 */
 	public function authorised( Payment $payment ): void {
 		$order = self::order( $payment );
 		if ( null !== $order && $order->needs_payment() ) {
 			/* translators: %s: an amount with its currency. */
-			$note = __( 'PayU holds %s for this order. To collect it, set the order to "Processing" or "Completed"; to give it back, cancel the order.', 'thems-payu' );
+			$note = __( 'PayU holds %s for this order. To collect it, set the order to "Processing" or "Completed"; to release it, cancel the order.', 'thems-payu' );
 			$order->set_transaction_id( $payment->payu_id );
 			$order->update_status( 'on-hold', sprintf( $note, $payment->amount() ) );
 		}
 	}
 
 	/**
-	 * The payment will not come any more.
+	 * Mark the order as failed because its payment was cancelled or has expired.
 	 *
-	 * @param Payment $payment What was not paid.
+	 * @param Payment $payment The cancelled payment.
 	 */
 	public function not_paid( Payment $payment ): void {
 		$order = self::order( $payment );
@@ -80,15 +80,15 @@ final class Woo_Orders implements Orders {
 	}
 
 	/**
-	 * PayU has paid money back, or could not.
+	 * Record the outcome of a refund. Return an empty string, or a constant of Problems.
 	 *
-	 * @param Payment $payment The payment that it was taken from.
-	 * @param Refund  $refund  What PayU says about the refund.
+	 * @param Payment $payment The refunded payment.
+	 * @param Refund  $refund  The refund as reported by PayU.
 	 */
 	public function refunded( Payment $payment, Refund $refund ): string {
 		$order = self::order( $payment );
 		if ( null === $order || $order->get_transaction_id() !== $payment->payu_id ) {
-			return $payment->problem; // The money never belonged to the order, or it is gone.
+			return $payment->problem; // The order was deleted, or this payment was never applied to it.
 		}
 		foreach ( $order->get_refunds() as $known ) {
 			if ( $known->get_meta( self::REFUND_ID ) === $refund->id ) {
@@ -99,10 +99,10 @@ final class Woo_Orders implements Orders {
 	}
 
 	/**
-	 * Keep an order for a person. One that is paid or cancelled stays as it is.
+	 * Put an order on hold for manual review. A paid or cancelled order only gets a note.
 	 *
 	 * @param Payment $payment The payment.
-	 * @param string  $problem One of the problems in Problems.
+	 * @param string  $problem A constant of Problems.
 	 */
 	public function hold( Payment $payment, string $problem ): void {
 		$order = self::order( $payment );
@@ -118,7 +118,7 @@ final class Woo_Orders implements Orders {
 	}
 
 	/**
-	 * Return the page that the buyer sees after PayU's page.
+	 * Return the URL to show the buyer after PayU's page.
 	 *
 	 * @param Payment $payment The payment.
 	 */
@@ -127,10 +127,10 @@ final class Woo_Orders implements Orders {
 	}
 
 	/**
-	 * Return the order, or null if somebody has deleted it.
+	 * Return the order, or null if it was deleted or trashed.
 	 *
 	 * @param Payment $payment One of its payments.
-	 * @throws Failure If the database does not answer.
+	 * @throws Failure If the database query fails.
 	 */
 	private static function order( Payment $payment ): ?\WC_Order {
 		global $wpdb;
@@ -143,31 +143,31 @@ final class Woo_Orders implements Orders {
 	}
 
 	/**
-	 * Return why money that has arrived does not make this order paid, or an empty text.
+	 * Return the problem that prevents this payment from completing the order, or an empty string.
 	 *
-	 * @param \WC_Order $order   The order as it is now.
-	 * @param Payment   $payment What was sent to PayU when the buyer went there.
+	 * @param \WC_Order $order   The current order.
+	 * @param Payment   $payment The payment as it was sent to PayU.
 	 */
-	private static function why_not( \WC_Order $order, Payment $payment ): string {
+	private static function find_problem( \WC_Order $order, Payment $payment ): string {
 		if ( $order->get_date_paid() || $order->has_status( 'refunded' ) ) {
 			return Problems::TWICE;
 		}
 		if ( $order->has_status( 'cancelled' ) ) {
 			return Problems::CANCELED;
 		}
-		// The shop may have fewer decimals now than when the buyer went to pay.
+		// The shop's number of decimals may have been reduced since the payment started.
 		$paid = round( (float) Money::amount( $payment->units, $payment->currency ), wc_get_price_decimals() );
 		return $order->get_currency() !== $payment->currency || $paid < round( (float) $order->get_total(), wc_get_price_decimals() )
 			? Problems::TOTAL : '';
 	}
 
 	/**
-	 * Write down how a refund ended that the order already has.
+	 * Record the final status of a refund that the order already has.
 	 *
 	 * @param \WC_Order        $order   The order.
 	 * @param \WC_Order_Refund $known   The refund in the shop.
 	 * @param Payment          $payment The payment.
-	 * @param Refund           $refund  What PayU says.
+	 * @param Refund           $refund  The refund as reported by PayU.
 	 */
 	private static function end_refund( \WC_Order $order, \WC_Order_Refund $known, Payment $payment, Refund $refund ): string {
 		if ( 'PENDING' === $refund->status || $known->get_meta( self::REFUND_DONE ) ) {
@@ -178,20 +178,20 @@ final class Woo_Orders implements Orders {
 		$amount = Money::amount( $refund->units, $refund->currency ) . " $refund->currency";
 		if ( 'FINALIZED' === $refund->status ) {
 			/* translators: %s: an amount with its currency. */
-			$order->add_order_note( sprintf( __( 'PayU has paid back %s.', 'thems-payu' ), $amount ) );
+			$order->add_order_note( sprintf( __( 'PayU has refunded %s.', 'thems-payu' ), $amount ) );
 			return $payment->problem;
 		}
 		/* translators: %s: an amount with its currency. */
-		$order->add_order_note( sprintf( __( 'PayU could not pay back %s, though the order shows this refund. Pay it back in PayU\'s panel, or delete the refund here.', 'thems-payu' ), $amount ) );
+		$order->add_order_note( sprintf( __( 'PayU could not refund %s, although the order shows this refund. Refund it in PayU\'s panel, or delete the refund here.', 'thems-payu' ), $amount ) );
 		return Problems::REFUND;
 	}
 
 	/**
-	 * Take over a refund that somebody made in PayU's panel.
+	 * Add a refund that was issued in PayU's panel to the order.
 	 *
 	 * @param \WC_Order $order   The order.
 	 * @param Payment   $payment The payment.
-	 * @param Refund    $refund  What PayU says.
+	 * @param Refund    $refund  The refund as reported by PayU.
 	 */
 	private static function add_refund( \WC_Order $order, Payment $payment, Refund $refund ): string {
 		$made = wc_create_refund(

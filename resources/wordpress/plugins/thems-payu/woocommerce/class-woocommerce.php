@@ -1,6 +1,6 @@
 <?php
 /**
- * The plugin's place in WooCommerce.
+ * The WooCommerce integration.
  *
  * @package Thems\PayU
  */
@@ -12,12 +12,12 @@ use Automattic\WooCommerce\Utilities\FeaturesUtil;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Tells WooCommerce what there is.
+ * Registers the gateway and its hooks with WooCommerce.
  */
 final class WooCommerce {
 
 	/**
-	 * Say that orders may be in their own tables, and that the checkout block is known.
+	 * Declare compatibility with High-Performance Order Storage (HPOS) and the checkout block.
 	 */
 	public static function declare_features(): void {
 		foreach ( array( 'custom_order_tables', 'cart_checkout_blocks' ) as $feature ) {
@@ -26,7 +26,7 @@ final class WooCommerce {
 	}
 
 	/**
-	 * Start what is particular about WooCommerce.
+	 * Register the WooCommerce-specific hooks.
 	 */
 	public static function start(): void {
 		add_filter( 'woocommerce_payment_gateways', static fn( array $known ): array => array_merge( $known, array( Gateway::class ) ) );

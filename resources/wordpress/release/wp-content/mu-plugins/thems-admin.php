@@ -1,31 +1,32 @@
 <?php
 /*
-Plugin Name: What staff see
-Description: Says where plugins and themes come from here, and spares people tasks that thems-jobs does.
+Plugin Name: Admin notices
+Description: Explains how plugins and themes are managed here, and hides tasks that thems-jobs handles.
 */
 
-const THEMS_LIST = 'Plugins and themes of this shop are on its list in git, and are the same on all its machines. '
-    . 'To add, update or remove one, change that list, or ask whoever looks after it; the next update brings it.';
+const THEMS_LIST = 'Plugins and themes of this shop are managed in git (site.yaml), and are the same on all its servers. '
+    . 'To add, update or remove one, edit that file or ask its maintainer. The next update deploys the change.';
 
-// These would ask for updates that WordPress installs by itself, and for a spare theme.
+// These Site Health tests recommend automatic updates and a fallback theme, which do not apply here.
 add_filter('site_status_tests', static function (array $tests): array {
     unset($tests['async']['background_updates'], $tests['direct']['plugin_theme_auto_updates'], $tests['direct']['theme_version']);
     return $tests;
 });
-// The balancers keep pages, and say so in a header of their own.
-add_filter('site_status_page_cache_supported_cache_headers', static fn(array $known): array => $known + [
-    'x-memory' => static fn(string $told): bool => in_array($told, ['HIT', 'STALE', 'UPDATING'], true),
-]);
-// "Please notify the site administrator", says WordPress to the administrator.
+// Site Health detects the page cache by its header. X-Memory is the former name, which older load balancers send.
+add_filter('site_status_page_cache_supported_cache_headers', static fn(array $known): array => array_merge($known, array_fill_keys(
+    ['x-cache-status', 'x-memory'],
+    static fn(string $status): bool => in_array($status, ['HIT', 'STALE', 'UPDATING'], true),
+)));
+// Hide the update nag, which tells even administrators to "notify the site administrator".
 add_action('admin_init', static fn() => remove_action('admin_notices', 'update_nag', 3));
 
-// The plugins page has no button that installs one, and the setup wizard sends the administrator to her administrator.
+// Explain why the plugins page has no install button, and replace the permissions error of WooCommerce's setup wizard.
 add_action('admin_notices', static function (): void {
     if (in_array(get_current_screen()?->id, ['plugins', 'themes', 'update-core'], true)) {
         printf('<div class="notice notice-info"><p>%s</p></div>', esc_html(THEMS_LIST));
     }
 });
 add_action('admin_enqueue_scripts', static fn() => wp_add_inline_script('wp-i18n', sprintf(
-    "wp.hooks.addFilter('i18n.gettext_woocommerce', 'thems/list', (said, text) => /permissions? to manage plugins/.test(text) ? %s : said);",
+    "wp.hooks.addFilter('i18n.gettext_woocommerce', 'thems/list', (translation, text) => /permissions? to manage plugins/.test(text) ? %s : translation);",
     wp_json_encode(THEMS_LIST)
 )));

@@ -1,12 +1,12 @@
 <?php
 /*
-Plugin Name: Mails
-Description: They leave through the relay in the platform file. One that cannot leave is kept in the database, and tried again.
+Plugin Name: Email queue
+Description: Sends email through the platform's SMTP relay. Undeliverable messages are queued in the database and retried.
 */
 
 namespace Thems\Mails;
 
-// Once a minute, one web machine runs what WordPress has scheduled (wp-cron.php), and then this.
+// Flush the queue after WP-Cron, which one web server runs every minute.
 add_action('init', static function (): void {
     if (wp_doing_cron()) {
         add_action('shutdown', static function (): void {
@@ -16,7 +16,7 @@ add_action('init', static function (): void {
     }
 });
 
-// WordPress uses a mailer that is there already. If a plugin has brought its own, mails are its business.
+// WordPress reuses an existing $phpmailer. If a plugin has set its own, leave email to that plugin.
 add_filter('pre_wp_mail', static function (mixed $done): mixed {
     global $phpmailer;
     if ($done === null && relay() && !$phpmailer) {
@@ -32,7 +32,7 @@ add_action('phpmailer_init', static function (object $mailer): void {
     }
 }, 0);
 
-/** Return the relay as HOST:PORT, or "". */
+/** Return the SMTP relay as HOST:PORT, or "" if none is configured. */
 function relay(): string
 {
     return settings()['mail_relay'] ?? '';

@@ -1,13 +1,13 @@
 <?php
 /*
-Plugin Name: PHP's sessions
-Description: Some plugins keep things in $_SESSION. All web machines must find them there, so they are in the database.
+Plugin Name: PHP sessions
+Description: Stores PHP sessions in the database, so that plugins that use $_SESSION work across all web servers.
 */
 
 session_set_save_handler(new class implements SessionHandlerInterface, SessionUpdateTimestampHandlerInterface {
     private function name(string $id): string
     {
-        return 'thems_session_' . hash('sha256', $id);  // whoever reads the database cannot take over a session
+        return 'thems_session_' . hash('sha256', $id);  // hashed, so that read access to the database cannot hijack a session
     }
 
     public function open(string $path, string $name): bool
@@ -39,7 +39,7 @@ session_set_save_handler(new class implements SessionHandlerInterface, SessionUp
 
     public function updateTimestamp(string $id, string $data): bool
     {
-        return true;  // nothing has changed, so nothing is written
+        return true;  // the data is unchanged, so skip the write
     }
 
     public function close(): bool
@@ -49,6 +49,6 @@ session_set_save_handler(new class implements SessionHandlerInterface, SessionUp
 
     public function gc(int $lifetime): int
     {
-        return 0;  // WordPress removes what is over
+        return 0;  // WordPress deletes expired transients
     }
 }, true);

@@ -1,10 +1,10 @@
 <?php
 /*
-Plugin Name: What the balancers are told
-Description: They limit robots, and cannot see who belongs to the shop, or what a form was. They keep these headers to themselves.
+Plugin Name: Rate limit hints
+Description: Tells the load balancers which requests come from staff, and which were logins or checkouts. They strip these headers.
 */
 
-// Logins and orders that they cannot recognize are counted all the same.
+// Count logins and checkouts that the load balancers cannot recognize from the request.
 $costly = [
     'wp_login_failed' => 'login', 'application_password_failed_authentication' => 'login',
     'woocommerce_before_checkout_process' => 'checkout', 'woocommerce_before_pay_action' => 'checkout',
@@ -13,21 +13,21 @@ foreach ($costly as $hook => $kind) {
     add_action($hook, static fn() => headers_sent() || header("X-Costly: $kind"));
 }
 
-// Prices for the country that somebody visits from are no page for all.
+// With geolocation, prices depend on the visitor's country, so pages must not be cached.
 add_action('send_headers', static function (): void {
     if (get_option('woocommerce_default_customer_address') === 'geolocation') {
         header('Vary: X-Forwarded-For', false);
     }
 });
 
-// Staff, and programs with valid keys, may do as much as their work takes. Only the login that came with the request counts:
-// plugins also act in somebody's name.
+// Exempt staff and API clients with valid keys from rate limits. Only the request's own login counts, because
+// plugins also switch the current user.
 (static function (int $came): void {
     add_filter('determine_current_user', static function (mixed $id) use (&$came): mixed {
         $came = (int) $id;
         return $id;
     }, PHP_INT_MAX);
-    // XML-RPC has name and password in each call.
+    // XML-RPC sends the credentials with each call.
     add_filter('authenticate', static function (mixed $user) use (&$came): mixed {
         $came = defined('XMLRPC_REQUEST') && $user instanceof WP_User ? $user->ID : $came;
         return $user;

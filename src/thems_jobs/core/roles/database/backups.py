@@ -1,4 +1,4 @@
-"""Backups of all data, by themselves and before anything risky: when one is due, who is copied, and who waits."""
+"""Database backups, on demand and before risky changes: when one is due, from which member, and which steps wait."""
 
 from collections.abc import Sequence
 
@@ -18,68 +18,67 @@ from thems_jobs.core.roles.database.members import (
     select_in_writer_view,
 )
 from thems_jobs.core.roles.database.retention import MAX_CLOCK_SKEW_S
-from thems_jobs.core.schema.platform import BackupConfig, Platform
+from thems_jobs.core.schema.database import BackupConfig
+from thems_jobs.core.schema.platform import Platform
 
-NO_FOLDER = (
-    "No backup is made before {what}: the platform file names no database.cluster.backup (docs/database-machines.md)."
-)
+NO_FOLDER = "No backup is made before {what}: database.cluster.backup is not set (docs/how-to/backup-and-restore.md)."
 
 
 def plan(platform: Platform, facts: Facts, since: float) -> Plan:
-    """Given a moment, return the backup to make, unless there is one from after it."""
+    """Return the plan for a backup, unless one exists from `since` (Unix time) on. Raise ValueError if unconfigured."""
     settings = get_cluster_config(platform)
     if settings is None or settings.backup is None:
-        raise ValueError("a backup on a platform that has no place for it")
+        raise ValueError("a backup needs database.cluster.backup")
     newest = facts.get(DatabaseFacts).backup
     if isinstance(newest, Backup) and since <= newest.at <= facts.at + MAX_CLOCK_SKEW_S:
-        return Plan(finding=f"Nothing to do: {newest.path} is new enough.")
+        return Plan(finding=f"Nothing to do: {newest.path} is recent enough.")
     source = _source(platform, facts, ())
     refusals = gates.check_record(platform, facts)
     if not source:
         down = cluster_gates.check_any_member(platform, facts, settings) or _check_split_brain(platform, facts)
-        return Plan(refusals=(*refusals, *down), finding="There is no database yet that could be copied.")
-    copied = _plan_backup_first(settings.backup, facts, Step(Action.BACKUP, source), ())
-    return Plan(copied.steps, (*refusals, *copied.refusals), copied.changes)
+        return Plan(refusals=(*refusals, *down), finding="There is no database to back up yet.")
+    fragment = _plan_backup_first(settings.backup, facts, Step(Action.BACKUP, source), ())
+    return Plan(fragment.steps, (*refusals, *fragment.refusals), fragment.changes)
 
 
 def _check_split_brain(platform: Platform, facts: Facts) -> list[Refusal]:
-    """There are members, but nobody can tell which half of the cluster has the shop's data."""
+    """Refuse if there are members, but it is unclear which partition has the shop's data."""
     names = [machine.name for machine in list_database_machines(platform, facts) if has_joined(facts, machine.name)]
     if not names:
         return []
     return [
         Refusal(
-            "galera-views-differ", ", ".join(names), "not all in one view, and which is the writer's is not clear",
-            "one view of the cluster", "Find out which ones have the newest data, and stop the others.",
+            "galera-views-differ", ", ".join(names), "different cluster views, and the writer's is unclear",
+            "one cluster view", "Find out which ones have the newest data, and stop the others.",
         )
     ]  # fmt: skip
 
 
 def plan_backup_before_removal(platform: Platform, facts: Facts, steps: Sequence[Step]) -> PlanFragment:
-    """Given a plan's steps, let serving members leave for good only after a fresh backup of a remaining member.
+    """Return a backup of a remaining member that must finish before serving members are drained, unless one is fresh.
 
-    Members that are already leaving continue, because their backup came first. Steps that add machines do not wait.
+    Members that are already draining continue, because their backup came first. Steps that add VMs do not wait.
     """
     settings = get_cluster_config(platform)
-    leaving = [step for step in steps if step.action is Action.WITHDRAW and _serves_as_member(platform, facts, step)]
+    leaving = [step for step in steps if step.action is Action.DRAIN and _serves_as_member(platform, facts, step)]
     if settings is None or not leaving:
         return PlanFragment()
     if settings.backup is None:
         return PlanFragment(warnings=(NO_FOLDER.format(what="database members leave"),))
     source = _source(platform, facts, steps)
-    if is_fresh(settings.backup, facts) or not source:  # if no member is left, the cluster's gates are closed
+    if is_fresh(settings.backup, facts) or not source:  # if no member is left, the cluster's gates refuse
         return PlanFragment()
-    going = {step.target for step in leaving}  # some of them come back
-    coming = [s for s in steps if s.action in (Action.SERVE, Action.RESTORE) and s.target not in going]
+    going = {step.target for step in leaving}  # some of them rejoin
+    coming = [s for s in steps if s.action in (Action.SERVE, Action.UNDRAIN) and s.target not in going]
     up = [step for step in coming if _of_tier(platform, step, settings.tier)]
-    copy = Step(Action.BACKUP, source, frozenset(step.key for step in up))
-    return _plan_backup_first(settings.backup, facts, copy, leaving)
+    backup = Step(Action.BACKUP, source, frozenset(step.key for step in up))
+    return _plan_backup_first(settings.backup, facts, backup, leaving)
 
 
 def plan_backup_before_bootstrap(platform: Platform, facts: Facts, made: Step) -> PlanFragment:
-    """Given the step that starts a cluster from a stopped machine's data, make it wait for a backup of that data.
+    """Return a backup of a stopped node's data that the bootstrap step `made` must wait for.
 
-    A backup's age does not matter here, only whether it has the very last transaction.
+    An existing backup suffices only if it has the very last transaction; its age does not matter.
     """
     settings = get_cluster_config(platform)
     folder = settings.backup if settings else None
@@ -91,37 +90,39 @@ def plan_backup_before_bootstrap(platform: Platform, facts: Facts, made: Step) -
     return _plan_backup_first(folder, facts, Step(Action.BACKUP, made.target, made.after), [made])
 
 
-def _plan_backup_first(folder: BackupConfig, facts: Facts, copy: Step, waiting: Sequence[Step]) -> PlanFragment:
-    order = Dependency(frozenset(step.key for step in waiting), frozenset({copy.key}), "all data is copied first")
-    source = facts.machines.get(copy.target)  # or one that the same plan creates first
-    change = Change("backup", copy.target, source.node if source else "", "all data is copied from it")
-    return PlanFragment((copy,), (order,), (change,), check_backup_storage(folder, facts, copy.target))
+def _plan_backup_first(folder: BackupConfig, facts: Facts, backup: Step, waiting: Sequence[Step]) -> PlanFragment:
+    order = Dependency(
+        frozenset(step.key for step in waiting), frozenset({backup.key}), "the database is backed up first"
+    )
+    source = facts.machines.get(backup.target)  # or one that the same plan creates first
+    change = Change("backup", backup.target, source.node if source else "", "the database is backed up from it")
+    return PlanFragment((backup,), (order,), (change,), check_backup_storage(folder, facts, backup.target))
 
 
 def is_fresh(folder: BackupConfig, facts: Facts) -> bool:
-    """True if the newest backup is good enough before a change now: of the members' cluster, and recent.
+    """Return whether the latest backup is of the current cluster and no older than `max_age_s`.
 
-    One from the future does not count: it was made with a wrong clock, and may be of any age.
+    A backup dated in the future does not count: it was made with a wrong clock, and may be of any age.
     """
     newest = facts.get(DatabaseFacts).backup
     if not isinstance(newest, Backup):
         return False
-    answers = [member_status(facts, name) for name in facts.machines if has_joined(facts, name)]
+    statuses = [member_status(facts, name) for name in facts.machines if has_joined(facts, name)]
     age_s = facts.at - newest.at
-    return {newest.uuid} == {m.uuid for m in answers if m} and -MAX_CLOCK_SKEW_S <= age_s <= folder.fresh_s
+    return {newest.uuid} == {m.uuid for m in statuses if m} and -MAX_CLOCK_SKEW_S <= age_s <= folder.max_age_s
 
 
 def check_backup_storage(place: BackupConfig, facts: Facts, machine: str) -> tuple[Refusal, ...]:
-    """Given the machine to back up, return why no copy can be kept. Steps that do not wait for this may go on."""
+    """Refuse the backup of `machine` if the backup storage is unusable. Steps that do not wait for it may continue."""
     newest = facts.get(DatabaseFacts).backup
     if not isinstance(newest, Unknown):
         return ()
-    reference, required = "backup-folder", "a folder that this account can write to"
+    reference, required = "backup-folder", "a directory that this account can write to"
     remedy = "Mount it, correct its permissions"
     if place.bucket:
-        reference, required = "backup-bucket", "a bucket that answers"
-        remedy = "See what is wrong with the object store"
-    remedy += ", or name another place in the platform file (database.cluster.backup)."
+        reference, required = "backup-bucket", "a reachable bucket"
+        remedy = "Check the object storage"
+    remedy += ", or set another location in the platform file (database.cluster.backup)."
     return (Refusal(reference, str(place), newest.reason, required, remedy, machine),)
 
 
@@ -135,12 +136,11 @@ def _serves_as_member(platform: Platform, facts: Facts, step: Step) -> bool:
 
 
 def _source(platform: Platform, facts: Facts, steps: Sequence[Step]) -> str:
-    """Return the machine to back up, or "": the last remaining one that serves by then and is not the writer, because
-    the first ones in the proxies' lists are the next writers."""
+    """Return the member to back up, or "". Prefer the highest-numbered non-writer: low numbers are the next writers."""
     settings = get_cluster_config(platform)
     if settings is None:
         return ""
-    going = {Action.WITHDRAW, Action.RETIRE, Action.LEAVE, Action.STOP, Action.DESTROY, Action.AWAIT_DESTROY}
+    going = {Action.DRAIN, Action.REMOVE_BACKEND, Action.LEAVE, Action.STOP, Action.DESTROY, Action.AWAIT_DESTROY}
     leaving = {step.target for step in steps if step.action in going}
     coming = {s.target for s in steps if s.action is Action.SERVE and _of_tier(platform, s, settings.tier)}
     there = {

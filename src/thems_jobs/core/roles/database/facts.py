@@ -1,4 +1,4 @@
-"""What was seen of the database: its members, its proxies, and the newest copy of its data."""
+"""The observed state of the database: its members, its proxies, and its backups."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -8,7 +8,7 @@ from thems_jobs.core.facts import Unknown
 
 @dataclass(frozen=True)
 class Member:
-    """What one database machine reports about itself; None is a fact that it did not report.
+    """The status that one database node reports. None means that it did not report the value.
 
     Rates apply to the window between two samples. wsrep values keep the vendor's names and numbers.
     """
@@ -24,14 +24,14 @@ class Member:
     switches: Mapping[str, str]  # the variables that can take it out of service
     receive_queue: float | None  # mean of the window, in write sets
     flow_control_ratio: float | None  # of the window
-    window_s: float  # at least as long as configured; it may have started with an earlier look
-    busy: tuple[str, ...] | None  # "backup of …", "schema change …"
+    window_s: float  # at least as long as configured; it may have started with an earlier poll
+    busy: tuple[str, ...] | None  # running operations: "backup of …", "schema change …"
     seqno: int | None  # wsrep_last_committed
     gcache_downto: int | None  # wsrep_local_cached_downto, the oldest write set that it still has; None: none yet
     gcache_bytes: int | None  # gcache.size
-    # Of the whole cluster, as seen by this member; the higher of the window's and its lifetime's rate.
+    # Cluster-wide write rate as seen by this member: the higher of the window's and its lifetime's.
     write_bytes_s: float | None
-    data_bytes: int | None  # the size of a full copy
+    data_bytes: int | None  # the size of an SST
     connections: int | None  # the shop's sessions, except those idle for long
     version: str = ""
     resend_s: float | None = None  # the longer of evs.keepalive_period and evs.join_retrans_period
@@ -45,32 +45,32 @@ class MemberState:
     uuid: str
     seqno: int
     view: str  # member, bootstrapped or none
-    version: str = ""  # of its program
-    emptied_for: str = ""  # the copy for which its data was removed last: what it has now came after that
-    emptied_at: float = 0.0
+    version: str = ""  # of the database server
+    emptied_for: str = ""  # the backup for whose restore it was last wiped
+    emptied_at: float = 0.0  # Unix time of that wipe
 
 
 @dataclass(frozen=True)
 class Backup:
-    """A complete copy of the database's data in the platform's backup folder."""
+    """A complete database backup in the platform's backup storage."""
 
-    at: float  # unix time at which it was complete
+    at: float  # Unix time of completion
     member: str
     uuid: str
     seqno: int  # the last transaction in it
     path: str = ""
-    proved_at: float | None = None  # when a database was last started from it, to see whether it is any good
+    proved_at: float | None = None  # Unix time of its last successful restore test
     size: int = field(default=0, compare=False)  # bytes
 
     @property
     def name(self) -> str:
-        """Member and time, as it is called wherever it is kept."""
+        """The file name without directory and extensions: member and time."""
         return self.path.rpartition("/")[2].partition(".")[0]
 
 
 @dataclass(frozen=True)
 class Backend:
-    """A database machine, as seen by one proxy."""
+    """A database node as seen by one proxy."""
 
     address: str
     status: str  # up, down or drained
@@ -79,51 +79,51 @@ class Backend:
 
 @dataclass(frozen=True)
 class Proxy:
-    """One database proxy's answer. `writer` is the machine that gets all writes, or "" if none does."""
+    """One database proxy's state. `writer` is the member that gets all writes, or "" if none does."""
 
     writer: str
     backends: Mapping[str, Backend]
-    holds: tuple[str, ...] = ()  # VRRP addresses
+    holds: tuple[str, ...] = ()  # the VIPs that it holds
     generation: str = ""
-    besides: tuple[str, ...] = ()  # other members that still get writes, from sessions that stayed there
-    wrong: str = ""  # which of its settings is wrong
+    besides: tuple[str, ...] = ()  # other members that still get writes, from lingering sessions
+    wrong: str = ""  # description of an incorrect setting; "": none
 
 
 @dataclass(frozen=True)
 class Cluster:
-    """The database cluster: the machines that should be members now, and its proxies, each with its own answer."""
+    """The Galera cluster: the state of each VM that should be a member now, and of each proxy, by VM name."""
 
     members: Mapping[str, Member | Unknown]
     proxies: Mapping[str, Proxy | Unknown]
-    vip_holders: tuple[str, ...]  # proxies that have the VRRP address
-    hosts: Mapping[str, str]  # Proxmox node by machine, including one that is to be added
+    vip_holders: tuple[str, ...]  # proxies that hold the VIP
+    hosts: Mapping[str, str]  # Proxmox node by VM name, including one that is to be added
     nodes: tuple[str, ...]  # Proxmox nodes that could take a member
     expected: int  # how many members the cluster should have now
     moving: tuple[str, ...] = ()  # joining or leaving: the cluster may already, or still, count them
-    arriving: Mapping[str, Member | Unknown] = field(default_factory=dict)  # the answers of those that are running
+    arriving: Mapping[str, Member | Unknown] = field(default_factory=dict)  # status of the running `moving` VMs
     being_backed_up: frozenset[str] = frozenset()  # members that this run is backing up right now
     proxies_not_serving: Mapping[str, Proxy | Unknown] = field(default_factory=dict)  # proxies that do not serve (yet)
 
 
 @dataclass(frozen=True)
 class PasswordState:
-    """How far the members' accounts are behind the platform's passwords, by the accounts' names."""
+    """The database accounts whose password rotation is incomplete, by account name."""
 
-    refused: frozenset[str] = frozenset()  # they do not accept their present password yet
-    old: frozenset[str] = frozenset()  # they accept an earlier one, too
+    refused: frozenset[str] = frozenset()  # the current password is not accepted yet
+    old: frozenset[str] = frozenset()  # a previous password is still accepted
 
 
 @dataclass(frozen=True)
 class DatabaseFacts:
-    """What was seen of the databases, and of the copies of their data.
+    """The observed state of the database and its backups.
 
-    `all_standings` and `copies` are there if the job asks for them: whoever goes back to a copy needs them all.
+    `all_member_states` and `backups` are filled only if the job requests them, as `restore` does.
     """
 
-    cluster: Cluster | None = None  # None: not asked, or none that is ours
-    seen_at: float = 0.0  # when the cluster was asked
-    member_states: Mapping[str, MemberState | Unknown] = field(default_factory=dict)  # of those that do not answer SQL
+    cluster: Cluster | None = None  # None: not queried, or the platform runs no cluster
+    seen_at: float = 0.0  # Unix time of the query
+    member_states: Mapping[str, MemberState | Unknown] = field(default_factory=dict)  # nodes unreachable by SQL
     passwords: PasswordState = PasswordState()
-    backup: Backup | Unknown | None = None  # the newest complete copy; Unknown: its place cannot be used
+    backup: Backup | Unknown | None = None  # the latest; Unknown: the backup storage is unusable
     all_member_states: Mapping[str, MemberState | Unknown] = field(default_factory=dict)
     backups: tuple[Backup, ...] = ()  # newest first

@@ -1,4 +1,4 @@
-"""What the database cluster and its proxies look like after a step has succeeded."""
+"""Prediction of the state of the Galera cluster and its proxies after a step has succeeded."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -29,7 +29,7 @@ from thems_jobs.core.roles.database.members import (
 from thems_jobs.core.roles.database.rejoin import format_position
 from thems_jobs.core.schema.platform import Platform
 
-NEW_UUID = "11111111-2222-3333-4444-555555555555"  # of a cluster that is made in the model
+NEW_UUID = "11111111-2222-3333-4444-555555555555"  # placeholder for a cluster that is yet to be bootstrapped
 NOT_STARTED = Unknown("it was not started")
 
 MemberStatuses = Mapping[str, Member | Unknown]
@@ -37,7 +37,7 @@ Proxies = Mapping[str, Proxy | Unknown]
 
 
 def predict(platform: Platform, facts: Facts, step: Step, _before: Machine | None) -> Facts:
-    """Given the facts with a step's effect on its machine, add its effect on the database."""
+    """Return the facts with the database as it will be after the step succeeds."""
     facts, name = _predict_member_states(facts, step), step.target
     known = facts.get(DatabaseFacts)
     cluster = known.cluster
@@ -46,91 +46,91 @@ def predict(platform: Platform, facts: Facts, step: Step, _before: Machine | Non
         facts = replace(facts, machines={**facts.machines, name: machine})
     if step.action is Action.BACKUP:
         return facts.updated(replace(known, backup=_predict_backup(facts, name)))
-    if step.action is Action.ACCEPT:
+    if step.action is Action.ADD_PASSWORD:
         return facts.updated(replace(known, passwords=PasswordState(old=known.passwords.refused | known.passwords.old)))
-    if step.action is Action.REVOKE:
+    if step.action is Action.REVOKE_PASSWORD:
         return facts.updated(replace(known, passwords=PasswordState()))
-    if step.action is Action.PROVE and isinstance(known.backup, Backup):
+    if step.action is Action.VERIFY_BACKUP and isinstance(known.backup, Backup):
         return facts.updated(replace(known, backup=replace(known.backup, proved_at=facts.at)))
     if cluster is None:
         return facts
     tier = find_tier(platform, name) or ""
-    answers: MemberStatuses = {**cluster.members, **cluster.arriving}
+    statuses: MemberStatuses = {**cluster.members, **cluster.arriving}
     proxies: Proxies = cluster.proxies
     if is_database(platform, tier):
-        if step.action is Action.RESTORE and choose_writer(platform, facts) == name:
+        if step.action is Action.UNDRAIN and choose_writer(platform, facts) == name:
             proxies = {key: replace(p, writer=name) if isinstance(p, Proxy) else p for key, p in proxies.items()}
         else:
-            answers, proxies = _predict_member(platform, answers, proxies, step)
+            statuses, proxies = _predict_member(platform, statuses, proxies, step)
     elif is_proxy(platform, tier):
         proxies = _predict_proxy(platform, proxies, step)
-    now = build_cluster(platform, facts, _in_one_view(answers), _with_writers(proxies))
+    now = build_cluster(platform, facts, _in_one_view(statuses), _with_writers(proxies))
     return facts.updated(replace(known, cluster=now))
 
 
 def _predict_member_states(facts: Facts, step: Step) -> Facts:
-    """Where all databases are asked through their machines, return the facts with what this one says after a step."""
+    """Return the facts with `all_member_states` and `backups` updated for the step, if the job observes them."""
     known = facts.get(DatabaseFacts)
-    seen, copies, now = known.all_member_states, known.backups, known.all_member_states.get(step.target)
+    seen, backups, now = known.all_member_states, known.backups, known.all_member_states.get(step.target)
     if not isinstance(now, MemberState):
         return facts
-    loaded = next((copy for copy in copies if copy.name == step.note), None)
+    loaded = next((backup for backup in backups if backup.name == step.note), None)
     running = next((s for s in seen.values() if isinstance(s, MemberState) and s.running), now)
     match step.action:
-        case Action.HALT:
+        case Action.STOP_DB:
             now = replace(now, running=False, view="none")
         case Action.BACKUP:
-            copies = (Backup(facts.at, step.target, now.uuid, now.seqno, f"/{step.target}-now.tar.gz"), *copies)
-        case Action.EMPTY:
-            copy = step.note.partition(" for ")[2]
-            now = replace(now, uuid=NIL_UUID, seqno=-1, emptied_for=copy, emptied_at=facts.at)
-        case Action.LOAD if loaded:
+            backups = (Backup(facts.at, step.target, now.uuid, now.seqno, f"/{step.target}-now.tar.gz"), *backups)
+        case Action.WIPE_DB:
+            backup = step.note.partition(" for ")[2]
+            now = replace(now, uuid=NIL_UUID, seqno=-1, emptied_for=backup, emptied_at=facts.at)
+        case Action.RESTORE_DB if loaded:
             now = replace(now, uuid=loaded.uuid, seqno=loaded.seqno)
         case Action.BOOTSTRAP | Action.AWAIT_SYNC:
             now = replace(now, running=True, view="member", uuid=running.uuid, seqno=running.seqno)
-    return facts.updated(replace(known, all_member_states={**seen, step.target: now}, backups=copies))
+    return facts.updated(replace(known, all_member_states={**seen, step.target: now}, backups=backups))
 
 
 def _predict_backup(facts: Facts, name: str) -> Backup:
-    """Given the machine that was copied, return its backup."""
-    member, standing = member_status(facts, name), facts.get(DatabaseFacts).member_states.get(name)
+    """Return the backup that will be made of this node."""
+    member, state = member_status(facts, name), facts.get(DatabaseFacts).member_states.get(name)
     if member is not None:
         return Backup(facts.at, name, member.uuid or "", member.seqno or 0)
-    stood = standing if isinstance(standing, MemberState) else MemberState(False, "", 0, "none")
-    return Backup(facts.at, name, stood.uuid, stood.seqno)
+    position = state if isinstance(state, MemberState) else MemberState(False, "", 0, "none")
+    return Backup(facts.at, name, position.uuid, position.seqno)
 
 
 def _predict_member(
-    platform: Platform, answers: MemberStatuses, proxies: Proxies, step: Step
+    platform: Platform, statuses: MemberStatuses, proxies: Proxies, step: Step
 ) -> tuple[MemberStatuses, Proxies]:
     name = step.target
     match step.action:
         case Action.BOOTSTRAP | Action.AWAIT_SYNC:
-            donors = [other for other, seen in answers.items() if isinstance(seen, Member) and seen.state == DONOR]
-            answers = {
-                **answers,
-                name: _synced(len(answers)),
-                **{donor: _predict_donor_done(answers[donor]) for donor in donors},
+            donors = [other for other, seen in statuses.items() if isinstance(seen, Member) and seen.state == DONOR]
+            statuses = {
+                **statuses,
+                name: _synced(len(statuses)),
+                **{donor: _predict_donor_done(statuses[donor]) for donor in donors},
             }
             proxies = {key: _with_up(proxy, donors) for key, proxy in proxies.items()}
-        case Action.START | Action.LEAVE | Action.HALT | Action.AWAIT_STOP:
-            answers = {**answers, name: NOT_STARTED}
+        case Action.START | Action.LEAVE | Action.STOP_DB | Action.AWAIT_STOP:
+            statuses = {**statuses, name: NOT_STARTED}
         case Action.AWAIT_DESTROY:
-            answers = {other: answer for other, answer in answers.items() if other != name}
-        case Action.ADMIT | Action.SERVE | Action.RESTORE | Action.AWAIT_UP:
-            seen = "down" if step.action in (Action.ADMIT, Action.RESTORE) else "up"
+            statuses = {other: status for other, status in statuses.items() if other != name}
+        case Action.ADD_BACKEND | Action.SERVE | Action.UNDRAIN | Action.AWAIT_HEALTHY:
+            seen = "down" if step.action in (Action.ADD_BACKEND, Action.UNDRAIN) else "up"
             proxies = _set_backend(proxies, name, Backend(get_address(platform, name), seen, 0))
-        case Action.WITHDRAW:
+        case Action.DRAIN:
             known = any(isinstance(proxy, Proxy) and name in proxy.backends for proxy in proxies.values())
             drained = Backend(get_address(platform, name), "drained", 0)
             proxies = _set_backend(proxies, name, drained if known else None)
-        case Action.RETIRE:
+        case Action.REMOVE_BACKEND:
             proxies = _set_backend(proxies, name, None)
-    return answers, proxies
+    return statuses, proxies
 
 
 def _predict_donor_done(donor: Member | Unknown) -> Member | Unknown:
-    """Return a donor as it is when it has given its data."""
+    """Return a donor's status after the state transfer."""
     return replace(donor, state=SYNCED, busy=()) if isinstance(donor, Member) else donor
 
 
@@ -143,7 +143,7 @@ def _with_up(proxy: Proxy | Unknown, names: Sequence[str]) -> Proxy | Unknown:
 
 
 def _synced(index: int) -> Member:
-    """Return the answer of a healthy member."""
+    """Return the status of a healthy member."""
     return Member(
         status="Primary", uuid=NEW_UUID, view=1, size=1, index=index, state=SYNCED,
         connected=True, ready=True, switches=PERCONA_IN_SERVICE, receive_queue=0.0, flow_control_ratio=0.0,
@@ -153,21 +153,21 @@ def _synced(index: int) -> Member:
     )  # fmt: skip
 
 
-def _in_one_view(answers: MemberStatuses) -> MemberStatuses:
-    """Given members, return them as one cluster: each knows its size and has its own index."""
+def _in_one_view(statuses: MemberStatuses) -> MemberStatuses:
+    """Return the Primary members in one view, each with the cluster's size and its own index."""
     there = {
-        name: answer for name, answer in answers.items() if isinstance(answer, Member) and answer.status == "Primary"
+        name: status for name, status in statuses.items() if isinstance(status, Member) and status.status == "Primary"
     }
-    names, known = list(there), next((answer.uuid for answer in there.values() if answer.uuid != NEW_UUID), NEW_UUID)
+    names, known = list(there), next((status.uuid for status in there.values() if status.uuid != NEW_UUID), NEW_UUID)
     return {
-        name: replace(answer, size=len(there), index=names.index(name), view=1, uuid=known)
-        if isinstance(answer, Member) and name in there else answer
-        for name, answer in answers.items()
+        name: replace(status, size=len(there), index=names.index(name), view=1, uuid=known)
+        if isinstance(status, Member) and name in there else status
+        for name, status in statuses.items()
     }  # fmt: skip
 
 
 def _set_backend(proxies: Proxies, name: str, backend: Backend | None) -> Proxies:
-    """Return the proxies with this machine as given, or without it (None)."""
+    """Return the proxies with this backend set, or removed if it is None."""
     changed: dict[str, Proxy | Unknown] = {}
     for proxy_name, proxy in proxies.items():
         if isinstance(proxy, Proxy):
@@ -178,7 +178,7 @@ def _set_backend(proxies: Proxies, name: str, backend: Backend | None) -> Proxie
 
 
 def _with_writers(proxies: Proxies) -> Proxies:
-    """Return the proxies with the first machine that is up as the writer."""
+    """Return the proxies with each unusable writer replaced by the first backend that is up."""
     changed: dict[str, Proxy | Unknown] = {}
     for name, proxy in proxies.items():
         if isinstance(proxy, Proxy):
@@ -190,19 +190,19 @@ def _with_writers(proxies: Proxies) -> Proxies:
 
 
 def _predict_proxy(platform: Platform, proxies: Proxies, step: Step) -> Proxies:
-    """A new proxy gets its peers' list; when one leaves, a peer takes over its address."""
+    """Return the proxies after the step. A new one copies its peers' backend list; a peer takes over a freed VIP."""
     name, settings = step.target, get_cluster_config(platform)
-    address = settings.address if settings else ""
+    address = settings.vip if settings else ""
     others = {other: proxy for other, proxy in proxies.items() if other != name}
     if step.action is Action.SERVE and not isinstance(proxies.get(name), Proxy):
         serving = [proxy for proxy in others.values() if isinstance(proxy, Proxy)]
         held = any(address in proxy.holds for proxy in serving)
         first = serving[0] if serving else Proxy("", {})
         return {**others, name: replace(first, holds=() if held else (address,))}
-    if step.action in (Action.WITHDRAW, Action.AWAIT_DESTROY):
+    if step.action in (Action.DRAIN, Action.AWAIT_DESTROY):
         peers = {other: proxy for other, proxy in others.items() if isinstance(proxy, Proxy)}
-        heir = next(iter(peers), "")
-        if heir and not any(address in proxy.holds for proxy in peers.values()):
-            return {**others, heir: replace(peers[heir], holds=(address,))}
+        successor = next(iter(peers), "")
+        if successor and not any(address in proxy.holds for proxy in peers.values()):
+            return {**others, successor: replace(peers[successor], holds=(address,))}
         return others
     return proxies

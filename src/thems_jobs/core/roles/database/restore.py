@@ -1,7 +1,7 @@
-"""Going back to a backup: the steps that replace the data of all members with that of one copy.
+"""Database restore: the steps that replace the data of all members with that of one backup.
 
-The present data is copied first. Each machine knows for which copy it was emptied last. So an interrupted run goes on
-where it was, and nothing is taken away that was written after the cluster came back.
+The current data is backed up first. Each node records the backup for which it was last wiped. An interrupted restore
+therefore resumes where it stopped, and never deletes what was written after the cluster came back.
 """
 
 from collections.abc import Mapping, Sequence
@@ -17,37 +17,37 @@ from thems_jobs.core.rules import TierUsage
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import format_local_iso
 
-MAX_BACKUPS_LISTED = 10  # of the newest copies, in a refusal
+MAX_BACKUPS_LISTED = 10  # in a refusal, newest first
 
 
 def plan(platform: Platform, facts: Facts, wanted: str, since: float) -> Plan:
-    """Given the name of a copy, return the remaining steps until all members have its data and what came after it.
+    """Return the remaining steps to restore the backup named `wanted`. Raise ValueError if there is no cluster.
 
-    Machines that were emptied for it before `since` are emptied again.
+    Nodes that were wiped for it before `since` (Unix time) are wiped again.
     """
     settings = members.get_cluster_config(platform)
     if settings is None:
         raise ValueError("restore was run on a platform without a database cluster")
     known = facts.get(DatabaseFacts)
-    copy = next((copy for copy in known.backups if copy.name == wanted), None)
-    if copy is None:
+    backup = next((backup for backup in known.backups if backup.name == wanted), None)
+    if backup is None:
         return Plan(refusals=(_unspecified_backup_refusal(facts, wanted),))
     names = sorted(
         (machine.name for machine in facts.list_machines(settings.tier) if machine.exists), key=parse_machine_number
     )
-    told = {name: known.all_member_states.get(name, Unknown(NOT_RUNNING)) for name in names}
-    seen = {name: standing for name, standing in told.items() if isinstance(standing, MemberState)}
+    reported = {name: known.all_member_states.get(name, Unknown(NOT_RUNNING)) for name in names}
+    seen = {name: state for name, state in reported.items() if isinstance(state, MemberState)}
     refusals = gates.check_quorum(facts) + gates.check_record(platform, facts) + gates.check_unmanaged_vms(facts)
     refusals += gates.refuse_unreachable_vms(list_unreachable_vms(platform, facts, settings.tier))
     refusals += [
-        _unreadable_refusal(name, standing.reason) for name, standing in told.items() if isinstance(standing, Unknown)
+        _unreadable_refusal(name, state.reason) for name, state in reported.items() if isinstance(state, Unknown)
     ]
     hidden = [vm for vm in facts.unreachable_vms if vm.kept and find_tier(platform, vm.name) == settings.tier]
     refusals += [_unreadable_refusal(vm.name, vm.why) for vm in hidden]
     old = {name: s for name, s in seen.items() if s.emptied_for != wanted or s.emptied_at < since}
-    emptied = _plan_wipe(copy, old, known.backups)
-    new = {name: standing for name, standing in seen.items() if name not in old}
-    started = _steps_to_start(facts, copy, new, next(iter(seen), ""))
+    emptied = _plan_wipe(backup, old, known.backups)
+    new = {name: state for name, state in seen.items() if name not in old}
+    started = _steps_to_start(facts, backup, new, next(iter(seen), ""))
     steps = [*emptied, *chain(started, frozenset(step.key for step in emptied))]
     bootstrapped = {step.target for step in steps if step.action is Action.BOOTSTRAP}
     waiting = [
@@ -55,59 +55,59 @@ def plan(platform: Platform, facts: Facts, wanted: str, since: float) -> Plan:
     ]
     steps += chain(_joins(platform, facts, waiting, old), frozenset(step.key for step in steps))
     if not steps and not refusals:
-        again = "To go back to it once more: --anew."
-        return Plan(finding=f"Nothing to do: all members have the data of {wanted}, and what came after it. {again}")
-    since_then = format_local_iso(copy.at, platform.time_zone)
-    lost = f"What was written after {since_then} leaves the shop. A backup of it is made first."
-    changes = tuple(Change("restore", name, facts.machines[name].node, f"gets the data of {wanted}") for name in seen)
-    asleep = facts.list_standby(settings.tier) if old else []
-    gone = idle.plan_idle_removal(platform, facts, {settings.tier: TierUsage()}, asleep, "it has the old data")
+        again = "To restore it again: --force."
+        return Plan(finding=f"Nothing to do: all members are already restored from {wanted}. {again}")
+    since_then = format_local_iso(backup.at, platform.time_zone)
+    lost = f"Data written after {since_then} is removed from the shop. The current data is backed up first."
+    changes = tuple(Change("restore", name, facts.machines[name].node, f"restored from {wanted}") for name in seen)
+    standby = facts.list_standby(settings.tier) if old else []
+    gone = idle.plan_idle_removal(platform, facts, {settings.tier: TierUsage()}, standby, "it has the old data")
     first = frozenset(step.key for step in gone.steps)
-    steps = [*gone.steps, *(add_predecessors(step, first) if step.action is Action.EMPTY else step for step in steps)]
+    steps = [*gone.steps, *(add_predecessors(step, first) if step.action is Action.WIPE_DB else step for step in steps)]
     return Plan(tuple(steps), tuple(refusals), (*gone.changes, *changes), notes=(lost,) if old else ())
 
 
-def _plan_wipe(copy: Backup, old: Mapping[str, MemberState], copies: Sequence[Backup]) -> list[Step]:
-    """Given the machines that still have the old data, return the steps until it is in a copy, and nowhere else.
+def _plan_wipe(backup: Backup, old: Mapping[str, MemberState], backups: Sequence[Backup]) -> list[Step]:
+    """Return the steps that stop the nodes in `old`, back up their data, and wipe them.
 
-    The one with the newest data is emptied last, so that it is always clear whether that is in a copy.
+    The node with the newest data is wiped last, so that a resumed run can still check whether that data is backed up.
     """
-    halts = [Step(Action.HALT, name, batch=Action.HALT) for name, standing in old.items() if standing.running]
-    filled = {name: standing for name, standing in old.items() if standing.uuid != members.NIL_UUID}
+    halts = [Step(Action.STOP_DB, name, batch=Action.STOP_DB) for name, state in old.items() if state.running]
+    filled = {name: state for name, state in old.items() if state.uuid != members.NIL_UUID}
     newest = max(filled, key=lambda name: filled[name].seqno, default="")
     steps = [*halts]
-    if newest and (halts or not _is_backed_up(filled[newest], copies)):
+    if newest and (halts or not _is_backed_up(filled[newest], backups)):
         steps.append(Step(Action.BACKUP, newest, frozenset(step.key for step in halts)))
     before = frozenset(step.key for step in steps)
     for name in sorted(old, key=lambda name: name == newest):
         last = frozenset(step.key for step in steps) if name == newest else before
-        note = f"{old[name].uuid}:{old[name].seqno} for {copy.name}"
-        steps.append(Step(Action.EMPTY, name, last, note=note))
+        note = f"{old[name].uuid}:{old[name].seqno} for {backup.name}"
+        steps.append(Step(Action.WIPE_DB, name, last, note=note))
     return steps
 
 
-def _is_backed_up(standing: MemberState, copies: Sequence[Backup]) -> bool:
-    """True if a copy has exactly this data. After a return to a backup, new transactions get old numbers again."""
+def _is_backed_up(state: MemberState, backups: Sequence[Backup]) -> bool:
+    """Return whether a backup has exactly this data. It must postdate the last wipe, because restores reuse seqnos."""
     return any(
-        (copy.uuid, copy.seqno) == (standing.uuid, standing.seqno) and copy.at > standing.emptied_at for copy in copies
+        (backup.uuid, backup.seqno) == (state.uuid, state.seqno) and backup.at > state.emptied_at for backup in backups
     )
 
 
-def _steps_to_start(facts: Facts, copy: Backup, new: Mapping[str, MemberState], first: str) -> list[Step]:
-    """Given the machines that were emptied for the copy, return the steps until one of them runs with its data."""
-    filled = {name: standing for name, standing in new.items() if standing.uuid != members.NIL_UUID}
+def _steps_to_start(facts: Facts, backup: Backup, new: Mapping[str, MemberState], first: str) -> list[Step]:
+    """Return the steps until one of the wiped nodes in `new` runs with the backup's data."""
+    filled = {name: state for name, state in new.items() if state.uuid != members.NIL_UUID}
     if any(members.has_joined(facts, name) for name in new):
         return []
     if not filled:
-        made = Step(Action.BOOTSTRAP, first, note=f"{copy.uuid}:{copy.seqno}")
-        return [Step(Action.LOAD, first, note=copy.name), made] if first else []
+        made = Step(Action.BOOTSTRAP, first, note=f"{backup.uuid}:{backup.seqno}")
+        return [Step(Action.RESTORE_DB, first, note=backup.name), made] if first else []
     newest = max(filled, key=lambda name: filled[name].seqno)
     return [Step(Action.BOOTSTRAP, newest, note=f"{filled[newest].uuid}:{filled[newest].seqno}")]
 
 
 def _joins(platform: Platform, facts: Facts, names: Sequence[str], old: Mapping[str, MemberState]) -> list[Step]:
-    """Return the steps that let machines join, one at a time."""
-    wait, steps = Wait("it is receiving the cluster's data", 2.0, platform.timeouts.sync_s), list[Step]()
+    """Return the steps that join the nodes, one at a time."""
+    wait, steps = Wait("it is receiving the cluster's data", 2.0, platform.timeouts.state_transfer_s), list[Step]()
     for name in names:
         if name in old or not facts.machines[name].joining:
             steps.append(Step(Action.JOIN, name))
@@ -115,20 +115,20 @@ def _joins(platform: Platform, facts: Facts, names: Sequence[str], old: Mapping[
     return steps
 
 
-def _unreadable_refusal(name: str, why: str) -> Refusal:
+def _unreadable_refusal(name: str, reason: str) -> Refusal:
     return Refusal(
-        "recovery-unreadable", name, why.rstrip("."), "every database machine answers, so that none keeps the old data",
-        "Bring the machine back, or remove it, and run the same command again.",
+        "recovery-unreadable", name, reason.rstrip("."), "every database node responds, so none keeps old data",
+        "Bring the VM back up, or remove it, and run the same command again.",
     )  # fmt: skip
 
 
 def _unspecified_backup_refusal(facts: Facts, wanted: str) -> Refusal:
     names = [
-        copy.name + (" (tested)" if copy.proved_at else "")
-        for copy in facts.get(DatabaseFacts).backups[:MAX_BACKUPS_LISTED]
+        backup.name + (" (tested)" if backup.proved_at else "")
+        for backup in facts.get(DatabaseFacts).backups[:MAX_BACKUPS_LISTED]
     ]
     found = f"{wanted or 'nothing'}; newest first: {', '.join(names) or 'there are none'}"
     return Refusal(
-        "restore-not-named", "BACKUP", found, "the name of one of the backups",
-        f"Name the one to go back to: thems-jobs restore {names[0].split()[0] if names else 'NAME'}",
+        "backup-not-specified", "BACKUP", found, "the name of one of the backups",
+        f"Name the backup to restore: thems-jobs restore {names[0].split()[0] if names else 'NAME'}",
     )  # fmt: skip

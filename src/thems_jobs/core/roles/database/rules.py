@@ -1,4 +1,4 @@
-"""Database machines: members of one Galera cluster, behind proxies that send all writes to one of them."""
+"""Rules for database nodes: members of one Galera cluster, behind proxies that send all writes to one of them."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -26,7 +26,7 @@ from thems_jobs.core.schema.platform import Platform
 
 
 def compute_usage(platform: Platform, facts: Facts, tier: str) -> TierUsage:
-    """Given the facts, return how the proxies use the members, and how far each has joined the cluster."""
+    """Return how the proxies use the members, and each node's membership in the cluster."""
     declared = get_cluster_config(platform)
     if declared is None:
         return TierUsage()
@@ -46,7 +46,7 @@ def compute_usage(platform: Platform, facts: Facts, tier: str) -> TierUsage:
 
 
 def _machine_usage(platform: Platform, facts: Facts, machine: Machine, tables: proxy.BackendLists) -> MachineUsage:
-    """While a member gives its data to another, the proxies do not use it; it is healthy all the same."""
+    """Return a node's usage. A donor counts as healthy, although the proxies take it out of rotation."""
     name, is_member = machine.name, has_joined(facts, machine.name)
     behind = compute_backend_usage(tables, name)
     down = "" if not behind.weights else "the proxies report it down"
@@ -63,33 +63,34 @@ def _machine_usage(platform: Platform, facts: Facts, machine: Machine, tables: p
 
 
 def plan_additions(platform: Platform, facts: Facts, steps: Sequence[Step], targets: Mapping[str, int]) -> PlanFragment:
-    """Given a plan's steps, return what the cluster adds: a backup before members leave, and its gates.
+    """Return what the cluster adds to a plan: a backup before members leave, password rotation, and its gates.
 
-    Steps that restore capacity pass these gates.
+    A plan that only undrains VMs is not refused.
     """
     declared = get_cluster_config(platform)
     if declared is None:
         return PlanFragment()
     steps_of = group_by_tier(platform, steps)
-    mine = [*steps_of.get(declared.tier, []), *steps_of.get(declared.proxy_tier, [])]
+    own = [*steps_of.get(declared.tier, []), *steps_of.get(declared.proxy_tier, [])]
     copied = backups.plan_backup_before_removal(platform, facts, steps)
     changed = passwords.plan_password_rotation(platform, facts, steps, targets)
-    checks = cluster_gates.list_cluster_conditions(platform, facts, mine, targets)
-    forward = any(step.action is not Action.RESTORE for step in steps)
-    closed = cluster_gates.check_cluster_gates(platform, facts, mine, checks) if forward else []
+    checks = cluster_gates.list_cluster_conditions(platform, facts, own, targets)
+    forward = any(step.action is not Action.UNDRAIN for step in steps)
+    closed = cluster_gates.check_cluster_gates(platform, facts, own, checks) if forward else []
     return merge_fragments([copied, changed, PlanFragment(refusals=tuple(closed), checks=checks)])
 
 
 _RECOVERY = frozenset({Action.FORBID_BOOTSTRAP})
 
 RULES = RoleRules(
-    compute_usage=compute_usage, plan_additions=plan_additions, predict=predict.predict, odd_size_reason="if an even database cluster splits in half, it stops",
-    keeps_data=True, compute_max_standby_s=compute_max_standby_s, validate=validation.validate, conditions=galera.CONDITIONS,
-    optional_gates={  # checked by galera-recover, and by every job for machines that it joins
-        "recovery-unreadable": ("every database machine can be read", _RECOVERY),
+    compute_usage=compute_usage, plan_additions=plan_additions, predict=predict.predict, keeps_data=True,
+    odd_size_reason="a Galera cluster of even size loses quorum if it splits in half",
+    compute_max_standby_s=compute_max_standby_s, validate=validation.validate, conditions=galera.CONDITIONS,
+    optional_gates={  # checked by galera-recover, and by every job for nodes that it joins
+        "recovery-unreadable": ("every database node can be read", _RECOVERY),
         "recovery-uuids-differ": ("all have data of one cluster", _RECOVERY),
-        "recovery-newer-data": ("no machine is ahead of the cluster", _RECOVERY),
+        "recovery-newer-data": ("no database node is ahead of the cluster", _RECOVERY),
         "recovery-still-primary": ("no cluster is running", _RECOVERY),
-        "recovery-not-confirmed": ("a person has named the machine", _RECOVERY),
+        "recovery-not-confirmed": ("the bootstrap node is confirmed", _RECOVERY),
     },
 )  # fmt: skip

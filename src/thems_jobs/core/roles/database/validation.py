@@ -1,16 +1,17 @@
-"""The rules for the database section of a platform file."""
+"""Validation of the platform file's `database` section."""
 
 import math
 import re
 
-from thems_jobs.core.schema.platform import BackupConfig, ConfigError, DatabaseCluster, Platform, is_address
+from thems_jobs.core.schema.database import BackupConfig, DatabaseCluster
+from thems_jobs.core.schema.platform import ConfigError, Platform, is_address
 
-ACCOUNT = re.compile(r"^[A-Za-z_][A-Za-z0-9_]{0,31}$")  # MySQL's limit is 32; the allowed characters are our choice
+ACCOUNT = re.compile(r"^[A-Za-z_][A-Za-z0-9_]{0,31}$")  # MySQL's limit is 32; it allows more characters
 SCHEMA = re.compile(r"^[A-Za-z_][A-Za-z0-9_]{0,63}$")
 
 
 def validate(platform: Platform) -> list[ConfigError]:
-    """Given a platform, return all mistakes in its `database` section."""
+    """Return all validation errors of the `database` section."""
     database, found = platform.database, list[ConfigError]()
     cluster = database.cluster if database else None
     named = {cluster.tier: "database", cluster.proxy_tier: "proxy"} if cluster else {}
@@ -21,12 +22,12 @@ def validate(platform: Platform) -> list[ConfigError]:
                 ConfigError(f"tiers.{name}.role", repr(tier.role), f"database.cluster.{key} to name this tier")
             )
     if database:
-        most, kept = database.max_connections, database.reserved_connections
-        if most < 1:
-            found.append(ConfigError("database.max_connections", repr(most), "at least 1"))
-        if not 0 <= kept < max(1, most):
+        limit, reserved = database.max_connections, database.reserved_connections
+        if limit < 1:
+            found.append(ConfigError("database.max_connections", repr(limit), "at least 1"))
+        if not 0 <= reserved < max(1, limit):
             path = "database.reserved_connections"
-            found.append(ConfigError(path, repr(kept), "0 or more, and less than max_connections"))
+            found.append(ConfigError(path, repr(reserved), "0 or more, and less than max_connections"))
     return found + (_validate_cluster(platform, cluster) if cluster else [])
 
 
@@ -44,20 +45,15 @@ def _validate_cluster(platform: Platform, cluster: DatabaseCluster) -> list[Conf
         expect(tier is None or tier.role == role, key, name, f"a tier with role {role}")
     if (tier := platform.tiers.get(cluster.tier)) is not None:
         path = f"tiers.{cluster.tier}"
-        if tier.minimum < 3:  # with two members, neither is a majority without the other
-            found.append(ConfigError(f"{path}.minimum", repr(tier.minimum), "at least 3 machines in a database tier"))
+        if tier.minimum < 3:  # two members lose quorum when either fails
+            found.append(ConfigError(f"{path}.minimum", repr(tier.minimum), "at least 3 VMs in a database tier"))
         if tier.baseline % 2 == 0:
-            found.append(
-                ConfigError(
-                    f"{path}.baseline",
-                    repr(tier.baseline),
-                    "an odd number: if an even cluster splits in half, it stops",
-                )
-            )
-    expect(is_address(cluster.address), "address", cluster.address, "an IPv4 address")
-    expect(1 <= cluster.router_id <= 255, "router_id", cluster.router_id, "a VRRP router id from 1 to 255")
+            expected = "an odd number: an even cluster loses quorum if it splits in half"
+            found.append(ConfigError(f"{path}.baseline", repr(tier.baseline), expected))
+    expect(is_address(cluster.vip), "vip", cluster.vip, "an IPv4 address")
+    expect(1 <= cluster.router_id <= 255, "router_id", cluster.router_id, "a VRRP router ID from 1 to 255")
     same = cluster.router_id == platform.balancing.router_id
-    expect(not same, "router_id", cluster.router_id, "a different VRRP router id from balancing.router_id")
+    expect(not same, "router_id", cluster.router_id, "a different VRRP router ID from balancing.router_id")
     expect(1 <= cluster.port <= 65535, "port", cluster.port, "a port from 1 to 65535")
     for key, account in (("user", cluster.user), ("application.user", cluster.application.user)):
         expect(
@@ -76,30 +72,24 @@ def _validate_cluster(platform: Platform, cluster: DatabaseCluster) -> list[Conf
     expect(0.1 <= cluster.sample_s <= 60, "sample_s", cluster.sample_s, "0.1 to 60 seconds")
     limit, ratio = cluster.receive_queue_limit, cluster.flow_control_limit_ratio
     expect(0 < limit < math.inf, "receive_queue_limit", limit, "a number above 0")
-    expect(0 < ratio <= 1, "flow_control_limit_ratio", ratio, "a share of the time, above 0 and at most 1")
+    expect(0 < ratio <= 1, "flow_control_limit_ratio", ratio, "a fraction of the time, above 0 and at most 1")
     return found + (_validate_backup(platform, cluster.backup) if cluster.backup else [])
 
 
 def _validate_backup(platform: Platform, backup: BackupConfig) -> list[ConfigError]:
-    buckets, own = platform.store.buckets if platform.store else {}, ("keep_daily", "keep_weekly", "keep_monthly")
-    both = backup.keep is not None and any(getattr(backup, name) != getattr(BackupConfig, name) for name in own)
+    buckets = platform.store.buckets if platform.store else {}
     if backup.bucket:
-        place = [
+        rules = [
             (backup.bucket in buckets, "bucket", "one of store.buckets"),
-            (bool(backup.key_file), "key_file", "a file with the key to seal copies with"),
-            (not backup.folder, "folder", "no folder beside a bucket"),
+            (bool(backup.encryption_key_file), "encryption_key_file", "a file with an age identity"),
+            (not backup.folder, "folder", "either folder or bucket, not both"),
         ]
     else:
-        place = [(bool(backup.folder.strip()), "folder", "a folder, for example /srv/backups/shop, or a bucket")]
-    rules = [
-        *place,
-        (60 <= backup.fresh_s < math.inf, "fresh_s", "at least 60 seconds"),
-        (backup.keep is None or backup.keep >= 1, "keep", "at least 1"),
-        (not both, "keep", "no number beside keep_daily, keep_weekly and keep_monthly"),
-        *((getattr(backup, name) >= 0, name, "0 or more") for name in own),
-    ]
+        rules = [(bool(backup.folder.strip()), "folder", "a directory, for example /srv/backups/shop, or a bucket")]
+    rules.append((60 <= backup.max_age_s < math.inf, "max_age_s", "at least 60 seconds"))
+    rules += [(getattr(backup, key) >= 0, key, "0 or more") for key in ("keep_daily", "keep_weekly", "keep_monthly")]
     return [
-        ConfigError(f"database.cluster.backup.{name}", repr(getattr(backup, name)), expected)
-        for right, name, expected in rules
-        if not right
+        ConfigError(f"database.cluster.backup.{key}", repr(getattr(backup, key)), expected)
+        for valid, key, expected in rules
+        if not valid
     ]

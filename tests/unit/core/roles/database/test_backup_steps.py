@@ -1,4 +1,4 @@
-"""A copy before risk: when it is planned, of whom, and what waits for it; plans lead to their rest all the same."""
+"""The backup before a risky step: when it is planned, from which member, and which steps wait for it."""
 
 import random
 from dataclasses import replace
@@ -37,7 +37,7 @@ from thems_jobs.core.schema.platform import Platform
 
 
 def in_phase(facts: Facts, name: str, phase: Phase) -> Facts:
-    """Given facts, return them with one member in another phase, drained by the proxies."""
+    """Return the facts with one member in another phase, drained by the proxies."""
     machine, cluster = facts.machines[name], cluster_in(facts)
     assert machine.stamp is not None
     assert cluster is not None
@@ -56,12 +56,12 @@ def copies(plan: Plan) -> list[str]:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_reader_that_stays_is_copied_before_any_member_leaves(seed: int) -> None:
+def test_a_reader_that_stays_is_backed_up_before_any_member_leaves(seed: int) -> None:
     facts = five()
     facts, done = follow(PLATFORM, facts, lambda f: plan_tiers(PLATFORM, f, DOWN), random.Random(seed))
     assert len(members(facts)) == 3
     assert [key for key in done if key.startswith("backup")] == ["backup shop-db-3"]
-    leaves = [key for key in done if key.startswith(("withdraw shop-db", "leave", "destroy shop-db"))]
+    leaves = [key for key in done if key.startswith(("drain shop-db", "leave", "destroy shop-db"))]
     assert leaves
     assert done.index("backup shop-db-3") < min(map(done.index, leaves))
     assert isinstance(facts.get(DatabaseFacts).backup, Backup)
@@ -73,10 +73,10 @@ def test_a_reader_that_stays_is_copied_before_any_member_leaves(seed: int) -> No
      ((2, 2), False, "shop-db-2"), ((2, 2), True, "")],
     ids=str,
 )  # fmt: skip
-def test_of_a_split_cluster_the_half_that_the_shop_writes_to_is_copied(
+def test_in_a_split_cluster_the_partition_that_the_shop_writes_to_is_backed_up(
     halves: tuple[int, ...], same_view: bool, copied: str
 ) -> None:
-    """Somebody made the other half primary by hand: its members look well, but have old data."""
+    """An operator made the other partition primary: its members look healthy, but have stale data."""
     facts = facts_with_databases(PLATFORM, count=sum(halves))
     cluster = cluster_in(facts)
     assert cluster is not None
@@ -91,27 +91,27 @@ def test_of_a_split_cluster_the_half_that_the_shop_writes_to_is_copied(
     assert [refusal.reference for refusal in plan.refusals] == ([] if copied else ["galera-views-differ"])
 
 
-def test_whom_a_copy_is_made_of_stands_in_the_plan() -> None:
+def test_the_plan_names_the_member_that_is_backed_up() -> None:
     shrink = {change.machine: change for change in plan_tiers(PLATFORM, five(), DOWN).changes}
     assert (shrink["shop-db-3"].kind, shrink["shop-db-5"].kind) == ("backup", "remove")
     facts = facts_with_databases(PLATFORM)
     new = {c.machine: c for c in plan_tiers(PLATFORM, facts, {"db": 3}, frozenset({"shop-db-2"})).changes}
-    assert new["shop-db-4"].kind == "make"
-    assert "copied" in new["shop-db-4"].why
-    assert "copied" in next(c for c in recovering(PLATFORM).changes if c.kind == "bootstrap").why
+    assert new["shop-db-4"].kind == "create"
+    assert "backed up" in new["shop-db-4"].why
+    assert "backed up" in next(c for c in recovering(PLATFORM).changes if c.kind == "bootstrap").why
 
 
 @pytest.mark.parametrize("seed", range(10))
 @pytest.mark.parametrize("name", ["shop-db-1", "shop-db-2", "shop-db-3"])
-def test_who_is_replaced_leaves_behind_the_new_one_and_a_copy(name: str, seed: int) -> None:
+def test_a_replaced_member_leaves_after_its_replacement_serves_and_is_backed_up(name: str, seed: int) -> None:
     facts, chance = facts_with_databases(PLATFORM), random.Random(seed)
     replaced = frozenset({name})
     facts, done = follow(PLATFORM, facts, lambda f: plan_tiers(PLATFORM, f, {"db": 3}, replaced), chance)
-    assert order(done, "serve shop-db-4", "backup shop-db-4", f"withdraw {name}", f"await-destroy {name}")
+    assert order(done, "serve shop-db-4", "backup shop-db-4", f"drain {name}", f"await-destroy {name}")
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_copy_holds_up_nothing_that_gives_capacity(seed: int) -> None:
+def test_a_backup_delays_no_step_that_adds_capacity(seed: int) -> None:
     chance = random.Random(seed)
     repaired = without(PLATFORM, five(), "shop-db-2", lambda m: replace(m, health="down"))
     for facts, targets, replaced in (
@@ -123,7 +123,7 @@ def test_a_copy_holds_up_nothing_that_gives_capacity(seed: int) -> None:
         assert behind
         while more := {step.key for step in plan.steps if step.after & behind} - behind:
             behind |= more
-        gives = (Action.CLONE, Action.JOIN, Action.ADMIT, Action.SERVE, Action.RESTORE, Action.CONVERGE)
+        gives = (Action.CLONE, Action.JOIN, Action.ADD_BACKEND, Action.SERVE, Action.UNDRAIN, Action.CONVERGE)
         assert not [step for step in plan.steps if step.key in behind and step.action in gives]
         follow(PLATFORM, facts, lambda f, t=targets, r=replaced: plan_tiers(PLATFORM, f, t, r), chance)  # type: ignore[misc]
 
@@ -141,7 +141,7 @@ def test_a_copy_holds_up_nothing_that_gives_capacity(seed: int) -> None:
         (replace(saved(60), uuid="9" * 36), True),  # of another cluster
     ],
 )
-def test_a_copy_of_this_cluster_that_is_young_enough_is_not_made_again(backup: Backup | None, due: bool) -> None:
+def test_a_recent_backup_of_this_cluster_is_not_repeated(backup: Backup | None, due: bool) -> None:
     assert bool(copies(plan_tiers(PLATFORM, five(backup=backup), DOWN))) is due
 
 
@@ -150,7 +150,7 @@ def test_the_writer_is_spared(writer: str, source: str) -> None:
     assert copies(plan_tiers(PLATFORM, with_writer(five(), writer), DOWN)) == [source]
 
 
-def test_nothing_is_copied_where_nobody_leaves() -> None:
+def test_no_backup_is_planned_if_no_member_leaves() -> None:
     for targets in ({"db": 5, "web": 2}, {"db": 7}, {"web": 4}, {"web": 2, "lb": 2, "proxy": 2}):
         assert copies(plan_tiers(PLATFORM, five(), targets)) == []
     half_made = in_phase(five(), "shop-db-5", Phase.BUILDING)
@@ -158,17 +158,17 @@ def test_nothing_is_copied_where_nobody_leaves() -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_who_has_begun_to_leave_goes_on_without_another_copy(seed: int) -> None:
+def test_a_member_that_has_begun_to_leave_continues_without_another_backup(seed: int) -> None:
     leaving = in_phase(five(), "shop-db-5", Phase.DRAINING)
     assert copies(plan_tiers(PLATFORM, leaving, {"db": 4})) == []
     _, done = follow(PLATFORM, leaving, lambda f: plan_tiers(PLATFORM, f, DOWN), random.Random(seed))
-    assert order(done, "backup shop-db-3", "withdraw shop-db-4")
+    assert order(done, "backup shop-db-3", "drain shop-db-4")
     assert not next(s for s in plan_tiers(PLATFORM, leaving, DOWN).steps if s.key == "leave shop-db-5").after & {
         "backup shop-db-3"
     }
 
 
-def test_without_a_folder_nothing_is_copied_and_the_plan_says_so() -> None:
+def test_without_a_backup_directory_the_plan_warns_and_makes_no_backup() -> None:
     plan = plan_tiers(BARE, five(), DOWN)
     assert copies(plan) == []
     assert ["database.cluster.backup" in warning for warning in plan.warnings] == [True]
@@ -176,7 +176,7 @@ def test_without_a_folder_nothing_is_copied_and_the_plan_says_so() -> None:
     assert not plan_tiers(PLATFORM, five(), DOWN).warnings
 
 
-def test_a_folder_that_cannot_be_used_refuses_what_waits_for_the_copy_alone() -> None:
+def test_an_unusable_backup_directory_refuses_only_plans_that_need_a_backup() -> None:
     blind = five(backup=Unknown("it does not exist and cannot be created"))
     plan = plan_tiers(PLATFORM, blind, DOWN)
     assert [(r.reference, r.subject, r.machine) for r in plan.refusals] == [
@@ -185,8 +185,8 @@ def test_a_folder_that_cannot_be_used_refuses_what_waits_for_the_copy_alone() ->
     assert not plan_tiers(PLATFORM, blind, {"db": 5, "web": 4}).refusals
 
 
-def test_an_approval_holds_whether_a_copy_is_due_or_not() -> None:
-    """Between the plan that a person saw and its last step an hour may pass: a copy then grows too old, or is there."""
+def test_an_approval_holds_whether_a_backup_is_due_or_not() -> None:
+    """An hour may pass between approval and the last step. Meanwhile a backup may become too old, or be made."""
     with_copy, without_copy = (plan_tiers(PLATFORM, five(backup=b), DOWN) for b in (None, saved(60)))
     assert with_copy.digest == without_copy.digest
     given = approval.approve(without_copy, "anna", AT, without_copy.digest)
@@ -194,7 +194,7 @@ def test_an_approval_holds_whether_a_copy_is_due_or_not() -> None:
     assert "shop-db-3" not in given.changes["up"]
 
 
-def test_our_own_copy_closes_no_gate_and_anybody_elses_does() -> None:
+def test_the_run_s_own_backup_passes_the_gates_and_any_other_backup_fails_them() -> None:
     facts = five()
     member = cluster_in(facts).members["shop-db-3"]
     assert isinstance(member, Member)
@@ -216,7 +216,7 @@ def test_our_own_copy_closes_no_gate_and_anybody_elses_does() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_killed_anywhere_and_run_again_every_leave_has_a_copy_before_it(seed: int) -> None:
+def test_however_often_the_run_is_killed_every_leave_has_a_backup_before_it(seed: int) -> None:
     chance = random.Random(seed)
     facts = five()
     for _ in range(60):
@@ -224,11 +224,11 @@ def test_killed_anywhere_and_run_again_every_leave_has_a_copy_before_it(seed: in
         if not plan.steps:
             break
         step = chance.choice(find_ready_steps(plan, frozenset()))
-        if step.action is Action.WITHDRAW and step.target.startswith("shop-db"):
+        if step.action is Action.DRAIN and step.target.startswith("shop-db"):
             assert isinstance(facts.get(DatabaseFacts).backup, Backup)
         facts = predict.predict_step(PLATFORM, facts, plan, step)
         if chance.random() < 0.2:
-            facts = replace(facts, at=facts.at + 4000)  # long enough that the copy is too old
+            facts = replace(facts, at=facts.at + 4000)  # long enough for the backup to become too old
             facts = replace(facts, quiet_since={})
     assert len(members(facts)) == 3
 
@@ -241,7 +241,7 @@ def recovering(platform: Platform, backup: Backup | Unknown | None = None) -> Pl
     return recovery.plan(platform, facts, "shop-db-2")
 
 
-def test_who_makes_the_cluster_is_copied_first_as_it_stands() -> None:
+def test_the_bootstrap_member_is_backed_up_first() -> None:
     plan = recovering(PLATFORM)
     assert copies(plan) == ["shop-db-2"]
     made = next(step for step in plan.steps if step.action is Action.BOOTSTRAP)
@@ -252,20 +252,20 @@ def test_who_makes_the_cluster_is_copied_first_as_it_stands() -> None:
     assert plan.digest == recovering(BARE).digest
 
 
-def test_a_copy_of_another_transaction_is_not_the_one_that_counts_however_young() -> None:
+def test_a_recent_backup_of_another_transaction_does_not_count() -> None:
     assert copies(recovering(PLATFORM, saved(60, seqno=0))) == ["shop-db-2"]
     assert copies(recovering(PLATFORM, replace(saved(60), uuid="9" * 36))) == ["shop-db-2"]
     assert copies(recovering(PLATFORM, saved(9000, seqno=1))) == []
 
 
-def test_a_recovery_without_a_folder_says_so_and_one_with_a_broken_folder_is_refused() -> None:
+def test_a_recovery_warns_without_a_backup_directory_and_is_refused_with_a_broken_one() -> None:
     assert ["database.cluster.backup" in warning for warning in recovering(BARE).warnings] == [True]
     blind = recovering(PLATFORM, Unknown("it cannot be written to"))
     assert [refusal.reference for refusal in blind.refusals] == ["backup-folder"]
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_recovery_with_a_copy_leads_to_its_rest(seed: int) -> None:
+def test_a_recovery_with_a_backup_runs_to_completion(seed: int) -> None:
     facts = crashed(stopped(0), stopped(1), stopped(0))
     plan = recovery.plan(PLATFORM, facts, "shop-db-2")
     facts, done = follow_recovery(facts, plan, random.Random(seed), platform=PLATFORM)
@@ -273,8 +273,8 @@ def test_a_recovery_with_a_copy_leads_to_its_rest(seed: int) -> None:
     assert members(facts) == {"shop-db-1", "shop-db-2", "shop-db-3"}
 
 
-def test_after_a_restore_by_hand_the_others_join_empty_as_they_are() -> None:
-    """The way back that docs/database-machines.md shows: one has the copy and made the cluster, two were emptied."""
+def test_after_a_manual_restore_the_wiped_members_join() -> None:
+    """One member has the restored data and has bootstrapped the cluster. The other two were wiped."""
     facts = with_member(crashed(stopped(9), stopped(-1, NIL_UUID), stopped(-1, NIL_UUID)), "shop-db-1", seqno=41)
     plan = recovery.plan(PLATFORM, facts, "shop-db-1")
     assert not plan.refusals, [str(refusal) for refusal in plan.refusals]

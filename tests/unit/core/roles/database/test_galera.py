@@ -1,4 +1,4 @@
-"""Each condition of the database cluster broken alone gives exactly its refusal; a missing fact does, too."""
+"""Each failing Galera condition gives exactly its own refusal, and so does a missing fact."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -28,13 +28,12 @@ from thems_jobs.core.roles.database.facts import Backend, Cluster
 from thems_jobs.core.roles.database.galera import (
     CONDITIONS,
     PlannedOperation,
-    allow_in_transition,
     check_operation,
     collect_refusals,
     evaluate_conditions,
 )
 from thems_jobs.core.roles.database.rejoin import predict_rejoin
-from thems_jobs.core.schema.platform import DatabaseCluster
+from thems_jobs.core.schema.database import DatabaseCluster
 
 NONE = PlannedOperation()
 HOUR_S = 3600.0
@@ -76,7 +75,7 @@ def silent_proxy(cluster: Cluster) -> Cluster:
     return replace(cluster, proxies={**cluster.proxies, "shop-proxy-2": Unknown("no route to host")})
 
 
-def stranger(cluster: Cluster) -> Cluster:
+def unknown_backend(cluster: Cluster) -> Cluster:
     return with_proxy(cluster, "shop-proxy-2", backends={**make_proxy().backends, "old-db": Backend("x", "up", 0)})
 
 
@@ -86,59 +85,59 @@ def unlisted(cluster: Cluster) -> Cluster:
 
 
 BROKEN: list[tuple[str, str, Breaking]] = [
-    ("a member is silent", "database-unreachable", silent_member),
-    ("a proxy is silent", "proxy-unreachable", silent_proxy),
+    ("a member is unreachable", "database-unreachable", silent_member),
+    ("a proxy is unreachable", "proxy-unreachable", silent_proxy),
     ("no proxy is known", "proxy-unreachable", cluster_(proxies={}, vip_holders=())),
-    ("the silent proxy holds the address", "proxy-unreachable", lambda c: replace(silent_proxy(c), vip_holders=())),
+    ("the VIP holder is unreachable", "proxy-unreachable", lambda c: replace(silent_proxy(c), vip_holders=())),
     ("non-Primary", "galera-not-primary", member(status="non-Primary")),
-    ("status not told", "galera-not-primary", member(status=None)),
+    ("status unknown", "galera-not-primary", member(status=None)),
     ("another uuid", "galera-views-differ", member(uuid=OTHER)),
     ("another view", "galera-views-differ", member(view=8)),
     ("the index of another", "galera-views-differ", member(index=0)),
-    ("uuid not told", "galera-views-differ", member(uuid=None)),
-    ("view not told", "galera-views-differ", member(view=None)),
-    ("index not told", "galera-views-differ", member(index=None)),
+    ("uuid unknown", "galera-views-differ", member(uuid=None)),
+    ("view unknown", "galera-views-differ", member(view=None)),
+    ("index unknown", "galera-views-differ", member(index=None)),
     ("one counts fewer", "galera-size", member(size=2)),
     ("one counts more", "galera-size", member(size=4)),
-    ("size not told", "galera-size", member(size=None)),
+    ("size unknown", "galera-size", member(size=None)),
     ("a donor", "galera-not-synced", member(state=2)),
     ("a joiner", "galera-not-synced", member(state=1)),
-    ("an unheard-of state", "galera-not-synced", member(state=9)),
-    ("state not told", "galera-not-synced", member(state=None)),
+    ("an unknown state", "galera-not-synced", member(state=9)),
+    ("state unknown", "galera-not-synced", member(state=None)),
     ("not connected", "galera-not-ready", member(connected=False)),
     ("not ready", "galera-not-ready", member(ready=False)),
-    ("connected not told", "galera-not-ready", member(connected=None)),
-    ("ready not told", "galera-not-ready", member(ready=None)),
+    ("connected unknown", "galera-not-ready", member(connected=None)),
+    ("ready unknown", "galera-not-ready", member(ready=None)),
     ("rejects queries", "galera-maintenance", switch(wsrep_reject_queries="ALL")),
     ("desynced", "galera-maintenance", switch(wsrep_desync="ON")),
     ("rejects as a donor", "galera-maintenance", switch(wsrep_sst_donor_rejects_queries="ON")),
-    ("rejecting not told", "galera-maintenance", switch(wsrep_reject_queries=None)),
-    ("desync not told", "galera-maintenance", switch(wsrep_desync=None)),
-    ("rejecting as a donor not told", "galera-maintenance", switch(wsrep_sst_donor_rejects_queries=None)),
+    ("rejecting unknown", "galera-maintenance", switch(wsrep_reject_queries=None)),
+    ("desync unknown", "galera-maintenance", switch(wsrep_desync=None)),
+    ("rejecting as a donor unknown", "galera-maintenance", switch(wsrep_sst_donor_rejects_queries=None)),
     ("a long queue", "galera-lagging", member(receive_queue=10.1)),
     ("writers stopped", "galera-lagging", member(flow_control_ratio=0.06)),
-    ("queue not told", "galera-lagging", member(receive_queue=None)),
-    ("flow control not told", "galera-lagging", member(flow_control_ratio=None)),
+    ("queue unknown", "galera-lagging", member(receive_queue=None)),
+    ("flow control unknown", "galera-lagging", member(flow_control_ratio=None)),
     ("a backup", "galera-busy", member(busy=("backup by mariabackup",))),
-    ("sessions not told", "galera-busy", member(busy=None)),
+    ("sessions unknown", "galera-busy", member(busy=None)),
     ("another writer", "proxies-disagree", proxy(writer="shop-db-3")),
     ("no writer", "proxies-disagree", proxy(writer="")),
     ("a writer that is no member", "proxies-disagree", proxy(writer="shop-db-9")),
     ("a reader down", "proxies-disagree", backend(status="down")),
     ("a reader drained", "proxies-disagree", backend(status="drained")),
-    ("a stranger in a list", "proxies-disagree", stranger),
-    ("a member not in a list", "proxies-disagree", unlisted),
-    ("written to besides", "proxies-disagree", proxy(besides=("shop-db-3",))),
+    ("an unknown backend", "proxies-disagree", unknown_backend),
+    ("a missing backend", "proxies-disagree", unlisted),
+    ("a second writer", "proxies-disagree", proxy(besides=("shop-db-3",))),
     ("a proxy that repeats statements", "proxy-settings", proxy(wrong="it repeats statements")),
     ("two on one node", "galera-placement", cluster_(hosts={"shop-db-1": "pve0", "shop-db-2": "pve0",
                                                             "shop-db-3": "pve2"})),
-    ("a node not told", "galera-placement", cluster_(hosts={"shop-db-1": "pve0", "shop-db-2": "pve1"})),
-    ("nobody holds the address", "vrrp-holder", cluster_(vip_holders=())),
-    ("two hold the address", "vrrp-holder", cluster_(vip_holders=PROXIES)),
+    ("a node unknown", "galera-placement", cluster_(hosts={"shop-db-1": "pve0", "shop-db-2": "pve1"})),
+    ("no proxy holds the VIP", "vip-holder", cluster_(vip_holders=())),
+    ("two hold the VIP", "vip-holder", cluster_(vip_holders=PROXIES)),
 ]  # fmt: skip
 
 
-def test_a_sound_cluster_is_refused_nothing() -> None:
+def test_a_healthy_cluster_passes_all_conditions() -> None:
     for count in (3, 5, 9):
         assert check_operation(SETTINGS, make_cluster(count), NONE) == ()
 
@@ -148,28 +147,28 @@ def test_one_thing_wrong_is_exactly_its_refusal(reference: str, breaking: Breaki
     assert references(breaking(make_cluster())) == [reference]
 
 
-def test_every_condition_is_broken_in_the_table_or_asked_of_an_action() -> None:
+def test_every_condition_is_covered_by_the_table_or_depends_on_the_operation() -> None:
     of_actions = {"galera-majority", "galera-outage-needs-sst", "galera-writer"}
     assert {row[1] for row in BROKEN} | of_actions == set(CONDITIONS)
 
 
-@given(st.lists(st.sampled_from([row for row in BROKEN if row[0] not in ("a member is silent",)]), max_size=4))
-def test_all_refusals_are_told_whatever_else_is_wrong(rows: list[tuple[str, str, Breaking]]) -> None:
-    """A later breaking may undo an earlier one of the same fact; the last one is always told."""
+@given(st.lists(st.sampled_from([row for row in BROKEN if row[0] not in ("a member is unreachable",)]), max_size=4))
+def test_a_refusal_is_reported_whatever_else_is_wrong(rows: list[tuple[str, str, Breaking]]) -> None:
+    """A later fault may overwrite an earlier one in the same fact. The last one is always reported."""
     cluster = make_cluster()
     for _, _, breaking in rows:
         try:
             cluster = breaking(cluster)
         except (AssertionError, KeyError):
-            return  # it breaks something that another one has taken away
+            return  # an earlier fault removed what this one changes
     found = references(cluster)
     assert (found == []) == (not rows)
     if rows:
         last = rows[-1][1]
-        assert last in found or (last == "vrrp-holder" and "proxy-unreachable" in found)
+        assert last in found or (last == "vip-holder" and "proxy-unreachable" in found)
 
 
-def test_the_verdict_is_the_table() -> None:
+def test_the_refusals_match_the_table_of_checks() -> None:
     for _, _, breaking in BROKEN:
         checks = evaluate_conditions(SETTINGS, breaking(make_cluster()), NONE)
         assert collect_refusals(checks) == check_operation(SETTINGS, breaking(make_cluster()), NONE)
@@ -187,24 +186,24 @@ def test_the_table_has_every_condition_for_every_member_and_proxy() -> None:
     assert [check.subject for check in checks if check.reference == "proxies-disagree"] == [*PROXIES]
 
 
-def test_of_a_silent_member_nothing_else_is_said() -> None:
+def test_other_checks_of_an_unreachable_member_are_skipped() -> None:
     checks = evaluate_conditions(SETTINGS, silent_member(make_cluster()), NONE)
     silent = [check for check in checks if check.subject == "shop-db-2" and check.reference != "galera-placement"]
     assert [check.reference for check in silent if check.ok is False] == ["database-unreachable"]
     assert all(check.ok is None for check in silent if check.reference != "database-unreachable")
 
 
-def test_two_partitions_that_both_look_well_are_refused() -> None:
-    """Each side is Primary, Synced and has a writer that its own proxy names: only together they are seen to be two."""
+def test_two_partitions_that_both_look_healthy_are_refused() -> None:
+    """Each side is Primary and Synced, and its proxy names a writer. Only comparing them shows the split."""
     left = {name: make_member(3, index, view=12) for index, name in enumerate(names(3))}
     right = {f"shop-db-{4 + index}": make_member(2, index, view=9) for index in range(2)}
     proxies = {PROXIES[0]: make_proxy(5, "shop-db-1"), PROXIES[1]: make_proxy(5, "shop-db-4")}
     split = replace(make_cluster(5), members={**left, **right}, proxies=proxies, vip_holders=PROXIES)
-    assert references(split) == ["galera-size", "galera-views-differ", "proxies-disagree", "vrrp-holder"]
+    assert references(split) == ["galera-size", "galera-views-differ", "proxies-disagree", "vip-holder"]
 
 
 def test_two_partitions_of_the_same_size_and_view_are_refused() -> None:
-    """After a cut through the middle both sides count the same; their indexes and sizes tell."""
+    """After an even split both sides report the same size. Their indexes and that size reveal the split."""
     members = {name: make_member(2, index % 2) for index, name in enumerate(names(4))}
     split = replace(make_cluster(4), members=members)
     assert {"galera-size", "galera-views-differ", "galera-majority"} <= set(references(split))
@@ -215,7 +214,7 @@ def test_two_clusters_are_refused_even_if_each_counts_as_many_as_expected() -> N
     assert references(replace(make_cluster(), members=members)) == ["galera-views-differ"]
 
 
-def test_when_halves_disagree_neither_is_taken_for_right() -> None:
+def test_when_halves_disagree_both_fail() -> None:
     members = {name: make_member(4, index, view=7 + index // 2) for index, name in enumerate(names(4))}
     checks = evaluate_conditions(SETTINGS, replace(make_cluster(4), members=members), NONE)
     assert [check.ok for check in checks if check.reference == "galera-views-differ"] == [False] * 4
@@ -224,7 +223,7 @@ def test_when_halves_disagree_neither_is_taken_for_right() -> None:
 # Percona
 
 
-def test_percona_has_a_switch_of_its_own() -> None:
+def test_percona_also_checks_pxc_maint_mode() -> None:
     cluster = make_cluster()
     assert references(cluster, of=PERCONA) == ["galera-maintenance"], "a missing pxc_maint_mode is a missing fact"
     for name in names(3):
@@ -234,7 +233,7 @@ def test_percona_has_a_switch_of_its_own() -> None:
         assert references(with_switch(cluster, "shop-db-3", pxc_maint_mode=mode), of=PERCONA) == ["galera-maintenance"]
 
 
-# What is to be done
+# Planned operations
 
 
 @pytest.mark.parametrize(
@@ -254,7 +253,7 @@ def test_percona_has_a_switch_of_its_own() -> None:
         (4, PlannedOperation("add", "shop-db-5"), []),
         (2, PlannedOperation("restart", "shop-db-2", 60, target=3), ["galera-majority"]),  # a lone survivor
         (2, PlannedOperation("remove", "shop-db-2", target=3), ["galera-majority"]),
-        (1, PlannedOperation("add", "shop-db-2", target=3), []),  # a cluster that is being made
+        (1, PlannedOperation("add", "shop-db-2", target=3), []),  # a cluster that is being built
         (2, PlannedOperation("none"), ["galera-majority"]),
         (4, PlannedOperation("none"), ["galera-majority"]),
         (4, PlannedOperation("none", target=5), []),
@@ -267,7 +266,7 @@ def test_percona_has_a_switch_of_its_own() -> None:
     ],
     ids=str,
 )
-def test_what_is_asked_decides(count: int, asked: PlannedOperation, found: list[str]) -> None:
+def test_the_refusals_depend_on_the_planned_operation(count: int, asked: PlannedOperation, found: list[str]) -> None:
     new = {asked.name: "pve9"} if asked.action == "add" else {}
     cluster = make_cluster(count)
     cluster = replace(cluster, hosts={**cluster.hosts, **new})
@@ -290,35 +289,40 @@ def test_a_new_member_goes_to_a_free_node_while_there_is_one() -> None:
 
     assert placed("pve3") == []
     assert placed("pve0") == ["galera-placement"]
-    assert references(cluster, asked) == ["galera-placement"], "where it will stand is a fact like the others"
+    assert references(cluster, asked) == ["galera-placement"], "an unknown placement is a missing fact"
     assert placed("pve0", make_cluster()) == [], "no node is free: it cannot be avoided"
 
 
-def test_removing_one_that_shares_a_node_mends_it() -> None:
+def test_removing_a_member_that_shares_a_node_fixes_the_placement() -> None:
     hosts = {"shop-db-1": "pve0", "shop-db-2": "pve1", "shop-db-3": "pve2", "shop-db-4": "pve3", "shop-db-5": "pve3"}
     cluster = replace(make_cluster(5), hosts=hosts)
     assert references(cluster) == ["galera-placement"]
     assert references(cluster, PlannedOperation("remove", "shop-db-5", target=3)) == []
 
 
-# What is accepted
+# Allowed exceptions
 
 
-def test_a_member_that_a_plan_works_on_may_be_half_way() -> None:
+def tolerate(name: str) -> set[tuple[str, str]]:
+    working = ("galera-not-synced", "galera-maintenance", "galera-lagging", "galera-busy", "proxies-disagree")
+    return {(reference, name) for reference in working}
+
+
+def test_a_member_that_a_plan_works_on_may_be_in_maintenance() -> None:
     cluster = with_switch(make_cluster(), "shop-db-3", wsrep_reject_queries="ALL", wsrep_desync="ON")
     cluster = with_member(cluster, "shop-db-3", state=2, receive_queue=900.0, busy=("backup",))
     for name in PROXIES:
         cluster = with_backend(cluster, name, "shop-db-3", status="drained")
     working = ["galera-busy", "galera-lagging", "galera-maintenance", "galera-not-synced", "proxies-disagree"]
     assert references(cluster) == working
-    assert references(cluster, allow=allow_in_transition("shop-db-2")) == working
-    assert references(cluster, allow=allow_in_transition("shop-db-3")) == []
+    assert references(cluster, allow=tolerate("shop-db-2")) == working
+    assert references(cluster, allow=tolerate("shop-db-3")) == []
 
 
 @pytest.mark.parametrize("reference", ["galera-not-primary", "galera-views-differ", "galera-size", "galera-not-ready"])
-def test_half_way_is_not_outside_of_the_cluster(reference: str) -> None:
+def test_a_member_in_maintenance_must_still_be_in_the_cluster(reference: str) -> None:
     breaking = next(row[2] for row in BROKEN if row[1] == reference)
-    assert references(breaking(make_cluster()), allow=allow_in_transition("shop-db-2")) == [reference]
+    assert references(breaking(make_cluster()), allow=tolerate("shop-db-2")) == [reference]
 
 
 def test_of_states_only_the_donor_can_be_accepted() -> None:
@@ -338,7 +342,7 @@ def test_any_other_outcome_can_be_accepted_by_name() -> None:
     assert references(make_cluster(), asked, {("galera-outage-needs-sst", "shop-db-2")}) == ["galera-outage-needs-sst"]
 
 
-def test_members_on_their_way_may_be_counted_or_not() -> None:
+def test_joining_and_leaving_members_may_be_counted_or_not() -> None:
     for size in (3, 4):
         members = {name: make_member(size, index) for index, name in enumerate(names(3))}
         backends = {**make_proxy().backends, "shop-db-4": Backend("10.77.3.14", "down", 0)}
@@ -349,7 +353,7 @@ def test_members_on_their_way_may_be_counted_or_not() -> None:
     assert references(replace(make_cluster(), members=members, moving=("shop-db-4",))) == ["galera-size"]
 
 
-# How a member comes back
+# How a member rejoins
 
 
 def test_a_short_outage_is_an_ist_and_a_long_one_an_sst() -> None:
@@ -361,20 +365,20 @@ def test_a_short_outage_is_an_ist_and_a_long_one_an_sst() -> None:
     assert "114 MiB written in 1200 s, 102 MiB kept by shop-db-1" in long.why
 
 
-def test_the_donor_that_keeps_most_is_taken() -> None:
+def test_the_donor_with_the_largest_gcache_is_chosen() -> None:
     cluster = with_member(make_cluster(), "shop-db-2", gcache_bytes=1024 * MIB)
     assert predict_rejoin(cluster, "shop-db-3", HOUR_S).by == "IST"
     assert "kept by shop-db-2" in predict_rejoin(cluster, "shop-db-3", HOUR_S).why
     only_itself = with_member(make_cluster(), "shop-db-3", gcache_bytes=1024 * MIB)
-    assert predict_rejoin(only_itself, "shop-db-3", HOUR_S).by == "SST", "nobody is its own donor"
+    assert predict_rejoin(only_itself, "shop-db-3", HOUR_S).by == "SST", "a member cannot be its own donor"
 
 
-def test_the_fastest_write_rate_that_anybody_sees_counts() -> None:
+def test_the_highest_write_rate_of_any_member_counts() -> None:
     cluster = with_member(make_cluster(), "shop-db-2", write_bytes_s=1e7)
     assert predict_rejoin(cluster, "shop-db-3", 60).by == "SST"
 
 
-def test_a_donor_that_has_forgotten_what_is_missing_is_none() -> None:
+def test_a_donor_whose_gcache_lacks_the_missing_writes_cannot_send_an_ist() -> None:
     cluster = make_cluster()
     for name in ("shop-db-1", "shop-db-2"):
         cluster = with_member(cluster, name, gcache_downto=90_002)
@@ -386,7 +390,7 @@ def test_a_donor_that_has_forgotten_what_is_missing_is_none() -> None:
 
 
 @pytest.mark.parametrize("fact", ["seqno", "write_bytes_s", "gcache_bytes"])
-def test_what_is_not_known_is_taken_for_the_worse(fact: str) -> None:
+def test_a_missing_fact_predicts_an_sst(fact: str) -> None:
     cluster = make_cluster()
     for name in names(3):
         cluster = with_member(cluster, name, **{fact: None})
@@ -394,7 +398,7 @@ def test_what_is_not_known_is_taken_for_the_worse(fact: str) -> None:
     assert references(cluster, PlannedOperation("restart", "shop-db-3", 1)) == ["galera-outage-needs-sst"]
 
 
-def test_a_new_member_copies_everything() -> None:
+def test_a_new_member_needs_an_sst() -> None:
     rejoin = predict_rejoin(make_cluster(), "shop-db-4", 0)
     assert (rejoin.by, rejoin.bytes) == ("SST", 2_000 * MIB)
     bare = make_cluster()

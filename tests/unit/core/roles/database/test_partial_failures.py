@@ -1,4 +1,4 @@
-"""Database plans that begin where something died or was changed by hand, as the simulation came upon them."""
+"""Database plans that start after a crash or a manual change. The simulation found these cases."""
 
 import random
 from dataclasses import replace
@@ -37,7 +37,7 @@ def proxies_of(facts: Facts) -> tuple[Proxy, Proxy]:
 
 
 def with_joining(facts: Facts, like: str, name: str, number: int) -> Facts:
-    """Given facts, return them with another database machine that takes the cluster's data just now."""
+    """Return the facts with another database node that is receiving an SST."""
     machine = facts.machines[like]
     assert machine.stamp is not None
     stamp = replace(machine.stamp, machine=name, vmid=1299 + number, phase=Phase.BUILDING)
@@ -47,7 +47,7 @@ def with_joining(facts: Facts, like: str, name: str, number: int) -> Facts:
     return replace(facts, machines={**facts.machines, name: joining})
 
 
-def test_a_dead_member_that_is_one_too_many_is_removed() -> None:
+def test_a_dead_surplus_member_is_removed() -> None:
     platform = platform_with_databases()
     facts = facts_with_databases(platform, count=5)
     facts = without(platform, facts, "shop-db-2", lambda m: replace(m, running=False, ssh_open=False))
@@ -56,14 +56,14 @@ def test_a_dead_member_that_is_one_too_many_is_removed() -> None:
     assert "shop-db-2" not in facts.machines
 
 
-def test_a_silent_member_that_runs_is_not_removed() -> None:
+def test_an_unreachable_member_that_is_running_is_not_removed() -> None:
     facts = facts_with_databases(platform_with_databases(), count=5)
     silent = {**cluster_in(facts).members, "shop-db-5": Unknown("timed out")}
     facts = seeing(facts, cluster=replace(cluster_in(facts), members=silent))
     assert "database-unreachable" in refusals(facts, {"db": 3})
 
 
-def test_a_donor_that_the_proxies_leave_alone_holds_nobody_up_while_another_joins() -> None:
+def test_a_donor_that_the_proxies_report_down_blocks_nothing_while_another_member_joins() -> None:
     platform = platform_with_databases()
     facts = facts_with_databases(platform)
     cluster = cluster_in(facts)
@@ -75,7 +75,7 @@ def test_a_donor_that_the_proxies_leave_alone_holds_nobody_up_while_another_join
         for proxy in proxies_of(facts)
     )
     facts = with_proxies(facts, first, second)
-    gives = {**cluster.members, "shop-db-3": replace(giving, state=DONOR, busy=("a copy of the whole machine",))}
+    gives = {**cluster.members, "shop-db-3": replace(giving, state=DONOR, busy=("state transfer",))}
     facts = seeing(facts, cluster=replace(cluster_in(facts), members=gives))
     assert "proxies-disagree" in refusals(facts, {"db": 5})
     facts = with_joining(facts, "shop-db-3", "shop-db-4", 4)
@@ -89,15 +89,15 @@ def test_a_writer_that_was_drained_on_one_proxy_only_is_drained_on_all() -> None
     facts = with_proxies(facts_with_databases(platform), replace(first, writer="shop-db-2", backends=drained), second)
     plan = plan_tiers(platform, facts, {"db": 3}, frozenset({"shop-db-1"}))
     assert not plan.refusals
-    assert "withdraw shop-db-1" in {step.key for step in plan.steps}
+    assert "drain shop-db-1" in {step.key for step in plan.steps}
 
 
-def test_proxies_with_other_orders_are_given_that_of_the_one_in_use() -> None:
+def test_proxies_with_different_backend_orders_adopt_that_of_the_vip_holder() -> None:
     platform = platform_with_databases()
     first, second = proxies_of(facts_with_databases(platform))
     facts = with_proxies(facts_with_databases(platform), replace(first, writer="shop-db-3"), second)
     plan = plan_tiers(platform, facts, {"db": 3})
-    assert [step.key for step in plan.steps] == ["restore shop-db-3"]  # the first proxy has the address
+    assert [step.key for step in plan.steps] == ["undrain shop-db-3"]  # the first proxy holds the VIP
     facts, _ = follow(platform, facts, lambda f: replace(plan_tiers(platform, f, {"db": 3}), refusals=()),
                       random.Random(1))  # fmt: skip
     assert {proxy.writer for proxy in proxies_of(facts)} == {"shop-db-3"}
@@ -107,7 +107,7 @@ def test_proxies_with_other_orders_are_given_that_of_the_one_in_use() -> None:
 
 
 def by_hand(facts: Facts, name: str, status: str) -> Facts:
-    """Given facts, return them with a machine otherwise in the first proxy's list; "" is not in it."""
+    """Return the facts with this status for a backend of the first proxy. "" removes the backend."""
     first, second = proxies_of(facts)
     backends = {key: backend for key, backend in first.backends.items() if key != name}
     if status:
@@ -116,13 +116,13 @@ def by_hand(facts: Facts, name: str, status: str) -> Facts:
 
 
 @pytest.mark.parametrize("status", ["drained", ""])
-def test_a_plan_for_the_proxies_alone_gives_members_back_their_place_in_the_lists(status: str) -> None:
+def test_a_plan_for_only_the_proxies_undrains_members(status: str) -> None:
     platform = platform_with_databases()
     facts = by_hand(facts_with_databases(platform), "shop-db-2", status)
     replaced = frozenset({"shop-proxy-2"})
     plan = plan_tiers(platform, facts, {"proxy": 2}, replaced)
     assert {refusal.reference for refusal in plan.refusals} == {"proxies-disagree"}
-    assert "restore shop-db-2" in {step.key for step in find_ready_steps(plan, frozenset())}
+    assert "undrain shop-db-2" in {step.key for step in find_ready_steps(plan, frozenset())}
     assert ("restore", "shop-db-2") in {(change.kind, change.machine) for change in plan.changes}
     _, done = follow(platform, facts, lambda f: replace(plan_tiers(platform, f, {"proxy": 2}, replaced), refusals=()),
                      random.Random(1))  # fmt: skip
@@ -130,36 +130,36 @@ def test_a_plan_for_the_proxies_alone_gives_members_back_their_place_in_the_list
     assert not [step for step in plan_tiers(platform, facts, {"web": 3}).steps if step.target == "shop-db-2"]
 
 
-def test_a_plan_for_the_proxies_alone_makes_one_order_of_two_and_leaves_alone_who_leaves() -> None:
+def test_a_plan_for_only_the_proxies_aligns_the_backend_order_and_skips_leaving_members() -> None:
     platform = platform_with_databases()
     facts = facts_with_databases(platform)
     first, second = proxies_of(facts)
     plan = plan_tiers(platform, with_proxies(facts, replace(first, writer="shop-db-3"), second), {"proxy": 2})
-    assert [step.key for step in plan.steps] == ["restore shop-db-3"]
+    assert [step.key for step in plan.steps] == ["undrain shop-db-3"]
     leaving = facts.machines["shop-db-2"]
     assert leaving.stamp is not None
     leaving = replace(leaving, stamp=replace(leaving.stamp, phase=Phase.DRAINING))
     facts = replace(facts, machines={**facts.machines, "shop-db-2": leaving})
     assert not plan_tiers(platform, by_hand(facts, "shop-db-2", "drained"), {"proxy": 2}).steps
-    silent = dict.fromkeys(cluster_in(facts).proxies, Unknown("no answer in time"))
+    silent = dict.fromkeys(cluster_in(facts).proxies, Unknown("timed out"))
     facts = seeing(facts, cluster=replace(cluster_in(facts), proxies=silent))
     steps = plan_tiers(platform, facts, {"proxy": 2}).steps
-    assert "restore" not in {step.action for step in steps}, "which list is another one, nobody can tell"
+    assert "undrain" not in {step.action for step in steps}, "the backend lists are unknown"
 
 
-def test_a_server_without_a_machine_is_no_obstacle_to_taking_it_out_of_a_list() -> None:
+def test_a_backend_without_a_vm_is_removed() -> None:
     platform = platform_with_databases()
     facts = by_hand(facts_with_databases(platform), "shop-db-9", "down")
-    assert [step.key for step in plan_tiers(platform, facts, {"db": 3}).steps] == ["retire shop-db-9"]
+    assert [step.key for step in plan_tiers(platform, facts, {"db": 3}).steps] == ["remove-backend shop-db-9"]
     facts, _ = follow(platform, facts, lambda f: plan_tiers(platform, f, {"db": 3}), random.Random(1))
     assert all("shop-db-9" not in proxy.backends for proxy in proxies_of(facts))
     first, second = proxies_of(by_hand(facts, "shop-db-9", "up"))
     strange = with_proxies(facts, replace(first, writer="shop-db-9"), second)
-    assert refusals(strange, {"db": 3}) == {"proxies-disagree"}, "whose data the shop writes to, a person finds out"
+    assert refusals(strange, {"db": 3}) == {"proxies-disagree"}, "an operator must check where the writes go"
 
 
 def arrived(facts: Facts) -> Facts:
-    """Given facts of three members, return them with a fourth that has all data and a place, and does not serve."""
+    """Return the facts with a fourth member that is synced and in the backend lists, but not serving yet."""
     facts = with_joining(facts, "shop-db-3", "shop-db-4", 4)
     machine = facts.machines["shop-db-4"].updated(joining=False, warm=True)
     facts = replace(facts, machines={**facts.machines, machine.name: machine})
@@ -172,8 +172,8 @@ def arrived(facts: Facts) -> Facts:
     return seeing(facts, cluster=build_cluster(platform_with_databases(), facts, answers, fronts))
 
 
-def test_one_that_was_drained_by_hand_before_it_serves_is_admitted_anew() -> None:
-    """Its proxies would never find it up, and the run would wait for that in vain."""
+def test_a_member_that_was_drained_manually_before_serving_is_added_again() -> None:
+    """Otherwise the run would wait in vain for the proxies to report it up."""
     platform = platform_with_databases()
     facts = arrived(facts_with_databases(platform, count=3))
     assert [step.key for step in plan_tiers(platform, facts, {"db": 5}).steps if step.target == "shop-db-4"] == [
@@ -182,14 +182,14 @@ def test_one_that_was_drained_by_hand_before_it_serves_is_admitted_anew() -> Non
     facts = by_hand(facts, "shop-db-4", "drained")
     plan = plan_tiers(platform, facts, {"db": 5})
     assert [step.key for step in plan.steps if step.target == "shop-db-4"] == [
-        "admit shop-db-4", "await-up shop-db-4", "serve shop-db-4",
+        "add-backend shop-db-4", "await-healthy shop-db-4", "serve shop-db-4",
     ]  # fmt: skip
     facts, _ = follow(platform, facts, lambda f: plan_tiers(platform, f, {"db": 5}), random.Random(1))
     assert len(members(facts)) == 5
 
 
 @pytest.mark.parametrize("replaced", [frozenset[str](), frozenset({"shop-db-1"})])
-def test_one_that_a_hand_has_made_a_writer_before_it_serves_is_no_obstacle_to_that(replaced: frozenset[str]) -> None:
+def test_a_member_that_was_made_the_writer_manually_before_serving_can_still_serve(replaced: frozenset[str]) -> None:
     platform = platform_with_databases()
     facts = arrived(facts_with_databases(platform))
     first, second = proxies_of(facts)
@@ -201,8 +201,8 @@ def test_one_that_a_hand_has_made_a_writer_before_it_serves_is_no_obstacle_to_th
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_one_too_many_that_has_all_data_stays_until_the_others_are_back(seed: int) -> None:
-    """Two of three members are no cluster that may lose another one."""
+def test_a_synced_surplus_member_stays_until_the_others_are_back(seed: int) -> None:
+    """A cluster with two of its three members must not lose another one."""
     platform = platform_with_databases()
     facts = arrived(facts_with_databases(platform))
     facts = without(platform, facts, "shop-db-2", lambda m: replace(m, running=False, ssh_open=False))
@@ -212,10 +212,10 @@ def test_one_too_many_that_has_all_data_stays_until_the_others_are_back(seed: in
     assert not [step for step in plan_tiers(platform, given_up, {"db": 3}).steps if step.target == "shop-db-4"]
     facts, done = follow(platform, facts, lambda f: plan_tiers(platform, f, {"db": 3}), random.Random(seed))
     assert members(facts) == {"shop-db-1", "shop-db-2", "shop-db-3"}
-    assert done.index("serve shop-db-2") < done.index("withdraw shop-db-4") < done.index("leave shop-db-4")
+    assert done.index("serve shop-db-2") < done.index("drain shop-db-4") < done.index("leave shop-db-4")
 
 
-def test_a_member_that_is_silent_but_says_itself_that_it_is_one_is_waited_for_and_not_joined_anew() -> None:
+def test_an_unreachable_member_that_reports_itself_joined_is_not_joined_again() -> None:
     platform = platform_with_databases()
     facts = facts_with_databases(platform)
     silent = {**cluster_in(facts).members, "shop-db-2": Unknown("timed out")}
@@ -227,8 +227,8 @@ def test_a_member_that_is_silent_but_says_itself_that_it_is_one_is_waited_for_an
     assert "await-sync shop-db-2" in keys
 
 
-def test_the_only_member_may_give_its_data_to_the_second_one() -> None:
-    """A cluster that is being made: the proxies send nobody to a donor, and there is no other."""
+def test_the_only_member_may_be_the_donor_for_the_second() -> None:
+    """While a cluster is being built, the proxies send nothing to the donor, and there is no other member."""
     platform = platform_with_databases()
     facts = facts_with_databases(platform, count=1)
     cluster = cluster_in(facts)
@@ -238,12 +238,12 @@ def test_the_only_member_may_give_its_data_to_the_second_one() -> None:
     down, sees_it_up = ({"shop-db-1": Backend("10.77.3.11", status, 0)} for status in ("down", "up"))
     first, second = (replace(proxy, writer="", backends=down) for proxy in proxies_of(facts))
     facts = with_proxies(facts, first, second)
-    gives = {"shop-db-1": replace(giving, state=DONOR, busy=("a copy of the whole machine",))}
+    gives = {"shop-db-1": replace(giving, state=DONOR, busy=("state transfer",))}
     facts = seeing(facts, cluster=replace(cluster_in(facts), members=gives))
     assert "proxies-disagree" in refusals(facts, {"db": 3})
     assert refusals(with_joining(facts, "shop-db-1", "shop-db-2", 2), {"db": 3}) == set()
     facts = with_proxies(facts, replace(first, writer="shop-db-1", backends=sees_it_up), second)
-    assert refusals(with_joining(facts, "shop-db-1", "shop-db-2", 2), {"db": 3}) == set(), "the first sees its end"
+    assert refusals(with_joining(facts, "shop-db-1", "shop-db-2", 2), {"db": 3}) == set(), "one proxy saw the SST end"
     facts = with_proxies(facts, replace(first, writer="shop-db-9"), second)
     assert refusals(with_joining(facts, "shop-db-1", "shop-db-2", 2), {"db": 3}) == {"proxies-disagree"}
 
@@ -252,7 +252,7 @@ UUID, OTHER = "11111111-2222-3333-4444-555555555555", "99999999-2222-3333-4444-5
 
 
 def one_left(stands: MemberState | Unknown, phase: Phase = Phase.SERVING) -> Facts:
-    """Facts of a cluster of which the first is left, at transaction 1; the others' databases stand so."""
+    """Return facts in which only the first member is left, at transaction 1. The others are in state `stands`."""
     platform = platform_with_databases()
     facts = facts_with_databases(platform)
     for name in ("shop-db-2", "shop-db-3"):
@@ -268,28 +268,32 @@ def one_left(stands: MemberState | Unknown, phase: Phase = Phase.SERVING) -> Fac
     [
         (MemberState(False, UUID, 0, "none"), Phase.SERVING, set()),  # of an older view of the same cluster
         (MemberState(False, UUID, 1, "none"), Phase.SERVING, set()),
-        (MemberState(False, UUID, -1, "none"), Phase.SERVING, set()),  # killed while it took over all data
-        (MemberState(False, NIL_UUID, -1, "none"), Phase.SERVING, set()),  # its machine was made anew
-        (MemberState(True, OTHER, 900, "none"), Phase.SERVING, set()),  # what it holds changes just now
+        (MemberState(False, UUID, -1, "none"), Phase.SERVING, set()),  # killed during an SST
+        (MemberState(False, NIL_UUID, -1, "none"), Phase.SERVING, set()),  # its VM was rebuilt
+        (MemberState(True, OTHER, 900, "none"), Phase.SERVING, set()),  # its data is changing right now
         (Unknown("exited with 127: there is no such program"), Phase.SERVING, set()),
-        (MemberState(False, OTHER, 0, "none"), Phase.BUILDING, set()),  # a cluster that was begun, and never served
+        (
+            MemberState(False, OTHER, 0, "none"),
+            Phase.BUILDING,
+            set(),
+        ),  # a cluster that was bootstrapped but never served
         (MemberState(False, OTHER, 0, "none"), Phase.SERVING, {"recovery-uuids-differ"}),
         (MemberState(False, OTHER, 900, "none"), Phase.SERVING, {"recovery-uuids-differ"}),
         (MemberState(False, UUID, 2, "none"), Phase.SERVING, {"recovery-newer-data"}),
         (MemberState(False, UUID, 900, "none"), Phase.BUILDING, {"recovery-newer-data"}),
     ],
 )
-def test_nobody_joins_whose_data_the_cluster_lacks(
+def test_no_member_joins_if_it_has_data_that_the_cluster_lacks(
     stands: MemberState | Unknown, phase: Phase, found: set[str]
 ) -> None:
     facts = one_left(stands, phase)
     plan = plan_tiers(platform_with_databases(), facts, {"db": 3})
-    assert "join shop-db-2" in {step.key for step in plan.steps}, "what would be done is shown"
+    assert "join shop-db-2" in {step.key for step in plan.steps}, "the steps are still shown"
     assert {refusal.reference for refusal in plan.refusals} == found
 
 
 def while_one_joins(writers: tuple[str, str], giving: str = "", **seen: str) -> Facts:
-    """Facts of a cluster that a fourth one joins: the proxies' writers, the donor, and what they see of members."""
+    """Return facts while a fourth member joins, with the proxies' writers, the donor and the backend statuses."""
     facts = facts_with_databases(platform_with_databases())
     fronts = tuple(
         replace(proxy, writer=writer, backends={
@@ -314,8 +318,8 @@ ALIKE = ("shop-db-1", "shop-db-1")
     [
         (while_one_joins(ALIKE), False),
         (while_one_joins(ALIKE, "shop-db-3", shop_db_3="down"), False),
-        (while_one_joins(ALIKE, "shop-db-3"), False),  # one proxy after the other sees that it gives its data away
-        (while_one_joins(ALIKE, shop_db_3="down"), False),  # ... and that it did
+        (while_one_joins(ALIKE, "shop-db-3"), False),  # the proxies notice with a delay that it is a donor
+        (while_one_joins(ALIKE, shop_db_3="down"), False),  # ... and that it has finished
         (while_one_joins(("shop-db-2", "shop-db-2"), "shop-db-1", shop_db_1="down"), False),
         (while_one_joins(("shop-db-1", "shop-db-2"), "shop-db-3", shop_db_3="down"), True),
         (while_one_joins(("shop-db-1", "shop-db-2"), "shop-db-1"), True),
@@ -331,7 +335,7 @@ def test_while_one_joins_the_proxies_still_send_all_writes_to_one(facts: Facts, 
 
 
 def behind_proxysql(phase: Phase, status: str, maintenance: str, dead: bool = False) -> set[str]:
-    """Return the steps on the fourth and fifth of five members that are to be three, as ProxySQL shows the fifth."""
+    """Return the fifth member's steps and all refusals when scaling from five to three behind ProxySQL."""
     platform = platform_with_databases()
     assert platform.database is not None
     database = replace(platform.database, cluster=replace(PERCONA, proxy="proxysql"))
@@ -345,7 +349,7 @@ def behind_proxysql(phase: Phase, status: str, maintenance: str, dead: bool = Fa
     answer = replace(answer, switches={**answer.switches, "pxc_maint_mode": maintenance})
     gone = {"running": not dead, "ssh_open": not dead}
     machines = {**facts.machines, "shop-db-5": replace(machine, stamp=replace(machine.stamp, phase=phase), **gone)}
-    answers = {**cluster.members, "shop-db-5": Unknown("no answer") if dead else answer}
+    answers = {**cluster.members, "shop-db-5": Unknown("timed out") if dead else answer}
     first, second = proxies_of(facts)
     seen = {**first.backends, "shop-db-5": Backend("10.77.3.15", status, 0)}
     fronts = {"shop-proxy-1": replace(first, backends=seen), "shop-proxy-2": replace(second, backends=seen)}
@@ -355,32 +359,32 @@ def behind_proxysql(phase: Phase, status: str, maintenance: str, dead: bool = Fa
     return {step.key for step in plan.steps if step.target == "shop-db-5"} | {r.reference for r in plan.refusals}
 
 
-def test_behind_proxysql_a_leaving_member_is_drained_when_it_is_down_for_its_own_switch() -> None:
+def test_behind_proxysql_a_leaving_member_is_drained_once_it_is_down_in_maintenance_mode() -> None:
     drained = behind_proxysql(Phase.DRAINING, "down", "MAINTENANCE")
-    assert "withdraw shop-db-5" not in drained
-    assert {"retire shop-db-5", "leave shop-db-5"} <= drained
+    assert "drain shop-db-5" not in drained
+    assert {"remove-backend shop-db-5", "leave shop-db-5"} <= drained
 
 
-def test_a_leaving_member_that_is_not_switched_out_yet_is_not_drained() -> None:
-    """As a run leaves it that died between writing down that it leaves and switching it; or its proxies look later."""
-    assert "withdraw shop-db-5" in behind_proxysql(Phase.DRAINING, "up", "DISABLED")
-    assert "withdraw shop-db-5" in behind_proxysql(Phase.DRAINING, "up", "MAINTENANCE")
-    assert "withdraw shop-db-5" in behind_proxysql(Phase.DRAINING, "down", "DISABLED")
+def test_a_leaving_member_that_is_not_out_of_rotation_yet_is_not_drained() -> None:
+    """A run died between stamping it and setting maintenance mode, or the proxies have not noticed yet."""
+    assert "drain shop-db-5" in behind_proxysql(Phase.DRAINING, "up", "DISABLED")
+    assert "drain shop-db-5" in behind_proxysql(Phase.DRAINING, "up", "MAINTENANCE")
+    assert "drain shop-db-5" in behind_proxysql(Phase.DRAINING, "down", "DISABLED")
 
 
-def test_a_leaving_member_that_died_is_not_waited_for_to_be_switched_out() -> None:
+def test_a_leaving_member_that_died_need_not_be_drained() -> None:
     steps = behind_proxysql(Phase.DRAINING, "down", "DISABLED", dead=True)
-    assert "withdraw shop-db-5" not in steps
-    assert "retire shop-db-5" in steps
+    assert "drain shop-db-5" not in steps
+    assert "remove-backend shop-db-5" in steps
 
 
-def test_a_serving_member_in_maintenance_is_somebody_s_work() -> None:
+def test_a_serving_member_in_maintenance_mode_is_refused() -> None:
     assert "galera-maintenance" in behind_proxysql(Phase.SERVING, "down", "MAINTENANCE")
 
 
 @pytest.mark.parametrize("count", [0, 3])
 def test_without_a_proxy_a_database_tier_is_refused_or_gets_its_proxies_first(count: int) -> None:
-    """Its machines serve through them: the run would halt half-way, with members that nobody reaches."""
+    """Members serve through the proxies. Without one, the run would halt midway with unreachable members."""
     platform = platform_with_databases()
     facts = facts_with_databases(platform, count=count, proxies=0)
     assert refusals(facts, {"db": 5}) == {"proxy-unreachable"}
@@ -390,7 +394,7 @@ def test_without_a_proxy_a_database_tier_is_refused_or_gets_its_proxies_first(co
     assert all(ready <= step.after for step in plan.steps if step.key.startswith("serve shop-db"))
 
 
-def test_behind_proxysql_lists_that_differ_in_their_writer_are_made_one() -> None:
+def test_behind_proxysql_backend_lists_with_different_writers_are_aligned() -> None:
     platform = platform_with_databases()
     assert platform.database is not None
     platform = replace(platform, database=replace(platform.database, cluster=replace(PERCONA, proxy="proxysql")))
@@ -399,18 +403,18 @@ def test_behind_proxysql_lists_that_differ_in_their_writer_are_made_one() -> Non
     facts = with_proxies(facts, replace(first, writer="shop-db-3"), second)
     for targets in ({"db": 3}, {"proxy": 2}):
         plan = plan_tiers(platform, facts, targets)
-        assert [step.key for step in plan.steps] == ["restore shop-db-3"], "who has the address says who writes"
+        assert [step.key for step in plan.steps] == ["undrain shop-db-3"], "the VIP holder decides"
         assert plan.refusals == ()
 
 
-def test_a_proxy_that_is_not_as_it_was_set_up_is_repaired_and_holds_nothing_else_up() -> None:
+def test_a_misconfigured_proxy_is_repaired_and_blocks_nothing_else() -> None:
     platform = platform_with_databases()
     facts = facts_with_databases(platform)
     first, second = proxies_of(facts)
-    facts = with_proxies(facts, first, replace(second, wrong="a restart would give it another list of members"))
+    facts = with_proxies(facts, first, replace(second, wrong="a restart would change its backend list"))
     assert refusals(facts, {"db": 5}) == set()
-    unwell = replace(facts.machines["shop-proxy-2"], health="a restart would give it another list of members")
-    facts = replace(facts, machines={**facts.machines, unwell.name: unwell})
+    unhealthy = replace(facts.machines["shop-proxy-2"], health="a restart would change its backend list")
+    facts = replace(facts, machines={**facts.machines, unhealthy.name: unhealthy})
     plan = plan_tiers(platform, facts, {"proxy": 2})
     assert [step.key for step in plan.steps] == [f"{do} shop-proxy-2" for do in ("converge", "check", "serve")]
     assert plan.refusals == ()

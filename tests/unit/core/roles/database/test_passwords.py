@@ -1,4 +1,4 @@
-"""A changed password, in plans followed to their end in the model: nobody ever has one that is not accepted."""
+"""Password rotation, run to completion in the model: no VM ever has a password that is rejected."""
 
 import random
 from collections.abc import Callable
@@ -15,11 +15,11 @@ from thems_jobs.core.roles.database.facts import DatabaseFacts, PasswordState
 from thems_jobs.jobs import certificate
 
 PLATFORM = platform_with_databases()
-HAVE = {"web", "db", "proxy"}  # the tiers with passwords of the database
+HAVE = {"web", "db", "proxy"}  # the tiers that have database passwords
 
 
 def changed(refused: str = "shop") -> Facts:
-    """Facts of a platform whose file has a new password; the machines have the old one."""
+    """Return facts in which the platform has a new password and the VMs have the old one."""
     facts = facts_with_databases(PLATFORM)
     wanted = {tier: f"roles+{'new' if tier in HAVE else 'same'}" for tier in PLATFORM.tiers}
     machines = {}
@@ -36,11 +36,11 @@ def provision(facts: Facts) -> Plan:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_the_new_one_is_accepted_before_anybody_has_it_and_the_old_one_until_nobody_has(seed: int) -> None:
+def test_the_new_password_is_added_before_any_vm_has_it_and_the_old_one_is_revoked_last(seed: int) -> None:
     facts, done = follow(PLATFORM, changed(), provision, random.Random(seed))
     converged = [key for key in done if key.startswith("converge ")]
     assert len(converged) == len(facts.list_machines("web") + facts.list_machines("db") + facts.list_machines("proxy"))
-    assert all(order(done, "accept shop-db-1", key, "revoke shop-db-1") for key in converged)
+    assert all(order(done, "add-password shop-db-1", key, "revoke-password shop-db-1") for key in converged)
     assert facts.get(DatabaseFacts).passwords == PasswordState()
     assert not provision(facts).steps
 
@@ -61,22 +61,22 @@ def test_proxysql_which_knows_one_password_gets_it_after_the_shop_which_knows_tw
     assert all(order(done, first, then) for first in shop for then in proxies)
 
 
-def test_machines_say_why_they_are_configured_again() -> None:
+def test_the_plan_says_why_vms_are_reconfigured() -> None:
     plan = provision(changed())
     assert not plan.refusals
     assert {change.why for change in plan.changes if "web" in change.machine} == {"it has an old password or key"}
     assert {change.machine.rsplit("-", 1)[0] for change in plan.changes} == {"shop-web", "shop-db", "shop-proxy"}
 
 
-def test_an_event_gets_machines_with_the_new_password_and_those_that_serve_keep_the_old_one() -> None:
-    """Before a show nothing that serves is touched; and the new machines must get in."""
+def test_an_event_gets_vms_with_the_new_password_and_serving_vms_keep_the_old_one() -> None:
+    """Serving VMs are not touched before an event, but the new VMs must be able to log in."""
 
     def scale(facts: Facts) -> Plan:
         return plan_tiers(PLATFORM, ignore_config_drift(facts), {**compute_targets(PLATFORM, facts), "web": 4})
 
     facts, done = follow(PLATFORM, changed(), scale, random.Random(1))
-    assert order(done, "accept shop-db-1", "converge shop-web-3")
-    assert not [key for key in done if key.startswith("revoke") or key == "converge shop-web-1"]
+    assert order(done, "add-password shop-db-1", "converge shop-web-3")
+    assert not [key for key in done if key.startswith("revoke-password") or key == "converge shop-web-1"]
     assert facts.get(DatabaseFacts).passwords == PasswordState(old=frozenset({"shop"}))
 
 
@@ -92,28 +92,28 @@ def with_a_machine_out_of_sight(facts: Facts) -> Plan:
 
 
 @pytest.mark.parametrize("plan", [part_of_the_platform, with_a_machine_out_of_sight])
-def test_the_old_one_does_not_end_while_a_machine_may_have_it(plan: Callable[[Facts], Plan]) -> None:
+def test_the_old_password_is_not_revoked_while_a_vm_may_have_it(plan: Callable[[Facts], Plan]) -> None:
     steps = {step.action for step in plan(changed()).steps}
-    assert "accept" in steps
-    assert "revoke" not in steps
+    assert "add-password" in steps
+    assert "revoke-password" not in steps
 
 
-def test_certificates_that_end_in_some_months_are_renewed_by_the_clock_and_before_no_show() -> None:
+def test_due_mtls_certificates_are_renewed_on_schedule_but_not_before_an_event() -> None:
     facts = facts_with_databases(PLATFORM)
     due = {name: replace(machine, converged="") for name, machine in facts.machines.items() if machine.tier == "db"}
     facts = replace(facts, machines={**facts.machines, **due})
     renewing = [f"converge {name}" for name in due]
     assert [step.key for step in certificate.plan(PLATFORM, facts).steps] == renewing
     assert {*renewing} <= {step.key for step in provision(facts).steps}
-    assert {change.why for change in provision(facts).changes} == {"its certificate ends in some months"}
+    assert {change.why for change in provision(facts).changes} == {"its mTLS certificate is due for renewal"}
     assert not plan_tiers(PLATFORM, ignore_config_drift(facts), compute_targets(PLATFORM, facts)).steps
     later = certificate.plan(PLATFORM, replace(facts, configurations=dict.fromkeys(PLATFORM.tiers, "another")))
     assert not later.steps
     assert "wait for thems-jobs provision" in later.warnings[0]
 
 
-def test_every_run_says_in_time_that_an_authority_ends() -> None:
+def test_every_run_warns_in_time_that_a_ca_expires() -> None:
     facts = facts_with_databases(PLATFORM)
     facts = replace(facts, ca_expiries={"database.cluster.ca_file": facts.at + 30 * 86400, "ca_file": facts.at * 2})
-    (said,) = provision(facts).warnings
-    assert said.startswith("The authority database.cluster.ca_file ends on ")
+    (warning,) = provision(facts).warnings
+    assert warning.startswith("The CA database.cluster.ca_file expires on ")

@@ -1,4 +1,4 @@
-"""After a full crash: who may make the cluster, what is refused, and the plan followed to its end in the model."""
+"""Recovery after a full outage: which member bootstraps, what is refused, and the plan run in the model."""
 
 import random
 from collections.abc import Mapping
@@ -48,7 +48,7 @@ def refusals(facts: Facts, confirmed: str = "shop-db-1") -> set[tuple[str, str]]
         ((0, 0, 1), (3, 1, 2)),
     ],
 )
-def test_the_newest_makes_the_cluster_and_of_equals_the_lowest_number(
+def test_the_newest_member_bootstraps_and_the_lowest_number_breaks_a_tie(
     seqnos: tuple[int, ...], order: tuple[int, ...]
 ) -> None:
     newest, *others = (f"shop-db-{number}" for number in order)
@@ -63,36 +63,36 @@ def test_the_newest_makes_the_cluster_and_of_equals_the_lowest_number(
     assert [step.target for step in plan.steps if step.action is Action.JOIN] == others
 
 
-def test_the_approval_is_of_the_very_transaction_that_was_read() -> None:
+def test_the_approval_covers_the_exact_transaction_that_was_read() -> None:
     first, second = (recovery.plan(PLATFORM, crashed(*map(stopped, (n, 5, 4))), "shop-db-1") for n in (8, 9))
     assert first.digest != second.digest
     assert next(step.note for step in first.steps if step.action is Action.BOOTSTRAP) == f"{UUID}:8"
 
 
 @pytest.mark.parametrize("confirmed", ["", "shop-db-1", "shop-db-3", "shop-db-9"])
-def test_no_other_machine_than_the_newest_can_be_named(confirmed: str) -> None:
+def test_only_the_newest_member_can_be_confirmed(confirmed: str) -> None:
     plan = recovery.plan(PLATFORM, crashed(stopped(7), stopped(9), stopped(8)), confirmed)
     (refusal,) = plan.refusals
     assert refusal.reference == "recovery-not-confirmed"
     places = [refusal.measured.index(f"{name} {UUID}") for name in ("shop-db-2", "shop-db-3", "shop-db-1")]
     assert places == sorted(places), refusal.measured
-    assert plan.steps, "what would be done is shown"
+    assert plan.steps, "the steps are still shown"
 
 
 WAITS = MemberState(running=True, uuid=UUID, seqno=-1, view="none")
 BROKEN: Mapping[str, tuple[Facts, set[tuple[str, str]]]] = {
-    "one that nothing was told of": (
+    "one without a reported state": (
         seeing(crashed(stopped(9), stopped(8), stopped(7)), member_states={name: stopped(9) for name in NAMES[:2]}),
         {("recovery-unreadable", "shop-db-3")},
     ),
-    "one that cannot be asked": (
+    "one that is unreachable": (
         crashed(stopped(9), Unknown("no route to host"), stopped(7)), {("recovery-unreadable", "shop-db-2")}
     ),
     "one whose database starts": (crashed(stopped(9), stopped(8), WAITS), {("recovery-unreadable", "shop-db-3")}),
     "one that serves and says that it is empty": (
         crashed(stopped(9), stopped(-1, NIL_UUID), stopped(7)), {("recovery-unreadable", "shop-db-2")}
     ),
-    "one whose log tells nothing": (
+    "one whose log has no position": (
         crashed(stopped(9), stopped(-1), stopped(7)), {("recovery-unreadable", "shop-db-2")}
     ),
     "one in a minority": (
@@ -100,7 +100,7 @@ BROKEN: Mapping[str, tuple[Facts, set[tuple[str, str]]]] = {
         {("recovery-unreadable", "shop-db-3")},
     ),
     "two clusters": (crashed(stopped(9), stopped(8, OTHER), stopped(7)), {("recovery-uuids-differ", "cluster")}),
-    "nobody was ever a member": (
+    "none was ever a member": (
         with_machine(crashed(stopped(-1, NIL_UUID)), "shop-db-1",
                      stamp=replace(crashed(stopped(1)).machines["shop-db-1"].stamp, phase=Phase.BUILDING)),  # type: ignore[type-var]
         {("recovery-no-data", "tier db")},
@@ -139,12 +139,12 @@ BROKEN: Mapping[str, tuple[Facts, set[tuple[str, str]]]] = {
 
 
 @pytest.mark.parametrize("what", BROKEN)
-def test_what_is_not_certain_is_refused(what: str) -> None:
+def test_an_uncertain_state_is_refused(what: str) -> None:
     facts, expected = BROKEN[what]
     assert refusals(facts) == expected
 
 
-def test_a_half_made_machine_without_data_stands_in_nobodys_way_and_joins() -> None:
+def test_a_partly_built_vm_without_data_blocks_nothing_and_joins() -> None:
     facts = crashed(stopped(9), stopped(8), stopped(-1, NIL_UUID))
     stamp = facts.machines["shop-db-3"].stamp
     assert stamp is not None
@@ -154,7 +154,7 @@ def test_a_half_made_machine_without_data_stands_in_nobodys_way_and_joins() -> N
     assert [step.target for step in plan.steps if step.action is Action.JOIN] == ["shop-db-2", "shop-db-3"]
 
 
-def test_a_copy_that_was_broken_off_after_the_cluster_was_made_is_begun_anew() -> None:
+def test_an_sst_that_was_interrupted_after_the_bootstrap_is_restarted() -> None:
     facts = with_member(crashed(stopped(9), stopped(-1, NIL_UUID), stopped(7)), "shop-db-1", seqno=10)
     plan = recovery.plan(PLATFORM, facts, "shop-db-1")
     assert not plan.refusals
@@ -162,14 +162,14 @@ def test_a_copy_that_was_broken_off_after_the_cluster_was_made_is_begun_anew() -
 
 
 def seen_by_the_proxies(facts: Facts) -> Facts:
-    """Given facts, return them with the first as the proxies' writer and all up: their own checks have passed."""
+    """Return the facts after the proxies' health checks have passed: all members up, the first as the writer."""
     sound = cluster_in(facts_with_databases(PLATFORM))
     assert sound is not None
     return seeing(facts, cluster=replace(cluster_in(facts), proxies=sound.proxies))
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_the_others_are_kept_from_it_first_and_join_one_at_a_time(seed: int) -> None:
+def test_the_others_are_barred_from_bootstrapping_and_then_join_one_at_a_time(seed: int) -> None:
     facts = crashed(stopped(0), stopped(1), stopped(0))
     facts, done = follow_recovery(facts, recovery.plan(PLATFORM, facts, "shop-db-2"), random.Random(seed))
     assert sorted(done[:2]) == ["forbid-bootstrap shop-db-1", "forbid-bootstrap shop-db-3"]
@@ -177,7 +177,7 @@ def test_the_others_are_kept_from_it_first_and_join_one_at_a_time(seed: int) -> 
         "bootstrap shop-db-2", "join shop-db-1", "await-sync shop-db-1", "join shop-db-3", "await-sync shop-db-3",
     ]  # fmt: skip
     blind = recovery.plan(PLATFORM, facts, "shop-db-2")
-    assert {refusal.reference for refusal in blind.refusals} == {"proxies-disagree"}, "the run ends well too early"
+    assert {refusal.reference for refusal in blind.refusals} == {"proxies-disagree"}, "the run succeeds too early"
     facts = seen_by_the_proxies(facts)
     end = recovery.plan(PLATFORM, facts, "shop-db-2")
     assert not end.steps
@@ -190,8 +190,8 @@ def test_killed_anywhere_and_run_again_it_finishes(seed: int) -> None:
     chance = random.Random(seed)
     facts = crashed(stopped(0), stopped(1), stopped(0))
     facts, _ = follow_recovery(facts, recovery.plan(PLATFORM, facts, "shop-db-2"), chance, limit=chance.randint(1, 6))
-    anew = {name: machine.updated(barred=False) for name, machine in facts.machines.items()}
-    facts = replace(facts, machines=anew, record=Record())
+    reset = {name: machine.updated(barred=False) for name, machine in facts.machines.items()}
+    facts = replace(facts, machines=reset, record=Record())
     facts, _ = follow_recovery(facts, recovery.plan(PLATFORM, facts, "shop-db-2"), chance)
     assert members(facts) == set(NAMES)
 
@@ -207,20 +207,20 @@ def test_killed_anywhere_and_run_again_it_finishes(seed: int) -> None:
         ({"view": None}, {("galera-views-differ", "shop-db-1")}),
     ],
 )
-def test_the_next_one_joins_when_those_that_are_members_are_well(
+def test_the_next_member_joins_when_the_current_members_are_healthy(
     changes: dict[str, object], found: set[tuple[str, str]]
 ) -> None:
-    """The proxies see nobody, and are not asked: they may have gone down with all the rest."""
+    """The proxies are not checked: they may have gone down with everything else."""
     facts = with_member(crashed(stopped(9), stopped(8), stopped(7)), "shop-db-1", seqno=10, **changes)
     assert next(step.key for step in recovery.plan(PLATFORM, facts, "shop-db-1").steps) == "join shop-db-2"
     assert refusals(facts) == found
     first = with_member(crashed(stopped(9), stopped(8), WAITS), "shop-db-1", seqno=10, **changes)
     copying = with_machine(first, "shop-db-3", joining=True)
     while_copied = {("galera-maintenance", "shop-db-1"), ("galera-views-differ", "shop-db-1")}
-    assert refusals(copying) == found & while_copied, "it gives its data to the third one"
+    assert refusals(copying) == found & while_copied, "it is the donor for the third member"
     last = with_member(copying, "shop-db-2", index=1, seqno=10)
     assert {s.action for s in recovery.plan(PLATFORM, last, "shop-db-1").steps} == {Action.AWAIT_SYNC}
-    assert refusals(last) == set(), "nobody else is to join"
+    assert refusals(last) == set(), "no other member is left to join"
 
 
 def test_at_the_end_the_conditions_decide() -> None:

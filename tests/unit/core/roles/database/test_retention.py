@@ -1,4 +1,4 @@
-"""Which copies stay as months go by: daily ones for two weeks, weekly ones for two months, monthly ones for a year."""
+"""Backup retention: daily backups for two weeks, weekly ones for two months, monthly ones for a year."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -15,7 +15,7 @@ from thems_jobs.core.roles.database.retention import (
     expired_backups,
     retention_policy,
 )
-from thems_jobs.core.schema.platform import BackupConfig
+from thems_jobs.core.schema.database import BackupConfig
 
 DAY = 86400.0
 BEGIN = datetime(2026, 1, 1, 1, tzinfo=UTC).timestamp()
@@ -27,7 +27,7 @@ def copy(at: float, proved: bool = False) -> Backup:
 
 
 def after(times: Sequence[float], keep: RetentionPolicy = KEEP, proved: Sequence[float] = ()) -> list[Backup]:
-    """Make a copy at each of these times, remove old ones each time, and return what is there in the end."""
+    """Make a backup at each of these times, delete expired ones each time, and return those that remain."""
     there = list[Backup]()
     for at in sorted(times):
         there = [copy(at), *there]
@@ -51,41 +51,37 @@ def test_after_two_years_of_nights_there_are_days_then_weeks_then_months() -> No
     assert 330 <= left[-1] <= 366, left
 
 
-def test_seven_copies_on_one_day_remove_no_older_day() -> None:
+def test_seven_backups_on_one_day_expire_no_older_day() -> None:
     nights = [BEGIN + night * DAY for night in range(60)]
     busy = [nights[-1] + hour * 3600 for hour in range(1, 8)]
     quiet, hurried = after(nights), after([*nights, *busy])
     assert {one.at for one in quiet} <= {one.at for one in hurried} | {nights[-1]}
 
 
-def test_a_number_of_an_earlier_version_means_so_many_days() -> None:
-    keep = retention_policy(BackupConfig("/srv", keep=7))
-    nights = [BEGIN + night * DAY for night in range(60)]
-    assert ages(after(nights, keep), nights[-1]) == [*range(7)]
-    busy = [nights[-1] + hour * 3600 for hour in range(1, 8)]
-    assert {*ages(after([*nights, *busy], keep), nights[-1])} == {*range(7)}
+def test_the_policy_comes_from_the_platform_file() -> None:
     assert retention_policy(BackupConfig("/srv")) == KEEP
+    assert retention_policy(BackupConfig("/srv", keep_daily=3)).daily == 3
 
 
-def test_the_last_copy_that_was_good_outlives_all_that_nobody_could_start() -> None:
+def test_the_last_verified_backup_outlives_all_unverified_ones() -> None:
     good = BEGIN + 3 * DAY
     nights = [BEGIN + night * DAY for night in range(800)]
     assert good in [one.at for one in after(nights, proved=[good])]
 
 
-def test_copies_with_a_date_that_has_not_come_yet_count_as_the_oldest() -> None:
+def test_backups_dated_in_the_future_count_as_the_oldest() -> None:
     nights = [copy(BEGIN + night * DAY) for night in range(20)]
     wrong = copy(BEGIN + 70000 * DAY)
     assert wrong in expired_backups([*nights, wrong], KEEP, nights[-1].at)
     assert expired_backups([wrong], KEEP, nights[-1].at) == []
 
 
-def test_the_room_for_two_weeks_is_known_before() -> None:
+def test_the_disk_space_for_the_next_two_weeks_is_estimated() -> None:
     nights = after([BEGIN + night * DAY for night in range(800)])
     first, all_of_a_year = [replace(nights[0], size=100)], [replace(one, size=100) for one in nights]
     assert estimate_growth_bytes(first, KEEP, nights[0].at) == 1400
     assert 100 <= estimate_growth_bytes(all_of_a_year, KEEP, nights[0].at) <= 300, (
-        "each night one goes, but after the new one"
+        "one backup expires each night, but only after the new one is made"
     )
     assert estimate_growth_bytes([], KEEP, BEGIN) == 0
 
@@ -95,7 +91,7 @@ def test_the_room_for_two_weeks_is_known_before() -> None:
     some.sets(some.integers(0, 39)),
     some.builds(RetentionPolicy, *[some.integers(0, 5)] * 4),
 )
-def test_whatever_happened_the_newest_and_the_last_good_one_stay_and_there_is_an_end(
+def test_the_newest_and_the_last_verified_backup_always_stay_and_the_total_is_bounded(
     times: list[float], proved: set[int], keep: RetentionPolicy
 ) -> None:
     copies = [copy(BEGIN + at, n in proved) for n, at in enumerate(times)]
@@ -106,6 +102,6 @@ def test_whatever_happened_the_newest_and_the_last_good_one_stay_and_there_is_an
     if good := [one for one in copies if one.proved_at]:
         assert max(good, key=lambda one: one.at) in left
     assert len(left) <= max(1, keep.latest) + keep.daily + keep.weekly + keep.monthly + 2
-    assert expired_backups(left, keep, now) == [], "the same rule later removes more"
+    assert expired_backups(left, keep, now) == [], "applying the policy again deletes more"
     days = sorted({datetime.fromtimestamp(one.at, UTC).date() for one in copies}, reverse=True)[: keep.daily]
     assert {*days} <= {datetime.fromtimestamp(one.at, UTC).date() for one in left}

@@ -1,5 +1,5 @@
 <?php
-// WordPress' mailer, but for two things: the relay may have a certificate of its own, and a mail that cannot leave is kept.
+// Extends WordPress's PHPMailer: it accepts a relay's self-signed certificate, and queues email that cannot be sent.
 
 namespace Thems\Mails;
 
@@ -9,14 +9,14 @@ foreach (['PHPMailer/PHPMailer', 'PHPMailer/SMTP', 'PHPMailer/Exception'] as $fi
     require_once ABSPATH . WPINC . "/$file.php";
 }
 
-const TIMEOUT_S = 5;  // the relay is asked before the page is finished
-const PAUSE_S = 60;  // after a mail that did not leave, others are not tried for so long
+const TIMEOUT_S = 5;  // short, because sending blocks the page
+const PAUSE_S = 60;  // after a failure, queue further email for this long without trying
 const LONGEST_PAUSE_S = 3600;
-const GIVEN_UP_S = 5 * 86400;  // as mail servers do
+const GIVEN_UP_S = 5 * 86400;  // the usual queue lifetime of mail servers
 
 final class Connection extends SMTP
 {
-    public bool $cannotEncrypt = false;  // though it offers that
+    public bool $cannotEncrypt = false;  // the relay offered STARTTLS, but the handshake failed
 
     public function startTLS(): bool
     {
@@ -30,7 +30,7 @@ final class Mailer extends PHPMailer
     private array $reached = [];
     private bool $answered = false;
 
-    /** Send the mail that preSend() has made. If that fails, keep it, and let the page go on. */
+    /** Send the message that preSend() built. On failure, queue it so that the request can continue. */
     public function postSend(): bool
     {
         if (!$this->isOurs()) {
@@ -50,15 +50,15 @@ final class Mailer extends PHPMailer
         return !$to || Kept::keep($this->Sender ?: $this->From, $to, $this->getSentMIMEMessage(), $why) ?: throw new Exception($why);
     }
 
-    /** False if a plugin sends mails another way. */
+    /** Whether the platform's relay is used; false if a plugin has configured another transport. */
     private function isOurs(): bool
     {
         return $this->Mailer === 'smtp' && "$this->Host:$this->Port" === relay();
     }
 
     /**
-     * Connect as mail servers do (RFC 7435): encrypted if the relay can, whoever signed its certificate. If we have a password
-     * there, nobody else may get it.
+     * Connect with opportunistic TLS (RFC 7435): encrypt if possible, without verifying the certificate.
+     * With SMTP authentication, require verified TLS to protect the password.
      */
     public function smtpConnect($options = null): bool
     {
@@ -106,10 +106,10 @@ function mailer(): Mailer
     return $mailer;
 }
 
-/** Mails that wait, each in an option named thems_mail_WHEN_ID, after the second in which it is tried next. */
+/** The email queue. Each message is an option named thems_mail_WHEN_ID, where WHEN is the Unix time of the next try. */
 final class Kept
 {
-    /** Return why mails do not leave at present, or "". */
+    /** Return the recent connection error, or "" if there is none. */
     public static function trouble(): string
     {
         return (string) get_transient('thems_mail_trouble');
@@ -123,7 +123,7 @@ final class Kept
         return $value && $wpdb->insert($wpdb->options, ['option_name' => $name, 'option_value' => $value, 'autoload' => 'no']) === 1;
     }
 
-    /** Try all mails whose time has come. */
+    /** Retry up to 100 messages that are due. */
     public static function send(): void
     {
         global $wpdb;
@@ -136,21 +136,21 @@ final class Kept
             $mail = json_decode($row->option_value, true);
             $pause = max(PAUSE_S, min(LONGEST_PAUSE_S, intdiv(time() - $mail['at'], 2)));
             $later = sprintf('thems_mail_%d_%s', time() + $pause, bin2hex(random_bytes(8)));
-            // Whoever renames it sends it.
+            // The rename acts as a lock: only the process that succeeds sends the message.
             if ($wpdb->update($wpdb->options, ['option_name' => $later], ['option_name' => $row->option_name]) !== 1) {
                 continue;
             }
             $why = self::deliver($mail);
             if ($why === '' || $mail['at'] < time() - GIVEN_UP_S) {
                 $wpdb->delete($wpdb->options, ['option_name' => $later]);
-                $why === '' ? delete_transient('thems_mail_trouble') : error_log('A mail was given up after five days: ' . $why);
+                $why === '' ? delete_transient('thems_mail_trouble') : error_log('An email was dropped after five days of retries: ' . $why);
             } else {
                 $wpdb->update($wpdb->options, ['option_value' => json_encode(['why' => $why] + $mail)], ['option_name' => $later]);
             }
         }
     }
 
-    /** Give a mail to the relay. Return why it would not take it for all who are left, or "". */
+    /** Send a message and remove the accepted recipients from it. Return the error, or "" if none are left. */
     private static function deliver(array &$mail): string
     {
         $mailer = mailer();
@@ -158,20 +158,20 @@ final class Kept
             $mailer->smtpConnect();
             $smtp = $mailer->getSMTPInstance();
             $taken = $smtp->mail($mail['from']) ? array_filter($mail['to'], static fn(string $one): bool => $smtp->recipient($one)) : [];
-            $why = self::said($smtp);
+            $why = self::lastError($smtp);
             if ($taken && $smtp->data(gzuncompress(base64_decode($mail['mail'])))) {
                 $mail['to'] = array_values(array_diff($mail['to'], $taken));
             } elseif ($taken) {
-                $why = self::said($smtp);
+                $why = self::lastError($smtp);
             }
             $smtp->quit();
-            return $mail['to'] ? ($why ?: 'the relay did not take it') : '';
+            return $mail['to'] ? ($why ?: 'the SMTP relay rejected it') : '';
         } catch (Exception $error) {
             return $error->getMessage();
         }
     }
 
-    private static function said(SMTP $smtp): string
+    private static function lastError(SMTP $smtp): string
     {
         $error = $smtp->getError();
         return trim("{$error['error']} {$error['detail']}");

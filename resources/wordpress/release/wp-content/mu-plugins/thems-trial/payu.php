@@ -1,6 +1,6 @@
 <?php
-// A stand-in for PayU, for releases on trial: a payment runs through the plugin thems-payu as a real one does, and no money moves.
-// It answers what the plugin asks PayU. In place of PayU's page, the buyer passes one that reports the payment and leads back.
+// A fake PayU for staging tests: payments run through the thems-payu plugin as usual, but no money moves.
+// It answers the plugin's API requests. Its payment page sends the notification and redirects back to the shop.
 
 namespace Thems\Trial;
 
@@ -28,12 +28,12 @@ function answer(string $method, string $path, array $order): array
     return ['orders' => [get_transient('thems_trial_' . basename($path))]];
 }
 
-/** Report a payment to the shop as PayU does, over HTTP and signed. Return what the shop answers. */
+/** Send the shop a signed notification over HTTP, as PayU does. Return the response body. */
 function report(array $order): string
 {
     $body = json_encode(['order' => ['status' => 'COMPLETED'] + $order]);
     $to = wp_parse_url($order['notifyUrl']);
-    $at = getenv('THEMS_TRIAL_AT') ?: '127.0.0.1:8098';  // the shop's address leads to the release that visitors have
+    $at = getenv('THEMS_TRIAL_AT') ?: '127.0.0.1:8098';  // the shop's own URL would reach the live release
     return wp_remote_retrieve_body(wp_remote_post("http://$at{$to['path']}?{$to['query']}", ['body' => $body, 'timeout' => 30, 'headers' => [
         'Host' => $to['host'] . (isset($to['port']) ? ":{$to['port']}" : ''), 'X-Forwarded-Proto' => $to['scheme'],
         'Content-Type' => 'application/json', 'OpenPayu-Signature' => 'signature=' . md5($body . KEY) . ';algorithm=MD5',
@@ -56,9 +56,9 @@ add_action('template_redirect', static function (): void {
         return;
     }
     $order = get_transient('thems_trial_' . $_GET['thems-trial']);
-    $said = report($order);
-    if ($said !== '{"payu":"paid"}') {
-        wp_die('The payment was reported, and the shop answered: ' . esc_html(substr($said, 0, 200)), '', ['response' => 500]);
+    $response = report($order);
+    if ($response !== '{"payu":"paid"}') {
+        wp_die('The shop did not accept the payment notification: ' . esc_html(substr($response, 0, 200)), '', ['response' => 500]);
     }
     wp_redirect($order['continueUrl']);
     exit;

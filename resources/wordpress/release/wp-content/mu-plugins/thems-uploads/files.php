@@ -1,29 +1,29 @@
 <?php
-// Uploads behind PHP's own file functions, as uploads://2026/12/hat.jpg: WordPress and its plugins write files as always,
-// and find them from whichever web machine they run on.
+// A stream wrapper for uploads in object storage, such as uploads://2026/12/hat.jpg. WordPress and plugins use
+// PHP's normal file functions, and every web server sees the same files.
 
 namespace Thems\Uploads;
 
 use RuntimeException;
 
-/** The folder that has all. WordPress and plugins take slashes off the end of names, and off `uploads://` itself. */
+/** The root directory. It needs a name because WordPress and plugins strip trailing slashes, even from `uploads://`. */
 const ALL = 'uploads://all';
 
 final class Files
 {
     private const FILE = 0100666;
     private const FOLDER = 0040777;
-    private const TO_RUN = 128;  // how PHP opens what is to be included
+    private const TO_RUN = 128;  // STREAM_OPEN_FOR_INCLUDE, set for include and require
 
     public static Store $store;
-    public static string $pictures;  // bucket of what everybody may see
-    public static string $others;  // bucket of everything else
+    public static string $pictures;  // the public bucket
+    public static string $others;  // the private bucket
     /** @var callable(string): string */
-    public static $type;  // a name's content type
+    public static $type;  // returns the content type for a file name
 
-    public $context;  // PHP sets it
+    public $context;  // set by PHP
     private string $path;
-    private $file;  // a copy while it is open
+    private $file;  // a local buffer of the open object
     private bool $changed = false;
     private array $names = [];
 
@@ -34,8 +34,8 @@ final class Files
     }
 
     /**
-     * Return bucket and key. The media library has folders of years; what plugins keep beside it, such as files that only
-     * buyers may get, is not for everybody; nor are WooCommerce's exports at the top.
+     * Return [bucket, key]. The media library's year directories are public, as are top-level files other than
+     * WooCommerce's exports. Everything else, such as paid downloads, is private.
      */
     private static function place(string $path): array
     {
@@ -46,13 +46,13 @@ final class Files
         return [$public ? self::$pictures : self::$others, $key];
     }
 
-    /** A store knows no folders. Names without a dot are taken for some that are always there. */
+    /** S3 has no directories. Any name without a dot is treated as an existing directory. */
     private static function is_folder(string $key): bool
     {
         return !str_contains(basename($key), '.');
     }
 
-    /** Ask for an object; return status and headers. Status 0, and a warning, if the store gives no answer. */
+    /** Request an object and return [status, headers]. If storage is unavailable, warn and return status 0. */
     private static function ask(string $method, string $path, $body = null, $into = null, array $headers = []): array
     {
         try {
@@ -68,7 +68,7 @@ final class Files
     public function stream_open(string $path, string $mode, int $options): bool
     {
         if ($options & self::TO_RUN) {
-            trigger_error("$path is an upload: it is never run", E_USER_WARNING);
+            trigger_error("$path is an upload and must not be executed", E_USER_WARNING);
             return false;
         }
         [$this->path, $this->file] = [$path, fopen('php://temp', 'w+')];
@@ -81,7 +81,7 @@ final class Files
             return false;
         }
         if (!$there) {
-            ftruncate($this->file, 0);  // it has the store's words
+            ftruncate($this->file, 0);  // discard the error response's body
             $this->changed = true;
         }
         fseek($this->file, 0, $mode[0] === 'a' ? SEEK_END : SEEK_SET);
@@ -127,7 +127,7 @@ final class Files
 
     public function stream_lock(): bool
     {
-        return true;  // an object is always replaced as a whole
+        return true;  // object writes are atomic
     }
 
     public function stream_set_option(): bool
@@ -148,7 +148,7 @@ final class Files
 
     public function stream_close(): void
     {
-        $this->stream_flush();  // PHP does not ask for it if nothing was written, as for a new empty file
+        $this->stream_flush();  // PHP skips the flush if nothing was written, as with a new empty file
     }
 
     public function stream_metadata(string $path, int $option): bool
@@ -181,7 +181,7 @@ final class Files
         return ['mode' => $mode, 'size' => $size, 'nlink' => 1, 'mtime' => $since, 'atime' => $since, 'ctime' => $since];
     }
 
-    // Folders
+    // Directories
 
     public function mkdir(): bool
     {

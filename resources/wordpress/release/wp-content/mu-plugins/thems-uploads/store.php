@@ -1,5 +1,5 @@
 <?php
-// Asks an S3 store, signed as AWS describes it (Signature Version 4).
+// A minimal S3 client with AWS Signature Version 4.
 
 namespace Thems\Uploads;
 
@@ -7,45 +7,45 @@ use RuntimeException;
 
 final class Store
 {
-    private const PATIENCE_S = 20;  // while the store changes its machines, writing pauses for some seconds
-    private const AWAY_S = 30;  // for so long, a page that has waited once does not wait again: it may have many questions
+    private const RETRY_S = 20;  // writes pause for a few seconds while storage nodes are replaced
+    private const FAIL_FAST_S = 30;  // after a timeout, fail at once for this long: a page may make many requests
 
-    private float $away_until = 0;
+    private float $down_until = 0;
     private \CurlHandle $curl;
 
-    /** Endpoint as http://HOST:PORT, user, secret, and the secret before: while it changes, the store may know that one. */
+    /** $endpoint is http://HOST:PORT. $before is the previous secret, which is tried after a 403 during rotation. */
     public function __construct(private string $endpoint, private string $user, private string $secret, private string $before = '')
     {
         $this->curl = curl_init();
     }
 
     /**
-     * Ask for an object, or a bucket if $key is ''. Return status and headers; the answer's body is written to $into.
-     * Throw RuntimeException if there is no answer, or one that may be better later, for too long.
+     * Request an object, or the bucket if $key is ''. Return [status, headers]; the response body is written to $into.
+     * Connection errors and 5xx responses are retried. Throw RuntimeException if they persist for RETRY_S.
      *
-     * @param resource|null $body what to send, from its beginning
+     * @param resource|null $body the request body, sent from its start
      * @param resource|null $into
      */
     public function ask(string $method, string $bucket, string $key, $body = null, $into = null, array $query = [], array $headers = []): array
     {
-        if (microtime(true) < $this->away_until) {
-            throw new RuntimeException("the store for uploads does not answer: $method: asked a moment ago");
+        if (microtime(true) < $this->down_until) {
+            throw new RuntimeException("object storage is unavailable: $method: skipped after a recent failure");
         }
-        $deadline = microtime(true) + self::PATIENCE_S;
+        $deadline = microtime(true) + self::RETRY_S;
         $tried = $this->before === '';
         for ($pause_s = 0.2;; $pause_s *= 2) {
-            [$status, $told, $error] = $this->try($method, "/$bucket" . ($key === '' ? '' : "/$key"), $body, $into, $query, $headers);
+            [$status, $received, $error] = $this->try($method, "/$bucket" . ($key === '' ? '' : "/$key"), $body, $into, $query, $headers);
             if ($status === 403 && !$tried) {
                 $tried = true;
                 [$this->secret, $this->before] = [$this->before, $this->secret];
                 continue;
             }
             if ($status !== 0 && $status < 500) {
-                return [$status, $told];
+                return [$status, $received];
             }
             if (microtime(true) + $pause_s > $deadline) {
-                $this->away_until = microtime(true) + self::AWAY_S;
-                throw new RuntimeException("the store for uploads does not answer: $method: " . ($error ?: "HTTP $status"));
+                $this->down_until = microtime(true) + self::FAIL_FAST_S;
+                throw new RuntimeException("object storage is unavailable: $method: " . ($error ?: "HTTP $status"));
             }
             usleep((int) ($pause_s * 1e6));
         }
@@ -65,7 +65,7 @@ final class Store
         ksort($query);
         $path = implode('/', array_map('rawurlencode', explode('/', $path)));
         $query = http_build_query($query, '', '&', PHP_QUERY_RFC3986);
-        $told = [];
+        $received = [];
         curl_reset($this->curl);
         curl_setopt_array($this->curl, [
             CURLOPT_URL => $this->endpoint . $path . ($query === '' ? '' : "?$query"),
@@ -76,15 +76,15 @@ final class Store
             CURLOPT_LOW_SPEED_LIMIT => 1,
             CURLOPT_LOW_SPEED_TIME => 10,
             CURLOPT_WRITEFUNCTION => static fn($_, string $data): int => (int) fwrite($into, $data),
-            CURLOPT_HEADERFUNCTION => static function ($_, string $line) use (&$told): int {
+            CURLOPT_HEADERFUNCTION => static function ($_, string $line) use (&$received): int {
                 [$name, $value] = [...explode(':', $line, 2), ''];
-                $told[strtolower($name)] = trim($value);
+                $received[strtolower($name)] = trim($value);
                 return strlen($line);
             },
         ] + ($body ? [CURLOPT_UPLOAD => true, CURLOPT_INFILE => $body, CURLOPT_INFILESIZE => fstat($body)['size']] : []));
         $done = curl_exec($this->curl);
         rewind($into);
-        return [$done ? curl_getinfo($this->curl, CURLINFO_RESPONSE_CODE) : 0, $told, curl_error($this->curl)];
+        return [$done ? curl_getinfo($this->curl, CURLINFO_RESPONSE_CODE) : 0, $received, curl_error($this->curl)];
     }
 
     private function signed(string $method, string $path, string $query, string $hash, array $headers): array

@@ -37,7 +37,7 @@ public final class Agent {
         }
     }
 
-    public static final String QUESTION = "Do this? Make shop-web-3. It takes about 1 min. It is safe: all 17 checks passed.";
+    public static final String QUESTION = "Do this? Create shop-web-3. It takes about 1 min. It is safe: all 17 checks passed.";
     public static final String SECRET = "5ecret-that-must-not-be-seen";
 
     public final Deque<Run> runs = new ArrayDeque<>();

@@ -77,7 +77,7 @@ class StepsTest {
         Map<?, ?> given = build("provision", Run.ends(3, "Plan."));
         assertEquals("provision", agent.arguments.get(0));
         assertEquals(List.of("web", "balancer"), given.get("tiers"));
-        assertEquals(true, given.get("plan"));
+        assertEquals(true, given.get("dry-run"));
     }
 
     @Test
@@ -94,7 +94,7 @@ class StepsTest {
     void osUpgradeAsksNobodyAndGivesWay() throws Exception {
         Map<?, ?> given = build("os-upgrade", Run.ends(0, "Nothing to do."));
         assertEquals("os-upgrade", agent.arguments.get(0));
-        assertEquals(true, given.get("nightly"));
+        assertEquals(true, given.get("scheduled"));
         assertEquals("6:00", given.get("until"));
         assertEquals("events.yaml", given.get("calendar"));
         assertEquals(true, given.get("yes"));
@@ -132,7 +132,7 @@ class StepsTest {
     void theHourlyUpdateAsksNobodyAndGivesWay() throws Exception {
         Map<?, ?> given = build("hourly-update", Run.ends(0, "Nothing to do."));
         assertEquals("wordpress-update", agent.arguments.get(0));
-        assertEquals(true, given.get("hourly"));
+        assertEquals(true, given.get("scheduled"));
         assertEquals(true, given.get("yes"));
         assertEquals(List.of(), controller.all("input"));
     }
@@ -146,13 +146,28 @@ class StepsTest {
     }
 
     @ParameterizedTest
-    @CsvSource({"backup,if-older", "restore-test,nightly", "make-ready,scheduled", "make-ready,calendar"})
+    @CsvSource({"backup,if-older", "restore-test,scheduled", "warm-pool,scheduled", "warm-pool,calendar"})
     void whatTheClockDoesAsksNobodyAndGivesWay(String job, String option) throws Exception {
         Map<?, ?> given = build(job, Run.ends(0, "Done."));
         assertEquals(job, agent.arguments.get(0));
         assertTrue(given.containsKey(option));
         assertEquals(true, given.get("yes"));
         assertEquals(List.of(), controller.all("input"));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"make-ready,warm-pool,warmPool", "store-copy,store-replicate,storeReplicate"})
+    void anOldJobRunsTheNewCommandWithAWarning(String job, String command, String step) throws Exception {
+        build(job, Run.ends(0, "Done."));
+        assertEquals(command, agent.arguments.get(0));
+        assertTrue(controller.all("echo").get(0).text("value").endsWith("is deprecated; use " + step + "."));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"ACCEPT_VISUAL_CHANGES,true", "LOOKS_RIGHT,true", "DRY_RUN,false"})
+    void visualChangesAreAcceptedUnderTheNewAndTheOldParameterName(String ticked, boolean accepted) throws Exception {
+        controller.params.put(ticked, true);
+        assertEquals(accepted, build("wordpress-update", Run.ends(0, "Nothing to do.")).get("accept-visual-changes"));
     }
 
     @Test

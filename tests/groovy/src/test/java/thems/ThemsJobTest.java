@@ -158,13 +158,13 @@ class ThemsJobTest {
         assertEquals(List.of(), held);
         assertEquals(1, controller.all("input").size());
         String asked = controller.all("input").get(0).text("message");
-        assertEquals(Agent.QUESTION + " Without an answer, this ends in 12 hours and changes nothing.", asked);
+        assertEquals(Agent.QUESTION + " After 12 hours, the build ends and changes nothing.", asked);
         Map<?, ?> planned = agent.parameters.get(0);
-        assertEquals(true, planned.get("plan"));
+        assertEquals(true, planned.get("dry-run"));
         assertEquals(true, planned.get("detailed-exitcode"));
         Map<?, ?> done = agent.parameters.get(1);
         assertEquals("d94eb31acc77", done.get("expect-plan"));
-        assertFalse(done.containsKey("plan") || done.containsKey("detailed-exitcode"));
+        assertFalse(done.containsKey("dry-run") || done.containsKey("detailed-exitcode"));
         assertEquals(List.of("plan/*.*", "report/*.*"), agent.archived);
         assertTrue(controller.description.endsWith("Done: web 2 → 6 serving."));
         assertTrue(controller.restarts > 30, "it was restarted at every step: " + controller.restarts);
@@ -246,7 +246,7 @@ class ThemsJobTest {
         build(BUTTON, Run.ends(3, "Plan."));
         assertInstanceOf(Controller.Interrupted.class, controller.ending);
         assertEquals("ABORTED", controller.result);
-        assertTrue(controller.description.endsWith("Nobody approved it: nothing was changed."), controller.description);
+        assertTrue(controller.description.endsWith("Not approved: nothing was changed."), controller.description);
         assertEquals(1, agent.parameters.size());
     }
 

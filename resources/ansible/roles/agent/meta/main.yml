@@ -1,9 +1,0 @@
-galaxy_info:
-  author: thems-jobs
-  description: Zabbix' agent, which every machine has
-  license: MIT
-  min_ansible_version: "2.17"
-  platforms:
-    - name: Debian
-      versions: [all]
-dependencies: []

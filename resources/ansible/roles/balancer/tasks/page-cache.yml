@@ -1,0 +1,28 @@
+- name: Install nginx for the page cache
+  ansible.builtin.include_role:
+    name: base
+    tasks_from: packages
+  vars:
+    base_wanted: [nginx]
+
+- name: Configure nginx
+  ansible.builtin.template:
+    src: nginx.conf.j2
+    dest: /etc/nginx/nginx.conf
+    mode: "0644"
+  notify: Restart nginx
+
+- name: Keep nginx running, with graceful shutdown
+  ansible.builtin.include_role:
+    name: base
+    tasks_from: services
+  vars:
+    base_services:
+      - unit: nginx.service
+        settings: |
+          PIDFile={{ balancer_cache_run }}/nginx.pid
+          RuntimeDirectory=nginx
+          CacheDirectory=nginx
+          ExecStop=
+          KillSignal=SIGQUIT
+          TimeoutStopSec=45

@@ -1,0 +1,12 @@
+# Nothing is shipped during a template build or without a certificate. The systemd module would start the services.
+- name: Restart the log collector # noqa: command-instead-of-module
+  ansible.builtin.shell: |
+    systemctl daemon-reload
+    systemctl try-restart rsyslog.service thems-logs.service
+  changed_when: true
+
+- name: Restart the log shipper # noqa: command-instead-of-module
+  ansible.builtin.shell: |
+    systemctl daemon-reload
+    systemctl try-restart thems-ship.service
+  changed_when: true

@@ -1,0 +1,9 @@
+galaxy_info:
+  author: thems-jobs
+  description: Telegram notifier for Zabbix problems
+  license: MIT
+  min_ansible_version: "2.17"
+  platforms:
+    - name: Debian
+      versions: [all]
+dependencies: []

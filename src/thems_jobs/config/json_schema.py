@@ -1,0 +1,70 @@
+"""JSON Schemas of the configuration files, generated from their models."""
+
+import ast
+import inspect
+from collections.abc import Iterator
+from dataclasses import is_dataclass
+from itertools import pairwise
+from typing import Any, Literal, get_args, get_type_hints
+
+from pydantic import TypeAdapter
+
+from thems_jobs.config.events_file import Entry
+from thems_jobs.core.roles.balancer import DEFAULT_RATE_LIMITS
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.shop.manifest import Manifest
+
+MODELS: dict[str, Any] = {"platform": Platform, "site": Manifest, "calendar": list[Entry]}
+
+
+def build_json_schema(kind: Literal["platform", "site", "calendar"]) -> dict[str, Any]:
+    """Return the JSON Schema (draft 2020-12) of a configuration file.
+
+    It covers keys and types, without deprecated keys. Only the loaders check value ranges and cross-references.
+    """
+    schema = TypeAdapter(MODELS[kind]).json_schema()
+    definitions = schema["$defs"]
+    for model in _walk_models(MODELS[kind]):
+        section = definitions.get(model.__name__, schema)
+        section.pop("description", None)  # the class docstring, which is for developers
+        descriptions = _read_field_docstrings(model)
+        for name, key in section["properties"].items():
+            key.pop("title", None)
+            key["description"] = descriptions.get(name, "")
+    if kind == "platform":
+        limits = definitions["Balancing"]["properties"]["rate_limits"]
+        limits |= {"propertyNames": {"enum": list(DEFAULT_RATE_LIMITS)}, "default": dict(DEFAULT_RATE_LIMITS)}
+    if kind == "site":
+        _allow_shorthand(schema["properties"])
+    return {"$schema": "https://json-schema.org/draft/2020-12/schema", **schema}
+
+
+def _walk_models(shape: Any) -> Iterator[type]:
+    """Yield every dataclass that occurs in a type."""
+    parts = get_args(shape)
+    if isinstance(shape, type) and is_dataclass(shape):
+        yield shape
+        parts = tuple(get_type_hints(shape).values())
+    for part in parts:
+        yield from _walk_models(part)
+
+
+def _read_field_docstrings(model: type) -> dict[str, str]:
+    """Return the docstring below each field, as one line.
+
+    pydantic's `use_attribute_docstrings` would do the same, but at the start of every command.
+    """
+    (definition,) = ast.parse(inspect.getsource(model)).body
+    return {
+        ast.unparse(field.target): " ".join(ast.literal_eval(following.value).split())
+        for field, following in pairwise(ast.iter_child_nodes(definition))
+        if isinstance(field, ast.AnnAssign) and isinstance(following, ast.Expr)
+    }
+
+
+def _allow_shorthand(keys: dict[str, Any]) -> None:
+    """Allow a version or no value in place of a component, as config/site_file.py does."""
+    component = {"anyOf": [{"$ref": "#/$defs/Component"}, {"type": "string"}, {"type": "number"}, {"type": "null"}]}
+    keys["core"] = {**component, "default": "*", "description": keys["core"]["description"]}
+    for name in ("plugins", "themes"):
+        keys[name] |= {"type": ["object", "null"], "additionalProperties": component}

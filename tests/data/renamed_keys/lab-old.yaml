@@ -1,0 +1,119 @@
+# lab.yaml with page cache and object storage, before the keys were renamed. Do not edit.
+name: shop
+proxmox:
+  endpoints: ['https://10.77.0.1:8006']
+  token_id: thems@pve!jobs
+  token_file: token
+  ca_file: ca.pem
+  pool: shop
+  record_vmid: 9000
+  nodes: [pve1, pve2]
+  clones_per_storage: 4
+  memory_reserve_mib: 512
+reach: {netns: netns}
+ssh: {user: thems, key_file: ssh_key}
+balancing:
+  address: 10.77.0.10
+  router_id: 77
+  balancer_tier: balancer
+  web_tier: web
+  unlimited: [10.77.0.1]
+  page_memory_s: 10
+database:
+  max_connections: 151
+  cluster:
+    tier: db
+    proxy_tier: proxy
+    address: 10.77.0.20
+    router_id: 78
+    ca_file: database-ca.pem
+    ca_key_file: database-ca.key
+    password_file: database-password
+    application: {database: shop, user: shop, password_file: shop-database-password}
+    gcache_mib: 128
+    backup: {folder: backups}
+shop:
+  address: http://shop.localhost:8077
+  site: site/site.yaml
+  key_file: shop-key
+  administrator: {name: admin, email: admin@shop.example, password_file: administrator-password}
+  folder: releases
+  mail_relay: 10.77.0.1:25
+  uploads: {pictures: uploads, others: shop-files, user: shop}
+store:
+  key_file: store-key
+  buckets:
+    uploads: {public: true, path: /wp-content/uploads/, old_versions_days: 9}
+    shop-files: {old_versions_days: 9}
+  cluster:
+    tier: store
+    ca_file: store-ca.pem
+    ca_key_file: store-ca.key
+    users:
+      shop: [uploads, shop-files]
+    names_folder: store-names
+timeouts: {api_s: 15, clone_s: 240, boot_s: 120, converge_s: 300, up_s: 30, drain_s: 90, stop_s: 60, destroy_s: 60,
+  lease_s: 60, patience_s: 30}
+tiers:
+  balancer:
+    role: balancer
+    template: {name: shop-balancer, vmid: 9010, storage: shared, image: 'local:import/debian.qcow2'}
+    minimum: 1
+    baseline: 2
+    maximum: 3
+    cores: 1
+    memory_mib: 256
+    disk_gib: 4
+    vmids: 1000-1019
+    network: {bridge: vmbr0, addresses: 10.77.2.11-10.77.2.14, prefix: 16, gateway: 10.77.0.1}
+    health: {port: 8404, path: /healthz}
+  web:
+    role: web
+    template: {name: shop-web, vmid: 9011, storage: shared, image: 'local:import/debian.qcow2'}
+    minimum: 2
+    baseline: 2
+    maximum: 12
+    cores: 1
+    memory_mib: 768
+    disk_gib: 4
+    vmids: 1100-1199
+    network: {bridge: vmbr0, addresses: 10.77.1.11-10.77.1.60, prefix: 16, gateway: 10.77.0.1}
+    health: {port: 80, path: /healthz}
+    php_workers: 4
+    demo_pages: true
+  db:
+    role: database
+    template: {name: shop-db, vmid: 9012, storage: shared, image: 'local:import/debian.qcow2'}
+    minimum: 3
+    baseline: 3
+    maximum: 5
+    cores: 1
+    memory_mib: 512
+    disk_gib: 4
+    vmids: 1200-1299
+    network: {bridge: vmbr0, addresses: 10.77.3.11-10.77.3.19, prefix: 16, gateway: 10.77.0.1}
+    health: {port: 9200, path: /}
+  proxy:
+    role: proxy
+    template: {name: shop-proxy, vmid: 9013, storage: shared, image: 'local:import/debian.qcow2'}
+    minimum: 1
+    baseline: 2
+    maximum: 3
+    cores: 1
+    memory_mib: 256
+    disk_gib: 4
+    vmids: 1300-1319
+    network: {bridge: vmbr0, addresses: 10.77.4.11-10.77.4.14, prefix: 16, gateway: 10.77.0.1}
+    health: {port: 8404, path: /healthz}
+  store:
+    role: store
+    template: {name: shop-store, vmid: 9014, storage: shared, image: 'local:import/debian.qcow2'}
+    minimum: 3
+    baseline: 3
+    maximum: 4
+    cores: 1
+    memory_mib: 1024
+    disk_gib: 4
+    vmids: 1400-1419
+    network: {bridge: vmbr0, addresses: 10.77.5.11-10.77.5.16, prefix: 16, gateway: 10.77.0.1}
+    health: {port: 8333, path: /healthz}
