@@ -1,4 +1,4 @@
-# thems-jobs: `make` lists what can be done here.
+# thems-jobs: `make` lists the targets.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 PYTEST := .venv/bin/pytest
@@ -9,29 +9,28 @@ LAB_CACHE ?= $(CURDIR)/.cache/lab
 export THEMS_LAB_CACHE := $(LAB_CACHE)
 # The downloads of pip and uv stay in the checkout, too.
 export XDG_CACHE_HOME := $(CURDIR)/.cache
-# If this is set, every single command compiles all modules anew, which takes most of its time.
+# With this set, every command would recompile all modules, which takes most of its time.
 unexport PYTHONDONTWRITEBYTECODE
 
 help: ## this list
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /\1\t/' | expand -t 14
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /\1\t/' | expand -t 18
 
-demo: ## watch a shop platform being scaled for an event, on real machines (root; otherwise they are pretended)
+demo: ## build a shop in the lab and scale it for an event (without root, the VMs are simulated)
 	@resources/demo.sh
 
-# Machines wait most of the time, so the lab's tests run beside all others. What a part says comes when it has ended, and all
-# end, whichever fails.
-PARTS := test-lab check test-fast test-integration test-python313 test-payu test-groovy test-simulation test-jenkins
+# Lab tests mostly wait, so they run in parallel with the other parts. All parts run, even if one fails.
+PARTS := test-lab check docs test-fast test-integration test-python313 test-payu test-groovy test-simulation test-jenkins
 test: needs-test venv-dev ## everything, as in CI (root for the lab part)
 	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync=target $(PARTS) \
-		|| { echo "make test: some parts failed; each says so where it ends, with Error."; exit 1; }
+		|| { echo "make test: some parts failed. Search the output for Error."; exit 1; }
 	@echo "make test: all parts passed."
 
 needs-test:
 	@echo "This installs Debian packages (root; no service is started) and a virtual environment in .venv, then runs"
-	@echo "lint and types, unit tests, clients against in-process servers, the Jenkins steps, the simulation, and tests"
-	@echo "on real machines in a lab of their own (root, 2 cores, 8 GiB of memory, 6 GiB of disk): about 20 minutes."
-	@echo "Two parts run at a time; you see what each says when it has ended."
-	@why=$$(sh resources/bootstrap/machines.sh) || echo "$$why All else is run, with the packages that are there."
+	@echo "lint and types, unit tests, integration tests, the Jenkins steps, the simulation, and tests"
+	@echo "in a temporary lab (root, 2 cores, 8 GiB of memory, 6 GiB of disk): about 20 minutes."
+	@echo "Two parts run at a time; each prints its output when it ends."
+	@why=$$(sh resources/bootstrap/machines.sh) || echo "$$why The other parts run with the installed packages."
 
 check: venv-dev ## lint and types: ruff, mypy strict, ansible-lint, shellcheck
 	.venv/bin/ruff check .
@@ -41,10 +40,16 @@ check: venv-dev ## lint and types: ruff, mypy strict, ansible-lint, shellcheck
 	else echo "NOT RUN: shellcheck is not installed, and you are not root"; fi
 	cd resources/ansible && LC_ALL=C.UTF-8 PATH="$(CURDIR)/.venv/bin:$$PATH" $(SANDBOX) ansible-lint --offline -q
 
+docs: venv-dev ## build the searchable site in dist/docs; to read it: .venv/bin/mkdocs serve
+	.venv/bin/mkdocs build
+
+generate: venv-dev ## regenerate the reference pages and JSON Schemas in docs/reference
+	.venv/bin/python -m tests.support.generated_docs
+
 test-fast: venv-dev ## unit tests, within a minute: no network, no root
 	$(PYTEST) -q -n 2 --dist worksteal tests/unit
 
-test-integration: venv-dev ## clients against in-process servers with the real protocols, reports in a real browser
+test-integration: venv-dev ## clients, jobs and roles against real servers; reports in a real browser
 	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --durations=15 tests/integration
 
 test-python313: venv-dev ## the tests of the Python clients again, on Python 3.13 as on Debian 13
@@ -56,11 +61,11 @@ test-python313: venv-dev ## the tests of the Python clients again, on Python 3.1
 # On the lab's small shop. On a released one: make test-payu WOOCOMMERCE=PATH WORDPRESS=PATH, both unpacked.
 test-payu: export WOOCOMMERCE := $(WOOCOMMERCE)
 test-payu: export WORDPRESS := $(WORDPRESS)
-test-payu: venv-dev ## payments through PayU in a real shop, against a stand-in of PayU that is unkind
+test-payu: venv-dev ## PayU payments in a real shop, against a fake PayU that injects faults
 	@if command -v phpunit >/dev/null; then $(SANDBOX) phpunit --do-not-cache-result --bootstrap tests/payu/unit/bootstrap.php tests/payu/unit; \
 	else echo "NOT RUN: phpunit is not installed, and you are not root"; fi
 	$(PYTEST) -q tests/payu
-	@[ -n "$(WOOCOMMERCE)" ] || echo "NOT RUN: what only WooCommerce can do; run: make test-payu WOOCOMMERCE=PATH WORDPRESS=PATH"
+	@[ -n "$(WOOCOMMERCE)" ] || echo "NOT RUN: the tests that need WooCommerce; run: make test-payu WOOCOMMERCE=PATH WORDPRESS=PATH"
 
 test-groovy: packages-dev ## the Jenkins steps under Jenkins' own engine, and their lint
 	@if command -v mvn >/dev/null; then $(SANDBOX) mvn -q -B -ntp -Dstyle.color=never -Dmaven.repo.local=$(CURDIR)/.cache/maven \
@@ -73,16 +78,16 @@ golden: venv-dev ## update the golden XML of Jenkins' jobs, once you have checke
 test-simulation: venv-dev ## planner and runner in a simulated world with faults and kills (six minutes)
 	$(PYTEST) -q -n 2 tests/simulation
 
-test-lab: venv-dev ## real machines (root)
+test-lab: venv-dev ## tests on lab VMs (root)
 	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=15 -m 'not nightly and not every_step' tests/lab; \
-	else echo "NOT RUN: tests/lab, which makes real machines. $$why"; fi
-	@echo "NOT RUN: the rehearsals: faults, recovery, upgrades, and whole sweeps; run: sudo make test-nightly"
+	else echo "NOT RUN: tests/lab, which starts lab VMs. $$why"; fi
+	@echo "NOT RUN: the nightly tests: faults, recovery, upgrades, exhaustive runs; run: sudo make test-nightly"
 
-PATIENT := --timeout 3600 # whole sweeps take longer than samples
-# Small ones, without their aims: only to see that they still work.
+PATIENT := --timeout 3600 # exhaustive runs take longer than samples
+# Shortened and without targets, only to check that they still run.
 SHORT_BENCHES := $(addprefix tests/bench/test_,api_requests.py makespan.py warm_pool.py database.py)
 test-nightly: export THEMS_SWEEP := whole
-test-nightly: venv-dev ## what `make test` only samples, whole, and what takes real machines for minutes (root, hours; every night in Jenkins)
+test-nightly: venv-dev ## exhaustive runs, new random cases and the slow lab tests (root, hours)
 	@failed=0; \
 	$(PYTEST) -q -n 2 $(PATIENT) --junitxml=.cache/nightly/unit.xml tests/unit || failed=1; \
 	$(PYTEST) -q -n 2 $(PATIENT) --junitxml=.cache/nightly/simulation.xml tests/simulation || failed=1; \
@@ -91,7 +96,7 @@ test-nightly: venv-dev ## what `make test` only samples, whole, and what takes r
 	THEMS_BENCH=short $(PYTEST) -q -s --junitxml=.cache/nightly/benchmarks.xml $(SHORT_BENCHES) || failed=1; \
 	exit $$failed
 
-test-year: venv-dev ## a year passes: events, nights, backups, releases; on real machines (root) all secrets change, and the power goes
+test-year: venv-dev ## simulate a year of events, backups and releases; rotate all secrets and cut the power in the lab (root)
 	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync=target year-of-secrets year-of-events
 	@echo "make test-year: passed."
 
@@ -101,17 +106,18 @@ year-of-events:
 
 year-of-secrets:
 	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=9 tests/lab/database/test_secret_rotation.py; \
-	else echo "NOT RUN: the secrets of real machines. $$why"; fi
+	else echo "NOT RUN: secret rotation in the lab. $$why"; fi
 
-test-kill: venv-dev ## kill a run at every step boundary on lab machines, and run it again (root, long)
+test-kill: venv-dev ## kill a run at every step boundary in the lab, and resume it (root, long)
 	$(PYTEST) -m every_step tests/lab/test_kill.py tests/lab/database/test_database_kill.py
 
-test-jenkins: ## against a real controller: make test-jenkins JENKINS_URL=https://... (docs/jenkins.md)
-	@if [ -n "$(JENKINS_URL)" ]; then sh resources/bootstrap/venv.sh && \
+# Jenkins sets JENKINS_URL in the environment of its agents, so only the command line counts.
+test-jenkins: ## against a real controller: make test-jenkins JENKINS_URL=https://... (docs/getting-started/jenkins.md)
+	@if [ "$(origin JENKINS_URL)" = "command line" ]; then sh resources/bootstrap/venv.sh && \
 		JENKINS_URL="$(JENKINS_URL)" $(PYTEST) -q tests/jenkins --timeout 1800; \
 	else echo "NOT RUN: tests/jenkins needs a Jenkins; run: make test-jenkins JENKINS_URL=https://..."; fi
 
-test-s3: ## what we rely on at an S3 endpoint: make test-s3 S3_URL=https://... S3_USER=... S3_KEY_FILE=...
+test-s3: ## check the S3 features that we need: make test-s3 S3_URL=https://... S3_USER=... S3_KEY_FILE=...
 	@sh resources/bootstrap/venv.sh
 	S3_URL="$(S3_URL)" S3_USER="$(S3_USER)" S3_KEY_FILE="$(S3_KEY_FILE)" $(PYTEST) -q tests/s3
 
@@ -140,8 +146,8 @@ package: venv-dev ## the wheel, with all resources, and the PayU plugin for any 
 	.venv/bin/python -m zipfile -c dist/thems-payu.zip resources/wordpress/plugins/thems-payu
 	@ls dist
 
-clean: ## take the lab down and remove what was made here
+clean: ## take the lab down and remove all build output
 	-.venv/bin/thems-jobs lab down --purge
 	rm -rf .venv .cache .reports dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-.PHONY: help demo test check golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-nightly test-year year-of-events year-of-secrets test-kill test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package clean
+.PHONY: help demo test check docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-nightly test-year year-of-events year-of-secrets test-kill test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package clean

@@ -1,0 +1,60 @@
+site_name: thems-jobs
+site_dir: dist/docs
+strict: true
+theme:
+  name: readthedocs
+  highlightjs: false # it would be loaded from a CDN
+markdown_extensions:
+  - toc: {permalink: true}
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+not_in_nav: /runbooks/*.md # their index lists them
+nav:
+  - Home: index.md
+  - architecture.md
+  - Getting started:
+      - getting-started/requirements.md
+      - getting-started/install.md
+      - getting-started/first-platform.md
+      - getting-started/jenkins.md
+      - tutorials/database.md
+      - tutorials/object-store.md
+  - How-to guides:
+      - how-to/scale-for-events.md
+      - how-to/warm-pool.md
+      - how-to/replace-a-vm.md
+      - how-to/rebooting-a-node.md
+      - how-to/deploy-wordpress.md
+      - how-to/email.md
+      - how-to/payu.md
+      - how-to/tls.md
+      - how-to/page-cache.md
+      - how-to/rate-limiting.md
+      - how-to/edge-caches.md
+      - how-to/backup-and-restore.md
+      - how-to/object-store.md
+      - how-to/recover-galera.md
+      - how-to/disaster-recovery.md
+      - how-to/os-upgrades.md
+      - how-to/upgrade-debian.md
+      - how-to/upgrade-thems-jobs.md
+      - how-to/rotate-secrets.md
+      - how-to/monitoring.md
+      - how-to/logs.md
+  - Reference:
+      - reference/configuration.md
+      - reference/cli.md
+      - reference/exit-codes.md
+      - reference/environment.md
+      - reference/renamed.md
+      - reference/ports.md
+      - reference/http.md
+      - reference/vm-tools.md
+      - reference/database.md
+      - reference/plugin-compatibility.md
+      - reference/glossary.md
+  - Runbooks: runbooks/README.md
+  - decisions.md
