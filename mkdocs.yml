@@ -4,8 +4,11 @@ strict: true
 theme:
   name: readthedocs
   highlightjs: false # it would be loaded from a CDN
-markdown_extensions:
-  - toc: {permalink: true}
+extra_css: [theme/extra.css]
+hooks: [docs/theme/hooks.py]
+exclude_docs: |
+  /theme/hooks.py
+  __pycache__/
 validation:
   omitted_files: warn
   absolute_links: warn
@@ -56,5 +59,8 @@ nav:
       - reference/database.md
       - reference/plugin-compatibility.md
       - reference/glossary.md
+  - faq.md
   - Runbooks: runbooks/README.md
   - decisions.md
+  - SECURITY.md
+  - CHANGELOG.md
