@@ -1,6 +1,9 @@
 """Locations of the playbooks, platform files and report templates that ship with this package."""
 
+import os
+import subprocess
 from fnmatch import fnmatchcase
+from functools import cache
 from pathlib import Path
 
 # Names of files and directories that tools leave in a checkout. No shipped file has such a name.
@@ -21,6 +24,25 @@ def find_files(directory: Path, pattern: str) -> list[Path]:
     """Return the files that match a glob pattern, sorted and without stray files: the same in every installation."""
     found = directory.glob(pattern)
     return sorted(file for file in found if file.is_file() and not is_stray(file.relative_to(directory)))
+
+
+def find_shipped_files(root: Path, pattern: str) -> list[Path]:
+    """Return what `find_files` does; but if git tracks any file below `root`, return only tracked files."""
+    tracked = _list_tracked_files(root)
+    return [file for file in find_files(root, pattern) if not tracked or file in tracked]
+
+
+@cache
+def _list_tracked_files(root: Path) -> frozenset[Path]:
+    """Return the files below `root` that git tracks; none outside a checkout, in an ignored .venv, or without git."""
+    # The checkout may belong to another user. core.fsmonitor is a program that its owner could make git run.
+    command = ["git", "-c", "safe.directory=*", "-c", "core.fsmonitor=", "ls-files", "-z"]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}  # set in git hooks
+    try:
+        listed = subprocess.run(command, cwd=root, env=environment, capture_output=True, check=True).stdout
+    except (OSError, subprocess.CalledProcessError):
+        return frozenset()
+    return frozenset(root / os.fsdecode(name) for name in listed.split(b"\0") if name)
 
 
 def find_jobs_dir() -> Path:

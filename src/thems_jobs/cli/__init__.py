@@ -4,6 +4,7 @@
 """
 
 import os
+import re
 import signal
 import sys
 import threading
@@ -34,9 +35,11 @@ EXAMPLES = """
 \b
 Examples:
   thems-jobs lab up
-  thems-jobs provision --dry-run
-  thems-jobs scale --tier web=6 --event gala --until 23:00
-  thems-jobs logs --since 2h --errors
+  export THEMS_PLATFORM=/var/lib/thems-lab/platform.yaml
+  thems-jobs template build
+  thems-jobs provision
+  thems-jobs scale --tier web=4 --event gala --until '3 hours'
+  thems-jobs status
 
 Exit codes: 0 success; 1 internal error; 2 usage error; 3 changes pending; 4 refused, nothing was changed;
 5 done with warnings; 6 halted, run it again; 143 aborted, run it again.
@@ -57,8 +60,19 @@ class Commands(typer.core.TyperGroup):
         if args and args[0] == "lab":
             from thems_jobs.lab.cli import app as lab
 
-            return "lab", typer.main.get_command(lab), args[1:]
+            self.commands["lab"] = typer.main.get_command(lab)
+        _unwrap_examples(self)
         return super().resolve_command(ctx, args)
+
+
+def _unwrap_examples(group: Any) -> None:
+    """Keep each `Example:` in the help of all subcommands on one line, so that it can be copied."""
+    for command in getattr(group, "commands", {}).values():
+        command.help, command.epilog = (
+            text and re.sub(r"\s*Example: ", "\n\n\b\nExample: ", text)  # click does not wrap a paragraph after \b
+            for text in (command.help, command.epilog)
+        )
+        _unwrap_examples(command)
 
 
 app = typer.Typer(

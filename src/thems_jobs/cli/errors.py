@@ -24,10 +24,14 @@ CURRENT = SimpleNamespace(report_dir=None, form={}, options={}, command="", reci
 
 
 def create_console(stream: Any) -> "Console":
-    """Return a rich console that writes to `stream`."""
+    """Return a rich console that writes to `stream`. It never crops a line: a cropped command cannot be copied."""
     from rich.console import Console
 
-    return Console(file=stream, highlight=False)
+    class UncroppedConsole(Console):
+        def print(self, *objects: Any, **options: Any) -> None:
+            super().print(*objects, **{**options, "crop": False})
+
+    return UncroppedConsole(file=stream, highlight=False)
 
 
 def print_error(error: ThemsError) -> int:

@@ -262,7 +262,7 @@ def report_outcome(outcome: "Outcome", invocation: "Invocation", plan_shown: boo
     if invocation.as_json:
         print(json.dumps(report.build_report_json(outcome), indent=2))
     else:
-        create_console(sys.stdout).print(terminal.render_outcome(outcome, plan_shown), crop=False)
+        create_console(sys.stdout).print(terminal.render_outcome(outcome, plan_shown))
     if not invocation.plan_only:
         notify_outcome(outcome)
 

@@ -4,13 +4,15 @@ import json
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated
 
 import typer
 
 from thems_jobs import resources
 from thems_jobs.cli import execute
+from thems_jobs.cli.errors import warn_renamed
 from thems_jobs.cli.options import add_shared_options
+from thems_jobs.core.renamed import REFERENCES
 from thems_jobs.errors import UsageError
 from thems_jobs.run.invocation import Invocation
 
@@ -24,8 +26,8 @@ app = typer.Typer(rich_markup_mode=None)
 def validate(
     invocation: Invocation,
     kind: Annotated[
-        Literal["platform", "site"] | None, typer.Argument(help="With --schema: which file. [default: platform]")
-    ] = None,
+        str, typer.Argument(help="With --schema: platform or site. [default: platform]", show_default=False)
+    ] = "",
     schema: Annotated[bool, typer.Option("--schema", help="Print a file's JSON Schema and exit.")] = False,
     manifest: Annotated[
         Path | None, typer.Option(metavar="FILE", help="The site manifest. [default: shop.manifest, if it is local]")
@@ -41,10 +43,13 @@ def validate(
     """
     from thems_jobs.cli.parameters import ScaleOptions, read_scale
     from thems_jobs.config.json_schema import build_json_schema
-    from thems_jobs.config.site_file import get_lock_path, read_lock, read_manifest
+    from thems_jobs.config.site_file import check_folders, get_lock_path, read_lock
 
+    if kind not in ("", "platform", "site"):
+        expected = "expected platform or site, with --schema. To check a platform file, pass it with --platform."
+        execute.raise_usage_errors([f"KIND: found {kind!r}, {expected}"])
     if schema:
-        print(json.dumps(build_json_schema(kind or "platform"), indent=2))
+        print(json.dumps(build_json_schema("site" if kind == "site" else "platform"), indent=2))
         return
     execute.raise_usage_errors([f"{kind}: this argument needs --schema."] if kind else [])
     platform = execute.load_platform(invocation)
@@ -57,7 +62,7 @@ def validate(
         "it is in a git repository; pass a checkout with --manifest" if platform.shop else "there is no `shop`"
     )
     errors = [
-        *_check_file("site manifest", manifest, read_manifest, no_manifest),
+        *_check_file("site manifest", manifest, check_folders, no_manifest),
         *_check_file("lock file", lock if lock and lock.exists() else None, read_lock, "none was found"),
         *_check_file(
             "calendar", calendar, lambda path: read_scale(platform, ScaleOptions(calendar=path), "", time.time()),
@@ -89,6 +94,10 @@ def explain(
 
     pages = {page.stem: page for page in resources.find_files(resources.find_runbooks_dir(), "*.md")}
     index = pages.pop("README")
+    reference = reference.lower().removesuffix(".md")
+    if reference in REFERENCES:
+        warn_renamed({reference: REFERENCES[reference]})
+        reference = REFERENCES[reference]
     if reference and reference not in pages:
         close = ", ".join(difflib.get_close_matches(reference, pages))
         error = f"found {reference!r}, expected the name of a runbook{f' (did you mean {close}?)' if close else ''}."

@@ -87,7 +87,7 @@ def doctor(invocation: Invocation) -> None:
 def alert(
     invocation: Invocation,
     test: Annotated[  # noqa: ARG001 - test alerts are the only kind so far
-        bool, typer.Option("--test", help="Mark the notification as a test.")
+        bool, typer.Option("--test", help="Optional: every alert is a test.", show_default=False)
     ] = True,
 ) -> None:
     """Send a test notification.

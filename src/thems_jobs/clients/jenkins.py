@@ -16,6 +16,7 @@ import jenkins
 import requests
 from tenacity import Retrying, retry_if_exception_type, stop_after_attempt, wait_exponential
 
+from thems_jobs.core.times import is_timestamp
 from thems_jobs.errors import (
     Refused,
     StepFailed,
@@ -100,7 +101,8 @@ class Jenkins:
             ends = {html.unescape(found["name"]): date.fromisoformat(found["day"]) for found in TOKEN.finditer(page)}
         except (ThemsError, _MissingError, ValueError):  # only a warning depends on it
             return {}
-        return {name: datetime(day.year, day.month, day.day, tzinfo=UTC).timestamp() for name, day in ends.items()}
+        times = {name: datetime(day.year, day.month, day.day, tzinfo=UTC).timestamp() for name, day in ends.items()}
+        return {name: at for name, at in times.items() if is_timestamp(at)}
 
     def list_jobs(self, folder: str) -> list[str] | None:
         """Return the full names of all items in a folder, or None if the folder does not exist."""

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from thems_jobs import resources
 from thems_jobs.core.machines.packages import Packages, TemplatePackages, Update, UpgradeResult
 from thems_jobs.errors import Refused, StepFailed, Transient, expect, parsing_response
 
@@ -53,14 +52,7 @@ class MachinePackages:
             return _list({**result, "build": build})
 
     def offer(self, name: str, address: str, newer: TemplatePackages) -> None:
-        """Store a newer template's package list on a VM, for itself and its peers.
-
-        Install the current `thems-packages` first, because the VM's version may be older.
-        """
-        program = resources.find_resource("ansible", "roles", "base", "files", "thems-packages").read_text()
-        process = self._ssh.run(address, ["sudo", "install", "-m", "755", "/dev/stdin", PROGRAM], program, SHOW_S)
-        if process.code:
-            raise StepFailed(name, f"{PROGRAM} cannot be replaced: {process.error.strip()}")
+        """Store a newer template's package list on a VM, for itself and its peers."""
         self._run(name, address, "offer", SHOW_S, newer.text)
 
     def offered(self, name: str, address: str) -> TemplatePackages:

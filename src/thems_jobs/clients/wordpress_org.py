@@ -74,11 +74,7 @@ class WordPressOrg:
 
     def _nearest(self, kind: str, slug: str) -> str:
         """Return the existing slug most similar to an unknown one, or ""."""
-        params = {
-            "action": f"query_{kind}",
-            "request[search]": slug.replace("-", " "),
-            "request[per_page]": "50",
-        }
+        params = {"action": f"query_{kind}", "request[search]": slug.replace("-", " "), "request[per_page]": "50"}
         try:
             result = self._request(slug, f"{self._api}/{kind}/info/1.2/", params)
             slugs = [str(found["slug"]) for found in result[kind]]

@@ -8,7 +8,7 @@ from thems_jobs.config.old_keys import translate_old_keys
 from thems_jobs.config.yaml_loader import KeyPath, build_config_error, parse_as, read_document, read_text
 from thems_jobs.core.shop import lockfile
 from thems_jobs.core.shop.lockfile import Lock
-from thems_jobs.core.shop.manifest import Manifest, validate
+from thems_jobs.core.shop.manifest import CORE, Manifest, validate
 
 LOCK_LIMIT = 4 << 20  # bytes; an entry has about 300
 
@@ -23,6 +23,18 @@ def read_manifest(path: Path) -> Manifest:
         places: list[KeyPath] = [tuple(error.path.split(".")) for error in found]
         raise document.build_error([document.format_error(*pair) for pair in zip(found, places, strict=True)])
     return site
+
+
+def check_folders(path: Path) -> None:
+    """Load a site manifest. Raise UsageError if it is invalid, or if a component's `folder` does not exist."""
+    missing = [
+        f"{'core' if key == CORE else key.replace('/', '.')}.folder: found {part.folder!r}, expected a directory, "
+        f"relative to the manifest. There is none at {path.parent / part.folder}."
+        for key, part in read_manifest(path).components.items()
+        if part.folder and not (path.parent / part.folder).is_dir()
+    ]
+    if missing:
+        raise build_config_error(path, missing)
 
 
 def _expand_shorthand(key: str, value: Any) -> Any:

@@ -21,6 +21,7 @@ class ActionInfo:
     blocked_by_lock: bool = False  # Proxmox rejects it while the VM is locked, for example by a backup
     polls_peers: bool = False  # it waits for what other VMs report about this one
     approved_as: tuple[str, ...] = ()  # actions that it may replace under the same approval
+    runbook: str = "proxmox-task-timeout"  # reference for an `await-…` step that times out
 
 
 class Action(StrEnum):
@@ -43,7 +44,7 @@ class Action(StrEnum):
         "drain", "waiting for Proxmox to unlock it", assumed_s=600, needs_no_approval=True)  # fmt: skip
     SET_HARDWARE = "set-hardware", ActionInfo("boot", "setting CPU, memory and network", blocked_by_lock=True)
     START = "start", ActionInfo("boot", "starting", blocked_by_lock=True)
-    AWAIT_BOOT = "await-boot", ActionInfo("boot", "booting", assumed_s=30)
+    AWAIT_BOOT = "await-boot", ActionInfo("boot", "booting", assumed_s=30, runbook="boot-timeout")
     ADD_PASSWORD = "add-password", ActionInfo(
         "configure", "adding the new password", "new password added", needs_no_approval=True)  # fmt: skip
     CONVERGE = "converge", ActionInfo("configure", "configuring", assumed_s=30)
@@ -66,25 +67,45 @@ class Action(StrEnum):
     RESTORE_DB = "restore-db", ActionInfo("copy", "restoring the backup", assumed_s=60)
     BOOTSTRAP = "bootstrap", ActionInfo("join", "bootstrapping the cluster", assumed_s=10, note_is_approved=True)
     JOIN = "join", ActionInfo("join", "joining the cluster")
-    AWAIT_SYNC = "await-sync", ActionInfo("join", "synchronizing data", assumed_s=30, polls_peers=True)
+    AWAIT_SYNC = (
+        "await-sync",
+        ActionInfo("join", "synchronizing data", assumed_s=30, polls_peers=True, runbook="galera-sync-timeout"),
+    )
     LEAVE = "leave", ActionInfo("remove", "leaving the cluster", assumed_s=10)
-    ADD_BACKEND = "add-backend", ActionInfo("admit", "adding to the load balancers", changes_backends=True)
-    AWAIT_HEALTHY = "await-healthy", ActionInfo("admit", "waiting for health checks", assumed_s=5, polls_peers=True)
-    AWAIT_SOAK = "await-soak", ActionInfo("compare", "running canary analysis", assumed_s=600, polls_peers=True)
-    AWAIT_FAILOVER = "await-failover", ActionInfo("compare", "standing by after the failover", assumed_s=60)
+    ADD_BACKEND = "add-backend", ActionInfo("serve", "adding to the load balancers", changes_backends=True)
+    AWAIT_HEALTHY = (
+        "await-healthy",
+        ActionInfo("serve", "waiting for health checks", assumed_s=5, polls_peers=True, runbook="health-check-timeout"),
+    )
+    AWAIT_SOAK = (
+        "await-soak",
+        ActionInfo("compare", "running canary analysis", assumed_s=600, polls_peers=True, runbook="canary-timeout"),
+    )
+    AWAIT_FAILOVER = (
+        "await-failover",
+        ActionInfo("compare", "standing by after the failover", assumed_s=60, runbook="failover-timeout"),
+    )
     RAISE_WEIGHT = "raise-weight", ActionInfo(
         "compare", "raising its weight", needs_no_approval=True, changes_backends=True)  # fmt: skip
     PROMOTE = "promote", ActionInfo("compare", "promoting the template")
     REJECT = "reject", ActionInfo("compare", "rejecting the template")
-    SERVE = "serve", ActionInfo("admit", "putting into service", "serves", changes_backends=True, blocked_by_lock=True)
+    SERVE = "serve", ActionInfo("serve", "putting into service", "serves", changes_backends=True, blocked_by_lock=True)
     UNDRAIN = "undrain", ActionInfo(
-        "admit", "restoring its weight", "serves again", needs_no_approval=True, changes_backends=True)  # fmt: skip
+        "serve", "restoring its weight", "serves again", needs_no_approval=True, changes_backends=True)  # fmt: skip
     DRAIN = "drain", ActionInfo("drain", "draining", changes_backends=True, blocked_by_lock=True)
-    AWAIT_DRAIN = "await-drain", ActionInfo("drain", "draining", assumed_s=30, polls_peers=True)
+    AWAIT_DRAIN = (
+        "await-drain",
+        ActionInfo("drain", "draining", assumed_s=30, polls_peers=True, runbook="drain-timeout"),
+    )
     REMOVE_BACKEND = "remove-backend", ActionInfo(
         "drain", "removing from the load balancers", "left the load balancers", changes_backends=True)  # fmt: skip
     FLUSH_LOGS = "flush-logs", ActionInfo("remove", "flushing logs", needs_no_approval=True)
-    AWAIT_LOGS = "await-logs", ActionInfo("remove", "shipping remaining logs", assumed_s=6, needs_no_approval=True)
+    AWAIT_LOGS = (
+        "await-logs",
+        ActionInfo(
+            "remove", "shipping remaining logs", assumed_s=6, needs_no_approval=True, runbook="log-shipping-timeout"
+        ),
+    )
     HOLD_FOR_LOGS = "hold-for-logs", ActionInfo(
         "remove", "running until logs are shipped", blocked_by_lock=True, approved_as=("stop", "destroy"))  # fmt: skip
     STOP = "stop", ActionInfo("remove", "shutting down", blocked_by_lock=True)
@@ -106,7 +127,10 @@ class Action(StrEnum):
     AWAIT_COPY = "await-copy", ActionInfo("clone", "copying the template", assumed_s=30, polls_peers=True)
     RESIZE_DISK = "resize-disk", ActionInfo("clone", "resizing the disk")
     AWAIT_RESIZE = "await-resize", ActionInfo("clone", "resizing the disk", assumed_s=2)
-    AWAIT_UPGRADE = "await-upgrade", ActionInfo("boot", "upgrading packages", assumed_s=60)
+    AWAIT_UPGRADE = (
+        "await-upgrade",
+        ActionInfo("boot", "upgrading packages", assumed_s=60, runbook="first-boot-timeout"),
+    )
     BAKE = "bake", ActionInfo("configure", "installing its role", assumed_s=180)
     SEAL = "seal", ActionInfo("configure", "sealing the template", assumed_s=10)
     CONVERT = "convert", ActionInfo("configure", "converting to a template")
@@ -117,22 +141,9 @@ class Action(StrEnum):
     DISABLE_JOB = "disable-job", ActionInfo("jenkins", "disabling the job", note_is_approved=True)
 
 
-# The runbook for a wait that times out. All other waits are for Proxmox tasks.
-_TIMEOUT_REFERENCES = {
-    Action.AWAIT_BOOT: "boot-timeout",
-    Action.AWAIT_DRAIN: "drain-timeout",
-    Action.AWAIT_LOGS: "log-shipping-timeout",
-    Action.AWAIT_SOAK: "canary-timeout",
-    Action.AWAIT_FAILOVER: "failover-timeout",
-    Action.AWAIT_SYNC: "galera-sync-timeout",
-    Action.AWAIT_HEALTHY: "health-check-timeout",
-    Action.AWAIT_UPGRADE: "first-boot-timeout",
-}
-
-
 def get_timeout_reference(action: Action) -> str:
     """Return the runbook reference for an `await-…` step that has timed out."""
-    return _TIMEOUT_REFERENCES.get(action, "proxmox-task-timeout")
+    return action.about.runbook
 
 
 @dataclass(frozen=True)

@@ -80,6 +80,55 @@ STEPS = {
     "await-grow": "await-resize",
 }
 
+# Old runbook reference -> new reference.
+REFERENCES = {
+    "addresses-used-up": "ip-range-exhausted",
+    "authority-refused": "acme-failed",
+    "await-boot-deadline": "boot-timeout",
+    "await-drain-deadline": "drain-timeout",
+    "await-lines-deadline": "log-shipping-timeout",
+    "await-soak-deadline": "canary-timeout",
+    "await-successor-deadline": "failover-timeout",
+    "await-sync-deadline": "galera-sync-timeout",
+    "await-up-deadline": "health-check-timeout",
+    "await-upgrade-deadline": "first-boot-timeout",
+    "canary-errors": "canary-log-errors",
+    "canary-failures": "canary-5xx-rate",
+    "canary-refusals": "canary-4xx-rate",
+    "canary-visits": "canary-low-traffic",
+    "certificate-ends": "certificate-expiring",
+    "claim-of-another": "claim-conflict",
+    "copy-would-shrink": "replica-delete-limit",
+    "database-release": "database-version-mismatch",
+    "definition-broken": "job-definition-invalid",
+    "effect-failed": "step-failed",
+    "event-near": "event-imminent",
+    "foreign-machine": "unmanaged-vm",
+    "job-moved": "job-changed-concurrently",
+    "job-of-other-kind": "job-type-conflict",
+    "no-web-machine": "no-web-server",
+    "not-pushed": "git-push-failed",
+    "not-serving": "platform-degraded",
+    "nothing-to-go-back-to": "no-rollback-target",
+    "package-altered": "checksum-mismatch",
+    "part-unknown": "plugin-not-found",
+    "release-looks-different": "visual-regression",
+    "release-taken-back": "release-rolled-back",
+    "requirement-unmet": "version-conflict",
+    "restore-not-named": "backup-not-specified",
+    "store-copies-missing": "store-under-replicated",
+    "store-machine-away": "store-node-down",
+    "trial-impossible": "staging-baseline-failed",
+    "unknown-server": "unknown-backend",
+    "vmids-used-up": "vmid-range-exhausted",
+    "vrrp-holder": "vip-holder",
+    "wrong-file": "config-invalid",
+    **{
+        f"await-{task}-deadline": "proxmox-task-timeout"
+        for task in ("clone", "convert", "copy", "create", "destroy", "grow", "stop", "unlock")
+    },
+}
+
 # Kind of file -> old key -> new name of its last part. The other parts have their new names; * stands for any name.
 CONFIG_KEYS = {
     "platform": {

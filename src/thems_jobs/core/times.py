@@ -26,6 +26,7 @@ DATES = tuple(re.compile(text, re.ASCII) for text in (
 ))  # fmt: skip
 FILLERS = ("at", "by", "of", "on", "the", "this", "until", "till")
 DAY = timedelta(days=1)
+LAST_TIMESTAMP = 253_370_764_800  # the start of 9999, the last year that datetime supports
 NIGHT = (6, 17)  # the hours at which `tonight` ends and begins
 
 
@@ -43,6 +44,11 @@ def is_zone(name: str) -> bool:
         return bool(ZoneInfo(name))
     except (KeyError, ValueError, OSError):  # OSError: `Europe` is a directory in the time zone database
         return False
+
+
+def is_timestamp(at: float) -> bool:
+    """Return whether a number from an external system is a time that can be formatted. NaN is not."""
+    return 0 <= at <= LAST_TIMESTAMP
 
 
 def parse_time(text: str, zone: str, now: float) -> float:

@@ -132,7 +132,6 @@ def _validate_tier(path: str, name: str, tier: Tier) -> list[ConfigError]:
     most = tier.maximum - tier.baseline if has_standby else 0
     allowed = f"0 to {most}, maximum minus baseline" if has_standby else "0: this role does not support a warm pool"
     expect(0 <= tier.warm_pool <= max(0, most), ".warm_pool", tier.warm_pool, allowed)
-    expect(tier.php_workers >= 0, ".php_workers", tier.php_workers, "0 or more")
     expect(1 <= tier.health.port <= 65535, ".health.port", tier.health.port, "a port from 1 to 65535")
     status = tier.health.status
     expect(100 <= status <= 599, ".health.status", status, "an HTTP status from 100 to 599")

@@ -47,18 +47,21 @@ MIN_PROXMOX_VERSION = (9, 0)  # the first release with VM.GuestAgent.*, and with
 def run_checks(platform: Platform, base: Path, proxmox: Proxmox) -> tuple[Check, ...]:
     """Run all checks and return their results. `base` is the platform file's directory.
 
-    If the Proxmox login fails, the checks that depend on it are skipped.
+    If the Proxmox login fails, or the cluster's resources cannot be read, the checks that depend on that are skipped.
     """
     checks = [_reach(platform, base), *_ssh(platform, base), *_ca_expiries(platform)]
     with ThreadPoolExecutor() as pool:  # an endpoint on a dead node blocks until its timeout
         checks += pool.map(lambda url: _endpoint(platform, base, url), platform.proxmox.endpoints)
     try:
         checks.append(_version(proxmox))
+    except ThemsError as error:
+        return (*checks, _failed("token", error, f"{platform.proxmox.token_id} can log in"))
+    try:
         resources = proxmox.fetch_resources()
         there = [name for name in platform.proxmox.nodes if name in resources.nodes and resources.nodes[name].online]
         resources = resources.mark_unreachable([name for name in there if not proxmox.is_node_reachable(name)])
     except ThemsError as error:
-        return (*checks, _failed("token", error, f"{platform.proxmox.token_id} can log in"))
+        return (*checks, _failed("cluster resources", error, "the list of nodes, storages and VMs"))
     checks += _run_guarded("privileges", lambda: _privileges(platform, proxmox))
     checks += _run_guarded("token expiry", lambda: _expiry(platform, proxmox), needed=False)
     checks += _run_guarded("quorum", lambda: [_quorum(proxmox)])
@@ -237,8 +240,9 @@ def _privileges(platform: Platform, proxmox: Proxmox) -> Iterator[Check]:
 def _expiry(platform: Platform, proxmox: Proxmox) -> Iterator[Check]:
     """Check the API token's expiry, after which all jobs fail. Reading it may require Sys.Audit."""
     if token := proxmox.fetch_token():
-        measured = f"on {format_time(token.ends_at, platform.time_zone)}" if token.ends_at else "never"
-        soon = 0 < token.ends_at < time.time() + EXPIRY_WARNING_S
+        end = token.ends_at
+        measured = "unknown" if end is None else f"on {format_time(end, platform.time_zone)}" if end else "never"
+        soon = end is None or 0 < end < time.time() + EXPIRY_WARNING_S
         remedy = privileges.no_expiry_command(platform.proxmox.token_id)
         yield replace(_check("token expiry", not soon, measured, "not within two weeks", remedy), needed=False)
 

@@ -263,8 +263,7 @@ def _remarks(parameters: Parameters, facts: Facts, record: Record) -> list[str]:
     live = _by_name(Record(claims=list_active_claims(facts.known_record, facts.at)))
     remarks = []
     if parameters.end and parameters.end not in live:
-        there = f"there are {', '.join(sorted(live))}" if live else "there are none"
-        remarks.append(f"there is no claim {parameters.end}: it has ended, or has another name ({there})")
+        remarks.append(f"no claim is named {parameters.end}. Active claims: {', '.join(sorted(live)) or 'none'}")
     after = _by_name(record)
     for event in parameters.calendar or ():
         there_is = after.get(event.name)

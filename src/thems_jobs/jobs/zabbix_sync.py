@@ -82,7 +82,7 @@ def _fetch_shop_activity(platform: Platform, clients: Clients, now: float) -> di
 def format_sync_result(changes: Changes, status: dict[str, str], refused: Sequence[str]) -> str:
     """Format the result of `run` for the terminal."""
     problems = [f"{PROBLEMS[key][0]}: {text}" for key, text in status.items() if text]
-    lines = [f"Zabbix hosts are in sync ({changes}); reported {humanize.format_count(len(problems), 'problem')}."]
+    lines = [f"Zabbix hosts: {changes}; reported {humanize.format_count(len(problems), 'problem')}."]
     if changes.foreign:
         lines.append(f"Manually created hosts were not modified: {', '.join(changes.foreign)}.")
     if refused:

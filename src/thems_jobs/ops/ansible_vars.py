@@ -16,6 +16,7 @@ from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.config_digest import join_digests
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.zabbix import get_server_address
+from thems_jobs.errors import UsageError
 from thems_jobs.ops.roles.registry import get_effects
 
 OWN_ROLE = "{{ thems_role }}"  # how playbooks include the role of the VM's tier
@@ -89,10 +90,11 @@ def compute_role_digest(role: str, variables: Mapping[str, Any], ansible: Path |
 
 def _sources(root: Path, role: str, variables: Collection[str]) -> list[Path]:
     """Return the files below `root` that are used to configure a VM with this role and these variables."""
-    files = [*resources.find_files(root, "*.yml"), *resources.find_files(root, "tasks/*.yml"), *_files(root, role)]
+    files = [file for pattern in ("*.yml", "tasks/*.yml") for file in resources.find_shipped_files(root, pattern)]
+    files += _files(root, role)
     known = {OWN_ROLE, role}
     for path in files:  # grows during the iteration
-        for name in {*_included(_parsed(path.read_bytes()), variables)} - known if path.suffix == ".yml" else ():
+        for name in {*_included(_read_yaml(path), variables)} - known if path.suffix == ".yml" else ():
             known.add(name)
             files += _files(root, name)
     return sorted(files)
@@ -100,15 +102,24 @@ def _sources(root: Path, role: str, variables: Collection[str]) -> list[Path]:
 
 def _files(root: Path, role: str) -> list[Path]:
     """Return a role's files. Raise ValueError if it has none, because the digest would be incomplete."""
-    if found := resources.find_files(root / "roles" / role, "**/*"):
+    if found := resources.find_shipped_files(root, f"roles/{role}/**/*"):
         return found
-    raise ValueError(f"an Ansible file includes the role {role!r}, which is not in {root / 'roles'}")
+    raise ValueError(f"an Ansible file includes the role {role!r}, which is not in {root / 'roles'}, or not in git")
 
 
 def _content(path: Path) -> bytes:
     """Return the bytes to hash for a file. YAML comments and layout are ignored, because they do not affect a VM."""
-    content = path.read_bytes()
-    return json.dumps(_parsed(content), default=str).encode() if path.suffix == ".yml" else content
+    return json.dumps(_read_yaml(path), default=str).encode() if path.suffix == ".yml" else path.read_bytes()
+
+
+def _read_yaml(path: Path) -> Any:
+    """Return a parsed Ansible file. Raise UsageError if it is invalid."""
+    try:
+        return _parsed(path.read_bytes())
+    except yaml.YAMLError as error:
+        found = " ".join(str(error).replace('in "<byte string>", ', "at ").split())
+        problems = [f"it is not valid YAML: {found}."]
+        raise UsageError("config-invalid", str(path), problems, "Correct or remove the file.") from error
 
 
 @cache

@@ -31,7 +31,7 @@ def format_approval_prompt(outcome: Outcome) -> str:
         question = f"The platform has changed, so the approved plan is out of date. {question}"
     claims = [f"{step.target}: {step.note}" for step in plan.steps if step.action is Action.CLAIM]
     estimate = forecast.estimate_plan(plan, outcome.measured)
-    assumed = ", partly assumed" if estimate.assumed else ""
+    assumed = ", partly estimated" if estimate.assumed else ""
     takes = f"It takes about {format_duration(estimate.seconds)}{assumed}" if estimate.seconds else "It takes a moment"
     sentences = [_changes(plan), *_ready(plan, outcome.measured), *claims, *plan.notes, takes]
     sentences += [_safety(plan, () if outdated else outcome.refusals), *outcome.warnings]

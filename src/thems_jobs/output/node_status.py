@@ -132,7 +132,7 @@ def _describe_cover(platform: Platform, facts: Facts, machine: Machine) -> str:
         return f"holds the VIP {vips[machine.tier]}, which fails over within seconds"
     if use.goes_last:
         return "gets all writes; another member takes over within seconds"
-    return humanize.format_count(others, "other serves", "others serve")
+    return humanize.format_count(others, "other VM remains", "other VMs remain")
 
 
 def _sst_warnings(facts: Facts, node: str) -> list[str]:

@@ -149,7 +149,7 @@ def render_text(outcome: Outcome) -> str:
     lines += [f"Warning: {warning}" for warning in outcome.warnings]
     if plan.steps:
         estimate = forecast.estimate_plan(plan, outcome.measured)
-        assumed = ", partly assumed" if estimate.assumed else ""
+        assumed = ", partly estimated" if estimate.assumed else ""
         number = humanize.format_count(len(plan.steps), "step")
         lines.append(f"{number}, {humanize.format_seconds(estimate.seconds)} in all{assumed}. Plan {plan.digest}")
     return "".join(" ".join(humanize.strip_control_chars(line).split()) + "\n" for line in lines)

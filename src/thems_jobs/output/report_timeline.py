@@ -11,7 +11,7 @@ from thems_jobs.core.runs.timeline import simulate_timeline
 # By `ActionInfo.work`. Set as SVG attributes, so that the bars stay visible if Jenkins blocks styles.
 COLOURS: Mapping[str, str] = {
     "record": "#8a94a6", "clone": "#5b8def", "boot": "#2fa8b8", "configure": "#8f6fd8",
-    "join": "#c2549b", "copy": "#7c8a3a", "admit": "#3fa66a",
+    "join": "#c2549b", "copy": "#7c8a3a", "serve": "#3fa66a",
     "compare": "#4a7a5c", "drain": "#d99a2b", "remove": "#b0735a", "jenkins": "#8f6fd8",
     "failed": "#d64545",
 }  # fmt: skip

@@ -420,9 +420,9 @@ def _summary(platform: Platform, facts: Facts, plan: Plan) -> Text:
     tiers = [f"{name} {serving[name]} of {target} serving" for name, target in wanted.items()]
     text = f"{platform.name}: {', '.join(tiers)}"
     if plan.refusals:
-        return make_text(
-            f"{text}; {humanize.format_count(len(plan.refusals), 'gate is', 'gates are')} closed.", "bold yellow"
-        )
+        gates = humanize.format_count(len(plan.refusals), "gate is", "gates are")
+        references = ", ".join(dict.fromkeys(refusal.reference for refusal in plan.refusals))
+        return make_text(f"{text}; {gates} closed: {references}.", "bold yellow")
     if plan.steps:
         number = humanize.format_count(len(plan.steps), "step")
         return make_text(f"{text}; {number} from its declared state: thems-jobs provision --dry-run", "bold yellow")

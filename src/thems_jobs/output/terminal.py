@@ -81,7 +81,7 @@ def render_plan(plan: Plan, measured: Mapping[str, float], refusals: Sequence[Re
         parts.append(render_refusals(refusals))
     if plan.steps:
         estimate = forecast.estimate_plan(plan, measured)
-        assumed = ", partly assumed" if estimate.assumed else ""
+        assumed = ", partly estimated" if estimate.assumed else ""
         number = humanize.format_count(len(plan.steps), "step")
         parts.append(
             Text(f"{number}, {humanize.format_seconds(estimate.seconds)} in all{assumed}. Plan {plan.digest}", "bold")
@@ -121,7 +121,7 @@ def _expectation(expected: forecast.Estimate | None) -> Text:
     if not expected:
         return Text("–")
     text = Text(humanize.format_seconds(expected.seconds))
-    return text.append(" assumed", "dim") if expected.assumed else text
+    return text.append(" estimated", "dim") if expected.assumed else text
 
 
 def _stack(parts: Sequence[RenderableType]) -> Group:
@@ -236,10 +236,7 @@ def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType
         served = humanize.format_count(outcome.served.requests - failed, "request")
         parts.append(Text(f"{served} served meanwhile, {failed:,} failed.", "bold red" if failed else ""))
     if outcome.lines:
-        parts += [
-            Text("Log entries during the run:"),
-            *(make_text(f"  {line}", "dim") for line in outcome.lines),
-        ]
+        parts += [Text("Log entries during the run:"), *(make_text(f"  {line}", "dim") for line in outcome.lines)]
     if outcome.next:
         parts += [Text("To continue, run:"), render_command(outcome.next)]
     took = f" ({humanize.format_seconds(outcome.ended_at - outcome.started_at)})" if outcome.steps else ""

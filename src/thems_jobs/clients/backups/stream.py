@@ -24,7 +24,7 @@ CHUNK = 1 << 20
 TAIL = 1 << 16  # trailing bytes of standard error to keep
 POLL_S = 0.2  # how often to check for cancellation
 EXIT_TIMEOUT_S = 10.0  # from EOF until the process must exit
-BAD_USAGE, UNEXPECTED, CONNECTION = 2, 9, 255  # exit codes: invalid arguments, unexpected state, ssh failure
+UNEXPECTED, CONNECTION = 9, 255  # exit codes: unexpected state, ssh failure
 
 
 class Stream:
@@ -147,9 +147,6 @@ def _translate_exit(
     detail = f"{result.get('error') or words.strip().rstrip('.') or f'its backup exited with {code}'}."
     if code == UNEXPECTED:
         return Transient(member, detail)
-    if code == BAD_USAGE:
-        detail = "its thems-galera does not support this backup: the VM was configured by an older version."
-        return StepFailed(member, detail, "Update its configuration: thems-jobs provision.", "backup-failed")
     if code == CONNECTION:
         return Unreachable(member, f"the connection was lost during the backup: {detail}")
     remedy = "Check it (journalctl, SHOW PROCESSLIST), then run the same command again."

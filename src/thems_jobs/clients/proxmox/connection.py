@@ -175,7 +175,7 @@ class Connection:
         if isinstance(response, dict) and isinstance(
             response.get("errors"), bytes
         ):  # proxmoxer's report of invalid JSON
-            raise _LostError(f"{endpoint} sent truncated data: the response to {method} {path} is not valid JSON.")
+            raise _LostError(f"{endpoint} sent a response to {method} {path} that is not JSON.")
         return response
 
     def _translate_error(self, error: ResourceException, endpoint: str, path: str) -> Exception:
@@ -200,6 +200,12 @@ class Connection:
             return StepFailed(path, f"{text}.", "The next attempt uses another VMID.", "vmid-taken")
         if _TRANSIENT.search(text):
             return Transient(path, f"{text}.")
+        if code not in (400, 500, 501):  # the codes with which Proxmox itself rejects a call
+            return StepFailed(
+                "Proxmox API", f"{endpoint} returned HTTP {code} for {path}: {text or 'no message'}.",
+                "Check proxmox.endpoints in the platform file, and any proxy in front of Proxmox.",
+                "unexpected-response",
+            )  # fmt: skip
         return StepFailed(path, f"{text}.")
 
 
@@ -254,7 +260,7 @@ def _classify_failure(error: requests.exceptions.RequestException, endpoint: str
     text = str(error)
     if "CERTIFICATE_VERIFY_FAILED" in text:
         match = re.search(r"certificate verify failed: ([^()]*)", text)
-        reason = match.group(1).strip() if match else "it cannot be verified"
+        reason = match.group(1).strip().rstrip(".") if match else "it cannot be verified"
         return _NotSentError(f"{endpoint} has an invalid certificate: {reason}.")
     cause = getattr(error.args[0] if error.args else None, "reason", None)
     never_sent = isinstance(error, (requests.exceptions.ConnectTimeout, requests.exceptions.SSLError))

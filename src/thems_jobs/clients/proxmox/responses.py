@@ -7,6 +7,7 @@ from typing import Any
 
 from thems_jobs.core.facts import Node, NodeDegradation, Storage
 from thems_jobs.core.machines.disk_usage import DiskSample
+from thems_jobs.core.times import is_timestamp
 from thems_jobs.errors import StepFailed, expect
 
 _STORAGE_LOCKED = re.compile(r"cfs-lock 'storage-[^']*' error|/pve-storage-[^']*' - got timeout")
@@ -87,7 +88,7 @@ class Token:
     """An API token. `separated`: privilege separation (the default); it needs each privilege on token and user."""
 
     separated: bool
-    ends_at: float  # Unix time at which it or its user expires, or 0 if neither does
+    ends_at: float | None  # Unix time at which it or its user expires; 0 if neither does, None if unknown
 
 
 @dataclass(frozen=True)
@@ -133,8 +134,15 @@ def find_token(users: Iterable[Mapping[str, Any]], token_id: str) -> Token | Non
         for row in user.get("tokens") or ():  # null for a user without tokens
             if (user["userid"], row["tokenid"]) == (userid, name):
                 ends = [float(entry.get("expire") or 0) for entry in (user, row)]
-                return Token(bool(int(row.get("privsep", 1))), min(filter(None, ends), default=0.0))
+                first = min(filter(None, ends), default=0.0) if all(map(is_timestamp, ends)) else None
+                return Token(bool(int(row.get("privsep", 1))), first)
     return None
+
+
+def _parse_timestamp(value: Any) -> float:
+    if not is_timestamp(at := float(value)):
+        raise ValueError(f"expected a Unix time in seconds, found {at}")
+    return at
 
 
 def parse_tags(text: str) -> tuple[str, ...]:
@@ -198,7 +206,7 @@ def parse_disk_sample(storage: Storage, row: Mapping[str, Any]) -> DiskSample:
     """Parse one point of a storage's RRD data."""
     name = f"storage {storage.name}" if storage.shared else f"storage {storage.name} on {storage.node}"
     used, total = float(row["used"]), float(row["total"])
-    return DiskSample(float(row["time"]), name, int(used) >> 20, int(total - used) >> 20)
+    return DiskSample(_parse_timestamp(row["time"]), name, int(used) >> 20, int(total - used) >> 20)
 
 
 def parse_vm_config(row: Mapping[str, Any]) -> VmConfig:
@@ -210,7 +218,7 @@ def parse_vm_config(row: Mapping[str, Any]) -> VmConfig:
         tags=parse_tags(str(row.get("tags") or "")),
         lock=expect(row.get("lock") or "", str),
         protection=bool(int(row.get("protection", 0))),
-        created_at=float(created.group(1)) if created else 0.0,
+        created_at=float(created[1]) if created and is_timestamp(float(created[1])) else 0.0,
         options={name: str(value) for name, value in row.items()},
     )
     _ = config.memory_mib, config.cores  # a size that is not a number must fail here, where the call is known
@@ -237,7 +245,7 @@ def parse_task(row: Mapping[str, Any]) -> Task:
         kind=expect(row["type"], str),
         vmid=int(vmid) if vmid.isdigit() else None,
         user=f"{row['user']}!{token}" if token else expect(row["user"], str),
-        started_at=float(row["starttime"]),
-        ended_at=None if ended is None else float(ended),
+        started_at=_parse_timestamp(row["starttime"]),
+        ended_at=None if ended is None else _parse_timestamp(ended),
         error="" if succeeded else status or "unexpected status",
     )

@@ -72,23 +72,11 @@ class UpgradeResult:
     restart: bool = False
 
 
-def diff_packages(template: TemplatePackages, machine: Packages) -> dict[str, tuple[str, str]]:
-    """Return, for each package that differs, the template's version and the VM's ("" for none).
-
-    Packages that only the VM has do not count, such as a manually installed tool or the previous kernel.
-    """
-    return {
-        name: (version, machine.installed.get(name, ""))
-        for name, version in template.versions.items()
-        if machine.installed.get(name) != version
-    }
-
-
 def find_security_updates(machines: Iterable[Packages | Unknown], now: float) -> dict[str, float] | Unknown:
     """Return the security updates pending on any of the VMs: by package, since when. Unknown without a fresh index."""
     fresh = [m for m in machines if isinstance(m, Packages) and m.refreshed_at > now - STALE_INDEX_S]
     if not fresh:
-        return Unknown("no VM has refreshed its APT index for two days")
+        return Unknown("no VM has refreshed its APT index in the last two days")
     found: dict[str, float] = {}
     for packages in fresh:
         for name, update in packages.pending.items():

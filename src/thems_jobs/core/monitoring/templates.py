@@ -152,8 +152,8 @@ def _item(template: str, item: Item) -> dict[str, Any]:
         "event_name": f"{item.name}: {FULL_VALUE_MACRO}", "priority": item.severity.name,
     }  # fmt: skip
     return {
-        "uuid": _id(f"{template} {item.key}"), "name": item.name, "type": item.item_type.value, "key": item.key,
-        "delay": item.delay, "history": "7d", "trends": "0", "value_type": "TEXT",
+        "uuid": _id(f"{template} {item.key}"), "name": f"Check: {item.name}", "type": item.item_type.value,
+        "key": item.key, "delay": item.delay, "history": "7d", "trends": "0", "value_type": "TEXT",
         "triggers": [trigger],
     }  # fmt: skip
 

@@ -220,10 +220,14 @@ def _predict_consistent_health(facts: Facts, machine: Machine) -> Facts:
 
 
 def validate(platform: Platform) -> list[ConfigError]:
-    """Return the validation errors in the `shop` section."""
-    shop, found = platform.shop, list[ConfigError]()
-    if shop is None:
-        return []
+    """Return the validation errors of the web tiers and the `shop` section."""
+    found = [
+        ConfigError(f"tiers.{name}.php_workers", repr(tier.php_workers), "at least 1 for the role web")
+        for name, tier in platform.tiers.items()
+        if tier.role == "web" and tier.php_workers < 1 and not platform.reach.simulated
+    ]
+    if (shop := platform.shop) is None:
+        return found
     if platform.database is None or platform.database.cluster is None:
         found.append(ConfigError("shop", "no database.cluster", "a database cluster for WordPress"))
     if not ADDRESS.fullmatch(shop.url):

@@ -153,7 +153,7 @@ class Tier:
     placement: Literal["spread", "strict-spread"] = "spread"
     """Anti-affinity: `spread` prefers nodes with fewer VMs of the tier; `strict-spread` never puts two on one node."""
     php_workers: int = 0
-    """PHP-FPM workers per web server; set it for the role `web`. Each may hold one database connection and needs
+    """PHP-FPM workers per web server; at least 1 for the role `web`. Each may hold one database connection and needs
     48 MiB with WooCommerce, on top of 470 MiB for the VM itself."""
     php_extensions: tuple[str, ...] = ()
     """Additional PHP extensions by their Debian names: `ldap` for the package `php-ldap`."""

@@ -148,7 +148,7 @@ def add_error_watch(facts: Facts, release: str, rest: Plan) -> Plan:
 def _no_web_server_refusal(platform: Platform, facts: Facts, machines: list[Machine]) -> Refusal:
     reasons = {f"{name}: {seen.reason}" for name, seen in get_all_installed(facts).items() if isinstance(seen, Unknown)}
     return Refusal(
-        "no-web-machine", f"tier {platform.balancing.web_tier}",
+        "no-web-server", f"tier {platform.balancing.web_tier}",
         "; ".join(sorted(reasons)) or f"{len(machines)} web servers are serving, and none was queried",
         "at least one serving, reachable web server", "Repair them first: thems-jobs provision.",
     )  # fmt: skip

@@ -3,7 +3,7 @@
 import json
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any
 
 from thems_jobs.core.plan import Refusal
@@ -43,18 +43,33 @@ class Lock:
 def read(text: str) -> Lock:
     """Parse a lock file. Raise ValueError if it is invalid."""
     try:
-        data = json.loads(text)
-        release, left_out = str(data.pop("release")), {str(k): str(v) for k, v in data.pop(BLOCKED_KEY, {}).items()}
-        php = str(data.pop(PHP, ""))
-        before = {key: _parse_component(entry) if entry else None for key, entry in data.pop(BEFORE, {}).items()}
-        parts = {key: _parse_component(entry) for key, entry in data.items()}
-    except (TypeError, KeyError, AttributeError) as error:
+        data = _require_object(json.loads(text), "the top level", required=("release",))
+        release, php = str(data.pop("release")), str(data.pop(PHP, ""))
+        left_out = {key: str(why) for key, why in _require_object(data.pop(BLOCKED_KEY, {}), BLOCKED_KEY).items()}
+        previous = _require_object(data.pop(BEFORE, {}), BEFORE)
+        before = {key: _parse_component(entry, f"{BEFORE}.{key}") if entry else None for key, entry in previous.items()}
+        parts = {key: _parse_component(entry, key) for key, entry in data.items()}
+    except ValueError as error:
         raise ValueError(f"not a valid lock file: {error}") from error
     return Lock(parts, release, left_out, php, before)
 
 
-def _parse_component(entry: Mapping[str, Any]) -> Locked:
-    return Locked(**{**entry, "plugins": tuple(entry.get("plugins", ()))})
+def _require_object(value: object, where: str, required: Sequence[str] = ()) -> dict[str, Any]:
+    """Return `value`. Raise ValueError unless it is a JSON object with all `required` keys."""
+    if not isinstance(value, dict):
+        raise ValueError(f"{where} must be a JSON object")  # noqa: TRY004 - invalid input, not a caller's bug
+    if missing := [key for key in required if key not in value]:
+        raise ValueError(f"{where} lacks the key {missing[0]!r}")
+    return value
+
+
+def _parse_component(value: object, where: str) -> Locked:
+    entry = _require_object(value, where, required=("version", "source", "sha256"))
+    if unknown := sorted(entry.keys() - {known.name for known in fields(Locked)}):
+        raise ValueError(f"{where} has the unknown key {unknown[0]!r}")
+    if not isinstance(plugins := entry.get("plugins", []), list):
+        raise ValueError(f"{where}.plugins must be a JSON array")  # noqa: TRY004 - as above
+    return Locked(**{**entry, "plugins": tuple(plugins)})
 
 
 def write(lock: Lock) -> str:

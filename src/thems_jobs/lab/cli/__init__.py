@@ -99,6 +99,7 @@ def up(
     state = f"is up after {time.monotonic() - began:.1f} s" if fresh else "is already running; nothing was changed"
     print(f"The lab in {layout.directory} {state}. API for this host: {find_endpoint(layout)} (CA: {layout.api_ca})")
     print(f"Next: export THEMS_PLATFORM={layout.platform}")
+    print("Then: thems-jobs template build && thems-jobs provision")
 
 
 @app.command()
@@ -259,6 +260,7 @@ def status(
     Console().print(table)
     print(f"API: {endpoint} (CA: {layout.api_ca})")
     print(f"Next: export THEMS_PLATFORM={layout.platform}")
+    print("Then: thems-jobs template build && thems-jobs provision")
 
 
 def _machine_row(client: RootClient, vm: dict[str, Any], config: dict[str, Any]) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients
 
-PROGRAM = "/usr/local/sbin/thems-room"  # may be missing on old VMs
+PROGRAM = "/usr/local/sbin/thems-room"
 TIMEOUT_S = 5.0
 
 

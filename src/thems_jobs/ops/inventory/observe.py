@@ -156,7 +156,7 @@ def _read_token_expiry(clients: Clients) -> float:
         token = clients.proxmox.fetch_token()
     except ThemsError:  # doctor reports it
         return 0.0
-    return token.ends_at if token else 0.0
+    return (token.ends_at or 0.0) if token else 0.0
 
 
 def _read_task_history(clients: Clients) -> dict[str, Any]:

@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 MAX_ENTRIES = 8  # log entries shown for a halted run
 ARRIVED_S, POLL_S = 8.0, 2.0  # a VM's latest entries arrive within this time
 TIMEOUT_S = 5.0  # a slower host is treated as unreachable
-BACKLOG_PROGRAM = "/usr/local/sbin/thems-unsent"  # may be missing on old VMs
+BACKLOG_PROGRAM = "/usr/local/sbin/thems-unsent"
 RUN_LOG_FIELDS = {"machine": "jobs", "app": "thems-jobs"}
 
 

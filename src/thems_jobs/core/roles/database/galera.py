@@ -77,16 +77,6 @@ def place_member(cluster: Cluster, name: str) -> Cluster:
     return replace(cluster, hosts={**cluster.hosts, name: emptiest})
 
 
-def check_operation(
-    settings: DatabaseCluster, cluster: Cluster, operation: PlannedOperation, allow: Allowed = frozenset()
-) -> tuple[Refusal, ...]:
-    """Return every refusal of the operation; () means that it is safe.
-
-    `allow` has the (reference, subject) pairs to tolerate. A subject is a member, a proxy or the VIP.
-    """
-    return collect_refusals(evaluate_conditions(settings, cluster, operation, allow))
-
-
 def collect_refusals(checks: Collection[Condition]) -> tuple[Refusal, ...]:
     """Return a refusal for each failed condition."""
     return tuple(
@@ -99,7 +89,10 @@ def collect_refusals(checks: Collection[Condition]) -> tuple[Refusal, ...]:
 def evaluate_conditions(
     settings: DatabaseCluster, cluster: Cluster, operation: PlannedOperation, allow: Allowed = frozenset()
 ) -> tuple[Condition, ...]:
-    """Return every condition of the operation for each member, each proxy and the cluster; see `check_operation`."""
+    """Return every condition of the operation for each member, each proxy and the cluster.
+
+    `allow` has the (reference, subject) pairs to tolerate. A subject is a member, a proxy or the VIP.
+    """
     checks = [
         *_check_reachable(settings, cluster, operation),
         *_views(cluster),
