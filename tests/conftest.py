@@ -50,10 +50,11 @@ for name in ("no_proxy", "NO_PROXY"):
 
 
 # Failures caused by a missing privilege or Debian program, as for an ordinary user or in a plain container.
+# Errno 13 counts only without a path, as for a privileged port: with one, it may be the sandbox that denied a write.
 LACKING = re.compile(
-    r"(?:unshare|setpriv|mount|chroot|nsenter|ip|sudo): .*"
-    r"|\[Errno 1\] Operation not permitted.*|\[Errno 13\] Permission denied.*"
-    r"|No such file or directory: '(?:/usr/s?bin/)?[a-z][\w.+-]*'|\S+: (?:command )?not found"
+    r"(?:(?<![\w.-])|(?<=\\n))(?:unshare|setpriv|mount|chroot|nsenter|ip|sudo): .*"  # a repr has \n before a line
+    r"|\[Errno 1\] Operation not permitted.*|\[Errno 13\] Permission denied(?!:)"
+    r"|No such file or directory: '(?:/usr/s?bin/)?[a-z][\w.+-]*'|\b\d+: (?:exec: )?\S+: (?:command )?not found"
 )
 POWERLESS = pytest.StashKey[bool]()
 UNPROTECTED = pytest.StashKey[bool]()
@@ -64,10 +65,11 @@ ON_REQUEST = {"bench": "make bench", "jenkins": "make test-jenkins", "s3": "make
 RETRIES = 2
 
 
+@pytest.hookimpl(trylast=True)  # after the plugin that provides tmp_path
 def pytest_configure(config: pytest.Config) -> None:
     """Enter the sandbox, and check once whether this host has everything that the tests need, as CI does."""
     if not hasattr(config, "workerinput"):  # workers of xdist inherit the sandbox
-        config.stash[UNPROTECTED] = not sandbox.restrict_writes(_list_output_folders(config))
+        config.stash[UNPROTECTED] = not sandbox.restrict_writes(_create_outputs(config))
         stack = ExitStack()
         stack.enter_context(sandbox.use_temporary_home())
         config.add_cleanup(stack.close)
@@ -77,10 +79,19 @@ def pytest_configure(config: pytest.Config) -> None:
     config.stash[POWERLESS] = asked.returncode != 0
 
 
-def _list_output_folders(config: pytest.Config) -> list[Path]:
-    """Return the folders that the caller has named for this run to write to."""
-    labs = [Path(folder) for name in ("THEMS_LAB_CACHE", "THEMS_TEST_LAB") if (folder := os.environ.get(name))]
-    return labs + [Path(path).parent for option in ("basetemp", "xmlpath") if (path := config.getoption(option, None))]
+def _create_outputs(config: pytest.Config) -> list[Path]:
+    """Create and return the files and folders that the caller has named for this run to write to."""
+    outputs = [Path(folder) for name in ("THEMS_LAB_CACHE", "THEMS_TEST_LAB") if (folder := os.environ.get(name))]
+    for lab in outputs:
+        lab.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if config.getoption("basetemp", None):  # pytest deletes and recreates it on first use, which writes to its parent
+        outputs.append(config._tmp_path_factory.getbasetemp())  # type: ignore[attr-defined]
+    if named := config.getoption("xmlpath", None):
+        report = Path(os.path.expandvars(named)).expanduser()  # as pytest does
+        report.parent.mkdir(parents=True, exist_ok=True)
+        report.touch()
+        outputs.append(report)
+    return outputs
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -120,13 +131,19 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """On a host that cannot run lab VMs, report a failure from a missing privilege or program as a skip."""
+def pytest_runtest_makereport(
+    item: pytest.Item, call: pytest.CallInfo[None]
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """On a host that cannot run lab VMs, report a failure from a missing privilege or program as a skip.
+
+    Unit tests need neither, so their failures always count.
+    """
     report = yield
     if report.failed and "Read-only file system" in report.longreprtext:
         advice = "Tests may write only to the checkout and to temporary directories. Use tmp_path."
         report.sections.append(("sandbox", advice))
-    if report.failed and item.config.stash[POWERLESS] and (lack := LACKING.search(report.longreprtext)):
+    may_skip = report.failed and item.config.stash[POWERLESS] and TESTS / "unit" not in item.path.parents
+    if may_skip and call.excinfo and (lack := LACKING.search(str(call.excinfo.value))):
         why = f"Skipped: NOT RUN, this computer lacks: {lack[0]}"
         report.outcome, report.longrepr = "skipped", (str(item.path), (item.location[1] or 0) + 1, why)
     return report

@@ -1,4 +1,4 @@
-"""A lab with real machines and the latencies of a real cluster, as the benchmarks use it."""
+"""The benchmarks' lab, with real VMs and the latencies of a real cluster."""
 
 import json
 import os
@@ -8,45 +8,66 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from functools import reduce
 from pathlib import Path
 from typing import Any
+
+import yaml
 
 from tests.lab.shop import Shop
 from thems_jobs import resources
 from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.renamed import CONFIG_KEYS
 from thems_jobs.lab import faults
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, compute_tier_digest
 
-SHORT = os.environ.get("THEMS_BENCH") == "short"  # every night: only to see that all of it still works
-CLONE_S, BOOT_S, CLONE_SLOTS = (3, 2, 4) if SHORT else (20, 15, 4)  # of a real cluster, switched on in the lab
+SHORT = os.environ.get("THEMS_BENCH") == "short"  # nightly: only checks that the benchmarks still run
+CLONE_S, BOOT_S, CLONE_SLOTS = (3, 2, 4) if SHORT else (20, 15, 4)  # of a real cluster, simulated in the lab
 BEFORE, AFTER = 2, 4 if SHORT else 10
 
 Tell = Callable[[str], None]
 
 
+def use_old_keys(text: str) -> str:
+    """Return a platform file with the old key names, which both this version and earlier ones accept."""
+    document = yaml.safe_load(text)
+    for old, new in reversed(CONFIG_KEYS["platform"].items()):  # keys before their renamed parents
+        *parents, name = old.split(".")
+        section = reduce(lambda parent, key: parent.get(key) or {}, parents, document)
+        if new in section:
+            section[name] = section.pop(new)
+    return yaml.safe_dump(document, sort_keys=False)
+
+
 @dataclass(frozen=True)
 class Bench:
-    """A lab with the latencies of a real cluster, two balancers and two web machines."""
+    """A lab with the latencies of a real cluster, two load balancers and two web servers."""
 
     shop: Shop
 
     @contextmanager
     def in_earlier_hands(self, *tiers: str) -> Iterator[Shop]:
-        """Give the same platform to an earlier version, if EARLIER names its checkout, with its `.venv`.
+        """Yield the platform as run by the checkout EARLIER (with its `.venv`), or by this version if that is unset.
 
-        It gets templates of its own: on ours it would have to install and set up what it misses.
+        It builds its own templates, because it would have to reconfigure this version's.
         """
         checkout = os.environ.get("EARLIER")
         earlier = replace(self.shop, program=Path(checkout, ".venv/bin/thems-jobs")) if checkout else self.shop
-        earlier.run("template", "build", *tiers, "--yes")
-        yield earlier
+        platform = self.shop.layout.platform
+        text = platform.read_text()
+        platform.write_text(use_old_keys(text) if checkout else text)
+        try:
+            earlier.run("template", "build", *tiers, "--yes")
+            yield earlier
+        finally:
+            platform.write_text(text)
         self.shop.run("template", "build", *tiers, "--yes")
 
     def control(self, do: str, **keys: Any) -> dict[str, Any]:
         return faults.send_control_command(self.shop.layout.control, {"do": do, **keys})
 
     def play(self, playbook: Path, inventory: Mapping[str, Any], variables: Mapping[str, Any]) -> float:
-        """Run a playbook as people do, in the lab's network; return the seconds it took."""
+        """Run ansible-playbook directly, in the lab's network; return its duration in seconds."""
         layout, folder = self.shop.layout, self.shop.folder
         (folder / "inventory.json").write_text(json.dumps(inventory))
         (folder / "variables.json").write_text(json.dumps(variables))
@@ -68,7 +89,7 @@ class Bench:
         return time.monotonic() - began
 
     def variables_of_role(self, tier: str) -> dict[str, Any]:
-        """Return what a playbook of ours is given for a tier."""
+        """Return the Ansible variables that thems-jobs passes for a tier."""
         platform = read_platform(self.shop.layout.platform)
         return {
             **collect_variables(platform, tier),
@@ -77,11 +98,11 @@ class Bench:
         }
 
     def addresses(self, tier: str) -> dict[str, dict[str, str]]:
-        """Return the machines of a tier as an inventory has them."""
+        """Return a tier's VMs as inventory hosts."""
         return {vm.name: {"ansible_host": vm.address} for vm in self.shop.tier(tier)}
 
     def expect_serving(self, count: int) -> None:
-        """Hold both balancers against what they must send visitors to."""
+        """Assert that both load balancers have `count` healthy backends at full weight."""
         for balancer in self.shop.tier("balancer"):
             servers = self.shop.table(balancer)["servers"]
             assert [s["state"] for s in servers.values() if s["weight"] == 100] == ["up"] * count, servers
@@ -89,7 +110,7 @@ class Bench:
 
 @dataclass(frozen=True)
 class Scaled:
-    """One scale for an event: seconds from the command to its end, and the requests the API counted meanwhile."""
+    """One scale-out: its duration in seconds, and the API requests made meanwhile."""
 
     seconds: float
     requests: dict[str, int]

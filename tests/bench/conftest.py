@@ -1,4 +1,4 @@
-"""One lab with real machines for the benchmarks that need it, and one scale for an event, measured once."""
+"""Fixtures for the benchmarks: a shared lab, and one scale-out that is measured once."""
 
 import os
 import time
@@ -14,7 +14,7 @@ from thems_jobs.lab.layout import LabLayout
 
 @pytest.fixture
 def tell(capsys: pytest.CaptureFixture[str]) -> Tell:
-    """Print a line whatever pytest captures."""
+    """Print a line despite pytest's capturing."""
 
     def say(line: str) -> None:
         with capsys.disabled():
@@ -25,9 +25,9 @@ def tell(capsys: pytest.CaptureFixture[str]) -> Tell:
 
 @pytest.fixture(scope="session")
 def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bench]:
-    """The lab, its templates and a small platform, made with the latencies switched on from the platform on."""
+    """The lab, its templates and a small platform. The latencies are enabled after the templates are built."""
     if os.geteuid() != 0:
-        pytest.skip("lab machines need root: mounts, network namespaces, control groups")
+        pytest.skip("lab VMs need root: mounts, network namespaces, control groups")
     layout = LabLayout(tmp_path_factory.mktemp("lab"))
     up = run_lab("up", "--dir", layout.directory, "--cache", CACHE)
     assert up.returncode == 0, up.stderr
@@ -44,7 +44,7 @@ def bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bench]:
 
 @pytest.fixture(scope="session")
 def scaled(bench: Bench) -> Scaled:
-    """Scale the web tier from 2 to 10, the clock running from the command to its end, which is when all serve."""
+    """Scale the web tier from 2 to 10, timed from the command until all VMs serve."""
     bench.expect_serving(BEFORE)
     bench.control("requests", reset=True)
     began = time.monotonic()

@@ -1,4 +1,4 @@
-"""Nine database machines and two ProxySQLs in a process of their own: what they need for answering is not our time.
+"""Fake Galera nodes and two fake ProxySQLs, in a separate process so that their CPU time is not measured.
 
 Usage: galera_servers.py FOLDER MEMBERS SLOW_S. Prints {"hosts", "pair"} and ends when its standard input does.
 """

@@ -1,4 +1,4 @@
-"""What a server does for each second of a core: that hardly depends on who else uses this machine."""
+"""Throughput per CPU second, which hardly depends on other load on this host."""
 
 import os
 import re
@@ -21,7 +21,7 @@ def running(*command: str | Path) -> Iterator[None]:
 
 
 def cpu_s(*names: str) -> float:
-    """Return how many seconds of a core all processes of these names have used so far."""
+    """Return the CPU seconds that all processes with these names have used so far."""
     ticks = 0
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
@@ -34,7 +34,7 @@ def cpu_s(*names: str) -> float:
 
 
 def per_cpu_second(url: str, *servers: str, host: str = "") -> float:
-    """Let 16 visitors ask for a page as fast as they can; return the answers for each second of a core."""
+    """Request a page over 16 connections at full speed; return the responses per CPU second."""
     before = cpu_s(*servers)
     command = ["wrk", "--threads", "1", "--connections", "16", "--duration", f"{SECONDS}s", url]
     command += ["--header", f"Host: {host}"] if host else []

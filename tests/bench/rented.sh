@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes this machine a shop as people rent it: Apache, PHP and MariaDB together, PHP and MariaDB as Debian sets them up.
+# Turns this VM into a typical single-server shop: Apache, PHP and MariaDB, with Debian's default settings.
 # rented.sh RELEASE ADDRESS; the release's archive is on standard input.
 set -eu
 php=$(ls /etc/php)

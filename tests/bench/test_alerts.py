@@ -1,4 +1,4 @@
-"""How soon people hear of problems, in how many messages, and what that takes."""
+"""Alerting: notification latency, number of messages, and memory use."""
 
 import random
 import re
@@ -27,9 +27,9 @@ def test_from_a_problem_to_its_message(tmp_path: Path, tell: Tell) -> None:
     watch = Watch(tmp_path, zabbix, zabbix.token(), hurries=False)
     began = dict[int, float]()
     try:
-        zabbix.begin(Trouble("shop-web-1", "an old one", 0))  # the host is there
+        zabbix.begin(Trouble("shop-web-1", "an old one", 0))  # creates the host
         watch.start()
-        eventually(lambda: (tmp_path / "book.json").exists(), "the sender does not look", 60)
+        eventually(lambda: (tmp_path / "book.json").exists(), "thems-alerts does not poll", 60)
         for n in range(SINGLE):
             zabbix.begin(Trouble("shop-web-1", f"Trouble {n} there", HIGH))
             began[n] = time.time()
@@ -60,7 +60,7 @@ def test_from_a_problem_to_its_message(tmp_path: Path, tell: Tell) -> None:
 
 
 class Watched:
-    """A Zabbix, what tells people of its problems, and a balancer that watches both."""
+    """A Zabbix, its Telegram notifier, and a watchdog that monitors both."""
 
     def __init__(self, folder: Path) -> None:
         (folder / "of-zabbix").mkdir(parents=True)
@@ -90,7 +90,7 @@ def stop_store(watched: Watched) -> None:
 
 
 DEATHS: dict[str, Callable[[Watched], None]] = {
-    "Zabbix' server": lambda watched: watched.zabbix.live(ago_s=0),  # and from then on it stands still
+    "Zabbix' server": lambda watched: watched.zabbix.live(ago_s=0),  # its heartbeat stops
     "the sender": lambda watched: watched.alerts.kill(),
     "Telegram": stop_telegram,
     "the store of logs": stop_store,
@@ -98,10 +98,10 @@ DEATHS: dict[str, Callable[[Watched], None]] = {
 
 
 @pytest.mark.timeout(900)
-def test_how_soon_a_balancer_notices_that_nobody_watches(tmp_path: Path, tell: Tell) -> None:
+def test_how_soon_the_watchdog_detects_a_monitoring_failure(tmp_path: Path, tell: Tell) -> None:
     worlds = {name: Watched(tmp_path / str(number)) for number, name in enumerate(DEATHS)}
     try:
-        time.sleep(60)  # all is well, and the balancers have looked
+        time.sleep(60)  # until the watchdogs have seen a healthy state
         began = {name: time.monotonic() for name in worlds}
         for name, world in worlds.items():
             assert not world.post.mails
@@ -118,5 +118,5 @@ def test_how_soon_a_balancer_notices_that_nobody_watches(tmp_path: Path, tell: T
     finally:
         for world in worlds.values():
             world.close()
-    tell(f"noticed by a balancer: {', '.join(f'{name} after {s:.0f} s' for name, s in noticed.items())}")
+    tell(f"detected by the watchdog: {', '.join(f'{name} after {s:.0f} s' for name, s in noticed.items())}")
     assert max(noticed.values()) < NOTICED_S

@@ -1,4 +1,4 @@
-"""What the reports about a day of a million requests cost the machine that keeps the logs."""
+"""CPU time and memory that the log server needs for the reports on a day with a million requests."""
 
 import json
 import resource

@@ -1,4 +1,4 @@
-"""The database tier on real machines: three members to five, the writer's hand-over, and a full crash."""
+"""The database tier on lab VMs: scaling from three members to five, a switchover, and a full outage."""
 
 import time
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400)]
 AIM_OF_BOUND = 1.5
 AIM_HAND_OVER_S = 2.0  # without an acknowledged order
 OTHERS_RECOVERY_S = 154.0  # what mariadb-operator's documentation shows for three members
-READABLE_S = 180  # after their power is back: databases that boot look for each other, and then read their logs
+READABLE_S = 180  # after power-on: booting databases search for each other, then read their logs
 
 
 @pytest.fixture(scope="module")
@@ -28,7 +28,7 @@ def shop(bench: Bench) -> Iterator[DatabaseShop]:
 
 
 def seconds_of(run: Run, *actions: str) -> float:
-    """Return how long a run's steps of these kinds took, one after the other."""
+    """Return the total seconds of a run's steps of these kinds."""
     return sum(step["seconds"] for step in run.report["steps"] if step["action"] in actions)
 
 
@@ -38,13 +38,13 @@ def longest_of(run: Run, action: str) -> float:
 
 
 def gap_s(orders: Orders, since: float, until: float) -> float:
-    """Return the longest time without an acknowledged order that begins between two moments of the monotonic clock."""
+    """Return the longest gap between acknowledged orders that begins in this range of the monotonic clock."""
     times = [moment for moment, _, _ in orders.acknowledged]
     return max(later - earlier for earlier, later in pairwise(times) if since <= earlier <= until)
 
 
 def test_three_to_five(shop: DatabaseShop, tell: Tell) -> None:
-    """No way is quicker than one clone, boot and configuration, and two copies of the data after each other."""
+    """The lower bound is one clone, boot and configuration, plus two consecutive state transfers."""
     with writing(shop.layout) as orders:
         began = time.monotonic()
         run = shop.do("scale", "--tier", "db=5", "--event", "test", "--until", later(4), "--yes")
@@ -61,8 +61,8 @@ def test_three_to_five(shop: DatabaseShop, tell: Tell) -> None:
     shop.do("scale", "--end", "test", "--yes")
 
 
-def test_hand_over_of_the_writer(shop: DatabaseShop, tell: Tell) -> None:
-    """The writer's machine is replaced: at its withdrawal the writes go to another one."""
+def test_switchover_of_the_writer(shop: DatabaseShop, tell: Tell) -> None:
+    """The writer is replaced; the switchover happens when it is drained."""
     writer, moments = shop.table(shop.tier("proxy")[0])["writer"], dict[tuple[str, str], float]()
     with writing(shop.layout) as orders:
         run = shop.start(
@@ -73,7 +73,7 @@ def test_hand_over_of_the_writer(shop: DatabaseShop, tell: Tell) -> None:
     ended = moments["drain", writer]
     lasted = gap_s(orders, ended - longest_of(run, "drain") - 1, ended + 1)
     tell(
-        f"hand-over of the writer: {lasted:.2f} s without an acknowledged order, {len(orders.refused)} refused in 4 "
+        f"switchover of the writer: {lasted:.2f} s without an acknowledged order, {len(orders.refused)} refused in 4 "
         f"sessions = {lasted / AIM_HAND_OVER_S:.2f} × the aim of {AIM_HAND_OVER_S:g} s"
     )
     assert lasted <= AIM_HAND_OVER_S
@@ -82,7 +82,7 @@ def test_hand_over_of_the_writer(shop: DatabaseShop, tell: Tell) -> None:
 
 
 def test_recovery_after_a_full_crash(shop: DatabaseShop, tell: Tell) -> None:
-    """All members lose power at once; measured is the command that makes a cluster of them again."""
+    """All members lose power at once. The duration of galera-recover is measured."""
     members = shop.tier("db")
     with writing(shop.layout) as orders:
         for vm in members:

@@ -1,4 +1,4 @@
-"""What visitors gain by an edge near them: a page, a picture and an order, there and straight from home."""
+"""Latency of a page, an image and an order, through an edge and directly from the origin."""
 
 import io
 import os
@@ -24,16 +24,16 @@ from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.run.host import enter_network
 
 NEAR_S, FAR_S = 0.04, 0.12  # one way, as from Europe to the east of North America, and to South America
-TIMES = 9  # the quickest counts: others had to wait for this computer
+TIMES = 9  # the fastest counts, because the others waited for this host
 PATH, PICTURE = "/wp-content/uploads/", "/wp-content/uploads/2026/12/hat.jpg"
-AIMS = {  # of the time straight from home
+AIMS = {  # as a fraction of the time directly from the origin
     FAR_S: {"a page": 0.1, "a picture": 0.1, "an order": 0.5},
     NEAR_S: {"a page": 0.3, "a picture": 0.3, "an order": 0.8},
 }
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to make a network of its own")
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root for a network namespace")
 @pytest.mark.parametrize("one_way_s", AIMS)
 def test_far_visitors(one_way_s: float, tmp_path: Path, tell: Tell) -> None:
     authority, web = trustme.CA(), Web()
@@ -44,7 +44,7 @@ def test_far_visitors(one_way_s: float, tmp_path: Path, tell: Tell) -> None:
     authority.configure_trust(context)
 
     def taken_s(address: str, port: int, method: str, path: str) -> float:
-        """Return how long a new visitor waits for all of an answer."""
+        """Return the seconds until a new client has the complete response."""
         began = time.monotonic()
         browser = HTTPConnection(address, port, timeout=20)
         browser.connect()
@@ -86,20 +86,20 @@ def test_far_visitors(one_way_s: float, tmp_path: Path, tell: Tell) -> None:
                 through, straight = compare(method, path)
                 taken[path] = straight
                 tell(
-                    f"{what}, home {one_way_s * 1000:.0f} ms away: {through * 1000:.0f} ms by the edge = "
-                    f"{through / straight:.2f} × straight home ({straight * 1000:.0f} ms); aim {aims[what]}"
+                    f"{what}, origin {one_way_s * 1000:.0f} ms away: {through * 1000:.0f} ms by the edge = "
+                    f"{through / straight:.2f} × direct ({straight * 1000:.0f} ms); aim {aims[what]}"
                 )
                 assert through / straight <= aims[what], what
             assert home.balancer.process
             with unplugged(home.balancer.process, home.nginx):
-                time.sleep(2 * NEW_S)  # all that it has is old
+                time.sleep(2 * NEW_S)  # until all cached entries are stale
                 for what, path in (("a page", "/hats/"), ("a picture", PICTURE)):
                     slowest = max(
                         far.submit(taken_s, "127.0.0.1", near.port, "GET", path).result() for _ in range(TIMES)
                     )
                     tell(
-                        f"{what}, home unplugged: {slowest * 1000:.0f} ms at most = "
-                        f"{slowest / taken[path]:.2f} × straight home, when it was there"
+                        f"{what}, origin down: {slowest * 1000:.0f} ms at most = "
+                        f"{slowest / taken[path]:.2f} × direct, with the origin up"
                     )
                     assert slowest < taken[path], what
         finally:

@@ -1,4 +1,4 @@
-"""The gate of a database cluster of nine and two proxies: the window, the slowest answer, and little more."""
+"""Duration of the gates for nine Galera members and two proxies, against the slowest member alone."""
 
 import json
 import subprocess
@@ -14,11 +14,11 @@ from tests.bench.bench_lab import Tell
 from thems_jobs.clients.mysql import Databases, ProxySql
 from thems_jobs.clock import SystemClock
 from thems_jobs.core.roles.database.facts import Cluster, Proxy
-from thems_jobs.core.roles.database.galera import PlannedOperation, check_operation
+from thems_jobs.core.roles.database.galera import PlannedOperation, collect_refusals, evaluate_conditions
 from thems_jobs.core.schema.database import Application, DatabaseCluster
 
 MEMBERS, WINDOW_S = 9, 2.0
-SLOW_S = 0.03  # each answer of one member
+SLOW_S = 0.03  # per response of one member
 ROUNDS = 5
 
 
@@ -39,7 +39,7 @@ def servers(tmp_path: Path) -> Iterator[dict[str, Any]]:
 
 
 def test_the_gate_of_nine_members_and_two_proxies(servers: dict[str, Any], tmp_path: Path, tell: Tell) -> None:
-    """What the slowest member takes alone, its window included, is what no gate can be quicker than."""
+    """The lower bound is the time for the slowest member alone, including its sampling window."""
     (tmp_path / "password").write_text("secret")
     settings = DatabaseCluster(
         "db", "proxy", "10.77.0.20", 78, servers["ca"], "none", "password", Application("shop", "shop", "password"),
@@ -56,7 +56,9 @@ def test_the_gate_of_nine_members_and_two_proxies(servers: dict[str, Any], tmp_p
             (lambda: databases.fetch_members(hosts), lambda: proxysql.fetch_states(pair, hosts)),
         )
         cluster = Cluster(seen, views, ("shop-proxy-1",), dict(zip(hosts, nodes, strict=True)), nodes, MEMBERS)
-        refusals = check_operation(settings, cluster, PlannedOperation("restart", "shop-db-9", 60))
+        refusals = collect_refusals(
+            evaluate_conditions(settings, cluster, PlannedOperation("restart", "shop-db-9", 60))
+        )
         took = time.perf_counter() - began
         assert all(isinstance(view, Proxy) for view in views.values()), views
         assert refusals == ()
@@ -67,9 +69,9 @@ def test_the_gate_of_nine_members_and_two_proxies(servers: dict[str, Any], tmp_p
         databases.fetch_members({"shop-db-5": hosts["shop-db-5"]})
         return time.perf_counter() - began
 
-    took, slowest = (min(call() for _ in range(ROUNDS)) for call in (gate, alone))  # others use this machine, too
+    took, slowest = (min(call() for _ in range(ROUNDS)) for call in (gate, alone))  # the host has other load
     tell(
         f"gate of {MEMBERS} members and 2 proxies: {took:.3f} s; the slowest member alone, window of {WINDOW_S:g} s "
         f"included: {slowest:.3f} s; ratio {took / slowest:.3f}, {1000 * (took - slowest):.0f} ms more (aim 50)"
     )
-    assert took < 1.25 * slowest, "members are not asked at the same time"
+    assert took < 1.25 * slowest, "the members are not queried in parallel"

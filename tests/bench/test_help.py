@@ -12,7 +12,7 @@ AIM = 15.0  # times the bare interpreter: 0.3 s where that takes 0.02 s
 
 
 def quickest(command: list[str]) -> float:
-    """Given a command, return the seconds of its quickest run: what it needs when nobody disturbs."""
+    """Return the seconds of a command's fastest run, which is the least disturbed by other load."""
     seconds = []
     for _ in range(RUNS):
         began = time.perf_counter()
@@ -29,5 +29,5 @@ def help_s() -> float:
 def test_help_comes_at_once(tell: Tell) -> None:
     bare = quickest([sys.executable, "-c", "pass"])
     shown = help_s()
-    tell(f"--help: {shown:.2f} s = {shown / bare:.1f} × python -c pass ({bare:.3f} s); aim < 0.3 s on a quiet machine")
+    tell(f"--help: {shown:.2f} s = {shown / bare:.1f} × python -c pass ({bare:.3f} s); aim < 0.3 s on a quiet host")
     assert shown <= AIM * bare

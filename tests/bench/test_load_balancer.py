@@ -1,4 +1,4 @@
-"""The balancers' front: connections with HTTPS, and pages from the memory of nginx and of Varnish."""
+"""The load balancers' frontend: TLS connections, and page cache hits in nginx and in Varnish."""
 
 import os
 import re
@@ -30,7 +30,7 @@ FAR_S = 0.04  # one way, as from one end of Europe to the other
 
 
 def per_core(connect: Callable[[], HTTPConnection]) -> float:
-    """Let a visitor connect and get one page, again and again; return how often for each second of a core."""
+    """Repeatedly connect and request one page; return the connections per CPU second of HAProxy."""
     before = cpu_s("haproxy")
     for _ in range(CONNECTIONS):
         visitor = connect()
@@ -47,7 +47,7 @@ def test_https_connections(tmp_path: Path, tell: Tell) -> None:
     authority.issue_cert(SHOP).private_key_and_cert_chain_pem.write_to_path(certificates / "shop.pem")
     context = ssl.create_default_context()
     authority.configure_trust(context)
-    context.set_ecdh_curve("prime256v1")  # as browsers, which ask for nothing dearer
+    context.set_ecdh_curve("prime256v1")  # like browsers, which use no more expensive curve
     balancer = BalancerLab(tmp_path, balancer_https_port=port, balancer_certificates=str(certificates))
     balancer.start()
 
@@ -64,19 +64,19 @@ def test_https_connections(tmp_path: Path, tell: Tell) -> None:
         first = connect()
         first.request("GET", "/", headers={"Host": SHOP})
         first.getresponse().read()
-        session = first.sock.session  # the server sends it with the first answer
+        session = first.sock.session  # the server sends it with the first response
         new, again = per_core(connect), per_core(lambda: connect(session))
     finally:
         balancer.stop()
         web.close()
-    tell(f"HTTPS: {new:.0f} new visitors for a second of a core, {again:.0f} who come again = {again / new:.1f} ×")
+    tell(f"HTTPS: {new:.0f} new sessions per CPU second, {again:.0f} resumed = {again / new:.1f} ×")
     assert again > new
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to make a network of its own")
-def test_the_first_words_of_a_page_far_away(tmp_path: Path, tell: Tell) -> None:
-    """With the TLS records of the role, and with haproxy's own, which are longer than what comes at once."""
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root for a network namespace")
+def test_time_to_first_byte_over_a_wan_link(tmp_path: Path, tell: Tell) -> None:
+    """Compare the role's TLS record size with HAProxy's default, which exceeds the first TCP window."""
     authority, web = trustme.CA(), WebMachine("web-1")
     (certificates := tmp_path / "certificates").mkdir()
     authority.issue_cert(SHOP).private_key_and_cert_chain_pem.write_to_path(certificates / "shop.pem")
@@ -118,12 +118,12 @@ def test_the_first_words_of_a_page_far_away(tmp_path: Path, tell: Tell) -> None:
                 balancer.stop()
     web.close()
     share = taken[True] / taken[False]
-    tell(f"the first words of a page, {FAR_S * 1000:.0f} ms away: {taken[True] * 1000:.0f} ms = {share:.2f} × before")
+    tell(f"time to first byte, {FAR_S * 1000:.0f} ms away: {taken[True] * 1000:.0f} ms = {share:.2f} × before")
     assert share < 0.9
 
 
 @pytest.mark.timeout(300)
-def test_nginx_and_varnish_from_memory(tmp_path: Path, tell: Tell) -> None:
+def test_cache_hits_in_nginx_and_varnish(tmp_path: Path, tell: Tell) -> None:
     missing = [program for program in ("wrk", "nginx", "varnishd") if not shutil.which(program)]
     if missing:
         pytest.skip(f"needs {', '.join(missing)}: run make bench")
@@ -140,16 +140,13 @@ def test_nginx_and_varnish_from_memory(tmp_path: Path, tell: Tell) -> None:
     urls = [f"http://127.0.0.1:{port}/long" for port in (ports["balancer_cache_port"], varnish_port)]
     with running("nginx", "-c", config, "-e", "stderr", "-g", "daemon off;"), running(*varnish):
         for url in urls:
-            eventually(lambda url=url: answers(url), f"{url} does not answer", 20)
+            eventually(lambda url=url: answers(url), f"{url} does not respond", 20)
         asked = web.asked
         nginx = per_cpu_second(urls[0], "nginx", host=SHOP)
         other = per_cpu_second(urls[1], "varnishd", "cache-main", host=SHOP)
-        assert web.asked <= asked + 2, "not from memory"
+        assert web.asked <= asked + 2, "not served from the cache"
     web.close()
-    tell(
-        f"pages of 200 kB from memory: nginx {nginx:.0f} for a second of a core = {nginx / other:.2f} × Varnish "
-        f"({other:.0f})"
-    )
+    tell(f"cached pages of 200 kB: nginx {nginx:.0f} per CPU second = {nginx / other:.2f} × Varnish ({other:.0f})")
 
 
 def answers(url: str) -> bool:

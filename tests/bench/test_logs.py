@@ -1,4 +1,4 @@
-"""What keeping all logs in one place costs, and whether any is lost: the machines' own programs, on loopback."""
+"""Cost and completeness of log shipping, with the VMs' own services on loopback."""
 
 import os
 import re
@@ -22,8 +22,8 @@ from thems_jobs.core.logs import LogQuery, build_filter, deduplicate
 pytestmark = pytest.mark.skipif(not shutil.which("rsyslogd"), reason="rsyslog is not installed")
 RATE, SECONDS, AWAY = 1000, 40, (10, 25)
 PAGES, AIM = 400, 0.97
-# Each tenth page notes an error, which is far more than in a sound shop.
-NOTES = "<?php\nif (mt_rand(1, 10) === 1) { error_log('PHP Warning: nobody knows this size'); }\n"
+# Every tenth page logs an error, far more than in a healthy shop.
+NOTES = "<?php\nif (mt_rand(1, 10) === 1) { error_log('PHP Warning: unknown image size'); }\n"
 WEB, SENDING = ("apache2", "php-fpm"), ("rsyslogd", "vlagent")
 LINE = "[Wed Dec 23 22:00:00.123456 2026] [proxy_fcgi:error] number {}"
 
@@ -41,7 +41,7 @@ def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LogMac
 
 
 def memory_mib(machines: LogMachines) -> dict[str, float]:
-    """Return what each program has in memory."""
+    """Return each service's resident memory in MiB."""
     found = dict[str, float]()
     for name, process in machines.running.items():
         told = Path(f"/proc/{process.pid}/status").read_text()
@@ -49,7 +49,7 @@ def memory_mib(machines: LogMachines) -> dict[str, float]:
     return found
 
 
-def test_a_thousand_lines_a_second_with_the_store_away(machines: LogMachines, tell: Tell) -> None:
+def test_a_thousand_entries_a_second_with_a_log_server_outage(machines: LogMachines, tell: Tell) -> None:
     logs, began = machines.logs(), time.monotonic()
     for second in range(SECONDS):
         if second == AWAY[0]:
@@ -69,13 +69,13 @@ def test_a_thousand_lines_a_second_with_the_store_away(machines: LogMachines, te
     eventually(arrived, "lines are lost", 120)
     lines = logs.find(wanted, 3 * count)
     tell(
-        f"logs: {RATE:,} lines a second, the store away for {AWAY[1] - AWAY[0]} s: none of {count:,} lost, "
+        f"logs: {RATE:,} lines a second, the log server down for {AWAY[1] - AWAY[0]} s: none of {count:,} lost, "
         f"{len(lines) - count:,} came twice, {len(deduplicate(lines)) - count:,} counted twice"
     )
     assert len(deduplicate(lines)) == count
 
 
-def test_how_soon_a_line_is_found_and_what_each_part_needs(machines: LogMachines, tell: Tell) -> None:
+def test_search_latency_and_memory_of_each_service(machines: LogMachines, tell: Tell) -> None:
     logs, seconds = machines.logs(), list[float]()
     time.sleep(10)  # until vlagent has seen the files
     for number in range(10):
@@ -88,7 +88,7 @@ def test_how_soon_a_line_is_found_and_what_each_part_needs(machines: LogMachines
 
 
 def used_s() -> Counter[str]:
-    """Return how many seconds of a core each program that this test runs has used."""
+    """Return the CPU seconds of this test's descendant processes, by name."""
     seen = dict[int, tuple[int, str, float]]()
     for path in Path("/proc").glob("[0-9]*/stat"):
         with suppress(OSError):
@@ -105,14 +105,16 @@ def used_s() -> Counter[str]:
 
 
 @pytest.mark.timeout(900)
-def test_a_web_machine_serves_as_many_pages_as_without(machines: LogMachines, tmp_path: Path, tell: Tell) -> None:
-    """A busy one serves what its processors can do, so what counts is how much of them the sending takes."""
+def test_log_shipping_hardly_reduces_a_web_servers_throughput(
+    machines: LogMachines, tmp_path: Path, tell: Tell
+) -> None:
+    """A busy web server is CPU-bound, so the measure is log shipping's share of the CPU time."""
     with loopback_shop(tmp_path / "shop") as shop, ThreadPoolExecutor(4) as visitors:
         (shop.release / "wp-content" / "mu-plugins" / "notes.php").write_text(NOTES)
         (machines.folder / "apache2" / "error-shop.log").hardlink_to(tmp_path / "shop" / "error.log")
 
         def visit(count: int) -> None:
-            """Have so many pages built: people with a cart get none from memory."""
+            """Request `count` pages with a cart cookie, which bypasses the page cache."""
             cart = {"Cookie": "woocommerce_items_in_cart=1"}
             assert {page.status_code for page in visitors.map(lambda _: shop.ask("/", headers=cart), range(count))} == {
                 200
@@ -122,13 +124,13 @@ def test_a_web_machine_serves_as_many_pages_as_without(machines: LogMachines, tm
         before = used_s()
         visit(PAGES)
         logs = machines.logs()
-        eventually(lambda: logs.find(build_filter(LogQuery("nobody knows"))), "no line has arrived", 60)
+        eventually(lambda: logs.find(build_filter(LogQuery("unknown image"))), "no line has arrived", 60)
         time.sleep(10)  # until the last one has
         used = used_s() - before
-        lines = len(deduplicate(logs.find(build_filter(LogQuery("nobody knows")))))
+        lines = len(deduplicate(logs.find(build_filter(LogQuery("unknown image")))))
     serving, sending = (sum(used[name] for name in names) for names in (WEB, SENDING))
     tell(
-        f"logs: a web machine that sends its own serves {serving / (serving + sending):.3f} × the pages a second "
+        f"logs: a web server that ships its logs serves {serving / (serving + sending):.3f} × the pages a second "
         f"(aim: {AIM}); {PAGES} pages took {serving:.1f} s of CPU, sending their {lines} errors {sending:.2f} s"
     )
     assert lines > PAGES / 20

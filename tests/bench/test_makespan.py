@@ -1,4 +1,4 @@
-"""How long a scale from 2 to 10 web machines takes: against what is possible, and against the usual way."""
+"""Duration of scaling from 2 to 10 web servers, against the lower bound and against plain Ansible."""
 
 import math
 from pathlib import Path
@@ -17,7 +17,7 @@ NEW = AFTER - BEFORE
 @pytest.mark.lab
 @pytest.mark.timeout(1200)
 def test_makespan_against_the_bound(bench: Bench, scaled: Scaled, tell: Tell) -> None:
-    """No way to make them is quicker than full clone queues, one boot and one configuration."""
+    """The lower bound is full clone queues, one boot and one configuration."""
     one = dict(list(bench.addresses("web").items())[:1])
     configuration = bench.play(
         resources.find_resource("ansible", "converge.yml"), {"all": {"hosts": one}}, bench.variables_of_role("web")
@@ -25,7 +25,7 @@ def test_makespan_against_the_bound(bench: Bench, scaled: Scaled, tell: Tell) ->
     bound = math.ceil(NEW / CLONE_SLOTS) * CLONE_S + BOOT_S + configuration
     tell(
         f"makespan {BEFORE} → {AFTER}: {scaled.seconds:.0f} s = {scaled.seconds / bound:.2f} × bound of {bound:.0f} s "
-        f"(clones {math.ceil(NEW / CLONE_SLOTS)} × {CLONE_S} s, boot {BOOT_S} s, one machine's configuration "
+        f"(clones {math.ceil(NEW / CLONE_SLOTS)} × {CLONE_S} s, boot {BOOT_S} s, one VM's configuration "
         f"{configuration:.1f} s); aim ≤ {AIM_OF_BOUND:g}"
     )
     assert SHORT or scaled.seconds <= AIM_OF_BOUND * bound
@@ -34,7 +34,7 @@ def test_makespan_against_the_bound(bench: Bench, scaled: Scaled, tell: Tell) ->
 @pytest.mark.lab
 @pytest.mark.timeout(2400)
 def test_makespan_against_the_usual_way(bench: Bench, scaled: Scaled, tell: Tell) -> None:
-    """The same template, roles, latencies and machines; what differs is who does it."""
+    """Both use the same template, roles, latencies and VM sizes."""
     bench.shop.scale_to(BEFORE)
     template = next(vm for vm in bench.shop.vms() if vm.template and vm.name == "shop-web")
     machines = [
@@ -44,8 +44,8 @@ def test_makespan_against_the_usual_way(bench: Bench, scaled: Scaled, tell: Tell
     layout, variables = bench.shop.layout, bench.variables_of_role("web")
     variables |= {
         "machines": machines, "template_vmid": template.vmid, "template_node": template.node, "cores": 1,
-        "memory_mib": 512, "password_file": str(layout.root_password), "playbooks": str(resources.find_resource("ansible")),
-        "public_key_file": f"{layout.ssh_key}.pub",
+        "memory_mib": 512, "password_file": str(layout.root_password), "public_key_file": f"{layout.ssh_key}.pub",
+        "playbooks": str(resources.find_resource("ansible")),
         "new_servers": {m["name"]: {"address": f"{m['address']}:80", "weight": 100} for m in machines},
     }  # fmt: skip
     hosts: dict[str, Any] = {m["name"]: {"ansible_host": m["address"]} for m in machines}

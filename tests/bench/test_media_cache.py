@@ -1,4 +1,4 @@
-"""Pictures of 100 kB for each second of a core: from the balancer's memory, from the store, and from Apache's disk."""
+"""Images of 100 kB per CPU second: from the load balancer's cache, from object storage, and from Apache."""
 
 import io
 import os
@@ -35,7 +35,7 @@ DocumentRoot {folder}/pages
 
 @contextmanager
 def apache(folder: Path, picture: bytes) -> Iterator[str]:
-    """Serve a picture from the disk as a web machine does; give its URL."""
+    """Serve an image from disk as a web server does; yield its URL."""
     (folder / "pages").mkdir(parents=True)
     (folder / "pages" / "hat.jpg").write_bytes(picture)
     port = free_port()
@@ -46,7 +46,7 @@ def apache(folder: Path, picture: bytes) -> Iterator[str]:
 
 
 @pytest.mark.timeout(300)
-def test_pictures_from_memory(tmp_path: Path, tell: Tell) -> None:
+def test_cached_images(tmp_path: Path, tell: Tell) -> None:
     missing = [program for program in ("wrk", "apache2", "haproxy") if not shutil.which(program)]
     if missing:
         pytest.skip(f"needs {', '.join(missing)}: run make bench")
@@ -57,9 +57,7 @@ def test_pictures_from_memory(tmp_path: Path, tell: Tell) -> None:
         Buckets(store_in(tmp_path), f"http://{endpoint}").ensure({"uploads": BucketConfig(public=True, path=PATH)})
         jobs = login(endpoint, "thems")
         jobs.put_object("uploads", "hat.jpg", io.BytesIO(picture), SIZE)
-        balancer = BalancerLab(
-            tmp_path / "balancer", balancer_media={PATH: "uploads"}, balancer_store_nodes=[endpoint]
-        )
+        balancer = BalancerLab(tmp_path / "balancer", balancer_media={PATH: "uploads"}, balancer_store_nodes=[endpoint])
         balancer.start()
         try:
             memory = per_cpu_second(f"http://127.0.0.1:{balancer.port}{PATH}hat.jpg", "haproxy")
@@ -72,7 +70,7 @@ def test_pictures_from_memory(tmp_path: Path, tell: Tell) -> None:
         assert len(jobs.get_object("uploads", "large").read()) == LARGE
         down_s = time.monotonic() - began
     tell(
-        f"pictures: {memory:.0f} for a second of a core from memory = {memory / disk:.2f} × Apache ({disk:.0f}) "
+        f"images: {memory:.0f} cache hits per CPU second = {memory / disk:.2f} × Apache ({disk:.0f}) "
         f"= {memory / store:.0f} × the store ({store:.0f}); aim ≥ {AIM:.2f} × Apache"
     )
     tell(f"100 MB into the store: {up_s:.1f} s, and out of it: {down_s:.1f} s")

@@ -1,4 +1,4 @@
-"""How much memory thems-jobs needs for a scale of 50 machines, which are not there: see stand_in_world.py."""
+"""Peak memory of thems-jobs when it adds 50 simulated VMs (see tests/support/fake_world.py)."""
 
 import json
 import os
@@ -15,7 +15,7 @@ AIM_MIB, NEW = 150.0, 50
 
 
 class Measured(World):
-    """The platform without machines, and thems-jobs on it, which says at its end what it needed."""
+    """A simulated platform on which thems-jobs prints its memory use at exit."""
 
     # VmHWM and not ru_maxrss, which a process inherits from the one that started it.
     command = (
@@ -24,7 +24,7 @@ class Measured(World):
     )
 
     def run(self, *arguments: str) -> tuple[dict[str, Any], float]:
-        """Run thems-jobs to its good end. Return its report, and the most MiB it had, without those of its children."""
+        """Run thems-jobs successfully. Return its report and its peak memory in MiB, excluding children."""
         process = self.start(*arguments, "--json", "--yes")
         output, error = process.communicate()
         assert process.returncode == 0, output[-3000:] + error[-3000:]
@@ -36,7 +36,7 @@ class Measured(World):
 @pytest.mark.timeout(900)
 def test_peak_memory_of_scaling_by_50(tmp_path: Path, tell: Tell) -> None:
     if os.geteuid() != 0:
-        pytest.skip("a network namespace of one's own needs root")
+        pytest.skip("needs root for a network namespace")
     with running(Measured, Path(__file__).parents[1] / "support" / "fake_world.py", tmp_path) as world:
         _, small_mib = world.run("provision")
         report, peak_mib = world.run(
@@ -44,7 +44,7 @@ def test_peak_memory_of_scaling_by_50(tmp_path: Path, tell: Tell) -> None:
         )
     assert sum(step["action"] == "serve" and step["outcome"] == "ok" for step in report["steps"]) == NEW
     tell(
-        f"memory: {peak_mib:.0f} MiB at most for {NEW} new machines = {peak_mib / small_mib:.2f} × what 4 machines "
+        f"memory: {peak_mib:.0f} MiB at most for {NEW} new VMs = {peak_mib / small_mib:.2f} × what 4 VMs "
         f"need ({small_mib:.0f} MiB); aim < {AIM_MIB:g} MB"
     )
     assert peak_mib * 1.048576 < AIM_MIB

@@ -1,4 +1,4 @@
-"""What Zabbix takes: on the machine that has it, and on each that it watches."""
+"""Memory and CPU use of Zabbix: on the monitoring VM, and of the agent on the others."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from thems_jobs.lab.layout import LabLayout
 QUIET_S = 300
 MIB = 1024  # of KiB
 PARTS = ("zabbix-server", "mariadb", "thems-zabbix-php", "thems-zabbix-page", "thems-alerts", "victoria-logs")
-# Of each unit: memory, with its share of what processes have in common, and the CPU time of all that it has started.
+# Per unit: proportional set size (PSS), and CPU time including children.
 MEASURE = """
 import json, os, subprocess
 found, tick = {}, os.sysconf("SC_CLK_TCK")
@@ -41,8 +41,8 @@ def measure(shop: WatchedShop, vm: Vm) -> dict[str, tuple[int, float]]:
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.skipif(os.geteuid() != 0, reason="lab machines need root")
-def test_what_watching_takes(tmp_path: Path, tell: Tell) -> None:
+@pytest.mark.skipif(os.geteuid() != 0, reason="lab VMs need root")
+def test_monitoring_overhead(tmp_path: Path, tell: Tell) -> None:
     layout = LabLayout(tmp_path / "lab")
     up = run_lab("up", "--dir", layout.directory, "--cache", CACHE)
     assert up.returncode == 0, up.stderr
@@ -60,7 +60,7 @@ def test_what_watching_takes(tmp_path: Path, tell: Tell) -> None:
         memory, cpu = after[number][name]
         return f"{memory / MIB:.0f} MiB, {100 * (cpu - before[number][name][1]) / QUIET_S:.1f} %"
 
-    tell(f"watching {len(after)} kinds of machines takes memory and of a core: "
+    tell(f"monitoring {len(after)} kinds of VMs, memory and share of a core: "
          + "; ".join(f"{name} {part(0, name)}" for name in PARTS if name in after[0]))  # fmt: skip
     for number, vm in enumerate(machines[1:], 1):
-        tell(f"watching: the agent on {vm.name} {part(number, 'zabbix-agent2')}")
+        tell(f"monitoring: the agent on {vm.name} {part(number, 'zabbix-agent2')}")

@@ -1,4 +1,4 @@
-"""How long an OS upgrade takes: the template, ten web machines, the way back, and a night with nothing new."""
+"""Duration of an OS upgrade: the template, ten web servers, the rollback, and a run without updates."""
 
 import threading
 import time
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
 @contextmanager
 def least_serving(bench: Bench) -> Iterator[list[int]]:
-    """Count all the time how many web machines a balancer sends visitors to; yield the counts."""
+    """Continuously count the web servers that get traffic; yield the counts."""
     counts, done = list[int](), threading.Event()
 
     def count() -> None:
@@ -43,8 +43,8 @@ def seconds(bench: Bench, *command: str) -> float:
     return time.monotonic() - began
 
 
-def test_upgrade_of_ten_web_machines_and_the_way_back(bench: Bench, tell: Tell, tmp_path: Path) -> None:
-    """Clones and boots take as long as the lab needs: with a real cluster's, this would take half an hour."""
+def test_upgrade_and_rollback_of_ten_web_servers(bench: Bench, tell: Tell, tmp_path: Path) -> None:
+    """The latencies are off: with those of a real cluster, this would take half an hour."""
     bench.control("latencies", clone_s=0, boot_s=0)
     bench.shop.scale_to(AFTER)
     with archive_of(bench.shop, ["web"], tmp_path) as archive:
@@ -61,7 +61,7 @@ def test_upgrade_of_ten_web_machines_and_the_way_back(bench: Bench, tell: Tell, 
             saw = visitors.leave()
     assert not saw["failed"], saw
     tell(
-        f"OS upgrade of {AFTER} web machines: {roll_s:.0f} s, never fewer than {min(counts)} serving; template "
+        f"OS upgrade of {AFTER} web servers: {roll_s:.0f} s, never fewer than {min(counts)} serving; template "
         f"{bake_s:.0f} s; rollback {back_s:.0f} s, never fewer than {min(counts_back)}; nothing new {nothing_s:.1f} s"
     )
     assert min(*counts, *counts_back) >= AFTER

@@ -1,4 +1,4 @@
-"""An order paid through PayU, against one paid on delivery: the shop's time, and how often PayU is asked."""
+"""An order paid through PayU against cash on delivery: the shop's time, and the number of PayU requests."""
 
 import time
 from pathlib import Path
@@ -13,11 +13,11 @@ from tests.payu.shops import WOOCOMMERCE, shop
 
 ROUNDS = 5
 AIM_MORE_REQUESTS = 1
-TOKEN = "POST /pl/standard/user/oauth/authorize"  # counts once: it is good for half a day
+TOKEN = "POST /pl/standard/user/oauth/authorize"  # counts once, because the token is valid for half a day
 
 
 def order_s(buyer: Buyer, pays: str) -> tuple[float, str]:
-    """Order something; return how long the shop took, and where it sends the buyer."""
+    """Place an order; return the seconds it took and the redirect URL."""
     began = time.monotonic()
     address = buyer.order(pays=pays)
     return time.monotonic() - began, address
@@ -31,7 +31,7 @@ def test_an_order_through_payu(tmp_path: Path, tell: Tell) -> None:
         looker.fill_cart()
         for page in ("/", "/cart/", "/classic/" if WOOCOMMERCE else "/cart/"):
             looker.get(page)
-        assert payu.asked == [], "nobody has ordered yet"
+        assert payu.asked == [], "PayU was called before any order"
         delivery, online = list[float](), list[float]()
         for _ in range(ROUNDS):
             delivery.append(order_s(Buyer(made), "cod")[0])

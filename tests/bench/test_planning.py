@@ -1,4 +1,4 @@
-"""How long a plan of thousands of machines takes, against a loop whose speed says how fast this machine is."""
+"""Planning time for thousands of VMs, relative to a calibration loop."""
 
 import time
 from collections.abc import Callable
@@ -13,7 +13,7 @@ from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.runs.timeline import simulate_timeline
 from thems_jobs.core.schema.platform import Platform
 
-LOOPS = 5_000_000  # about 0.25 s on the machine these limits were chosen on
+LOOPS = 5_000_000  # about 0.25 s on the reference host
 
 
 def seconds(call: Callable[[], object]) -> float:
@@ -33,7 +33,7 @@ def calibrate() -> float:
 
 
 def roomy(facts: Facts) -> Facts:
-    """Given facts, return them with nodes that have room for everything."""
+    """Return the facts with nodes that have ample capacity."""
     nodes = {name: replace(node, memory_mib=1 << 24, cores=9000) for name, node in facts.nodes.items()}
     return replace(facts, nodes=nodes)
 
@@ -47,7 +47,7 @@ def big_platform(machines: int) -> Platform:
 
 
 @pytest.mark.parametrize(("there", "wanted"), [(2, 5000), (5000, 2), (2500, 5000)], ids=["up", "down", "half"])
-def test_planning_5000_machines(there: int, wanted: int, capsys: pytest.CaptureFixture[str]) -> None:
+def test_planning_5000_vms(there: int, wanted: int, capsys: pytest.CaptureFixture[str]) -> None:
     platform = big_platform(5000)
     facts = roomy(sound_facts(platform, web=there))
     calibration = calibrate()
@@ -61,7 +61,7 @@ def test_planning_5000_machines(there: int, wanted: int, capsys: pytest.CaptureF
             f"timeline {played:.2f} s, heads {looked:.3f} s, {len(plan.steps)} steps"
         )
     assert plan.refusals == ()
-    assert planned < 4 * calibration  # under 1 s on the machine these limits were chosen on
+    assert planned < 4 * calibration  # under 1 s on the reference host
     assert played < 4 * calibration
 
 
@@ -76,5 +76,5 @@ def test_planning_grows_in_proportion(capsys: pytest.CaptureFixture[str]) -> Non
 
     ratio = took(4000) / took(1000)
     with capsys.disabled():
-        print(f"\nfour times the machines take {ratio:.1f} times as long")
+        print(f"\nfour times the VMs take {ratio:.1f} times as long")
     assert ratio < 8

@@ -1,4 +1,4 @@
-"""What a page costs after many releases: of the released WooCommerce (WOOCOMMERCE=FOLDER), or of as many files."""
+"""CPU time of a page after many releases, with WooCommerce (WOOCOMMERCE=FOLDER) or as many generated files."""
 
 from contextlib import ExitStack
 from pathlib import Path
@@ -12,7 +12,7 @@ from tests.support.release_machine import WebMachine
 
 AIM_MORE, AIM_BEFORE = 1.05, 0.45
 PAGES, ROUNDS, FILES = 5, 9, 1650
-# A class of WooCommerce takes as much memory on average.
+# As large in OPcache as an average WooCommerce class.
 CLASS = "<?php class Part{number} {{ {methods} }}"
 METHOD = """function f{0}(array $given) {{
     foreach ($given as $key => $value) {{ $said[$key . '{0}'] = [$value, {0}, 'of {0}' => strlen($value)]; }}
@@ -25,7 +25,7 @@ for ($n = 0; $n < {files}; $n++) {{
 }}"""
 
 
-def stand_in() -> dict[str, bytes]:
+def generate_shop() -> dict[str, bytes]:
     """Return a shop whose front page loads as many files as WooCommerce's."""
     methods = " ".join(METHOD.format(number) for number in range(30))
     parts = {f"part{n}.php": CLASS.format(number=n, methods=methods).encode() for n in range(FILES)}
@@ -40,7 +40,7 @@ def real(folder: Path, running: ExitStack) -> dict[str, bytes]:
 
 
 def cpu_s(machine: WebMachine) -> float:
-    """Return the CPU seconds of one front page, once its files are known."""
+    """Return the CPU seconds of one front page, with a warm OPcache."""
     master = int((machine.shop / "current.sock").resolve().with_suffix(".pid").read_text())
 
     def used() -> int:
@@ -55,7 +55,7 @@ def cpu_s(machine: WebMachine) -> float:
 
 
 def usual(*machines: WebMachine) -> list[float]:
-    """Return each machine's median; asked by turns, all have the same computer."""
+    """Return each server's median. They are measured in turns, so that other load affects all alike."""
     rounds = [[cpu_s(machine) for machine in machines] for _ in range(ROUNDS)]
     return [median(taken) for taken in zip(*rounds, strict=True)]
 
@@ -63,7 +63,7 @@ def usual(*machines: WebMachine) -> list[float]:
 @pytest.mark.timeout(3000)
 def test_the_tenth_release_costs_as_little_as_the_first(tmp_path: Path, tell: Tell) -> None:
     with ExitStack() as running:
-        files = real(tmp_path / "real", running) if WOOCOMMERCE else stand_in()
+        files = real(tmp_path / "real", running) if WOOCOMMERCE else generate_shop()
         tenth, first = (WebMachine(tmp_path / name) for name in ("tenth", "first"))
         before = WebMachine(tmp_path / "before", knows_paths=False)
         for machine in (tenth, first, before):
@@ -77,7 +77,7 @@ def test_the_tenth_release_costs_as_little_as_the_first(tmp_path: Path, tell: Te
                 assert archive is not None
                 with archive:
                     machine.do("install", release, "--known", given=archive.read())
-                if machine is before:  # until now, one PHP had the memory of all releases: only a link changed
+                if machine is before:  # the earlier method: only a symlink changes, and all releases share one OPcache
                     (machine.shop / "current").unlink()
                     (machine.shop / "current").symlink_to(f"releases/{release}")
                 else:
@@ -86,7 +86,7 @@ def test_the_tenth_release_costs_as_little_as_the_first(tmp_path: Path, tell: Te
         ten, one, three = usual(tenth, first, before)
     tell(
         f"a page's CPU after ten releases: {ten * 1000:.0f} ms = {ten / one:.2f} × after one; aim ≤ {AIM_MORE:g}; "
-        f"{ten / three:.2f} × after three with one memory for all; aim ≤ {AIM_BEFORE:g}"
+        f"{ten / three:.2f} × after three with a shared OPcache; aim ≤ {AIM_BEFORE:g}"
     )
     assert ten <= AIM_MORE * one
     assert ten <= AIM_BEFORE * three

@@ -1,4 +1,4 @@
-"""A WordPress shop on the platform: orders against one rented machine, updates and the way back on many machines."""
+"""A WordPress shop on the platform: orders against a single rented server; updates and rollbacks on many VMs."""
 
 import http.client
 import itertools
@@ -47,13 +47,13 @@ def shop(bench: Bench) -> Iterator[DatabaseShop]:
 
 
 def seconds_of_new_machine(run: Run) -> float:
-    """Return how long the one new web machine of a run took from its clone until it got visitors."""
+    """Return the total seconds of the steps for a run's one new web server."""
     steps = {step["action"]: step for step in run.report["steps"] if step["target"].startswith("shop-web-")}
     return sum(steps[action]["seconds"] for action in steps)
 
 
 def order(address: str) -> None:
-    """Look, fill the cart and order, as one visitor."""
+    """Browse, fill the cart and order, as one customer."""
     visitor, url = requests.Session(), f"http://{address}"
     visitor.headers["Host"] = HOST
     assert "dress" in visitor.get(f"{url}/", timeout=30).text
@@ -74,7 +74,7 @@ def timed(address: str) -> float:
 
 @pytest.fixture(scope="module")
 def rented(bench: Bench, shop: DatabaseShop) -> str:
-    """Return the address of one machine that has all of the same shop."""
+    """Return the IP address of a single VM that runs the same shop."""
     (release,) = releases(shop)
     template = next(vm for vm in bench.shop.vms() if vm.template and vm.name == "shop-web")
     layout, address = bench.shop.layout, "10.77.5.99"
@@ -92,7 +92,7 @@ def rented(bench: Bench, shop: DatabaseShop) -> str:
     return address
 
 
-def test_a_new_machine_takes_hardly_longer_with_a_release(shop: DatabaseShop, tell: Tell) -> None:
+def test_a_new_vm_takes_hardly_longer_with_a_release(shop: DatabaseShop, tell: Tell) -> None:
     without = seconds_of_new_machine(shop.scale_to(3))
     shop.scale_to(2)
     assert run_lab("site", "--dir", shop.layout.directory).returncode == 0
@@ -107,19 +107,19 @@ def test_a_new_machine_takes_hardly_longer_with_a_release(shop: DatabaseShop, te
     assert more <= AIM_MORE_S
 
 
-def test_an_order_against_one_rented_machine(shop: DatabaseShop, rented: str, tell: Tell) -> None:
+def test_an_order_against_one_rented_vm(shop: DatabaseShop, rented: str, tell: Tell) -> None:
     places = {BALANCERS[0]: list[float](), rented: list[float]()}
     with network_of(shop.layout.netns):
         for _ in range(ROUNDS):
             for address, took in places.items():
                 took.append(timed(address))
     ours, theirs = (median(took) for took in places.values())
-    tell(f"an order: {ours * 1000:.0f} ms = {ours / theirs:.2f} × one rented machine; aim ≤ {AIM_ORDER:g}")
+    tell(f"an order: {ours * 1000:.0f} ms = {ours / theirs:.2f} × one rented VM; aim ≤ {AIM_ORDER:g}")
     assert ours <= AIM_ORDER * theirs
 
 
 def pages_per_s(url: str, *headers: str) -> float:
-    """Let 16 visitors open a page as fast as they can; return how many they got in a second."""
+    """Request a page over 16 connections at full speed; return the responses per second."""
     command = ["wrk", "--threads", "1", "--connections", "16", "--duration", f"{LOOK_S}s", "--timeout", "20s"]
     command += [word for header in (f"Host: {HOST}", *headers) for word in ("--header", header)]
     said = subprocess.run([*command, url], capture_output=True, text=True, check=True).stdout
@@ -131,7 +131,7 @@ def pages_per_s(url: str, *headers: str) -> float:
 
 @contextmanager
 def lookers(address: str, count: int) -> Iterator[None]:
-    """Let people without a cart open a page every second. One thread plays them all, and needs hardly any time."""
+    """Simulate `count` anonymous visitors, each requesting a page per second, in one thread."""
     done = threading.Event()
 
     def look() -> None:
@@ -151,8 +151,8 @@ def lookers(address: str, count: int) -> Iterator[None]:
         looking.join()
 
 
-def test_pages_from_memory_and_orders_in_a_crowd(bench: Bench, shop: DatabaseShop, rented: str, tell: Tell) -> None:
-    """The rented machine serves the page as a file, as the usual plugins have it done."""
+def test_cached_pages_and_orders_under_load(bench: Bench, shop: DatabaseShop, rented: str, tell: Tell) -> None:
+    """The rented server serves the page as a static file, as common cache plugins do."""
     vm = next(vm for vm in bench.shop.vms() if vm.name == "rented")
     page = f"curl -s -H 'Host: {HOST}' http://127.0.0.1/"
     bench.shop.ssh(vm, f'sudo sh -c "{page} > /srv/shop/current/page.html"')
@@ -169,20 +169,22 @@ def test_pages_from_memory_and_orders_in_a_crowd(bench: Bench, shop: DatabaseSho
         with lookers(BALANCERS[0], 50):
             crowded = median(timed(BALANCERS[0]) for _ in range(ROUNDS))
     tell(
-        f"pages in a second: {memory:.0f} from memory = {memory / built:.0f} × those that PHP makes ({built:.0f}) = "
+        f"pages in a second: {memory:.0f} cached = {memory / built:.0f} × those that PHP makes ({built:.0f}) = "
         f"{memory / file:.2f} × files from Apache ({file:.0f}); aim ≥ {AIM_MEMORY} × PHP"
     )
-    tell(f"an order while 50 people look: {crowded * 1000:.0f} ms = {crowded / alone:.2f} × alone; aim ≤ {AIM_CROWD:g}")
+    tell(
+        f"an order with 50 other visitors: {crowded * 1000:.0f} ms = {crowded / alone:.2f} × alone; aim ≤ {AIM_CROWD:g}"
+    )
     assert memory >= AIM_MEMORY * built
     assert crowded <= AIM_CROWD * alone
 
 
 def quiet_s(seconds: float) -> float:
-    """Return what this would take on a quiet computer: there, `thems-jobs --help` takes 0.16 s."""
+    """Scale a duration to an idle host, on which `thems-jobs --help` takes 0.16 s."""
     return seconds * HELP_S / help_s()
 
 
-def test_an_update_a_quiet_hour_and_the_way_back(shop: DatabaseShop, tell: Tell) -> None:
+def test_an_update_a_run_without_updates_and_a_rollback(shop: DatabaseShop, tell: Tell) -> None:
     def seconds(*command: str) -> float:
         began = time.monotonic()
         shop.do(*command, "--yes")
@@ -195,10 +197,10 @@ def test_an_update_a_quiet_hour_and_the_way_back(shop: DatabaseShop, tell: Tell)
         updates.append(seconds("wordpress-update"))
         hours += [seconds("wordpress-update", "--scheduled") for _ in range(3)]
         back.append(seconds("wordpress-rollback"))
-    tell(f"update of one plugin: {updates[0]:.1f} s on 2 machines, {updates[1]:.1f} s on {AFTER}")
+    tell(f"update of one plugin: {updates[0]:.1f} s on 2 VMs, {updates[1]:.1f} s on {AFTER}")
     going_back, hour = quiet_s(back[1]), quiet_s(min(hours))
     tell(
-        f"rollback: {back[0]:.1f} s on 2 machines, {back[1]:.1f} s on {AFTER}, which is {going_back:.1f} s on a quiet "
+        f"rollback: {back[0]:.1f} s on 2 VMs, {back[1]:.1f} s on {AFTER}, which is {going_back:.1f} s on a quiet "
         f"computer; aim < {AIM_BACK_S:g} s"
     )
     tell(f"an hour with nothing new: {min(hours):.1f} s, or {hour:.1f} s if it is quiet; aim < {AIM_HOUR_S:g} s")
@@ -207,7 +209,7 @@ def test_an_update_a_quiet_hour_and_the_way_back(shop: DatabaseShop, tell: Tell)
 
 
 def upload_s(editor: Browser) -> float:
-    """Return how many seconds it takes to upload a picture of which WordPress makes all its sizes."""
+    """Return the seconds to upload an image, including the generation of all its sizes."""
     content, took = picture(2800, 1800), list[float]()
     for number in range(UPLOADS):
         began = time.monotonic()
@@ -227,5 +229,5 @@ def test_an_upload_with_seven_sizes(shop: DatabaseShop, tell: Tell) -> None:
         store = upload_s(editor)
     finally:
         shop.remove("store")
-    tell(f"upload with 7 sizes: {store:.1f} s = {store / disk:.2f} × to the machine's disk; aim ≤ {AIM_UPLOAD:g}")
+    tell(f"upload with 7 sizes: {store:.1f} s = {store / disk:.2f} × to the VM's disk; aim ≤ {AIM_UPLOAD:g}")
     assert store <= AIM_UPLOAD * disk

@@ -1,4 +1,4 @@
-"""How long it takes to find out that the store's copy is whole."""
+"""How fast object storage is compared with its offsite replica."""
 
 import io
 import shutil
@@ -45,5 +45,5 @@ def test_comparing_everything(tmp_path: Path, tell: Tell) -> None:
     assert [len(found) for found in listed] == [OBJECTS] * 2
     assert differences == Differences()
     in_a_minute = OBJECTS * 60 / took_s
-    tell(f"comparing {OBJECTS:,} objects with their copy: {took_s:.1f} s = {in_a_minute:,.0f} in a minute")
+    tell(f"comparing {OBJECTS:,} objects with their replica: {took_s:.1f} s = {in_a_minute:,.0f} in a minute")
     assert in_a_minute > AIM

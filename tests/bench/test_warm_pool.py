@@ -1,8 +1,8 @@
-"""What machines that are ready save: side by side with the version before them, on the same lab, in one run.
+"""The time that the warm pool saves, against the version before it, on the same lab and in one run.
 
-    EARLIER=CHECKOUT pytest -s tests/bench/test_ready.py
+    EARLIER=CHECKOUT pytest -s tests/bench/test_warm_pool.py
 
-Without EARLIER, they are compared with the present version that has none ready.
+Without EARLIER, the comparison is with this version and an empty warm pool.
 """
 
 import time
@@ -21,12 +21,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(3000)]
 
 AIM, AIM_OF_DEAD, AIM_OF_DATABASE, AIM_WITHOUT = 0.45, 0.5, 0.4, 0.95
 NEW = AFTER - BEFORE
-LISTED_S = 10.0  # so long Proxmox lists machines as running that are not any more; an event comes later
+LISTED_S = 10.0  # Proxmox lists stopped VMs as running for this long; a real event comes later
 
 
 @dataclass(frozen=True)
 class Before:
-    """Seconds that the version before takes."""
+    """The earlier version's durations."""
 
     event_s: float
     dead_s: float
@@ -44,20 +44,20 @@ def scaled_by(shop: Shop, platform: Path | None = None) -> tuple[float, Run]:
 
 
 def replaced_s(shop: Shop, tier: str, platform: Path | None = None) -> float:
-    """Remove a machine, as if its disk had died with it; return how long it takes until another serves."""
+    """Destroy a VM, as if it had been lost with its disk; return the seconds until its replacement serves."""
     vm = shop.tier(tier)[-1]
     path = f"/nodes/{vm.node}/qemu/{vm.vmid}"
     shop.client.call("PUT", f"{path}/config", protection=0)
     shop.client.await_task(shop.client.call("POST", f"{path}/status/stop"))
     shop.client.await_task(shop.client.call("DELETE", f"{path}?purge=1"))
     began = time.monotonic()
-    shop.run("scale", "--expire", "--yes", platform=platform)  # as the clock does; it changes no other machine
+    shop.run("scale", "--expire", "--yes", platform=platform)  # as a scheduled run; it changes no other VM
     return time.monotonic() - began
 
 
 @pytest.fixture(scope="module")
 def before(bench: Bench) -> Before:
-    """How long the version before takes for the same event, and for a dead web machine."""
+    """The earlier version's durations for the same event and for a dead web server."""
     bench.shop.scale_to(BEFORE)  # `scaled` may have come first
     with bench.in_earlier_hands("web") as earlier:
         event_s, _ = scaled_by(earlier)
@@ -85,14 +85,14 @@ def test_an_event(bench: Bench, before: Before, scaled: Scaled, tell: Tell) -> N
     assert SHORT or without <= AIM_WITHOUT
 
 
-def test_a_dead_web_machine(bench: Bench, before: Before, tell: Tell) -> None:
+def test_a_dead_web_server(bench: Bench, before: Before, tell: Tell) -> None:
     platform = bench.shop.with_ready(web=1)
     bench.shop.run("warm-pool", "--yes", platform=platform)
     seconds = replaced_s(bench.shop, "web", platform)
     bench.expect_serving(BEFORE)
     ratio = seconds / before.dead_s
     tell(
-        f"a dead web machine is replaced after {seconds:.0f} s, before {before.dead_s:.0f} s: {ratio:.2f} ×; "
+        f"a dead web server is replaced after {seconds:.0f} s, before {before.dead_s:.0f} s: {ratio:.2f} ×; "
         f"aim ≤ {AIM_OF_DEAD:g}"
     )
     assert SHORT or ratio <= AIM_OF_DEAD
@@ -100,7 +100,7 @@ def test_a_dead_web_machine(bench: Bench, before: Before, tell: Tell) -> None:
 
 @dataclass(frozen=True)
 class Grown:
-    """A cluster from three to five: seconds until all serve, and the longest time without an acknowledged order."""
+    """Scaling a cluster from three to five: seconds until all serve, and the longest gap between orders."""
 
     seconds: float
     gap_s: float
@@ -123,7 +123,7 @@ def grown(shop: Shop, platform: Path | None = None) -> Grown:
 
 @pytest.fixture(scope="module")
 def grown_before(bench: Bench) -> Grown:
-    """The version before, with a cluster of its own: how fast one joins also depends on the members that are there."""
+    """The earlier version, with its own cluster, because the time to join also depends on the donors."""
     with bench.in_earlier_hands("proxy", "db") as earlier:
         try:
             earlier.run("provision", "proxy", "db", "--yes")
@@ -155,7 +155,7 @@ def test_a_database_from_three_to_five_under_writers(grown_before: Grown, databa
 
 
 def test_a_dead_database(database: DatabaseShop, tell: Tell) -> None:
-    """The version before left it to a person."""
+    """The earlier version could not do this automatically."""
     platform = database.with_ready(db=1)
     database.run("warm-pool", "--yes", platform=platform)
     with writing(database.layout) as orders:

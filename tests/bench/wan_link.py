@@ -1,4 +1,4 @@
-"""A long line between this computer and a network of its own, in which whoever enters it is a visitor from far away."""
+"""A simulated WAN link between this host and a separate network namespace, for clients with high latency."""
 
 import fcntl
 import os
@@ -11,14 +11,14 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
-HERE, THERE = "198.18.77.1", "198.18.77.2"  # of a network for benchmarks alone: RFC 2544
+HERE, THERE = "198.18.77.1", "198.18.77.2"  # from the range reserved for benchmarks (RFC 2544)
 TUNSETIFF, TUN_WITHOUT_HEADER = 0x400454CA, 0x1001
 PACKET = 65536
 
 
 @contextmanager
 def far_line(one_way_s: float) -> Iterator[str]:
-    """Give the path of the far network, from which this computer is HERE. Some kernels lack netem."""
+    """Yield the path of the far namespace, from which this host is HERE. Uses TUN, as some kernels lack netem."""
     name = f"far-{os.getpid()}"
 
     def ip(*arguments: str) -> None:
@@ -58,7 +58,7 @@ def _open(name: str) -> int:
 
 
 def _carry(source: int, target: int, one_way_s: float, over: threading.Event) -> None:
-    """Write each packet so long after it was read."""
+    """Forward each packet after a delay of `one_way_s`."""
     under_way = deque[tuple[float, bytes]]()
     while not over.is_set():
         wait_s = max(0.0, under_way[0][0] - time.monotonic()) if under_way else 0.2

@@ -1,4 +1,4 @@
-// What the steps and the Jenkinsfiles are held to.
+// Lint rules for the steps and the Jenkinsfiles.
 ruleset {
     ruleset('rulesets/basic.xml')
     ruleset('rulesets/braces.xml')
@@ -6,7 +6,7 @@ ruleset {
     ruleset('rulesets/exceptions.xml')
     ruleset('rulesets/imports.xml')
     ruleset('rulesets/unused.xml') {
-        UnusedVariable { ignoreVariableNames = '_' } // what carries @Library
+        UnusedVariable { ignoreVariableNames = '_' } // the variable that @Library annotates
     }
     ruleset('rulesets/groovyism.xml')
     ruleset('rulesets/formatting.xml') {

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Tests of vars/ and jobs/*.Jenkinsfile as Jenkins runs them: its Groovy, its CPS transformer, saved and loaded at every step. -->
+<!-- Tests vars/ and jobs/*.Jenkinsfile as Jenkins runs them: its Groovy, its CPS transformer, serialized at every step. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>thems-jobs</groupId>
@@ -10,7 +10,7 @@
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <maven.compiler.release>17</maven.compiler.release>
     <checkout>${project.basedir}/../..</checkout>
-    <!-- What Jenkins itself opens for its Groovy on Java 17. -->
+    <!-- The packages that Jenkins itself opens for Groovy on Java 17. -->
     <argLine>--add-opens java.base/java.lang=ALL-UNNAMED --add-opens java.base/java.io=ALL-UNNAMED --add-opens java.base/java.util=ALL-UNNAMED</argLine>
   </properties>
 
@@ -21,7 +21,7 @@
       <artifactId>groovy-all</artifactId>
       <version>2.4.21</version>
     </dependency>
-    <!-- What makes a pipeline of a script: calls that can be left, saved, loaded and gone on with. -->
+    <!-- The CPS transformer: it lets a script be suspended, serialized and resumed. -->
     <dependency>
       <groupId>com.cloudbees</groupId>
       <artifactId>groovy-cps</artifactId>

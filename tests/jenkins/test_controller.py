@@ -78,7 +78,7 @@ def test_an_abort_in_the_middle_is_finished_by_the_next_build(controller: Contro
     number = controller.press(4, "middle")
     controller.waits(number)
     controller.post(f"{PAGE}/{number}/input/Approval/proceedEmpty")
-    eventually(lambda: " clone ok" in controller.log(number), "a machine is cloned", 300)
+    eventually(lambda: " clone ok" in controller.log(number), "a VM is cloned", 300)
     controller.api.stop_build(BUTTON, number)
     asked_at = time.monotonic()
     assert controller.result(number) == "ABORTED"

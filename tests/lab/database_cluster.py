@@ -22,7 +22,7 @@ from thems_jobs.config.platform_file import read_platform
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, compute_tier_digest
 
-NOBODY = "00000000-0000-0000-0000-000000000000"
+NIL_UUID = "00000000-0000-0000-0000-000000000000"
 JOIN_S = 60
 
 
@@ -67,7 +67,7 @@ class DatabaseCluster:
         return machines
 
     def converge(self, tier: str, machines: Sequence[Machine]) -> None:
-        """Configure machines of a tier."""
+        """Configure VMs of a tier."""
         variables = {
             **collect_variables(self.platform, tier), **collect_secrets(self.platform, tier),
             "thems_roles_digest": compute_tier_digest(self.platform, tier),
@@ -80,20 +80,20 @@ class DatabaseCluster:
         assert errors == {}, errors
 
     def converge_all(self) -> None:
-        """Configure all machines."""
+        """Configure all VMs."""
         with ThreadPoolExecutor(2) as pool:
             list(pool.map(self.converge, ("db", "proxy"), (self.members, self.proxies)))
 
     def begin(self) -> None:
         """Bootstrap the first node, join the others one at a time, and add all to the proxies."""
         first, *others = self.members
-        self.galera(first, "bootstrap", "--uuid", NOBODY, "--seqno", "-1", "--absent", self.addresses(self.members))
+        self.galera(first, "bootstrap", "--uuid", NIL_UUID, "--seqno", "-1", "--absent", self.addresses(self.members))
         for number, machine in enumerate(others, 1):
             self.join(machine, self.members[:number], donor=self.members[number - 1])
         self.serve(self.members)
 
     def remove(self) -> None:
-        """Remove all machines."""
+        """Remove all VMs."""
         self.ssh.close()
         for machine in (*self.members, *self.proxies):
             self.lab.remove(machine)
@@ -115,7 +115,7 @@ class DatabaseCluster:
 
     @staticmethod
     def addresses(machines: Sequence[Machine]) -> str:
-        """Return the machines' addresses as thems-galera takes them."""
+        """Return the VMs' addresses as thems-galera takes them."""
         return ",".join(machine.address for machine in machines)
 
     def join(self, machine: Machine, members: Sequence[Machine], donor: Machine) -> float:
@@ -183,7 +183,7 @@ class DatabaseCluster:
         self.expect_writer(order[0], [machine.name for machine in order])
 
     def expect_writer(self, writer: Machine, up: Sequence[str] = ()) -> None:
-        """Wait until both proxies have this writer, and these machines up."""
+        """Wait until both proxies have this writer, and these VMs up."""
 
         def agreed() -> bool:
             views = self.views()

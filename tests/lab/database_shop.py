@@ -17,7 +17,7 @@ class DatabaseShop(Shop):
         return self.run(*arguments, exit_code=exit_code)
 
     def members(self) -> list[str]:
-        """Return the database machines that serve, by the tags in Proxmox."""
+        """Return the database nodes that serve, by the tags in Proxmox."""
         return [vm.name for vm in self.tier("db") if "phase-serving" in vm.tags]
 
     def health(self) -> dict[str, object]:

@@ -178,7 +178,7 @@ def freeze_at(action: str) -> Callable[[Run], None]:
 def kill_in_turn(start: Callable[[Callable[[Run], None]], Run], every_step: bool = False) -> set[tuple[str, str]]:
     """Start a run repeatedly, killing it after each new kind of step, until one finishes.
 
-    With `every_step`, kill it after each step of each machine. Return the steps, as (action, target).
+    With `every_step`, kill it after each step of each VM. Return the steps, as (action, target).
     """
     seen: set[tuple[str, str]] = set()
 
@@ -405,13 +405,13 @@ class Shop:
         machines = {vm.name: vm for vm in ours}
         serving = [vm.name for vm in ours if "phase-serving" in vm.tags]
         tiers = Counter(next((tag for tag in vm.tags if tag.startswith("tier-")), "no tier") for vm in ours)
-        assert tiers == {"tier-web": web, "tier-balancer": 2}, f"machines in the pool: {sorted(machines)}"
+        assert tiers == {"tier-web": web, "tier-balancer": 2}, f"VMs in the pool: {sorted(machines)}"
         assert len(serving) == len(ours) == len(machines), (
             f"partially created VMs or duplicate names: {sorted(vm.name for vm in ours)}"
         )
         assert all(vm.status == "running" and not vm.config.get("lock") for vm in ours), ours
         addresses = Counter(vm.address for vm in vms if vm.address)
-        assert set(addresses.values()) == {1}, f"one address on two machines: {addresses}"
+        assert set(addresses.values()) == {1}, f"one address on two VMs: {addresses}"
         wanted = {vm.name: (f"{vm.address}:80", 100, "up") for vm in ours if "tier-web" in vm.tags}
         views = [self.table(vm) for vm in ours if "tier-balancer" in vm.tags]
         for view in views:
@@ -426,7 +426,7 @@ class Shop:
         assert not stray, f"orphaned VMs outside the pool: {stray}"
         volumes = self.client.call("GET", "/nodes/pve1/storage/shared/content")
         orphans = {int(volume["vmid"]) for volume in volumes if volume.get("vmid")} - {vm.vmid for vm in vms}
-        assert not orphans, f"disks without a machine: {orphans}"
+        assert not orphans, f"disks without a VM: {orphans}"
         self.expect_foreign_untouched(vms)
         return True
 

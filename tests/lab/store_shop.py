@@ -104,7 +104,7 @@ def store_is_whole(shop: Shop) -> bool:
     assert all(machine["ready"] for machine in seen), seen
     volumes = [volume for machine in seen for volume in machine["copies"]]
     alone = {volume for volume in volumes if volumes.count(volume) < 2}
-    assert not alone, f"volumes on one machine only: {alone}"
+    assert not alone, f"volumes on one VM only: {alone}"
     return True
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pymysql
 import pytest
 
-from tests.lab.database_cluster import NOBODY, DatabaseCluster
+from tests.lab.database_cluster import NIL_UUID, DatabaseCluster
 from tests.lab.inside import network_of
 from tests.lab.real_lab import Lab, Machine
 from tests.lab.shop import Shop
@@ -204,7 +204,7 @@ def test_an_empty_node_gets_an_sst_from_a_reader(cluster: DatabaseCluster) -> No
     with cluster.orders() as orders:
         cluster.galera(third, "leave")
         cluster.does(third, "find /var/lib/mysql -mindepth 1 -delete")
-        assert cluster.galera(third, "show")["uuid"] == NOBODY
+        assert cluster.galera(third, "show")["uuid"] == NIL_UUID
         seconds = cluster.join(third, [first, second], donor=second)
     print(f"SST: {seconds:.1f} s; {orders.longest_gap_s:.2f} s without an acknowledged order")
     assert not re.search(r"Receiving IST: \d+ writesets", cluster.journal(third))
@@ -227,7 +227,7 @@ def test_a_member_comes_back_by_itself_when_those_that_it_joined_are_gone(cluste
     cluster.serve(cluster.members)
 
 
-def test_an_empty_machine_waits_for_a_reader_and_leaves_the_writer_alone(cluster: DatabaseCluster) -> None:
+def test_an_empty_vm_waits_for_a_reader_and_leaves_the_writer_alone(cluster: DatabaseCluster) -> None:
     first, second, third = cluster.members
     donors = "/etc/mysql/mariadb.conf.d/91-thems-donors.cnf"
     cluster.galera(third, "leave")
@@ -256,14 +256,14 @@ def test_no_second_cluster_can_be_bootstrapped(cluster: DatabaseCluster) -> None
     assert error == "the database is running"
     position = cluster.galera(third, "leave")
     for uuid, seqno, why in (
-        (NOBODY, "-1", "cannot create a new cluster"),
+        (NIL_UUID, "-1", "cannot create a new cluster"),
         (running["uuid"], str(position["seqno"] - 1), "its last transaction is"),
         (running["uuid"], str(position["seqno"]), "a member is running at"),
     ):
         told = cluster.galera(third, "bootstrap", "--uuid", uuid, "--seqno", seqno, "--absent", all_of_them, code=9)
         assert why in told["error"], told
     assert cluster.galera(third, "show") == position
-    cluster.does(third, "echo _WSREP_NEW_CLUSTER=--wsrep-new-cluster > /run/mariadb-wsrep-new-cluster")  # left by a kill
+    cluster.does(third, "echo _WSREP_NEW_CLUSTER=--wsrep-new-cluster > /run/mariadb-wsrep-new-cluster")  # after a kill
     assert cluster.galera(third, "forbid-bootstrap")["safe_to_bootstrap"] is False
     cluster.does(third, "test ! -e /run/mariadb-wsrep-new-cluster")
     by_hand = "/etc/mysql/mariadb.conf.d/99-by-hand.cnf"  # as in Percona's package
@@ -304,9 +304,7 @@ def test_after_a_full_outage_nodes_report_their_position_and_wait(cluster: Datab
         orders.expect_all_at(machine)
 
 
-def test_a_backup_of_a_reader_is_restored_into_an_empty_machine(
-    made: DatabaseCluster, lab: Lab, tmp_path: Path
-) -> None:
+def test_a_backup_of_a_reader_is_restored_into_an_empty_vm(made: DatabaseCluster, lab: Lab, tmp_path: Path) -> None:
     cluster, third = made, made.members[2]
     (empty,) = cluster.new("db", ["shop-db-9"])
     with network_of(lab.layout.netns):

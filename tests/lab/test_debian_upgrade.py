@@ -14,7 +14,7 @@ from tests.lab.shop import Visitors
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(5400)]
 
 NOW, BEFORE = "import/debian.qcow2", "import/debian-previous.qcow2"
-PATIENCE_S = 2400  # for a run that makes or replaces many machines, on two busy cores
+PATIENCE_S = 2400  # for a run that makes or replaces many VMs, on two busy cores
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ def provision(shop: DatabaseShop, *replaced: str) -> None:
 
 
 def releases(shop: DatabaseShop, tier: str) -> set[str]:
-    """Return the names of the releases that the machines of a tier run."""
+    """Return the names of the releases that the VMs of a tier run."""
     return {shop.ssh(vm, ". /etc/os-release; echo $VERSION_CODENAME").strip() for vm in shop.tier(tier)}
 
 

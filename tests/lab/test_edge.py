@@ -133,7 +133,7 @@ def test_an_edge_from_its_first_day_to_its_first_upgrade(
     eventually(lambda: visit(shop, edge, authority, "POST") == (200, "home"), "the origin is not used again", 60)
 
     told = json.loads(shop.run("purge", PAGE, "--yes", "--json", platform=platform, exit_code=5).output)
-    assert {answer["who"] for answer in told} == {*BALANCERS, edge.name, other.name}, "each must report the regenerated page"
+    assert {answer["who"] for answer in told} == {*BALANCERS, edge.name, other.name}, "a cache did not report"
     before = certificate_at(shop, edge, authority)
     authority.issue_cert(NAME).private_key_and_cert_chain_pem.write_to_path(str(tmp_path / "certificate.pem"))
     shop.run("provision", "balancer", "edge", "--yes", platform=platform)

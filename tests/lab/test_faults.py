@@ -54,7 +54,7 @@ def halted(shop: Shop, command: tuple[str, ...], machine: str, platform: Path | 
 
 
 def back_to_two(shop: Shop, platform: Path | None = None) -> None:
-    """End the event, whatever state its machines are in."""
+    """End the event, whatever state its VMs are in."""
     shop.run(*DOWN, platform=platform)
     shop.expect_settled(web=2)
 
@@ -71,7 +71,7 @@ def test_clones_that_fail_or_are_lost_are_made_again(shop: Shop) -> None:
     left = next(vm for vm in shop.vms() if vm.config.get("lock") == "clone")
     assert f"qm unlock {left.vmid} && qm destroy {left.vmid}" in " ".join(run.output.split()), run
     again = shop.run(*PROVISION, exit_code=5)  # a new run finds the leftover VM by itself
-    assert f"qm unlock {left.vmid}" in again.said, again
+    assert f"qm unlock {left.vmid}" in " ".join(again.said.split()), again
     shop.unlock_and_destroy(left)
     shop.expect_settled(web=3)
     shop.fault(do="storage-lock", storage="shared", seconds=4)
@@ -83,7 +83,7 @@ def test_clones_that_fail_or_are_lost_are_made_again(shop: Shop) -> None:
 def test_a_clone_that_keeps_failing_halts_and_names_the_vm(shop: Shop) -> None:
     lab_fault(shop, "fail-clone", "--times", "20", "--text", "clone failed: copy failed: got signal 9")
     run = halted(shop, UP, "shop-web-3")
-    assert "got signal 9" in run.output, run
+    assert "got signal 9" in " ".join(run.output.split()), run
     lab_fault(shop, "clear")
     back_to_two(shop)
 
@@ -220,12 +220,12 @@ def expired_certificate() -> tuple[bytes, bytes]:
 @pytest.mark.parametrize(
     ("vmid", "name"), [(6100, "shop-web-3"), (1102, "their-database")], ids=["our-name", "our-id"]
 )  # fmt: skip
-def test_an_unmanaged_vm_with_a_managed_name_or_vmid_is_reported_and_left_alone(shop: Shop, vmid: int, name: str) -> None:
+def test_an_unmanaged_vm_with_a_needed_name_or_vmid_is_left_alone(shop: Shop, vmid: int, name: str) -> None:
     shop.plant(vmid, name, pool="theirs", tags="thems")
     eventually(lambda: name in [vm.listed_as for vm in shop.vms()], "the list of all VMs lags for ever", within_s=15)
     try:
         run = refused(shop, UP, "unmanaged-vm")
-        assert f"VM {vmid}" in run.said, run
+        assert f"VM {vmid}" in " ".join(run.said.split()), run
         shop.expect_foreign_untouched()
     finally:
         shop.uproot(vmid)

@@ -92,4 +92,4 @@ def test_an_acme_ca_issues_the_certificate_and_new_load_balancers_get_it(shop_ag
         shop.run(*BALANCERS_ONLY, "--replace", "shop-balancer-1", platform=platform)
         assert "is valid until" in " ".join(shop.run("certificate", "--yes", platform=platform).said.split())
         shop.run(*BALANCERS_ONLY, "--replace", "shop-balancer-2", platform=platform)
-        assert visit(shop, root) == number, "the certificate outlives all balancers that had it"
+        assert visit(shop, root) == number, "the certificate outlives all load balancers that had it"

@@ -27,9 +27,7 @@ def test_an_address_is_found_in_use_despite_a_stale_arp_entry(new_machine: NewMa
     taker.says(f"sudo ip address add {gone.address}/16 dev eth0")
     with network_of(layout.netns):
         _remember(gone.address, known)
-        assert not ssh.is_reachable(gone.address), (
-            "the stale ARP entry is not used, so nothing is tested"
-        )
+        assert not ssh.is_reachable(gone.address), "the stale ARP entry is not used, so nothing is tested"
         assert _as_nobody(lambda: ssh.is_reachable_after_arp(gone.address)), (
             "an unprivileged process did not wait for the ARP entry to expire"
         )

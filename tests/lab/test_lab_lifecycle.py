@@ -53,7 +53,7 @@ def world_pid(layout: LabLayout) -> int:
 def lab_processes(layout: LabLayout) -> list[int]:
     """Return the processes in the lab's control groups, and the one above them."""
     inside = list[int]()
-    for folder, _, _ in os.walk(find_trees().unified / layout.group):  # a machine that boots makes and removes groups
+    for folder, _, _ in os.walk(find_trees().unified / layout.group):  # a VM that boots makes and removes groups
         with suppress(OSError):
             inside += [int(pid) for pid in (Path(folder) / "cgroup.procs").read_text().split()]
     return [*inside, world_pid(layout)]
@@ -96,7 +96,7 @@ def host_state() -> dict[str, object]:
 
 
 def boot_two_machines(layout: LabLayout) -> None:
-    """Boot two machines without cloud-init data from the image."""
+    """Boot two VMs without cloud-init data from the image."""
     client = connect(layout)
     for vmid in (100, 101):
         options = {"scsi0": "shared:0,import-from=local:import/debian.qcow2", "net0": "virtio,bridge=vmbr0"}
@@ -125,7 +125,7 @@ def assert_nothing_is_left(
     assert not layout.directory.exists()
 
 
-def test_down_leaves_nothing_of_a_lab_with_machines(layout: LabLayout, tmp_path: Path) -> None:
+def test_down_leaves_nothing_of_a_lab_with_vms(layout: LabLayout, tmp_path: Path) -> None:
     """Another lab is not affected, and a second `up` changes nothing."""
     before = host_state()
     assert up(layout).returncode == 0
@@ -133,7 +133,10 @@ def test_down_leaves_nothing_of_a_lab_with_machines(layout: LabLayout, tmp_path:
     again = up(layout)
     assert again.returncode == 0
     assert "is already running" in again.stdout
-    assert again.stdout.splitlines()[-1] == f"Next: export THEMS_PLATFORM={layout.platform}"
+    assert again.stdout.splitlines()[-2:] == [
+        f"Next: export THEMS_PLATFORM={layout.platform}",
+        "Then: thems-jobs template build && thems-jobs provision",
+    ]
     assert (layout.token.read_text(), world_pid(layout)) == (token, pid)
     other = LabLayout(tmp_path / "other")
     try:
@@ -258,7 +261,7 @@ def test_a_lab_on_a_host_with_unified_control_groups_only(layout: LabLayout) -> 
     subprocess.run([*unified, *command], check=True, timeout=240)
     boot_two_machines(layout)
     agent = connect(layout)
-    eventually(lambda: _pings(agent, 100), "the agent does not answer", within_s=60)
+    eventually(lambda: _pings(agent, 100), "the agent does not respond", within_s=60)
     pids = lab_processes(layout)
     assert len(pids) > 5
     subprocess.run([*unified, *lab_command("down", "--dir", layout.directory)], check=True, timeout=60)

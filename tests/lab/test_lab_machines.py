@@ -52,7 +52,7 @@ def test_two_clones_share_neither_host_key_nor_machine_id(machine: Machine, new_
         assert machine.read(file) != other.read(file)
 
 
-def test_ssh_refuses_a_machine_with_another_host_key(new_machine: NewMachine) -> None:
+def test_ssh_refuses_a_vm_with_another_host_key(new_machine: NewMachine) -> None:
     machine = new_machine("intruder").boot()
     machine.says("ssh-keygen -q -t ed25519 -N '' -f other; sudo cp other /etc/ssh/ssh_host_ed25519_key")
     machine.says("sudo systemctl restart ssh")  # it reads its keys when it starts
@@ -61,7 +61,7 @@ def test_ssh_refuses_a_machine_with_another_host_key(new_machine: NewMachine) ->
     assert "Host key verification failed" in refused.stderr
 
 
-def test_lab_ssh_and_status_know_a_machine_by_its_name(machine: Machine) -> None:
+def test_lab_ssh_and_status_know_a_vm_by_its_name(machine: Machine) -> None:
     directory = machine.lab.layout.directory
     said = run_lab("ssh", "--dir", directory, machine.name, "echo", "from", "$(hostname)")
     assert (said.returncode, said.stdout) == (0, f"from {machine.name}\n"), said.stderr
@@ -69,9 +69,9 @@ def test_lab_ssh_and_status_know_a_machine_by_its_name(machine: Machine) -> None
     rows = json.loads(run_lab("status", "--json", "--dir", directory).stdout)["machines"]
     row = next(row for row in rows if row["vmid"] == machine.vmid)
     assert (row["state"], row["address"]) == ("running", machine.address)
-    unknown = run_lab("ssh", "--dir", directory, "nobody", "true")
+    unknown = run_lab("ssh", "--dir", directory, "no-such-vm", "true")
     assert unknown.returncode == 4
-    assert "nobody" in unknown.stderr
+    assert "no-such-vm" in unknown.stderr
 
 
 def test_reboot_inside_keeps_disk_address_and_identity(new_machine: NewMachine) -> None:
@@ -101,7 +101,7 @@ def test_hard_power_off_keeps_what_was_on_the_disk(new_machine: NewMachine) -> N
     assert machine.read("/etc/ssh/ssh_host_ed25519_key.pub") == key
 
 
-def test_a_machine_starts_while_its_former_network_is_still_there(new_machine: NewMachine) -> None:
+def test_a_vm_starts_while_its_former_network_is_still_there(new_machine: NewMachine) -> None:
     """Linux removes a network namespace asynchronously. Holding it open makes the overlap certain."""
     machine = new_machine("again").boot()
     command = ["pgrep", "--full", f"systemd-nspawn .* -M vm{machine.vmid} "]
@@ -139,14 +139,14 @@ def test_the_agent_answers_only_from_multi_user_to_shutdown(machine: Machine) ->
     assert machine.agent_answers()
 
 
-def test_a_frozen_machine_can_be_killed(new_machine: NewMachine) -> None:
+def test_a_frozen_vm_can_be_killed(new_machine: NewMachine) -> None:
     machine = new_machine("frozen").boot()
     faults.send_control_command(machine.lab.layout.control, {"do": "freeze", "vm": machine.name, "frozen": True})
     machine.do("stop")
     assert machine.status() == "stopped"
 
 
-def test_agent_reads_follow_links_inside_the_machine_only(machine: Machine) -> None:
+def test_agent_reads_follow_links_inside_the_vm_only(machine: Machine) -> None:
     machine.says("sudo ln -sf /etc/hostname /etc/link")
     assert machine.read("/etc/link").strip() == machine.name
     with pytest.raises(LabError, match="No such file or directory"):
@@ -186,7 +186,7 @@ def test_a_partition_affects_only_the_network(machine: Machine) -> None:
     eventually(lambda: run_lab(*knock).returncode == 0, "still cut", within_s=20)
 
 
-def test_memory_is_counted_and_limited_per_machine(machine: Machine) -> None:
+def test_memory_is_counted_and_limited_per_vm(machine: Machine) -> None:
     path = f"{machine.path}/status/current"
     used = machine.lab.client.call("GET", path)["mem"]
     assert 1 < used / 2**20 < 200
@@ -195,20 +195,20 @@ def test_memory_is_counted_and_limited_per_machine(machine: Machine) -> None:
     assert machine.wait().status() == "running"
 
 
-def test_machines_set_sysctls_of_their_own_network_only(machine: Machine) -> None:
+def test_vms_set_sysctls_of_their_own_network_only(machine: Machine) -> None:
     assert machine.says("sudo sysctl -n -w net.ipv4.ip_nonlocal_bind=1") == "1"
     assert machine.ssh("sudo sysctl -w vm.swappiness=1").returncode != 0
 
 
 @pytest.mark.nightly
-def test_sixteen_machines_boot_at_once_and_reach_each_other(new_machine: NewMachine) -> None:
+def test_sixteen_vms_boot_at_once_and_reach_each_other(new_machine: NewMachine) -> None:
     machines = [new_machine(f"many-{number}") for number in range(16)]
     began = time.monotonic()
     with ThreadPoolExecutor(16) as pool:
         list(pool.map(lambda machine: machine.do("start"), machines))
     for machine in machines:
         eventually(machine.agent_answers, f"no agent in {machine.name}", within_s=120)
-    print(f"16 machines answered after {time.monotonic() - began:.1f} s")
+    print(f"16 VMs answered after {time.monotonic() - began:.1f} s")
     first = machines[0].wait()
     addresses = " ".join(machine.address for machine in machines)
     greet = _greet(addresses)  # guest agents may respond before sshd does

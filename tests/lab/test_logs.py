@@ -84,7 +84,7 @@ def expect_an_answer(shop: Shop) -> None:
 
 
 def with_a_third(shop: Shop) -> Vm:
-    """Scale the web tier for an event, and return the new machine."""
+    """Scale the web tier for an event, and return the new VM."""
     shop.run("scale", "--tier", "web=3", "--event", "sale", "--until", later(2), "--yes")
     return shop.tier("web")[2]
 
@@ -103,7 +103,7 @@ def test_logs_are_buffered_while_the_log_server_is_down_and_delay_a_scale_in(sho
     write(shop, web, "away")
     on(shop, web, "systemctl restart thems-ship thems-logs")
     write(shop, web, "still-away")
-    assert "request to VictoriaLogs failed" in shop.run("status").said
+    assert "request to VictoriaLogs failed" in " ".join(shop.run("status").said.split())
     third = with_a_third(shop)
     write(shop, third, "last")
     shop.run("scale", "--end", "sale", "--yes")
@@ -210,7 +210,7 @@ def test_a_run_that_halts_shows_why(shop: Shop, web: Vm) -> None:
 def test_a_run_that_needs_no_platform_leaves_a_line_too(
     shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Jenkins is not in the machines' network."""
+    """Jenkins is not in the VMs' network."""
     definitions, token = shutil.copytree(resources.find_jobs_dir(), tmp_path / "jobs"), tmp_path / "token"
     common = definitions / "defaults.yaml"
     common.write_text(common.read_text().replace("git.example.com", "git.shop.test"))
@@ -233,7 +233,7 @@ def test_new_lines_are_followed(shop: Shop, web: Vm) -> None:
     assert "follows line 3" in told.wait().output
 
 
-def test_a_machine_that_leaves_in_the_middle_of_a_burst_loses_no_line(shop: Shop) -> None:
+def test_a_vm_that_leaves_in_the_middle_of_a_burst_loses_no_line(shop: Shop) -> None:
     """The burst is large enough to rotate the journal, while other services log too."""
     third = with_a_third(shop)
     write(shop, third, "burst", 20 * BURST)

@@ -113,7 +113,7 @@ def test_the_watchdog_and_jenkins_detect_a_stalled_zabbix_server(shop: WatchedSh
     eventually(lambda: shop.mails[1:] == ["shop: monitoring has recovered"], "there is no second mail", NOTICED_S)
 
 
-def test_a_new_monitoring_machine_knows_all_others(shop: WatchedShop) -> None:
+def test_a_new_monitoring_vm_knows_all_others(shop: WatchedShop) -> None:
     before = shop.monitor.name
     shop.run("provision", "--replace", before, "--yes")
     began, new = time.time(), shop.monitor.name

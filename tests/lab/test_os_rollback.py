@@ -22,7 +22,7 @@ def _archive(shop: Shop, tmp_path: Path) -> Iterator[None]:
         yield
 
 
-def test_the_old_web_machines_serve_again_and_no_request_fails(shop: Shop) -> None:
+def test_the_old_web_servers_serve_again_and_no_request_fails(shop: Shop) -> None:
     before, old = {vm.vmid: vm.name for vm in shop.tier("web")}, builds(shop)
     platform = shop.platform_with(converge_s=BAKED_S)
     built = shop.start("template", "build", "web", "--force", "--yes", platform=platform).wait(BAKED_S)
@@ -39,7 +39,7 @@ def test_the_old_web_machines_serve_again_and_no_request_fails(shop: Shop) -> No
     finally:
         took_s, saw = time.monotonic() - began, visitors.leave()
     print(f"{back}\n{json.dumps({key: saw[key] for key in ('requests', 'failed', 'failures', 'served_by')})}")
-    print(f"{len(before)} web machines from before the upgrade serve again after {took_s:.0f} s")
+    print(f"{len(before)} web servers from before the upgrade serve again after {took_s:.0f} s")
     assert back.code == 0, back
     assert saw["failed"] == 0, saw
     assert {vm.vmid: vm.name for vm in shop.tier("web")} == before

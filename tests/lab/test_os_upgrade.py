@@ -70,7 +70,7 @@ def archive(provisioned: Shop, tmp_path_factory: pytest.TempPathFactory) -> Iter
 
 
 def builds(shop: Shop) -> dict[str, str]:
-    """Return the template build that each web machine is from."""
+    """Return the template build that each web server is from."""
     described = {vm.name: vm.config["description"].partition("\n")[2] for vm in shop.tier("web")}
     return {name: json.loads(text)["image"] for name, text in described.items()}
 
@@ -87,7 +87,7 @@ def upgraded(shop: Shop) -> tuple[Run, dict[str, int]]:
     return run, saw
 
 
-def test_all_web_machines_follow_a_good_canary_and_no_request_fails(shop: Shop, archive: AptRepository) -> None:
+def test_all_web_servers_follow_a_good_canary_and_no_request_fails(shop: Shop, archive: AptRepository) -> None:
     """Without traffic, the canary analysis waits. The package's changed conffile causes no prompt, and the locally
     modified version stays."""
     before = builds(shop)
@@ -110,7 +110,7 @@ def test_all_web_machines_follow_a_good_canary_and_no_request_fails(shop: Shop, 
 
 
 @pytest.mark.parametrize("trouble", BAD)
-def test_a_bad_package_stops_before_any_other_machine_has_it(
+def test_a_bad_package_stops_before_any_other_vm_has_it(
     provisioned: Shop, archive: AptRepository, trouble: str
 ) -> None:
     """Each run also removes the canary that the previous one left."""

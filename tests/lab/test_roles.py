@@ -49,7 +49,7 @@ VARIABLES = {
 
 @dataclass
 class Roles:
-    """Two web machines and two balancers, configured, with the clients for them."""
+    """Two web servers and two load balancers, configured, with the clients for them."""
 
     web: list[Machine]
     balancers: list[Machine]
@@ -66,10 +66,10 @@ class Roles:
         addresses = [machine.address for machine in self.balancers]
         return {**VARIABLES, "thems_role": role, "web_trusted_proxies": addresses, "vrrp_machines": addresses}
 
-    def converge(self, anew: bool = False) -> dict[str, str]:
+    def converge(self, force: bool = False) -> dict[str, str]:
         with ThreadPoolExecutor(2) as pool:
             runs = [
-                pool.submit(self.ansible.converge, self.hosts(machines), self.variables(role), anew)
+                pool.submit(self.ansible.converge, self.hosts(machines), self.variables(role), force)
                 for role, machines in (("web", self.web), ("balancer", self.balancers))
             ]
         return {name: error for run in runs for name, error in run.result().items()}
@@ -115,7 +115,7 @@ def configured(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[R
     ssh = Ssh("thems", lab.layout.ssh_key, logs)
     roles = Roles(machines[:2], machines[2:], keys, ssh, Ansible(ssh, logs, 280), Balancers(ssh), logs)
     with network_of(lab.layout.netns):
-        errors = roles.converge(anew=True)
+        errors = roles.converge(force=True)
         assert errors == {}, errors
         roles.give_weight(100, 100)
     yield roles
@@ -179,7 +179,7 @@ def test_uploads_are_never_run(roles: Roles) -> None:
     roles.does(machine, "rm /srv/shop/releases/placeholder/elsewhere /srv/shop/shared/uploads/*")
 
 
-def test_uploads_for_buyers_are_not_shown_and_scripts_in_pictures_do_not_run(roles: Roles) -> None:
+def test_uploads_for_buyers_are_not_shown_and_scripts_in_images_do_not_run(roles: Roles) -> None:
     machine = roles.web[0]
     private = ("woocommerce_uploads/2026/12/book.pdf", "wc-logs/pay.log", "wc-product-export-1.csv")
     roles.does(
@@ -325,7 +325,7 @@ def test_a_load_balancer_refuses_to_go_below_the_minimum(roles: Roles) -> None:
     hosts = {machine.name: machine.address for machine in roles.balancers}
     wanted = {roles.web[0].name: (f"{roles.web[0].address}:80", 0)}
     before = {name: view.generation for name, view in roles.views().items()}
-    with pytest.raises(Transient, match="at least 2 must"):
+    with pytest.raises(Transient, match="the minimum is 2"):
         roles.lists.set_backends(hosts, wanted, least_serving=2)
     with pytest.raises(Transient, match="changed concurrently"):
         Balancers(roles.ssh).set_backends(hosts, wanted, generations={roles.balancers[0].name: "another"})
@@ -357,7 +357,7 @@ def test_a_rebooted_load_balancer_keeps_its_backend_list(configured: Roles, lab:
     machine.do("shutdown")
     machine.boot()
     with network_of(lab.layout.netns):
-        view = eventually(lambda: configured.views()[machine.name], "does not answer", within_s=30)
+        view = eventually(lambda: configured.views()[machine.name], "does not respond", within_s=30)
         weights = {name: server.weight for name, server in view.servers.items()}
         assert weights == {configured.web[0].name: 100, configured.web[1].name: 30}
         configured.give_weight(100, 100)
@@ -392,7 +392,7 @@ def test_ansible_errors_are_reported_per_vm(roles: Roles) -> None:
     errors = roles.ansible.converge(roles.hosts([broken, well]), roles.variables("balancer"))
     roles.does(broken, "rm /etc/keepalived && mv /etc/keepalived.away /etc/keepalived")
     assert list(errors) == [broken.name]
-    assert errors[broken.name].startswith("""task "Write the per-VM files" failed: """), errors
+    assert errors[broken.name].startswith("task 'Write the per-VM files' failed: "), errors
     assert "/etc/keepalived/keepalived.conf" in errors[broken.name]
     assert roles.ansible.converge(roles.hosts([broken, well]), roles.variables("balancer")) == {}
 

@@ -59,8 +59,8 @@ def stop_amid_ansible(shop: Shop) -> None:
 def test_an_event_comes_and_goes_and_no_request_fails(shop: Shop, killed: str) -> None:
     """One run is killed and the other terminated. Repeating the command finishes each."""
     there = {vm.address for vm in shop.tier("web")}
-    anew = next(address for number in range(11, 20) if (address := f"10.77.1.{number}") not in there)
-    remember_the_one_before(shop, anew)  # health checks would go there for up to a minute
+    reused = next(address for number in range(11, 20) if (address := f"10.77.1.{number}") not in there)
+    remember_the_one_before(shop, reused)  # health checks would go there for up to a minute
     visitors = Visitors.enter(shop, count=20, slow=3)
     try:
         if killed == "up":
@@ -69,7 +69,7 @@ def test_an_event_comes_and_goes_and_no_request_fails(shop: Shop, killed: str) -
             stop_amid_ansible(shop)
         up = shop.run(*UP)
         shop.expect_settled(web=4)
-        assert anew in {vm.address for vm in shop.tier("web")}, "another address was taken: not all was tested"
+        assert reused in {vm.address for vm in shop.tier("web")}, "another address was taken: not all was tested"
         during = visitors.seen()
         if killed == "down":
             kill(shop, DOWN)
@@ -84,7 +84,7 @@ def test_an_event_comes_and_goes_and_no_request_fails(shop: Shop, killed: str) -
     assert saw["requests"] > 20 * 10, "too few requests"
     slow = next(count for url, count in saw["latency_ms"].items() if "slow" in url)
     assert slow["count"] >= 6, "too few requests for the slow page"
-    assert len(during["served_by"]) in (0, 4), f"the new machines got no traffic: {during['served_by']}"
+    assert len(during["served_by"]) in (0, 4), f"the new VMs got no traffic: {during['served_by']}"
     # None: the killed run had left nothing to do.
     served = [run.report["served"] or {"requests": 0, "failed": 0} for run in (up, down)]
     assert max(counts["requests"] for counts in served) > 100, "no report counts the requests"
@@ -96,4 +96,4 @@ def test_an_event_comes_and_goes_and_no_request_fails(shop: Shop, killed: str) -
         assert int(suite.get("failures", "-1")) == 0, "no gate was closed"
         assert len(suite.findall(".//testcase")) > 10, "gates.xml has no gates"
         html = (run.report_dir / "report.html").read_text()
-        assert "shop-web-" in html, "the report does not name the machines it is about"
+        assert "shop-web-" in html, "the report does not name the VMs it is about"

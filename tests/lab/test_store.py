@@ -101,7 +101,7 @@ def test_no_acknowledged_object_is_lost_whatever_dies_joins_or_leaves(store: Sto
     told(objects, "in all")
 
 
-def test_objects_outlive_their_machines_and_upgrades(store: StoreShop, tmp_path: Path) -> None:
+def test_objects_outlive_their_vms_and_upgrades(store: StoreShop, tmp_path: Path) -> None:
     with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
         objects.wait_for_more()
         replace_a_dead_machine(store, objects)
@@ -114,7 +114,7 @@ def test_objects_survive_a_power_failure_and_the_loss_of_all_metadata(store: Sto
     with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
         objects.wait_for_more()
         expect_written_through(objects, tmp_path)
-    print("memory of a machine's five programs:", *(f"{store.memory_mib(vm):.0f} MiB" for vm in store.machines()))
+    print("memory of a VM's five programs:", *(f"{store.memory_mib(vm):.0f} MiB" for vm in store.machines()))
     switch_everything_off(store, objects)
     lose_all_names(store, objects)
     let_old_versions_expire(store, objects)
@@ -125,7 +125,7 @@ def test_the_key_and_the_ca_are_rotated_while_objects_are_written_and_read(store
     first, started = store.machines()[0], store.started()
     with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
         (store.shop.folder / KEY).write_text(secrets.token_hex(20))
-        objects.secrets.append((store.shop.folder / KEY).read_text())  # clients know both, as web machines do
+        objects.secrets.append((store.shop.folder / KEY).read_text())  # clients know both, as web servers do
         store.do("provision", "store", "--yes")
         del objects.secrets[0]
         objects.wait_for_more()
@@ -141,7 +141,7 @@ def test_the_key_and_the_ca_are_rotated_while_objects_are_written_and_read(store
     assert "Nothing to do" in store.do("provision", "store", "--yes").said
     # The cluster accepts a node that has only ever had the new CA.
     store.do("provision", "store", "--replace", first.name, "--yes")
-    eventually(store.is_whole, "the store is not whole after a machine was replaced", 180)
+    eventually(store.is_whole, "the store is not healthy after a VM was replaced", 180)
 
 
 # Uploads files until the stop file exists. fsync() tells PHP whether a file was stored.
@@ -158,7 +158,7 @@ UPLOADING = """
 SAME = "return md5(str_repeat('{who} {number} ', 400000)) === md5_file(UPLOADS . '/2026/12/{name}');"
 
 
-def test_each_upload_is_kept_while_a_machine_of_the_store_dies(store: StoreShop, tmp_path: Path) -> None:
+def test_each_upload_is_kept_while_a_vm_of_the_store_dies(store: StoreShop, tmp_path: Path) -> None:
     """Web servers write through a load balancer. The storage nodes die in turn, including the leader."""
     secret = hashlib.sha256(f"s3 shop {(store.shop.folder / KEY).read_text()}".encode()).hexdigest()
     addresses, machines = [f"{vm.address}:8333" for vm in store.machines()], store.machines()
@@ -191,7 +191,7 @@ def test_each_upload_is_kept_while_a_machine_of_the_store_dies(store: StoreShop,
                 who, _, number = name.removesuffix(".zip").rpartition("-")
                 assert other.php(SAME.format(who=who, number=number, name=name)), name
             eventually(lambda dead=dead: store.starts(dead), f"{dead.name} does not start", 30)
-            eventually(store.is_whole, f"the store is not whole after {dead.name} was off", 180)
+            eventually(store.is_whole, f"the store is not healthy after {dead.name} was off", 180)
 
 
 def told(objects: Objects, what: str) -> None:
@@ -205,7 +205,7 @@ def kill_every_program(store: StoreShop, objects: Objects) -> None:
         vm = store.machines()[number % 3]
         store.shop.ssh(vm, "sudo", "systemctl", "kill", "--signal", "KILL", f"store@{program}.service")
         objects.wait_for_more()
-        eventually(store.is_whole, f"the store is not whole after {program} was killed", BACK_S)
+        eventually(store.is_whole, f"the store is not healthy after {program} was killed", BACK_S)
         told(objects, f"{program} killed")
 
 
@@ -216,8 +216,8 @@ def kill_a_machine(store: StoreShop, objects: Objects) -> None:
     refused = store.do("provision", "store", "--replace", other.name, "--yes", exit_code=4)
     assert "store-node-down" in refused.said or "store-under-replicated" in refused.said, refused.said
     store.do("provision", "store", "--yes")
-    eventually(store.is_whole, "the store is not whole after a machine was off", 180)
-    told(objects, "a machine off")
+    eventually(store.is_whole, "the store is not healthy after a VM was off", 180)
+    told(objects, "a VM off")
 
 
 def grow_and_shrink(store: StoreShop, objects: Objects) -> None:
@@ -232,8 +232,8 @@ def grow_and_shrink(store: StoreShop, objects: Objects) -> None:
         assert len(store.machines()) == count
     objects.addresses[:] = [vm.address for vm in store.machines()]
     assert len(objects.addresses) == 3
-    eventually(store.is_whole, "the store is not whole after it has shrunk", 120)
-    told(objects, "3 to 4 to 3 machines")
+    eventually(store.is_whole, "the store is not healthy after it has shrunk", 120)
+    told(objects, "3 to 4 to 3 VMs")
 
 
 def replace_a_dead_machine(store: StoreShop, objects: Objects) -> None:
@@ -242,8 +242,8 @@ def replace_a_dead_machine(store: StoreShop, objects: Objects) -> None:
     store.do("provision", "store", "--replace", dead.name, "--yes")
     assert dead.name not in {vm.name for vm in store.machines()}
     objects.addresses[:] = [vm.address for vm in store.machines()]
-    eventually(store.is_whole, "the store is not whole after a dead machine was replaced", 180)
-    told(objects, f"a dead machine replaced, all copies there after {time.monotonic() - began:.0f} s")
+    eventually(store.is_whole, "the store is not healthy after a dead VM was replaced", 180)
+    told(objects, f"a dead VM replaced, all copies there after {time.monotonic() - began:.0f} s")
 
 
 def upgrade_packages(store: StoreShop, objects: Objects, folder: Path) -> None:
@@ -256,8 +256,8 @@ def upgrade_packages(store: StoreShop, objects: Objects, folder: Path) -> None:
     assert {vm.vmid for vm in store.machines()} == before
     versions = {store.shop.ssh(vm, f"dpkg-query -W -f '${{Version}}' {NAME}").strip() for vm in store.machines()}
     assert versions == {"2"}
-    eventually(store.is_whole, "the store is not whole after an OS upgrade", 180)
-    told(objects, "new packages on all machines")
+    eventually(store.is_whole, "the store is not healthy after an OS upgrade", 180)
+    told(objects, "new packages on all VMs")
 
 
 def expect_written_through(objects: Objects, folder: Path) -> None:
@@ -296,10 +296,10 @@ def lose_all_names(store: StoreShop, objects: Objects) -> None:
     for vm in vms:
         store.shop.ssh(vm, "sudo", "thems-store", "rejoin")
     store.shop.ssh(first, "sudo", "thems-store", "join", "--new")
-    eventually(lambda: store.show(first)["ready"], "the first machine does not start", 60)
+    eventually(lambda: store.show(first)["ready"], "the first VM does not start", 60)
     store.do("provision", "store", "--yes")
     store.shop.ssh(first, "sudo", "thems-store", "load-names", given=saved)
-    eventually(store.is_whole, "the store is not whole", 120)
+    eventually(store.is_whole, "the store is not healthy", 120)
     objects.expect_all()
 
 

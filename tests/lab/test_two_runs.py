@@ -89,6 +89,6 @@ def test_a_run_that_froze_until_another_took_over_does_no_harm(shop: Shop, step:
     assert first.code == 6, first
     assert "lease-lost" in {refusal["reference"] for refusal in first.report["refusals"]}, json.dumps(first.report)
     shop.expect_settled(web)
-    assert {vm.vmid: vm.digest for vm in shop.vms() if vm.vmid != 9000} == before, f"it changed machines\n{first}"
+    assert {vm.vmid: vm.digest for vm in shop.vms() if vm.vmid != 9000} == before, f"it changed VMs\n{first}"
     if web == 3:
         shop.run(*DOWN)

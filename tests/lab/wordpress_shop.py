@@ -78,7 +78,7 @@ def uploading(shop: DatabaseShop) -> Iterator[list[dict[str, Any]]]:
     def upload_more(person: int, browser: Browser) -> None:
         while not done.is_set():
             answer = upload(browser, f"hat-of-{person}.png", content)
-            assert answer.status_code == 201, f"after {len(kept)} pictures: {answer.status_code} {answer.text[:300]}"
+            assert answer.status_code == 201, f"after {len(kept)} images: {answer.status_code} {answer.text[:300]}"
             kept.append(answer.json())
 
     with ThreadPoolExecutor(3) as people:
@@ -105,9 +105,9 @@ def shop_of_site(shop: DatabaseShop, *options: str, platform: Path | None = None
         assert f"log in at {shop.layout.shop}/wp-admin/ as admin" in " ".join(run.said.split())
         yield
     finally:
-        mended = shop.start("provision", "--yes", platform=platform).wait()  # cleans up after a failed staging test
+        repair = shop.start("provision", "--yes", platform=platform).wait()  # cleans up after a failed staging test
         shop.forget_shop()
-        assert mended.code in (0, 5), mended
+        assert repair.code in (0, 5), repair
 
 
 def edit(shop: DatabaseShop, version: str, more: str = "") -> Path:

@@ -1,4 +1,4 @@
-"""Buyers without a browser: they put something into the cart, order it, and are sent to PayU."""
+"""Shoppers without a browser: they fill the cart, order, and are redirected to PayU."""
 
 from dataclasses import dataclass, field
 from functools import cache
@@ -17,28 +17,28 @@ ADDRESS = {
 
 @dataclass
 class Buyer:
-    """One buyer with cookies. `product` is the name that the sample products have in addresses."""
+    """A shopper with a cookie session. `product` arguments are slugs of the sample products."""
 
     shop: Shop
     session: requests.Session = field(default_factory=requests.Session)
 
     def get(self, url: str) -> str:
-        """Open a page of the shop."""
+        """Return the HTML of a shop page."""
         return self.session.get(urljoin(self.shop.url, url), timeout=120).text
 
     def order(self, product: str = "scarf", pays: str = "payu") -> str:
-        """Order something. Return the address that the buyer is sent to."""
+        """Place an order and return the URL that the shopper is redirected to."""
         return (self._order_in_woocommerce if WOOCOMMERCE else self._order_in_small_shop)(product, pays)
 
     def fill_cart(self, product: str = "scarf") -> None:
-        """Put something into the cart."""
+        """Add a product to the cart."""
         if WOOCOMMERCE:
             self.get(f"/?add-to-cart={product_id(self.shop.url, product)}")
         else:
             self.session.post(f"{self.shop.url}/", {"thems": "add", "product": product}, timeout=120)
 
     def checkout(self, pays: str = "thems_payu") -> dict[str, str]:
-        """Press "Place order" in WooCommerce's classic checkout. Return what the page's program is told."""
+        """Submit WooCommerce's classic checkout and return its JSON response."""
         page = self.get("/classic/")
         nonce = found(r'name="woocommerce-process-checkout-nonce" value="(\w+)"', page)
         form = {**ADDRESS, "payment_method": pays, "woocommerce-process-checkout-nonce": nonce}
@@ -46,21 +46,21 @@ class Buyer:
         return dict(answer.json())
 
     def fail_to_order(self) -> str:
-        """Try to order something. Return what the shop says about it."""
+        """Place an order that is expected to fail and return the shop's message."""
         self.fill_cart()
         if WOOCOMMERCE:
             return self.checkout()["messages"]
         return self.get(self._press("payu"))
 
     def cart(self) -> str:
-        """Return what the page with the cart shows."""
+        """Return the HTML of the cart page, in lower case."""
         return self.get("/cart/").lower()
 
     def _order_in_woocommerce(self, product: str, pays: str) -> str:
         self.fill_cart(product)
-        told = self.checkout({"payu": "thems_payu"}.get(pays, pays))
-        assert told["result"] == "success", told
-        return told["redirect"]
+        result = self.checkout({"payu": "thems_payu"}.get(pays, pays))
+        assert result["result"] == "success", result
+        return result["redirect"]
 
     def _order_in_small_shop(self, product: str, pays: str) -> str:
         self.fill_cart(product)
@@ -74,11 +74,11 @@ class Buyer:
 
 @cache
 def product_id(url: str, sku: str) -> int:
-    """Return WooCommerce's number of a product."""
+    """Return WooCommerce's ID of a product."""
     (product,) = requests.get(f"{url}/index.php?rest_route=/wc/store/v1/products&sku={sku}", timeout=120).json()
     return int(product["id"])
 
 
 def payu_order(address: str) -> str:
-    """Return PayU's number of the order that its page is about."""
+    """Return PayU's order ID from the URL of its payment page."""
     return parse_qs(urlsplit(address).query)["orderId"][0]

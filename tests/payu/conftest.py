@@ -1,4 +1,4 @@
-"""One shop and one PayU for all these tests: both are real enough to take seconds to start."""
+"""One shop and one fake PayU for the whole session, because they take seconds to start."""
 
 from collections.abc import Iterator
 
@@ -25,14 +25,14 @@ def shop(_payu: PayU, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop
 
 @pytest.fixture
 def payu(_payu: PayU) -> Iterator[PayU]:
-    """PayU in a good mood, with nothing asked yet."""
-    _payu.moods.clear()
+    """The fake PayU, with no injected faults and no recorded requests."""
+    _payu.faults.clear()
     _payu.asked.clear()
     _payu.answers.clear()
     _payu.notifies, _payu.is_down = True, False
     yield _payu
-    while _payu.telling:
-        _payu.telling.pop().join()
+    while _payu.notifiers:
+        _payu.notifiers.pop().join()
 
 
 @pytest.fixture
@@ -41,7 +41,7 @@ def buyer(shop: Shop) -> Buyer:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Say which tests were not run for want of WooCommerce."""
+    """Skip the tests that need a released WooCommerce if there is none."""
     for item in items:
         if item.get_closest_marker("woocommerce") and not WOOCOMMERCE:
             item.add_marker(pytest.mark.skip(reason="needs a released WooCommerce: WOOCOMMERCE=PATH WORDPRESS=PATH"))

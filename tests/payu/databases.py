@@ -1,4 +1,4 @@
-"""The shop's database: a member of a Galera cluster, which another member can join, and take over from."""
+"""The shop's database: a Galera member that a second member can join and replace as the writer."""
 
 import os
 import shutil
@@ -17,42 +17,42 @@ from tests.support.waiting import eventually
 
 GALERA = "/usr/lib/galera/libgalera_smm.so"
 USER = "mysql"
-GRACE_S = 1.0  # as the proxies give to sessions that are not on the writer
+GRACE_S = 1.0  # the proxies' grace period for sessions on a former writer
 SESSIONS = "SELECT CONCAT('KILL ', id) FROM information_schema.processlist WHERE db = 'shop'"
 
 
 @dataclass(frozen=True)
 class Member:
-    """One MariaDB. `port` is where others join."""
+    """One MariaDB server. `port` is its Galera replication port."""
 
     home: Path
     port: int
 
     @property
     def socket(self) -> Path:
-        """Return where it answers."""
+        """The path of the client socket."""
         return self.home / "socket"
 
     def ask(self, statement: str) -> str | None:
-        """Return what it says, None if it does not answer."""
+        """Run SQL and return the output, or None on failure."""
         client = ["mariadb", "--no-defaults", f"--socket={self.socket}", "-u", "root", "-BN", "-e", statement]
         done = subprocess.run(client, capture_output=True, text=True, check=False)
         return None if done.returncode else done.stdout
 
     def is_synced(self) -> bool:
-        """Return whether it is a member and has all data."""
+        """Return whether the member is in state Synced."""
         return "Synced" in (self.ask("SHOW STATUS LIKE 'wsrep_local_state_comment'") or "")
 
 
 @contextmanager
 def member(joins: Member | None = None) -> Iterator[Member]:
-    """Run a member that begins a cluster, or joins one."""
+    """Run a member that joins the cluster of `joins`, or bootstraps a new one."""
     with TemporaryDirectory(prefix="database-") as folder:
         home = Path(folder)
         data, made = home / "data", Member(home, free_port())
         data.mkdir()
         where = ["--no-defaults", f"--datadir={data}"]
-        if os.getuid() == 0:  # rsync, which brings the data, refuses to write as root
+        if os.getuid() == 0:  # the rsync SST refuses to write as root
             where.append(f"--user={USER}")
             for each in (home, data):
                 shutil.chown(each, USER)
@@ -61,14 +61,14 @@ def member(joins: Member | None = None) -> Iterator[Member]:
             subprocess.run(make, check=True, capture_output=True)
         command = ["mariadbd", *where, *(f"--{name}={value}" for name, value in options(made, joins).items())]
         with running(command, stderr=(home / "log").open("wb")):
-            eventually(made.is_synced, "a database does not answer", 60)
+            eventually(made.is_synced, "the member did not sync", 60)
             if joins is None:
                 made.ask("CREATE DATABASE shop")
             yield made
 
 
 def options(mine: Member, joins: Member | None) -> dict[str, object]:
-    """Return what is particular about a member."""
+    """Return the mariadbd options of a member."""
     listens = f"gmcast.listen_addr=tcp://127.0.0.1:{mine.port};ist.recv_addr=127.0.0.1:{free_port()}"
     return {
         "socket": mine.socket, "pid-file": mine.home / "pid", "skip-networking": 1, "innodb-buffer-pool-size": "64M",
@@ -83,7 +83,7 @@ def options(mine: Member, joins: Member | None) -> dict[str, object]:
 
 @dataclass
 class Writer:
-    """What the shop reaches under one name, as behind the proxies."""
+    """A symlink to the writer's socket. It replaces the database proxies."""
 
     path: Path
     now: Member
@@ -92,7 +92,7 @@ class Writer:
         self.path.symlink_to(self.now.socket)
 
     def hand_over(self, to: Member) -> None:
-        """Give new sessions to another member. Those on the old one have a moment to end, and are closed then."""
+        """Switch new sessions over to another member. Kill the old sessions after the grace period."""
         before, self.now = self.now, to
         new = self.path.with_suffix(".new")
         new.symlink_to(to.socket)

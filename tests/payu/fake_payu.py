@@ -1,4 +1,4 @@
-"""A stand-in for PayU: it speaks REST API 2.1 as the real one does, signs notifications, and is unkind if told so."""
+"""A fake PayU: it implements REST API 2.1, signs notifications and injects faults on request."""
 
 import hashlib
 import html
@@ -25,7 +25,7 @@ Answer = tuple[int, dict[str, str], bytes]
 
 @dataclass
 class PointOfSale:
-    """What PayU's panel shows. `collects`: money that arrives is the shop's at once."""
+    """A point of sale as PayU's panel shows it. `collects` means that payments are captured automatically."""
 
     id: str
     currency: str
@@ -37,53 +37,53 @@ class PointOfSale:
 
 @dataclass
 class PayU:
-    """Its orders and moods. `moods` are taken in turn, one for each request: slow, broken, lost, expired."""
+    """The state of the fake. Each request consumes one of `faults`: slow, broken, lost or expired."""
 
     url: str = ""
     points_of_sale: dict[str, PointOfSale] = field(default_factory=dict)
     orders: dict[str, dict[str, Any]] = field(default_factory=dict)
     refunds: dict[str, list[dict[str, str]]] = field(default_factory=dict)
-    tokens: dict[str, str] = field(default_factory=dict)  # the point of sale that each belongs to
-    moods: list[str] = field(default_factory=list)
+    tokens: dict[str, str] = field(default_factory=dict)  # OAuth token: ID of its point of sale
+    faults: list[str] = field(default_factory=list)
     asked: list[str] = field(default_factory=list)
-    answers: list[int] = field(default_factory=list)  # of the shop, to notifications
+    answers: list[int] = field(default_factory=list)  # the shop's HTTP statuses for notifications
     notifies: bool = True
     is_down: bool = False
-    telling: list[threading.Thread] = field(default_factory=list)  # notifications on their way
+    notifiers: list[threading.Thread] = field(default_factory=list)  # notifications in flight
     _lock: threading.RLock = field(default_factory=threading.RLock)
 
     def open(self, pos_id: str, currency: str, **how: Any) -> PointOfSale:
-        """Open a point of sale."""
+        """Create a point of sale."""
         self.points_of_sale[pos_id] = PointOfSale(pos_id, currency, **how)
         return self.points_of_sale[pos_id]
 
-    # --- what happens to orders ---------------------------------------------------------------------------------------
+    # --- order events --------- ---------------------------------------------------------------------------------------
 
     def newest(self) -> dict[str, Any]:
         """Return the order that was created last."""
         return [*self.orders.values()][-1]
 
     def pay(self, order_id: str) -> None:
-        """A buyer pays. The money is the shop's, or held, as the point of sale is set."""
+        """Pay an order. The payment is captured or held, depending on the point of sale."""
         collects = self.points_of_sale[self.orders[order_id]["merchantPosId"]].collects
         self.become(order_id, "COMPLETED" if collects else "WAITING_FOR_CONFIRMATION")
 
     def become(self, order_id: str, status: str) -> None:
-        """An order reaches a status, and the shop is told."""
+        """Set the status of an order and notify the shop."""
         with self._lock:
             self.orders[order_id]["status"] = status
         if self.notifies:
             self.notify(order_id)
 
     def notification(self, order_id: str, **changed: Any) -> bytes:
-        """Return the body of a notification, perhaps with other values than the true ones."""
+        """Return the body of a notification. `changed` overrides fields of the order."""
         order = {key: value for key, value in self.orders[order_id].items() if key != "continueUrl"}
-        said = {"order": {**order, **changed}, "localReceiptDateTime": NOW,
+        data = {"order": {**order, **changed}, "localReceiptDateTime": NOW,
                 "properties": [{"name": "PAYMENT_ID", "value": "151471228"}]}  # fmt: skip
-        return json.dumps(said, indent=2).encode()
+        return json.dumps(data, indent=2).encode()
 
     def signed(self, pos_id: str, body: bytes, algorithm: str = "") -> dict[str, str]:
-        """Return the headers that prove who has sent this body."""
+        """Return the signature headers for a body."""
         pos = self.points_of_sale[pos_id]
         algorithm = algorithm or pos.algorithm
         digest = hashlib.new(HASHES[algorithm], body + pos.second_key.encode()).hexdigest()
@@ -91,42 +91,42 @@ class PayU:
         return {"OpenPayu-Signature": header, "X-OpenPayU-Signature": header, "Content-Type": "application/json"}
 
     def notify(self, order_id: str, **changed: Any) -> int:
-        """Tell the shop about an order. Return its answer; PayU would come again until that is 200."""
+        """Notify the shop about an order and return its HTTP status. The real PayU retries until it is 200."""
         order, body = self.orders[order_id], self.notification(order_id, **changed)
         return self.send(order["notifyUrl"], body, self.signed(order["merchantPosId"], body))
 
     def refund_in_panel(self, order_id: str, amount: int, reason: str = "A scratch") -> dict[str, str]:
-        """Somebody pays money back in PayU's panel."""
+        """Refund a payment as if from PayU's panel."""
         refund = self._add_refund(order_id, {"amount": str(amount), "description": reason})
         self.end_refund(order_id, refund)
         return refund
 
     def end_refund(self, order_id: str, refund: dict[str, str], status: str = "FINALIZED") -> int:
-        """The refund has reached the buyer, or cannot."""
+        """Set the final status of a refund, notify the shop and return its HTTP status."""
         refund["status"] = status
         order = self.orders[order_id]
-        told = {key: refund[key] for key in ("refundId", "amount", "currencyCode", "status", "statusDateTime")}
-        said = {"orderId": order_id, "extOrderId": order["extOrderId"],
-                "refund": {**told, "reason": "refund", "reasonDescription": refund["description"]}}  # fmt: skip
-        body = json.dumps(said).encode()
+        base = {key: refund[key] for key in ("refundId", "amount", "currencyCode", "status", "statusDateTime")}
+        data = {"orderId": order_id, "extOrderId": order["extOrderId"],
+                "refund": {**base, "reason": "refund", "reasonDescription": refund["description"]}}  # fmt: skip
+        body = json.dumps(data).encode()
         return self.send(order["notifyUrl"], body, self.signed(order["merchantPosId"], body))
 
     def send(self, url: str, body: bytes, headers: dict[str, str]) -> int:
-        """Send something to the shop."""
+        """POST a body to the shop. Record and return the HTTP status."""
         status = requests.post(url, body, headers=headers, timeout=60, allow_redirects=False).status_code
         self.answers.append(status)
         return status
 
-    # --- the interface ------------------------------------------------------------------------------------------------
+    # --- REST API ---- ------------------------------------------------------------------------------------------------
 
     def answer(self, method: str, path: str, headers: Any, body: bytes) -> Answer:
-        """Answer a request of a shop."""
-        mood = self.moods.pop(0) if self.moods else ""
-        if self.is_down or mood == "broken":
+        """Handle an API request. Return (status, headers, body)."""
+        fault = self.faults.pop(0) if self.faults else ""
+        if self.is_down or fault == "broken":
             return 503, {}, b"<html>Service Temporarily Unavailable</html>"
-        if mood == "slow":
+        if fault == "slow":
             time.sleep(12)
-        if mood == "expired":
+        if fault == "expired":
             self.tokens.clear()
         if path == "/pl/standard/user/oauth/authorize":
             return self._authorize(headers, parse_qs(body.decode()))
@@ -151,8 +151,8 @@ class PayU:
             return _json(401, {"error": "invalid_client", "error_description": "Bad client credentials"})
         token = secrets.token_hex(16)
         self.tokens[token] = pos.id
-        told = {"access_token": token, "token_type": "bearer", "expires_in": 43199, "grant_type": "client_credentials"}
-        return _json(200, told)
+        data = {"access_token": token, "token_type": "bearer", "expires_in": 43199, "grant_type": "client_credentials"}
+        return _json(200, data)
 
     def _create(self, pos: PointOfSale, body: bytes) -> Answer:
         try:
@@ -170,14 +170,14 @@ class PayU:
             order_id = f"{secrets.token_hex(5).upper()}{time.strftime('%y%m%d')}GUEST000P01"
             self.orders[order_id] = {**order, "orderId": order_id, "status": "NEW", "orderCreateDate": NOW}
         page = f"{self.url}/pay/?{urlencode({'orderId': order_id, 'token': secrets.token_hex(8)})}"
-        said = {"redirectUri": page, "orderId": order_id, "extOrderId": order["extOrderId"], **SUCCESS}
-        status, headers, text = _json(302, said)
+        data = {"redirectUri": page, "orderId": order_id, "extOrderId": order["extOrderId"], **SUCCESS}
+        status, headers, text = _json(302, data)
         return status, {**headers, "Location": page}, text
 
     def _about(self, order: dict[str, Any], method: str, rest: list[str], body: bytes) -> Answer:
         if method == "GET" and not rest:
-            told = {key: value for key, value in order.items() if key != "continueUrl"}
-            return _json(200, {"orders": [told], **SUCCESS})
+            data = {key: value for key, value in order.items() if key != "continueUrl"}
+            return _json(200, {"orders": [data], **SUCCESS})
         if method == "DELETE" and not rest:
             if order["status"] in FINAL:
                 return _refusal(400, "ERROR_VALUE_INVALID", "order is final")
@@ -189,33 +189,33 @@ class PayU:
             self._later(order["orderId"], "COMPLETED")
             return _json(200, SUCCESS)
         if method == "POST" and rest == ["refunds"]:
-            wish = json.loads(body)["refund"]
+            request = json.loads(body)["refund"]
             before = self.refunds.get(order["orderId"], [])
             left = int(order["totalAmount"]) - sum(int(known["amount"]) for known in before)
-            if order["status"] != "COMPLETED" or int(wish.get("amount", left)) > left:
+            if order["status"] != "COMPLETED" or int(request.get("amount", left)) > left:
                 return _refusal(400, "BUSINESS_ERROR", "more than is left")
-            refund = self._add_refund(order["orderId"], {"amount": str(left), **wish})
+            refund = self._add_refund(order["orderId"], {"amount": str(left), **request})
             return _json(200, {"orderId": order["orderId"], "refund": refund, **SUCCESS})
         return _refusal(404, "DATA_NOT_FOUND")
 
-    def _add_refund(self, order_id: str, wish: dict[str, str]) -> dict[str, str]:
+    def _add_refund(self, order_id: str, request: dict[str, str]) -> dict[str, str]:
         refund = {"refundId": str(secrets.randbelow(10**9)), "currencyCode": self.orders[order_id]["currencyCode"],
-                  "status": "PENDING", "statusDateTime": NOW, **wish}  # fmt: skip
+                  "status": "PENDING", "statusDateTime": NOW, **request}  # fmt: skip
         self.refunds.setdefault(order_id, []).append(refund)
         return refund
 
     def _later(self, order_id: str, status: str) -> None:
-        """The shop hears of it while it still waits for our answer, or after that."""
+        """Set a status and notify in the background, so that the notification races with the API response."""
         with self._lock:
             self.orders[order_id]["status"] = status
         if self.notifies:
-            self.telling.append(threading.Thread(target=self.notify, args=[order_id]))
-            self.telling[-1].start()
+            self.notifiers.append(threading.Thread(target=self.notify, args=[order_id]))
+            self.notifiers[-1].start()
 
-    # --- the page where buyers pay ------------------------------------------------------------------------------------
+    # --- payment page ------------ ------------------------------------------------------------------------------------
 
     def page(self, method: str, query: dict[str, list[str]]) -> Answer:
-        """Show it, or do what the buyer has pressed."""
+        """Render the payment page, or handle the button that the shopper pressed."""
         order = self.orders[query["orderId"][0]]
         if method == "GET":
             lines = "".join(f"<li>{html.escape(line['name'])}: {line['unitPrice']}</li>" for line in order["products"])
@@ -232,8 +232,8 @@ class PayU:
         return 303, {"Location": back}, b""
 
 
-def _json(status: int, said: dict[str, Any]) -> Answer:
-    return status, {"Content-Type": "application/json;charset=UTF-8"}, json.dumps(said).encode()
+def _json(status: int, data: dict[str, Any]) -> Answer:
+    return status, {"Content-Type": "application/json;charset=UTF-8"}, json.dumps(data).encode()
 
 
 def _refusal(status: int, word: str, more: str = "") -> Answer:
@@ -242,7 +242,7 @@ def _refusal(status: int, word: str, more: str = "") -> Answer:
 
 @contextmanager
 def payu_server() -> Iterator[PayU]:
-    """Run it on a free port of this machine."""
+    """Run the fake on a free loopback port."""
     world = PayU()
 
     class Handler(BaseHTTPRequestHandler):
@@ -255,7 +255,7 @@ def payu_server() -> Iterator[PayU]:
                 status, headers, text = world.page(self.command, parse_qs(parts.query) | parse_qs(body.decode()))
             else:
                 world.asked.append(f"{self.command} {parts.path}")
-                lost = world.moods[:1] == ["lost"]
+                lost = world.faults[:1] == ["lost"]
                 status, headers, text = world.answer(self.command, parts.path, self.headers, body)
                 if lost:
                     self.close_connection = True

@@ -1,4 +1,4 @@
-"""Orders as the tests need them, made without a checkout, and what a payment changes in them."""
+"""Orders created without a checkout, and the state that a payment changes."""
 
 from dataclasses import dataclass, replace
 from typing import Any
@@ -19,12 +19,12 @@ return $order->get_id();"""
 MAKE_IN_SMALL_SHOP = """$token = bin2hex(random_bytes(16));
 $order = Thems\\Shop\\place_order(['scarf' => 1], 'Ada Lovelace', 'ada@example.com', $token);
 Thems\\Shop\\pay($order); return $order;"""
-LOOK_IN_WOOCOMMERCE = """$order = wc_get_order($given);
+STATE_IN_WOOCOMMERCE = """$order = wc_get_order($given);
 $items = $order->get_items(); $product = reset($items)->get_product();
 $about = static fn($note) => str_contains($note->content, 'Stock levels');
 $notes = array_filter(wc_get_order_notes(['order_id' => $given]), $about);
 return [$order->get_date_paid() !== null, $product->get_stock_quantity(), count($notes), $order->get_status()];"""
-LOOK_IN_SMALL_SHOP = """global $wpdb;
+STATE_IN_SMALL_SHOP = """global $wpdb;
 $paid = "SELECT MAX(settled) FROM wp_thems_payu_payments WHERE status = 'COMPLETED'";
 return [(bool) $wpdb->get_var("$paid AND order_id = $given"),
     (int) $wpdb->get_var("SELECT stock FROM wp_thems_products WHERE slug = 'scarf'")];"""
@@ -32,7 +32,7 @@ return [(bool) $wpdb->get_var("$paid AND order_id = $given"),
 
 @dataclass(frozen=True)
 class State:
-    """An order, the stock of its product, and how many mails the shop has sent."""
+    """The state of an order, the stock of its product, and the number of emails that the shop has sent."""
 
     is_paid: bool
     stock: int
@@ -41,16 +41,16 @@ class State:
     status: str = ""
 
     def paid(self) -> "State":
-        """Return what it is after the money has arrived once."""
-        if WOOCOMMERCE:  # takes the stock when the money is there, and tells the buyer and the shop
+        """Return the expected state after exactly one payment."""
+        if WOOCOMMERCE:  # reduces the stock on payment, and emails the shopper and the owner
             return State(True, self.stock - 1, self.mails + 2, self.notes_about_stock + 1, "processing")
         return replace(self, is_paid=True, mails=self.mails + 1)
 
 
 def make_order(shop: Shop, payu: Any, **how: Any) -> str:
-    """Make an order and send its buyer to PayU. Return PayU's number of it.
+    """Create an order, start its payment and return PayU's order ID.
 
-    In WooCommerce, `number`, `currency` and `total` may be chosen.
+    With WooCommerce, `how` may set `number`, `currency` and `total`.
     """
     order_id = shop.ask(MAKE_IN_WOOCOMMERCE if WOOCOMMERCE else MAKE_IN_SMALL_SHOP, how)
     made: str = payu.newest()["orderId"]
@@ -59,12 +59,12 @@ def make_order(shop: Shop, payu: Any, **how: Any) -> str:
 
 
 def number(order: dict[str, Any]) -> int:
-    """Return the shop's number of PayU's order."""
+    """Return the shop's order ID for a PayU order."""
     return int(order["extOrderId"].partition("-")[0])
 
 
 def state(shop: Shop, order: dict[str, Any]) -> State:
-    """Return how PayU's order is in the shop."""
-    look = LOOK_IN_WOOCOMMERCE if WOOCOMMERCE else LOOK_IN_SMALL_SHOP
-    is_paid, stock, *more = shop.ask(look, number(order))
+    """Return the shop's state for a PayU order."""
+    code = STATE_IN_WOOCOMMERCE if WOOCOMMERCE else STATE_IN_SMALL_SHOP
+    is_paid, stock, *more = shop.ask(code, number(order))
     return State(is_paid, stock, shop.mails.count("\nSubject: "), *more)

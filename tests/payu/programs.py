@@ -1,4 +1,4 @@
-"""Programs that run as long as a test needs them."""
+"""Background processes for the duration of a test."""
 
 import os
 import signal
@@ -10,7 +10,7 @@ from typing import Any
 
 @contextmanager
 def running(command: list[str], **how: Any) -> Iterator[subprocess.Popen[bytes]]:
-    """Run a program and all that it starts, until the test has ended."""
+    """Run a command in its own process group, and terminate the group on exit."""
     program = subprocess.Popen(command, start_new_session=True, stdout=subprocess.DEVNULL, **how)
     try:
         yield program

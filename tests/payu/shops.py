@@ -1,7 +1,7 @@
-"""Runs a real WordPress on this machine: a database and two web machines that share it.
+"""A real WordPress on the local host: one database and two web servers.
 
-`WOOCOMMERCE=PATH` names a released WooCommerce, unpacked, and `WORDPRESS=PATH` a WordPress that is new enough for it.
-Without them, the shop is the small one that the lab has, on Debian's WordPress.
+`WOOCOMMERCE=PATH` is an unpacked WooCommerce release, and `WORDPRESS=PATH` a WordPress version that supports it.
+Without them, the tests use the lab's small shop plugin on Debian's WordPress.
 """
 
 import json
@@ -55,7 +55,7 @@ do_action('thems_payu_reconcile');"""
 
 SETTINGS = """foreach ($given['settings'] as $name => $value) { update_option($name, $value); }
 flush_rewrite_rules();
-if (function_exists('WC') && $given['hpos']) {  // as new shops have it from the first look into the admin area
+if (function_exists('WC') && $given['hpos']) {  // new shops enable HPOS on the first wp-admin request
     update_option('woocommerce_custom_orders_table_enabled', 'yes');
 }
 if (function_exists('WC') && !get_page_by_path('classic')) {
@@ -65,7 +65,7 @@ if (function_exists('WC') && !get_page_by_path('classic')) {
 
 
 def wordpress() -> Path:
-    """Return the folder of a WordPress as it was released."""
+    """Return the directory of an unmodified WordPress."""
     if given := os.environ.get("WORDPRESS"):
         return Path(given)
     subprocess.run(["sh", RESOURCES / "from-debian.sh", CACHE], check=True)
@@ -74,7 +74,7 @@ def wordpress() -> Path:
 
 @dataclass
 class Shop:
-    """A shop with PayU's plugin. `machines` are the addresses of its web machines; the first is the shop's own."""
+    """A shop with the PayU plugin. `machines` are the URLs of its web servers."""
 
     home: Path
     machines: tuple[str, ...]
@@ -82,37 +82,37 @@ class Shop:
 
     @property
     def url(self) -> str:
-        """Return the address that buyers know."""
+        """The shop's public URL, which is that of the first web server."""
         return self.machines[0]
 
     @property
     def mails(self) -> str:
-        """Return all mails that the shop has sent."""
+        """All emails that the shop has sent."""
         path = self.home / "mails"
         return path.read_text() if path.exists() else ""
 
     @property
     def logs(self) -> str:
-        """Return all that PHP and the shop have written down."""
+        """All log output of PHP and the shop."""
         files = [self.home / "php.log", self.home / "web.log", *self.home.glob("site/wp-content/uploads/wc-logs/*.log")]
         return "".join(path.read_text(errors="replace") for path in files if path.exists())
 
     def php(self, code: str, given: Any = None) -> Any:
-        """Run PHP in the shop's folder; `$given` is what is given. Return what the code returns."""
+        """Run PHP code in the shop's directory with `given` as `$given`, and return its result."""
         text = f"""<?php $_SERVER += ['HTTP_HOST' => '{self.url[7:]}', 'REQUEST_URI' => '/',
             'REQUEST_METHOD' => 'GET', 'REMOTE_ADDR' => '127.0.0.1'];
         $given = json_decode(<<<'JSON'\n{json.dumps(given)}\nJSON, true);
         $found = (static function () use ($given) {{ {code} }})(); echo "\\n=>" . json_encode($found);"""
-        compiled = self.home / "compiled"  # a third of the time
+        compiled = self.home / "compiled"  # OPcache's file cache cuts the run time to a third
         compiled.mkdir(exist_ok=True)
         kept = {"opcache.enable_cli": "1", "opcache.file_cache_only": "1", "opcache.file_cache": str(compiled)}
         command = self._php(display_errors="stderr", **kept)
         done = subprocess.run(command, input=text.encode(), cwd=self.home / "site", capture_output=True)
-        said = done.stdout.decode().rpartition("\n=>")
-        if done.returncode or not said[1]:
+        parts = done.stdout.decode().rpartition("\n=>")
+        if done.returncode or not parts[1]:
             shown = done.stdout.decode()[-500:], done.stderr.decode(), self.logs[-2000:]
             raise AssertionError(f"PHP ended with {done.returncode}:\n" + "\n".join(shown))
-        return json.loads(said[2])
+        return json.loads(parts[2])
 
     def ask(self, code: str, given: Any = None) -> Any:
         """Run PHP with WordPress loaded."""
@@ -126,11 +126,11 @@ class Shop:
         return session
 
     def reconcile(self) -> None:
-        """Do what is scheduled for every five minutes, as if all open payments were due."""
+        """Run the five-minute reconciliation as if all open payments were due."""
         self.ask(ALL_DUE)
 
     def payments(self) -> list[dict[str, str]]:
-        """Return the plugin's table."""
+        """Return the rows of the plugin's payments table."""
         return list(self.ask(ALL))
 
     def _php(self, **settings: str) -> list[str]:
@@ -139,7 +139,7 @@ class Shop:
 
     @contextmanager
     def without_database(self) -> Iterator[None]:
-        """Nobody reaches the database, as while its writer is handed over."""
+        """Make the database unreachable, as during a writer switchover."""
         path = self.writer.path
         away = path.rename(path.with_suffix(".away"))
         try:
@@ -149,14 +149,14 @@ class Shop:
 
     @contextmanager
     def serving(self) -> Iterator[None]:
-        """Run the web machines."""
+        """Run the web servers."""
         (self.home / "mail.sh").write_text(f"cat >> {self.home}/mails")
         environment = {**os.environ, "PHP_CLI_SERVER_WORKERS": "6"}
         one, other = ([*self._php(), "-S", url[7:], "-t", str(self.home / "site")] for url in self.machines)
         errors = (self.home / "web.log").open("ab")
         with running(one, env=environment, stderr=errors), running(other, env=environment, stderr=errors):
             for url in self.machines:
-                eventually(lambda url=url: _answers(url), f"{url} answers", 60)
+                eventually(lambda url=url: _answers(url), f"{url} does not respond", 60)
             yield
 
 
@@ -182,7 +182,7 @@ def take_payments(shop: Shop, payu: PayU) -> None:
 
 @contextmanager
 def shop(home: Path, payu: PayU) -> Iterator[Shop]:
-    """Run a shop that is paid through this PayU."""
+    """Run a shop that takes payments through this fake PayU."""
     site = home / "site"
     shutil.copytree(wordpress(), site, copy_function=_link_or_copy)
     plugins = site / "wp-content" / "plugins"
@@ -199,9 +199,9 @@ def shop(home: Path, payu: PayU) -> Iterator[Shop]:
         config = CONFIG.format(socket=made.writer.path, url=made.url, payu=payu.url, log=home / "php.log")
         (site / "wp-config.php").write_text(config)
         made.php(INSTALL)
-        for plugin in active:  # each in a process of its own, as by hand
+        for plugin in active:  # one process each, as with manual activation
             made.php(ACTIVATE, [plugin])
-        made.ask("update_option('active_plugins', $given);", active)  # in the list's order, as in a release
+        made.ask("update_option('active_plugins', $given);", active)  # in manifest order, as in a release
         with made.serving():
             take_payments(made, payu)
             yield made
@@ -215,8 +215,8 @@ def _link_or_copy(source: str, target: str) -> None:
 
 
 def found(pattern: str, text: str) -> str:
-    """Return what a page has at this place."""
+    """Return the first group that the pattern matches. Raise AssertionError if there is no match."""
     match = re.search(pattern, text)
     if match is None:
-        raise AssertionError(f"nothing like {pattern} in:\n{text[:3000]}")
+        raise AssertionError(f"no match for {pattern} in:\n{text[:3000]}")
     return match[1]

@@ -1,4 +1,4 @@
-"""A person with a real browser changes her mind at PayU, comes back, and pays after all."""
+"""A shopper in a real browser cancels at PayU, returns to the shop and then pays."""
 
 import re
 import shutil
@@ -28,7 +28,7 @@ def page() -> Iterator[Page]:
 
 
 def go_to_payu(page: Page, shop: Shop) -> None:
-    """Put something into the cart, and order it."""
+    """Add a product to the cart and order it."""
     page.goto(shop.url, wait_until="commit")
     page.locator(".add_to_cart_button").first.click()
     if WOOCOMMERCE:
@@ -49,7 +49,7 @@ def go_to_payu(page: Page, shop: Shop) -> None:
     page.wait_for_url(re.compile("/pay/"))
 
 
-def test_a_person_pays_after_all(shop: Shop, payu: PayU, page: Page) -> None:
+def test_a_shopper_can_pay_after_cancelling(shop: Shop, payu: PayU, page: Page) -> None:
     go_to_payu(page, shop)
     page.get_by_role("button", name="Leave").click()
     page.get_by_text("You have not paid").wait_for()

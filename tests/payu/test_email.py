@@ -1,4 +1,4 @@
-"""The daily report leaves as the shop's own mails do."""
+"""The daily report is sent the same way as the shop's own email."""
 
 import subprocess
 
@@ -7,7 +7,7 @@ from thems_jobs import resources
 from thems_jobs.ops.shop.php_scripts import build_php_script
 
 
-def test_wordpress_sends_a_page_by_mail(shop: Shop) -> None:
+def test_wordpress_sends_a_page_by_email(shop: Shop) -> None:
     script = (
         resources.find_resource("web", "mail.php").read_text().replace("/srv/shop/current", str(shop.home / "site"))
     )

@@ -1,4 +1,4 @@
-"""An order is paid once, and only by its own money, whatever PayU's notifications do."""
+"""An order is paid exactly once, and only by its own payment, however PayU's notifications arrive."""
 
 import json
 from collections.abc import Callable
@@ -16,7 +16,7 @@ from tests.payu.shops import Shop
 from tests.support.waiting import eventually
 
 
-def test_somebody_orders_and_pays(shop: Shop, payu: PayU, buyer: Buyer) -> None:
+def test_a_shopper_orders_and_pays(shop: Shop, payu: PayU, buyer: Buyer) -> None:
     mine = payu_order(buyer.order())
     order = payu.orders[mine]
     before = state(shop, order)
@@ -28,7 +28,7 @@ def test_somebody_orders_and_pays(shop: Shop, payu: PayU, buyer: Buyer) -> None:
 
 
 def notify_ten_times(shop: Shop, payu: PayU, order: dict[str, Any], meanwhile: Callable[[], None]) -> list[int]:
-    """Send ten equal notifications to two web machines at once. Return the answers."""
+    """Send ten identical notifications to two web servers at once. Return the HTTP statuses."""
     order["status"] = "COMPLETED"
     body = payu.notification(order["orderId"])
     addresses = [order["notifyUrl"].replace(shop.url, machine) for machine in shop.machines] * 5
@@ -38,7 +38,7 @@ def notify_ten_times(shop: Shop, payu: PayU, order: dict[str, Any], meanwhile: C
         return [*answers]
 
 
-def test_ten_equal_notifications_at_once_on_two_machines(shop: Shop, payu: PayU) -> None:
+def test_ten_concurrent_notifications_on_two_web_servers_pay_once(shop: Shop, payu: PayU) -> None:
     mine = make_order(shop, payu)
     order = payu.orders[mine]
     before = state(shop, order)
@@ -46,11 +46,11 @@ def test_ten_equal_notifications_at_once_on_two_machines(shop: Shop, payu: PayU)
     assert set(answers) <= {200, 503}
     assert 200 in answers
     assert state(shop, order) == before.paid()
-    assert payu.notify(mine) == 200, "who was turned away comes again"
+    assert payu.notify(mine) == 200, "a retry after a 503 must succeed"
     assert state(shop, order) == before.paid()
 
 
-def test_the_databases_writer_is_handed_over_between_payment_and_notification(shop: Shop, payu: PayU) -> None:
+def test_a_payment_survives_a_database_writer_switchover(shop: Shop, payu: PayU) -> None:
     before_it, during_it = (payu.orders[make_order(shop, payu)] for _ in range(2))
     first = shop.writer.now
     with member(joins=first) as second:
@@ -61,7 +61,7 @@ def test_the_databases_writer_is_handed_over_between_payment_and_notification(sh
         assert state(shop, before_it) == before.paid()
         before = state(shop, during_it)
         answers = notify_ten_times(shop, payu, during_it, lambda: shop.writer.hand_over(first))
-        assert payu.notify(during_it["orderId"]) == 200, f"after {answers}, PayU comes again"
+        assert payu.notify(during_it["orderId"]) == 200, f"the retry after {answers} must succeed"
         assert state(shop, during_it) == before.paid()
         eventually(lambda: second.ask("SELECT 1 FROM shop.wp_options LIMIT 1") == "1\n", "the old writer is gone", 10)
     assert state(shop, during_it) == before.paid()
@@ -81,11 +81,11 @@ WRONG: dict[str, tuple[int, dict[str, Any]]] = {
     "another currency": (422, {"currencyCode": "PLN"}),
     "another shop's order": (404, {"orderId": "AAAAAAAAAA261223GUEST000P01"}),
     "an unknown order": (404, {"extOrderId": "999999-0123456789abcdef"}),
-    "a list where a text belongs": (404, {"extOrderId": ["1"]}),
+    "a list instead of a string": (404, {"extOrderId": ["1"]}),
 }
 
 
-def test_what_does_not_fit_is_refused_and_changes_nothing(shop: Shop, payu: PayU) -> None:
+def test_invalid_notifications_are_rejected_and_change_nothing(shop: Shop, payu: PayU) -> None:
     mine = make_order(shop, payu)
     order = payu.orders[mine]
     before, url = state(shop, order), order["notifyUrl"]
@@ -113,20 +113,20 @@ def test_what_does_not_fit_is_refused_and_changes_nothing(shop: Shop, payu: PayU
     assert key not in shop.logs
     assert "PHP Fatal" not in shop.logs
     payu.pay(mine)
-    assert state(shop, order) == before.paid(), "the true one is still heard"
+    assert state(shop, order) == before.paid(), "the genuine notification must still be accepted"
 
 
-def test_the_database_is_away_when_the_notification_comes(shop: Shop, payu: PayU) -> None:
+def test_a_notification_during_a_database_outage_is_retried(shop: Shop, payu: PayU) -> None:
     mine = make_order(shop, payu)
     before = state(shop, payu.orders[mine])
     with shop.without_database():
         payu.pay(mine)
-    assert payu.answers[0] >= 500, "so PayU comes again"
+    assert payu.answers[0] >= 500, "a 5xx status makes PayU retry"
     assert payu.notify(mine) == 200
     assert state(shop, payu.orders[mine]) == before.paid()
 
 
-def test_the_buyer_comes_back_before_the_notification(shop: Shop, payu: PayU, buyer: Buyer) -> None:
+def test_the_buyer_returns_before_the_notification(shop: Shop, payu: PayU, buyer: Buyer) -> None:
     mine = payu_order(buyer.order())
     order = payu.orders[mine]
     before = state(shop, order)
@@ -138,18 +138,18 @@ def test_the_buyer_comes_back_before_the_notification(shop: Shop, payu: PayU, bu
     assert state(shop, order) == before.paid()
     for _ in range(3):
         buyer.get(order["continueUrl"])
-    assert payu.asked == [f"GET /api/v2_1/orders/{mine}"], "who only looks makes nobody ask PayU"
+    assert payu.asked == [f"GET /api/v2_1/orders/{mine}"], "reloading the page must not query PayU again"
     assert payu.notify(mine) == 200
     assert state(shop, order) == before.paid()
 
 
 @pytest.mark.parametrize("error", ["501", "503"])
-def test_who_has_not_paid_is_told(payu: PayU, buyer: Buyer, error: str) -> None:
+def test_a_buyer_who_has_not_paid_sees_a_notice(payu: PayU, buyer: Buyer, error: str) -> None:
     mine = payu_order(buyer.order())
     assert "You have not paid" in buyer.get(f"{payu.orders[mine]['continueUrl']}&error={error}")
 
 
-def test_the_address_for_buyers_cannot_be_guessed(shop: Shop, payu: PayU) -> None:
+def test_the_return_url_cannot_be_guessed(shop: Shop, payu: PayU) -> None:
     address = payu.orders[make_order(shop, payu)]["continueUrl"]
     payu.asked.clear()
     answer = requests.get(address[:-1] + ("0" if address[-1] != "0" else "1"), timeout=60, allow_redirects=False)
@@ -157,20 +157,20 @@ def test_the_address_for_buyers_cannot_be_guessed(shop: Shop, payu: PayU) -> Non
     assert payu.asked == []
 
 
-def test_a_notification_that_never_comes_is_not_needed(shop: Shop, payu: PayU) -> None:
+def test_reconciliation_makes_up_for_a_lost_notification(shop: Shop, payu: PayU) -> None:
     mine = make_order(shop, payu)
     before = state(shop, payu.orders[mine])
     payu.notifies = False
     payu.pay(mine)
-    payu.moods.append("broken")
+    payu.faults.append("broken")
     shop.reconcile()
-    assert state(shop, payu.orders[mine]) == before, "PayU was away"
-    payu.moods.append("expired")
+    assert state(shop, payu.orders[mine]) == before, "PayU was down"
+    payu.faults.append("expired")
     shop.reconcile()
     assert state(shop, payu.orders[mine]) == before.paid()
 
 
-def test_payments_that_hang_are_counted(shop: Shop, payu: PayU) -> None:
+def test_stuck_payments_are_counted(shop: Shop, payu: PayU) -> None:
     def hanging() -> dict[str, int]:
         shop.reconcile()
         return dict(json.loads(shop.ask("return get_option('thems_payu_hanging');")))
@@ -178,7 +178,7 @@ def test_payments_that_hang_are_counted(shop: Shop, payu: PayU) -> None:
     before = hanging()["orders"]
     mine = make_order(shop, payu)
     payu.orders[mine]["status"] = "PENDING"
-    assert hanging()["orders"] == before, "it is still early"
+    assert hanging()["orders"] == before, "a recent payment is not stuck"
     old = "global $wpdb; $wpdb->update('wp_thems_payu_payments', ['created_at' => 1700000000], ['payu_id' => $given]);"
     shop.ask(old, mine)
     assert hanging() == {"orders": before + 1, "since": 1700000000}
@@ -186,11 +186,11 @@ def test_payments_that_hang_are_counted(shop: Shop, payu: PayU) -> None:
     assert hanging()["orders"] == before
 
 
-@pytest.mark.parametrize("mood", ["broken", "lost"])
-def test_payu_is_away_at_the_checkout(payu: PayU, buyer: Buyer, mood: str) -> None:
-    payu.moods += [mood] * 2
+@pytest.mark.parametrize("fault", ["broken", "lost"])
+def test_a_payu_outage_at_checkout_keeps_the_cart(payu: PayU, buyer: Buyer, fault: str) -> None:
+    payu.faults += [fault] * 2
     words = buyer.fail_to_order()
     assert "PayU cannot be reached at the moment. Nothing was paid" in words
     assert "scarf" in buyer.cart()
-    payu.moods.clear()
+    payu.faults.clear()
     assert payu_order(buyer.order()), "the same buyer can order a moment later"

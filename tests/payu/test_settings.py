@@ -1,4 +1,4 @@
-"""The shop's owner sets PayU up, is told what is wrong, and removes it again."""
+"""The plugin's settings page, diagnostics, translations and uninstallation."""
 
 import html
 import re
@@ -16,7 +16,8 @@ FORM = "woocommerce_thems_payu"
 FIELD = rf'<input type="(?:text|password)" name="({FORM}_points_of_sale[^"]+)" value="([^"]*)"'
 STORED = """return array_map(fn($row) => [$row['id'], $row['second_key'], $row['client_secret']],
     get_option('woocommerce_thems_payu_settings')['points_of_sale']);"""
-UNPAID = "You have not paid yet: PayU did not receive your payment. You can try again here, or choose another payment method."
+UNPAID = ("You have not paid yet: PayU did not receive your payment. "
+          "You can try again here, or choose another payment method.")  # fmt: skip
 LANGUAGES = [("pl_PL", "Nie zapłacono"), ("ro_RO", "Nu ați plătit"), ("cs_CZ", "Zatím nemáte")]
 UNINSTALL = """define('WP_UNINSTALL_PLUGIN', 'thems-payu/thems-payu.php'); global $wpdb;
 $kept = get_option('woocommerce_thems_payu_settings');
@@ -37,7 +38,7 @@ def read(owner: requests.Session, url: str) -> str:
     return html.unescape(owner.get(url, timeout=120).text)
 
 
-def test_the_settings_page_keeps_secrets_to_itself(shop: Shop, payu: PayU, owner: requests.Session) -> None:
+def test_the_settings_page_does_not_reveal_secrets(shop: Shop, payu: PayU, owner: requests.Session) -> None:
     page = owner.get(shop.url + PAGE, timeout=120).text
     pos = payu.points_of_sale["300746"]
     assert 'value="300746"' in page
@@ -48,21 +49,21 @@ def test_the_settings_page_keeps_secrets_to_itself(shop: Shop, payu: PayU, owner
     form |= {"_wpnonce": found(r'name="_wpnonce" value="(\w+)"', page), "save": "Save changes", f"{FORM}_enabled": "1",
              f"{FORM}_title": "PayU", f"{FORM}_description": "By card", f"{FORM}_mode": "sandbox"}  # fmt: skip
     owner.post(shop.url + PAGE, form, timeout=120)
-    assert shop.ask(STORED) == before, "empty fields keep what is stored"
+    assert shop.ask(STORED) == before, "empty fields must keep the stored values"
     another = {f"{FORM}_points_of_sale[4][{name}]": value for name, value in (("currency", "EUR"), ("id", "7"))}
-    said = owner.post(shop.url + PAGE, {**form, **another}, timeout=120).text
-    assert "The point of sale 7 was not saved" in html.unescape(said)
+    text = owner.post(shop.url + PAGE, {**form, **another}, timeout=120).text
+    assert "The point of sale 7 was not saved" in html.unescape(text)
     assert shop.ask(STORED) == before
 
 
-def test_the_connection_test_speaks_in_words(shop: Shop, payu: PayU, owner: requests.Session) -> None:
+def test_the_connection_test_explains_its_result(shop: Shop, payu: PayU, owner: requests.Session) -> None:
     def press() -> str:
         address = found(r'href="([^"]*thems-payu-test=1[^"]*)"', owner.get(shop.url + PAGE, timeout=120).text)
         return read(owner, html.unescape(address))
 
-    said = press()
-    assert "PayU accepts the point of sale 300746 (EUR). Buyers can pay by: BLIK, Card." in said
-    assert "Notifications can arrive at" in said
+    text = press()
+    assert "PayU accepts the point of sale 300746 (EUR). Buyers can pay by: BLIK, Card." in text
+    assert "Notifications can arrive at" in text
     pos = payu.points_of_sale["300746"]
     pos.client_secret, right = "changed", pos.client_secret
     payu.tokens.clear()
@@ -71,31 +72,31 @@ def test_the_connection_test_speaks_in_words(shop: Shop, payu: PayU, owner: requ
     assert "PayU cannot be reached from this server" in press()
 
 
-def test_the_owner_is_told_when_notifications_do_not_arrive(shop: Shop, payu: PayU, owner: requests.Session) -> None:
+def test_the_owner_is_warned_when_notifications_do_not_arrive(shop: Shop, payu: PayU, owner: requests.Session) -> None:
     words = "PayU's notifications do not reach this shop"
     shop.ask("$GLOBALS['wpdb']->query('DELETE FROM wp_thems_payu_payments');")
     mine = make_order(shop, payu)
     payu.notifies = False
     payu.pay(mine)
     shop.reconcile()
-    assert words not in read(owner, f"{shop.url}/wp-admin/"), "one may still be on its way"
+    assert words not in read(owner, f"{shop.url}/wp-admin/"), "the notification may still arrive"
     shop.ask("$GLOBALS['wpdb']->query('UPDATE wp_thems_payu_payments SET created_at = created_at - 3600');")
     assert words in read(owner, f"{shop.url}/wp-admin/")
     assert payu.notify(mine) == 200
     assert words not in read(owner, f"{shop.url}/wp-admin/")
 
 
-def test_buyers_are_spoken_to_in_their_language(shop: Shop) -> None:
+def test_messages_for_buyers_are_translated(shop: Shop) -> None:
     packs = shop.home / "site" / "wp-content" / "languages"
     packs.mkdir(exist_ok=True)
-    for locale, _ in LANGUAGES:  # a shop has WordPress' own in the same language
+    for locale, _ in LANGUAGES:  # a real shop has WordPress' language pack for its locale
         (packs / f"{locale}.l10n.php").write_text("<?php return ['messages' => []];")
     code = "return array_map(fn($to) => [switch_to_locale($to), __($given[1], 'thems-payu')][1], $given[0]);"
-    said = shop.ask(code, [[locale for locale, _ in LANGUAGES], UNPAID])
-    assert [text[: len(words)] for text, (_, words) in zip(said, LANGUAGES, strict=True)] == [w for _, w in LANGUAGES]
+    texts = shop.ask(code, [[locale for locale, _ in LANGUAGES], UNPAID])
+    assert [text[: len(words)] for text, (_, words) in zip(texts, LANGUAGES, strict=True)] == [w for _, w in LANGUAGES]
 
 
-def test_removing_the_plugin_leaves_orders_and_books_alone(shop: Shop, payu: PayU) -> None:
+def test_removing_the_plugin_keeps_orders_and_payments(shop: Shop, payu: PayU) -> None:
     make_order(shop, payu)
     left, fewer, payments = shop.ask(UNINSTALL)
     assert left == ["thems_payu_schema"]

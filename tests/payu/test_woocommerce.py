@@ -1,4 +1,4 @@
-"""What WooCommerce does with orders while their money is on its way, and what the shop's staff sees of it."""
+"""WooCommerce orders with pending payments, refunds and held payments, and the notices that staff see."""
 
 import html
 import json
@@ -16,7 +16,7 @@ from thems_jobs import resources
 from thems_jobs.ops.shop.php_scripts import build_php_script
 
 pytestmark = pytest.mark.woocommerce
-# All have waited too long for their money, and nobody can ask PayU about the last one.
+# All these orders are overdue for payment. PayU cannot be queried about the last one.
 OLD = """global $wpdb;
 foreach ($given as $id) {
     $wpdb->update("{$wpdb->prefix}wc_orders", ['date_updated_gmt' => '2026-01-01'], ['id' => $id]);
@@ -37,7 +37,7 @@ def notes(shop: Shop, order: dict[str, Any]) -> str:
 
 
 def become(shop: Shop, order: dict[str, Any], new: str) -> None:
-    """Somebody gives the order another status by hand."""
+    """Change the order's status manually."""
     shop.ask("wc_get_order($given[0])->update_status($given[1]);", [number(order), new])
 
 
@@ -55,7 +55,7 @@ def test_money_for_a_cancelled_order_is_found_and_shown(shop: Shop, payu: PayU) 
     before = state(shop, order)
     payu.pay(mine)
     assert payu.answers == [200]
-    assert state(shop, order) == before, "nothing is sold that may be gone"
+    assert state(shop, order) == before, "the items may be out of stock by now"
     assert problems(shop, order) == ["canceled"]
     staff = shop.administrator()
     seen = staff.get(f"{shop.url}/wp-admin/", timeout=120).text
@@ -72,7 +72,7 @@ def test_a_cancelled_order_cannot_be_paid_any_more(shop: Shop, payu: PayU) -> No
     assert status(shop, payu.orders[mine]) == "cancelled"
 
 
-def test_payu_is_asked_before_an_order_is_cancelled_for_want_of_money(shop: Shop, payu: PayU) -> None:
+def test_payu_is_queried_before_an_unpaid_order_is_cancelled(shop: Shop, payu: PayU) -> None:
     paid, paying, left, unknown = (payu.orders[make_order(shop, payu)] for _ in range(4))
     payu.notifies = False
     paid["status"], paying["status"] = "COMPLETED", "PENDING"
@@ -95,7 +95,7 @@ def test_an_order_that_changed_after_the_buyer_went_to_pay(shop: Shop, payu: Pay
     assert status(shop, less) == "processing"
 
 
-def test_payu_itself_says_that_another_amount_was_paid(shop: Shop, payu: PayU) -> None:
+def test_a_different_amount_confirmed_by_payu_puts_the_order_on_hold(shop: Shop, payu: PayU) -> None:
     order = payu.orders[make_order(shop, payu)]
     order["totalAmount"] = "100"
     payu.pay(order["orderId"])
@@ -104,7 +104,7 @@ def test_payu_itself_says_that_another_amount_was_paid(shop: Shop, payu: PayU) -
     assert problems(shop, order) == ["amount"]
 
 
-def test_who_pays_again_cannot_pay_twice_unnoticed(shop: Shop, payu: PayU) -> None:
+def test_a_double_payment_is_detected(shop: Shop, payu: PayU) -> None:
     first = make_order(shop, payu)
     order_id = number(payu.orders[first])
     again = "return WC()->payment_gateways()->payment_gateways()['thems_payu']->process_payment($given)['redirect'];"
@@ -116,10 +116,10 @@ def test_who_pays_again_cannot_pay_twice_unnoticed(shop: Shop, payu: PayU) -> No
     payu.pay(second)
     before = state(shop, payu.orders[second])
     assert before.status == "processing"
-    payu.become(first, "COMPLETED")  # a bank that does not know that it was cancelled
+    payu.become(first, "COMPLETED")  # the bank completes the cancelled payment anyway
     assert state(shop, payu.orders[second]) == before
     assert problems(shop, payu.orders[first]) == ["twice"]
-    assert "order-received" in shop.ask(again, order_id), "a paid order is not paid once more"
+    assert "order-received" in shop.ask(again, order_id), "a paid order cannot be paid again"
 
 
 def test_a_payment_that_expires_can_be_made_again(shop: Shop, payu: PayU) -> None:
@@ -148,7 +148,7 @@ def test_another_plugin_dies_while_the_order_becomes_paid(shop: Shop, payu: PayU
     assert state(shop, order).stock == before.stock - 1
 
 
-def test_a_plugin_closes_the_interface_to_strangers(shop: Shop, payu: PayU) -> None:
+def test_notifications_arrive_if_a_plugin_restricts_the_rest_api(shop: Shop, payu: PayU) -> None:
     order = payu.orders[make_order(shop, payu)]
     guard = shop.home / "site" / "wp-content" / "mu-plugins" / "guard.php"
     guard.parent.mkdir(exist_ok=True)
@@ -189,12 +189,12 @@ def paid_order(shop: Shop, payu: PayU, **how: Any) -> dict[str, Any]:
     return order
 
 
-def test_refunds_of_the_shop(shop: Shop, payu: PayU) -> None:
+def test_refunds_from_the_shop_reach_payu(shop: Shop, payu: PayU) -> None:
     order = paid_order(shop, payu)
     mine, order_id = order["orderId"], number(order)
     for amount in ("0", "1.005", "59.01", "-1"):
         assert shop.ask(REFUND, [order_id, amount]) != "done", amount
-    payu.moods.append("broken")
+    payu.faults.append("broken")
     assert "PayU did not respond" in shop.ask(REFUND, [order_id, "9"])
     assert mine not in payu.refunds
     assert shop.ask(REFUNDED, order_id) == [0, 0, "processing"]
@@ -213,11 +213,11 @@ def test_refunds_of_the_shop(shop: Shop, payu: PayU) -> None:
 def test_two_refunds_at_the_same_moment(shop: Shop, payu: PayU) -> None:
     order = paid_order(shop, payu)
     with ThreadPoolExecutor(2) as pool:
-        said = [*pool.map(lambda _: shop.ask(REFUND, [number(order), "40"]), range(2))]
+        results = [*pool.map(lambda _: shop.ask(REFUND, [number(order), "40"]), range(2))]
     paid_back = [refund["amount"] for refund in payu.refunds.get(order["orderId"], [])]
-    assert paid_back == ["4000"] * said.count("done")
+    assert paid_back == ["4000"] * results.count("done")
     assert len(paid_back) < 2
-    assert shop.ask(REFUNDED, number(order))[0] == 40 * len(paid_back), "the books say the same"
+    assert shop.ask(REFUNDED, number(order))[0] == 40 * len(paid_back), "the shop and PayU disagree"
 
 
 def test_refunds_from_payus_panel_appear_once(shop: Shop, payu: PayU) -> None:
@@ -230,10 +230,10 @@ def test_refunds_from_payus_panel_appear_once(shop: Shop, payu: PayU) -> None:
     assert shop.ask(REFUNDED, number(order)) == [59, 2, "refunded"]
 
 
-# --- shops that collect later -----------------------------------------------------------------------------------------
+# --- delayed capture -------- -----------------------------------------------------------------------------------------
 
 
-def test_held_money_is_collected_when_the_order_goes_on(shop: Shop, payu: PayU) -> None:
+def test_a_held_payment_is_captured_when_the_order_is_processed(shop: Shop, payu: PayU) -> None:
     order = paid_order(shop, payu, currency="PLN")
     assert status(shop, order) == "on-hold"
     assert "PayU holds 59.00 PLN" in notes(shop, order)
@@ -245,49 +245,49 @@ def test_held_money_is_collected_when_the_order_goes_on(shop: Shop, payu: PayU) 
     assert shop.ask("return wc_get_order($given)->get_transaction_id();", number(order)) == order["orderId"]
 
 
-def test_held_money_goes_back_when_the_order_is_cancelled(shop: Shop, payu: PayU) -> None:
+def test_a_held_payment_is_released_when_the_order_is_cancelled(shop: Shop, payu: PayU) -> None:
     order = paid_order(shop, payu, currency="PLN")
     become(shop, order, "cancelled")
     assert order["status"] == "CANCELED"
 
 
-def from_web_machine(shop: Shop, script: str, asked: dict[str, Any]) -> dict[str, Any]:
-    """Return what a program in resources/web says where the shop is."""
+def run_web_script(shop: Shop, script: str, asked: dict[str, Any]) -> dict[str, Any]:
+    """Run a script from resources/web against the shop and return its JSON output."""
     text = resources.find_resource("web", script).read_text().replace("/srv/shop/current", str(shop.home / "site"))
     done = subprocess.run(["php"], input=build_php_script(text, asked), capture_output=True, text=True)
-    told: dict[str, Any] = json.loads(done.stdout)
-    return told
+    result: dict[str, Any] = json.loads(done.stdout)
+    return result
 
 
-def test_zabbix_hears_when_the_last_order_came_and_which_actions_are_late(shop: Shop, payu: PayU) -> None:
+def test_zabbix_gets_the_last_order_time_and_overdue_actions(shop: Shop, payu: PayU) -> None:
     now = int(time.time())
-    before = from_web_machine(shop, "pulse.php", {"since": now - 3600})
+    before = run_web_script(shop, "pulse.php", {"since": now - 3600})
     payu.pay(make_order(shop, payu))
-    after = from_web_machine(shop, "pulse.php", {"since": now - 3600})
+    after = run_web_script(shop, "pulse.php", {"since": now - 3600})
     assert sum(orders for _, orders in after["hours"]) == sum(orders for _, orders in before["hours"]) + 1
     assert now <= after["last"] <= time.time()
-    shop.ask("as_schedule_single_action(time() - 3600, 'nobody_does_this');")
-    late = from_web_machine(shop, "pulse.php", {"since": now})
+    shop.ask("as_schedule_single_action(time() - 3600, 'no_such_action');")
+    late = run_web_script(shop, "pulse.php", {"since": now})
     assert late["late"] == after["late"] + 1
     assert 0 < late["late_since"] <= now - 3500
 
 
-def test_the_day_s_page_has_the_turnover_what_was_sold_and_hangs(shop: Shop, payu: PayU) -> None:
-    """As the job daily-report asks, on a web machine, while statistics may be twelve hours behind."""
+def test_the_daily_report_has_revenue_sales_and_stuck_payments(shop: Shop, payu: PayU) -> None:
+    """Query as daily-report does on a web server. WooCommerce's own statistics may lag by twelve hours."""
     page = shop.ask("return wp_make_link_relative(get_permalink(wc_get_product_id_by_sku('scarf')));")
 
-    def told() -> dict[str, Any]:
+    def sales() -> dict[str, Any]:
         now = int(time.time())
         asked = {
             "spans": [[now - 86_400, now + 60], [now - 172_800, now - 86_400]],
             "paths": [page, "/no-such-page/", "/"],
         }
-        return from_web_machine(shop, "sales.php", asked)
+        return run_web_script(shop, "sales.php", asked)
 
-    before, mine = told(), make_order(shop, payu, number=2)
+    before, mine = sales(), make_order(shop, payu, number=2)
     payu.pay(mine)
-    make_order(shop, payu)  # and not paid
-    after = told()
+    make_order(shop, payu)  # left unpaid
+    after = sales()
     assert after["spans"][0]["orders"] == before["spans"][0]["orders"] + 1
     assert after["spans"][0]["turnover"] == before["spans"][0]["turnover"] + 2 * 59
     assert after["spans"][1] == {"orders": 0, "turnover": 0, "foreign": 0}
@@ -295,7 +295,7 @@ def test_the_day_s_page_has_the_turnover_what_was_sold_and_hangs(shop: Shop, pay
     assert "/no-such-page/" not in after["pages"]
     assert after["pages"][page]["sold"] == before["pages"][page]["sold"] + 2
     shop.ask("wc_create_refund(['order_id' => $given, 'amount' => 59]);", number(payu.orders[mine]))
-    assert told()["spans"][0]["turnover"] == before["spans"][0]["turnover"] + 59
+    assert sales()["spans"][0]["turnover"] == before["spans"][0]["turnover"] + 59
     shop.ask("$GLOBALS['wpdb']->query(\"UPDATE wp_thems_payu_payments SET problem = 'x' ORDER BY id DESC LIMIT 1\");")
     shop.reconcile()
-    assert told()["hanging"] == before["hanging"] + 1
+    assert sales()["hanging"] == before["hanging"] + 1

@@ -20,5 +20,5 @@ def found() -> dict[ConformanceCheck, str]:
 
 
 @pytest.mark.parametrize("promise", ALL_CHECKS, ids=lambda promise: promise.name)
-def test_the_endpoint_passes_the_conformance_check(promise: ConformanceCheck, found: dict[ConformanceCheck, str]) -> None:
+def test_the_endpoint_conforms(promise: ConformanceCheck, found: dict[ConformanceCheck, str]) -> None:
     assert not found[promise], f"{found[promise]}; needed for {promise.needed_for}"

@@ -58,7 +58,7 @@ def test_an_event_is_announced_claimed_extended_and_ended_early_beside_cron() ->
         assert shop.web() == 4
 
     assert "web 4 → 2 serving" in shop.run(end="gala", by="bert").message
-    assert "there is no claim gala" in shop.run(end="gala", by="bert").message
+    assert "no claim is named gala" in shop.run(end="gala", by="bert").message
     assert shop.cron(gala).message == "Nothing to do: everything is as declared."
     assert shop.web() == 2
 

@@ -64,6 +64,7 @@ def render_renamed() -> str:
         ("Keys of the platform file", ("old", "new"), keys["platform"]),
         ("Keys of the site manifest", ("old", "new"), keys["site"]),
         ("Steps in plans and logs", ("old", "new"), renamed.STEPS.items()),
+        ("Runbook references", ("old", "new"), sorted(renamed.REFERENCES.items())),
     )
     lines = ["# Renamed commands, flags and keys", "", NOTICE, "", "Old commands, flags and keys work, with a warning."]
     for title, header, rows in tables:

@@ -30,18 +30,16 @@ _AT_FDCWD, _MOUNT_ATTR_RDONLY, _PR_SET_NO_NEW_PRIVS = -100, 1, 38
 _MOUNT_SETATTR, _LANDLOCK_CREATE_RULESET, _LANDLOCK_ADD_RULE, _LANDLOCK_RESTRICT_SELF = 442, 444, 445, 446
 _LANDLOCK_WRITES = 0x3FF2  # WRITE_FILE, REMOVE_*, MAKE_* and REFER: version 2 of the interface, Linux 5.19
 _LANDLOCK_TRUNCATE = 0x4000  # version 3
+_LANDLOCK_OF_A_FILE = 0x2 | _LANDLOCK_TRUNCATE  # WRITE_FILE; the other rights apply only to folders
 
 
 def restrict_writes(also: Iterable[str | Path] = ()) -> bool:
-    """Let this thread and its descendants write only to the checkout, temporary directories and the folders in `also`.
+    """Let this thread and its descendants write only to the checkout, temporary directories and the paths in `also`.
 
-    Folders in `also` are created. Return False if the kernel offers no way to do it. This cannot be undone.
+    `also` names existing files and folders. Return False if the kernel offers no way to do it. This cannot be undone.
     """
-    extra = [Path(folder) for folder in also]
-    for folder in extra:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    named = [CHECKOUT, tempfile.gettempdir(), *TEMPORARY, *extra]
-    writable = sorted({Path(folder).resolve() for folder in named if Path(folder).is_dir()})
+    named = [CHECKOUT, tempfile.gettempdir(), *TEMPORARY, *also]
+    writable = sorted({Path(path).resolve() for path in named if Path(path).exists()})
     for restrict in (_mount_read_only, _apply_landlock):
         try:
             restrict(writable)
@@ -92,9 +90,9 @@ def _apply_landlock(writable: list[Path]) -> None:
     version = _call(_LIBC.syscall, _LANDLOCK_CREATE_RULESET, None, 0, 1)
     rights = _LANDLOCK_WRITES | (_LANDLOCK_TRUNCATE if version >= 3 else 0)
     ruleset = _call(_LIBC.syscall, _LANDLOCK_CREATE_RULESET, struct.pack("Q", rights), 8, 0)
-    for folder in (*writable, *KERNEL):
-        opened = os.open(folder, os.O_PATH)
-        _call(_LIBC.syscall, _LANDLOCK_ADD_RULE, ruleset, 1, struct.pack("=Qi", rights, opened), 0)
+    for path in (*writable, *map(Path, KERNEL)):
+        opened, allowed = os.open(path, os.O_PATH), rights if path.is_dir() else rights & _LANDLOCK_OF_A_FILE
+        _call(_LIBC.syscall, _LANDLOCK_ADD_RULE, ruleset, 1, struct.pack("=Qi", allowed, opened), 0)
         os.close(opened)
     _call(_LIBC.prctl, _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
     _call(_LIBC.syscall, _LANDLOCK_RESTRICT_SELF, ruleset, 0)

@@ -1,5 +1,5 @@
-# The usual way, second half: one playbook with pipelining and enough forks, the same roles, then the balancers.
-- name: Configure the machines
+# Plain Ansible, part 2: one playbook with pipelining and enough forks runs the same roles, then adds the backends.
+- name: Configure the VMs
   hosts: web
   become: true
   gather_facts: false
@@ -13,7 +13,7 @@
     - name: Run the roles
       ansible.builtin.include_tasks: "{{ playbooks }}/tasks/bake.yml"
 
-    - name: Configure what differs from machine to machine
+    - name: Configure the per-VM settings
       ansible.builtin.include_role:
         name: web
         tasks_from: converge
@@ -21,7 +21,7 @@
     - name: Apply what changed
       ansible.builtin.meta: flush_handlers
 
-    - name: Check that they are well
+    - name: Check that they are healthy
       ansible.builtin.uri:
         url: http://{{ ansible_host }}:{{ web_port }}/healthz
       register: health
@@ -29,12 +29,12 @@
       retries: 30
       delay: 1
 
-- name: Register the machines
+- name: Register the VMs
   hosts: balancers
   become: true
   gather_facts: false
   tasks:
-    - name: Read the list of servers
+    - name: Read the backend list
       ansible.builtin.command: thems-balancer show
       register: shown
       changed_when: false

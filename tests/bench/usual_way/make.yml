@@ -1,5 +1,5 @@
-# The usual way, first half: community.proxmox as its documentation shows it. Clone, configure, start, in loops.
-- name: Make the machines
+# Plain Ansible, part 1: community.proxmox as documented. Clone, configure and start, each in a loop.
+- name: Create the VMs
   hosts: localhost
   connection: local
   gather_facts: false
@@ -12,7 +12,7 @@
   tasks:
     - name: Clone the template, linked
       community.proxmox.proxmox_kvm:
-        clone: the template  # any word, as its id says which
+        clone: the template  # any text, because vmid selects the template
         vmid: "{{ template_vmid }}"
         newid: "{{ item.vmid }}"
         name: "{{ item.name }}"

@@ -1,4 +1,4 @@
-"""Certificates from an authority: Pebble, the test server of Let's Encrypt, visits a real haproxy."""
+"""The ACME client against Pebble, Let's Encrypt's test server, which sends HTTP-01 challenges to a real HAProxy."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,10 +18,10 @@ pytestmark = [pytest.mark.python313, pytest.mark.timeout(600)]  # without Debian
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AcmeConfig]:
-    """An authority that visits a balancer which knows our account."""
+    """An ACME CA that validates against a load balancer that has the account's thumbprint."""
     folder = tmp_path_factory.mktemp("authority")
     key_file = account_key(folder)
-    (folder / "certificates").mkdir()  # without one, nobody can visit by HTTPS, but the authority comes by HTTP
+    (folder / "certificates").mkdir()  # empty: HTTPS does not work yet, but HTTP-01 does not need it
     balancer = BalancerLab(
         folder, balancer_https_port=free_port(), balancer_certificates=str(folder / "certificates"),
         balancer_acme_thumbprint=compute_thumbprint(AcmeConfig(str(key_file))),
@@ -34,20 +34,20 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AcmeConfig]:
 
 def test_a_certificate_for_all_names(authority: AcmeConfig, tmp_path: Path) -> None:
     names = ("shop.example", "www.shop.example")
-    for _ in range(2):  # the second time, the authority knows us
+    for _ in range(2):  # the second time, the account exists
         (tmp_path / "shop.pem").write_text(request_certificate(authority, names))
         certificate = read_certificate(tmp_path / "shop.pem")
         assert set(certificate.names) == set(names)
         assert certificate.began_at < certificate.ends_at
 
 
-def test_a_name_that_leads_elsewhere_is_named(authority: AcmeConfig) -> None:
+def test_a_domain_that_resolves_elsewhere_is_named(authority: AcmeConfig) -> None:
     with pytest.raises(StepFailed, match=r"elsewhere\.example: .*Each domain must resolve to this platform") as caught:
         request_certificate(authority, ["shop.example", ELSEWHERE])
     assert caught.value.reference == "acme-failed"
 
 
-def test_an_authority_that_is_away_or_has_another_certificate(authority: AcmeConfig) -> None:
+def test_a_ca_that_is_down_or_untrusted_is_unreachable(authority: AcmeConfig) -> None:
     with pytest.raises(Unreachable, match="no valid response"):
         request_certificate(
             AcmeConfig(authority.account_key_file, f"https://127.0.0.1:{free_port()}/dir"), ["shop.example"]

@@ -1,4 +1,4 @@
-"""The list of known holes is loaded when it has changed, and read without holding it in memory."""
+"""The vulnerability feed is downloaded only when it has changed, and parsed as a stream."""
 
 import json
 import os
@@ -21,14 +21,14 @@ pytestmark = pytest.mark.python313
 
 
 def record(title: str, slug: str, first: str, last: str, kind: str = "plugin", **more: object) -> dict[str, object]:
-    """Return a record as the list has it: versions up to `last`, which has the hole, too."""
+    """Return a feed record that affects the versions from `first` to `last`, both included."""
     span = {"from_version": first, "from_inclusive": True, "to_version": last, "to_inclusive": True}
     software = {"type": kind, "name": slug, "slug": slug, "affected_versions": {f"{first} - {last}": span}}
     return {"title": title, "cve": "CVE-2026-1", "software": [software], "informational": False, **more}
 
 
 class Feed:
-    """A server with a list; it tells who has the present one already."""
+    """A feed server that supports conditional requests by ETag."""
 
     def __init__(self) -> None:
         self.records = {
@@ -37,7 +37,7 @@ class Feed:
             "c": record("Hats - A thought", "hats", "*", "*", informational=True),
         }
         self.status, self.sent, self.keys, self.mark = 200, 0, list[str | None](), '"1"'
-        self.half = False  # whether its answers break off
+        self.half = False  # whether responses are truncated
         feed = self
 
         class Answer(BaseHTTPRequestHandler):
@@ -76,21 +76,21 @@ def known(feed: Feed, tmp_path: Path) -> VulnerabilityFeed:
     return VulnerabilityFeed(VulnerabilityFeedConfig(url, str(tmp_path / "key")), tmp_path / "cache")
 
 
-def test_a_shop_is_told_of_its_own_holes(known: VulnerabilityFeed, feed: Feed) -> None:
+def test_only_vulnerabilities_of_the_installed_versions_are_reported(known: VulnerabilityFeed, feed: Feed) -> None:
     known.refresh()
     assert feed.keys == ["Bearer sesame"]
     parts = {
         "plugins/hats": Locked("2.1", "", ""), "wordpress": Locked("6.8.3", "", ""), "themes/hats": Locked("1", "", "")
     }  # fmt: skip
-    holes = known.find([*parts])
-    assert vulnerable_components(parts, holes) == {
+    found = known.find([*parts])
+    assert vulnerable_components(parts, found) == {
         "plugins/hats": "hats 2.1: CVE-2026-1 Hats <= 2.1 - Anybody may read orders"
     }  # fmt: skip
-    assert vulnerable_components({"plugins/hats": Locked("2.1.1", "", "")}, holes) == {}
-    assert vulnerable_components({"wordpress": Locked("6.8.2", "", "")}, holes).keys() == {"wordpress"}
+    assert vulnerable_components({"plugins/hats": Locked("2.1.1", "", "")}, found) == {}
+    assert vulnerable_components({"wordpress": Locked("6.8.2", "", "")}, found).keys() == {"wordpress"}
 
 
-def test_the_list_is_loaded_only_if_it_has_changed(known: VulnerabilityFeed, feed: Feed) -> None:
+def test_the_feed_is_downloaded_only_if_it_has_changed(known: VulnerabilityFeed, feed: Feed) -> None:
     for _ in range(3):
         known.refresh()
     assert feed.sent == 1
@@ -100,32 +100,32 @@ def test_the_list_is_loaded_only_if_it_has_changed(known: VulnerabilityFeed, fee
     feed.mark = ""
     for _ in range(3):
         known.refresh()
-    assert feed.sent == 3, "a server that cannot tell whether it has changed is asked twice a day"
+    assert feed.sent == 3, "without an ETag, the feed is downloaded only twice a day"
 
 
-@pytest.mark.parametrize("trouble", ["away", "half", "no list"])
-def test_while_it_cannot_be_loaded_the_old_one_stays(known: VulnerabilityFeed, feed: Feed, trouble: str) -> None:
+@pytest.mark.parametrize("trouble", ["down", "truncated", "invalid"])
+def test_a_failed_download_keeps_the_cached_feed(known: VulnerabilityFeed, feed: Feed, trouble: str) -> None:
     assert known.get_age_s() == float("inf")
     known.refresh()
     feed.mark = '"2"'
-    feed.status, feed.half = 503 if trouble == "away" else 200, trouble == "half"
-    if trouble == "no list":
+    feed.status, feed.half = 503 if trouble == "down" else 200, trouble == "truncated"
+    if trouble == "invalid":
         feed.records = {"x": {"title": "of something else"}}
-    said = "'software' is missing" if trouble == "no list" else "the vulnerability feed cannot be downloaded"
-    with pytest.raises(Unreachable, match=said):
+    message = "'software' is missing" if trouble == "invalid" else "the vulnerability feed cannot be downloaded"
+    with pytest.raises(Unreachable, match=message):
         known.refresh()
     assert known.find(["plugins/hats"])
     assert known.get_age_s() < 60
 
 
-def test_a_list_of_80_mb_needs_little_memory(feed: Feed, tmp_path: Path) -> None:
-    words = "x" * 4000  # descriptions and references, which nobody needs here
-    feed.records = {str(n): record("A hole", f"hats-{n}", "*", "1", description=words) for n in range(20_000)}
+def test_a_feed_of_80_mb_needs_little_memory(feed: Feed, tmp_path: Path) -> None:
+    words = "x" * 4000  # descriptions and references, which the client discards
+    feed.records = {str(n): record("XSS", f"hats-{n}", "*", "1", description=words) for n in range(20_000)}
     url = f"http://127.0.0.1:{feed.server.server_port}/production"
     code = (
         "import resource, sys; from pathlib import Path; from thems_jobs.clients.advisories import VulnerabilityFeed;"
-        "from thems_jobs.core.schema.platform import Advisories;"
-        "known = VulnerabilityFeed(Advisories(sys.argv[1]), Path(sys.argv[2]));"
+        "from thems_jobs.core.schema.shop import VulnerabilityFeedConfig;"
+        "known = VulnerabilityFeed(VulnerabilityFeedConfig(sys.argv[1]), Path(sys.argv[2]));"
         "before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss; known.refresh();"
         "assert len(known.find(['plugins/hats-7'])) == 1;"
         "print(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before)"

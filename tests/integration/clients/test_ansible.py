@@ -1,4 +1,4 @@
-"""Playbooks run by our client, on this machine itself: results by host, logs, and a quick end."""
+"""The Ansible client on the local host: results per host, logs and cancellation."""
 
 import os
 import signal
@@ -46,13 +46,13 @@ def test_each_host_has_its_own_result(ansible: Ansible, tmp_path: Path) -> None:
     assert "PLAY RECAP" in log
 
 
-def test_a_playbook_that_cannot_run_is_everybodys_trouble(ansible: Ansible, tmp_path: Path) -> None:
+def test_a_playbook_that_cannot_run_fails_on_every_host(ansible: Ansible, tmp_path: Path) -> None:
     errors = ansible.play(write_play(tmp_path, "wrong", "    - no.such.module: {}\n"), HOSTS, HERE)
     assert set(errors) == set(HOSTS)
     assert "no.such.module" in errors["first"]
 
 
-def test_no_secret_of_the_environment_is_written_down(
+def test_no_secret_of_the_environment_is_written_to_disk(
     ansible: Ansible, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SOME_SECRET", "tulip-4711")
@@ -60,8 +60,8 @@ def test_no_secret_of_the_environment_is_written_down(
     assert [path for path in tmp_path.rglob("*") if path.is_file() and "tulip-4711" in path.read_text()] == []
 
 
-def test_no_secret_that_a_role_is_given_is_told(ansible: Ansible, tmp_path: Path) -> None:
-    """The log and the complaint go into the report, which more people may read than the secret."""
+def test_the_secrets_of_a_role_are_redacted(ansible: Ansible, tmp_path: Path) -> None:
+    """The log and the error go into the report, which more people can read than the secret."""
     secret = tmp_path / "password"
     secret.write_text('tulip "4711" \\o/\n')  # the log has it as JSON
     tasks = "    - ansible.builtin.shell: cat {{ thems_x_secrets.it }} >&2; exit 1\n"
@@ -70,7 +70,7 @@ def test_no_secret_that_a_role_is_given_is_told(ansible: Ansible, tmp_path: Path
     assert "tulip" not in (tmp_path / "ansible-loud-1.log").read_text()
 
 
-def test_it_says_where_its_log_is(ansible: Ansible, tmp_path: Path) -> None:
+def test_the_log_hint_says_where_the_log_is(ansible: Ansible, tmp_path: Path) -> None:
     assert "beside the report" in ansible.log_hint
     nowhere = Ansible(Ssh("nobody", tmp_path / "no-key", tmp_path), None, 60)
     assert nowhere.play(write_play(tmp_path, "quiet", "    - ansible.builtin.ping:\n"), HOSTS, HERE) == {}
@@ -78,10 +78,10 @@ def test_it_says_where_its_log_is(ansible: Ansible, tmp_path: Path) -> None:
     assert "--report-dir" in nowhere.log_hint
 
 
-@pytest.mark.parametrize("trouble", ["gone", "hangs"])
-def test_a_folder_for_its_log_that_is_gone_or_hangs_holds_nothing_up(tmp_path: Path, trouble: str) -> None:
+@pytest.mark.parametrize("trouble", ["missing", "hangs"])
+def test_a_missing_or_hanging_log_directory_does_not_block_the_run(tmp_path: Path, trouble: str) -> None:
     logs = tmp_path / "logs"
-    if trouble == "hangs":  # as a share does: whoever opens a pipe that nobody reads waits for ever
+    if trouble == "hangs":  # like a dead network share: opening a pipe that has no reader blocks forever
         logs.mkdir()
         os.mkfifo(logs / "ansible-quiet-1.log")
     ansible = Ansible(Ssh("nobody", tmp_path / "no-key", tmp_path), logs, 60)
@@ -90,9 +90,7 @@ def test_a_folder_for_its_log_that_is_gone_or_hangs_holds_nothing_up(tmp_path: P
 
 
 @pytest.mark.parametrize("locale", ["C", "de_XX.UTF-8"])
-def test_it_runs_whatever_language_the_caller_speaks(
-    ansible: Ansible, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, locale: str
-) -> None:
+def test_it_runs_in_any_locale(ansible: Ansible, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, locale: str) -> None:
     monkeypatch.setenv("LC_ALL", locale)
     assert ansible.play(write_play(tmp_path, "any", "    - ansible.builtin.ping:\n"), HOSTS, HERE) == {}
 
@@ -121,8 +119,8 @@ def processes_with(mark: str) -> list[str]:
 @pytest.mark.parametrize(
     ("name", "end"), [("sleep", "cancel"), ("sleep", "limit"), ("sleep", "kill"), ("bake", "cancel"), ("bake", "kill")]
 )
-def test_it_ends_soon_and_leaves_no_process(tmp_path: Path, name: str, end: str) -> None:
-    """What bakes keeps processes of its own between two tasks."""
+def test_it_stops_promptly_and_leaves_no_process(tmp_path: Path, name: str, end: str) -> None:
+    """The `bake` playbook keeps its own processes running between tasks."""
     play = write_play(tmp_path, name, "    - ansible.builtin.command: sleep 100\n")
     script = f"""
 import sys, threading
@@ -142,10 +140,10 @@ print(ansible.play({play!r}, {HOSTS!r}, {HERE!r}), flush=True)
     )  # fmt: skip
     assert process.stdin
     assert process.stdout
-    sleepers = 1 if name == "bake" else 2  # the same Python works for both hosts, as both are this machine
+    sleepers = 1 if name == "bake" else 2  # both hosts are local, so they share one Python process
     eventually(
         lambda: sum(line.startswith("sleep 100") for line in processes_with(mark)) == sleepers,
-        "nobody sleeps",
+        "the sleep tasks did not start",
         within_s=60,
     )
     if end == "cancel":
@@ -157,5 +155,5 @@ print(ansible.play({play!r}, {HOSTS!r}, {HERE!r}), flush=True)
 
 
 def left(mark: str, name: str) -> list[str]:
-    """Return what is left of Ansible. While it bakes, a command is its machine's, here this one's, and may go on."""
+    """Return Ansible's remaining processes. In `bake`, a command belongs to the target host and may keep running."""
     return [line for line in processes_with(mark) if name != "bake" or not line.startswith("sleep 100")]

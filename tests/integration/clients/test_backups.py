@@ -1,6 +1,6 @@
-"""The backup folder: what counts as a copy, what is left of one that was broken off, and how many are kept.
+"""The backup directory: which files count as a backup, cleanup after an interruption, and retention.
 
-What gives the data is a real process; only that it is reached by SSH is left out.
+The data comes from a real process. Only SSH is omitted.
 """
 
 import hashlib
@@ -27,18 +27,18 @@ from thems_jobs.errors import StepFailed, Transient, Unreachable
 
 KEEP = RetentionPolicy()
 UUID = "6c1d5a34-c9e1-11f0-9f5b-0242ac110002"
-TOLD = {"member": "shop-db-3", "uuid": UUID, "seqno": 41, "version": "10.11.6", "stopped": False}
+METADATA = {"member": "shop-db-3", "uuid": UUID, "seqno": 41, "version": "10.11.6", "stopped": False}
 
 
-def giving(script: str) -> Callable[[], "subprocess.Popen[bytes]"]:
-    """Given a shell script, return what begins it as a copy is begun."""
+def source(script: str) -> Callable[[], "subprocess.Popen[bytes]"]:
+    """Return a function that starts a shell script as the source of a backup."""
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     return lambda: subprocess.Popen(["sh", "-c", script], **pipes)  # type: ignore[call-overload,no-any-return]
 
 
-def whole(megabytes: int = 3, **changes: object) -> str:
-    """Return a script that gives so much data, and its note as the last of several lines."""
-    note = json.dumps(TOLD | changes)
+def complete_backup(megabytes: int = 3, **changes: object) -> str:
+    """Return a script that writes this much data, with the backup metadata as the last line of stderr."""
+    note = json.dumps(METADATA | changes)
     return f"echo '{{\"scratch\": 1}}' >&2; head -c {megabytes}M /dev/zero; echo '{note}' >&2"
 
 
@@ -56,23 +56,23 @@ def names(folder: Path) -> list[str]:
 
 
 def put(folder: Path, member: str, day: int, year: int = 2026) -> str:
-    """Put a whole copy of a day of the past, or of another year, into the folder; return its name."""
+    """Create a complete backup dated `day` January of `year`; return its name."""
     name = f"{member}-{year}01{day:02}T000000Z"
     (folder / f"{name}.tar.gz").write_bytes(b"old")
-    note = TOLD | {"member": member, "bytes": 3, "at": f"{year}-01-{day:02}T00:00:00Z"}
+    note = METADATA | {"member": member, "bytes": 3, "at": f"{year}-01-{day:02}T00:00:00Z"}
     (folder / f"{name}.json").write_text(json.dumps(note))
     return name
 
 
-def test_a_copy_stands_there_whole_with_its_note_and_for_nobody_else(folder: Path) -> None:
+def test_a_backup_is_saved_with_its_metadata_and_only_its_owner_can_read_it(folder: Path) -> None:
     began = time.time()
-    saved = backups(folder).save("shop-db-3", giving(whole()))
+    saved = backups(folder).save("shop-db-3", source(complete_backup()))
     path = Path(saved.path)
     assert saved == Backup(saved.at, "shop-db-3", UUID, 41, str(path))
     assert began - 1 <= saved.at <= time.time()
     assert names(folder) == [path.with_suffix("").stem + ".json", path.name]
     note = json.loads(path.with_name(path.with_suffix("").stem + ".json").read_text())
-    assert {key: note[key] for key in TOLD} == TOLD
+    assert {key: note[key] for key in METADATA} == METADATA
     assert (note["bytes"], note["sha256"]) == (3 << 20, hashlib.sha256(bytes(3 << 20)).hexdigest())
     assert path.stat().st_size == note["bytes"]
     assert {oct(entry.stat().st_mode & 0o777) for entry in folder.iterdir()} == {"0o600"}
@@ -85,7 +85,6 @@ def test_a_copy_stands_there_whole_with_its_note_and_for_nobody_else(folder: Pat
     [
         ('echo \'{"error": "the database is running"}\' >&2; exit 9', Transient, "the database is running"),
         ('head -c 2M /dev/zero; echo \'{"error": "tar exited with 2"}\' >&2; exit 11', StepFailed, "tar exited"),
-        ("echo 'usage: thems-galera' >&2; exit 2", StepFailed, "older version"),
         (
             "head -c 2M /dev/zero; echo 'Connection reset' >&2; exit 255",
             Unreachable,
@@ -96,30 +95,28 @@ def test_a_copy_stands_there_whole_with_its_note_and_for_nobody_else(folder: Pat
         ("head -c 2M /dev/zero", StepFailed, "without metadata"),
     ],
 )
-def test_nothing_remains_of_a_copy_that_was_not_given_whole(
-    script: str, kind: type[Exception], words: str, folder: Path
-) -> None:
+def test_an_incomplete_backup_leaves_no_files(script: str, kind: type[Exception], words: str, folder: Path) -> None:
     with pytest.raises(kind, match=words):
-        backups(folder).save("shop-db-3", giving(script))
+        backups(folder).save("shop-db-3", source(script))
     assert names(folder) == []
     assert backups(folder).find_latest() is None
 
 
 @pytest.mark.load_sensitive(reason="a process that gets no CPU for 2 s looks like a stalled backup")
-def test_a_copy_that_does_not_get_on_is_given_up_and_one_that_says_so_is_not(folder: Path) -> None:
+def test_a_stalled_backup_is_aborted_but_one_that_reports_progress_is_not(folder: Path) -> None:
     slowly = "for n in 1 2 3 4 5 6; do sleep 0.4; echo working >&2; done; "
-    backups(folder, stalled_s=2).save("shop-db-3", giving(slowly + whole()))
+    backups(folder, stalled_s=2).save("shop-db-3", source(slowly + complete_backup()))
     with pytest.raises(StepFailed, match="made no progress for 3 s, after 2 MiB") as caught:
-        backups(folder, stalled_s=3).save("shop-db-2", giving("head -c 2M /dev/zero; exec sleep 60"))
+        backups(folder, stalled_s=3).save("shop-db-2", source("head -c 2M /dev/zero; exec sleep 60"))
     assert caught.value.reference == "backup-failed"
     assert len(names(folder)) == 2
 
 
-def test_a_cancelled_copy_ends_at_once_and_the_process_with_it(folder: Path) -> None:
+def test_a_cancelled_backup_ends_at_once_and_the_process_with_it(folder: Path) -> None:
     client, begun = backups(folder), list[subprocess.Popen[bytes]]()
 
     def begin() -> "subprocess.Popen[bytes]":
-        begun.append(giving("head -c 1M /dev/zero; exec sleep 60")())
+        begun.append(source("head -c 1M /dev/zero; exec sleep 60")())
         threading.Timer(0.3, client.cancel).start()
         return begun[0]
 
@@ -133,54 +130,54 @@ def test_a_cancelled_copy_ends_at_once_and_the_process_with_it(folder: Path) -> 
     assert client.in_progress == frozenset()
 
 
-def test_what_a_killed_run_leaves_counts_for_nothing_and_goes_with_the_next_copy(folder: Path) -> None:
+def test_leftovers_of_a_killed_run_are_ignored_and_the_next_backup_deletes_them(folder: Path) -> None:
     code = (
         "import sys; from pathlib import Path;"
         "from tests.integration.clients.test_backups import *; "
-        "backups(Path(sys.argv[1])).save('shop-db-2', giving('head -c 1M /dev/zero; exec sleep 60'))"
+        "backups(Path(sys.argv[1])).save('shop-db-2', source('head -c 1M /dev/zero; exec sleep 60'))"
     )
     run = subprocess.Popen([sys.executable, "-c", code, folder])
-    eventually(lambda: [n for n in names(folder) if n.endswith(".partial")], "no copy was begun", 20)
+    eventually(lambda: [n for n in names(folder) if n.endswith(".partial")], "no backup was started", 20)
     other = backups(folder)
-    other.save("shop-db-3", giving(whole()))
-    assert len([name for name in names(folder) if name.endswith(".partial")]) == 1, "one that is under way was removed"
+    other.save("shop-db-3", source(complete_backup()))
+    assert len([name for name in names(folder) if name.endswith(".partial")]) == 1, "a running backup was deleted"
     run.send_signal(signal.SIGKILL)
     run.wait()
-    (folder / "shop-db-1-20260101T000000Z.json").write_text("{}")  # its copy was not renamed any more
+    (folder / "shop-db-1-20260101T000000Z.json").write_text("{}")  # killed before the archive was renamed
     newest = other.find_latest()
     assert isinstance(newest, Backup)
     assert newest.member == "shop-db-3"
-    eventually(lambda: time.time() > newest.at + 1, "the clock stands still", 5)  # names have seconds
-    other.save("shop-db-3", giving(whole()))
+    eventually(lambda: time.time() > newest.at + 1, "the clock stands still", 5)  # names have a resolution of 1 s
+    other.save("shop-db-3", source(complete_backup()))
     assert {name.partition("-2")[0] for name in names(folder)} == {"shop-db-3"}
     assert len(names(folder)) == 4
 
 
-def test_the_newest_are_kept_and_what_is_not_ours_is_left_alone(folder: Path) -> None:
+def test_the_newest_are_kept_and_unrelated_files_are_left_alone(folder: Path) -> None:
     folder.mkdir()
     old = [put(folder, f"shop-db-{day % 3 + 1}", day) for day in range(1, 6)]
     others = [put(folder, "shop-eu-db-1", 1), put(folder, "other-db-1", 2)]
     (folder / "notes.txt").write_text("by a person")
     with pytest.raises(StepFailed):
-        backups(folder, keep=RetentionPolicy(2, 0, 0, 0)).save("shop-db-3", giving("exit 11"))
-    assert len(names(folder)) == 15, "a copy went before the new one was whole"
-    saved = backups(folder, keep=RetentionPolicy(2, 0, 0, 0)).save("shop-db-3", giving(whole()))
+        backups(folder, keep=RetentionPolicy(2, 0, 0, 0)).save("shop-db-3", source("exit 11"))
+    assert len(names(folder)) == 15, "a backup was deleted before the new one was complete"
+    saved = backups(folder, keep=RetentionPolicy(2, 0, 0, 0)).save("shop-db-3", source(complete_backup()))
     kept = {old[-1], *others, Path(saved.path).name.removesuffix(".tar.gz")}
     assert set(names(folder)) == {f"{name}{kind}" for name in kept for kind in (".tar.gz", ".json")} | {"notes.txt"}
 
 
-def test_a_copy_that_a_wrong_clock_dated_later_than_now_comes_after_all_others(folder: Path) -> None:
+def test_a_backup_dated_in_the_future_ranks_below_all_others(folder: Path) -> None:
     folder.mkdir()
     later = put(folder, "shop-db-1", 1, year=2199)
     before = backups(folder).find_latest()
     assert isinstance(before, Backup)
-    assert Path(before.path).name == f"{later}.tar.gz", "it is one all the same"
-    saved = backups(folder, keep=RetentionPolicy(1, 0, 0, 0)).save("shop-db-3", giving(whole()))
+    assert Path(before.path).name == f"{later}.tar.gz", "it still counts as a backup"
+    saved = backups(folder, keep=RetentionPolicy(1, 0, 0, 0)).save("shop-db-3", source(complete_backup()))
     assert backups(folder).find_latest() == saved
     assert {name.partition(".")[0] for name in names(folder)} == {Path(saved.path).name.partition(".")[0]}
 
 
-def test_a_copy_that_was_cut_short_or_has_no_note_does_not_count(folder: Path) -> None:
+def test_a_backup_that_is_truncated_or_has_no_metadata_does_not_count(folder: Path) -> None:
     folder.mkdir()
     first, second, third = (put(folder, "shop-db-1", day) for day in (1, 2, 3))
     (folder / f"{third}.tar.gz").write_bytes(b"o")
@@ -190,84 +187,84 @@ def test_a_copy_that_was_cut_short_or_has_no_note_does_not_count(folder: Path) -
     assert Path(newest.path).name == f"{first}.tar.gz"
 
 
-def test_a_folder_that_cannot_be_used_is_said_before_and_while_it_is_tried(tmp_path: Path) -> None:
+def test_an_unusable_directory_is_reported_when_listing_and_when_saving(tmp_path: Path) -> None:
     missing = tmp_path / "not" / "mounted"
-    told = backups(missing).find_latest()
-    assert isinstance(told, Unknown)
-    assert "does not exist" in told.reason
+    latest = backups(missing).find_latest()
+    assert isinstance(latest, Unknown)
+    assert "does not exist" in latest.reason
     file = tmp_path / "file"
     file.write_text("")
     for folder in (missing, file):
         with pytest.raises(StepFailed) as caught:
-            backups(folder).save("shop-db-3", giving(whole()))
+            backups(folder).save("shop-db-3", source(complete_backup()))
         assert (caught.value.reference, caught.value.subject) == ("backup-folder", str(folder))
 
 
 @pytest.fixture
 def hanging(folder: Path) -> Iterator[Callable[[], None]]:
-    """A pipe that nobody writes into holds whoever opens it, as a share does whose server is away; return its end."""
+    """Block readers on a pipe without a writer, like a dead network share; yield a function that unblocks them."""
     folder.mkdir()
     note = folder / f"{put(folder, 'shop-db-1', 1)}.json"
-    said = note.read_text()
+    text = note.read_text()
     note.unlink()
     os.mkfifo(note)
 
     def end() -> None:
         if note.is_fifo():
-            note.write_text(said)  # whoever waits for it goes on
+            note.write_text(text)  # unblocks the reader
             note.unlink()
-            note.write_text(said)
+            note.write_text(text)
 
     yield end
     end()
 
 
-def test_a_share_that_hangs_is_said_and_waited_for_once(folder: Path, hanging: Callable[[], None]) -> None:
+def test_a_share_that_hangs_is_reported_and_waited_for_once(folder: Path, hanging: Callable[[], None]) -> None:
     client = Backups(Folder(folder), "shop-db-", KEEP, timeout_s=0.5)
     began = time.monotonic()
     for _ in range(20):
-        told = client.find_latest()
-        assert isinstance(told, Unknown)
-        assert "did not respond within 0.5 s" in told.reason
+        latest = client.find_latest()
+        assert isinstance(latest, Unknown)
+        assert "did not respond within 0.5 s" in latest.reason
     assert time.monotonic() - began < 20 * 0.5
     with pytest.raises(StepFailed, match="did not respond") as caught:
-        client.save("shop-db-3", giving(whole()))
+        client.save("shop-db-3", source(complete_backup()))
     assert caught.value.reference == "backup-folder"
     assert client.estimate_shortfall() == 0
     hanging()
-    eventually(lambda: isinstance(client.find_latest(), Backup), "it hangs for ever", 5)
+    eventually(lambda: isinstance(client.find_latest(), Backup), "it hangs forever", 5)
 
 
-def test_two_weeks_of_copies_that_will_not_fit_are_known_before(folder: Path) -> None:
+def test_a_lack_of_space_for_two_weeks_of_backups_is_predicted(folder: Path) -> None:
     folder.mkdir()
     name = put(folder, "shop-db-1", 1)
     client = backups(folder)
     assert client.estimate_shortfall() == 0
     size = shutil.disk_usage(folder).total
     with (folder / f"{name}.tar.gz").open("wb") as file:
-        file.truncate(size)  # without a single block
-    (folder / f"{name}.json").write_text(json.dumps(TOLD | {"bytes": size, "at": "2026-01-01T00:00:00Z"}))
+        file.truncate(size)  # a sparse file
+    (folder / f"{name}.json").write_text(json.dumps(METADATA | {"bytes": size, "at": "2026-01-01T00:00:00Z"}))
     assert 13 * size <= client.estimate_shortfall() <= 14 * size
 
 
-def test_whoever_looks_while_another_does_gets_the_same_answer(folder: Path, hanging: Callable[[], None]) -> None:
-    """As a run that looks does, while a backup begins on a share that is slow."""
+def test_concurrent_queries_get_the_same_result(folder: Path, hanging: Callable[[], None]) -> None:
+    """This happens when a run observes the platform while a backup starts on a slow share."""
     client = Backups(Folder(folder), "shop-db-", KEEP, timeout_s=60)
     with ThreadPoolExecutor() as threads:
-        looks = [threads.submit(client.find_latest) for _ in range(2)]
-        done, _ = wait(looks, timeout=1, return_when=FIRST_COMPLETED)
+        queries = [threads.submit(client.find_latest) for _ in range(2)]
+        done, _ = wait(queries, timeout=1, return_when=FIRST_COMPLETED)
         hanging()
         assert not done, "one did not wait"
-        assert [isinstance(look.result(), Backup) for look in looks] == [True, True]
+        assert [isinstance(query.result(), Backup) for query in queries] == [True, True]
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small file system needs root")
-def test_a_full_disk_is_said_and_nothing_remains(folder: Path) -> None:
+def test_a_full_disk_is_reported_and_nothing_remains(folder: Path) -> None:
     folder.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "tmpfs", folder], check=True)
     try:
         with pytest.raises(StepFailed, match="it is full") as caught:
-            backups(folder).save("shop-db-3", giving(whole(5)))
+            backups(folder).save("shop-db-3", source(complete_backup(5)))
         assert caught.value.reference == "backup-folder"
         assert names(folder) == []
     finally:

@@ -1,4 +1,4 @@
-"""Copies of all data in a bucket of a real SeaweedFS: sealed on the way there, opened on the way back."""
+"""Backups in a bucket of a real SeaweedFS: encrypted on upload, decrypted on download."""
 
 import shutil
 import subprocess
@@ -9,7 +9,7 @@ from pathlib import Path
 import pyrage
 import pytest
 
-from tests.integration.clients.test_backups import KEEP, UUID, giving, whole
+from tests.integration.clients.test_backups import KEEP, UUID, complete_backup, source
 from tests.support.s3_server import login, s3_server, store_in
 from thems_jobs.clients.backups import Backups, Bucket
 from thems_jobs.clients.s3 import Objects
@@ -27,8 +27,8 @@ def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 @dataclass
-class Kept:
-    """One test's bucket, and the key of its copies."""
+class BucketSetup:
+    """One test's bucket and its encryption key."""
 
     endpoint: str
     folder: Path
@@ -51,28 +51,28 @@ class Kept:
         return sorted(str(found.object_name) for found in login(self.endpoint, "thems").list_objects(self.bucket))
 
 
-def test_a_copy_is_sealed_in_the_bucket_and_comes_back_as_it_was(endpoint: str, tmp_path: Path) -> None:
-    kept = Kept(endpoint, tmp_path, "sealed")
-    assert kept.backups().find_latest() is None
-    saved = kept.backups().save("shop-db-3", giving(whole()))
+def test_a_backup_is_encrypted_in_the_bucket_and_reads_back_unchanged(endpoint: str, tmp_path: Path) -> None:
+    setup = BucketSetup(endpoint, tmp_path, "sealed")
+    assert setup.backups().find_latest() is None
+    saved = setup.backups().save("shop-db-3", source(complete_backup()))
     assert (saved.member, saved.uuid, saved.seqno) == ("shop-db-3", UUID, 41)
     assert saved.path == f"s3://sealed/{saved.name}.tar.gz.age"
-    assert kept.names() == [f"{saved.name}.json", f"{saved.name}.tar.gz.age"]
-    assert kept.backups().find_latest() == saved
-    with kept.backups().open_backup(saved) as content:
+    assert setup.names() == [f"{saved.name}.json", f"{saved.name}.tar.gz.age"]
+    assert setup.backups().find_latest() == saved
+    with setup.backups().open_backup(saved) as content:
         assert content.read() == bytes(3 << 20)
-    sealed = login(endpoint, "thems").get_object("sealed", f"{saved.name}.tar.gz.age").read()
-    assert sealed.startswith(b"age-encryption.org/v1")
-    assert bytes(100) not in sealed
+    encrypted = login(endpoint, "thems").get_object("sealed", f"{saved.name}.tar.gz.age").read()
+    assert encrypted.startswith(b"age-encryption.org/v1")
+    assert bytes(100) not in encrypted
 
 
-@pytest.mark.skipif(not shutil.which("age"), reason="the program age is not installed: make packages-dev")
-def test_a_person_opens_one_by_hand(endpoint: str, tmp_path: Path) -> None:
-    kept = Kept(endpoint, tmp_path, "by-hand")
-    saved = kept.backups().save("shop-db-3", giving(whole()))
-    sealed = login(endpoint, "thems").get_object("by-hand", f"{saved.name}.tar.gz.age").read()
+@pytest.mark.skipif(not shutil.which("age"), reason="age is not installed: make packages-dev")
+def test_the_age_command_decrypts_a_backup(endpoint: str, tmp_path: Path) -> None:
+    setup = BucketSetup(endpoint, tmp_path, "by-hand")
+    saved = setup.backups().save("shop-db-3", source(complete_backup()))
+    encrypted = login(endpoint, "thems").get_object("by-hand", f"{saved.name}.tar.gz.age").read()
     command = ["age", "--decrypt", "--identity", tmp_path / "key"]
-    assert subprocess.run(command, input=sealed, capture_output=True, check=True).stdout == bytes(3 << 20)
+    assert subprocess.run(command, input=encrypted, capture_output=True, check=True).stdout == bytes(3 << 20)
 
 
 @pytest.mark.parametrize(
@@ -82,57 +82,57 @@ def test_a_person_opens_one_by_hand(endpoint: str, tmp_path: Path) -> None:
         ("head -c 2M /dev/zero", "without metadata"),
     ],
 )
-def test_nothing_counts_that_was_not_given_whole(script: str, words: str, endpoint: str, tmp_path: Path) -> None:
-    kept = Kept(endpoint, tmp_path, "halves")
+def test_an_incomplete_backup_is_not_stored(script: str, words: str, endpoint: str, tmp_path: Path) -> None:
+    setup = BucketSetup(endpoint, tmp_path, "halves")
     with pytest.raises(StepFailed, match=words):
-        kept.backups().save("shop-db-3", giving(script))
-    assert kept.names() == []
-    assert kept.backups().find_latest() is None
+        setup.backups().save("shop-db-3", source(script))
+    assert setup.names() == []
+    assert setup.backups().find_latest() is None
 
 
-def test_with_another_key_it_is_refused_in_words(endpoint: str, tmp_path: Path) -> None:
-    kept = Kept(endpoint, tmp_path, "sealed")
-    saved = kept.backups().save("shop-db-2", giving(whole()))
-    kept.new_key()
-    with pytest.raises(StepFailed, match="key_file") as caught, kept.backups().open_backup(saved) as content:
+def test_the_wrong_key_gives_an_error_that_names_the_setting(endpoint: str, tmp_path: Path) -> None:
+    setup = BucketSetup(endpoint, tmp_path, "sealed")
+    saved = setup.backups().save("shop-db-2", source(complete_backup()))
+    setup.new_key()
+    with pytest.raises(StepFailed, match="key_file") as caught, setup.backups().open_backup(saved) as content:
         assert content.read() == b""
     assert caught.value.reference == "backup-bucket"
 
 
-def test_after_a_change_of_the_key_old_copies_are_opened_with_the_old_one(endpoint: str, tmp_path: Path) -> None:
-    kept = Kept(endpoint, tmp_path, "changed-key")
-    old = kept.backups().save("shop-db-3", giving(whole()))
+def test_after_key_rotation_old_backups_are_decrypted_with_the_old_key(endpoint: str, tmp_path: Path) -> None:
+    setup = BucketSetup(endpoint, tmp_path, "changed-key")
+    old = setup.backups().save("shop-db-3", source(complete_backup()))
     before = (tmp_path / "key").read_text()
-    kept.new_key()
+    setup.new_key()
     alone = (tmp_path / "key").read_text()
     (tmp_path / "key").write_text(alone + before)
-    new = kept.backups().save("shop-db-2", giving(whole()))
-    with kept.backups().open_backup(old) as first, kept.backups().open_backup(new) as second:
+    new = setup.backups().save("shop-db-2", source(complete_backup()))
+    with setup.backups().open_backup(old) as first, setup.backups().open_backup(new) as second:
         assert first.read() == second.read()
     (tmp_path / "key").write_text(alone)
-    with kept.backups().open_backup(new) as content:
-        assert content.read(), "new copies need no old key"
+    with setup.backups().open_backup(new) as content:
+        assert content.read(), "new backups need no old key"
 
 
 def test_the_newest_are_kept_unless_the_bucket_has_locked_the_others(endpoint: str, tmp_path: Path) -> None:
     for bucket, days, left in (("free", None, 1), ("locked", 1, 2)):
-        kept = Kept(endpoint, tmp_path, bucket, days)
-        old = kept.backups().save("shop-db-1", giving(whole()))
-        new = kept.backups(keep=RetentionPolicy(1, 0, 0, 0)).save("shop-db-2", giving(whole()))
-        assert len(kept.names()) == 2 * left
-        newest = kept.backups().find_latest()
-        assert newest in (old, new)  # in the same second, either
+        setup = BucketSetup(endpoint, tmp_path, bucket, days)
+        old = setup.backups().save("shop-db-1", source(complete_backup()))
+        new = setup.backups(keep=RetentionPolicy(1, 0, 0, 0)).save("shop-db-2", source(complete_backup()))
+        assert len(setup.names()) == 2 * left
+        newest = setup.backups().find_latest()
+        assert newest in (old, new)  # either, if both were saved in the same second
         assert isinstance(newest, Backup)
-        with kept.backups().open_backup(newest) as content:
+        with setup.backups().open_backup(newest) as content:
             assert len(content.read()) == 3 << 20
 
 
-def test_a_store_that_is_away_is_said_before_and_while_it_is_tried(tmp_path: Path) -> None:
-    kept = Kept("127.0.0.1:1", tmp_path, "away")
-    told = kept.backups().find_latest()
-    assert isinstance(told, Unknown)
-    assert "no endpoint responds at http://127.0.0.1:1" in told.reason
+def test_an_unreachable_store_is_reported_when_listing_and_when_saving(tmp_path: Path) -> None:
+    setup = BucketSetup("127.0.0.1:1", tmp_path, "away")
+    latest = setup.backups().find_latest()
+    assert isinstance(latest, Unknown)
+    assert "no endpoint responds at http://127.0.0.1:1" in latest.reason
     with pytest.raises(StepFailed, match="no endpoint responds") as caught:
-        kept.backups().save("shop-db-3", giving(whole()))
+        setup.backups().save("shop-db-3", source(complete_backup()))
     assert caught.value.reference == "backup-bucket"
-    assert not isinstance(told, Backup)
+    assert not isinstance(latest, Backup)

@@ -1,4 +1,4 @@
-"""A real browser looks at a small shop on this machine, which believes that it has the address that visitors know."""
+"""A real browser against a small local shop that is configured with its public URL."""
 
 import threading
 from collections.abc import Iterator
@@ -18,14 +18,14 @@ PAGES = {
                  <input name="name" autocomplete="billing name"><input name="email" type="email" autocomplete="email">
                  <button name="thems" value="order">Order</button></form>""",
     "/red/": "<body style='background: red'>",
-    "/broken/": "<script>nobodyWroteThis()</script><img src='/gone.png'>",
+    "/broken/": "<script>missingFunction()</script><img src='/gone.png'>",
     "/old/": "", "/shy/": "",
     "/sale/": """<style>div { height: 300px }</style><div style="background: {colour}"></div>Hats""",
 }  # fmt: skip
 
 
 class Shop(BaseHTTPRequestHandler):
-    """Sells hats to whoever comes as through a balancer."""
+    """A hat shop that expects the headers of a load balancer."""
 
     sells, was_asked = True, False
     colours = cycle(["red", "lime", "blue", "black"])
@@ -73,30 +73,30 @@ def visitor() -> Iterator[browser.BrowserSession]:
         server.shutdown()
 
 
-def test_what_cannot_be_loaded_or_stops_is_a_fault_but_not_what_others_serve(visitor: browser.BrowserSession) -> None:
+def test_load_and_script_errors_are_faults_except_on_third_party_sites(visitor: browser.BrowserSession) -> None:
     assert visitor.capture("/").faults == {"/wp-content/uploads/hat.png returns 404"}
     faults = sorted(visitor.capture("/broken/").faults)
-    assert faults == ["/broken/: nobodyWroteThis is not defined", "/gone.png returns 404"]
+    assert faults == ["/broken/: missingFunction is not defined", "/gone.png returns 404"]
     cut = visitor.capture("/cut/")
     assert "/cut/ does not respond" in cut.faults
     assert visitor.compute_diff_ratio(cut, cut) == 0
-    assert not visitor.capture("/shy/").faults, "a connection that was closed as it was used is no fault"
+    assert not visitor.capture("/shy/").faults, "a single dropped connection is not a fault"
 
 
-def test_a_page_that_leads_on_is_followed(visitor: browser.BrowserSession) -> None:
+def test_a_redirect_is_followed(visitor: browser.BrowserSession) -> None:
     old, cart, red = (visitor.capture(path) for path in ("/old/", "/cart/", "/red/"))
     assert visitor.compute_diff_ratio(old, cart) == 0
     assert visitor.compute_diff_ratio(red, cart) > 0.9
 
 
-def test_what_looks_different_each_time_does_not_count(visitor: browser.BrowserSession) -> None:
+def test_areas_that_change_on_every_load_are_ignored(visitor: browser.BrowserSession) -> None:
     once, twice, later = visitor.capture("/sale/"), visitor.capture("/sale/", twice=True), visitor.capture("/sale/")
     assert visitor.compute_diff_ratio(once, later) > 0.2
     assert visitor.compute_diff_ratio(twice, later) == 0
-    assert visitor.compute_diff_ratio(twice, visitor.capture("/red/")) > 0.9, "the rest does"
+    assert visitor.compute_diff_ratio(twice, visitor.capture("/red/")) > 0.9, "other areas are compared"
 
 
-def test_an_order_is_made_or_a_fault_says_how_far_it_went(
+def test_an_order_is_placed_or_a_fault_says_where_it_failed(
     visitor: browser.BrowserSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert not visitor.place_order().faults - {"/wp-content/uploads/hat.png returns 404"}

@@ -1,4 +1,4 @@
-"""Buckets as the platform file declares them, on a real SeaweedFS, and what each user may and may not do there."""
+"""The platform file's buckets on a real SeaweedFS, and the permissions of each S3 user."""
 
 import io
 from collections.abc import Callable, Iterator
@@ -21,7 +21,8 @@ from thems_jobs.errors import Transient
 pytestmark = pytest.mark.python313
 
 DECLARED = {
-    "uploads": BucketConfig(public=True, version_retention_days=30), "releases": BucketConfig(), "backups": BucketConfig(object_lock_days=14),
+    "uploads": BucketConfig(public=True, version_retention_days=30), "releases": BucketConfig(),
+    "backups": BucketConfig(object_lock_days=14),
 }  # fmt: skip
 
 
@@ -42,7 +43,7 @@ def refused(effect: Callable[[], object]) -> bool:
     return refusal.value.code == "AccessDenied"
 
 
-def test_arranging_again_changes_nothing_and_follows_the_platform_file(endpoint: str, tmp_path: Path) -> None:
+def test_ensure_is_idempotent_and_follows_the_platform_file(endpoint: str, tmp_path: Path) -> None:
     jobs, own = Buckets(store_in(tmp_path), f"http://{endpoint}"), login(endpoint, "thems")
     for _ in range(2):
         jobs.ensure(DECLARED)
@@ -59,7 +60,7 @@ def test_arranging_again_changes_nothing_and_follows_the_platform_file(endpoint:
     assert requests.get(f"http://{endpoint}/drafts/secret", timeout=5).status_code == 403
 
 
-def test_visitors_read_uploads_by_name_and_nothing_else(endpoint: str) -> None:
+def test_anonymous_users_read_uploads_by_name_and_nothing_else(endpoint: str) -> None:
     put(login(endpoint, "thems"), "releases", "1.zip")
     put(login(endpoint, "shop"), "uploads", "2026/a.jpg")
     url = f"http://{endpoint}/uploads"
@@ -88,14 +89,14 @@ def test_a_stolen_key_of_the_shop_reaches_no_other_bucket_and_destroys_no_old_ve
     assert login(endpoint, "thems").get_object("uploads", "logo.png", version_id=first).data == b"the shop's"
 
 
-def test_not_even_the_jobs_delete_a_backup_before_its_time(endpoint: str) -> None:
+def test_even_the_jobs_cannot_delete_a_backup_under_object_lock(endpoint: str) -> None:
     jobs = login(endpoint, "thems")
     version = put(jobs, "backups", "night.tar")
     assert refused(lambda: jobs.remove_object("backups", "night.tar", version))
     assert jobs.get_object("backups", "night.tar", version_id=version).data == b"picture"
 
 
-def test_a_store_that_refuses_us_is_named(endpoint: str, tmp_path: Path) -> None:
+def test_a_store_that_rejects_the_key_is_named(endpoint: str, tmp_path: Path) -> None:
     with pytest.raises(Transient, match=endpoint):
         Buckets(store_in(tmp_path, "wrong"), f"http://{endpoint}").ensure(DECLARED)
 
@@ -114,6 +115,6 @@ def test_a_hundred_releases_leave_the_newest_and_those_that_the_platform_needs(e
     assert len(left) <= RETAINED_IN_BUCKET + 2
     assert {f"{name}.tar.gz" for name in [*made[:2], *made[-5:]]} <= left
     assert len(list((tmp_path / "releases").glob("*.tar.gz"))) == RETAINED
-    with archives.open(made[0]) or io.BytesIO() as first:  # somebody goes back to it
+    with archives.open(made[0]) or io.BytesIO() as first:  # as in a rollback
         assert first.read()
     assert {"notes.txt", "by-hand.tar.gz"} <= {str(found.object_name) for found in own.list_objects("shop")}

@@ -1,4 +1,4 @@
-"""What the jobs ask an edge over SSH, with this computer as a machine that nobody has configured."""
+"""The SSH queries to an edge, with the local host as an unconfigured edge."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -28,7 +28,7 @@ PROGRAMS = {
 
 @pytest.fixture
 def ssh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ssh:
-    """Logs in to this computer, without any server."""
+    """An SSH client that runs commands locally, without a server."""
     for name, text in PROGRAMS.items():
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
@@ -39,26 +39,25 @@ def ssh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ssh:
     return ssh
 
 
-def test_a_new_machine_says_what_it_is(ssh: Ssh) -> None:
+def test_a_new_host_reports_its_state(ssh: Ssh) -> None:
     edge = edge_machines.fetch_state(ssh, "edge-us", HERE)
     assert (edge.role, edge.configured, edge.home_s, edge.certificate) == ("", "", None, None)
     assert edge.system.startswith("debian ")
     assert edge_machines.resolve_names(ssh, HERE, ["localhost"]) == {HERE}
 
 
-def test_a_run_that_looks_at_everything_again_has_not_forgotten_its_edges(ssh: Ssh) -> None:
-    nobody: Any = None
-    clients = Clients(nobody, ssh, nobody, nobody, nobody, nobody, SystemClock(), {})
+def test_a_full_refresh_includes_the_edges(ssh: Ssh) -> None:
+    unused: Any = None
+    clients = Clients(unused, ssh, unused, unused, unused, unused, SystemClock(), {})
     platform = replace(make_platform(), edges=Edges({"edge-us": Host(HERE, "ssh-ed25519 AAAA")}))
     facts = edges.observe_edges(platform, clients, sound_facts(platform), RefreshScope(full=True))
     assert facts.get(EdgeFacts).machines.keys() == {"edge-us"}
-    assert edges.observe_edges(platform, clients, facts, RefreshScope(frozenset({"shop-web-1"}))) is facts, (
-        "asked for nothing"
-    )
+    without_edges = RefreshScope(frozenset({"shop-web-1"}))
+    assert edges.observe_edges(platform, clients, facts, without_edges) is facts, "no edge is in the scope"
     assert edges.observe_edges(platform, clients, facts, RefreshScope(frozenset({"edge-us"}))) is not facts
 
 
-def test_an_edge_that_comes_or_goes_changes_what_the_others_answer(tmp_path: Path) -> None:
+def test_adding_or_removing_an_edge_changes_the_configuration_of_the_others(tmp_path: Path) -> None:
     host, made = Host("203.0.113.1", "ssh-ed25519 AAAA", ("US",)), make_platform()
     balancing = replace(made.balancing, https=Https(certificate_file="certificate"))
     shop = ShopConfig(
@@ -78,9 +77,9 @@ def test_an_edge_that_comes_or_goes_changes_what_the_others_answer(tmp_path: Pat
     assert wanted("us", "br") != before
 
 
-def test_an_edge_says_how_it_is() -> None:
-    said = "system debian 13\nlistens 0.0.0.0:443\nbaked edge c0ffee\nserves\nhome 0.081 204\n"
-    edge = edge_machines.read(said)
+def test_the_status_output_of_an_edge_is_parsed() -> None:
+    output = "system debian 13\nlistens 0.0.0.0:443\nbaked edge c0ffee\nserves\nhome 0.081 204\n"
+    edge = edge_machines.read(output)
     assert (edge.role, edge.configured, edge.serves, edge.home_s, edge.known) == ("edge", "c0ffee", True, 0.081, True)
     assert edge.others == ("0.0.0.0:443",)
-    assert not edge_machines.read(said.replace("204", "404")).known
+    assert not edge_machines.read(output.replace("204", "404")).known

@@ -1,4 +1,4 @@
-"""What is told of a web machine that is not well, by Apache's own pages and by ours; what the job visits itself."""
+"""HTTP checks: the error for an unhealthy web server, and which pages the job requests."""
 
 import http.server
 import threading
@@ -22,7 +22,7 @@ APACHE = """<!DOCTYPE HTML PUBLIC "-//W3C//DTD HTML 4.01//EN" "http://www.w3.org
 
 
 class Machine(http.server.BaseHTTPRequestHandler):
-    """Answers 503 with the page that the path names."""
+    """Returns 503 with the page that the path names."""
 
     def do_GET(self) -> None:
         body = (APACHE if self.path == "/apache" else '{"ready":false,"missing":["no release"]}\n').encode()
@@ -43,7 +43,7 @@ def port() -> Iterator[int]:
         server.shutdown()
 
 
-def test_a_page_is_told_without_its_markup(port: int) -> None:
+def test_an_error_page_is_quoted_without_its_markup(port: int) -> None:
     with pytest.raises(Transient) as error:
         WebCheck().check("shop-web-1", "127.0.0.1", port, "/apache")
     assert str(error.value) == (
@@ -63,7 +63,7 @@ def test_it_visits_the_shop_s_own_pages_and_buys_nothing() -> None:
     asked = set()
 
     class Shop(http.server.BaseHTTPRequestHandler):
-        """As WordPress, it sends whoever asks by address to the shop's name."""
+        """Like WordPress, redirects requests by IP address to the shop's host name."""
 
         def do_GET(self) -> None:
             named = self.headers["Host"] == "shop.example"

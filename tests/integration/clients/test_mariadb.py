@@ -1,4 +1,4 @@
-"""Database machines over the real protocol: what they tell, what is missing, and every way not to answer."""
+"""The database client over the real MySQL protocol: member status, missing values and connection failures."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -10,7 +10,7 @@ import trustme
 from tests.support.fake_galera import UUID, Galera, Table, orders
 from tests.support.mysql_wire import Refusal, Served, Wires, open_wires
 from thems_jobs.clients.mysql import Databases, mariadb
-from thems_jobs.clients.mysql import connection as wire_module
+from thems_jobs.clients.mysql import connection as connection_module
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Member
 from thems_jobs.core.schema.database import Application, DatabaseCluster
@@ -43,7 +43,7 @@ def databases(wires: Wires, **changes: Any) -> Databases:
     return Databases(settings(wires, **changes), wires.folder)
 
 
-def look(wires: Wires, member: Galera, **changes: Any) -> Member:
+def fetch_member(wires: Wires, member: Galera, **changes: Any) -> Member:
     seen = databases(wires, **changes).fetch_members({"shop-db-1": wires.serve(member.answer, PASSWORDS).address})
     found = seen["shop-db-1"]
     assert isinstance(found, Member), found
@@ -56,8 +56,8 @@ def reason(wires: Wires, served: Served, **changes: Any) -> str:
     return found.reason
 
 
-def test_a_member_tells_all_of_itself(wires: Wires) -> None:
-    seen = look(wires, Galera(index=2))
+def test_the_full_status_of_a_member_is_read(wires: Wires) -> None:
+    seen = fetch_member(wires, Galera(index=2))
     assert (seen.status, seen.uuid, seen.view, seen.size, seen.index, seen.state) == ("Primary", UUID, 7, 3, 2, 4)
     assert (seen.connected, seen.ready, seen.busy, seen.connections) == (True, True, (), 2)
     assert set(seen.switches.values()) == {"NONE", "OFF"}
@@ -68,30 +68,30 @@ def test_a_member_tells_all_of_itself(wires: Wires) -> None:
     assert seen.resend_s == 1.0  # the slower of its two timers
 
 
-def test_sessions_that_nobody_uses_any_more_do_not_count(wires: Wires) -> None:
-    """A proxy that lost its power has left them; the member would count them for hours."""
-    assert look(wires, Galera(idle_s=50)).connections == 2
-    assert look(wires, Galera(idle_s=70)).connections == 1, "one is in the middle of a statement"
+def test_abandoned_sessions_do_not_count(wires: Wires) -> None:
+    """A proxy that lost power leaves them behind, and the member would count them for hours."""
+    assert fetch_member(wires, Galera(idle_s=50)).connections == 2
+    assert fetch_member(wires, Galera(idle_s=70)).connections == 1, "one is in the middle of a statement"
 
 
 @pytest.mark.load_sensitive(reason="compares rates over a 2 s window, which a late sample distorts")
-def test_rates_are_of_the_window(wires: Wires) -> None:
+def test_rates_are_measured_over_the_sample_window(wires: Wires) -> None:
     member = Galera(stopped_ratio=0.25, queue=40, bytes_s=5e6)
-    seen = look(wires, member, sample_s=2.0)  # so long that what a busy machine adds to it is little
+    seen = fetch_member(wires, member, sample_s=2.0)  # long enough that delays on a busy host matter little
     assert seen.flow_control_ratio == pytest.approx(0.25, rel=0.2)
     assert seen.receive_queue == 40
     assert seen.write_bytes_s is not None
     assert 2e6 < seen.write_bytes_s < 8e6
 
 
-def test_averages_since_the_start_mean_nothing_to_us(wires: Wires) -> None:
-    """A member that stopped the writers all last night has an average that says so, and does not do so now."""
+def test_averages_since_startup_are_ignored(wires: Wires) -> None:
+    """A member that caused flow control last night still has a high average, although it is healthy now."""
     member = Galera(status={"wsrep_local_recv_queue_avg": "312.5", "wsrep_flow_control_paused": "0.83"})
-    seen = look(wires, member)
+    seen = fetch_member(wires, member)
     assert (seen.receive_queue, seen.flow_control_ratio) == (0.0, 0.0)
 
 
-def test_counters_that_were_set_back_meanwhile_are_a_missing_fact(wires: Wires) -> None:
+def test_counters_that_were_reset_between_samples_give_no_rate(wires: Wires) -> None:
     member = Galera(stopped_ratio=0.5)
     member._began -= 3600
     answer = member.answer
@@ -107,51 +107,51 @@ def test_counters_that_were_set_back_meanwhile_are_a_missing_fact(wires: Wires) 
     assert (found.flow_control_ratio, found.write_bytes_s) == (None, None)
 
 
-def looks(wires: Wires, served: Served, **changes: Any) -> Callable[[], Member]:
-    """Return looks of one run at one member."""
+def create_poller(wires: Wires, served: Served, **changes: Any) -> Callable[[], Member]:
+    """Return a function that polls one member, always with the same client, as one run does."""
     run = databases(wires, **changes)
 
-    def look_again() -> Member:
+    def poll() -> Member:
         found = run.fetch_members({"shop-db-1": served.address})["shop-db-1"]
         assert isinstance(found, Member), found
         return found
 
-    return look_again
+    return poll
 
 
-def test_a_window_that_began_with_an_earlier_look_shows_what_happened_between_the_two(wires: Wires) -> None:
+def test_the_window_covers_the_time_since_the_previous_poll(wires: Wires) -> None:
     member = Galera(status={"wsrep_flow_control_paused_ns": "5000"})
-    look_again = looks(wires, wires.serve(member.answer, PASSWORDS))
-    assert look_again().flow_control_ratio == 0
+    poll = create_poller(wires, wires.serve(member.answer, PASSWORDS))
+    assert poll().flow_control_ratio == 0
     member.status["wsrep_flow_control_paused_ns"] = str(5000 + 10**8)
-    seen = look_again()
+    seen = poll()
     assert seen.window_s > WINDOW_S
     assert seen.flow_control_ratio == pytest.approx(0.1 / seen.window_s, rel=0.01)
 
 
-def test_a_window_is_never_shorter_than_asked_for(wires: Wires) -> None:
+def test_a_window_is_never_shorter_than_configured(wires: Wires) -> None:
     member = Galera()
-    look_again = looks(wires, wires.serve(member.answer, PASSWORDS))
-    seen = [look_again() for _ in range(5)]
+    poll = create_poller(wires, wires.serve(member.answer, PASSWORDS))
+    seen = [poll() for _ in range(5)]
     assert all(found.window_s >= WINDOW_S for found in seen), seen
-    assert len([asked for asked in member.asked if "wsrep\\_%" in asked]) == 10, "two samples in each look"
+    assert len([asked for asked in member.asked if "wsrep\\_%" in asked]) == 10, "two samples per poll"
 
 
 def test_a_burst_in_the_receive_queue_counts_by_its_part_of_the_window(wires: Wires) -> None:
     member = Galera()
-    look_again = looks(wires, wires.serve(member.answer, PASSWORDS))
-    look_again()
+    poll = create_poller(wires, wires.serve(member.answer, PASSWORDS))
+    poll()
     member.queue = 90
-    assert 0 < (look_again().receive_queue or 0) < 90
+    assert 0 < (poll().receive_queue or 0) < 90
 
 
-def test_an_earlier_look_before_a_restart_is_forgotten(wires: Wires) -> None:
+def test_a_sample_from_before_a_restart_is_discarded(wires: Wires) -> None:
     member = Galera(stopped_ratio=0.5)
     member._began -= 3600
-    look_again = looks(wires, wires.serve(member.answer, PASSWORDS))
-    look_again()
+    poll = create_poller(wires, wires.serve(member.answer, PASSWORDS))
+    poll()
     member.flushed = True
-    seen = look_again()
+    seen = poll()
     assert seen.flow_control_ratio == pytest.approx(0.5, rel=0.2)
     assert seen.window_s < 2 * WINDOW_S
 
@@ -173,16 +173,16 @@ def test_an_earlier_look_before_a_restart_is_forgotten(wires: Wires) -> None:
         ("wsrep_provider_options", "resend_s"),
     ],
 )
-def test_what_a_member_does_not_tell_is_none(wires: Wires, missing: str, fact: str) -> None:
+def test_a_value_that_a_member_does_not_report_is_none(wires: Wires, missing: str, fact: str) -> None:
     member = Galera()
     (member.variables if missing in member.variables else member.status).pop(missing)
-    assert getattr(look(wires, member), fact) is None
+    assert getattr(fetch_member(wires, member), fact) is None
 
 
-def test_galeras_word_for_none_is_none(wires: Wires) -> None:
+def test_galeras_placeholders_for_undefined_are_none(wires: Wires) -> None:
     lost = dict.fromkeys(("wsrep_cluster_conf_id", "wsrep_local_index"), "18446744073709551615")
     member = Galera(status={**lost, "wsrep_cluster_status": "non-Primary", "wsrep_last_committed": "-1"})
-    seen = look(wires, member)
+    seen = fetch_member(wires, member)
     assert (seen.status, seen.view, seen.index, seen.seqno) == ("non-Primary", None, None, None)
 
 
@@ -201,10 +201,10 @@ def test_galeras_word_for_none_is_none(wires: Wires) -> None:
         ((20, "shop", "Query", "", "CREATE OR REPLACE UNIQUE INDEX a ON wp_posts (x)"), "schema change"),
     ],
 )
-def test_what_a_change_must_not_meet_is_seen(wires: Wires, session: tuple[Any, ...], busy: str) -> None:
+def test_operations_that_block_a_change_are_detected(wires: Wires, session: tuple[Any, ...], busy: str) -> None:
     member = Galera()
     member.sessions = [*member.sessions, session]  # type: ignore[list-item]
-    seen = look(wires, member)
+    seen = fetch_member(wires, member)
     assert len(seen.busy or ()) == 1
     assert busy in (seen.busy or ())[0]
 
@@ -227,26 +227,26 @@ def test_what_a_change_must_not_meet_is_seen(wires: Wires, session: tuple[Any, .
         ("percona", "GLOBAL INTENTION_EXCLUSIVE", ""),
     ],
 )
-def test_backups_and_schema_changes_are_seen_by_their_locks_whoever_began_them(
+def test_backups_and_schema_changes_are_detected_by_their_locks_for_any_user(
     wires: Wires, flavour: str, held: str, busy: str, user: str
 ) -> None:
-    """So is mariadb-backup of root, which is idle between its statements."""
+    """This also detects mariadb-backup run by root, which is idle between statements."""
     member = Galera(flavour=flavour, locks=[(20, held)])
     health = "information_schema" if user == "mysql" else None
     member.sessions = [*member.sessions, (20, user, "Sleep", "", None, health)]  # type: ignore[list-item]
-    assert look(wires, member, flavour=flavour).busy == ((f"{busy} (by {user}, {held})",) if busy else ())
+    assert fetch_member(wires, member, flavour=flavour).busy == ((f"{busy} (by {user}, {held})",) if busy else ())
 
 
-def test_what_is_seen_in_two_ways_is_said_once(wires: Wires) -> None:
+def test_an_operation_detected_by_both_lock_and_session_is_reported_once(wires: Wires) -> None:
     member = Galera(locks=[(20, "MDL_BACKUP_ALTER_COPY"), (21, "MDL_BACKUP_START")])
     altering, copying = (20, "shop", "Query", "", "ALTER TABLE t FORCE"), (21, "mysql", "Sleep", "", None)
     member.sessions = [*member.sessions, altering, copying, (22, "mysql", "Sleep", "", None)]
-    assert look(wires, member).busy == (
+    assert fetch_member(wires, member).busy == (
         "schema change (ALTER TABLE t FORCE)", "SST or full backup, by mysql",
     )  # fmt: skip
 
 
-def test_a_dump_is_seen_between_two_tables(wires: Wires) -> None:
+def test_a_dump_is_detected_between_two_tables(wires: Wires) -> None:
     member = Galera()
     answer, idle = member.answer, member.sessions
     member.sessions = [*idle, (20, "root", "Query", "", "SELECT /*!40001 SQL_NO_CACHE */ * FROM `wp_posts`")]
@@ -264,29 +264,29 @@ def test_a_dump_is_seen_between_two_tables(wires: Wires) -> None:
 
 @pytest.mark.parametrize("flavour", ["mariadb", "percona"])
 def test_a_member_that_shows_no_locks_is_judged_by_its_sessions(wires: Wires, flavour: str) -> None:
-    """One that an older version has configured, until its next start."""
+    """A member that an older version configured shows no locks until it restarts."""
     member = Galera(flavour=flavour, locks=None)
-    assert look(wires, member, flavour=flavour).busy == ()
+    assert fetch_member(wires, member, flavour=flavour).busy == ()
     member.sessions = [*member.sessions, (20, "mysql", "Sleep", "", None)]
-    assert look(wires, member, flavour=flavour).busy == ("SST or full backup, by mysql",)
+    assert fetch_member(wires, member, flavour=flavour).busy == ("SST or full backup, by mysql",)
 
 
 @pytest.mark.parametrize(
     "statement", ["SELECT 'ALTER TABLE x'", "UPDATE t SET a = 'backup stage'", "SHOW CREATE TABLE t"]
 )
-def test_ordinary_statements_are_not_work_on_the_cluster(wires: Wires, statement: str) -> None:
+def test_ordinary_statements_do_not_make_a_member_busy(wires: Wires, statement: str) -> None:
     member = Galera()
     member.sessions = [*member.sessions, (20, "shop", "Query", "", statement)]
-    assert look(wires, member).busy == ()
+    assert fetch_member(wires, member).busy == ()
 
 
-def test_the_health_check_that_stays_connected_is_no_copy(wires: Wires) -> None:
+def test_a_persistent_health_check_is_not_mistaken_for_a_backup(wires: Wires) -> None:
     member = Galera()
     member.sessions = [*member.sessions, (20, "mysql", "Sleep", "", None, "information_schema")]  # type: ignore[list-item]
-    assert look(wires, member).busy == ()
+    assert fetch_member(wires, member).busy == ()
 
 
-def test_health_checks_of_the_machine_itself_are_no_copy(wires: Wires) -> None:
+def test_short_local_health_checks_are_not_mistaken_for_a_backup(wires: Wires) -> None:
     member, number = Galera(), iter(range(100, 200))
     answer = member.answer
 
@@ -301,17 +301,17 @@ def test_health_checks_of_the_machine_itself_are_no_copy(wires: Wires) -> None:
     assert found.busy == ()
 
 
-# Ways not to answer
+# Connection failures
 
 
-def test_a_wrong_password_is_named_but_not_told(wires: Wires) -> None:
+def test_a_wrong_password_is_reported_but_not_shown(wires: Wires) -> None:
     (wires.folder / "wrong").write_text("battery staple")
     text = reason(wires, wires.serve(Galera().answer, PASSWORDS), password_file="wrong")
     assert "Access denied" in text
     assert "battery" not in text
 
 
-def test_a_stranger_s_certificate_is_refused(wires: Wires) -> None:
+def test_a_certificate_from_another_ca_is_refused(wires: Wires) -> None:
     member = Galera()
     text = reason(wires, wires.serve(member.answer, PASSWORDS, by=trustme.CA()))
     assert "its certificate is not trusted" in text
@@ -322,7 +322,7 @@ def test_a_server_without_tls_is_refused_before_the_password(wires: Wires) -> No
     assert "SSL is required" in reason(wires, wires.serve_openly(Galera().answer, PASSWORDS))
 
 
-def test_a_closed_port_is_said(wires: Wires) -> None:
+def test_a_closed_port_is_reported(wires: Wires) -> None:
     assert (
         reason(wires, Served("127.0.0.1:1", wires.serve(Galera().answer, PASSWORDS).trouble)) == "Connection refused."
     )
@@ -341,7 +341,7 @@ def test_a_closed_port_is_said(wires: Wires) -> None:
     ],
     ids=str,
 )
-def test_what_breaks_off_is_unknown(wires: Wires, trouble: dict[str, Any], text: str) -> None:
+def test_a_member_with_a_broken_connection_is_unknown(wires: Wires, trouble: dict[str, Any], text: str) -> None:
     served = wires.serve(Galera().answer, PASSWORDS)
     for name, value in trouble.items():
         setattr(served.trouble, name, value)
@@ -349,12 +349,12 @@ def test_what_breaks_off_is_unknown(wires: Wires, trouble: dict[str, Any], text:
 
 
 @pytest.mark.parametrize("trouble", [{"deaf": True}, {"drip_s": 0.05}, {"delay_s": 0.4}], ids=str)
-def test_nobody_keeps_us_longer_than_the_limit(
+def test_the_time_limit_applies_to_the_entire_query(
     wires: Wires, monkeypatch: pytest.MonkeyPatch, trouble: dict[str, Any]
 ) -> None:
-    """However it is spread: silence, single bytes, or a pause before each piece."""
+    """It holds for no response, for single bytes, and for a pause before each chunk."""
     monkeypatch.setattr(mariadb, "LIMIT_S", 0.8)
-    monkeypatch.setattr(wire_module, "ANSWER_S", 30.0)
+    monkeypatch.setattr(connection_module, "READ_TIMEOUT_S", 30.0)
     served = wires.serve(Galera().answer, PASSWORDS)
     for name, value in trouble.items():
         setattr(served.trouble, name, value)
@@ -370,7 +370,7 @@ def test_an_error_in_the_middle_is_unknown(wires: Wires) -> None:
     )
 
 
-def test_a_silent_member_takes_nothing_from_the_others(wires: Wires, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unresponsive_member_does_not_affect_the_others(wires: Wires, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mariadb, "LIMIT_S", 4.0)
     served = {f"shop-db-{n}": wires.serve(Galera(index=n).answer, PASSWORDS) for n in range(4)}
     served["shop-db-2"].trouble.deaf = True
@@ -401,14 +401,14 @@ def test_a_member_is_taken_out_of_service_and_back(
     for on, value in ((True, out), (True, out), (False, into), (False, into)):
         client.reject_queries("shop-db-1", address, on)
         assert member.variables[switch] == value
-    assert look(wires, member, flavour=flavour).switches[switch] == into
+    assert fetch_member(wires, member, flavour=flavour).switches[switch] == into
 
 
 def test_percona_confirms_maintenance_after_its_transition_period(
     wires: Wires, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Longer than any other answer may take; the switch itself has changed at once, so the proxies drain meanwhile."""
-    monkeypatch.setattr(wire_module, "ANSWER_S", 1.5)
+    """That exceeds the normal response timeout. The mode changes at once, so the proxies drain meanwhile."""
+    monkeypatch.setattr(connection_module, "READ_TIMEOUT_S", 1.5)
     monkeypatch.setattr(mariadb, "LIMIT_S", 2.0)
     member = Galera(flavour="percona", variables={"pxc_maint_transition_period": "3"})
     client, served = databases(wires, flavour="percona"), wires.serve(member.answer, PASSWORDS)
@@ -433,7 +433,9 @@ def test_a_change_that_is_not_confirmed_is_unreachable(wires: Wires) -> None:
         ({"wp_orders": Table([("id", "int(11)", "auto_increment")], 5000)}, ("table wp_orders has different columns",)),
     ],
 )
-def test_data_that_did_not_arrive_is_seen(wires: Wires, tables: dict[str, Table], wrong: tuple[str, ...]) -> None:
+def test_data_that_was_not_replicated_is_detected(
+    wires: Wires, tables: dict[str, Table], wrong: tuple[str, ...]
+) -> None:
     copy = Galera(tables=tables)
     source = wires.serve(Galera().answer, PASSWORDS).address
     pair = (("shop-db-1", source), ("shop-db-4", wires.serve(copy.answer, PASSWORDS).address))
@@ -441,7 +443,7 @@ def test_data_that_did_not_arrive_is_seen(wires: Wires, tables: dict[str, Table]
     assert "SET SESSION wsrep_sync_wait = 1" in copy.asked
 
 
-def test_data_that_goes_on_meanwhile_is_no_difference(wires: Wires) -> None:
+def test_writes_during_the_comparison_are_not_a_difference(wires: Wires) -> None:
     member, copy = Galera(), Galera(tables={"wp_orders": orders(5007)})
     answer = member.answer
 

@@ -1,4 +1,4 @@
-"""Messages to people, by the real Apprise, to a chat and a mail relay that run here."""
+"""Notifications through the real Apprise, to a local chat webhook and SMTP relay."""
 
 import json
 import os
@@ -22,7 +22,7 @@ from thems_jobs.errors import UsageError
 
 
 class Chat:
-    """A chat that takes messages as JSON, if it is well."""
+    """A chat webhook that accepts JSON messages while `status` is 200."""
 
     def __init__(self) -> None:
         self.got: list[dict[str, Any]] = []
@@ -38,7 +38,7 @@ class Chat:
                 self.end_headers()
 
             def log_message(self, *_: object) -> None:
-                """Say nothing."""
+                """Keep the test's output clean."""
 
         self.server = ThreadingHTTPServer(("127.0.0.1", 0), Answers)
         self.address = f"json://anna:{SECRET}@127.0.0.1:{self.server.server_port}"
@@ -57,7 +57,7 @@ def chat() -> Iterator[Chat]:
 
 
 class Post:
-    """A mail relay's memory."""
+    """An SMTP handler that stores the emails it receives."""
 
     def __init__(self) -> None:
         self.mails: list[Any] = []
@@ -67,7 +67,7 @@ class Post:
         return "250 OK"
 
 
-def test_everybody_gets_the_same_words(chat: Chat, tmp_path: Path) -> None:
+def test_every_recipient_gets_the_same_text(chat: Chat, tmp_path: Path) -> None:
     post = Post()
     relay = Controller(post, hostname="127.0.0.1", port=free_port())
     relay.start()
@@ -82,13 +82,13 @@ def test_everybody_gets_the_same_words(chat: Chat, tmp_path: Path) -> None:
         relay.stop()
     assert list(answers.values()) == ["", ""], answers
     assert SECRET not in str(answers)
-    (said,), (mail,) = chat.got, post.mails
-    assert (said["title"], said["message"]) == (title, text)
+    (message,), (mail,) = chat.got, post.mails
+    assert (message["title"], message["message"]) == (title, text)
     assert mail["Subject"] == title
     assert mail.get_body(("plain",)).get_content().splitlines() == text.splitlines()
 
 
-def test_who_was_not_told_is_named_without_his_secrets(chat: Chat, tmp_path: Path) -> None:
+def test_a_failed_recipient_is_named_without_its_secrets(chat: Chat, tmp_path: Path) -> None:
     chat.status = 500
     (tmp_path / "messages").write_text(chat.address)
     ((address, reason),) = notifications.send(str(tmp_path / "messages"), "a", "b").items()
@@ -97,7 +97,7 @@ def test_who_was_not_told_is_named_without_his_secrets(chat: Chat, tmp_path: Pat
     assert SECRET not in address + reason
 
 
-def test_a_wrong_address_is_said_without_showing_it(tmp_path: Path) -> None:
+def test_an_invalid_url_is_reported_without_showing_it(tmp_path: Path) -> None:
     (tmp_path / "messages").write_text("json://127.0.0.1\ntelegramm://TOKEN\n")
     with pytest.raises(UsageError, match="line 2: expected an Apprise URL") as caught:
         notifications.send(str(tmp_path / "messages"), "a", "b")
@@ -105,8 +105,8 @@ def test_a_wrong_address_is_said_without_showing_it(tmp_path: Path) -> None:
     assert "telegramm" not in str(caught.value)
 
 
-def test_a_timer_s_trouble_is_told_once(chat: Chat, tmp_path: Path) -> None:
-    """Its cluster cannot be reached, so the run cannot even begin."""
+def test_a_repeated_failure_of_a_scheduled_run_is_notified_once(chat: Chat, tmp_path: Path) -> None:
+    """The cluster is unreachable, so the run cannot even start."""
     text = without_database().replace("10.77.0.1:8006", "127.0.0.1:9").replace("reach:\n  netns: netns\n", "")
     text = text.replace("api_s: 15", "api_s: 1") + "notifications: {urls_file: messages}\n"
     (tmp_path / "platform.yaml").write_text(text)
@@ -121,8 +121,8 @@ def test_a_timer_s_trouble_is_told_once(chat: Chat, tmp_path: Path) -> None:
     for _ in range(2):
         done = subprocess.run(run, env=environment, capture_output=True, text=True, check=False)
         assert done.returncode == 4, done.stderr
-    (said,) = chat.got
-    assert said["title"] == "shop: scale was refused"
-    assert "127.0.0.1:9 cannot be reached" in said["message"]
-    assert "thems-jobs scale --expire" in said["message"]
-    assert said["message"].endswith("https://jenkins/7/")
+    (message,) = chat.got
+    assert message["title"] == "shop: scale was refused"
+    assert "127.0.0.1:9 cannot be reached" in message["message"]
+    assert "thems-jobs scale --expire" in message["message"]
+    assert message["message"].endswith("https://jenkins/7/")

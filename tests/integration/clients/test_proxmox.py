@@ -1,4 +1,4 @@
-"""The Proxmox client against the lab's API: answers, errors, failover, and the record's compare-and-swap."""
+"""The Proxmox client against the lab's API: responses, errors, failover, and the record's compare-and-swap."""
 
 import socket
 import ssl
@@ -42,7 +42,7 @@ def settings(lab: Lab, *endpoints: str) -> Settings:
 
 
 def connect(lab: Lab, *endpoints: str, timeout_s: float = 10.0) -> Proxmox:
-    """A client with a token that may do its work in the pool and look at everything."""
+    """Return a client whose token can manage the pool and audit everything."""
     (lab.directory / "token").chmod(0o600)
     lab.root.access.acl.put(path="/", roles="PVEAuditor", users=TOKEN_USER, tokens=f"{TOKEN_USER}!jobs")
     return Proxmox(settings(lab, *endpoints), "shop", lab.directory, timeout_s)
@@ -64,14 +64,14 @@ def claim(name: str) -> Claim:
 
 @contextmanager
 def silent_endpoint() -> Iterator[str]:
-    """A port that takes connections and never says a word."""
+    """Listen on a port that accepts connections and never responds; yield its URL."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
         yield f"https://127.0.0.1:{listening.getsockname()[1]}"
 
 
 @contextmanager
 def tls_endpoint(certificates: Path, answer: bytes, name: str = "api") -> Iterator[str]:
-    """A TLS server that reads one request and gives this answer, or none, then closes."""
+    """Run a TLS server that reads one request, sends `answer` and closes the connection; yield its URL."""
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificates / f"{name}.pem", certificates / f"{name}.key")
     listening = socket.create_server(("127.0.0.1", 0))
@@ -98,7 +98,7 @@ def tls_endpoint(certificates: Path, answer: bytes, name: str = "api") -> Iterat
 # Reading
 
 
-def test_a_machine_is_made_seen_used_and_removed(lab: Lab) -> None:
+def test_a_vm_is_cloned_configured_started_and_destroyed(lab: Lab) -> None:
     lab.template()
     proxmox = connect(lab)
     upid = proxmox.clone(IMAGE, vmid=201, name="shop-web-1", pool="shop", description="first", target_node="pve2")
@@ -140,7 +140,7 @@ def test_ssh_keys_that_are_encoded_already_are_not_encoded_twice(lab: Lab) -> No
     assert changed.options["sshkeys"] == quote(KEY, safe="")
 
 
-def test_one_request_tells_what_the_cluster_has_and_what_is_promised_on_it(lab: Lab) -> None:
+def test_one_request_returns_the_resources_of_the_cluster_and_their_allocation(lab: Lab) -> None:
     lab.template()
     make_record(lab)
     assert lab.clone(201, "shop-web-1") == "OK"
@@ -198,10 +198,10 @@ def test_privileges_and_version(lab: Lab) -> None:
     assert proxmox.list_pools() == {"shop"}
 
 
-# Errors of Proxmox
+# Proxmox errors
 
 
-def test_an_id_that_is_taken_is_told_from_other_failures(lab: Lab) -> None:
+def test_a_taken_vmid_is_distinguished_from_other_failures(lab: Lab) -> None:
     lab.template()
     assert lab.clone(201, "shop-web-1") == "OK"
     proxmox = connect(lab)
@@ -217,7 +217,7 @@ def test_an_id_that_is_taken_is_told_from_other_failures(lab: Lab) -> None:
     assert "DNS" in bad_name.value.detail
 
 
-def test_a_digest_that_moved_is_transient(lab: Lab) -> None:
+def test_a_stale_digest_is_transient(lab: Lab) -> None:
     make_record(lab)
     proxmox = connect(lab)
     config = proxmox.fetch_config("pve1", RECORD)
@@ -251,13 +251,13 @@ def test_a_refused_token_names_its_file_and_is_not_tried_again(lab: Lab) -> None
 
 
 @pytest.mark.parametrize("content", ["", "  \n", "two words\n", "schlüssel"])
-def test_a_token_file_without_a_secret_is_a_mistake(lab: Lab, content: str) -> None:
+def test_a_token_file_without_a_secret_is_a_usage_error(lab: Lab, content: str) -> None:
     (lab.directory / "token").write_text(content)
     with pytest.raises(UsageError, match="token"):
         connect(lab)
 
 
-def test_a_token_file_that_is_missing_or_open_to_everybody_is_a_mistake(lab: Lab) -> None:
+def test_a_token_file_that_is_missing_or_world_readable_is_a_usage_error(lab: Lab) -> None:
     for name, why in (("nowhere", "No such file"), ("a\0b", "embedded null")):
         with pytest.raises(UsageError, match=why):
             Proxmox(replace(settings(lab), token_file=name), "shop", lab.directory, 5)
@@ -266,7 +266,7 @@ def test_a_token_file_that_is_missing_or_open_to_everybody_is_a_mistake(lab: Lab
         Proxmox(settings(lab), "shop", lab.directory, 5)
 
 
-def test_a_ca_file_that_is_none_is_a_mistake(lab: Lab) -> None:
+def test_an_invalid_ca_file_is_a_usage_error(lab: Lab) -> None:
     (lab.directory / "token").chmod(0o600)
     (lab.directory / "no-ca").write_text("nothing")
     for name in ("no-ca", "nowhere", "a\0b"):
@@ -277,7 +277,7 @@ def test_a_ca_file_that_is_none_is_a_mistake(lab: Lab) -> None:
 # Endpoints
 
 
-def test_the_next_endpoint_answers_for_one_that_refuses_or_is_silent(lab: Lab) -> None:
+def test_the_client_fails_over_from_an_endpoint_that_refuses_or_hangs(lab: Lab) -> None:
     good = f"https://127.0.0.1:{lab.port}"
     make_record(lab)
     with silent_endpoint() as silent:
@@ -286,9 +286,9 @@ def test_the_next_endpoint_answers_for_one_that_refuses_or_is_silent(lab: Lab) -
         assert config
         sent = proxmox.request_count
         proxmox.configure("pve1", RECORD, config.digest, {"description": "changed"})
-        assert proxmox.request_count == sent + 1  # only the one that answered is asked from now on
+        assert proxmox.request_count == sent + 1  # the client stays with the endpoint that responded
     fresh = connect(lab, "https://127.0.0.1:1", good)
-    fresh.shutdown("pve1", RECORD, 1)  # a write goes on, too, when nothing can have been sent before
+    fresh.shutdown("pve1", RECORD, 1)  # a write also fails over if it cannot have been sent yet
 
 
 def test_no_endpoint_at_all_is_unreachable(lab: Lab) -> None:
@@ -298,7 +298,7 @@ def test_no_endpoint_at_all_is_unreachable(lab: Lab) -> None:
             proxmox.fetch_resources()
     with pytest.raises(Unreachable):
         connect(lab, "https://127.0.0.1:1").start("pve1", 100)
-    with pytest.raises(Unreachable, match="is not possible"):  # no name that can be looked up
+    with pytest.raises(Unreachable, match="is not possible"):  # not a valid host name
         connect(lab, "https://pve..x").fetch_resources()
 
 
@@ -328,7 +328,7 @@ def test_a_certificate_that_expired_is_named(lab: Lab, certificates: Path, tmp_p
         assert found.value.reference == "certificate-invalid"
 
 
-def test_an_unknown_authority_is_not_trusted(lab: Lab) -> None:
+def test_an_unknown_ca_is_not_trusted(lab: Lab) -> None:
     (lab.directory / "token").chmod(0o600)
     unknown = Proxmox(replace(settings(lab), ca_file=None), "shop", lab.directory, 5)
     with pytest.raises(Unreachable, match="certificate"):
@@ -346,7 +346,7 @@ def test_an_unknown_authority_is_not_trusted(lab: Lab) -> None:
     ],
     ids=["closed", "596", "cut-short", "no-json", "not-proxmox"],
 )
-def test_a_lost_answer_is_asked_again_if_it_was_a_read_and_looked_at_if_it_was_a_write(
+def test_after_a_lost_response_a_read_is_retried_and_a_write_is_transient(
     lab: Lab, certificates: Path, answer: bytes
 ) -> None:
     good = f"https://127.0.0.1:{lab.port}"
@@ -400,7 +400,7 @@ def test_a_change_that_raises_writes_nothing(lab: Lab) -> None:
 
 def test_of_many_writers_none_overwrites_another(lab: Lab) -> None:
     make_record(lab)
-    clients = [connect(lab) for _ in range(3)]  # as three hosts would be: they share nothing here
+    clients = [connect(lab) for _ in range(3)]  # like three control nodes: no shared state
     written: list[str] = []
 
     def write(number: int) -> None:
@@ -419,7 +419,7 @@ def test_of_many_writers_none_overwrites_another(lab: Lab) -> None:
     assert {claim.name for claim in clients[0].read_record()[0].claims} == set(written)
 
 
-def test_a_record_that_is_backed_up_is_written_when_that_is_over(lab: Lab) -> None:
+def test_a_write_to_the_record_waits_for_its_backup_lock(lab: Lab) -> None:
     make_record(lab)
     lab.fault("lock", vm=RECORD, lock="backup")
     threading.Timer(1.5, lambda: lab.fault("lock", vm=RECORD, lock=None)).start()
@@ -429,7 +429,7 @@ def test_a_record_that_is_backed_up_is_written_when_that_is_over(lab: Lab) -> No
 @pytest.mark.parametrize(
     ("description", "name", "found"),
     [
-        ("somebody's notes", "shop-record", "contains no record"),
+        ("an operator's notes", "shop-record", "contains no record"),
         ('{"lease": 7}', "shop-record", "cannot be read"),
         ("", "mailserver", "named mailserver"),
         ("", "ware-record", "named ware-record, not shop-record"),
@@ -440,7 +440,7 @@ def test_a_record_that_is_backed_up_is_written_when_that_is_over(lab: Lab) -> No
         ),
     ],
 )
-def test_a_record_that_is_not_one_is_refused(lab: Lab, description: str, name: str, found: str) -> None:
+def test_an_invalid_record_is_refused(lab: Lab, description: str, name: str, found: str) -> None:
     make_record(lab, description, name)
     with pytest.raises(Refused, match=found) as refused:
         connect(lab).read_record()
@@ -456,7 +456,7 @@ def test_a_record_vm_that_is_missing_or_in_another_pool_is_refused(lab: Lab) -> 
         connect(lab).read_record()
 
 
-def test_a_record_that_outgrows_its_place_is_refused_before_it_is_written(lab: Lab) -> None:
+def test_a_record_that_is_too_large_is_refused_before_it_is_written(lab: Lab) -> None:
     make_record(lab)
     proxmox = connect(lab)
     long = replace(claim("long"), reason="x" * 9000)
@@ -473,10 +473,10 @@ def test_the_record_is_found_again_on_another_node(lab: Lab) -> None:
     assert proxmox.read_record()[0].claims == (claim("show"),)
 
 
-def test_a_record_whose_node_died_is_out_of_reach_until_ha_has_moved_it(lab: Lab) -> None:
+def test_a_record_whose_node_died_is_unreachable_until_ha_has_moved_it(lab: Lab) -> None:
     make_record(lab)
     lab.root.cluster.ha.resources.post(sid=f"vm:{RECORD}", state="stopped")
-    lab.fault("latencies", fence_s=6)  # long enough to be seen on a busy machine
+    lab.fault("latencies", fence_s=6)  # long enough to observe on a busy host
     proxmox = connect(lab)
     proxmox.change_record(lambda record: set_claim(record, claim("show")))
     lab.fault("node", node="pve1", offline=True)
@@ -497,11 +497,11 @@ def test_a_record_whose_node_died_is_out_of_reach_until_ha_has_moved_it(lab: Lab
 @pytest.mark.parametrize(
     ("listed", "name"), [({}, ""), ({"name": "VM 105"}, ""), ({"name": "shop-web-1"}, "shop-web-1")]
 )
-def test_what_the_list_says_of_a_vm_without_a_name_is_no_name(listed: dict[str, str], name: str) -> None:
+def test_the_placeholder_for_an_unnamed_vm_is_not_a_name(listed: dict[str, str], name: str) -> None:
     assert parse_vm_row({"vmid": 105, "node": "pve1", "type": "qemu", **listed}).name == name
 
 
-def test_of_a_cluster_that_keeps_tags_to_its_administrators_the_refused_ones_are_known() -> None:
+def test_tags_that_are_restricted_to_administrators_are_found() -> None:
     wanted = ("thems", "tier-web")
     for options, refused in (
         ({}, set()),
@@ -510,7 +510,7 @@ def test_of_a_cluster_that_keeps_tags_to_its_administrators_the_refused_ones_are
         ({"user-tag-access": {"user-allow": "list", "user-allow-list": "thems;tier-web"}}, set()),
         ({"registered-tags": ["thems"]}, {"thems"}),
         ({"registered-tags": "thems", "user-tag-access": {"user-allow-list": "thems"}}, {"thems"}),
-        # As Proxmox VE 9 says it: all that this token may set, but for new tags where they are free.
+        # Proxmox VE 9 lists all tags that the token may set, except new ones where any tag is allowed.
         ({"allowed-tags": []}, set()),
         ({"allowed-tags": ["tier-web"], "registered-tags": ["thems"]}, {"thems"}),
         ({"allowed-tags": ["thems", "tier-web"], "registered-tags": ["thems"]}, set()),  # an administrator's token

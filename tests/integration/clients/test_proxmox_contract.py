@@ -35,30 +35,30 @@ NEW: dict[str, Any] = {"name": "shop-web-3", "pool": "shop", "description": ""}
 
 # For each public method, the call whose response it parses, and an example of its use.
 USES: dict[str, tuple[str, Callable[[Proxmox], object]]] = {
-    "version": ("GET version", Proxmox.fetch_version),
-    "permissions": ("GET access/permissions?path", lambda p: p.fetch_permissions("/pool/shop")),
-    "token": ("GET access/users?full", Proxmox.fetch_token),
-    "pools": ("GET pools", Proxmox.list_pools),
-    "bridges": ("GET nodes/*/network?type", lambda p: p.list_bridges("pve1", vnets=False)),
-    "refused_tags": ("GET cluster/options", lambda p: p.find_restricted_tags(["thems"])),
-    "quorate": ("GET cluster/status", Proxmox.is_quorate),
-    "ha_state": ("GET cluster/ha/resources", lambda p: p.fetch_ha_state(RECORD)),
-    "resources": ("GET cluster/resources", Proxmox.fetch_resources),
-    "history": (
+    "fetch_version": ("GET version", Proxmox.fetch_version),
+    "fetch_permissions": ("GET access/permissions?path", lambda p: p.fetch_permissions("/pool/shop")),
+    "fetch_token": ("GET access/users?full", Proxmox.fetch_token),
+    "list_pools": ("GET pools", Proxmox.list_pools),
+    "list_bridges": ("GET nodes/*/network?type", lambda p: p.list_bridges("pve1", vnets=False)),
+    "find_restricted_tags": ("GET cluster/options", lambda p: p.find_restricted_tags(["thems"])),
+    "is_quorate": ("GET cluster/status", Proxmox.is_quorate),
+    "fetch_ha_state": ("GET cluster/ha/resources", lambda p: p.fetch_ha_state(RECORD)),
+    "fetch_resources": ("GET cluster/resources", Proxmox.fetch_resources),
+    "fetch_storage_history": (
         "GET nodes/*/storage/*/rrddata?timeframe",
         lambda p: p.fetch_storage_history(Storage(name="ceph-vm", node="pve1", shared=True, active=True, free_mib=0)),
     ),
-    "answers_itself": ("GET nodes/*/qemu", lambda p: p.is_node_reachable("pve1")),
-    "tasks": ("GET cluster/tasks", Proxmox.list_tasks),
+    "is_node_reachable": ("GET nodes/*/qemu", lambda p: p.is_node_reachable("pve1")),
+    "list_tasks": ("GET cluster/tasks", Proxmox.list_tasks),
     "is_cloning": ("GET cluster/tasks", Proxmox.is_cloning),
-    "task": ("GET nodes/*/tasks/*/status", lambda p: p.fetch_task(UPID)),
-    "config": ("GET nodes/*/qemu/*/config", lambda p: p.fetch_config("pve1", RECORD)),
-    "running": ("GET nodes/*/qemu/*/status/current", lambda p: p.is_running("pve1", 1000)),
-    "agent_read": (
+    "fetch_task": ("GET nodes/*/tasks/*/status", lambda p: p.fetch_task(UPID)),
+    "fetch_config": ("GET nodes/*/qemu/*/config", lambda p: p.fetch_config("pve1", RECORD)),
+    "is_running": ("GET nodes/*/qemu/*/status/current", lambda p: p.is_running("pve1", 1000)),
+    "read_guest_file": (
         "GET nodes/*/qemu/*/agent/file-read?file",
         lambda p: p.read_guest_file("pve2", 1102, "/etc/hostname"),
     ),
-    "volume_exists": ("GET nodes/*/storage/*/content", lambda p: p.has_volume("pve1", "local:import/a.qcow2")),
+    "has_volume": ("GET nodes/*/storage/*/content", lambda p: p.has_volume("pve1", "local:import/a.qcow2")),
     "read_record": ("GET cluster/resources", Proxmox.read_record),
     "change_record": (
         "PUT nodes/*/qemu/*/config",
@@ -158,18 +158,44 @@ def test_each_call_of_the_client_was_recorded(replay: Replay, base: Path) -> Non
     assert set(replay.calls) - {recording.call for recording in RECORDINGS} == UNVERIFIED
 
 
-def test_each_path_in_the_source_was_recorded() -> None:
+def find_calls(source: str) -> set[str]:
+    """Return `METHOD path` for each API path in Python source. The method is `?` if no known function gets the path."""
+    nodes = list(ast.walk(ast.parse(source)))
+    parents = {child: node for node in nodes for child in ast.iter_child_nodes(node)}
+
+    def find_methods(use: ast.AST) -> set[str]:
+        parent = parents[use]
+        if isinstance(parent, ast.Assign):  # follow the variable
+            name, scope = ast.unparse(parent.targets[0]), ast.walk(parents[parent])
+            loads = [n for n in scope if isinstance(n, ast.Name) and n.id == name and isinstance(n.ctx, ast.Load)]
+            return {method for load in loads for method in find_methods(load)}
+        if not isinstance(parent, ast.Call) or not isinstance(parent.func, ast.Attribute):
+            return set()
+        if parent.func.attr in ("write", "_write", "_start_task"):
+            return {ast.unparse(parent.args[0]).strip("'")}
+        return {"GET"} if parent.func.attr in ("read", "try_read", "_reading", "_first") else set()
+
+    calls = set[str]()
+    for node in nodes:
+        if isinstance(node, ast.JoinedStr | ast.Constant) and not isinstance(parents[node], ast.JoinedStr):
+            path = re.fullmatch(r"f?.((?:access|cluster|nodes|pools|storage)/\S+|pools|version).", ast.unparse(node))
+            methods = find_methods(node) if path else set()
+            if path and (methods or "/" in path[1]):  # a single word may be a key instead
+                calls |= {name_call(method, path[1]) for method in methods or "?"}
+    return calls
+
+
+def test_each_call_in_the_source_was_recorded() -> None:
     """Also finds a call in a branch that the examples do not reach."""
-    paths = set[str]()
-    for file in Path(package.__file__).parent.glob("*.py"):
-        nodes = list(ast.walk(ast.parse(file.read_text())))
-        parts = {part for node in nodes if isinstance(node, ast.JoinedStr) for part in node.values}
-        texts = [ast.unparse(n) for n in nodes if isinstance(n, ast.JoinedStr | ast.Constant) and n not in parts]
-        matches = (re.fullmatch(r"f?.((?:access|cluster|nodes|pools|storage)/\S+).", text) for text in texts)
-        paths |= {name_call("", match[1]).strip() for match in matches if match}
-    assert "nodes/*/qemu/*/clone" in paths, "this test looks for the wrong thing"
+    calls = {call for file in Path(package.__file__).parent.glob("*.py") for call in find_calls(file.read_text())}
+    assert calls >= {call.partition("?")[0] for call, _ in USES.values()}, "this test looks for the wrong thing"
     known = {recording.call for recording in RECORDINGS} | UNVERIFIED
-    assert paths - {call.split()[1].partition("?")[0] for call in known} == set()
+    assert calls - {call.partition("?")[0] for call in known} == set()
+
+
+def test_a_call_in_the_source_has_its_method() -> None:
+    source = 'self._write("DELETE", f"nodes/{node}/qemu", {}); path = "pools"; api.read(path); send("cluster/tasks")'
+    assert find_calls(source) == {"DELETE nodes/*/qemu", "GET pools", "? cluster/tasks"}
 
 
 # Damaged responses
@@ -182,11 +208,11 @@ def test_a_damaged_response_is_parsed_or_an_error_that_names_the_call(method: st
     data = next(recording.body["data"] for recording in RECORDINGS if recording.call == call)
     if call == "GET cluster/resources":  # one row of each type, and the one with most keys
         data = list({row["type"]: row for row in sorted(data, key=len)}.values())
-    if method == "history":
+    if method == "fetch_storage_history":
         data = [data[0], data[-1]]
     for what, damaged in damage(data):
         replay.override(call, {"data": damaged})
-        proxmox._silent_at.clear()
+        proxmox._timed_out_at.clear()
         try:
             check_types(use(proxmox), RETURNS[method])
         except ThemsError as error:
@@ -207,6 +233,37 @@ def test_a_body_that_is_not_from_proxmox_names_the_call(body: bytes, replay: Rep
     replay.override("GET version", body)
     with pytest.raises(Unreachable, match="GET version"):
         connect(base, replay.url).fetch_version()
+
+
+def test_an_html_page_is_not_json(replay: Replay, base: Path) -> None:
+    replay.override("GET version", b"<html>Sign in</html>")
+    with pytest.raises(Unreachable, match="is not JSON"):
+        connect(base, replay.url).fetch_version()
+
+
+@pytest.mark.parametrize(("status", "reason"), [(502, "Bad Gateway"), (404, "Not Found")])
+def test_an_error_of_a_proxy_names_the_endpoint(status: int, reason: str, replay: Replay, base: Path) -> None:
+    replay.override("GET cluster/status", b"<html>nginx</html>", status, reason)
+    expected = rf"Proxmox API: 127.0.0.1:\d+ returned HTTP {status} for cluster/status: {reason}\. Check .* proxy"
+    with pytest.raises(StepFailed, match=expected):
+        connect(base, replay.url).is_quorate()
+
+
+def override_expiry(replay: Replay, expire: object) -> None:
+    user = {"userid": "thems@pve", "tokens": [{"tokenid": "jobs", "privsep": 0, "expire": expire}]}
+    replay.override("GET access/users?full", {"data": [user]})
+
+
+@pytest.mark.parametrize("value", [1830000000000, 1e18, -1e18, "nan", "inf"])
+def test_an_impossible_time_is_unknown_or_an_error(value: object, replay: Replay, base: Path) -> None:
+    proxmox = connect(base, replay.url)
+    override_expiry(replay, value)
+    assert proxmox.fetch_token() == Token(separated=False, ends_at=None)
+    task = next(one.body["data"][0] for one in RECORDINGS if one.call == "GET cluster/tasks")
+    for key in ("starttime", "endtime"):
+        replay.override("GET cluster/tasks", {"data": [task | {key: value}]})
+        with pytest.raises(ThemsError, match="GET cluster/tasks: expected a Unix time"):
+            proxmox.list_tasks()
 
 
 def test_a_damaged_cluster_status_does_not_prevent_the_choice_of_an_endpoint(replay: Replay, base: Path) -> None:
@@ -251,6 +308,20 @@ def test_doctor_only_warns_if_it_cannot_read_the_expiry(replay: Replay, base: Pa
     (check,) = [check for check in report if check["name"] == "token expiry"]
     assert (check["ok"], check["needed"]) == (False, False)
     assert "unexpected response to GET access/users" in check["measured"]
+
+
+def test_doctor_only_warns_about_an_impossible_expiry(replay: Replay, base: Path) -> None:
+    override_expiry(replay, 1e18)
+    _, report = run_command(replay, base, "doctor")
+    assert [(one["measured"], one["needed"]) for one in report if one["name"] == "token expiry"] == [("unknown", False)]
+
+
+def test_doctor_does_not_blame_the_token_for_damaged_resources(replay: Replay, base: Path) -> None:
+    replay.override("GET cluster/resources", {"data": [None]})
+    _, report = run_command(replay, base, "doctor")
+    assert {check["name"] for check in report if not check["ok"]} & {"token", "cluster resources"} == {
+        "cluster resources"
+    }
 
 
 @pytest.mark.parametrize("damaged", [(), ("GET access/users?full", "GET cluster/tasks")], ids=["real", "damaged"])

@@ -1,4 +1,4 @@
-"""The Proxmox client while nodes are away, or only half there: it believes no single source."""
+"""The Proxmox client while nodes are down or degraded: it relies on no single source."""
 
 import pytest
 
@@ -11,8 +11,8 @@ VM = 202
 
 
 @pytest.fixture
-def half(lab: Lab) -> Lab:
-    """A lab with a machine on pve2."""
+def cluster(lab: Lab) -> Lab:
+    """A lab with a VM on pve2."""
     lab.template()
     assert lab.clone(VM, "shop-web-1", target="pve2") == "OK"
     return lab
@@ -24,9 +24,9 @@ def of(lab: Lab, *nodes: str) -> list[str]:
 
 
 @pytest.mark.parametrize("lost", ["statistics", "storage"])
-def test_a_node_without_statistics_is_asked_itself(half: Lab, lost: str) -> None:
-    half.fault("half-node", node="pve2", lost=lost)
-    seen = connect(half).fetch_resources()
+def test_a_node_without_statistics_is_queried_directly(cluster: Lab, lost: str) -> None:
+    cluster.fault("half-node", node="pve2", lost=lost)
+    seen = connect(cluster).fetch_resources()
     node, vm = seen.nodes["pve2"], next(vm for vm in seen.vms if vm.vmid == VM)
     assert (node.online, node.is_reachable, node.degradation) == (True, True, NodeDegradation.GREY)
     assert (vm.name, vm.status, vm.memory_mib, vm.cores) == ("shop-web-1", "stopped", 2048, 2)
@@ -34,46 +34,46 @@ def test_a_node_without_statistics_is_asked_itself(half: Lab, lost: str) -> None
     assert [s.active for s in seen.storages if s.name == "shared" and s.node == "pve2"] == [False], "a clone may hang"
 
 
-def test_a_node_that_hangs_is_told_from_one_that_is_well(half: Lab) -> None:
-    half.fault("half-node", node="pve2", lost="api")
-    proxmox = connect(half)
+def test_a_node_that_hangs_is_distinguished_from_a_healthy_one(cluster: Lab) -> None:
+    cluster.fault("half-node", node="pve2", lost="api")
+    proxmox = connect(cluster)
     assert proxmox.is_node_reachable("pve1")
     assert not proxmox.is_node_reachable("pve2")
-    half.fault("half-node", node="pve2", lost="statistics")
+    cluster.fault("half-node", node="pve2", lost="statistics")
     node = proxmox.fetch_resources().nodes["pve2"]
     assert (node.online, node.is_reachable, node.degradation) == (False, False, NodeDegradation.SILENT)
 
 
-def test_a_node_that_was_cut_off_is_seen_if_it_is_looked_for(half: Lab) -> None:
-    half.fault("half-node", node="pve2", lost="cluster")
-    proxmox = connect(half)
+def test_a_partitioned_node_is_detected_if_it_is_queried(cluster: Lab) -> None:
+    cluster.fault("half-node", node="pve2", lost="cluster")
+    proxmox = connect(cluster)
     assert proxmox.fetch_resources().nodes["pve2"].problem == "is offline"
     seen = proxmox.fetch_resources(["pve2"])
     assert (seen.nodes["pve2"].online, seen.nodes["pve2"].degradation) == (False, NodeDegradation.CUT)
     assert next(vm for vm in seen.vms if vm.vmid == VM).name == "shop-web-1"
 
 
-def test_an_endpoint_that_was_cut_off_is_not_believed(half: Lab) -> None:
-    """It says that all others are offline, and would let nothing be changed."""
-    half.fault("half-node", node="pve1", lost="cluster")
-    proxmox = connect(half, *of(half, "pve1", "pve2"))
+def test_a_partitioned_endpoint_is_not_used(cluster: Lab) -> None:
+    """It reports all other nodes as offline and would reject every change."""
+    cluster.fault("half-node", node="pve1", lost="cluster")
+    proxmox = connect(cluster, *of(cluster, "pve1", "pve2"))
     assert proxmox.is_quorate()
     assert proxmox.fetch_resources().nodes["pve2"].online
 
 
 @pytest.mark.timeout(20)
-def test_a_dead_first_endpoint_costs_no_time(half: Lab) -> None:
-    """A single request to it would cost more than this test has time for."""
-    half.fault("node", node="pve1", offline=True)
+def test_a_dead_first_endpoint_costs_no_time(cluster: Lab) -> None:
+    """A single request to it would exceed this test's timeout."""
+    cluster.fault("node", node="pve1", offline=True)
     for _ in range(20):
-        assert connect(half, *of(half, "pve1", "pve2")).fetch_resources().nodes["pve2"].online
+        assert connect(cluster, *of(cluster, "pve1", "pve2")).fetch_resources().nodes["pve2"].online
 
 
-def test_the_record_on_a_node_that_hangs_is_said_to_be_there(half: Lab) -> None:
-    make_record(half)
-    proxmox = connect(half)
+def test_the_error_names_the_hanging_node_that_has_the_record(cluster: Lab) -> None:
+    make_record(cluster)
+    proxmox = connect(cluster)
     proxmox.fetch_resources()
-    half.fault("half-node", node="pve1", lost="api")
+    cluster.fault("half-node", node="pve1", lost="api")
     assert not proxmox.is_node_reachable("pve1")
     with pytest.raises(Refused, match="its node pve1 does not respond"):
         proxmox.read_record()

@@ -1,4 +1,4 @@
-"""ProxySQL's admin interface over the real protocol: what it shows, what it is given, and that it lasts."""
+"""ProxySQL's admin interface over the real protocol: reading its state, changing it, and persistence."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.python313
 
 ADDRESSES = {f"shop-db-{n}": f"10.77.3.{10 + n}" for n in (1, 2, 3)}
 NAMES = {f"{address}:3306": name for name, address in ADDRESSES.items()}
-ROOM = 380  # connections that the database has for the shop
+ROOM = 380  # database connections available to the shop
 
 
 @pytest.fixture(scope="module")
@@ -39,7 +39,7 @@ def members() -> dict[str, Galera]:
 
 
 class Pair:
-    """Two proxies before the same members, and our client for them."""
+    """Two proxies in front of the same members, and the client for them."""
 
     def __init__(self, wires: Wires, members: dict[str, Galera]) -> None:
         self.servers = [ProxySqlServer(members, file=wires.folder / "old.cnf") for _ in range(2)]
@@ -78,7 +78,7 @@ def test_every_proxy_shows_writer_members_and_sessions(pair: Pair) -> None:
     assert len({view.generation for view in views.values()}) == 1
 
 
-def test_the_writes_are_handed_over_on_both_and_it_lasts(pair: Pair) -> None:
+def test_a_switchover_applies_to_both_proxies_and_survives_a_restart(pair: Pair) -> None:
     pair.client.switch_over(pair.hosts, ADDRESSES, "shop-db-3")
     for server in pair.servers:
         assert (WRITER, "shop-db-3", "ONLINE") in server.servers()
@@ -89,8 +89,8 @@ def test_the_writes_are_handed_over_on_both_and_it_lasts(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("writer", ["shop-db-3", "shop-db-2"])
-def test_a_hand_over_under_load_loses_nothing_and_leaves_one_writer(pair: Pair, writer: str) -> None:
-    """Also to a lower address, and where sessions are that cannot be moved: no old line wins by its weight."""
+def test_a_switchover_under_load_loses_nothing_and_leaves_one_writer(pair: Pair, writer: str) -> None:
+    """Also to a lower IP address, and with sessions that cannot be moved: no stale row wins by its weight."""
     for server in pair.servers:
         server.visitors = 5
         server.held = {7: "10.77.3.11:3306", 8: "10.77.3.13:3306"}
@@ -103,8 +103,8 @@ def test_a_hand_over_under_load_loses_nothing_and_leaves_one_writer(pair: Pair, 
             assert server.cut == []
 
 
-def test_a_change_whose_member_went_away_is_not_made_again(pair: Pair, members: dict[str, Galera]) -> None:
-    """A proxy that the version before made repeats it: stock was booked twice. It is told not to, for good."""
+def test_a_write_is_not_retried_when_its_member_fails(pair: Pair, members: dict[str, Galera]) -> None:
+    """By default, ProxySQL retries it, which books stock twice. The client disables that permanently."""
     new = ProxySqlServer(members, file=pair.folder / "new.cnf")
     new.fill(NAMES)
     pair.client.set_backends(pair.hosts, ADDRESSES)
@@ -119,7 +119,7 @@ def test_a_change_whose_member_went_away_is_not_made_again(pair: Pair, members: 
         assert server.made == [1] * 5
 
 
-def test_members_come_and_go_on_both(pair: Pair, members: dict[str, Galera]) -> None:
+def test_members_are_added_and_removed_on_both_proxies(pair: Pair, members: dict[str, Galera]) -> None:
     members["10.77.3.14:3306"] = Galera(index=3, flavour="percona")
     more = {**ADDRESSES, "shop-db-4": "10.77.3.14"}
     pair.client.set_backends(pair.hosts, more)
@@ -141,8 +141,8 @@ def test_the_same_change_again_changes_nothing(pair: Pair) -> None:
     assert {name: view.generation for name, view in pair.show().items()} == generations
 
 
-def test_offline_soft_does_not_last_so_the_member_s_own_switch_drains(pair: Pair, members: dict[str, Galera]) -> None:
-    """The reason why a drain is never OFFLINE_SOFT alone."""
+def test_offline_soft_is_reverted_so_the_member_s_own_switch_drains(pair: Pair, members: dict[str, Galera]) -> None:
+    """This is why draining never relies on OFFLINE_SOFT alone."""
     server = pair.servers[0]
     server.answer("UPDATE mysql_servers SET status = 'OFFLINE_SOFT' WHERE hostname = '10.77.3.12'")
     server.answer("LOAD MYSQL SERVERS TO RUNTIME")
@@ -169,9 +169,7 @@ def test_what_an_operator_set_for_a_server_stays_also_when_it_becomes_the_writer
         assert server.answer(columns.format(layer))[0] == [("77", "1", str(ROOM))], layer
 
 
-def test_new_members_are_spoken_to_with_tls_or_the_monitor_could_not_log_in(
-    pair: Pair, members: dict[str, Galera]
-) -> None:
+def test_new_members_use_tls_so_that_the_monitor_can_log_in(pair: Pair, members: dict[str, Galera]) -> None:
     members["10.77.3.14:3306"] = Galera(index=3, flavour="percona")
     more = {**ADDRESSES, "shop-db-4": "10.77.3.14"}
     pair.client.set_backends(pair.hosts, more)
@@ -180,7 +178,7 @@ def test_new_members_are_spoken_to_with_tls_or_the_monitor_could_not_log_in(
         assert view.backends["shop-db-4"].status == "up"
 
 
-def test_a_change_after_our_own_is_no_change_by_somebody_else(pair: Pair) -> None:
+def test_the_clients_own_change_is_not_a_concurrent_change(pair: Pair) -> None:
     """Facts may be older than what this run has just written."""
     before = {name: view.generation for name, view in pair.show().items()}
     fewer = {name: address for name, address in ADDRESSES.items() if name != "shop-db-3"}
@@ -189,7 +187,7 @@ def test_a_change_after_our_own_is_no_change_by_somebody_else(pair: Pair) -> Non
     assert set(pair.show()["shop-proxy-1"].backends) == set(ADDRESSES)
 
 
-def test_a_proxy_is_ready_when_it_lets_us_in_and_has_its_hostgroups(pair: Pair) -> None:
+def test_a_proxy_is_ready_when_login_works_and_it_has_its_hostgroups(pair: Pair) -> None:
     name, address = next(iter(pair.hosts.items()))
     with pytest.raises(Transient, match="retries queries"):
         pair.client.check(name, address)
@@ -206,7 +204,7 @@ def test_a_proxy_is_ready_when_it_lets_us_in_and_has_its_hostgroups(pair: Pair) 
         pair.client.check(name, address)
 
 
-def test_where_offline_soft_does_last_it_is_shown_as_drained(pair: Pair) -> None:
+def test_where_offline_soft_persists_it_is_shown_as_drained(pair: Pair) -> None:
     server = pair.servers[1]
     server.flips_back = False
     server.answer("UPDATE mysql_servers SET status = 'OFFLINE_SOFT' WHERE hostname = '10.77.3.12'")
@@ -224,14 +222,14 @@ def test_a_member_that_fails_is_down_and_the_next_one_writes(pair: Pair, members
     assert (BACKUP, "shop-db-3", "ONLINE") in pair.servers[0].servers()
 
 
-def test_who_is_written_to_beside_the_writer_is_told(pair: Pair) -> None:
-    """Sessions that cannot be moved stay where they are when the writer changes, until they are ended there."""
+def test_members_that_get_writes_besides_the_writer_are_reported(pair: Pair) -> None:
+    """Sessions that cannot be moved stay on the old writer until they are closed there."""
     pair.servers[0].held = {7: "10.77.3.11:3306"}
     pair.client.switch_over(pair.hosts, ADDRESSES, "shop-db-2")
     assert [view.besides for view in pair.show().values()] == [("shop-db-1",), ()]
 
 
-def test_a_proxy_that_a_restart_would_change_is_told_before_that(pair: Pair) -> None:
+def test_a_proxy_that_a_restart_would_change_is_reported(pair: Pair) -> None:
     pair.client.set_backends(pair.hosts, ADDRESSES)
     assert {view.wrong for view in pair.show().values()} == {""}
     for statement in (
@@ -245,10 +243,10 @@ def test_a_proxy_that_a_restart_would_change_is_told_before_that(pair: Pair) -> 
         assert {view.wrong for view in pair.show().values()} == {""}
 
 
-def test_passwords_that_are_not_those_of_the_files_are_told(pair: Pair) -> None:
+def test_passwords_that_differ_from_the_files_are_reported(pair: Pair) -> None:
     pair.client.set_backends(pair.hosts, ADDRESSES)
     server = pair.servers[0]
-    # "open sesame" as mysql_native_password keeps it, and versions before 2.6 show it.
+    # The mysql_native_password hash of "open sesame", as versions before 2.6 show it.
     server.answer("UPDATE runtime_mysql_users SET password = '*06E3FDB83F907DC2FC3C80EFFD687ACB55F8BCBC'")
     assert pair.show()["shop-proxy-1"].wrong == ""
     server.answer("UPDATE runtime_mysql_users SET password = 'of last year'")
@@ -259,7 +257,7 @@ def test_passwords_that_are_not_those_of_the_files_are_told(pair: Pair) -> None:
     assert "jobs' database password" in pair.show()["shop-proxy-1"].wrong
 
 
-def test_nobody_is_drained_who_is_the_last_that_serves(pair: Pair, members: dict[str, Galera]) -> None:
+def test_the_last_serving_member_is_not_drained(pair: Pair, members: dict[str, Galera]) -> None:
     require_other_members(pair.show(), frozenset({"shop-db-1"}))
     for address in ("10.77.3.12:3306", "10.77.3.13:3306"):
         members[address].variables["wsrep_desync"] = "ON"
@@ -268,7 +266,7 @@ def test_nobody_is_drained_who_is_the_last_that_serves(pair: Pair, members: dict
         require_other_members(pair.show(), frozenset({"shop-db-1"}))
 
 
-def test_a_stranger_in_the_list_has_the_name_it_was_given(pair: Pair, members: dict[str, Galera]) -> None:
+def test_an_unknown_backend_is_named_by_its_comment(pair: Pair, members: dict[str, Galera]) -> None:
     members["10.9.9.9:3306"] = Galera()
     pair.servers[0].answer(
         "INSERT INTO mysql_servers (hostgroup_id, hostname, comment) VALUES (12, '10.9.9.9', 'test')"
@@ -279,7 +277,7 @@ def test_a_stranger_in_the_list_has_the_name_it_was_given(pair: Pair, members: d
     assert "test" not in pair.show()["shop-proxy-1"].backends
 
 
-def test_a_list_that_somebody_else_changed_is_left_alone(pair: Pair) -> None:
+def test_a_backend_list_that_changed_concurrently_is_left_alone(pair: Pair) -> None:
     generations = {name: view.generation for name, view in pair.show().items()}
     pair.servers[1].answer("UPDATE mysql_servers SET weight = 5 WHERE hostname = '10.77.3.12'")
     before = [server.servers("") for server in pair.servers]
@@ -288,7 +286,7 @@ def test_a_list_that_somebody_else_changed_is_left_alone(pair: Pair) -> None:
     assert [server.servers("") for server in pair.servers] == before
 
 
-def test_while_one_proxy_is_silent_nothing_is_changed_anywhere(pair: Pair) -> None:
+def test_while_one_proxy_is_unreachable_nothing_is_changed_anywhere(pair: Pair) -> None:
     pair.served[1].trouble.refuse = True
     with pytest.raises(Unreachable, match="shop-proxy-2"):
         pair.client.switch_over(pair.hosts, ADDRESSES, "shop-db-3")
@@ -296,10 +294,10 @@ def test_while_one_proxy_is_silent_nothing_is_changed_anywhere(pair: Pair) -> No
     assert isinstance(pair.client.fetch_states(pair.hosts, ADDRESSES)["shop-proxy-2"], Unknown)
 
 
-def test_a_proxy_that_does_not_do_as_told_is_a_failure(
+def test_a_proxy_that_does_not_switch_over_is_a_failure(
     pair: Pair, members: dict[str, Galera], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The writes cannot go to a member that its monitor finds ill, whatever the weights."""
+    """Writes cannot go to a member that ProxySQL's monitor finds unhealthy, whatever the weights."""
     monkeypatch.setattr(proxysql, "FOLLOW_S", 0.5)
     members["10.77.3.13:3306"].variables["wsrep_desync"] = "ON"
     with pytest.raises(StepFailed, match=r"writer shop-db-1.*expected writer shop-db-3"):
@@ -316,7 +314,7 @@ def test_a_proxy_without_galera_hostgroups_is_unknown(pair: Pair) -> None:
 @pytest.mark.parametrize(
     "trouble", [{"cut_after": 2500}, {"nonsense": b"220 mail ESMTP\r\n"}, {"refuse": True}], ids=str
 )
-def test_what_breaks_off_is_unknown(pair: Pair, trouble: dict[str, Any]) -> None:
+def test_a_proxy_with_a_broken_connection_is_unknown(pair: Pair, trouble: dict[str, Any]) -> None:
     for name, value in trouble.items():
         setattr(pair.served[0].trouble, name, value)
     seen = pair.client.fetch_states(pair.hosts, ADDRESSES)

@@ -1,4 +1,4 @@
-"""What we rely on at an S3 endpoint, tried at two servers that have nothing in common but the protocol."""
+"""The S3 conformance checks against two unrelated servers."""
 
 import os
 import subprocess
@@ -21,12 +21,12 @@ from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.jobs.doctor import check_store
 
 pytestmark = [pytest.mark.timeout(900)]  # the second server is compiled first
-VERSITY = "github.com/versity/versitygw/cmd/versitygw@v1.8.0"  # S3 over a folder; Apache-2.0
+VERSITY = "github.com/versity/versitygw/cmd/versitygw@v1.8.0"  # S3 over a directory; Apache-2.0
 
 
 @contextmanager
 def versity(folder: Path) -> Iterator[str]:
-    """Run the Versity S3 gateway over a folder; give HOST:PORT."""
+    """Run the Versity S3 gateway on a directory; yield HOST:PORT."""
     for name in ("objects", "versions"):
         (folder / name).mkdir()
     endpoint = f"127.0.0.1:{free_port()}"
@@ -57,15 +57,15 @@ def buckets(client: Minio) -> list[str]:
     return [bucket.name for bucket in client.list_buckets()]
 
 
-BROUGHT_BACK = "versioning retains replaced objects"  # Versity's list of versions is not as S3 writes it
+BROUGHT_BACK = "versioning retains replaced objects"  # Versity lists versions differently from S3
 
 
-# To compile the second one takes minutes of a processor, so only the rehearsals have it.
+# Compiling the second server takes minutes, so only the nightly tests use it.
 SERVERS = [(s3_server, set()), (versity, {"lifecycle rules are stored", BROUGHT_BACK})]
 
 
 @pytest.mark.parametrize(("server", "lacking"), SERVERS if WHOLE else SERVERS[:1])
-def test_a_server_is_told_what_it_lacks(
+def test_missing_features_of_a_server_are_reported(
     server: Callable[[Path], AbstractContextManager[str]], lacking: set[str], tmp_path: Path
 ) -> None:
     with server(tmp_path) as endpoint:
@@ -81,7 +81,7 @@ def test_a_server_is_told_what_it_lacks(
         assert len(lacks(wrong)) >= len(QUICK_CHECKS) - 1, wrong
 
 
-def test_doctor_says_how_the_store_is(tmp_path: Path) -> None:
+def test_doctor_checks_the_object_store(tmp_path: Path) -> None:
     def checks(endpoint: str, key: str = KEY) -> list[tuple[bool, bool, str]]:
         store = replace(
             store_in(tmp_path, key, uploads=BucketConfig(), backups=BucketConfig(object_lock_days=3)), endpoint=endpoint

@@ -1,4 +1,4 @@
-"""doctor tries the mail relay as WordPress will use it."""
+"""`doctor` checks the SMTP relay in the way that WordPress uses it."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -17,29 +17,29 @@ from thems_jobs.jobs.doctor import check_mail
 pytestmark = pytest.mark.python313
 
 
-def told(platform: Platform) -> str:
+def run_check(platform: Platform) -> str:
     (check,) = check_mail(platform)
-    assert not check.needed or check.ok, "the jobs go on without mails"
+    assert not check.needed or check.ok, "the jobs do not depend on email"
     return f"{'ok' if check.ok else 'wrong'}: {check.measured}"
 
 
-def test_doctor_tries_the_mail_relay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_doctor_checks_the_smtp_relay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     port, relay, authority = free_port(), Relay(), trustme.CA()
     platform = read_platform(resources.find_resource("platforms", "lab.yaml"), {})
     shop = platform.shop
     assert shop
     platform = replace(platform, shop=replace(shop, smtp_relay=f"localhost:{port}"))
-    assert "refused" in told(platform)
+    assert "refused" in run_check(platform)
     with smtp_relay(port, relay):
-        assert told(platform) == f"ok: localhost:{port} is reachable, encrypted"
+        assert run_check(platform) == f"ok: localhost:{port} is reachable, encrypted"
     password, login = tmp_path / "password", SmtpLogin("shop", str(tmp_path / "password"))
     platform = replace(platform, shop=replace(shop, smtp_relay=f"localhost:{port}", smtp_login=login))
     password.write_text("secret\n")
     with smtp_relay(port, relay, authority=authority):
-        assert "CERTIFICATE_VERIFY_FAILED" in told(platform)
+        assert "CERTIFICATE_VERIFY_FAILED" in run_check(platform)
         authority.cert_pem.write_to_path(str(tmp_path / "ca.pem"))
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
-        assert told(platform) == f"ok: localhost:{port} is reachable, encrypted, login shop accepted"
+        assert run_check(platform) == f"ok: localhost:{port} is reachable, encrypted, login shop accepted"
         password.write_text("of last year")
-        assert "wrong: " in told(platform)
-        assert "of last year" not in told(platform)
+        assert "wrong: " in run_check(platform)
+        assert "of last year" not in run_check(platform)

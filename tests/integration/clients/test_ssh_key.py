@@ -1,4 +1,4 @@
-"""The operators' key as Jenkins binds it: a private key in a file, and nothing beside it."""
+"""The operators' SSH key as Jenkins binds it: a private key file without a .pub file."""
 
 import os
 import subprocess
@@ -10,7 +10,7 @@ from thems_jobs.clients.ssh import Ssh
 from thems_jobs.errors import Refused, UsageError
 
 
-def test_the_private_key_says_its_public_half(tmp_path: Path) -> None:
+def test_the_public_key_is_derived_from_the_private_key(tmp_path: Path) -> None:
     key = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "shop", "-f", key], check=True)
     beside = tmp_path / "key.pub"
@@ -20,7 +20,7 @@ def test_the_private_key_says_its_public_half(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "no key\n"])
-def test_what_is_no_key_is_said(text: str, tmp_path: Path) -> None:
+def test_an_invalid_key_is_reported(text: str, tmp_path: Path) -> None:
     key = tmp_path / "key"
     key.write_text(text)
     key.chmod(0o600)
@@ -30,7 +30,7 @@ def test_what_is_no_key_is_said(text: str, tmp_path: Path) -> None:
     assert str(key) in str(error.value)
 
 
-# Instead of a connection: only this machine knows the key, and each attempt is noted.
+# A fake ssh: only 192.0.2.4 accepts the key, and each attempt is logged.
 PICKY = """#!/bin/sh
 echo "$*" >> "$HERE/tried"
 case "$*" in *thems@192.0.2.4*) exit 0;; *192.0.2.9*) exec sh -c 'echo no route to host >&2; exit 255';; esac
@@ -51,7 +51,7 @@ def picky(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ssh:
     return ssh
 
 
-def test_a_wrong_key_is_not_tried_until_sshd_locks_us_out(picky: Ssh, tmp_path: Path) -> None:
+def test_a_wrong_key_is_not_tried_often_enough_to_cause_a_lockout(picky: Ssh, tmp_path: Path) -> None:
     with pytest.raises(Refused) as error:
         picky.log_in([f"192.0.2.{number}" for number in (1, 2, 3, 5, 6, 7, 8)])
     assert error.value.reference == "ssh-key-refused"
@@ -61,7 +61,7 @@ def test_a_wrong_key_is_not_tried_until_sshd_locks_us_out(picky: Ssh, tmp_path: 
     assert new < old, "the old key is offered first"
 
 
-def test_one_machine_that_refuses_us_or_is_silent_is_no_wrong_key(picky: Ssh) -> None:
+def test_one_vm_that_rejects_the_key_or_is_unreachable_does_not_mean_a_wrong_key(picky: Ssh) -> None:
     assert picky.log_in(["192.0.2.1", "192.0.2.4"]) == "192.0.2.4"
     assert picky.log_in(["192.0.2.9"]) == ""
     assert picky.log_in([]) == ""

@@ -1,4 +1,4 @@
-"""What `doctor` says of a Telegram bot and its chat; nobody in the chat notices."""
+"""The `doctor` check of a Telegram bot and its chat. It posts no message."""
 
 from collections.abc import Iterator
 
@@ -26,7 +26,7 @@ def test_a_bot_that_may_write_is_named(telegram: Telegram) -> None:
 
 
 @pytest.mark.parametrize(
-    ("token", "chat", "status", "said"),
+    ("token", "chat", "status", "message"),
     [
         ("123456:AAF-wrong", CHAT, "administrator", "rejects the bot token"),
         ("AAF-wrong", CHAT, "administrator", "bot token is malformed"),
@@ -34,17 +34,17 @@ def test_a_bot_that_may_write_is_named(telegram: Telegram) -> None:
         (TOKEN, CHAT, "kicked", "bot was kicked from the group chat"),
     ],
 )
-def test_what_is_wrong_is_a_sentence_without_secrets(
-    telegram: Telegram, token: str, chat: int, status: str, said: str
+def test_errors_are_explained_without_secrets(
+    telegram: Telegram, token: str, chat: int, status: str, message: str
 ) -> None:
     telegram.status = status
     with pytest.raises(Unreachable) as caught:
         check(telegram.url, chat, token)
-    assert said in caught.value.detail
+    assert message in caught.value.detail
     assert token not in str(caught.value)
 
 
-def test_a_telegram_that_is_away_is_said_too(telegram: Telegram) -> None:
+def test_a_telegram_outage_is_reported(telegram: Telegram) -> None:
     telegram.away = 502
     with pytest.raises(Unreachable, match="returned HTTP 502"):
         check(telegram.url, CHAT, TOKEN)

@@ -23,15 +23,15 @@ from tests.support.mysql_wire import open_wires
 from tests.support.ports import free_port
 from tests.support.smtp_relay import Relay, smtp_relay
 from thems_jobs import resources
-from thems_jobs.clients import telegram
+from thems_jobs.clients import notifications, telegram
 from thems_jobs.clients.acme import request_certificate
 from thems_jobs.clients.advisories import VulnerabilityFeed
 from thems_jobs.clients.jenkins import Jenkins
 from thems_jobs.clients.mail_relay import check_relay
 from thems_jobs.clients.mysql.connection import open_session, read_account
 from thems_jobs.clients.proxmox.connection import Connection
+from thems_jobs.clients.s3 import contract
 from thems_jobs.clients.s3.connection import connect, translate_s3_errors
-from thems_jobs.clients.s3.contract import TestLocation
 from thems_jobs.clients.wordpress_org import WordPressOrg
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.schema.platform import AcmeConfig, ProxmoxConfig
@@ -50,7 +50,7 @@ Client = Callable[[str, str | None, Path], object]  # URL, ca_file, a file with 
 
 
 def run_shell(command: str, directory: Path) -> None:
-    subprocess.run(["sh", "-ec", f"lab=.; {command}"], cwd=directory, check=True, capture_output=True)
+    subprocess.run(["sh", "-ec", f"lab=. name=store; {command}"], cwd=directory, check=True, capture_output=True)
 
 
 @pytest.fixture
@@ -167,10 +167,31 @@ def test_without_ca_file_the_system_trust_store_is_used(
     assert not is_accepted(client, trustme.CA().issue_cert("127.0.0.1"), None, secret)
 
 
+def test_notifications_use_the_documented_variable(
+    secret: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Apprise takes no SSL context, so it is the exception in docs/reference/environment.md."""
+    private = trustme.CA()
+    private.cert_pem.write_to_path(tmp_path / "private.pem")
+    with serve_https(private.issue_cert("127.0.0.1")) as (url, received):
+        secret.write_text(url.replace("https", "jsons"))
+        for variable, requests in (("SSL_CERT_FILE", 0), ("REQUESTS_CA_BUNDLE", 1)):
+            monkeypatch.setenv(variable, str(tmp_path / "private.pem"))
+            notifications.send(str(secret), "title", "text")
+            assert len(received) == requests, variable
+
+
+def test_a_wrong_host_name_is_one_sentence(ca: trustme.CA, secret: Path, tmp_path: Path) -> None:
+    with serve_https(ca.issue_cert("other.example")) as (url, _):
+        settings = ProxmoxConfig((url,), "jobs@pve!jobs", str(secret), "shop", 100, ("pve1",), "ca.pem")
+        with pytest.raises(Unreachable, match=r"not valid for '127.0.0.1'\. Renew"):
+            Connection(settings, tmp_path, 30).write("POST", "pools", {})
+
+
 def test_anonymous_s3_checks_use_ca_file(ca: trustme.CA, secret: Path, tmp_path: Path) -> None:
     with serve_https(ca.issue_cert("127.0.0.1")) as (url, _):
         store = Store(str(secret), ca_file=str(tmp_path / "ca.pem"))
-        place = TestLocation(connect(store, url), create_context(store.ca_file), url, "media")
+        place = contract.TestLocation(connect(store, url), create_context(store.ca_file), url, "media")
         assert place.fetch_anonymous_status("GET", "image.jpg") == 403
 
 
@@ -204,6 +225,8 @@ def test_documented_commands_create_a_ca_that_passes_strict_verification(tmp_pat
         directory.mkdir()
         run_shell(command, directory)
         (pem,), (key,) = directory.glob("*.pem"), directory.glob("*.key")
+        usage = x509.load_pem_x509_certificate(pem.read_bytes()).extensions.get_extension_for_class(x509.KeyUsage)
+        assert usage.value.key_cert_sign, command
         leaf = trustme.CA.from_pem(pem.read_bytes(), key.read_bytes()).issue_cert("db-1")
         leaf.cert_chain_pems[0].write_to_path(directory / "leaf")
         run_shell(f"openssl verify -x509_strict -CAfile {pem.name} leaf", directory)

@@ -171,8 +171,9 @@ def test_s3(service: Service, tmp_path: Path) -> None:
         Objects(Store(str(tmp_path / "key")), "uploads", [service.url]).list_sizes("")
 
 
-def test_an_impossible_expiry_date_of_a_jenkins_token_is_ignored(service: Service) -> None:
-    service.body = b'<b class="token-name">jobs</b><i class="token-creation">0000-13-45</i>'
+@pytest.mark.parametrize("day", ["0000-13-45", "0001-01-01"])
+def test_an_impossible_expiry_date_of_a_jenkins_token_is_ignored(service: Service, day: str) -> None:
+    service.body = f'<b class="token-name">jobs</b><i class="token-creation">{day}</i>'.encode()
     assert connect_jenkins(service).fetch_token_expiries() == {}
 
 

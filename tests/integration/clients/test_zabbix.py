@@ -1,4 +1,4 @@
-"""Our client against the real API of Zabbix: what it makes is there, once, and goes again."""
+"""The Zabbix client against the real API: objects are created once and removed again."""
 
 import tempfile
 import time
@@ -20,8 +20,8 @@ from thems_jobs.core.monitoring.hosts import Changes, Vm, compare
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, Unreachable
 
-pytestmark = pytest.mark.timeout(600)  # Zabbix is made first
-KEY = "a long random text"
+pytestmark = pytest.mark.timeout(600)  # Zabbix is set up first
+KEY = "a random secret"
 BALANCER = Vm(1201, "shop-balancer-1", Phase.SERVING, True)
 WEB, OTHER = Vm(1101, "shop-web-1", Phase.SERVING, True), Vm(1102, "shop-web-2", Phase.SERVING, True)
 
@@ -40,7 +40,7 @@ def zabbix(server: Server) -> Zabbix:
     token = server.ask("token.generate", made)[0]["token"]
     found = Zabbix("Zabbix", partial(HTTPConnection, "127.0.0.1", server.port, timeout=60), token)
     there = found.fetch_template_versions([*templates.STOCK_TEMPLATES, templates.MACHINE])
-    assert there.keys() == {*templates.STOCK_TEMPLATES}, "Debian's release lacks some, or has one of ours"
+    assert there.keys() == {*templates.STOCK_TEMPLATES}, "a stock template is missing, or the project's exists"
     found.import_templates(templates.build_export())
     return found
 
@@ -50,32 +50,32 @@ def platform() -> Platform:
     return read_platform(resources.find_resource("platforms", "lab.yaml"), {})
 
 
-def bring(platform: Platform, zabbix: Zabbix, *vms: Vm) -> Changes:
+def sync_hosts(platform: Platform, zabbix: Zabbix, *vms: Vm) -> Changes:
     changes = compare(platform, vms, zabbix.list_hosts(platform.name, [vm.name for vm in vms]), KEY)
     if changes:
         zabbix.apply_changes(platform.name, changes)
     return changes
 
 
-def test_hosts_follow_the_machines(platform: Platform, zabbix: Zabbix, server: Server) -> None:
+def test_hosts_follow_the_vms(platform: Platform, zabbix: Zabbix, server: Server) -> None:
     by_hand = server.ask("host.create", host="shop-web-2", groups=[{"groupid": server.group}])["hostids"]
-    assert str(bring(platform, zabbix, WEB)) == "new: shop, shop-web-1"
-    assert not bring(platform, zabbix, WEB)
-    assert bring(platform, zabbix, WEB, OTHER).foreign == ("shop-web-2",)
+    assert str(sync_hosts(platform, zabbix, WEB)) == "new: shop, shop-web-1"
+    assert not sync_hosts(platform, zabbix, WEB)
+    assert sync_hosts(platform, zabbix, WEB, OTHER).foreign == ("shop-web-2",)
 
     (host,) = server.ask("host.get", filter={"host": "shop-web-1"}, selectInterfaces=["interfaceid", "ip"])
     assert host["tls_accept"] == "2", "its agent needs a secret"
     server.ask("hostinterface.update", interfaceid=host["interfaces"][0]["interfaceid"], ip="10.0.0.99")
-    assert str(bring(platform, zabbix, WEB)) == "changed: shop-web-1"
+    assert str(sync_hosts(platform, zabbix, WEB)) == "changed: shop-web-1"
     (same,) = server.ask("host.get", filter={"host": "shop-web-1"}, selectInterfaces=["ip"])
     assert (same["hostid"], [each["ip"] for each in same["interfaces"]]) == (host["hostid"], ["10.77.1.11"])
 
-    assert str(bring(platform, zabbix, replace(WEB, phase=Phase.KEPT, runs=False))) == "removed: shop-web-1"
-    assert server.ask("host.get", hostids=by_hand, output=["host"]), "hosts of others are left alone"
+    assert str(sync_hosts(platform, zabbix, replace(WEB, phase=Phase.KEPT, runs=False))) == "removed: shop-web-1"
+    assert server.ask("host.get", hostids=by_hand, output=["host"]), "unmanaged hosts are left alone"
 
 
 @pytest.mark.parametrize(
-    ("vm", "figures"),
+    ("vm", "metrics"),
     [
         (BALANCER, {"haproxy.uptime"}),
         (replace(BALANCER, vmid=1301, name="shop-proxy-1"), {"haproxy.uptime"}),
@@ -83,35 +83,33 @@ def test_hosts_follow_the_machines(platform: Platform, zabbix: Zabbix, server: S
         (replace(WEB, vmid=1201, name="shop-db-1"), {"mysql.uptime"}),
     ],
 )
-def test_each_kind_of_machine_has_figures_of_its_own(
-    platform: Platform, zabbix: Zabbix, server: Server, vm: Vm, figures: set[str]
+def test_each_kind_of_vm_has_its_own_metrics(
+    platform: Platform, zabbix: Zabbix, server: Server, vm: Vm, metrics: set[str]
 ) -> None:
-    vm = replace(vm, name="shop-web-3") if vm is OTHER else vm  # somebody has made a host for the second
-    bring(platform, zabbix, vm)
+    vm = replace(vm, name="shop-web-3") if vm is OTHER else vm  # shop-web-2 exists as an unmanaged host
+    sync_hosts(platform, zabbix, vm)
     (host,) = server.ask("host.get", filter={"host": vm.name}, selectMacros="extend", selectItems=["key_"])
     port = str(platform.tiers["balancer"].health.port)
-    expected = [(templates.HAPROXY_PORT, port)] if "haproxy.uptime" in figures else []
+    expected = [(templates.HAPROXY_PORT, port)] if "haproxy.uptime" in metrics else []
     assert [(macro["macro"], macro["value"]) for macro in host["macros"]] == expected
-    assert {*figures, "system.cpu.util", "thems.health"} <= {item["key_"] for item in host["items"]}
+    assert {*metrics, "system.cpu.util", "thems.health"} <= {item["key_"] for item in host["items"]}
 
 
-def test_a_host_that_an_earlier_version_made_gets_what_there_is_now(
-    platform: Platform, zabbix: Zabbix, server: Server
-) -> None:
-    bring(platform, zabbix, replace(WEB, name="shop-web-4"))
+def test_a_host_from_an_earlier_version_is_updated_in_place(platform: Platform, zabbix: Zabbix, server: Server) -> None:
+    sync_hosts(platform, zabbix, replace(WEB, name="shop-web-4"))
     (host,) = server.ask("host.get", filter={"host": "shop-web-4"}, selectItems=["itemid", "key_"])
     (old,) = zabbix.call("template.get", {"filter": {"host": templates.MACHINE}})
     server.ask("host.update", hostid=host["hostid"], templates=[{"templateid": old["templateid"]}], tags=[
         {"tag": "thems-jobs", "value": "shop"}, {"tag": "made-from", "value": "an earlier version"}])  # fmt: skip
-    assert str(bring(platform, zabbix, replace(WEB, name="shop-web-4"))) == "changed: shop-web-4"
+    assert str(sync_hosts(platform, zabbix, replace(WEB, name="shop-web-4"))) == "changed: shop-web-4"
     (same,) = server.ask("host.get", filter={"host": "shop-web-4"}, selectItems=["itemid", "key_"])
     assert {(item["key_"], item["itemid"]) for item in host["items"]} == {
         (item["key_"], item["itemid"]) for item in same["items"]
-    }, "with all that was measured so far"
-    bring(platform, zabbix)
+    }, "the items keep their history"
+    sync_hosts(platform, zabbix)
 
 
-def test_templates_are_what_the_code_says_whatever_was_there(zabbix: Zabbix, server: Server) -> None:
+def test_an_import_resets_the_templates_to_their_definition(zabbix: Zabbix, server: Server) -> None:
     document = templates.build_export()
     assert zabbix.fetch_template_versions([templates.MACHINE]) == {
         templates.MACHINE: templates.compute_version(document)
@@ -142,37 +140,37 @@ def test_a_zabbix_that_lacks_a_template_gets_the_others(zabbix: Zabbix) -> None:
     zabbix.import_templates(templates.build_export())
 
 
-def test_a_machine_can_be_forgotten_while_work_on_it_alone_is_announced(
+def test_a_host_can_be_removed_while_it_is_the_only_one_in_a_maintenance_window(
     platform: Platform, zabbix: Zabbix, server: Server
 ) -> None:
     joins = replace(WEB, vmid=1105, name="shop-web-5")
-    bring(platform, zabbix, WEB, joins)
+    sync_hosts(platform, zabbix, WEB, joins)
     now = time.time()
-    assert zabbix.start_maintenance(platform.name, ["shop-web-9"], now + 300) == "", "it is only being made"
+    assert zabbix.start_maintenance(platform.name, ["shop-web-9"], now + 300) == "", "it has no host yet"
     work = zabbix.start_maintenance(platform.name, ["shop-web-1", "shop-web-9"], now + 300)
     assert zabbix.start_maintenance(platform.name, ["shop-web-1"], now + 360, work) == work
     (known,) = server.ask("maintenance.get", maintenanceids=work, selectHosts=["host"])
     assert [host["host"] for host in known["hosts"]] == ["shop-web-1"]
-    assert int(known["active_till"]) <= now + 360, "it ends by itself"
+    assert int(known["active_till"]) <= now + 360, "it expires"
     more = zabbix.start_maintenance(platform.name, ["shop-web-1", "shop-web-5"], now + 360, work)
-    assert more != work, "Zabbix would heed a host that joins one only at the next full minute"
+    assert more != work, "a host added to an existing maintenance would be covered only from the next full minute"
     zabbix.end_maintenances(["", work, work, "999"])
     assert [one["maintenanceid"] for one in server.ask("maintenance.get")] == [more]
 
-    assert str(bring(platform, zabbix)) == "removed: shop-web-1, shop-web-5"
+    assert str(sync_hosts(platform, zabbix)) == "removed: shop-web-1, shop-web-5"
     zabbix.delete_expired_maintenances(platform.name, now)
     assert server.ask("maintenance.get", countOutput=True) == "1"
     zabbix.delete_expired_maintenances(platform.name, now + 3600)
     assert server.ask("maintenance.get", countOutput=True) == "0"
 
 
-def test_what_zabbix_refuses_and_its_silence_are_said(zabbix: Zabbix, server: Server) -> None:
+def test_api_errors_and_outages_are_reported(zabbix: Zabbix, server: Server) -> None:
     with pytest.raises(StepFailed, match=r"host\.create"):
         zabbix.call("host.create", {"host": ""})
-    stranger = Zabbix("Zabbix", partial(HTTPConnection, "127.0.0.1", server.port, timeout=60), "0" * 64)
+    unauthorized = Zabbix("Zabbix", partial(HTTPConnection, "127.0.0.1", server.port, timeout=60), "0" * 64)
     with pytest.raises(StepFailed, match=r"re-login|authori[sz]|token"):
-        stranger.list_hosts("shop", [])
-    with pytest.raises(StepFailed, match=r"Connection to Zabbix server .* failed\.$"):  # only its pages run here
+        unauthorized.list_hosts("shop", [])
+    with pytest.raises(StepFailed, match=r"Connection to Zabbix server .* failed\.$"):  # only the frontend runs
         zabbix.push("shop", {"thems[test]": "1"})
     server.stop("pages")
     with pytest.raises(Unreachable, match=r"no response to host\.get"):

@@ -301,7 +301,7 @@ def test_the_shop_keeps_its_release_if_wordpress_org_stays_down(site: Site, org:
     ("change", "said"),
     [
         (("woocommerce: 10.*", "woocomerce: 10.*"), r"plugins/woocomerce: wordpress\.org does not have it"),
-        (("woocommerce: 10.*", "woocommerce: 12.*"), r"there are 10\.2\.0, 10\.10\.0, 11\.0\.0.*fits 12\.\*"),
+        (("woocommerce: 10.*", "woocommerce: 12.*"), r"available: 10\.2\.0, 10\.10\.0, 11\.0\.0.*matches 12\.\*"),
         (("  woocommerce: 10.*\n", ""), r"plugins/our-checkout: .*woocommerce is not in the manifest"),
         (
             ("10.*", "10.10.*"),
@@ -433,7 +433,7 @@ def test_a_core_update_does_not_wait_for_translations(site: Site, org: WordPress
 def test_other_bytes_under_the_same_version_are_refused(site: Site, org: WordPressServer) -> None:
     site.lock()
     org.offer("plugins/woocommerce", "10.10.0", plugin("woocommerce", "10.10.0") | {"new.php": "<?php evil();"})
-    with pytest.raises(Refused, match=r"plugins/woocommerce.*digest") as caught:
+    with pytest.raises(Refused, match=r"plugins/woocommerce.*checksum") as caught:
         site.lock(force=True)
     assert caught.value.reference == "checksum-mismatch"
 

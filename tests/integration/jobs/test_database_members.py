@@ -270,7 +270,7 @@ def test_a_member_is_not_stopped_while_another_is_unreachable(world: World) -> N
     world.facts = replace(
         world.facts, machines={**machines, "shop-db-1": replace(machines["shop-db-1"], address=address)}
     )
-    assert "shop-db-1 does not answer" in str(world.leaves("shop-db-3"))
+    assert "shop-db-1 is unreachable" in str(world.leaves("shop-db-3"))
     assert world.told("leave") == []
 
 

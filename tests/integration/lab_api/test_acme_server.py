@@ -1,4 +1,4 @@
-"""The lab's authority for visitors' certificate, in the network of a lab without machines."""
+"""The lab's ACME server, in the network namespace of a lab without VMs."""
 
 import os
 import subprocess
@@ -20,7 +20,7 @@ from thems_jobs.lab.process import record_process
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root")
 
-# In place of the balancers: it tells whoever asks the token and our account's thumbprint.
+# A fake load balancer: it responds to HTTP-01 challenges with the token and the account's thumbprint.
 BALANCER = f"""
 import subprocess, sys
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -56,7 +56,7 @@ def test_it_issues_the_certificate_that_the_platform_file_asks_for(layout: LabLa
     suggestions.enable_feature(layout.platform, "https")
 
     def get() -> str:
-        """Do as `lab https` and `certificate` do, in a thread that stays in the lab's network."""
+        """Run the steps of `lab https` and `certificate`, in a thread that stays in the lab's network."""
         acme_server.start(layout)
         https = read_platform(layout.platform, {}).balancing.https
         assert https

@@ -25,7 +25,7 @@ def test_a_clone_is_configured_started_and_known_by_its_host_key(lab: Lab) -> No
     assert (spec.gateway, spec.ssh_keys) == ("10.77.0.1", tuple(KEYS.splitlines()))
 
 
-def test_a_clone_has_everything_of_its_source_but_what_makes_it_one(lab: Lab) -> None:
+def test_a_clone_copies_all_options_of_its_source_except_its_identity(lab: Lab) -> None:
     lab.template()
     lab.clone(201, "shop-web-1")
     source = lab.root.nodes("pve1").qemu(TEMPLATE).config.get()
@@ -82,7 +82,7 @@ def test_an_id_taken_on_another_node_fails_in_the_task(lab: Lab) -> None:
     assert lab.root.nodes("pve2").qemu(777).config.get()["name"] == "foreign"
 
 
-def test_a_clone_can_be_made_for_the_other_node(lab: Lab) -> None:
+def test_a_clone_can_be_created_on_the_other_node(lab: Lab) -> None:
     lab.template()
     assert lab.clone(201, "shop-web-1", target="pve2") == "OK"
     assert lab.user.nodes("pve2").qemu(201).status.current.get()["status"] == "stopped"
@@ -120,9 +120,9 @@ def test_linked_and_full_clones(lab: Lab) -> None:
             qemu(TEMPLATE).clone.post(newid=203, **wrong)
 
 
-def test_while_it_is_cloned_a_machine_is_locked_and_in_no_pool(lab: Lab) -> None:
+def test_while_it_is_cloned_a_vm_is_locked_and_in_no_pool(lab: Lab) -> None:
     lab.template()
-    lab.fault("latencies", clone_s=4)  # all that is looked at meanwhile takes a second, on a busy machine more
+    lab.fault("latencies", clone_s=4)  # the checks below take a second, more on a busy host
     upid = lab.user.nodes("pve1").qemu(TEMPLATE).clone.post(newid=201, name="new", pool="shop")
     vm = lab.root.nodes("pve1").qemu(201)
     found = lab.begun(201)
@@ -139,7 +139,7 @@ def test_while_it_is_cloned_a_machine_is_locked_and_in_no_pool(lab: Lab) -> None
     assert lab.user.nodes("pve1").qemu(201).config.get()["name"] == "new"
 
 
-def test_a_start_waits_for_the_clone_if_that_is_soon_over(tmp_path: Path, certificates: Path) -> None:
+def test_a_start_waits_for_the_clone_if_it_ends_soon(tmp_path: Path, certificates: Path) -> None:
     with running_lab(tmp_path, certificates, lock_wait_s=20) as lab:
         lab.template()
         lab.fault("latencies", clone_s=3)
@@ -153,7 +153,7 @@ def test_a_start_waits_for_the_clone_if_that_is_soon_over(tmp_path: Path, certif
     assert log[-1] == "TASK OK"
 
 
-def test_clones_queue_for_a_place_on_their_storage(lab: Lab) -> None:
+def test_clones_queue_for_a_slot_on_their_storage(lab: Lab) -> None:
     lab.template()
     lab.fault("latencies", clone_s=0.3, clone_slots_per_storage=2)
     qemu = lab.user.nodes("pve1").qemu(TEMPLATE)

@@ -35,7 +35,7 @@ def test_of_many_writers_with_one_digest_exactly_one_wins(lab: Lab) -> None:
         assert vm.config.get()["description"] == won[0]
 
 
-def test_a_put_of_nothing_and_a_description_of_the_greatest_length(lab: Lab) -> None:
+def test_an_empty_put_and_a_description_of_the_maximum_length(lab: Lab) -> None:
     lab.fault("foreign-vm", vmid=500, pool="shop")
     vm = lab.user.nodes("pve1").qemu(500)
     with pytest.raises(ResourceException, match="500 Internal Server Error: no options specified"):
@@ -45,7 +45,7 @@ def test_a_put_of_nothing_and_a_description_of_the_greatest_length(lab: Lab) -> 
     assert vm.config.get()["description"] == longest
 
 
-def test_tags_are_kept_in_one_form(lab: Lab) -> None:
+def test_tags_are_normalized(lab: Lab) -> None:
     lab.fault("foreign-vm", vmid=500, pool="shop")
     vm = lab.user.nodes("pve1").qemu(500)
     assert "tags" not in vm.config.get()
@@ -68,7 +68,7 @@ def test_deleting_options(lab: Lab) -> None:
     assert vm.config.put(delete="onboot") is None
 
 
-def test_a_running_machine_keeps_its_cores_until_it_is_started_anew(lab: Lab) -> None:
+def test_a_running_vm_keeps_its_cores_until_a_cold_start(lab: Lab) -> None:
     lab.template()
     lab.clone(201, "x")
     lab.start(201)
@@ -95,7 +95,7 @@ def test_types_of_values_are_mixed(lab: Lab) -> None:
     assert (config["memory"], config["cores"], config["agent"], config["template"]) == ("2048", 2, "1", 1)
 
 
-def test_a_config_lock_stands_in_the_way_of_changes(lab: Lab) -> None:
+def test_a_config_lock_blocks_changes(lab: Lab) -> None:
     lab.template()
     lab.clone(201, "x")
     lab.fault("lock", vm="x", lock="backup")
@@ -123,7 +123,7 @@ def test_the_lock_of_the_file_makes_changes_wait_and_fail(lab: Lab) -> None:
     eventually(lambda: lab.raw("PUT", "/nodes/pve1/qemu/201/config", data={"cores": 1}).ok, "stays locked", 5)
 
 
-def test_drives_come_and_go(lab: Lab) -> None:
+def test_drives_are_added_resized_and_removed(lab: Lab) -> None:
     qemu = lab.root.nodes("pve1").qemu
     assert lab.ended(qemu.post(vmid=110, scsi0="local:4,format=qcow2", ide2="local:cloudinit")) == "OK"
     vm = qemu(110)
@@ -141,7 +141,7 @@ def test_drives_come_and_go(lab: Lab) -> None:
     assert lab.root.nodes("pve1").storage("local").content.get(content="images") == []
 
 
-def test_creating_with_a_taken_id_and_on_what_is_not_there(lab: Lab) -> None:
+def test_creating_with_a_taken_id_and_with_a_missing_storage_or_image(lab: Lab) -> None:
     qemu = lab.root.nodes("pve1").qemu
     lab.fault("foreign-vm", vmid=110, node="pve2")
     with pytest.raises(ResourceException, match="unable to create VM 110 - VM 110 already exists on node 'pve2'"):
@@ -170,7 +170,7 @@ def test_destroying(lab: Lab) -> None:
     def destroyed() -> str:
         try:
             return lab.ended(lab.root.nodes("pve1").qemu(201).delete())
-        except ResourceException as error:  # the other one had ended before this one was asked for
+        except ResourceException as error:  # the other task ended before this request
             return error.content
 
     lab.fault("storage-lock", storage="shared", seconds=2)  # so that one waits for the other

@@ -49,7 +49,7 @@ Responses = dict[str, list[tuple[int, Any]]]  # status and body, by call
 
 
 def collect_types(values: list[Any], path: str, *, keyed_by_data: bool) -> dict[str, set[str]]:
-    """Given all values seen at a path, return the types there and below. Rows of an array are grouped by `type`."""
+    """Return the types of the `values` at a path and below it. Rows of an array are grouped by `type`."""
     found = {path: {TYPES[type(value)] for value in values}}
     objects, groups = [value for value in values if isinstance(value, dict)], defaultdict[str, list[Any]](list)
     for row in [row for value in values if isinstance(value, list) for row in value]:
@@ -79,7 +79,7 @@ def describe(call: str, responses: Iterable[tuple[int, Any]]) -> dict[str, set[s
 
 
 def grant_documented_role(lab: Lab) -> str:
-    """Replace the token of `running_lab` with one as in docs/proxmox-role.md; return its Authorization header."""
+    """Replace the token of `running_lab` with one as in the getting-started guide; return its Authorization header."""
     access = lab.root.access
     access.users("thems@pve").delete()
     access.users.post(userid="thems@pve")

@@ -1,4 +1,4 @@
-"""What the lab's API does on the wire: reasons, order of checks, shapes of parameters."""
+"""The lab's API at the HTTP level: reason phrases, order of checks, parameter formats."""
 
 import http.client
 import json
@@ -12,7 +12,7 @@ from thems_jobs.lab.api.formats import CHECKS, PROPERTY_STRINGS
 from thems_jobs.lab.api.routes import ROUTES
 
 
-def test_every_endpoint_of_the_facts_is_carried_out_and_no_other() -> None:
+def test_every_endpoint_of_the_facts_is_implemented_and_no_other() -> None:
     served = {(method, e.path) for _, methods in load_endpoints() for method, e in methods.items()}
     assert served == set(ROUTES)
 
@@ -29,12 +29,12 @@ def test_version_is_nine_one(lab: Lab) -> None:
         ("PVEAPIToken=nobody@pve!x=y", "Authentication failed!"),
     ],
 )
-def test_who_is_not_known_gets_401_without_a_body(lab: Lab, token: str, reason: str) -> None:
+def test_an_unknown_client_gets_401_without_a_body(lab: Lab, token: str, reason: str) -> None:
     answer = lab.raw("GET", "/nodes/pve1/nowhere", token=token)
     assert (answer.status_code, answer.reason, answer.content) == (401, reason, b"")
 
 
-def test_a_token_may_be_given_with_a_blank(lab: Lab) -> None:
+def test_a_token_may_be_given_with_a_space(lab: Lab) -> None:
     assert lab.raw("GET", "/version", token=f"PVEAPIToken thems@pve!jobs={lab.token}").status_code == 200
 
 
@@ -66,7 +66,7 @@ def test_a_ticket_needs_the_csrf_token_for_writes(lab: Lab) -> None:
     assert lab.raw("GET", "/version", token="", headers=forged).status_code == 401
 
 
-def test_paths_and_methods_nobody_knows_are_501(lab: Lab) -> None:
+def test_unknown_paths_and_methods_are_501(lab: Lab) -> None:
     for method, path in (("GET", "/nodes/pve1/foo"), ("DELETE", "/version")):
         answer = lab.raw(method, path)
         assert text_of(answer)[:2] == (501, f"Method '{method} {path}' not implemented")
@@ -78,12 +78,12 @@ def test_delete_takes_no_body(lab: Lab) -> None:
     assert (answer.status_code, answer.reason) == (501, "Unexpected content for method 'DELETE'")
 
 
-def test_permission_is_looked_at_before_parameters_and_existence(lab: Lab) -> None:
+def test_permission_is_checked_before_parameters_and_existence(lab: Lab) -> None:
     answer = lab.raw("POST", "/nodes/pve1/qemu/4711/clone", data={"nonsense": 1})
     assert text_of(answer)[:2] == (403, "Permission check failed (/vms/4711, VM.Clone)")
 
 
-def test_all_bad_parameters_are_told_at_once(lab: Lab) -> None:
+def test_all_bad_parameters_are_reported_at_once(lab: Lab) -> None:
     lab.template()
     form = {
         "newid": "x", "full": "True", "name": "a_b", "pool": "shop", "foo": "1", "format": "vdi",
@@ -117,7 +117,7 @@ NO_NETWORK = "invalid format - value does not look like a valid ipv4 network con
         ("net32", "virtio", UNKNOWN),
     ],
 )
-def test_texts_of_wrong_options(lab: Lab, option: str, value: str, why: str) -> None:
+def test_error_messages_for_invalid_options(lab: Lab, option: str, value: str, why: str) -> None:
     lab.template()
     password_user = lab.root.nodes("pve1").qemu(9000).config
     with pytest.raises(Exception, match="400 Bad Request") as failure:
@@ -180,7 +180,7 @@ def test_formats_the_checks_do_not_know_are_few_and_named() -> None:
         for endpoint in methods.values():
             named |= {shape["format"] for shape in endpoint.parameters.values() if isinstance(shape.get("format"), str)}
     unknown = {n for n in named if n.removesuffix("-list") not in CHECKS and n not in PROPERTY_STRINGS}
-    # Of hardware and storage the lab does not have; any text passes.
+    # These describe hardware and storage that the lab does not have; any text passes.
     assert unknown == {
         "pve-cpuset", "pve-qemu-sev-fmt", "pve-qemu-tdx-fmt", "pve-qm-bootdisk", "pve-qm-hostpci", "pve-qm-ide",
         "pve-qm-rng", "pve-qm-watchdog", "pve-vm-cpu-conf", "storage-pair-list",

@@ -1,4 +1,4 @@
-"""The visitors against a small server that misbehaves in each way a shop can."""
+"""The load generator against a small server that fails in each way a shop can."""
 
 import json
 import ssl
@@ -24,14 +24,14 @@ class Shop(ThreadingHTTPServer):
         self.connections = 0
         self.asked = 0
         self.answered = 0
-        self.secure = ""  # where /moved leads
+        self.secure = ""  # the redirect target of /moved
 
     def url(self, path: str) -> str:
         return f"http://127.0.0.1:{self.server_address[1]}{path}"
 
 
 class Pages(BaseHTTPRequestHandler):
-    """One page per way to answer."""
+    """One page for each kind of response."""
 
     protocol_version = "HTTP/1.1"
     server: Shop
@@ -47,7 +47,7 @@ class Pages(BaseHTTPRequestHandler):
             return
         self.send_response({"/busy": 503, "/moved": 301}.get(self.path, 200))
         if self.path == "/moved":
-            self.send_header("location", self.server.secure)  # as haproxy spells it
+            self.send_header("location", self.server.secure)  # as HAProxy spells it
         self.send_header("Content-Length", "5")
         self.send_header("x-served-by", "shop-web-1")
         if self.path == "/last":
@@ -58,7 +58,7 @@ class Pages(BaseHTTPRequestHandler):
         self.server.answered += 1
 
     def log_message(self, *_: object) -> None:
-        """Say nothing."""
+        """Keep the test's output clean."""
 
 
 @pytest.fixture
@@ -71,17 +71,17 @@ def shop() -> Iterator[Shop]:
 
 
 def visit(url: str, stop: threading.Event, report: Path | None = None, pause_s: float = 0.01) -> dict[str, object]:
-    """Let three visitors look at a page until stop is set."""
+    """Request a page with three clients until `stop` is set; return the summary."""
     return generate_load([LoadProfile(3, url, pause_s, timeout_s=10.0)], stop, report, every_s=0.05)
 
 
 def once(true: Callable[[], object]) -> threading.Event:
-    """Return what is set once something is true."""
+    """Return an event that is set once the condition holds."""
     event = threading.Event()
 
     def wait() -> None:
         try:
-            eventually(true, "what the visitors are to see", within_s=20)
+            eventually(true, "the stop condition was not reached", within_s=20)
         finally:
             event.set()
 
@@ -90,12 +90,12 @@ def once(true: Callable[[], object]) -> threading.Event:
 
 
 def visit_some(shop: Shop, path: str, pause_s: float = 0.01) -> dict[str, object]:
-    """Visit until all are there and have come several times."""
+    """Generate load until all clients have connected and sent several requests."""
     stop = once(lambda: shop.asked > 10 and shop.connections >= 3)
     return visit(shop.url(path), stop, pause_s=pause_s)
 
 
-def test_good_answers_are_counted_over_kept_connections(shop: Shop) -> None:
+def test_successful_responses_are_counted_over_keep_alive_connections(shop: Shop) -> None:
     summary = visit_some(shop, "/")
     assert summary["requests"] == shop.answered > 10
     assert summary["failed"] == 0
@@ -126,8 +126,8 @@ def test_every_request_that_was_not_served_is_counted_with_its_reason(shop: Shop
     assert summary["failure_samples"][0]["url"] == shop.url(path)  # type: ignore[index]
 
 
-def test_who_is_sent_to_https_stays_there_and_nothing_has_failed(shop: Shop, tmp_path: Path) -> None:
-    """As after `lab https`, while they are visiting."""
+def test_a_client_redirected_to_https_stays_there_without_a_failure(shop: Shop, tmp_path: Path) -> None:
+    """This happens when `lab https` runs under load."""
     authority, trusted = trustme.CA(), tmp_path / "authority.pem"
     authority.cert_pem.write_to_path(str(trusted))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -144,7 +144,7 @@ def test_who_is_sent_to_https_stays_there_and_nothing_has_failed(shop: Shop, tmp
     assert shop.asked == 2
 
 
-def test_nobody_there_is_counted_too(tmp_path: Path) -> None:
+def test_a_refused_connection_is_counted(tmp_path: Path) -> None:
     with Shop() as closed:
         url = closed.url("/")
     report = tmp_path / "visitors.json"
@@ -152,7 +152,7 @@ def test_nobody_there_is_counted_too(tmp_path: Path) -> None:
     assert set(visit(url, stop, report)["failures"]) == {"connection refused"}  # type: ignore[call-overload]
 
 
-def test_the_report_can_be_read_while_they_visit(shop: Shop, tmp_path: Path) -> None:
+def test_the_report_can_be_read_during_the_run(shop: Shop, tmp_path: Path) -> None:
     report, stop = tmp_path / "visitors.json", threading.Event()
     visitors = threading.Thread(target=visit, args=(shop.url("/"), stop, report))
     visitors.start()
@@ -172,7 +172,7 @@ def test_percentiles_of_known_latencies() -> None:
     assert [round(found[name] / 1000) for name in ("p50", "p95", "max")] == [49, 94, 99]
 
 
-def test_what_they_saw_is_said_in_words_with_the_verdict_last(shop: Shop) -> None:
+def test_the_summary_lists_failures_and_ends_with_the_verdict(shop: Shop) -> None:
     lines = format_load_summary(visit_some(shop, "/busy"))
     assert any(line.endswith("times: HTTP 503") for line in lines)
     assert lines[-1].endswith(" failed.")

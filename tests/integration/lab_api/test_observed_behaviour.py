@@ -1,4 +1,4 @@
-"""What a real Proxmox VE 9.2 was seen to answer, where the documentation of its API does not say so."""
+"""Behaviour observed on a real Proxmox VE 9.2 that its API documentation does not describe."""
 
 from urllib.parse import quote
 
@@ -14,7 +14,7 @@ VM = 201
 
 @pytest.fixture
 def vm(lab: Lab) -> str:
-    """The path of a machine in our pool."""
+    """The API path of a VM in the platform's pool."""
     lab.template()
     assert lab.clone(VM, "shop-web-1") == "OK"
     return f"/nodes/pve1/qemu/{VM}"
@@ -28,22 +28,22 @@ def test_a_killed_worker_leaves_no_log(lab: Lab) -> None:
     assert lab.user.nodes("pve1").tasks(upid).log.get() == [{"n": 1, "t": "no content"}]
 
 
-def test_a_description_has_characters_not_bytes(lab: Lab, vm: str) -> None:
+def test_the_description_limit_counts_characters_not_bytes(lab: Lab, vm: str) -> None:
     assert lab.raw("PUT", f"{vm}/config", data={"description": "ü" * 8192}).status_code == 200
     answer = text_of(lab.raw("PUT", f"{vm}/config", data={"description": "ü" * 8193}))
     assert answer[2] == {"description": "value may only be 8192 characters long"}
 
 
 def test_ssh_keys_are_checked_by_ssh_keygen(lab: Lab, vm: str) -> None:
-    for keys, code in ((KEYS, 200), ("ssh-ed25519 AAAA somebody", 500)):
+    for keys, code in ((KEYS, 200), ("ssh-ed25519 AAAA anna", 500)):
         answer = lab.raw("PUT", f"{vm}/config", data={"sshkeys": quote(keys, safe="")})
         assert answer.status_code == code
     assert answer.reason == "SSH public key validation error"
 
 
 @pytest.mark.usefixtures("vm")
-def test_a_machine_under_ha_is_started_and_stopped_later_than_asked(lab: Lab) -> None:
-    """The task only asks HA for it, and has ended when the machine still runs."""
+def test_a_vm_under_ha_starts_and_stops_after_its_task_has_ended(lab: Lab) -> None:
+    """The task only sends a request to HA, and ends before the VM changes state."""
     lab.root.cluster.ha.resources.post(sid=f"vm:{VM}", state="stopped")
     lab.fault("latencies", ha_s=1)
     power = lab.user.nodes("pve1").qemu(VM).status
@@ -61,7 +61,7 @@ def test_a_machine_under_ha_is_started_and_stopped_later_than_asked(lab: Lab) ->
 
 @pytest.mark.usefixtures("vm")
 def test_the_tags_that_a_token_may_set_are_listed(lab: Lab) -> None:
-    """Those in use that it sees; and none where administrators keep tags to themselves."""
+    """These are the tags in use that it can see, or none if tags are restricted to administrators."""
     token = {"users": "thems@pve", "tokens": "thems@pve!jobs"}
     lab.root.access.acl.put(path="/", roles="PVEAuditor", **token)
     assert lab.user.cluster.options.get()["allowed-tags"] == ["a", "b", "c"]
@@ -80,7 +80,7 @@ def test_a_cloud_init_drive_has_a_size_once_it_was_written(lab: Lab) -> None:
     assert qemu(VM).config.get()["ide2"].endswith("size=4M")
 
 
-def test_a_slash_at_the_end_of_a_path_is_no_mistake(lab: Lab) -> None:
+def test_a_trailing_slash_is_accepted(lab: Lab) -> None:
     assert lab.raw("GET", "/version/").json() == lab.raw("GET", "/version").json()
 
 
@@ -91,7 +91,7 @@ def test_a_semicolon_separates_parameters_unless_it_is_escaped(lab: Lab, vm: str
     assert (config["tags"], config["cores"]) == ("x", 3)
 
 
-def test_an_answer_that_another_node_gave_ends_the_connection(lab: Lab) -> None:
+def test_a_response_proxied_from_another_node_closes_the_connection(lab: Lab) -> None:
     def kept(path: str) -> bool:
         answer: requests.Response = lab.raw("GET", path, node="pve1")
         assert answer.status_code == 200

@@ -9,7 +9,7 @@ from tests.support.lab_api import TEMPLATE, TOKEN_USER, Lab, text_of
 
 
 def token_api(lab: Lab, name: str, **options: Any) -> Any:
-    """Make another token of the user and return a client for it."""
+    """Create another token of the user and return a client for it."""
     secret = lab.root.access.users(TOKEN_USER).token(name).post(**options)["value"]
     return ProxmoxAPI(
         "127.0.0.1", port=lab.port, user=TOKEN_USER, token_name=name, token_value=secret, verify_ssl=lab.ca
@@ -20,7 +20,7 @@ def grant(lab: Lab, path: str, roles: str, **options: Any) -> None:
     lab.root.access.acl.put(path=path, roles=roles, tokens=f"{TOKEN_USER}!jobs", users=TOKEN_USER, **options)
 
 
-def test_the_rights_of_a_token_are_those_both_it_and_its_user_have(lab: Lab) -> None:
+def test_the_privileges_of_a_token_are_those_both_it_and_its_user_have(lab: Lab) -> None:
     separate, same = token_api(lab, "separate"), token_api(lab, "same", privsep=0)
     lab.fault("foreign-vm", vmid=500, pool="shop")
     assert same.nodes("pve1").qemu(500).config.get()["name"] == "foreign"
@@ -32,7 +32,7 @@ def test_the_rights_of_a_token_are_those_both_it_and_its_user_have(lab: Lab) -> 
         separate.nodes("pve1").qemu(500).status.start.post()
 
 
-def test_what_it_may_not_see_is_not_in_the_lists(lab: Lab) -> None:
+def test_lists_omit_resources_that_the_token_may_not_audit(lab: Lab) -> None:
     lab.fault("foreign-vm", vmid=500, name="ours", pool="shop")
     lab.fault("foreign-vm", vmid=501, name="theirs", pool="other")
     seen = {vm["vmid"] for vm in lab.user.cluster.resources.get(type="vm")}
@@ -62,7 +62,7 @@ def test_what_it_may_not_see_is_not_in_the_lists(lab: Lab) -> None:
         ),
     ],
 )
-def test_each_right_a_clone_needs(lab: Lab, path: str, role: str, text: str) -> None:
+def test_each_privilege_a_clone_needs(lab: Lab, path: str, role: str, text: str) -> None:
     lab.template()
     form = {"newid": 201, "pool": "shop"}
     grant(lab, path, role, delete=1)
@@ -72,7 +72,7 @@ def test_each_right_a_clone_needs(lab: Lab, path: str, role: str, text: str) -> 
     assert lab.raw("POST", f"/nodes/pve1/qemu/{TEMPLATE}/clone", data=form).status_code == 200
 
 
-def test_a_clone_without_a_pool_needs_the_right_to_the_id(lab: Lab) -> None:
+def test_a_clone_without_a_pool_needs_a_privilege_on_the_vmid(lab: Lab) -> None:
     lab.template()
     refused = lab.raw("POST", f"/nodes/pve1/qemu/{TEMPLATE}/clone", data={"newid": 201})
     assert text_of(refused)[:2] == (403, "Permission check failed")
@@ -149,7 +149,7 @@ def test_permissions_are_shown_by_path(lab: Lab) -> None:
     assert lab.user.access.permissions.get(path="/vms/501") == {"/vms/501": {}}
 
 
-def test_rights_do_not_pass_below_without_propagate_and_noaccess_takes_them(lab: Lab) -> None:
+def test_privileges_are_inherited_only_with_propagate_and_noaccess_revokes_them(lab: Lab) -> None:
     lab.fault("foreign-vm", vmid=500, pool="other")
     grant(lab, "/vms", "PVEAuditor", propagate=0)
     assert lab.raw("GET", "/nodes/pve1/qemu/500/config").status_code == 403
@@ -184,7 +184,7 @@ def test_a_refused_disabled_or_removed_token_is_401(lab: Lab) -> None:
     assert lab.raw("GET", "/version").status_code == 401
 
 
-def test_tags_at_creation_need_a_right_to_the_id_that_the_pool_does_not_give_yet(lab: Lab) -> None:
+def test_tags_at_creation_need_a_privilege_on_the_vmid_that_the_pool_does_not_give_yet(lab: Lab) -> None:
     qemu = lab.user.nodes("pve1").qemu
     text = "unable to create VM 501 - 403 Permission check failed (/vms/501, VM.Config.Options)"
     assert lab.ended(qemu.post(vmid=501, pool="shop", memory=64, tags="a"), lab.user) == text

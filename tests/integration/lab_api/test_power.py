@@ -31,7 +31,7 @@ def test_on_and_off(web: Lab) -> None:
             vm.status(action).post()
 
 
-def test_starting_what_is_not_there_and_a_template(web: Lab) -> None:
+def test_starting_a_missing_vm_and_a_template(web: Lab) -> None:
     qemu = web.root.nodes("pve1").qemu
     gone = "Configuration file 'nodes/pve1/qemu-server/999.conf' does not exist"
     assert web.ended(qemu(999).status.start.post()) == gone
@@ -44,7 +44,7 @@ def test_starting_what_is_not_there_and_a_template(web: Lab) -> None:
         qemu(201).template.post()
 
 
-def test_hardware_that_is_not_there_is_noticed_at_the_start(web: Lab) -> None:
+def test_missing_hardware_fails_the_start(web: Lab) -> None:
     vm = web.root.nodes("pve1").qemu(201)
     vm.config.put(memory=65 * 1024)
     assert web.ended(vm.status.start.post()) == "start failed: QEMU exited with code 1"
@@ -52,7 +52,7 @@ def test_hardware_that_is_not_there_is_noticed_at_the_start(web: Lab) -> None:
     assert web.ended(vm.status.start.post()) == "bridge 'vmbr9' does not exist"
 
 
-def test_a_guest_that_does_not_listen_is_stopped_only_by_force(web: Lab) -> None:
+def test_an_unresponsive_guest_is_stopped_only_by_force(web: Lab) -> None:
     web.start(201)
     web.fault("freeze", vm="shop-web-1", frozen=True)
     vm = web.user.nodes("pve1").qemu(201)
@@ -62,7 +62,7 @@ def test_a_guest_that_does_not_listen_is_stopped_only_by_force(web: Lab) -> None
     assert vm.status.current.get()["status"] == "stopped"
 
 
-def test_a_stop_overrules_a_shutdown_only_when_told_so(web: Lab) -> None:
+def test_a_stop_overrules_a_shutdown_only_on_request(web: Lab) -> None:
     web.start(201)
     web.fault("freeze", vm=201, frozen=True)
     vm = web.user.nodes("pve1").qemu(201)
@@ -74,7 +74,7 @@ def test_a_stop_overrules_a_shutdown_only_when_told_so(web: Lab) -> None:
     assert web.ended(shutdown, web.user) == "received interrupt"
 
 
-def test_a_reboot_applies_what_was_pending(web: Lab) -> None:
+def test_a_reboot_applies_pending_changes(web: Lab) -> None:
     web.start(201)
     vm = web.user.nodes("pve1").qemu(201)
     vm.config.put(cores=3)
@@ -85,7 +85,7 @@ def test_a_reboot_applies_what_was_pending(web: Lab) -> None:
     eventually(lambda: vm.status.current.get()["status"] == "running", "not up again", 5)
 
 
-def test_a_start_right_after_a_stop_pays_for_it(tmp_path: Path, certificates: Path) -> None:
+def test_a_start_right_after_a_stop_is_locked_by_the_delayed_cleanup(tmp_path: Path, certificates: Path) -> None:
     with running_lab(tmp_path, certificates, cleanup_delay_s=1.0, cleanup_hold_s=2.0) as lab:
         lab.template()
         lab.clone(201, "x")
@@ -109,7 +109,7 @@ def test_slow_and_endless_boots(web: Lab) -> None:
     assert vm.status.current.get()["status"] == "running"
     with pytest.raises(ResourceException, match="QEMU guest agent is not running"):
         vm.agent.ping.post()
-    eventually(lambda: web.raw("POST", "/nodes/pve1/qemu/201/agent/ping").ok, "never answers", 10)
+    eventually(lambda: web.raw("POST", "/nodes/pve1/qemu/201/agent/ping").ok, "the agent never responds", 10)
     web.ended(vm.status.stop.post(), web.user)
     web.fault("boot", vm="shop-web-1", never=True)
     web.fault("latencies", boot_s=0)
@@ -119,7 +119,7 @@ def test_slow_and_endless_boots(web: Lab) -> None:
     assert web.ended(vm.status.shutdown.post(timeout=0), web.user).endswith("got timeout")
 
 
-def test_what_speaks_against_the_agent_is_said_in_order(web: Lab) -> None:
+def test_the_preconditions_of_the_agent_are_checked_in_order(web: Lab) -> None:
     vm = web.root.nodes("pve1").qemu(201)
     vm.config.put(delete="agent")
     with pytest.raises(ResourceException, match="500 Internal Server Error: No QEMU guest agent configured"):
@@ -133,7 +133,7 @@ def test_what_speaks_against_the_agent_is_said_in_order(web: Lab) -> None:
         vm.agent.ping.post()
 
 
-def test_the_agent_runs_programs_and_files(web: Lab) -> None:
+def test_the_agent_runs_commands_and_transfers_files(web: Lab) -> None:
     web.start(201)
     agent = web.user.nodes("pve1").qemu(201).agent
     assert agent.ping.post() == {"result": {}}
@@ -161,7 +161,7 @@ def test_a_missing_program_breaks_the_pipe(web: Lab) -> None:
     assert (answer.status_code, answer.reason, answer.content) == (596, "Broken pipe", b"")
 
 
-def test_a_silent_agent(web: Lab) -> None:
+def test_an_unresponsive_agent(web: Lab) -> None:
     web.start(201)
     web.fault("agent", vm=201, silent=True)
     with pytest.raises(ResourceException, match="QEMU guest agent is not running"):

@@ -1,4 +1,4 @@
-"""The lab where no machines can be made: the same commands, with nothing behind the API but notes."""
+"""The simulated lab, for hosts that cannot start VMs: the same commands, with only state files behind the API."""
 
 import json
 import os
@@ -13,13 +13,13 @@ from tests.support.lab_suggestions import copy_all
 
 pytestmark = pytest.mark.timeout(600)
 
-# What a container without privileges has: whoever runs this, it may neither mount nor make namespaces.
+# Like an unprivileged container: even root can neither mount nor create namespaces.
 POWERLESS = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
 SCALE = ["scale", "--tier", "web=4", "--event", "show", "--until", "3 hours", "--yes"]
 
 
 def run(folder: Path, *arguments: str) -> str:
-    """Run thems-jobs on the lab in this folder; return what it printed."""
+    """Run thems-jobs on the lab in this directory; return its stdout."""
     command = [*POWERLESS, sys.executable, "-c", "from thems_jobs.cli import main; main()", *arguments]
     environment = {**os.environ, "THEMS_LAB_DIR": str(folder), "THEMS_PLATFORM": str(folder / "platform.yaml")}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=120)
@@ -36,7 +36,7 @@ def lab(tmp_path: Path) -> Iterator[Path]:
     assert not folder.exists()
 
 
-def test_an_event_is_planned_carried_out_and_reported_without_any_machine(lab: Path, tmp_path: Path) -> None:
+def test_an_event_is_planned_applied_and_reported_without_real_vms(lab: Path, tmp_path: Path) -> None:
     run(lab, "template", "build", "--yes")
     run(lab, "provision", "--yes")
     run(lab, *SCALE, "--report-dir", str(tmp_path))

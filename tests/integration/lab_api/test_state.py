@@ -1,4 +1,4 @@
-"""Restarts, faults of nodes and answers, counters, certificates, storages and pools."""
+"""Restarts, node and response faults, counters, certificates, storages and pools."""
 
 import datetime
 import time
@@ -49,14 +49,14 @@ def test_lists_lag_behind(tmp_path: Path, certificates: Path) -> None:
         assert fresh["status"] == "unknown" or fresh["name"] == "shop-web-1"
         assert fresh["pool"] == "shop"
         assert fresh["tags"] == "a;b;c"
-        eventually(lambda: entry()["status"] == "stopped", "no round", 5)
+        eventually(lambda: entry()["status"] == "stopped", "the statistics were not updated", 5)
         assert entry()["name"] == "shop-web-1"
         lab.start(201)
         assert lab.user.nodes("pve1").qemu(201).status.current.get()["status"] == "running"
-        eventually(lambda: entry()["status"] == "running", "no round", 5)
+        eventually(lambda: entry()["status"] == "running", "the statistics were not updated", 5)
 
 
-def test_an_answer_lost_after_the_effect_and_before_it(lab: Lab) -> None:
+def test_a_response_lost_after_the_effect_and_before_it(lab: Lab) -> None:
     lab.fault("foreign-vm", vmid=500, pool="shop")
     lab.fault("answer", path="/config$", method="PUT", status=596, text="Broken pipe", executed=True)
     lab.fault("answer", path="/config$", method="PUT", status=595, text="Connection refused", executed=False)
@@ -82,7 +82,7 @@ def test_a_node_without_power(lab: Lab) -> None:
     def listed() -> dict[str, object]:
         return next(vm for vm in lab.user.cluster.resources.get(type="vm") if vm["vmid"] == 202)
 
-    eventually(lambda: listed()["status"] == "running", "no round", 5)
+    eventually(lambda: listed()["status"] == "running", "the statistics were not updated", 5)
     lab.fault("node", node="pve2", offline=True)
     answer = lab.raw("GET", "/nodes/pve2/qemu/202/config")
     assert (answer.status_code, answer.reason) == (595, "No route to host")
@@ -94,7 +94,7 @@ def test_a_node_without_power(lab: Lab) -> None:
     assert lab.user.nodes("pve1").qemu(201).status.current.get()["status"] == "running"
     lab.fault("node", node="pve2", offline=False)
     vms = lab.root.nodes("pve2").qemu
-    eventually(lambda: vms(203).status.current.get()["status"] == "running", "what has `onboot` does not start", 10)
+    eventually(lambda: vms(203).status.current.get()["status"] == "running", "the `onboot` VM does not start", 10)
     assert vms(202).status.current.get()["status"] == "stopped"
 
 
@@ -108,8 +108,8 @@ def test_a_node_knows_when_it_booted(lab: Lab) -> None:
     assert uptime_s("pve2") < 2 <= uptime_s("pve1")
 
 
-def test_ha_moves_what_a_dead_node_had_if_it_was_told_to(lab: Lab) -> None:
-    """As the record: stopped, and moved all the same. Templates too. In state `disabled`, or not known, it stays."""
+def test_ha_moves_its_resources_off_a_dead_node(lab: Lab) -> None:
+    """HA also moves stopped VMs, such as the record, and templates. VMs that are `disabled` or not under HA stay."""
     lab.template()
     for vmid in (500, 501, 502):
         lab.fault("foreign-vm", vmid=vmid, node="pve1", pool="shop")
@@ -153,7 +153,7 @@ def test_without_quorum_nothing_is_written(lab: Lab) -> None:
     assert lab.clone(201, "x") == "OK"
 
 
-def test_the_api_can_be_slow_and_mistakes_are_told(lab: Lab) -> None:
+def test_the_api_can_be_slow_and_invalid_faults_are_rejected(lab: Lab) -> None:
     lab.template()
     assert lab.fault("latencies", api_s=0.2)["latencies"]["api_s"] == 0.2
     assert lab.raw("GET", "/version").elapsed.total_seconds() >= 0.2
@@ -163,7 +163,7 @@ def test_the_api_can_be_slow_and_mistakes_are_told(lab: Lab) -> None:
         lab.fault("nonsense")
 
 
-def test_a_daemon_busy_with_slow_calls_lets_others_wait_too_long(tmp_path: Path, certificates: Path) -> None:
+def test_a_daemon_busy_with_slow_calls_makes_other_requests_time_out(tmp_path: Path, certificates: Path) -> None:
     with running_lab(tmp_path, certificates, daemon_workers=1, agent_wait_s=2, proxy_wait_s=0.2) as lab:
         lab.template()
         lab.clone(201, "x")
@@ -192,7 +192,7 @@ def test_requests_are_counted(lab: Lab) -> None:
 
 
 def expired(directory: Path) -> bytes:
-    """The certificate of the API as it would be two days after its end."""
+    """Return the API's certificate, reissued to have expired two days ago."""
     old = x509.load_pem_x509_certificate((directory / "api.pem").read_bytes())
     key = serialization.load_pem_private_key((directory / "ca.key").read_bytes(), None)
     now = datetime.datetime.now(datetime.UTC)

@@ -6,7 +6,7 @@ import urllib.parse
 from tests.support.lab_api import TOKEN_USER, Lab, text_of
 
 
-def test_the_upid_says_where_what_and_who(lab: Lab) -> None:
+def test_the_upid_names_the_node_task_type_and_user(lab: Lab) -> None:
     lab.template()
     upid = lab.user.nodes("pve1").qemu(9000).clone.post(newid=201, pool="shop")
     hexa = "[0-9A-F]{8}"
@@ -33,7 +33,7 @@ def test_the_log_is_numbered_and_paged(lab: Lab) -> None:
     assert answer["total"] == len(lines)
 
 
-def test_what_is_no_task(lab: Lab) -> None:
+def test_an_unknown_or_malformed_upid_is_rejected(lab: Lab) -> None:
     gone = f"UPID:pve1:00000001:00000001:00000001:qmstart:100:{TOKEN_USER}!jobs:"
     assert text_of(lab.raw("GET", f"/nodes/pve1/tasks/{gone}/status"))[2] == {"upid": "no such task"}
     assert text_of(lab.raw("GET", "/nodes/pve1/tasks/nonsense/status"))[2] == {"upid": "unable to parse worker upid"}

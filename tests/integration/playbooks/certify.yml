@@ -1,9 +1,9 @@
-# Gives a machine its certificate as the roles do, in a folder of this machine that also has the authority.
-- name: Certify
+# Issues a VM's certificate as the roles do, into a local directory that also contains the CA.
+- name: Issue a certificate
   hosts: all
   gather_facts: false
   tasks:
-    - name: Give the machine its certificate
+    - name: Issue the VM's certificate
       ansible.builtin.include_role:
         name: base
         tasks_from: "{{ part | default('certificate') }}"

@@ -1,5 +1,5 @@
-# Modules of community.proxmox, unmodified, against the lab's API; test_lab_api_ansible.py looks at the effects.
-- name: Use the modules other people use
+# Runs unmodified community.proxmox modules against the lab's API. test_lab_api_ansible.py checks the effects.
+- name: Run the community.proxmox modules
   hosts: localhost
   gather_facts: false
   module_defaults:
@@ -22,7 +22,7 @@
         timeout: 60
       register: cloned
 
-    - name: Give it an address
+    - name: Configure it
       community.proxmox.proxmox_kvm:
         node: pve1
         vmid: 201
@@ -50,39 +50,39 @@
         state: started
       register: started_again
 
-    - name: Look at it
+    - name: Query it
       community.proxmox.proxmox_vm_info:
         vmid: 201
         config: current
         network: true
       register: vms
 
-    - name: Look at the nodes
+    - name: List the nodes
       community.proxmox.proxmox_node_info:
       register: nodes
 
-    - name: Look at the storages
+    - name: List the storages
       community.proxmox.proxmox_storage_info:
       register: storages
 
-    - name: Look at the tasks
+    - name: List the tasks
       community.proxmox.proxmox_tasks_info:
         node: pve1
       register: tasks
 
-    - name: Make a pool
+    - name: Create a pool
       community.proxmox.proxmox_pool:
         poolid: second
         comment: by Ansible
       register: pool
 
-    - name: Put a machine into it
+    - name: Add a VM to it
       community.proxmox.proxmox_pool_member:
         poolid: second
         member: "9000"
       register: member
 
-    - name: Remove the machine, running or not
+    - name: Remove the VM, running or not
       community.proxmox.proxmox_kvm:
         vmid: 201
         state: absent
@@ -110,7 +110,7 @@
           net0: virtio,bridge=vmbr0
       register: created
 
-    - name: Write down what came back
+    - name: Save the results
       ansible.builtin.copy:
         dest: "{{ results }}"
         mode: "0600"

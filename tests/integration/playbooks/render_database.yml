@@ -1,4 +1,4 @@
-# Renders what the roles database and proxy write on machines, into a folder, by the roles' own defaults and templates.
+# Renders the templates of the database and proxy roles into a local directory, with the roles' defaults.
 - name: Render
   hosts: all
   gather_facts: false

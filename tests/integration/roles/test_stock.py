@@ -1,4 +1,4 @@
-"""Concurrent orders never oversell with the released WooCommerce. Run: WOOCOMMERCE=FOLDER make test-clients"""
+"""Concurrent orders never oversell with the released WooCommerce. Run: WOOCOMMERCE=FOLDER make test-integration"""
 
 import re
 from collections.abc import Iterator

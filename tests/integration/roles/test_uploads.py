@@ -1,4 +1,4 @@
-"""Uploads as plugins use them, with the real PHP and a real store: an ordinary folder, the same on all web machines."""
+"""The uploads mount with real PHP and SeaweedFS: plugins see an ordinary directory shared by all web servers."""
 
 import os
 import re
@@ -29,7 +29,7 @@ def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def machines(endpoint: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Machine, Machine]]:
-    """Two web machines behind a balancer that passes uploads on: half of the store's addresses have no machine."""
+    """Two web servers that reach object storage through a load balancer. One of two storage addresses is unused."""
     balancer = BalancerLab(
         tmp_path_factory.mktemp("balancer"), balancer_media={"/wp-content/uploads/": "uploads"},
         balancer_store_nodes=[f"127.0.0.1:{free_port()}", endpoint],
@@ -46,7 +46,7 @@ def machines(endpoint: str, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         yield one, other
 
 
-def test_what_one_machine_writes_another_reads_changes_and_deletes(machines: tuple[Machine, Machine]) -> None:
+def test_what_one_web_server_writes_another_reads_changes_and_deletes(machines: tuple[Machine, Machine]) -> None:
     one, other = machines
     name = "UPLOADS . '/2026/12/ein Hut é 😀 %#+.svg'"
     assert one.php(f"@mkdir(UPLOADS . '/2026/12', 0777, true); return file_put_contents({name}, 'hat');") == 3
@@ -56,7 +56,7 @@ def test_what_one_machine_writes_another_reads_changes_and_deletes(machines: tup
     assert other.php(f"return file_exists({name});") is False
 
 
-def test_a_machine_that_has_a_new_secret_already_goes_on_with_the_one_before(endpoint: str, tmp_path: Path) -> None:
+def test_a_web_server_with_a_new_secret_falls_back_to_the_old_one(endpoint: str, tmp_path: Path) -> None:
     with machine_with_uploads(
         tmp_path / "web", f"http://{endpoint}", "the store does not know this one yet"
     ) as machine:
@@ -65,8 +65,8 @@ def test_a_machine_that_has_a_new_secret_already_goes_on_with_the_one_before(end
         assert machine.php(f"return [file_get_contents({name}), unlink({name})];") == ["hat", True]
 
 
-def test_a_file_is_kept_while_the_store_s_machines_know_different_secrets(endpoint: str, tmp_path: Path) -> None:
-    """The one that is asked with the new secret knows the old one, and the next the other way round."""
+def test_a_write_succeeds_while_storage_nodes_have_different_secrets(endpoint: str, tmp_path: Path) -> None:
+    """The first node rejects the new secret, and the next one rejects the old secret."""
     refused = list[bytes]()
 
     def goes_on(_passed: int, data: bytes, client: socket.socket) -> bool:
@@ -85,9 +85,9 @@ def test_a_file_is_kept_while_the_store_s_machines_know_different_secrets(endpoi
     assert len(refused) == 2
 
 
-def test_plugins_find_an_ordinary_folder(machines: tuple[Machine, Machine]) -> None:
+def test_plugins_find_an_ordinary_directory(machines: tuple[Machine, Machine]) -> None:
     one, other = machines
-    told = one.php("""
+    result = one.php("""
         $folder = UPLOADS . '/page-builder/v1.2';
         mkdir("$folder/empty", 0777, true);
         foreach (['b.css', 'a', 'more/c.csv'] as $name) { @mkdir(dirname("$folder/$name")); touch("$folder/$name"); }
@@ -105,15 +105,15 @@ def test_plugins_find_an_ordinary_folder(machines: tuple[Machine, Machine]) -> N
             file_get_contents("$folder/kept.txt"), @rmdir($folder), rmdir("$folder/empty"), @fopen("$folder/a", 'x')];
     """)
     names = [".", "..", "a", "d.css", "empty", "kept.txt", "more"]
-    assert told == [True, True, False, True, names, ["d.css"], False, True, "loGIl", False, True, False]
+    assert result == [True, True, False, True, names, ["d.css"], False, True, "loGIl", False, True, False]
     assert other.php("""
         rename(UPLOADS . '/page-builder/v1.2', UPLOADS . '/page-builder/v1.3');
         return array_map('basename', glob(UPLOADS . '/page-builder/v1.3/{*,more/*}', GLOB_BRACE));
     """) == ["a", "d.css", "kept.txt", "more", "c.csv"]
 
 
-def test_nobody_needs_to_make_the_folders_of_a_month(machines: tuple[Machine, Machine]) -> None:
-    """If two people upload the first pictures of a month, WordPress refuses the one who makes its folder second."""
+def test_month_directories_always_exist(machines: tuple[Machine, Machine]) -> None:
+    """If two uploads race to create the month's directory, WordPress rejects the second one."""
     one, other = machines
     assert one.php("return array_map(fn($name) => is_dir(UPLOADS . $name), ['/2031', '/2031/01', '/2031/1']);") == [
         True, True, False,
@@ -122,20 +122,20 @@ def test_nobody_needs_to_make_the_folders_of_a_month(machines: tuple[Machine, Ma
     assert other.php("return scandir(UPLOADS . '/2031/01');") == [".", "..", "hat.png"]
 
 
-def test_a_file_that_is_touched_is_new_on_all_machines(machines: tuple[Machine, Machine]) -> None:
-    """Plugins tell so whether somebody is still at work."""
+def test_touch_updates_the_mtime_on_all_web_servers(machines: tuple[Machine, Machine]) -> None:
+    """Plugins use the mtime to detect whether a task is still running."""
     before = machines[0].php("file_put_contents(UPLOADS . '/at-work', 'x'); return filemtime(UPLOADS . '/at-work');")
     machines[0].php("sleep(3); return touch(UPLOADS . '/at-work');")
-    told = machines[1].php("return [filemtime(UPLOADS . '/at-work'), file_get_contents(UPLOADS . '/at-work')];")
-    assert (told[0] > before, told[1]) == (True, "x")
+    result = machines[1].php("return [filemtime(UPLOADS . '/at-work'), file_get_contents(UPLOADS . '/at-work')];")
+    assert (result[0] > before, result[1]) == (True, "x")
 
 
-def test_a_large_file_arrives_whole(machines: tuple[Machine, Machine], tmp_path: Path) -> None:
+def test_a_large_file_arrives_intact(machines: tuple[Machine, Machine], tmp_path: Path) -> None:
     picture = tmp_path / "large.zip"
     picture.write_bytes(bytes(range(256)) * 40_000)
     machines[0].php(f"return copy('{picture}', UPLOADS . '/2026/12/large.zip');")
-    told = machines[1].php(f"return [md5_file(UPLOADS . '/2026/12/large.zip'), md5_file('{picture}')];")
-    assert told[0] == told[1]
+    checksums = machines[1].php(f"return [md5_file(UPLOADS . '/2026/12/large.zip'), md5_file('{picture}')];")
+    assert checksums[0] == checksums[1]
 
 
 def test_plugins_that_lock_a_file_lose_nothing(machines: tuple[Machine, Machine]) -> None:
@@ -154,9 +154,7 @@ def test_plugins_that_lock_a_file_lose_nothing(machines: tuple[Machine, Machine]
     assert machines[1].php("return file_get_contents(UPLOADS . '/count.txt');") == "4"
 
 
-def test_pages_need_pictures_styles_and_fonts_and_the_rest_is_not_for_everybody(
-    machines: tuple[Machine, Machine], endpoint: str
-) -> None:
+def test_only_files_that_pages_need_go_to_the_public_bucket(machines: tuple[Machine, Machine], endpoint: str) -> None:
     shown = ["2026/12/hat.svg", "logo.svg", "list.pdf", "elementor/css/post-5.css", "fonts/a.woff2"]
     shown += ["woo-feed/google/xml/hats.xml", "wppfm-feeds/hats.csv"]
     kept = ["woocommerce_uploads/2026/book.png", "wc-product-export.csv", "invoices/1.pdf", "wpforms/cache/x.json"]
@@ -178,10 +176,8 @@ def test_pages_need_pictures_styles_and_fonts_and_the_rest_is_not_for_everybody(
             store.stat_object("uploads", name)
 
 
-def test_what_a_plugin_keeps_from_visitors_is_kept_from_them_here(
-    machines: tuple[Machine, Machine], endpoint: str
-) -> None:
-    """Elsewhere, Apache reads these rules."""
+def test_files_denied_by_htaccess_go_to_the_private_bucket(machines: tuple[Machine, Machine], endpoint: str) -> None:
+    """On ordinary hosting, Apache enforces these rules."""
     all_but_pictures = "deny from all\n<FilesMatch '\\.(jpg|png)$'>\nOrder Allow,Deny\nAllow from all\n</FilesMatch>"
     rules = {
         "forms": "<IfModule authz_core_module>\n  Require all denied\n</IfModule>", "downloads": all_but_pictures,
@@ -207,7 +203,7 @@ def test_what_a_plugin_keeps_from_visitors_is_kept_from_them_here(
     assert set(names) - found["shop-files"] == set(names[4:])
 
 
-def test_nothing_uploaded_is_run_and_all_of_it_can_be_read(machines: tuple[Machine, Machine]) -> None:
+def test_uploads_can_be_read_but_not_executed(machines: tuple[Machine, Machine]) -> None:
     ran, read = machines[0].php("""
         foreach (['page.php', 'hat.jpg', 'backup.zip', 'shop.sql', 'words.txt', 'no-ending'] as $name) {
             $file = UPLOADS . "/$name";
@@ -221,13 +217,11 @@ def test_nothing_uploaded_is_run_and_all_of_it_can_be_read(machines: tuple[Machi
         return [$ran, $read];
     """)
     assert len(ran) == 6 * 4
-    assert [path for path, told in ran.items() if 42 in told] == []
+    assert [path for path, results in ran.items() if 42 in results] == []
     assert read == ["<?php return 42;"] * 6
 
 
-def test_php_runs_nothing_that_others_than_root_have_made_or_could_change(
-    machines: tuple[Machine, Machine], tmp_path: Path
-) -> None:
+def test_php_only_executes_files_that_root_owns(machines: tuple[Machine, Machine], tmp_path: Path) -> None:
     assert machines[0].php(f"""
         $folder = '{tmp_path}/folder';
         mkdir("$folder/copied", 0777, true);
@@ -241,7 +235,7 @@ def test_php_runs_nothing_that_others_than_root_have_made_or_could_change(
     """) == [False, False, False, 42]
 
 
-def test_what_an_earlier_version_put_elsewhere_is_found_and_shown(
+def test_a_public_file_in_the_private_bucket_is_found_and_published(
     machines: tuple[Machine, Machine], endpoint: str, tmp_path: Path
 ) -> None:
     store = login(endpoint, "thems")
@@ -253,9 +247,9 @@ def test_what_an_earlier_version_put_elsewhere_is_found_and_shown(
 
 @contextmanager
 def dying_machine(endpoint: str, after: int, deaths: list[int], silently: bool) -> Iterator[str]:
-    """A way to the store that breaks off once, in the middle of the first write of more than so many bytes.
+    """Proxy to object storage, and fail once during the first write of more than `after` bytes.
 
-    A program that dies closes its connections; a machine without power says nothing more.
+    A crashed process closes its connections. A VM without power (`silently`) just stops responding.
     """
 
     def goes_on(passed: int, _data: bytes, client: socket.socket) -> bool:
@@ -271,28 +265,28 @@ def dying_machine(endpoint: str, after: int, deaths: list[int], silently: bool) 
 
 
 @pytest.mark.parametrize("silently", [False, True])
-def test_a_machine_of_the_store_dies_in_the_middle_of_a_write(endpoint: str, tmp_path: Path, silently: bool) -> None:
+def test_a_write_survives_the_failure_of_a_storage_node(endpoint: str, tmp_path: Path, silently: bool) -> None:
     deaths = list[int]()
     with (
         dying_machine(endpoint, 1_000_000, deaths, silently) as place,
         machine_with_uploads(tmp_path / "web", f"http://{place}") as machine,
     ):
-        told = machine.php("""
+        intact = machine.php("""
             $film = str_repeat('0123456789', 400000);
             file_put_contents(UPLOADS . '/film.mp4', $film);
             return md5_file(UPLOADS . '/film.mp4') === md5($film);
         """)
-        assert (told, len(deaths)) == (True, 1)
+        assert (intact, len(deaths)) == (True, 1)
     assert login(endpoint, "thems").stat_object("uploads", "film.mp4").size == 4_000_000
 
 
-def test_a_write_that_arrives_late_replaces_no_later_one(endpoint: str, tmp_path: Path) -> None:
+def test_a_delayed_write_does_not_overwrite_a_newer_one(endpoint: str, tmp_path: Path) -> None:
     held = list[float]()
 
     def goes_on(_passed: int, data: bytes, _client: socket.socket) -> bool:
         if data.startswith(b"PUT ") and not held:
             held.append(time.monotonic())
-            time.sleep(8)  # by then, another machine has been asked
+            time.sleep(8)  # long enough for a retry on another node
         return True
 
     with way_to(endpoint, goes_on) as place, machine_with_uploads(tmp_path / "web", f"http://{place}") as machine:
@@ -302,7 +296,7 @@ def test_a_write_that_arrives_late_replaces_no_later_one(endpoint: str, tmp_path
         assert machine.php("return file_get_contents(UPLOADS . '/steps.txt');") == "two"
 
 
-def test_no_page_hangs_while_the_store_is_away(tmp_path: Path) -> None:
+def test_no_page_hangs_while_object_storage_is_down(tmp_path: Path) -> None:
     with machine_with_uploads(tmp_path, f"http://127.0.0.1:{free_port()}") as machine:
         began = time.monotonic()
         assert (
@@ -311,4 +305,4 @@ def test_no_page_hangs_while_the_store_is_away(tmp_path: Path) -> None:
             )
             == 0
         )
-        assert time.monotonic() - began < 15, "each of them waited"
+        assert time.monotonic() - began < 15, "every call waited for its own timeout"

@@ -1,4 +1,4 @@
-"""The certificate that a machine of any role gets from an authority of the platform."""
+"""The mTLS certificate that a VM of any role gets from the platform's CA."""
 
 import json
 import os
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="gives the key to root
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
-    """The machine's folder, with the authority beside."""
+    """The VM's certificate directory, which also contains the CA."""
     own = ["openssl", "req", "-x509", *NEW_KEY, "-days", "2", "-subj", "/CN=ours"]
     subprocess.run([*own, "-keyout", "authority.key", "-out", "authority.pem"], cwd=tmp_path, check=True)
     return tmp_path
@@ -46,21 +46,21 @@ def certify(folder: Path, **variables: object) -> None:
         capture_output=True, text=True, check=False,
         env={
             **os.environ, "ANSIBLE_CONFIG": str(resources.find_resource("ansible", "ansible.cfg")),
-            "ANSIBLE_ROLES_PATH": str(resources.find_resource("ansible", "roles")), "ANSIBLE_HOME": str(folder / "ansible"),
-            "ANSIBLE_REMOTE_TMP": str(folder / "remote"),
+            "ANSIBLE_ROLES_PATH": str(resources.find_resource("ansible", "roles")),
+            "ANSIBLE_HOME": str(folder / "ansible"), "ANSIBLE_REMOTE_TMP": str(folder / "remote"),
         },
     )  # fmt: skip
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 def serves(folder: Path, certificate: str, key: str) -> bool:
-    """True if a TLS server can use the files, and our authority has signed them for the machine's address."""
+    """Return whether a TLS server can load the files and the CA signed them for the VM's IP address."""
     verify = ["openssl", "verify", "-CAfile", "authority.pem", "-verify_ip", ADDRESS, certificate]
     ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(folder / certificate, folder / key)
     return subprocess.run(verify, cwd=folder, capture_output=True, check=False).returncode == 0
 
 
-def test_a_machine_gets_a_certificate_and_keeps_it_until_its_time_is_nearly_over(folder: Path) -> None:
+def test_a_certificate_is_issued_once_and_renewed_near_its_expiry(folder: Path) -> None:
     certify(folder)
     assert serves(folder, "certificate.pem", "key.pem")
     assert (folder / "ca.pem").read_text() == (folder / "authority.pem").read_text()
@@ -73,18 +73,18 @@ def test_a_machine_gets_a_certificate_and_keeps_it_until_its_time_is_nearly_over
     assert serves(folder, "certificate.pem", "key.pem")
 
 
-def test_no_machine_gets_a_certificate_for_the_name_of_another(folder: Path) -> None:
-    """The name on each line of its logs comes from there."""
-    asks = ["openssl", "req", "-new", *NEW_KEY, "-subj", "/CN=shop-db-1", "-keyout", "key.pem.new"]
-    request = subprocess.run(asks, cwd=folder, check=True, capture_output=True, text=True).stdout
+def test_no_vm_gets_a_certificate_for_the_name_of_another(folder: Path) -> None:
+    """The log server takes the VM name of each log entry from the certificate."""
+    command = ["openssl", "req", "-new", *NEW_KEY, "-subj", "/CN=shop-db-1", "-keyout", "key.pem.new"]
+    request = subprocess.run(command, cwd=folder, check=True, capture_output=True, text=True).stdout
     shutil.copy(folder / "authority.pem", folder / "ca.pem")
     files = {"authority": "ca.pem", "certificate": "certificate.pem", "key": "key.pem"}
     certify(folder, part="sign", base_request={"stdout": request}, base_certificate_files=files)
-    says = ["openssl", "x509", "-in", "certificate.pem", "-noout", "-subject", "-nameopt", "RFC2253"]
-    assert subprocess.check_output(says, cwd=folder, text=True) == "subject=CN=shop-proxy-1\n"
+    subject = ["openssl", "x509", "-in", "certificate.pem", "-noout", "-subject", "-nameopt", "RFC2253"]
+    assert subprocess.check_output(subject, cwd=folder, text=True) == "subject=CN=shop-proxy-1\n"
 
 
-def test_a_new_authority_is_trusted_beside_the_old_one_until_the_next_time(folder: Path) -> None:
+def test_both_cas_are_trusted_until_the_run_after_a_rotation(folder: Path) -> None:
     certify(folder)
     old = (folder / "authority.pem").read_text()
     own = ["openssl", "req", "-x509", *NEW_KEY, "-days", "2", "-subj", "/CN=ours"]
@@ -96,13 +96,13 @@ def test_a_new_authority_is_trusted_beside_the_old_one_until_the_next_time(folde
     assert serves(folder, "certificate.pem", "key.pem")
     assert (folder / "ca.pem").read_text() == new + old
     assert (folder / "loaded" / "ca.pem").read_text() == new + old
-    assert (folder / "loaded" / "certificate.pem").read_text() == first, "it showed its new certificate too early"
+    assert (folder / "loaded" / "certificate.pem").read_text() == first, "the new certificate was loaded too early"
     certify(folder)
     assert (folder / "ca.pem").read_text() == new
 
 
-def test_the_trust_in_the_old_authority_ends_with_the_change(folder: Path) -> None:
-    """Also where nothing has to be told of it."""
+def test_the_old_ca_is_dropped_at_the_end_of_a_rotation(folder: Path) -> None:
+    """This also holds if no service needs a reload."""
     certify(folder)
     own = ["openssl", "req", "-x509", *NEW_KEY, "-days", "2", "-subj", "/CN=ours"]
     subprocess.run([*own, "-keyout", "authority.key", "-out", "authority.pem"], cwd=folder, check=True)
@@ -113,7 +113,7 @@ def test_the_trust_in_the_old_authority_ends_with_the_change(folder: Path) -> No
     assert (folder / "ca.pem").read_text() == (folder / "authority.pem").read_text()
 
 
-def test_a_certificate_that_proxysql_made_for_itself_is_replaced(folder: Path) -> None:
+def test_the_self_signed_certificate_of_proxysql_is_replaced(folder: Path) -> None:
     tasks = yaml.safe_load(
         resources.find_resource("ansible", "roles", "proxy", "tasks", "proxysql-converge.yml").read_text()
     )
@@ -124,10 +124,10 @@ def test_a_certificate_that_proxysql_made_for_itself_is_replaced(folder: Path) -
     assert serves(folder, "proxysql-cert.pem", "proxysql-key.pem")
 
 
-def test_the_jobs_see_when_the_first_certificate_of_a_machine_ends(
+def test_the_earliest_certificate_expiry_of_a_vm_is_reported(
     folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """All that an authority of the platform has signed counts, whichever role it is for."""
+    """Every certificate from a platform CA counts, for any role."""
     (tmp_path / "bin").mkdir()
     for name, text in {"ssh": SSH.replace("LINKS", str(folder / "links")), "sudo": '#!/bin/sh\nexec "$@"\n'}.items():
         (tmp_path / "bin" / name).write_text(text)
@@ -136,7 +136,7 @@ def test_the_jobs_see_when_the_first_certificate_of_a_machine_ends(
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
     ssh = Ssh("thems", tmp_path / "key", tmp_path)
     ssh.trust_host_keys({ADDRESS: "ssh-ed25519 AAAA"})
-    assert fetch_earliest_expiry(ssh, ADDRESS) == 0, "it has none yet"
+    assert fetch_earliest_expiry(ssh, ADDRESS) == 0, "the VM has no certificate yet"
     certify(folder)
     years = fetch_earliest_expiry(ssh, ADDRESS) - time.time()
     assert 824 * DAY_S < years < 826 * DAY_S

@@ -1,4 +1,4 @@
-"""The balancers' look at whoever watches everything else, and the mails that they write."""
+"""The monitoring watchdog on the load balancers, and the email that it sends."""
 
 import time
 from collections.abc import Iterator
@@ -27,7 +27,7 @@ def post(machine: Machine, tmp_path: Path) -> Iterator[Post]:
     post.relay.stop()
 
 
-def test_a_mail_says_which_part_is_dead_and_another_that_it_is_back(machine: Machine, post: Post) -> None:
+def test_one_email_names_the_failed_service_and_another_the_recovery(machine: Machine, post: Post) -> None:
     time.sleep(2)
     assert not post.mails
     machine.store = (500, "")
@@ -44,7 +44,7 @@ def test_a_mail_says_which_part_is_dead_and_another_that_it_is_back(machine: Mac
     assert len(post.mails) == 5
 
 
-def test_it_waits_while_the_machine_is_upgraded(machine: Machine, post: Post) -> None:
+def test_the_watchdog_waits_while_the_monitoring_vm_is_upgraded(machine: Machine, post: Post) -> None:
     machine.sender = (200, {"troubles": [], "away_until": time.time() + 8})
     time.sleep(2)
     machine.stop()

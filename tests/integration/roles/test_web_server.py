@@ -1,4 +1,4 @@
-"""What PHP gets on a web machine, with a real Apache and PHP: all that WordPress' own .htaccess would bring."""
+"""A web server with real Apache and PHP, including the rules that replace WordPress' .htaccess."""
 
 import re
 from collections.abc import Iterator
@@ -39,11 +39,11 @@ def web(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WebLab]:
     balancers.close()
 
 
-def test_programs_log_in_with_keys(web: WebLab) -> None:
-    told = requests.get(f"{web.url}/wp-json/wc/v3/orders", auth=("ck_1", "cs_2"), timeout=9).json()
-    assert (told["user"], told["secret"]) == ("ck_1", "cs_2")
-    told = requests.get(f"{web.url}/wp-json/", headers={"Authorization": "Bearer x.y.z"}, timeout=9).json()
-    assert told["authorization"] == "Bearer x.y.z"
+def test_the_authorization_header_reaches_php(web: WebLab) -> None:
+    seen = requests.get(f"{web.url}/wp-json/wc/v3/orders", auth=("ck_1", "cs_2"), timeout=9).json()
+    assert (seen["user"], seen["secret"]) == ("ck_1", "cs_2")
+    seen = requests.get(f"{web.url}/wp-json/", headers={"Authorization": "Bearer x.y.z"}, timeout=9).json()
+    assert seen["authorization"] == "Bearer x.y.z"
 
 
 @pytest.mark.parametrize(
@@ -61,16 +61,16 @@ def test_programs_log_in_with_keys(web: WebLab) -> None:
         "/a%20b/",
     ],
 )
-def test_what_is_no_file_is_asked_of_wordpress(web: WebLab, path: str) -> None:
+def test_paths_without_a_file_go_to_wordpress(web: WebLab, path: str) -> None:
     assert requests.get(web.url + path, timeout=9).json()["asked"] == path
 
 
-def test_addresses_may_go_on_behind_index_php(web: WebLab) -> None:
+def test_path_info_works_after_index_php(web: WebLab) -> None:
     assert requests.get(f"{web.url}/index.php/hats/", timeout=9).json()["more"] == "/hats/"
     assert requests.get(f"{web.url}/wp-content/plugins/hats/hats.css/x", timeout=9).status_code == 404
 
 
-def test_hidden_files_stay_hidden_but_those_that_are_for_all(web: WebLab) -> None:
+def test_dotfiles_are_denied_except_well_known(web: WebLab) -> None:
     for path in ("/.release.json", "/.env", "/wp-content/plugins/hats/.git/config", "/.well-known/.htpasswd"):
         assert requests.get(web.url + path, timeout=9).status_code == 403, path
     folder = web.home / "release" / ".well-known"
@@ -81,7 +81,7 @@ def test_hidden_files_stay_hidden_but_those_that_are_for_all(web: WebLab) -> Non
     folder.rmdir()
 
 
-def test_what_a_plugin_keeps_from_visitors_is_kept_from_them_here(web: WebLab) -> None:
+def test_htaccess_deny_rules_in_uploads_are_enforced(web: WebLab) -> None:
     uploads = web.home / "srv" / "shared" / "uploads"
     rules = {
         "forms": "Order deny,allow\nDeny from all",
@@ -96,26 +96,26 @@ def test_what_a_plugin_keeps_from_visitors_is_kept_from_them_here(web: WebLab) -
     assert {folder: answer.status_code for folder, answer in asked.items()} == {"forms": 403, "new": 403, "all": 200}
 
 
-def test_long_forms_arrive_whole(web: WebLab) -> None:
+def test_long_forms_arrive_intact(web: WebLab) -> None:
     """A large menu or a product with many variations is one form of thousands of fields."""
     form = {f"menu-item-{number}": "1" for number in range(5000)}
     assert requests.post(web.url, form, timeout=9).json()["fields"] == 5000
 
 
-def test_large_uploads_and_exports_do_not_fill_the_memory(web: WebLab) -> None:
-    """On Debian 13, /tmp is in memory."""
+def test_large_uploads_and_exports_do_not_fill_the_ram(web: WebLab) -> None:
+    """On Debian 13, /tmp is a tmpfs."""
     assert requests.get(web.url, timeout=9).json()["temporary"] == "/var/tmp"  # noqa: S108 - nothing is written there
 
 
-def test_the_shop_reaches_its_own_address_where_that_leads_elsewhere_outside(web: WebLab) -> None:
+def test_loopback_requests_to_the_shop_s_url_go_to_the_load_balancers(web: WebLab) -> None:
     own = web.variables["web_own_address"]
-    told = requests.get(f"http://127.0.0.1:{own['port']}/headers", headers={"Host": "shop:8077"}, timeout=9).text
-    assert "Host: shop:8077" in told
+    seen = requests.get(f"http://127.0.0.1:{own['port']}/headers", headers={"Host": "shop:8077"}, timeout=9).text
+    assert "Host: shop:8077" in seen
 
 
-def test_a_machine_whose_php_would_run_uploads_gets_no_visitors(web: WebLab) -> None:
-    told = requests.get(f"{web.url}/healthz", timeout=9)
-    assert (told.status_code, told.json()["missing"]) == (200, [])
+def test_the_health_check_detects_that_php_could_execute_uploads(web: WebLab) -> None:
+    health = requests.get(f"{web.url}/healthz", timeout=9)
+    assert (health.status_code, health.json()["missing"]) == (200, [])
     settings = web.home / "php.d" / "90-shop.ini"
     guarded = settings.read_text()
     settings.write_text(re.sub(r"^extension = .*", "extension = missing", guarded, flags=re.MULTILINE))
@@ -128,11 +128,11 @@ def test_a_machine_whose_php_would_run_uploads_gets_no_visitors(web: WebLab) -> 
         web.restart_php()
 
 
-def test_zabbix_reads_how_busy_the_machine_is_and_visitors_do_not(web: WebLab) -> None:
+def test_status_pages_are_open_to_zabbix_but_not_to_visitors(web: WebLab) -> None:
     figures = f"http://127.0.0.1:{web.variables['web_status_port']}"
     assert "BusyWorkers: " in requests.get(f"{figures}/apache?auto", timeout=9).text
-    assert requests.get(f"{figures}/apache", timeout=9).status_code == 403, "it says who asks for what"
+    assert requests.get(f"{figures}/apache", timeout=9).status_code == 403, "it lists client requests"
     assert requests.get(f"{figures}/php?json", timeout=9).json()["pool"] == "shop"
     assert requests.get(f"{figures}/php-ping", timeout=9).text == "pong"
     for path in ("/apache?auto", "/php?json", "/php-ping", "/server-status?auto"):
-        assert requests.get(web.url + path, timeout=9).json()["asked"] == path, "it is the shop's"
+        assert requests.get(web.url + path, timeout=9).json()["asked"] == path, "WordPress should handle it"

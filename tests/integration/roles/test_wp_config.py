@@ -1,4 +1,4 @@
-"""The release's own wp-config.php, with the real PHP, before a proxy that knows one password at a time."""
+"""The release's wp-config.php with real PHP, against a database proxy that accepts one password at a time."""
 
 import json
 import os
@@ -12,7 +12,7 @@ CONFIG = resources.find_resource("wordpress", "release", "wp-config.php")
 
 
 def page(folder: Path) -> str:
-    """Load WordPress' settings as each page does; return the password that it uses."""
+    """Load wp-config.php as a request does and return the database password in use."""
     done = subprocess.run(
         ["php", "-r", f"define('ABSPATH', '{folder}/'); require '{CONFIG}';"],
         capture_output=True, text=True, check=False,
@@ -22,7 +22,7 @@ def page(folder: Path) -> str:
     return done.stdout
 
 
-def test_a_page_uses_the_password_before_until_the_proxy_takes_the_new_one(tmp_path: Path) -> None:
+def test_the_old_password_is_used_until_the_proxy_accepts_the_new_one(tmp_path: Path) -> None:
     wires, known = Wires(tmp_path), {"shop": "old"}
     try:
         address = wires.serve_openly(lambda _: NONE, known).address
@@ -35,6 +35,6 @@ def test_a_page_uses_the_password_before_until_the_proxy_takes_the_new_one(tmp_p
         known["shop"] = "new"
         assert page(tmp_path) == "new"
         known["shop"] = "old"
-        assert page(tmp_path) == "new", "it asks for ever"
+        assert page(tmp_path) == "new", "the password is still probed after the switch"
     finally:
         wires.close()

@@ -1,4 +1,4 @@
-"""What the program on a database proxy tells, with a real haproxy behind it, as the gates of the cluster read it."""
+"""The output of `thems-balancer show` on a database proxy with a real HAProxy, as the cluster's gates parse it."""
 
 import json
 import shutil
@@ -34,7 +34,7 @@ def status(proxy: Proxy) -> dict[str, str]:
     return {name: backend.status for name, backend in seen(proxy).backends.items()}
 
 
-def test_writer_reserves_and_drained_are_told_apart(proxy: Proxy) -> None:
+def test_writer_standby_and_drained_backends_are_distinguished(proxy: Proxy) -> None:
     proxy.give(*NAMES)
     eventually(lambda: status(proxy) == dict.fromkeys(NAMES, "up"), "the members do not come up", 10)
     assert seen(proxy).writer == "db-1"
@@ -43,12 +43,12 @@ def test_writer_reserves_and_drained_are_told_apart(proxy: Proxy) -> None:
     proxy.give(*NAMES, drained=["db-1"])
     assert (seen(proxy).writer, status(proxy)) == ("db-2", {"db-1": "drained", "db-2": "up", "db-3": "up"})
     assert seen(proxy).generation != before
-    proxy.members["db-2"].well = False
-    eventually(lambda: seen(proxy).writer == "db-3", "the writer's failure is not seen", 10)
+    proxy.members["db-2"].healthy = False
+    eventually(lambda: seen(proxy).writer == "db-3", "the writer's failure was not detected", 10)
     assert status(proxy)["db-2"] == "down"
 
 
-def test_a_balancer_of_web_machines_is_no_database_proxy(proxy: Proxy) -> None:
-    told = proxy.show()
+def test_an_http_load_balancer_is_rejected_as_a_database_proxy(proxy: Proxy) -> None:
+    shown = proxy.show()
     with pytest.raises(StepFailed, match="not a database proxy"):
-        parse_proxy("shop-proxy-1", json.dumps({key: value for key, value in told.items() if key != "writer"}))
+        parse_proxy("shop-proxy-1", json.dumps({key: value for key, value in shown.items() if key != "writer"}))

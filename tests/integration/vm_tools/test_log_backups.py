@@ -1,4 +1,4 @@
-"""Copies of all lines: what `thems-logs` saves, another machine takes, whatever it has got meanwhile."""
+"""Log backups: `thems-logs` saves all entries and merges them into another log server."""
 
 import json
 import os
@@ -36,7 +36,7 @@ def _programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def program(folder: Path, store: LogStore) -> str:
-    """Return the program for the machine whose store this is."""
+    """Return the script, with the paths and ports of this VictoriaLogs instance."""
     text = (ROLES / "monitor" / "files" / "copies.sh").read_text().replace("/var/lib/victoria-logs", f"{folder}/store")
     return text.replace("9428", store.url.rpartition(":")[2]).replace("9427", str(free_port()))
 
@@ -46,8 +46,8 @@ def thems_logs(folder: Path, store: LogStore, *asked: str, given: bytes = b"") -
     return subprocess.run(command, input=given, capture_output=True, check=False)
 
 
-def test_a_copy_is_added_to_what_there_is(tmp_path: Path) -> None:
-    """The new machine has some lines of the last day already: senders had kept them."""
+def test_a_backup_is_merged_with_existing_entries(tmp_path: Path) -> None:
+    """The new log server already has some entries of the last day, which the shippers had queued."""
     lines = [
         json.dumps({"_time": f"{day}T12:00:{n:02d}Z", "app": "php", "_msg": f"{day} {n}"})
         for day in DAYS
@@ -70,11 +70,11 @@ def test_a_copy_is_added_to_what_there_is(tmp_path: Path) -> None:
         store.take(())
         found = {(line["machine"], line["_msg"]) for line in store.find("*")}
         assert found == {("shop-web-1", json.loads(line)["_msg"]) for line in lines} | {("shop-web-1", "new")}
-        assert thems_logs(new, store, "load", given=copy.stdout[:1000]).returncode, "half a copy"
+        assert thems_logs(new, store, "load", given=copy.stdout[:1000]).returncode, "a truncated backup loaded"
         assert [path.name for path in (new / "store").glob("copy-*")] == []
 
 
-def test_the_nightly_backup_brings_a_copy_to_its_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_nightly_backup_saves_the_logs_to_its_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "platform.yaml").write_text(whole_example())
     platform = read_platform(tmp_path / "platform.yaml", {})
     with log_store(tmp_path) as store:

@@ -1,4 +1,4 @@
-"""Small programs of machines that run every second, or instead of somebody else's."""
+"""Small shell scripts on VMs: frequent checks, wrappers around vendor scripts, and cleanup."""
 
 import hashlib
 import os
@@ -20,8 +20,8 @@ BUSY = resources.find_resource("ansible", "roles", "log_shipper", "files", "busy
 DONOR = resources.find_resource("ansible", "roles", "database", "files", "donor.sh")
 ORIGINAL = Path("/usr/bin/wsrep_sst_mariabackup")
 
-# In place of `sleep`, on a machine with two processors: one works in each minute, and both for a while in the seventh.
-# For six seconds, everything waits for the disk. After the tenth, the program ends.
+# Replaces `sleep` on a VM with two CPUs. One is busy in every minute, and both for part of the seventh.
+# Each minute has six seconds of I/O wait. The script is killed after the tenth minute.
 A_MINUTE = """
 echo >> minutes
 number=$(wc -l < minutes)
@@ -33,14 +33,14 @@ echo "full avg10=0.00 avg60=0.00 avg300=0.00 total=$((number * 6000000))" > io.p
 
 
 class Status(BaseHTTPRequestHandler):
-    """Answers with the status that the path names."""
+    """A handler that responds with the status code in the path."""
 
     def do_GET(self) -> None:
         self.send_response(int(self.path[1:]))
         self.end_headers()
 
     def log_message(self, *_: object) -> None:
-        """Say nothing."""
+        """Suppress the access log."""
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def port() -> Iterator[int]:
         server.shutdown()
 
 
-def test_a_balancer_may_have_the_address_only_while_its_service_says_200(port: int) -> None:
+def test_a_load_balancer_may_hold_the_vip_only_while_its_service_returns_200(port: int) -> None:
     def holds(at: int, path: str) -> bool:
         return subprocess.run(["bash", ANSWERS, str(at), path], capture_output=True, check=False).returncode == 0
 
@@ -61,7 +61,7 @@ def test_a_balancer_may_have_the_address_only_while_its_service_says_200(port: i
 
 
 def test_a_donor_runs_mariadb_s_own_script_without_its_wait(tmp_path: Path) -> None:
-    shown = tmp_path / "bash"  # what it would have bash run
+    shown = tmp_path / "bash"  # prints its arguments instead of running them
     shown.write_text("#!/bin/sh\nprintf '%s\\n' \"$@\"\n")
     shown.chmod(0o755)
     found = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
@@ -73,7 +73,7 @@ def test_a_donor_runs_mariadb_s_own_script_without_its_wait(tmp_path: Path) -> N
     assert changed == [("sleep 10", 'wsrep_log_info "Retrying until the joiner listens"')]
 
 
-def test_a_machine_notes_how_busy_it_was_in_its_busiest_minute(tmp_path: Path) -> None:
+def test_a_vm_logs_the_load_of_its_busiest_minute(tmp_path: Path) -> None:
     (tmp_path / "nproc").write_text("#!/bin/sh\necho 2\n")
     (tmp_path / "sleep").write_text(f"#!/bin/sh\ncd {tmp_path}\n{A_MINUTE}")
     for name in ("nproc", "sleep"):
@@ -85,7 +85,7 @@ def test_a_machine_notes_how_busy_it_was_in_its_busiest_minute(tmp_path: Path) -
     assert done.stdout == "75 % busy in the busiest minute of ten\n", done.stderr
 
 
-def test_log_programs_come_from_the_makers_archives_if_their_digests_are_right(tmp_path: Path) -> None:
+def test_log_binaries_are_installed_from_upstream_archives_if_the_checksums_match(tmp_path: Path) -> None:
     def ask(*archives: str) -> int:
         command = ["sh", resources.find_resource("bootstrap", "victoria-logs.sh"), tmp_path / "programs", *archives]
         return subprocess.run(command, cwd=tmp_path, capture_output=True, check=False).returncode
@@ -105,8 +105,8 @@ def test_log_programs_come_from_the_makers_archives_if_their_digests_are_right(t
     }
 
 
-def test_a_template_forgets_whose_logs_it_gathered(tmp_path: Path) -> None:
-    """Neither lines that wait, nor how far they were sent, nor a certificate reach its clones."""
+def test_sealing_a_template_removes_the_log_shipper_s_state(tmp_path: Path) -> None:
+    """Clones inherit no queued entries, journal cursor or certificate."""
     left = ("var/lib/thems-logs/journal", "var/lib/thems-ship/persistent-queue/1", "var/log/thems-left.log",
             "etc/thems-logs/certificate.pem", "etc/thems-logs/key.pem")  # fmt: skip
     kept = "etc/thems-logs/lines.conf"

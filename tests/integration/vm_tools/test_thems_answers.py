@@ -1,4 +1,4 @@
-"""`thems-answers` against a real haproxy with the role's configuration: what it tells of each web machine."""
+"""`thems-answers` against a real HAProxy with the role's configuration: response statistics per web server."""
 
 import shutil
 import subprocess
@@ -21,18 +21,18 @@ pytestmark = pytest.mark.skipif(not shutil.which("haproxy"), reason="needs the D
 
 
 class Balancer(BalancerLab):
-    """Two web machines behind it, which it takes for up whatever happens."""
+    """A load balancer with two web servers and no health checks."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder, server_options="")
-        # Strictly in turn: by connections, a machine that is slow to close one gets fewer.
+        # Use round robin. With leastconn, a server that closes connections slowly gets fewer requests.
         self.config.write_text(self.config.read_text().replace("balance leastconn", "balance roundrobin"))
         self.web = [WebMachine("web-1"), WebMachine("web-2")]
         self.start()
         self.apply({machine.name: (machine.address, 100) for machine in self.web})
 
     def visit(self, path: str, times: int) -> list[int]:
-        """Ask for a page so many times; return the status of each answer."""
+        """Request a page `times` times and return the status codes."""
         found = []
         for _ in range(times):
             connection = HTTPConnection("127.0.0.1", self.port, timeout=10)
@@ -58,7 +58,7 @@ def balancer(tmp_path: Path) -> Iterator[Balancer]:
         machine.close()
 
 
-def test_pages_are_counted_with_their_times_and_pictures_are_not(balancer: Balancer) -> None:
+def test_pages_are_counted_with_their_times_and_images_are_not(balancer: Balancer) -> None:
     balancer.visit("/", 10)
     balancer.visit("/picture", 4)
     balancer.visit("/slow?seconds=1.23", 2)
@@ -66,7 +66,7 @@ def test_pages_are_counted_with_their_times_and_pictures_are_not(balancer: Balan
     assert {name: answers.count for name, answers in window.items()} == {"web-1": 6, "web-2": 6}
     for answers in window.values():
         assert answers.failed == 0
-        assert [ms for ms in answers.pages if ms >= 1200 and ms % 100 == 0], "to two digits"
+        assert [ms for ms in answers.pages if ms >= 1200 and ms % 100 == 0], "times have two significant digits"
         assert min(answers.pages) < 1000
 
 
@@ -81,17 +81,17 @@ def test_each_call_ends_a_window(balancer: Balancer) -> None:
     assert [sum_stats(window.values()).count for window in balancer.windows(since_at=later)] == [4, 0]
 
 
-def test_what_fails_counts_against_the_machine(balancer: Balancer) -> None:
+def test_5xx_responses_count_as_failures(balancer: Balancer) -> None:
     assert balancer.visit("/broken", 4) == [500] * 4
     assert balancer.windows() == [{"web-1": ResponseStats(failed=2), "web-2": ResponseStats(failed=2)}]
 
 
-def test_what_is_refused_is_neither_a_page_nor_a_failure(balancer: Balancer) -> None:
+def test_4xx_responses_are_neither_pages_nor_failures(balancer: Balancer) -> None:
     assert balancer.visit("/missing", 4) == [404] * 4
     assert balancer.windows() == [{"web-1": ResponseStats(refused=2), "web-2": ResponseStats(refused=2)}]
 
 
-def test_the_job_s_own_visits_are_told_from_those_of_others(balancer: Balancer) -> None:
+def test_the_job_s_own_requests_are_counted_separately(balancer: Balancer) -> None:
     balancer.visit("/", 10)
     WebCheck().check("the shop", "127.0.0.1", balancer.port, "/")
     WebCheck().check("the shop", "127.0.0.1", balancer.port, "/")
@@ -102,7 +102,7 @@ def test_the_job_s_own_visits_are_told_from_those_of_others(balancer: Balancer) 
     }
 
 
-def test_a_request_that_another_machine_took_over_counts_against_the_one_that_refused_it(balancer: Balancer) -> None:
+def test_a_redispatched_request_counts_against_the_server_that_refused_it(balancer: Balancer) -> None:
     balancer.apply({"web-1": (balancer.web[0].address, 100), "refuses": (f"127.0.0.1:{free_port()}", 100)})
     balancer.windows()
     assert balancer.visit("/", 10) == [200] * 10
@@ -116,11 +116,11 @@ def test_a_reload_loses_no_more_than_what_came_since_the_last_call(balancer: Bal
     balancer.visit("/", 6)
     balancer.windows()
     balancer.reload()
-    balancer.show()  # answers when it is over
+    balancer.show()  # returns when the reload has finished
     balancer.visit("/", 8)
     assert [sum_stats(window.values()).count for window in balancer.windows()] == [6, 8]
 
 
-def test_an_answer_that_makes_no_sense_is_named() -> None:
+def test_malformed_output_is_reported() -> None:
     with pytest.raises(StepFailed, match="unexpected response to thems-answers"):
         parse_windows("balancer", '[{"from": 1, "answers": {"web-1": 3}}]', 0)

@@ -1,4 +1,4 @@
-"""`thems-balancer` against a real haproxy: what a balancer is told, and what its visitors notice of it."""
+"""`thems-balancer` against a real HAProxy: changes to the backend list and their effect on traffic."""
 
 import json
 import shutil
@@ -16,7 +16,7 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(not shutil.which("haproxy"), reason="needs the Debian package haproxy")
 
-MOMENTS_S = [0.02 * step for step in range(1, 13)]  # after an apply has begun; it takes about a quarter of a second
+MOMENTS_S = [0.02 * step for step in range(1, 13)]  # seconds into an apply, which takes about 0.25 s
 
 
 @pytest.fixture
@@ -36,12 +36,12 @@ def balancer(tmp_path: Path) -> Iterator[BalancerLab]:
 
 
 def table(web: dict[str, WebMachine], **weights: int) -> dict[str, tuple[str, int]]:
-    """Return a list of servers: those given as web_1=100, at their machines' addresses."""
+    """Return a backend list, {name: (address, weight)}, from arguments such as web_1=100."""
     names = {key.replace("_", "-"): weight for key, weight in weights.items()}
     return {name: (web[name].address, weight) for name, weight in names.items()}
 
 
-def test_servers_come_change_weight_and_go_without_a_reload(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
+def test_backends_are_added_reweighted_and_removed_live(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
     worker = balancer.run("show").stdout
     shown = balancer.apply(table(web, web_1=100, web_2=7))
     assert {name: (s["address"], s["weight"]) for name, s in shown["servers"].items()} == table(web, web_1=100, web_2=7)
@@ -53,7 +53,7 @@ def test_servers_come_change_weight_and_go_without_a_reload(balancer: BalancerLa
         for name, (address, weight) in table(web, web_2=100, web_3=0).items()
     }
     with visitors("127.0.0.1", balancer.port, 2) as visits:
-        eventually(lambda: visits.answers["web-2"] > 20, "nobody was answered", within_s=10)
+        eventually(lambda: visits.answers["web-2"] > 20, "no responses", within_s=10)
     assert set(visits.answers) == {"web-2"}
     assert "Reloading" not in (balancer.folder / "haproxy.log").read_text()
     counted = balancer.show()["frontend"]
@@ -61,22 +61,22 @@ def test_servers_come_change_weight_and_go_without_a_reload(balancer: BalancerLa
     assert json.loads(worker)["generation"] != shown["generation"]
 
 
-def test_a_new_balancer_serves_at_once_whom_its_peers_use(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
-    """It may get the address before its own first checks are over."""
+def test_a_new_load_balancer_uses_its_backends_at_once(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
+    """It may get the VIP before its first health checks finish."""
     balancer.apply(table(web, web_1=100, web_2=100))
     with visitors("127.0.0.1", balancer.port, 2) as visits:
-        eventually(lambda: visits.answers.total() > 5, "nobody was answered", within_s=10)
+        eventually(lambda: visits.answers.total() > 5, "no responses", within_s=10)
     assert visits.failures == []
 
 
-def test_a_machine_that_fails_its_check_is_told_as_down(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
+def test_a_backend_that_fails_its_check_is_reported_down(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
     balancer.put_up(table(web, web_1=100, web_2=100))
     web["web-2"].close()
     eventually(lambda: balancer.show()["servers"]["web-2"]["state"] == "down", "still up", within_s=15)
     assert balancer.show()["servers"]["web-1"]["state"] == "up"
 
 
-def test_a_list_of_another_generation_is_left_alone(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
+def test_an_apply_with_a_stale_generation_is_rejected(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
     old = balancer.show()["generation"]
     balancer.apply(table(web, web_1=100))
     before = balancer.servers.read_bytes()
@@ -86,15 +86,15 @@ def test_a_list_of_another_generation_is_left_alone(balancer: BalancerLab, web: 
     assert balancer.servers.read_bytes() == before
 
 
-def test_a_list_that_came_back_has_a_new_generation(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
+def test_a_restored_list_has_a_new_generation(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
     first = balancer.apply(table(web, web_1=100))["generation"]
     balancer.apply(table(web, web_1=0))
     again = balancer.apply(table(web, web_1=100))["generation"]
     assert again != first
-    assert balancer.apply(table(web, web_1=100))["generation"] == again  # nothing to change: nothing written
+    assert balancer.apply(table(web, web_1=100))["generation"] == again  # an unchanged list is not written
 
 
-def test_of_two_applies_at_once_one_wins(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
+def test_only_one_of_concurrent_applies_succeeds(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
     generation = balancer.show()["generation"]
     lists = [table(web, web_1=100), table(web, web_2=100), table(web, web_3=100)]
     runs = [balancer.start_program("apply", "--expect", generation) for _ in lists]
@@ -154,16 +154,17 @@ def test_draining_under_load_cuts_no_request(balancer: BalancerLab, web: dict[st
         eventually(
             lambda: balancer.show()["servers"]["web-1"]["connections"] == 0, "requests stay in flight", within_s=30
         )
-        assert web["web-1"].asked - asked <= 1  # one may have been on its way while haproxy was told
+        assert web["web-1"].asked - asked <= 1  # one may have been in flight during the apply
         removed = balancer.apply(table(web, web_2=100))
         assert list(removed["servers"]) == ["web-2"]
         web["web-1"].close()
         before = visits.answers.total()
-        eventually(lambda: visits.answers.total() > before + 50, "visitors stopped", within_s=10)
+        eventually(lambda: visits.answers.total() > before + 50, "traffic stopped", within_s=10)
     assert (visits.failures, visits.closed) == ([], 0)
 
 
-def test_a_server_taken_out_in_use_finishes_its_requests_first(
+@pytest.mark.load_sensitive(reason="the backend must be removed while a 4 s request is still running")
+def test_a_backend_removed_while_in_use_finishes_its_requests_first(
     balancer: BalancerLab, web: dict[str, WebMachine]
 ) -> None:
     balancer.put_up(table(web, web_1=100))
@@ -172,7 +173,7 @@ def test_a_server_taken_out_in_use_finishes_its_requests_first(
         shown = balancer.apply(table(web, web_2=100))
         assert shown["servers"]["web-1"]["connections"] == 1
         assert shown["servers"]["web-1"]["weight"] == 0
-        assert shown["servers"]["web-2"]["state"] == "down"  # nobody is sent there before its first check
+        assert shown["servers"]["web-2"]["state"] == "down"  # no traffic before its first health check
         assert shown["pending"] == ["web-1: not in the list, being removed, 1 requests in flight"]
         eventually(lambda: visits.answers["web-2"] > 0, "the next request did not go elsewhere", within_s=20)
     assert (visits.failures, visits.closed) == ([], 0)
@@ -192,7 +193,7 @@ def test_a_reload_while_draining_loses_neither_requests_nor_state(
             lambda: (s := balancer.show())["old_workers_connections"] and s, "no old worker seen", within_s=10
         )
         assert shown["servers"]["web-1"]["connections"] >= 1  # still known, though the new worker has none
-        # A machine that drains right after a reload gets no more requests from the old worker either.
+        # A backend that is drained right after a reload gets no more requests from the old worker either.
         balancer.apply(table(web, web_1=0, web_2=0, web_3=100))
         eventually(
             lambda: all(balancer.show()["servers"][name]["connections"] == 0 for name in ("web-1", "web-2")),
@@ -200,7 +201,7 @@ def test_a_reload_while_draining_loses_neither_requests_nor_state(
         )  # fmt: skip
         asked = web["web-1"].asked, web["web-2"].asked
         before = visits.answers["web-3"]
-        eventually(lambda: visits.answers["web-3"] > before + 50, "visitors stopped", within_s=10)
+        eventually(lambda: visits.answers["web-3"] > before + 50, "traffic stopped", within_s=10)
         assert (web["web-1"].asked, web["web-2"].asked) == asked
     assert visits.failures == []
     assert {name: s["weight"] for name, s in balancer.show()["servers"].items()} == {
@@ -230,11 +231,11 @@ def test_without_haproxy_a_list_is_kept_for_its_start(balancer: BalancerLab, web
 
 
 def test_killed_at_any_moment_the_same_apply_finishes(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
-    # web-2 is in both: servers that are new get nobody until their first check.
+    # web-2 is in both lists, because new backends get no traffic until their first health check.
     lists = [table(web, web_1=100, web_2=10), table(web, web_2=5, web_3=100)]
     with visitors("127.0.0.1", balancer.port, 2) as visits:
         balancer.put_up(table(web, web_1=100, web_2=10, web_3=50))
-        eventually(lambda: visits.answers.total() > 5, "nobody was answered", within_s=10)
+        eventually(lambda: visits.answers.total() > 5, "no responses", within_s=10)
         visits.failures.clear()
         for number, pause_s in enumerate(sample(MOMENTS_S, 4)):
             wanted = lists[number % 2]
@@ -245,9 +246,8 @@ def test_killed_at_any_moment_the_same_apply_finishes(balancer: BalancerLab, web
             time.sleep(pause_s)
             killed.kill()
             killed.wait()
-            subprocess.run(
-                ["haproxy", "-c", "-q", "-f", balancer.config, "-f", balancer.servers], check=True
-            )  # whatever happened, haproxy could start
+            # The configuration must be valid wherever the apply was killed.
+            subprocess.run(["haproxy", "-c", "-q", "-f", balancer.config, "-f", balancer.servers], check=True)
             done = balancer.apply(wanted)
             assert {name: (s["address"], s["weight"]) for name, s in done["servers"].items()} == wanted
             assert done["pending"] == []
@@ -270,7 +270,7 @@ def test_reloads_in_the_middle_of_applies_are_followed(balancer: BalancerLab, we
         assert {name: s["weight"] for name, s in shown["servers"].items()} == {n: w for n, (_, w) in wanted.items()}
 
 
-def test_a_picture_is_whole_also_during_reloads(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
+def test_show_lists_all_backends_during_reloads(balancer: BalancerLab, web: dict[str, WebMachine]) -> None:
     balancer.apply(table(web, web_1=100, web_2=10))
     for _ in range(5):
         balancer.reload()

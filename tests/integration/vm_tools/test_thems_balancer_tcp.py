@@ -1,4 +1,4 @@
-"""`thems-balancer` in mode tcp against a real haproxy: one writer among database machines, the others in reserve."""
+"""`thems-balancer` in TCP mode against a real HAProxy: one database node is the writer, the others stand by."""
 
 import itertools
 import json
@@ -29,10 +29,10 @@ _folders = itertools.count(9)
 
 
 class Member:
-    """A database machine: says its name at the beginning of a session and echoes the rest; `well` is clustercheck's."""
+    """A fake database node that sends its name, then echoes. `healthy` sets the response of its clustercheck."""
 
     def __init__(self, name: str, host: str, port: int, check_port: int) -> None:
-        self.name, self.well, self.address = name, True, f"{host}:{port}"
+        self.name, self.healthy, self.address = name, True, f"{host}:{port}"
         member = self
 
         class Session(socketserver.BaseRequestHandler):
@@ -45,7 +45,7 @@ class Member:
         class Check(socketserver.StreamRequestHandler):
             def handle(self) -> None:
                 self.rfile.readline()
-                status = b"200 OK" if member.well else b"503 Service Unavailable"
+                status = b"200 OK" if member.healthy else b"503 Service Unavailable"
                 self.wfile.write(b"HTTP/1.1 " + status + b"\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 
         class Server(socketserver.ThreadingTCPServer):
@@ -80,14 +80,14 @@ class Proxy(BalancerLab):
         for member in self.members.values():
             member.close()
 
-    def wish(self, order: Sequence[str], drained: Sequence[str] = ()) -> str:
+    def to_json(self, order: Sequence[str], drained: Sequence[str] = ()) -> str:
         servers = {
             name: {"address": self.members[name].address, "weight": 0 if name in drained else 100} for name in order
         }
         return json.dumps({"servers": servers, "order": list(order)})
 
     def give(self, *order: str, drained: Sequence[str] = ()) -> dict[str, Any]:
-        done = self.run("apply", "--expect", self.show()["generation"], stdin=self.wish(order, drained))
+        done = self.run("apply", "--expect", self.show()["generation"], stdin=self.to_json(order, drained))
         assert done.returncode == 0, done.stderr
         shown: dict[str, Any] = json.loads(done.stdout)
         return shown
@@ -100,7 +100,7 @@ class Proxy(BalancerLab):
         return Session(socket.create_connection(("127.0.0.1", self.port), timeout=5))
 
     def tells_keepalived(self) -> int:
-        """Return the status with which the proxy says whether it has a writer."""
+        """Return the HTTP status of /writer, which keepalived checks."""
         try:
             with urllib.request.urlopen(f"http://127.0.0.1:{self.health_port}/writer", timeout=5) as answer:
                 return int(answer.status)
@@ -108,7 +108,7 @@ class Proxy(BalancerLab):
             return error.code
 
     def asked(self, count: int = 12) -> Counter[str]:
-        """Return who takes new sessions."""
+        """Open `count` sessions and count them by the node that accepted them."""
         sessions = [self.session() for _ in range(count)]
         names = Counter(session.name for session in sessions)
         for session in sessions:
@@ -117,7 +117,7 @@ class Proxy(BalancerLab):
 
 
 class Session:
-    """A client's session with whoever is the writer."""
+    """A client session with the current writer."""
 
     def __init__(self, connection: socket.socket) -> None:
         self.connection = connection
@@ -142,7 +142,7 @@ def proxy(tmp_path: Path) -> Iterator[Proxy]:
 
 @contextmanager
 def clients(proxy: Proxy, count: int) -> Iterator[list[float]]:
-    """Have clients ask all the time, and come back when they are cut off; yields when they were answered."""
+    """Run clients that query continuously and reconnect. Yield the monotonic times of their responses."""
     answered: list[float] = []
     done = threading.Event()
 
@@ -175,15 +175,15 @@ def test_the_first_in_order_gets_every_session(proxy: Proxy) -> None:
     assert shown["pending"] == []
 
 
-def test_a_new_order_counts_at_once_and_old_sessions_get_a_short_grace(proxy: Proxy) -> None:
+def test_a_new_order_applies_at_once_and_old_sessions_get_a_grace_period(proxy: Proxy) -> None:
     proxy.serve(*NAMES)
     old = proxy.session()
     run = proxy.start_program("apply", "--expect", proxy.show()["generation"])
     assert run.stdin
-    run.stdin.write(proxy.wish(["db-3", "db-1", "db-2"]))
+    run.stdin.write(proxy.to_json(["db-3", "db-1", "db-2"]))
     run.stdin.close()
-    eventually(lambda: set(proxy.asked(1)) == {"db-3"}, "no hand-over", within_s=10)
-    assert old.lives()  # in its grace
+    eventually(lambda: set(proxy.asked(1)) == {"db-3"}, "no switchover", within_s=10)
+    assert old.lives()  # in its grace period
     assert run.wait(20) == 0
     assert not old.lives()
     shown = proxy.show()
@@ -192,25 +192,25 @@ def test_a_new_order_counts_at_once_and_old_sessions_get_a_short_grace(proxy: Pr
     assert "Reloading" not in (proxy.folder / "haproxy.log").read_text()
 
 
-def test_clients_are_hardly_ever_without_a_writer_during_hand_overs(proxy: Proxy) -> None:
+def test_clients_are_hardly_ever_without_a_writer_during_switchovers(proxy: Proxy) -> None:
     proxy.serve(*NAMES)
     with clients(proxy, 4) as answered:
-        eventually(lambda: len(answered) > 50, "nobody is answered", within_s=10)
+        eventually(lambda: len(answered) > 50, "no responses", within_s=10)
         for order in (("db-2", "db-1", "db-3"), ("db-3", "db-2", "db-1"), NAMES):
             proxy.give(*order)
         before = len(answered)
-        eventually(lambda: len(answered) > before + 50, "nobody is answered any more", within_s=10)
+        eventually(lambda: len(answered) > before + 50, "responses stopped", within_s=10)
     gaps = [later - earlier for earlier, later in itertools.pairwise(answered)]
     assert max(gaps) < 2
 
 
-def test_a_drained_writer_is_not_asked_any_more(proxy: Proxy) -> None:
+def test_a_drained_writer_gets_no_more_sessions(proxy: Proxy) -> None:
     proxy.serve(*NAMES)
     session = proxy.session()
     shown = proxy.give(*NAMES, drained=["db-1"])
     assert (shown["writer"], shown["servers"]["db-1"]["weight"]) == ("db-2", 0)
     assert (shown["servers"]["db-1"]["connections"], session.lives()) == (0, False)
-    assert shown["order"] == list(NAMES)  # it has its place again when it gets weight
+    assert shown["order"] == list(NAMES)  # it regains its position when it is undrained
     assert proxy.asked() == {"db-2": 12}
     assert proxy.give(*NAMES)["writer"] == "db-1"
     assert proxy.asked() == {"db-1": 12}
@@ -219,59 +219,59 @@ def test_a_drained_writer_is_not_asked_any_more(proxy: Proxy) -> None:
 def test_a_writer_that_fails_its_check_is_replaced_and_comes_back(proxy: Proxy) -> None:
     proxy.serve(*NAMES)
     first = proxy.session()
-    proxy.members["db-1"].well = False
+    proxy.members["db-1"].healthy = False
     eventually(lambda: proxy.show()["writer"] == "db-2", "no other writer", within_s=10)
-    eventually(lambda: not first.lives(), "its session lives on", within_s=5)
+    eventually(lambda: not first.lives(), "its session was not closed", within_s=5)
     second = proxy.session()
     assert second.name == "db-2"
-    proxy.members["db-1"].well = True
+    proxy.members["db-1"].healthy = True
     eventually(lambda: set(proxy.asked(1)) == {"db-1"}, "the first one does not come back", within_s=10)
-    eventually(lambda: not second.lives(), "two writers for long", within_s=10)  # by the watch
+    eventually(lambda: not second.lives(), "two writers remain", within_s=10)  # `watch` closes it
     assert proxy.session().lives()
 
 
-def test_without_anybody_well_nobody_is_asked(proxy: Proxy) -> None:
+def test_without_a_healthy_node_there_is_no_writer(proxy: Proxy) -> None:
     proxy.serve(*NAMES)
     for member in proxy.members.values():
-        member.well = False
+        member.healthy = False
     eventually(lambda: proxy.show()["writer"] == "", "still a writer", within_s=10)
     assert proxy.session().name == ""
-    proxy.members["db-3"].well = True
+    proxy.members["db-3"].healthy = True
     eventually(lambda: proxy.show()["writer"] == "db-3", "no writer", within_s=10)
     assert proxy.asked() == {"db-3": 12}
 
 
-def test_keepalived_is_told_whether_there_is_a_writer(proxy: Proxy) -> None:
-    assert proxy.tells_keepalived() == 503  # its table is empty
+def test_keepalived_can_check_whether_there_is_a_writer(proxy: Proxy) -> None:
+    assert proxy.tells_keepalived() == 503  # the backend list is empty
     proxy.serve(*NAMES)
     assert proxy.tells_keepalived() == 200
     for name in ("db-1", "db-2"):
-        proxy.members[name].well = False
+        proxy.members[name].healthy = False
     eventually(lambda: proxy.show()["writer"] == "db-3", "no other writer", within_s=10)
     assert proxy.tells_keepalived() == 200
     proxy.give(*NAMES, drained=["db-3"])
     assert (proxy.show()["writer"], proxy.tells_keepalived()) == ("", 503)
     proxy.reload()
     assert proxy.show()["order"] == list(NAMES)
-    proxy.members["db-2"].well = True
-    eventually(lambda: proxy.tells_keepalived() == 200, "a writer is there, but not for keepalived", within_s=10)
+    proxy.members["db-2"].healthy = True
+    eventually(lambda: proxy.tells_keepalived() == 200, "keepalived does not see the writer", within_s=10)
     proxy.give("db-1")
-    eventually(lambda: proxy.tells_keepalived() == 503, "a writer that is gone is told of", within_s=10)
+    eventually(lambda: proxy.tells_keepalived() == 503, "keepalived sees a removed writer", within_s=10)
     with urllib.request.urlopen(f"http://127.0.0.1:{proxy.health_port}/healthz", timeout=5) as answer:
-        assert answer.status == 200  # the proxy itself is well
+        assert answer.status == 200  # the proxy itself is healthy
 
 
-def test_a_new_machine_is_no_writer_before_its_check(proxy: Proxy) -> None:
+def test_a_new_node_is_not_the_writer_before_its_health_check(proxy: Proxy) -> None:
     proxy.serve("db-2", "db-3")
-    proxy.members["db-1"].well = False
+    proxy.members["db-1"].healthy = False
     shown = proxy.give(*NAMES)
     assert (shown["writer"], shown["servers"]["db-1"]["state"]) == ("db-2", "down")
     assert proxy.asked() == {"db-2": 12}
-    proxy.members["db-1"].well = True
-    eventually(lambda: proxy.show()["writer"] == "db-1", "not taken", within_s=10)
+    proxy.members["db-1"].healthy = True
+    eventually(lambda: proxy.show()["writer"] == "db-1", "it did not become the writer", within_s=10)
 
 
-def test_a_machine_that_leaves_the_list_is_gone(proxy: Proxy) -> None:
+def test_a_node_dropped_from_the_list_is_removed(proxy: Proxy) -> None:
     proxy.serve(*NAMES)
     session = proxy.session()
     shown = proxy.give("db-3", "db-2")
@@ -279,7 +279,7 @@ def test_a_machine_that_leaves_the_list_is_gone(proxy: Proxy) -> None:
     assert not session.lives()
 
 
-def test_a_machine_is_gone_although_a_session_on_another_outlives_a_reload(proxy: Proxy) -> None:
+def test_a_node_is_removed_although_a_session_on_another_outlives_a_reload(proxy: Proxy) -> None:
     proxy.serve(*NAMES)
     session = proxy.session()
     proxy.reload()
@@ -288,19 +288,19 @@ def test_a_machine_is_gone_although_a_session_on_another_outlives_a_reload(proxy
     assert session.lives()  # in the old worker
 
 
-def test_without_a_wish_the_order_stays_and_new_ones_come_last(proxy: Proxy) -> None:
+def test_the_order_is_kept_by_default_and_new_nodes_come_last(proxy: Proxy) -> None:
     proxy.serve("db-3", "db-2")
-    wish = json.loads(proxy.wish(NAMES))
-    del wish["order"]
-    done = proxy.run("apply", "--expect", proxy.show()["generation"], stdin=json.dumps(wish))
+    request = json.loads(proxy.to_json(NAMES))
+    del request["order"]
+    done = proxy.run("apply", "--expect", proxy.show()["generation"], stdin=json.dumps(request))
     assert json.loads(done.stdout)["order"] == ["db-3", "db-2", "db-1"]
 
 
 @pytest.mark.parametrize("order", [["db-1"], ["db-1", "db-1", "db-2"], ["db-1", "db-2", "db-9"], "db-1", [1, 2, 3], {}])
-def test_an_order_that_does_not_fit_changes_nothing(proxy: Proxy, order: object) -> None:
+def test_an_invalid_order_changes_nothing(proxy: Proxy, order: object) -> None:
     before = proxy.servers.read_bytes()
-    wish = json.loads(proxy.wish(NAMES)) | {"order": order}
-    done = proxy.run("apply", "--expect", proxy.show()["generation"], stdin=json.dumps(wish))
+    request = json.loads(proxy.to_json(NAMES)) | {"order": order}
+    done = proxy.run("apply", "--expect", proxy.show()["generation"], stdin=json.dumps(request))
     assert done.returncode == 2
     assert "expected a list with each of the servers once" in done.stderr
     assert proxy.servers.read_bytes() == before
@@ -335,12 +335,12 @@ def test_killed_at_any_moment_the_same_order_finishes(proxy: Proxy) -> None:
             order = orders[attempt % 3]
             killed = proxy.start_program("apply", "--expect", proxy.show()["generation"])
             assert killed.stdin
-            killed.stdin.write(proxy.wish(order))
+            killed.stdin.write(proxy.to_json(order))
             killed.stdin.close()
             time.sleep(rng.uniform(0.03, 0.25))
             killed.kill()
             killed.wait()
             done = proxy.give(*order)
             assert (done["order"], done["pending"]) == (list(order), [])
-    eventually(lambda: proxy.show()["writer"] == "db-1", "another writer than the list's first", within_s=10)
+    eventually(lambda: proxy.show()["writer"] == "db-1", "the first node is not the writer", within_s=10)
     assert proxy.asked() == {"db-1": 12}

@@ -1,4 +1,4 @@
-"""`thems-errors` on logs as Apache and PHP write them, and how the errors come to the answers of that time."""
+"""`thems-errors` on Apache and PHP logs, and how its errors are merged into the response statistics."""
 
 import json
 import os
@@ -35,7 +35,7 @@ FPM = """\
 def logs(tmp_path: Path) -> Path:
     """Logs with the same errors at AT and a minute later."""
     (tmp_path / "apache2").mkdir()
-    moments = [datetime.fromtimestamp(at) for at in (AT, AT + 60)]  # noqa: DTZ006 - logs have the machine's own time
+    moments = [datetime.fromtimestamp(at) for at in (AT, AT + 60)]  # noqa: DTZ006 - logs use local time
     text = "".join(APACHE.format(apache=f"{moment:%a %b %d %H:%M:%S}") for moment in moments)
     (tmp_path / "apache2" / "error.log").write_text(text.replace("2026]", f"{moments[0].year}]"))
     (tmp_path / "php8.4-fpm.log").write_text("".join(FPM.format(fpm=f"{m:%d-%b-%Y %H:%M:%S}") for m in moments))
@@ -43,18 +43,18 @@ def logs(tmp_path: Path) -> Path:
 
 
 def errors(logs: Path, since: float) -> Mapping[str, list[int]]:
-    """Return what the program prints where no unit has failed: it reads that from systemd."""
+    """Return the script's output, {error: Unix times}, with a fake systemctl that reports no failed unit."""
     program = resources.find_resource("web", "thems-errors").read_text()
     (logs / "systemctl").write_text("#!/bin/sh\n")
     (logs / "systemctl").chmod(0o755)
     command = [sys.executable, "-", str(since), str(logs)]
     environment = {**os.environ, "PATH": f"{logs}:{os.environ['PATH']}"}
     done = subprocess.run(command, input=program, capture_output=True, text=True, check=True, env=environment)
-    told: dict[str, list[int]] = json.loads(done.stdout)
-    return told
+    found: dict[str, list[int]] = json.loads(done.stdout)
+    return found
 
 
-def test_the_same_error_reads_the_same_and_advice_is_none(logs: Path) -> None:
+def test_errors_are_normalized_and_notices_ignored(logs: Path) -> None:
     both = [AT, AT + 60]
     assert errors(logs, AT) == {
         "PHP Fatal error: Uncaught Error: Call to undefined function Hats\\\\new() in /srv/a.php:#": both,
@@ -63,20 +63,20 @@ def test_the_same_error_reads_the_same_and_advice_is_none(logs: Path) -> None:
     }
     assert {tuple(seconds) for seconds in errors(logs, AT + 30).values()} == {(AT + 60,)}
     assert errors(logs, time.time()) == {}
-    assert errors(logs / "apache2", AT) == {}, "a machine without logs"
+    assert errors(logs / "apache2", AT) == {}, "a VM without logs"
 
 
-def test_errors_belong_to_the_answers_of_that_time(logs: Path) -> None:
+def test_errors_are_assigned_to_their_time_window(logs: Path) -> None:
     noted = parse_errors("web-1", json.dumps(errors(logs, AT)))
     answers = {name: ResponseStats({100: 5}) for name in ("web-1", "web-2", "web-3")}
     counts = []
     for began_at in (AT - 30, AT, AT + 30):
         window = merge_errors(Window(began_at, began_at + 30, answers), {"web-1": noted, "web-2": {}})
-        assert window.keys() == {"web-1", "web-2"}, "one whose logs nobody could read cannot be compared"
+        assert window.keys() == {"web-1", "web-2"}, "a VM with unreadable logs cannot be compared"
         counts.append([len(window[name].errors) for name in ("web-1", "web-2")])
     assert counts == [[0, 0], [3, 0], [0, 0]]
 
 
-def test_what_makes_no_sense_is_named() -> None:
+def test_malformed_output_is_reported() -> None:
     with pytest.raises(StepFailed, match="unexpected response to thems-errors"):
         parse_errors("web-1", '["no"]')

@@ -1,6 +1,6 @@
-"""`thems-galera backup` and `restore` themselves, with their folders elsewhere and a database that is pretended.
+"""`thems-galera backup` and `restore`, with temporary directories and a fake database.
 
-tar, gzip and the processes are real; mariadb-backup, mariadbd and systemctl are stand-ins of a few lines.
+tar, gzip and the processes are real. mariadb-backup, mariadbd and systemctl are small fake scripts.
 """
 
 import json
@@ -34,15 +34,15 @@ from thems_jobs.ops.perform import perform
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="gives files to the account mysql, which needs root")
 
-UUID, NOBODY = "6c1d5a34-c9e1-11f0-9f5b-0242ac110002", "00000000-0000-0000-0000-000000000000"
+UUID, NO_UUID = "6c1d5a34-c9e1-11f0-9f5b-0242ac110002", "00000000-0000-0000-0000-000000000000"
 STATUS = f"wsrep_cluster_status\\tPrimary\\nwsrep_cluster_state_uuid\\t{UUID}\\nwsrep_last_committed\\t41\\n"
-STAND_INS = {
+FAKES = {
     "systemctl": '[ -e "$HERE/running" ] && echo active || echo inactive',
-    "chown": ":",  # there need be no account mysql here
+    "chown": ":",  # the mysql account may not exist here
     "mariadbd": """case "$*" in *--bootstrap*) echo "$*" >> "$HERE/finished";;
 *) echo 'mariadbd  Ver 10.11.6-MariaDB for Linux';; esac""",
     "mariadb": f"""
-case "$*" in  # as MariaDB 11.8 answers
+case "$*" in  # responses of MariaDB 11.8
 *"SET GLOBAL wsrep_provider_options"*) echo 'ERROR 1210 (HY000): the wsrep-provider plugin is loaded' >&2; exit 1;;
 *"FLUSH SSL"*) exec touch "$HERE/loaded";;
 esac
@@ -62,19 +62,19 @@ esac""".replace("UUID", UUID),
 }
 
 
-# Instead of a connection: the command that stands behind -- is run here, and only our program may be sudo'ed.
+# The fake ssh runs the command after -- locally. The fake sudo allows only thems-galera.
 SSH = """while [ "$1" != -- ]; do shift; done; exec sh -c "$2\""""
 SUDO = """[ "$1" = /usr/local/sbin/thems-galera ] && shift && exec "$PYTHON" "$HERE/thems-galera" "$@\""""
 
 
 class Machine:
-    """A database machine of which all is in one folder."""
+    """A database node with all its files in one directory."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.data = folder, folder / "mysql"
         for path in (self.data, folder / "etc", folder / "bin"):
             path.mkdir(parents=True)
-        for name, script in STAND_INS.items():
+        for name, script in FAKES.items():
             (folder / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
             (folder / "bin" / name).chmod(0o755)
         settings = {"name": "shop-db-3", "address": "10.77.3.13", "unit": "mariadb", "bootstrap_unit": ""}
@@ -91,7 +91,7 @@ class Machine:
         (folder / "thems-galera").write_text(text.replace('shutil.chown(STATE, "mysql", "mysql")', "pass"))
 
     def has(self, name: str, there: bool = True) -> None:
-        """Set or take away one of the marks that the stand-ins look at."""
+        """Create or remove a flag file that the fake scripts check."""
         (self.folder / name).touch() if there else (self.folder / name).unlink(missing_ok=True)
 
     def fill(self, seqno: int = 41) -> None:
@@ -108,11 +108,11 @@ class Machine:
         return subprocess.Popen(command, env=environment, **pipes)  # type: ignore[call-overload,no-any-return]
 
     def run(self, *arguments: str, given: bytes = b"", code: int = 0) -> tuple[bytes, dict[str, object]]:
-        """Run the program; return the data it gives (backup) and what it tells."""
+        """Run thems-galera and return its stdout and its JSON result. `backup` writes that result to stderr."""
         process = self.begin(*arguments)
-        out, told = process.communicate(given, timeout=60)
-        assert process.returncode == code, (out[-500:], told)
-        words = told if arguments[0] == "backup" else out
+        out, err = process.communicate(given, timeout=60)
+        assert process.returncode == code, (out[-500:], err)
+        words = err if arguments[0] == "backup" else out
         return out, json.loads(words.splitlines()[-1])
 
     def files(self) -> dict[str, str]:
@@ -120,7 +120,7 @@ class Machine:
         return {name: path.read_text() for name, path in found.items()}
 
     def left(self) -> list[str]:
-        """Return what a copy has left beside the data."""
+        """Return the temporary directories left beside the data directory."""
         return [path.name for path in self.folder.glob("mysql-*")]
 
 
@@ -138,7 +138,7 @@ def empty(tmp_path: Path) -> Machine:
 
 
 @pytest.mark.parametrize("stopped", [False, True])
-def test_a_copy_is_restored_into_an_empty_machine_as_it_was(source: Machine, empty: Machine, stopped: bool) -> None:
+def test_a_backup_is_restored_unchanged_on_an_empty_node(source: Machine, empty: Machine, stopped: bool) -> None:
     source.has("running", not stopped)
     before = source.files()
     copy, note = source.run("backup", *(["--stopped"] if stopped else []))
@@ -146,20 +146,20 @@ def test_a_copy_is_restored_into_an_empty_machine_as_it_was(source: Machine, emp
     assert note == expected
     assert source.files() == before
     (empty.data / "left-over").write_text("of an installation")
-    _, told = empty.run("restore", given=copy)
-    assert (told["uuid"], told["seqno"], told["safe_to_bootstrap"]) == (UUID, 41, False)
+    _, result = empty.run("restore", given=copy)
+    assert (result["uuid"], result["seqno"], result["safe_to_bootstrap"]) == (UUID, 41, False)
     restored = empty.files()
     assert {name: restored.get(name) for name in ("ibdata1", "shop/orders.ibd", "left-over", "galera.cache")} == {
         "ibdata1": "system", "shop/orders.ibd": "orders", "left-over": None, "galera.cache": None
     }  # fmt: skip
     assert not {"gvwstate.dat", "thems-backup.json"} & restored.keys()
-    assert ("log" in restored) is not stopped, "the copy of a running member was not prepared"
+    assert ("log" in restored) is not stopped, "the backup of a running member was not prepared"
     again, error = empty.run("restore", given=copy, code=9)
     assert "has data of cluster" in str(error["error"]), again
     assert source.left() == empty.left() == []
 
 
-def test_a_running_member_is_copied_by_the_account_of_backups_which_is_there_all_the_time(source: Machine) -> None:
+def test_a_hot_backup_holds_a_session_of_the_backup_account_throughout(source: Machine) -> None:
     source.has("account")
     assert source.run("backup")[1]["seqno"] == 41
     asked = (source.folder / "asked").read_text().splitlines()
@@ -169,32 +169,32 @@ def test_a_running_member_is_copied_by_the_account_of_backups_which_is_there_all
     assert not (source.folder / "session").exists()
 
 
-def test_a_copy_is_finished_by_a_slow_stop_so_that_a_newer_release_can_go_on_from_it(source: Machine) -> None:
-    """Seen with 10.11 and 11.8: what the older one kept in its change buffer is missing in indexes otherwise."""
+def test_a_backup_ends_with_a_slow_shutdown_so_that_a_newer_version_can_restore_it(source: Machine) -> None:
+    """Otherwise indexes lack the entries in the change buffer, as seen when 11.8 restored a 10.11 backup."""
     source.run("backup")
     (asked,) = (source.folder / "finished").read_text().splitlines()
     assert f"--datadir={source.folder}/mysql-thems-backup/data " in asked
     assert "--innodb-fast-shutdown=0" in asked
 
 
-def test_a_cluster_without_that_account_is_copied_by_root_as_before(source: Machine) -> None:
-    """An older version has made its accounts."""
+def test_a_cluster_without_the_backup_account_is_backed_up_as_root(source: Machine) -> None:
+    """The login fails, for example during a password rotation."""
     assert source.run("backup")[1]["seqno"] == 41
     asked = (source.folder / "asked").read_text().splitlines()
     assert [line.split()[0] for line in asked] == ["--backup", "--prepare"]
 
 
-def test_what_is_not_as_it_must_be_is_refused(source: Machine, empty: Machine) -> None:
+def test_backup_and_restore_are_refused_in_the_wrong_state(source: Machine, empty: Machine) -> None:
     assert source.run("backup", "--stopped", code=9) == (b"", {"error": "the database is running"})
     assert source.run("restore", code=9)[1] == {"error": "the database is running"}
     assert empty.run("backup", code=9)[0] == b""
-    assert "no data" in str(empty.run("backup", "--stopped", code=9)[1])
+    assert "no cluster data" in str(empty.run("backup", "--stopped", code=9)[1])
     source.has("running", there=False)
     assert source.run("backup", code=9)[0] == b""
 
 
 @pytest.mark.parametrize("damage", ["cut", "nothing", "bent", "no note", "no database"])
-def test_a_copy_that_is_not_whole_touches_nothing(damage: str, source: Machine, empty: Machine, tmp_path: Path) -> None:
+def test_a_damaged_backup_changes_nothing(damage: str, source: Machine, empty: Machine, tmp_path: Path) -> None:
     copy = source.run("backup")[0]
     if damage in ("no note", "no database"):
         (tmp_path / "thems-backup.json").write_text(json.dumps({"uuid": UUID, "seqno": 41, "stopped": True}))
@@ -206,13 +206,13 @@ def test_a_copy_that_is_not_whole_touches_nothing(damage: str, source: Machine, 
     middle = len(copy) // 2
     given = {"cut": copy[:-20], "nothing": b"", "bent": copy[:middle] + bytes(9) + copy[middle + 9 :]}.get(damage, copy)
     (empty.data / "here").write_text("before")
-    told = empty.run("restore", given=given, code=9)[1]
-    assert "not a complete backup" in str(told["error"])
+    result = empty.run("restore", given=given, code=9)[1]
+    assert "not a complete backup" in str(result["error"])
     assert empty.files() == {"here": "before"}
     assert empty.left() == []
 
 
-def test_a_restore_that_was_killed_half_way_is_done_again(source: Machine, empty: Machine) -> None:
+def test_a_killed_restore_can_be_repeated(source: Machine, empty: Machine) -> None:
     copy = source.run("backup")[0]
     empty.has("dies")
     process = empty.begin("restore")
@@ -227,27 +227,27 @@ def test_a_restore_that_was_killed_half_way_is_done_again(source: Machine, empty
 
 
 @pytest.mark.parametrize("how", ["hang up", "terminate", "kill"])
-def test_nothing_goes_on_of_a_copy_whose_caller_is_gone(how: str, source: Machine) -> None:
+def test_a_backup_stops_when_its_caller_is_gone(how: str, source: Machine) -> None:
     source.has("slow")
     source.has("account")
     with source.begin("backup", "--attended") as process:
         assert process.stdin
         assert process.stderr
-        eventually((source.folder / "begun").exists, "no copy was begun", 20)
+        eventually((source.folder / "begun").exists, "the backup did not start", 20)
         copying: list[Path] = []
 
         def both_run() -> bool:
             copying[:] = [entry for entry in Path("/proc").glob("[0-9]*/environ") if of(source, entry)]
-            return len(copying) >= 3  # it, its session, and the copy
+            return len(copying) >= 3  # thems-galera, its session and mariadb-backup
 
-        eventually(both_run, "the program has started no other", 10)
+        eventually(both_run, "no child processes started", 10)
         if how == "hang up":
             process.stdin.close()
         else:
             process.send_signal(signal.SIGTERM if how == "terminate" else signal.SIGKILL)
         assert process.wait(20) == (-signal.SIGKILL if how == "kill" else 11)
-        eventually(lambda: not any(of(source, entry) for entry in copying), "the copy goes on", 10)
-        eventually(lambda: not (source.folder / "session").exists(), "it looks as if it were copied still", 10)
+        eventually(lambda: not any(of(source, entry) for entry in copying), "the backup is still running", 10)
+        eventually(lambda: not (source.folder / "session").exists(), "the backup session is still open", 10)
         if how != "kill":
             assert "terminated" in process.stderr.read().decode()
             assert source.left() == []
@@ -258,7 +258,7 @@ def test_nothing_goes_on_of_a_copy_whose_caller_is_gone(how: str, source: Machin
 
 @pytest.fixture
 def jobs(source: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Backups, GaleraMachines]]:
-    """The backup folder and the client of machines, with the source at the end of every connection."""
+    """The backup directory, and a Galera client whose SSH connections all reach `source`."""
     for name, script in (("ssh", SSH), ("sudo", SUDO)):
         (source.folder / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
         (source.folder / "bin" / name).chmod(0o755)
@@ -273,29 +273,29 @@ def jobs(source: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> It
 
 
 @pytest.mark.parametrize("stopped", [False, True])
-def test_what_the_jobs_have_saved_can_be_restored(
+def test_a_backup_saved_by_the_jobs_can_be_restored(
     stopped: bool, jobs: tuple[Backups, GaleraMachines], source: Machine, empty: Machine
 ) -> None:
     backups, machines = jobs
     source.has("running", not stopped)
     saved = backups.save("shop-db-3", lambda: machines.start_backup("10.77.3.13", stopped))
     assert (saved.member, saved.uuid, saved.seqno) == ("shop-db-3", UUID, 41)
-    told = empty.run("restore", given=Path(saved.path).read_bytes())[1]
-    assert (told["uuid"], told["seqno"]) == (saved.uuid, saved.seqno)
+    result = empty.run("restore", given=Path(saved.path).read_bytes())[1]
+    assert (result["uuid"], result["seqno"]) == (saved.uuid, saved.seqno)
     with pytest.raises(Transient, match="the database is running" if not stopped else "hot backup is not possible"):
         backups.save("shop-db-3", lambda: machines.start_backup("10.77.3.13", not stopped))
     assert backups.find_latest() == saved
 
 
 @pytest.mark.parametrize("do", [perform, galera_recover.perform_steps])
-def test_a_step_of_a_plan_copies_what_its_job_is_about(
+def test_the_backup_step_is_hot_normally_and_cold_in_galera_recover(
     do: Any, jobs: tuple[Backups, GaleraMachines], source: Machine, tmp_path: Path
 ) -> None:
     backups, machines = jobs
-    nobody: Any = None  # the step speaks with none of these
-    ansible = Ansible(nobody, tmp_path, 60)
-    databases = DatabaseClients(nobody, machines, None, backups)
-    clients = Clients(nobody, nobody, nobody, ansible, nobody, nobody, SystemClock(), {}, databases)
+    unused: Any = None  # the step needs none of these clients
+    ansible = Ansible(unused, tmp_path, 60)
+    databases = DatabaseClients(unused, machines, None, backups)
+    clients = Clients(unused, unused, unused, ansible, unused, unused, SystemClock(), {}, databases)
     step = Step(Action.BACKUP, "shop-db-3")
     source.has("running", do is perform)
     assert do(PLATFORM, clients, (step,), five())[step.key].error is None
@@ -308,21 +308,21 @@ def test_a_step_of_a_plan_copies_what_its_job_is_about(
     assert "cancelled" in str(error)
 
 
-def test_a_cancelled_copy_ends_on_the_machine_too(jobs: tuple[Backups, GaleraMachines], source: Machine) -> None:
+def test_a_cancelled_backup_also_stops_on_the_node(jobs: tuple[Backups, GaleraMachines], source: Machine) -> None:
     backups, machines = jobs
     source.has("slow")
     begun = source.folder / "begun"
-    cancel = threading.Thread(target=lambda: (eventually(begun.exists, "none begun", 20), backups.cancel()))
+    cancel = threading.Thread(target=lambda: (eventually(begun.exists, "no backup", 20), backups.cancel()))
     cancel.start()
     with pytest.raises(StepFailed, match="cancelled"):
         backups.save("shop-db-3", lambda: machines.start_backup("10.77.3.13", False))
     cancel.join()
-    eventually(lambda: source.left() == [], "the copy goes on", 10)
+    eventually(lambda: source.left() == [], "the backup is still running", 10)
     assert backups.find_latest() is None
 
 
 def of(machine: Machine, entry: Path) -> bool:
-    """True if a process is one of the machine's, and alive."""
+    """Return whether the process with this /proc environ file is alive and belongs to the node."""
     try:
         return f"HERE={machine.folder}".encode() in entry.read_bytes()
     except OSError:
@@ -331,6 +331,6 @@ def of(machine: Machine, entry: Path) -> bool:
 
 def test_a_running_member_loads_its_new_certificate(source: Machine) -> None:
     process = source.begin("take-certificate")
-    told = process.communicate(timeout=60)
-    assert (process.returncode, told) == (0, (b"", b""))
+    output = process.communicate(timeout=60)
+    assert (process.returncode, output) == (0, (b"", b""))
     assert (source.folder / "loaded").exists()

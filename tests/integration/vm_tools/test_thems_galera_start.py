@@ -1,7 +1,7 @@
-"""`thems-galera` starts a server only with settings that let it join, whatever files a package or a person adds.
+"""`thems-galera` starts a server only if its effective settings let it join, even with extra option files.
 
-The files are named as the role names them, and read as the servers read a folder: by name, the last one counts (seen on
-MariaDB 10.11). The server and systemctl are stand-ins of a few lines.
+The files have the role's names. They are read in name order and the last one wins, as seen on MariaDB 10.11.
+The server and systemctl are small fake scripts.
 """
 
 import json
@@ -12,12 +12,12 @@ import pytest
 
 from tests.integration.vm_tools.test_thems_galera_backups import Machine
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the program runs as root")
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="thems-galera runs as root")
 
 GOLDEN = Path(__file__).parents[1] / "golden"
-OTHERS = "gcomm://10.77.3.11,10.77.3.12,10.77.3.14,10.77.3.15,10.77.3.16"  # who is there, then the rest of the tier
+OTHERS = "gcomm://10.77.3.11,10.77.3.12,10.77.3.14,10.77.3.15,10.77.3.16"  # members, then the rest of the tier
 MEMBER = "[mysqld]\nwsrep_cluster_address = gcomm://10.77.3.11,10.77.3.12,10.77.3.14\n"
-# As the package of Percona XtraDB Cluster brings it for Debian: ready to be the first member of a new cluster.
+# The default of Percona XtraDB Cluster's Debian package. It bootstraps a new cluster.
 PACKAGE = """[client]
 socket=/var/run/mysqld/mysqld.sock
 
@@ -53,7 +53,7 @@ def machine(folder: Path, flavour: str) -> Machine:
 
 
 def asked(member: Machine) -> str:
-    """Return what systemctl was asked for."""
+    """Return the recorded systemctl calls."""
     return (member.folder / "asked").read_text() if (member.folder / "asked").exists() else ""
 
 
@@ -62,7 +62,7 @@ BOOTSTRAP = ("bootstrap", "--uuid", "00000000-0000-0000-0000-000000000000", "--s
 
 
 @pytest.mark.parametrize("flavour", ["percona", "mariadb"])
-def test_what_the_package_brings_is_overruled(tmp_path: Path, flavour: str) -> None:
+def test_the_package_defaults_are_overridden(tmp_path: Path, flavour: str) -> None:
     member = machine(tmp_path, flavour)
     if flavour == "percona":
         (tmp_path / "conf.d" / "mysqld.cnf").write_text(PACKAGE)
@@ -83,13 +83,13 @@ def test_a_join_under_other_settings_starts_nothing(tmp_path: Path, name: str, t
     (tmp_path / "conf.d" / name).write_text(text)
     error = str(member.run(*JOIN, code=9)[1]["error"])
     assert found in error
-    assert f"not {OTHERS};" in error
+    assert f"expected {OTHERS};" in error
     assert "start" not in asked(member)
 
 
 @pytest.mark.parametrize("address", ["", "wsrep_cluster_address = gcomm://?pc.wait_prim=no", "wsrep_cluster_address ="])
-def test_nobody_starts_a_member_that_has_nobody_to_join(tmp_path: Path, address: str) -> None:
-    """Also not the first one: its next start would be another new cluster."""
+def test_a_member_without_peers_is_not_started(tmp_path: Path, address: str) -> None:
+    """This includes the bootstrap node, whose next start would create another cluster."""
     member = machine(tmp_path, "percona")
     for path in (tmp_path / "conf.d").iterdir():
         path.unlink()
@@ -99,7 +99,7 @@ def test_nobody_starts_a_member_that_has_nobody_to_join(tmp_path: Path, address:
     assert "start" not in asked(member)
 
 
-def test_the_unit_asks_before_every_start() -> None:
+def test_the_unit_checks_for_peers_before_every_start() -> None:
     for flavour in ("percona", "mariadb"):
         assert (
             "\nExecStartPre=+/usr/local/sbin/thems-galera expect-others\n"

@@ -1,6 +1,6 @@
-"""`thems-packages` and its client with the real apt and dpkg, on root folders of their own, and the tests' archive.
+"""`thems-packages` and its client with real apt and dpkg, separate root directories and a test repository.
 
-The machines hold nothing but the packages that a test makes; the scripts of these run outside of their folders.
+The roots contain only the packages that a test creates. Maintainer scripts run without chroot.
 """
 
 import json
@@ -20,7 +20,6 @@ from thems_jobs.clients.packages import PROGRAM, MachinePackages
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.clock import SystemClock
 from thems_jobs.core.facts import Facts, Machine, Unknown
-from thems_jobs.core.machines.packages import diff_packages
 from thems_jobs.core.record import Record
 from thems_jobs.errors import Refused, StepFailed
 from thems_jobs.lab.apt_repository import AptRepository, Package, serve_repository
@@ -39,17 +38,16 @@ Dir "{root}/"; Dir::State::status "{root}/var/lib/dpkg/status"; APT::Sandbox::Us
 Dir::Bin::Methods "/usr/lib/apt/methods"; Dir::Bin::dpkg "/usr/bin/dpkg";
 Dir::Bin::solvers:: "/usr/lib/apt/solvers"; Dir::Bin::planners:: "/usr/lib/apt/planners";
 """
-# Instead of a connection: what stands behind -- is run here, in the root folder that is named as the address.
+# The fake ssh runs the command after -- locally, on the root directory named like the host.
 SSH = """for word; do case $word in *@*) address=${word#*@};; esac; done
 while [ "$1" != -- ]; do shift; done
-case $2 in "sudo install "*) exit 0 ;; esac  # the program is that of this checkout already
 export DPKG_ROOT="$ROOTS/$address" APT_CONFIG="$ROOTS/$address/apt.conf"
 exec sh -c "$(echo "$2" | sed "s#^sudo ##; s#{program}#{source}#")"
 """
 
 
 class Root:
-    """A root folder with a package database of its own, and the client that asks it."""
+    """A root directory with its own dpkg database, and a client for it."""
 
     def __init__(self, path: Path, archive: AptRepository, ssh: Ssh) -> None:
         for folder in FOLDERS:
@@ -64,7 +62,7 @@ class Root:
         self.environment = {**os.environ, "APT_CONFIG": str(path / "apt.conf"), "DPKG_ROOT": str(path)}
 
     def apt(self, *arguments: str) -> None:
-        """Run apt-get where nobody can be asked anything."""
+        """Run apt-get without a terminal."""
         command = ["apt-get", "--yes", "-o", "DPkg::Use-Pty=0", *arguments]
         subprocess.run(
             command, env=self.environment, stdin=subprocess.DEVNULL, start_new_session=True, check=True,
@@ -72,21 +70,21 @@ class Root:
         )  # fmt: skip
 
     def upgrade_all(self) -> None:
-        """Take all that the archive has, as a template's first boot does."""
+        """Install all available upgrades, as a template's first boot does."""
         self.apt("update")
         self.apt("dist-upgrade")
 
     def record(self) -> None:
-        """Become a template."""
+        """Record the package list, as a template build does."""
         subprocess.run([SOURCE, "record"], env=self.environment, check=True, capture_output=True)
 
     def ask(self, command: str, *given: Any) -> Any:
-        """Ask the client about this machine."""
+        """Call a method of the client for this root."""
         return getattr(self._client, command)(self.name, self.name, *given)
 
     @property
     def versions(self) -> dict[str, str]:
-        """What is installed whole."""
+        """The fully installed packages, as {name: version}."""
         return dict(self.ask("show").installed)
 
 
@@ -99,14 +97,14 @@ def archive(tmp_path: Path) -> Iterator[AptRepository]:
 
 @pytest.fixture
 def ssh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Ssh]:
-    """A client whose machines are folders."""
+    """An SSH client whose hosts are local directories."""
     (tmp_path / "bin").mkdir()
     script = SSH.replace("{program}", PROGRAM).replace("{source}", str(SOURCE))
     (tmp_path / "bin" / "ssh").write_text(f"#!/bin/sh\n{script}")
     (tmp_path / "bin" / "ssh").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
     monkeypatch.setenv("ROOTS", str(tmp_path))
-    # Downgrades are allowed by default; the scripts of packages have no shell in these folders.
+    # Downgrades are allowed by default; the roots have no shell for maintainer scripts.
     monkeypatch.setenv("DPKG_FORCE", "downgrade,script-chrootless,unsafe-io")
     (tmp_path / "key").touch()
     ssh = Ssh("thems", tmp_path / "key", tmp_path)
@@ -116,7 +114,7 @@ def ssh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Ssh]:
 
 
 class Tier:
-    """A machine that serves, and one that becomes the next template; both begin with the same packages."""
+    """A serving VM and the VM that becomes the next template. Both start with the same packages."""
 
     def __init__(self, folder: Path, archive: AptRepository, ssh: Ssh) -> None:
         self.archive = archive
@@ -130,7 +128,7 @@ class Tier:
             machine.record()
 
     def bake(self, *packages: Package) -> Any:
-        """Publish packages, and return the list of a template with them."""
+        """Publish packages and return the package list of a template that has them."""
         self.archive.publish(*packages)
         self.next.upgrade_all()
         self.next.record()
@@ -142,20 +140,19 @@ def tier(tmp_path: Path, archive: AptRepository, ssh: Ssh) -> Tier:
     return Tier(tmp_path, archive, ssh)
 
 
-def test_a_machine_gets_what_the_template_has_and_nothing_newer(tier: Tier) -> None:
+def test_a_vm_gets_the_template_s_versions_and_nothing_newer(tier: Tier) -> None:
     tier.begin(Package("web", "1:1.0"), Package("other", "5"))
     template = tier.bake(Package("web", "1:1.1", fields={"Depends": "part"}), Package("part", "1"))
     tier.archive.publish(Package("web", "1:1.2"), Package("tool", "1"))
-    tier.serving.apt("update")  # its lists have no 1.1 any more
+    tier.serving.apt("update")  # its apt index no longer has 1.1
     tier.serving.apt("install", "tool")
-    assert diff_packages(template, tier.serving.ask("show")) == {"web": ("1:1.1", "1:1.0"), "part": ("1", "")}
+    assert template.versions == {"web": "1:1.1", "part": "1", "other": "5"}
     done = tier.serving.ask("upgrade", template)
     assert done.changed == {"web": ("1:1.0", "1:1.1"), "part": ("", "1")}
     assert (done.lost, done.set_aside) == ((), ())
     assert tier.serving.versions == {"web": "1:1.1", "part": "1", "other": "5", "tool": "1"}
-    assert diff_packages(template, tier.serving.ask("show")) == {}
     assert tier.serving.ask("template") == template
-    assert tier.serving.ask("upgrade", template) == done, "asked again, it says what it did"
+    assert tier.serving.ask("upgrade", template) == done, "a repeated upgrade returns the same result"
 
     back = tier.serving.ask("revert")
     assert back.changed == {"web": ("1:1.1", "1:1.0"), "part": ("1", "")}
@@ -163,7 +160,7 @@ def test_a_machine_gets_what_the_template_has_and_nothing_newer(tier: Tier) -> N
     assert tier.serving.ask("revert").changed == {}
 
 
-def test_two_machines_of_one_template_have_one_digest(tier: Tier) -> None:
+def test_two_vms_of_one_template_have_one_digest(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"))
     one, other = tier.serving.ask("show"), tier.next.ask("show")
     assert one.digest == other.digest
@@ -171,7 +168,7 @@ def test_two_machines_of_one_template_have_one_digest(tier: Tier) -> None:
     assert tier.next.ask("show").digest != one.digest
 
 
-def test_settings_that_were_changed_stay_and_nobody_is_asked(tier: Tier) -> None:
+def test_modified_conffiles_are_kept_without_a_prompt(tier: Tier) -> None:
     old = {"/etc/ours.conf": "from 1.0\n", "/etc/theirs.conf": "from 1.0\n"}
     new = dict.fromkeys(old, "from 1.1\n")
     asks = 'if read answer </dev/tty; then exit 1; fi; read answer || test -z "$answer"'
@@ -186,7 +183,7 @@ def test_settings_that_were_changed_stay_and_nobody_is_asked(tier: Tier) -> None
     }  # fmt: skip
 
 
-def test_from_a_package_that_fails_there_is_a_way_back(tier: Tier) -> None:
+def test_a_failed_upgrade_can_be_rolled_back(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"), Package("other", "1"))
     starts = f"test ! -e {tier.serving.path}/refuses || {{ echo there is no room; exit 1; }}"
     template = tier.bake(Package("web", "1.1", postinst=starts), Package("other", "2"))
@@ -194,7 +191,7 @@ def test_from_a_package_that_fails_there_is_a_way_back(tier: Tier) -> None:
     with pytest.raises(StepFailed, match="web") as failed:
         tier.serving.ask("upgrade", template)
     assert failed.value.reference == "packages-failed"
-    assert "there is no room" in failed.value.detail, "the package's own words are the ones that help"
+    assert "there is no room" in failed.value.detail, "the maintainer script's output is missing"
     assert tier.serving.ask("show").broken == ("web",)
     assert tier.serving.ask("revert").changed["web"][1] == "1.0"
     assert tier.serving.versions == {"web": "1.0", "other": "1"}
@@ -204,7 +201,7 @@ def test_from_a_package_that_fails_there_is_a_way_back(tier: Tier) -> None:
     assert tier.serving.versions == {"web": "1.1", "other": "2"}
 
 
-def test_what_the_archive_has_no_longer_is_named_and_nothing_changes(tier: Tier) -> None:
+def test_an_unavailable_version_is_reported_and_nothing_changes(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"), Package("other", "1"))
     template = tier.bake(Package("web", "1.1"), Package("other", "2"))
     tier.archive.remove("web", "1.1")
@@ -215,7 +212,7 @@ def test_what_the_archive_has_no_longer_is_named_and_nothing_changes(tier: Tier)
         tier.serving.ask("revert")
 
 
-def test_an_upgrade_that_is_impossible_leaves_the_way_back_from_the_one_before(tier: Tier) -> None:
+def test_a_refused_upgrade_keeps_the_rollback_of_the_previous_one(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"))
     tier.serving.ask("upgrade", tier.bake(Package("web", "1.1")))
     newer = tier.bake(Package("web", "1.2"))
@@ -226,7 +223,7 @@ def test_an_upgrade_that_is_impossible_leaves_the_way_back_from_the_one_before(t
     assert tier.serving.ask("revert").changed == {"web": ("1.1", "1.0")}
 
 
-def test_it_is_said_where_there_is_no_way_back(tier: Tier) -> None:
+def test_packages_that_cannot_be_rolled_back_are_reported(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"), Package("other", "1"))
     template = tier.bake(Package("web", "1.1"), Package("other", "2"))
     tier.archive.remove("web", "1.0")
@@ -238,7 +235,7 @@ def test_it_is_said_where_there_is_no_way_back(tier: Tier) -> None:
     assert tier.serving.versions == {"web": "1.1", "other": "1"}
 
 
-def test_going_back_removes_nothing_that_is_needed(tier: Tier) -> None:
+def test_a_rollback_removes_nothing_that_is_needed(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"), Package("other", "1"))
     needs = {"Depends": "part"}
     template = tier.bake(Package("web", "1.1", fields=needs), Package("part", "1"), Package("other", "2", fields=needs))
@@ -260,7 +257,7 @@ def test_a_package_that_was_broken_before_is_not_removed(tier: Tier) -> None:
     assert tier.serving.ask("show").broken == ("web",)
 
 
-def test_there_is_a_way_back_however_long_an_upgrade_was_put_off(tier: Tier) -> None:
+def test_a_rollback_works_however_long_the_upgrade_was_postponed(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"))
     template = tier.bake(Package("web", "1.1"))
     tier.serving.ask("refresh")
@@ -286,19 +283,19 @@ def test_an_upgrade_that_was_killed_is_finished_by_the_next(tier: Tier) -> None:
     run.wait()
     (tier.serving.path / "holds").unlink()
     done = tier.serving.ask("upgrade", template)
-    assert done.changed == {"web": ("1.0", "1.1"), "other": ("1", "2")}, "all of it, not what was left to do"
+    assert done.changed == {"web": ("1.0", "1.1"), "other": ("1", "2")}, "the result must cover both attempts"
     assert tier.serving.versions == {"web": "1.1", "other": "2"}
     tier.serving.ask("revert")
     assert tier.serving.versions == {"web": "1.0", "other": "1"}
 
 
 def children(pid: int) -> list[int]:
-    """Return the processes that one has begun, and theirs."""
+    """Return the PIDs of all descendants of a process."""
     own = [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
     return [*own, *(other for child in own for other in children(child))]
 
 
-def test_kernels_of_earlier_nights_do_not_fill_the_disk(tier: Tier) -> None:
+def test_old_kernels_do_not_fill_the_disk(tier: Tier) -> None:
     def night(number: int) -> list[Package]:
         kernel = Package(f"linux-image-6.1.0-{number}-amd64", f"6.1.{number}")
         return [kernel, Package("linux-image-amd64", f"6.1.{number}", fields={"Depends": kernel.name})]
@@ -309,7 +306,7 @@ def test_kernels_of_earlier_nights_do_not_fill_the_disk(tier: Tier) -> None:
         tier.serving.ask("upgrade", tier.bake(*night(number)))
     kernels = [name for name in tier.serving.versions if name != "linux-image-amd64"]
     assert "linux-image-6.1.0-4-amd64" in kernels
-    assert "linux-image-6.1.0-3-amd64" in kernels, "the way back"
+    assert "linux-image-6.1.0-3-amd64" in kernels, "needed for rollback"
     assert len(kernels) < 4
 
 
@@ -321,9 +318,9 @@ def test_a_template_of_another_release_is_refused(tier: Tier) -> None:
         tier.serving.ask("upgrade", template)
 
 
-def test_a_machine_knows_its_pending_upgrades_and_since_when(tier: Tier) -> None:
+def test_a_vm_reports_its_pending_upgrades_and_their_age(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"), Package("other", "1"), Package("phased", "1"))
-    assert tier.serving.ask("show").refreshed_at, "its template knew"
+    assert tier.serving.ask("show").refreshed_at, "inherited from the template"
     tier.archive.publish(Package("web", "1.1"), security=True)
     tier.archive.publish(Package("other", "2"))
     tier.archive.publish(Package("phased", "2"), percentage=10)
@@ -331,7 +328,7 @@ def test_a_machine_knows_its_pending_upgrades_and_since_when(tier: Tier) -> None
     assert {name: (u.version, u.security) for name, u in first.pending.items()} == {
         "web": ("1.1", True), "other": ("2", False),
     }  # fmt: skip
-    tier.archive.publish(Package("web", "1.2"))  # a later version, with what the security update brought
+    tier.archive.publish(Package("web", "1.2"))  # a later version, which includes the security fix
     age(tier.serving, 3 * 86400)
     later = tier.serving.ask("refresh")
     assert later.pending["web"].version == "1.2"
@@ -340,10 +337,10 @@ def test_a_machine_knows_its_pending_upgrades_and_since_when(tier: Tier) -> None
     assert later.pending["web"].version_since == later.refreshed_at
 
     tier.serving.apt("install", "web")
-    assert set(tier.serving.ask("show").pending) == {"other"}, "by whatever means it was upgraded"
+    assert set(tier.serving.ask("show").pending) == {"other"}, "a manual upgrade also counts"
 
 
-def test_machines_keep_the_list_of_a_newer_template_until_they_are_upgraded(tier: Tier) -> None:
+def test_vms_keep_the_package_list_of_a_newer_template_until_they_are_upgraded(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"))
     with pytest.raises(Refused, match="no package list of a newer template"):
         tier.serving.ask("offered")
@@ -354,14 +351,14 @@ def test_machines_keep_the_list_of_a_newer_template_until_they_are_upgraded(tier
     assert tier.serving.versions == {"web": "1.0"}, "nothing has changed yet"
     kept = tier.serving.ask("offered")
     assert (kept.build, kept.versions) == ("debian@42", {"web": "1.1"})
-    assert tier.serving.ask("upgrade", kept).restart, "it runs with its old packages until it restarts"
+    assert tier.serving.ask("upgrade", kept).restart, "old code runs until the VM reboots"
     assert tier.serving.ask("template").build == "debian@42"
-    (tier.serving.path / "run/thems-packages").unlink()  # as by a boot
+    (tier.serving.path / "run/thems-packages").unlink()  # simulates a reboot
     assert not tier.serving.ask("upgrade", kept).restart
 
 
 def age(machine: Root, seconds: int) -> None:
-    """Let a machine have known for so much longer what awaits it."""
+    """Make the pending upgrades of a VM `seconds` older."""
     path = machine.path / "var/lib/thems-packages/pending.json"
     noted = json.loads(path.read_text())
     for entry in noted["packages"].values():
@@ -370,25 +367,25 @@ def age(machine: Root, seconds: int) -> None:
     path.write_text(json.dumps(noted))
 
 
-def test_an_archive_that_is_silent_leaves_what_was_known(tier: Tier) -> None:
+def test_an_unreachable_repository_keeps_the_last_known_state(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"))
     tier.archive.publish(Package("web", "1.1"), security=True)
     known = tier.serving.ask("refresh")
-    (tier.archive.folder / "dists" / "stable-security").rename(tier.archive.folder / "away")  # one of its two archives
+    (tier.archive.folder / "dists" / "stable-security").rename(tier.archive.folder / "away")  # one of two suites
     with pytest.raises(StepFailed, match="stable-security"):
         tier.serving.ask("refresh")
     assert tier.serving.ask("show") == known
 
 
-def test_pending_security_updates_are_asked_of_all_machines(tier: Tier, ssh: Ssh) -> None:
+def test_pending_security_updates_are_collected_from_all_vms(tier: Tier, ssh: Ssh) -> None:
     tier.begin(Package("web", "1.0"))
     tier.archive.publish(Package("web", "1.1"), security=True)
     known = tier.serving.ask("refresh")
-    names = {"serving": "web", "next": "web", "gone": "db"}  # nobody knows the host key of the last one
+    names = {"serving": "web", "next": "web", "gone": "db"}  # the last one has no trusted host key
     seen = {"exists": True, "ssh_open": True, "host_key": "ssh-ed25519 AAAA"}
     machines = {name: Machine(name, role, 1, name, **seen) for name, role in names.items()}
-    nobody: Any = None
-    clients = Clients(nobody, ssh, nobody, nobody, nobody, MachinePackages(ssh), SystemClock(), {})
-    told = fetch_security_updates(clients, Facts(at=known.refreshed_at, record=Record(), machines=machines))
-    assert told["web"] == {"web": known.refreshed_at}
-    assert isinstance(told["db"], Unknown)
+    unused: Any = None
+    clients = Clients(unused, ssh, unused, unused, unused, MachinePackages(ssh), SystemClock(), {})
+    pending = fetch_security_updates(clients, Facts(at=known.refreshed_at, record=Record(), machines=machines))
+    assert pending["web"] == {"web": known.refreshed_at}
+    assert isinstance(pending["db"], Unknown)

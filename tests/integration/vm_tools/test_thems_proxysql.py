@@ -1,4 +1,4 @@
-"""`thems-proxysql`, which runs on a proxy's machine, against its admin interface; and the unit that it is beside."""
+"""`thems-proxysql` against the admin interface of a fake ProxySQL."""
 
 import sqlite3
 import subprocess
@@ -24,7 +24,7 @@ GRACE_S = 1.5
 
 
 class Machine:
-    """A proxy's machine: ProxySQL with its two files, and the program beside it."""
+    """A database proxy VM: a fake ProxySQL with its two files, and thems-proxysql."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.page_port = folder, free_port()
@@ -35,7 +35,7 @@ class Machine:
         self.keep_settings()
 
     def keep_settings(self) -> None:
-        """Write proxysql.db as ProxySQL does: what it starts with."""
+        """Write the persistent settings to proxysql.db, as ProxySQL does."""
         with sqlite3.connect(self.folder / "proxysql.db") as kept:
             kept.execute("CREATE TABLE IF NOT EXISTS global_variables (variable_name PRIMARY KEY, variable_value)")
             rows = self.server.answer("SELECT variable_name, variable_value FROM disk.global_variables")[0]
@@ -83,38 +83,38 @@ def watch(machine: Machine) -> Iterator["subprocess.Popen[str]"]:
     process.communicate()
 
 
-def test_changed_passwords_and_settings_reach_a_running_proxysql_and_last(machine: Machine) -> None:
+def test_changed_passwords_and_settings_reach_a_running_proxysql_and_persist(machine: Machine) -> None:
     server = machine.server
     write_file(machine.folder / "proxysql.cnf", "another")
     machine.configure()
     for _ in range(2):
-        told = dict(server.answer("SELECT variable_name, variable_value FROM runtime_global_variables")[0])
-        assert (told["mysql-query_retries_on_failure"], told["mysql-monitor_password"]) == ("0", "another")
+        live = dict(server.answer("SELECT variable_name, variable_value FROM runtime_global_variables")[0])
+        assert (live["mysql-query_retries_on_failure"], live["mysql-monitor_password"]) == ("0", "another")
         assert server.answer("SELECT username, password FROM runtime_mysql_users")[0] == [("shop", "another")]
         assert server.accounts == {"thems": "another"}
         server.restart()
-    machine.configure()  # as after a kill: what it starts with is not written down yet
+    machine.configure()  # as after a kill: proxysql.db is not up to date yet
     machine.keep_settings()
     machine.configure()
 
 
-def test_sessions_that_cannot_be_moved_are_ended_on_a_former_writer_after_a_grace(
+def test_pinned_sessions_on_a_former_writer_are_killed_after_a_grace_period(
     machine: Machine, watch: "subprocess.Popen[str]"
 ) -> None:
     machine.server.held = {7: "10.77.3.11:3306", 8: "10.77.3.12:3306"}
-    eventually(lambda: 8 not in machine.server.held, "the session where nobody else writes stays for ever", 10)
-    assert set(machine.server.held) == {7}, "it is on the writer"
+    eventually(lambda: 8 not in machine.server.held, "the session on a standby node was not killed", 10)
+    assert set(machine.server.held) == {7}, "the session on the writer must stay"
     machine.members["10.77.3.11:3306"].variables["wsrep_desync"] = "ON"
     machine.server.look()
     moved = time.monotonic()
     assert machine.server.writers() == ["shop-db-2"]
-    eventually(lambda: not machine.server.held, "the session stays for ever", 10)
+    eventually(lambda: not machine.server.held, "the session was not killed", 10)
     assert time.monotonic() - moved > GRACE_S / 2
     assert watch.poll() is None
 
 
-def test_the_page_says_whether_there_is_a_writer(machine: Machine, watch: "subprocess.Popen[str]") -> None:
-    """keepalived asks it: a proxy that lost its list gives the address to one that has a writer."""
+def test_the_endpoint_reports_whether_there_is_a_writer(machine: Machine, watch: "subprocess.Popen[str]") -> None:
+    """keepalived checks it, so a proxy that lost its backend list releases the VIP."""
     eventually(lambda: machine.page("/writer") == 200, "it has no writer", 10)
     assert (machine.page("/healthz"), machine.page("/elsewhere")) == (200, 404)
     machine.server.answer("DELETE FROM mysql_servers")

@@ -1,4 +1,4 @@
-"""`thems-release` as it runs on web machines, with the real PHP, in folders of its own."""
+"""`thems-release` as it runs on web servers, with real PHP and temporary directories."""
 
 import io
 import json
@@ -24,38 +24,38 @@ def machine(tmp_path: Path) -> Iterator[WebMachine]:
     machine.stop()
 
 
-def test_a_release_is_unpacked_once_and_visitors_get_it_when_they_are_switched(machine: WebMachine) -> None:
+def test_a_release_is_unpacked_once_and_served_after_activation(machine: WebMachine) -> None:
     release = machine.make(index=PAGE)
-    told = machine.install(release)
-    assert (told["current"], told["kept"]) == ("placeholder", [release])
-    assert machine.do("install", release)["kept"] == [release], "it is here already: nothing is read"
+    result = machine.install(release)
+    assert (result["current"], result["kept"]) == ("placeholder", [release])
+    assert machine.do("install", release)["kept"] == [release], "an installed release needs no archive"
     assert machine.do("switch", release, "--known")["current"] == release
     assert (machine.shop / "current" / "index.php").read_bytes() == PAGE
 
 
-# As many plugins do it, the class stands below its use.
+# The class is declared after its first use, as in many plugins.
 INDEX = b"""<?php
 if ($_SERVER['REQUEST_URI'] === '/cart/') { require __DIR__ . '/cart.php'; }
 echo (new Hat)->price();
 class Hat { function price(): string { return '9 EUR'; } }"""
 
 
-def test_visitors_of_each_release_find_it_compiled_and_no_other_in_memory(machine: WebMachine) -> None:
+def test_each_release_starts_with_its_own_warm_opcache(machine: WebMachine) -> None:
     releases = [machine.make(index=INDEX, cart=PAGE, rare=PAGE, number=b"<?php // %d" % number) for number in range(4)]
     pids = set[str]()
     for release in releases:
         machine.install(release)
         machine.do("switch", release, "--known")
-        assert machine.in_memory() == {release: {"index.php", "cart.php"}}, "before the first visitor"
+        assert machine.in_memory() == {release: {"index.php", "cart.php"}}, "before the first request"
         assert machine.front_page() == b"9 EUR"
         pids.add((machine.shop / "current.sock").resolve().with_suffix(".pid").read_text())
-    assert len(pids) == len(releases), "each has had an empty memory"
+    assert len(pids) == len(releases), "each release needs a fresh PHP-FPM instance"
     machine.do("switch", releases[-2], "--known")
     assert machine.in_memory() == {releases[-2]: {"index.php", "cart.php"}}
-    assert (machine.shop / "current.sock").resolve().with_suffix(".pid").read_text() in pids, "it was still there"
+    assert (machine.shop / "current.sock").resolve().with_suffix(".pid").read_text() in pids, "PHP-FPM was restarted"
 
 
-def test_new_settings_reach_visitors_without_a_pause(machine: WebMachine) -> None:
+def test_new_settings_take_effect_without_downtime(machine: WebMachine) -> None:
     release = machine.make(index=PAGE)
     machine.install(release)
     machine.do("switch", release, "--known")
@@ -66,25 +66,25 @@ def test_new_settings_reach_visitors_without_a_pause(machine: WebMachine) -> Non
     assert machine.in_memory() == {release: {"index.php"}}
 
 
-def test_a_machine_that_is_being_made_has_no_php_for_visitors_yet(machine: WebMachine) -> None:
+def test_renew_starts_php_fpm_on_a_new_vm(machine: WebMachine) -> None:
     machine.stop()
     machine.do("renew")
     assert machine.ask("health/memory.php", FOLDER=str(machine.shop / "releases" / "placeholder"))
 
 
-def test_it_is_noticed_if_other_releases_fill_the_memory(machine: WebMachine) -> None:
+def test_other_releases_in_the_opcache_are_reported(machine: WebMachine) -> None:
     first, second = (machine.make(**{f"page{n}": b"<?php // %d" % of for n in range(60)}) for of in range(2))
     for release in (first, second):
         machine.install(release)
     machine.do("switch", first, "--known")
     machine.visit(*(f"page{n}.php" for n in range(60)))
     assert machine.do("show")["slow"] == ""
-    (machine.shop / "current").unlink()  # as if somebody had switched by hand
+    (machine.shop / "current").unlink()  # simulate a manual switch
     (machine.shop / "current").symlink_to(f"releases/{second}")
     assert machine.do("show")["slow"] == "OPcache holds 60 files of other releases"
 
 
-def test_half_an_archive_changes_nothing_and_the_next_try_succeeds(machine: WebMachine) -> None:
+def test_a_truncated_archive_changes_nothing_and_a_retry_succeeds(machine: WebMachine) -> None:
     release = machine.make(index=PAGE, more=os.urandom(100_000).hex().join(["<?php //", ""]).encode())
     archive = machine.archives.open(release)
     assert archive is not None
@@ -95,18 +95,18 @@ def test_half_an_archive_changes_nothing_and_the_next_try_succeeds(machine: WebM
     assert machine.install(release)["kept"] == [release]
 
 
-def test_another_archive_than_the_one_that_was_asked_for_is_not_taken(machine: WebMachine) -> None:
+def test_an_archive_with_the_wrong_checksum_is_rejected(machine: WebMachine) -> None:
     asked, other = machine.make(index=PAGE), machine.make(index=PAGE, extra=PAGE)
     archive = machine.archives.open(other)
     assert archive is not None
     with archive:
-        told = machine.do("install", asked, given=archive.read(), code=11)
-    assert told["error"] == "the archive's checksum does not match the release name"
+        result = machine.do("install", asked, given=archive.read(), code=11)
+    assert result["error"] == "the archive's checksum does not match the release name"
 
 
-def test_a_typing_error_in_any_file_is_found_before_a_visitor_finds_it(machine: WebMachine) -> None:
-    told = machine.install(machine.make(index=PAGE, rare=b"<?php\n\nfunction {"), code=11)
-    assert "rare.php line 3" in told["error"]
+def test_a_syntax_error_in_any_file_fails_the_installation(machine: WebMachine) -> None:
+    result = machine.install(machine.make(index=PAGE, rare=b"<?php\n\nfunction {"), code=11)
+    assert "rare.php line 3" in result["error"]
     assert machine.do("show")["kept"] == []
 
 
@@ -119,18 +119,18 @@ def test_links_are_not_unpacked(machine: WebMachine) -> None:
     assert "non-regular entry" in machine.do("install", "0" * 64, given=data.getvalue(), code=11)["error"]
 
 
-def test_old_releases_go_but_never_the_one_in_use_nor_the_one_before(machine: WebMachine) -> None:
+def test_old_releases_are_pruned_except_the_current_and_previous_one(machine: WebMachine) -> None:
     releases = [machine.make(index=PAGE, number=b"<?php // %d" % number) for number in range(7)]
     for release in releases[:2]:
         machine.install(release)
         machine.do("switch", release, "--known")
-    for release in releases[2:]:  # none of them reaches visitors
-        told = machine.install(release)
-    assert set(told["kept"]) == {*releases[:2], *releases[-3:]}
+    for release in releases[2:]:  # none of these is activated
+        result = machine.install(release)
+    assert set(result["kept"]) == {*releases[:2], *releases[-3:]}
     assert "is not installed" in machine.do("switch", releases[2], "--known", code=9)["error"]
 
 
-def test_files_that_were_changed_by_hand_are_named(machine: WebMachine) -> None:
+def test_manually_changed_files_are_reported(machine: WebMachine) -> None:
     release = machine.make(index=PAGE, more=PAGE)
     machine.install(release)
     machine.do("switch", release, "--known")
@@ -141,7 +141,7 @@ def test_files_that_were_changed_by_hand_are_named(machine: WebMachine) -> None:
     assert machine.do("changes")["changes"] == ["index.php", "more.php", "shell.php"]
 
 
-def test_a_release_goes_from_one_machine_to_another(machine: WebMachine, tmp_path: Path) -> None:
+def test_a_release_can_be_copied_between_web_servers(machine: WebMachine, tmp_path: Path) -> None:
     release = machine.make(index=PAGE)
     machine.install(release)
     environment = {**os.environ, "THEMS_SHOP": str(machine.shop)}
@@ -160,14 +160,14 @@ def test_versions_are_ordered_as_by_php_itself() -> None:
     words = [*(f"1.0{end}" for end in ends), "1", "7.1-RC2-61000", "2026.05.01", "10.2.1-beta.1"]
     code = "echo json_encode(array_map(fn($p) => version_compare(...$p), json_decode($argv[1])));"
     pairs = [(left, right) for left in words for right in words]
-    told = subprocess.run(["php", "-r", code, "--", json.dumps(pairs)], capture_output=True, check=True).stdout
+    out = subprocess.run(["php", "-r", code, "--", json.dumps(pairs)], capture_output=True, check=True).stdout
     mine = [(sort_key(left) > sort_key(right)) - (sort_key(left) < sort_key(right)) for left, right in pairs]
-    wrong = [(*pair, php, ours) for pair, php, ours in zip(pairs, json.loads(told), mine, strict=True) if php != ours]
+    wrong = [(*pair, php, ours) for pair, php, ours in zip(pairs, json.loads(out), mine, strict=True) if php != ours]
     assert not wrong, wrong[:9]
 
 
 class Apache(BaseHTTPRequestHandler):
-    """Serves the release that is being tried, as far as a test needs it."""
+    """A fake Apache that serves the release under test."""
 
     def do_GET(self) -> None:
         self.send_response(500 if self.path == "/cart/" else 200)
@@ -178,18 +178,18 @@ class Apache(BaseHTTPRequestHandler):
         pass
 
 
-def test_a_release_must_show_the_pages_that_the_list_names(machine: WebMachine, tmp_path: Path) -> None:
+def test_a_release_must_serve_the_smoke_test_pages(machine: WebMachine, tmp_path: Path) -> None:
     (tmp_path / "site.json").write_text('{"address": "https://shop.example.com"}')
     with HTTPServer(("127.0.0.1", 0), Apache) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         place = {"THEMS_SITE": str(tmp_path / "site.json"), "THEMS_NEXT": f"127.0.0.1:{server.server_port}"}
-        for pages, said in (
+        for pages, error in (
             (["/"], ""), (["/", "/cart/"], "page /cart/ returns 500"), (["/half/"], "page /half/ is truncated"),
         ):  # fmt: skip
             files = {"index.php": PAGE, ".release.json": json.dumps({"pages": pages}).encode()}
             release = machine.archives.build(files.items())
             machine.install(release)
-            told = machine.do("switch", release, code=11 if said else 0, **place)
-            assert said in told.get("error", "")
-            assert (machine.do("show")["current"] == release) == (not said)
+            result = machine.do("switch", release, code=11 if error else 0, **place)
+            assert error in result.get("error", "")
+            assert (machine.do("show")["current"] == release) == (not error)
         server.shutdown()

@@ -106,7 +106,7 @@ def test_a_full_crash_is_recovered_by_name_and_without_losing_an_order(tier: Cra
     assert {(r["reference"], r["subject"]) for r in dark} >= {("recovery-unreadable", name) for name in names}, dark
     tier.switch_on(*names[:2])
     left = {r["subject"] for r in tier.refusals("--bootstrap", names[0], "--yes")["refusals"]}
-    assert names[2] in left, "a machine that is switched off was not named"
+    assert names[2] in left, "a VM that is switched off was not named"
     tier.switch_on(names[2])
     newest = tier.newest()
     wrong = next(name for name in names if name != newest)

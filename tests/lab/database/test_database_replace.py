@@ -28,7 +28,7 @@ def test_the_writer_is_replaced_after_a_switchover(shop: DatabaseShop) -> None:
     step = next(step for step in run.report["steps"] if step["key"] == "drain shop-db-1")
     began, ended = (datetime.fromisoformat(step[key]).timestamp() for key in ("started_at", "ended_at"))
     early = [at for at in orders.refused_at if not began - 1 <= at <= ended + 1]
-    print(f"writer replaced: {orders.longest_gap_s:.2f} s without an acknowledged order; the report: {step['told']}")
+    print(f"writer replaced: {orders.longest_gap_s:.2f} s without an acknowledged order; the report: {step['message']}")
     assert "writes were interrupted for" in step["message"], "the report does not state the write interruption"
     assert not early, f"orders were refused outside the switchover: {orders.refused[:3]}"
     for vm in shop.tier("db"):

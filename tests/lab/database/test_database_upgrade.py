@@ -23,7 +23,7 @@ def archive(database_shop: DatabaseShop, tmp_path_factory: pytest.TempPathFactor
 
 
 def versions(shop: DatabaseShop, *tiers: str) -> dict[str, str]:
-    """Return the version of the package on each machine, by name and id."""
+    """Return the version of the package on each VM, by name and id."""
     query = f"dpkg-query -W -f '${{Version}}' {NAME}"
     return {f"{vm.name} {vm.vmid}": shop.ssh(vm, query).strip() for tier in tiers for vm in shop.tier(tier)}
 
@@ -47,7 +47,7 @@ def upgraded(shop: DatabaseShop, *tiers: str) -> Run:
     return run
 
 
-def test_every_machine_of_every_tier_gets_new_packages(shop: DatabaseShop, archive: AptRepository) -> None:
+def test_every_vm_of_every_tier_gets_new_packages(shop: DatabaseShop, archive: AptRepository) -> None:
     members = versions(shop, "db")
     archive.publish(Package(NAME, "2"))
     run = upgraded(shop, *TIERS)

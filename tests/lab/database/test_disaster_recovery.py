@@ -135,7 +135,7 @@ def test_a_lost_site_fails_over_from_its_replica_and_fails_back(
 
 
 def add_picture(shop: DatabaseShop, name: str) -> str:
-    """Upload a picture as an editor does, and return its path."""
+    """Upload an image as an editor does, and return its path."""
     editor = Browser(shop)
     editor.log_in(shop)
     return urlsplit(str(upload(editor, name, picture()).json()["source_url"])).path

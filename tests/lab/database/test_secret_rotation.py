@@ -27,7 +27,7 @@ AUTHORITY = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 
 
 
 @pytest.fixture(scope="module")
-def house(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
+def full_shop(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
     """A shop that keeps its uploads in an object store, as `lab store` sets it up."""
     shop, text = database_shop, database_shop.layout.platform.read_text()
     try:
@@ -67,8 +67,8 @@ def half_way(run: Run) -> bool:
     return run.steps[-1][0] == "converge"
 
 
-def test_all_secrets_are_rotated_at_once_with_zero_downtime(house: DatabaseShop) -> None:
-    shop, before = house, started(house)
+def test_all_secrets_are_rotated_at_once_with_zero_downtime(full_shop: DatabaseShop) -> None:
+    shop, before = full_shop, started(full_shop)
     with busy(shop):
         with another_ssh_key(shop):
             for path in (*shop.layout.database_passwords, shop.layout.store_key):
@@ -101,8 +101,8 @@ def another_ssh_key(shop: DatabaseShop) -> Iterator[None]:
     old.unlink()
 
 
-def test_the_cluster_recovers_from_a_power_failure_during_a_password_rotation(house: DatabaseShop) -> None:
-    shop = house
+def test_the_cluster_recovers_from_a_power_failure_during_a_password_rotation(full_shop: DatabaseShop) -> None:
+    shop = full_shop
     for path in shop.layout.database_passwords:
         path.write_text(f"{secrets.token_urlsafe(24)}\n")
     shop.start("provision", "--yes", on_step=kill_when(half_way)).wait()
@@ -129,8 +129,8 @@ def cut_the_power(shop: DatabaseShop) -> None:
     eventually(lambda: store_is_whole(shop), "the store does not come back by itself", 120)
 
 
-def test_certificates_and_cas_are_renewed_before_they_expire(house: DatabaseShop) -> None:
-    shop, before = house, started(house)
+def test_certificates_and_cas_are_renewed_before_they_expire(full_shop: DatabaseShop) -> None:
+    shop, before = full_shop, started(full_shop)
     for vm in shop.tier("db"):
         give_short_certificate(shop, vm)
     assert min(certified_days(shop, "db")) < 31

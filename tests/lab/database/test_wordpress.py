@@ -67,7 +67,7 @@ def test_an_update_is_tested_on_staging_and_rolled_back_while_customers_order(sh
     (before,) = releases(shop)
     machines = {vm.name for vm in shop.vms()}
     with shopping(shop):
-        edit(shop, "1.1.0", "add_action('wp_head', 'nobody_wrote_this');")
+        edit(shop, "1.1.0", "add_action('wp_head', 'missing_function');")
         broken = shop.do("wordpress-update", "--yes", exit_code=6)
         assert "page / is truncated: TypeError: call_user_func_array()" in broken.said
         assert releases(shop) == {before}

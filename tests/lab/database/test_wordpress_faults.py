@@ -79,7 +79,7 @@ def test_two_updates_at_once_end_with_one_release(shop: DatabaseShop) -> None:
 def test_a_release_that_fails_only_in_production_is_rolled_back_automatically(shop: DatabaseShop) -> None:
     before = releases(shop)
     on_trial = "!is_readable('/etc/thems-site/settings.json')"
-    edit(shop, "2.4.0", f"if (isset($_GET['hat']) && !({on_trial})) nobody_wrote_this();")
+    edit(shop, "2.4.0", f"if (isset($_GET['hat']) && !({on_trial})) missing_function();")
     run, answers = shop.start(*UPDATE), list[int]()
     while run.let_run(0.5).process.poll() is None:
         answers.append(Browser(shop).visit("GET", "/?hat=1").status_code)

@@ -48,10 +48,10 @@ def test_the_version_that_breaks_the_shop_is_blocked_and_the_other_is_deployed(
     with shopping(shop):
         shop.do("wordpress-update", "--yes")
         before = releases(shop)
-        publish(tmp_path, "hats", "2.0", "<script>nobodyWroteThis()</script>")
+        publish(tmp_path, "hats", "2.0", "<script>missingFunction()</script>")
         publish(tmp_path, "bags", "2.0")
         run = shop.do("wordpress-update", "--yes", exit_code=6)
-        assert "nobodyWroteThis is not defined" in run.said
+        assert "missingFunction is not defined" in run.said
         assert "The cause is hats 2.0, which is now blocked" in run.said
         assert releases(shop) == before
         run = shop.do("wordpress-update", "--yes")

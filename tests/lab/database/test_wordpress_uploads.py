@@ -39,7 +39,7 @@ def look(shop: DatabaseShop, path: str) -> requests.Response:
     return Browser(shop).visit("GET", path)
 
 
-def test_a_picture_is_in_the_store_with_all_its_sizes(editor: Browser, database_shop: DatabaseShop) -> None:
+def test_an_image_is_in_the_store_with_all_its_sizes(editor: Browser, database_shop: DatabaseShop) -> None:
     media = upload(editor, "hat.png", picture()).json()
     paths = paths_of(media)
     assert {"thumbnail", "medium", "large", "full"} <= paths.keys()
@@ -110,7 +110,7 @@ def test_anonymous_visitors_get_cached_pages_while_all_web_servers_and_a_load_ba
         database_shop.fault(do="kill", vm=holder.vmid)
         eventually(
             lambda: "Evening dress" in look(database_shop, "/").text,
-            "the other balancer has no pages",
+            "the other load balancer has no pages",
             15,
         )
     finally:
@@ -119,4 +119,4 @@ def test_anonymous_visitors_get_cached_pages_while_all_web_servers_and_a_load_ba
         )
         for vm in machines:
             database_shop.ssh(vm, "sudo systemctl start thems.target")
-    eventually(lambda: editor.visit("GET", "/").status_code == 200, "the web machines are not back", 60)
+    eventually(lambda: editor.visit("GET", "/").status_code == 200, "the web servers are not back", 60)

@@ -6,7 +6,7 @@ use Thems\PayU\{Failure, Money};
 final class MoneyTest extends TestCase
 {
     /** @dataProvider amounts */
-    public function test_amounts_are_counted_as_payu_does($amount, string $currency, int $units, string $back): void
+    public function test_amounts_convert_to_payu_s_units($amount, string $currency, int $units, string $back): void
     {
         $this->assertSame($units, Money::units($amount, $currency));
         $this->assertSame($back, Money::amount($units, $currency));
@@ -29,7 +29,7 @@ final class MoneyTest extends TestCase
     }
 
     /** @dataProvider no_amounts */
-    public function test_what_a_currency_does_not_have_is_refused($amount, string $currency): void
+    public function test_invalid_amounts_and_currencies_are_rejected($amount, string $currency): void
     {
         $this->expectException(Failure::class);
         Money::units($amount, $currency);

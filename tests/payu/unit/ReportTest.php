@@ -20,11 +20,11 @@ final class ReportTest extends TestCase
         return (new Report($changed + self::ORDER))->follows($payment);
     }
 
-    public function test_only_the_whole_amount_of_the_same_payment_counts(): void
+    public function test_only_the_full_amount_of_the_same_payment_counts(): void
     {
         $payment = self::payment('PENDING');
         $this->assertSame(Report::PAID, self::follows([], $payment));
-        $this->assertSame(Report::PAID, self::follows([], self::payment('NEW', false, '')), 'PayU\'s answer was lost');
+        $this->assertSame(Report::PAID, self::follows([], self::payment('NEW', false, '')), 'PayU\'s response was lost');
         foreach ([['totalAmount' => '1998'], ['totalAmount' => '19.99'], ['totalAmount' => '-1999'], ['totalAmount' => ['1999']],
             ['totalAmount' => '1999e0'], ['currencyCode' => 'PLN']] as $changed) {
             $this->assertSame(Report::MISMATCH, self::follows($changed, $payment), json_encode($changed));
@@ -34,15 +34,15 @@ final class ReportTest extends TestCase
         }
     }
 
-    /** Whatever comes in whatever order, and however often: if money has arrived, that is the end of it. */
+    /** Once a payment is completed, no sequence of notifications changes it. */
     public function test_every_order_of_notifications_ends_the_same(): void
     {
-        $said = ['NEW', 'PENDING', 'WAITING_FOR_CONFIRMATION', 'COMPLETED', 'CANCELED', 'SOMETHING_NEW'];
+        $statuses = ['NEW', 'PENDING', 'WAITING_FOR_CONFIRMATION', 'COMPLETED', 'CANCELED', 'SOMETHING_NEW'];
         foreach (range(0, 499) as $seed) {
             mt_srand($seed);
             [$status, $settled, $paid] = ['NEW', false, 0];
             foreach (range(1, 12) as $_) {
-                $word = $said[mt_rand(0, 5)];
+                $word = $statuses[mt_rand(0, 5)];
                 $follows = self::follows(['status' => $word], self::payment($status, $settled));
                 $paid += (int) ($follows === Report::PAID);
                 if ($follows !== Report::KNOWN) {

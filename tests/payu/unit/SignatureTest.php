@@ -41,7 +41,7 @@ final class SignatureTest extends TestCase
     }
 
     /**
-     * PayU's own library judges the same. It is not ours to ship: OPENPAYU=PATH names an unpacked openpayu_php.
+     * Compare with PayU's own library, which is not bundled. Set OPENPAYU=PATH to an unpacked openpayu_php.
      *
      * @dataProvider algorithms
      */

@@ -6,7 +6,7 @@ final class TranslationsTest extends TestCase
 {
     private const PLUGIN = __DIR__ . '/../../../resources/wordpress/plugins/thems-payu';
 
-    /** Return all texts of the plugin that are translated. */
+    /** Return all translatable strings of the plugin. */
     private static function texts(): array
     {
         $found = [];
@@ -19,7 +19,7 @@ final class TranslationsTest extends TestCase
     }
 
     /** @dataProvider languages */
-    public function test_every_text_is_translated_with_the_same_marks(string $file): void
+    public function test_every_text_is_translated_with_the_same_placeholders(string $file): void
     {
         $messages = (require $file)['messages'];
         $this->assertGreaterThan(50, count(self::texts()));

@@ -1,5 +1,5 @@
 <?php
-// The plugin's pure classes need nothing of WordPress.
+// The plugin's pure classes do not depend on WordPress.
 
 define('ABSPATH', __DIR__);
 foreach (['failure', 'money', 'signature', 'payment', 'report', 'refund'] as $name) {

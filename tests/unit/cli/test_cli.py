@@ -19,12 +19,13 @@ from typing import Any
 
 import pytest
 import typer
+from rich.console import Group
 
 from tests.support import sample_outcomes
 from tests.support.model_world import ModelWorld
 from tests.support.platform_files import without_database
 from thems_jobs import __version__, cli, resources
-from thems_jobs.cli import execute
+from thems_jobs.cli import errors, execute
 from thems_jobs.clock import SystemClock
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core import renamed
@@ -36,6 +37,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import UsageError
 from thems_jobs.jobs import provision, scale
 from thems_jobs.lab.cli import app as lab_app
+from thems_jobs.output.terminal import render_command
 from thems_jobs.run.host import enter_network, identify_user
 from thems_jobs.run.invocation import Invocation
 from thems_jobs.tempdir import PREFIX
@@ -456,6 +458,61 @@ def test_explain_prints_a_runbook_or_the_index_or_close_matches(run: Run) -> Non
     assert run("explain", "../index")[0] == 2
 
 
+def test_explain_accepts_old_references_upper_case_and_file_names(run: Run) -> None:
+    runbooks = resources.find_runbooks_dir()
+    assert run("explain", "NO-QUORUM.md") == run("explain", "no-quorum")
+    for old, new in renamed.REFERENCES.items():
+        assert not (runbooks / f"{old}.md").exists()
+        assert (runbooks / f"{new}.md").exists()
+    warning = "Warning: `wrong-file` is deprecated; use `config-invalid`.\n"
+    assert run("explain", "wrong-file") == (0, (runbooks / "config-invalid.md").read_text(), warning)
+
+
+def test_a_long_command_is_not_cropped(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    command = "thems-jobs provision" + " --replace shop-web-1" * 5
+    errors.create_console(sys.stdout).print(Group(render_command(command)))
+    assert command in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("command", "example"),
+    [
+        ("lab store", "lab store && thems-jobs template build store && thems-jobs provision"),
+        ("lab fault agent-silent", "lab fault agent-silent shop-web-1"),
+        ("jobs-sync plan", "jobs-sync plan --jenkins-url https://jenkins.example.com/"),
+    ],
+)
+def test_examples_are_not_wrapped(run: Run, monkeypatch: pytest.MonkeyPatch, command: str, example: str) -> None:
+    monkeypatch.setenv("COLUMNS", "60")
+    assert f"\n\n  Example: thems-jobs {example}\n" in run(*command.split(), "--help")[1]
+
+
+def test_help_builds_templates_before_it_provisions(run: Run) -> None:
+    assert "thems-jobs template build\n    thems-jobs provision\n" in run("--help")[1]
+
+
+def test_alert_accepts_test_and_shows_no_default(run: Run) -> None:
+    code, out, _ = run("alert", "--test", "--help")
+    assert (code, "--test" in out, "default: True" in out) == (0, True, False)
+
+
+def test_validate_with_a_file_argument_points_to_the_option(run: Run) -> None:
+    code, _, err = run("validate", "ok.yaml")
+    assert code == 2
+    assert "pass it with --platform." in err
+
+
+def test_validate_finds_a_missing_component_directory(run: Run, platform_file: Path, tmp_path: Path) -> None:
+    manifest = tmp_path / "site.yaml"
+    manifest.write_text("{title: Hats, theme: felt, themes: {felt: {folder: felt}}}")
+    code, _, err = run("validate", "--platform", platform_file, "--manifest", manifest)
+    assert code == 2
+    assert "themes.felt.folder: found 'felt', expected a directory" in err
+    (tmp_path / "felt").mkdir()
+    assert run("validate", "--platform", platform_file, "--manifest", manifest)[0] == 0
+
+
 def test_errors_and_refusals_point_to_their_runbook(run: Run, platform_file: Path, tmp_path: Path) -> None:
     assert "thems-jobs explain unreachable" in run("status", "--platform", platform_file)[2]
     out = run("provision", "-y", "--platform", platform_file, "--report-dir", tmp_path)[1]
@@ -548,7 +605,7 @@ def test_plan_approval_and_the_run_agree(platform: Platform, capsys: pytest.Capt
     assert shown.exit is ExitCode.CHANGES
     assert shown.next == f"thems-jobs provision --expect-plan {shown.plan.digest}"
     out = capsys.readouterr().out
-    for text in ("shop-balancer-1", "shop-web-2", "create", "✓ the template exists", shown.plan.digest, "assumed"):
+    for text in ("shop-balancer-1", "shop-web-2", "create", "✓ the template exists", shown.plan.digest, "estimated"):
         assert text in out
     assert out.strip().splitlines()[-1].startswith(f"Plan {shown.plan.digest}")
 
@@ -756,7 +813,7 @@ import fcntl, sys, termios
 fcntl.ioctl(0, termios.TIOCSCTTY, 0)  # Ctrl-C comes from here
 from pathlib import Path
 from tests.support.model_world import ModelWorld
-from thems_jobs.cli import execute
+from thems_jobs.cli import errors, execute
 from thems_jobs.clock import SystemClock
 from thems_jobs.jobs import provision
 from thems_jobs.config.platform_file import read_platform

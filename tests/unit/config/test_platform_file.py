@@ -73,6 +73,7 @@ def test_paths_are_relative_to_the_file_and_bound_secrets_win(tmp_path: Path) ->
             changed("cores: 1", "cores: 1\n    cpu: host,hidden=1"),
             r"balancer\.cpu: found 'host,hidden=1', expected a CPU type",
         ),
+        (changed("    php_workers: 4\n", ""), r"tiers\.web\.php_workers: found 0, expected at least 1"),
         (changed("role: web", "role: db"), r"tiers\.web\.role: found 'db', expected one of web, balancer"),
         (changed("nodes: [pve1, pve2]", "nodes: [pve1, 2]"), r"proxmox\.nodes\[1\]: found 2, expected text"),
         (changed("https://", "http://"), r"proxmox\.endpoints\[0\]: found 'http:.*expected an https:// URL"),

@@ -238,14 +238,12 @@ def test_ending_a_missing_claim_is_reported_and_can_be_repeated() -> None:
     record = by("anna", Record(), tiers={"web": 6}, until=AT + HOUR, event="gala")
     plan = planned(Parameters(end="gaaala", by="anna"), record, web=6)
     assert (plan.steps, plan.refusals, plan.warnings) == ((), (), ())
-    assert plan.finding == (
-        "Nothing to do: there is no claim gaaala: it has ended, or has another name (there are gala)."
-    )
+    assert plan.finding == "Nothing to do: no claim is named gaaala. Active claims: gala."
     ended = by("anna", record, end="gala")
     assert ended.claims == ()
     rest = planned(Parameters(end="gala", by="anna"), ended, web=6)
     assert [change.kind for change in rest.changes] == ["remove"] * 4
-    assert "there is no claim gala" in printed(rest)
+    assert "no claim is named gala. Active claims: none" in printed(rest)
 
 
 def test_a_missing_vm_to_replace_is_reported() -> None:

@@ -1,5 +1,6 @@
 """Files that tools leave in a checkout change no digest, so a terminal and a Jenkins agent agree."""
 
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -9,6 +10,7 @@ import pytest
 from thems_jobs import resources
 from thems_jobs.clients.job_builder import read_definitions
 from thems_jobs.clients.releases import read_folder
+from thems_jobs.errors import UsageError
 from thems_jobs.ops.ansible_vars import compute_role_digest
 
 STRAY = (
@@ -32,6 +34,36 @@ def test_stray_files_do_not_change_a_role_digest(tmp_path: Path, where: str) -> 
     assert compute_role_digest("web", {}, ansible) == compute_role_digest("web", {})
     (ansible / "roles/web/files/new.conf").write_text("shipped")
     assert compute_role_digest("web", {}, ansible) != compute_role_digest("web", {})
+
+
+def create_checkout(directory: Path) -> Path:
+    """Create a git checkout that tracks a copy of the Ansible files; return their directory."""
+    ansible = shutil.copytree(resources.find_resource("ansible"), directory / "ansible")
+    subprocess.run(["sh", "-ec", "git init -q; git add ansible"], cwd=directory, check=True)
+    return ansible
+
+
+def test_in_a_checkout_only_tracked_files_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ansible = create_checkout(tmp_path)
+    installed = shutil.copytree(ansible, tmp_path / ".venv" / "ansible")
+    for name in ("my-debug.yml", "roles/web/notes.txt", "roles/web/files/nohup.out", "roles/web/tasks/main.yml.save"):
+        (ansible / name).write_text("invalid: [")
+    if os.geteuid() == 0:  # git distrusts a checkout of another user
+        os.chown(tmp_path, 65534, 65534)
+    monkeypatch.setenv("GIT_INDEX_FILE", str(tmp_path / "other-index"))
+    clean = compute_role_digest("web", {}, installed)
+    assert compute_role_digest("web", {}, ansible) == clean
+    (installed / "roles/web/files/new.conf").write_text("shipped")
+    assert compute_role_digest("web", {}, installed) != clean, "git tracks nothing there, so every file counts"
+    (ansible / "roles/web/files/thems-uploads").unlink()
+    assert compute_role_digest("web", {}, ansible) != clean
+
+
+def test_an_invalid_tracked_file_is_an_error_that_names_it(tmp_path: Path) -> None:
+    ansible = create_checkout(tmp_path)
+    (ansible / "roles/web/tasks/converge.yml").write_text("invalid: [")
+    with pytest.raises(UsageError, match=r"roles/web/tasks/converge\.yml: it is not valid YAML: .* line \d"):
+        compute_role_digest("web", {}, ansible)
 
 
 def test_stray_files_are_not_part_of_a_release(tmp_path: Path) -> None:

@@ -35,7 +35,7 @@ def test_it_says_what_fails_over() -> None:
         "shop-db-1": "gets all writes; another member takes over within seconds",
         "shop-lb-1": "holds the VIP 10.77.0.10, which fails over within seconds",
         "shop-proxy-1": "holds the VIP 10.77.0.20, which fails over within seconds",
-        "shop-web-1": "1 other serves",
+        "shop-web-1": "1 other VM remains",
     }
     assert "  thems-jobs provision --replace shop-web-1 --exclude-node pve1" in lines
     assert lines[-1] == "The platform is healthy, but do not reboot pve1 yet."

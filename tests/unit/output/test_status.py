@@ -6,7 +6,7 @@ from rich.console import Console
 from tests.support.fact_builders import seeing
 from tests.support.sample_database_tier import BARE, DOWN, PLATFORM, five, saved
 from thems_jobs.core.facts import BackendList, Unknown
-from thems_jobs.core.plan import Plan
+from thems_jobs.core.plan import Plan, Refusal
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.record import Record, ReleaseState
 from thems_jobs.core.replication import SyncMarker
@@ -131,3 +131,10 @@ def test_the_top_rate_limited_clients_are_listed() -> None:
     assert "192.0.2.3, 3 requests and 2 more" in text
     assert "Rate-limited since yesterday (search): 2001:db8::, 4,000 requests" in text
     assert "Sent to the waiting room since yesterday: 2,500 requests" in text
+
+
+def test_the_summary_names_the_closed_gates() -> None:
+    refusals = tuple(Refusal(name, "shop", "1", "2", "") for name in ("no-quorum", "unreachable", "unreachable"))
+    console = Console(width=200, record=True)
+    console.print(render_status(PLATFORM, five(), Plan(refusals=refusals), {}))
+    assert "3 gates are closed: no-quorum, unreachable." in console.export_text()

@@ -42,16 +42,16 @@ def test_a_plan_says_what_where_why_how_long_and_its_digest() -> None:
     text = printed(terminal.render_plan(outcome.plan, outcome.measured))
     for change in outcome.plan.changes:
         row = next(line for line in text.splitlines() if line.startswith(change.machine))
-        for part in (change.kind, change.node, change.why, "1 min 01 s assumed"):
+        for part in (change.kind, change.node, change.why, "1 min 01 s estimated"):
             assert part in row
     assert "gala: web=6 until 2026-12-01 22:00 UTC" in text
-    assert text.strip().splitlines()[-1] == f"43 steps, 1 min 16 s in all, partly assumed. Plan {outcome.plan.digest}"
+    assert text.strip().splitlines()[-1] == f"43 steps, 1 min 16 s in all, partly estimated. Plan {outcome.plan.digest}"
 
 
-def test_what_was_measured_is_not_called_assumed() -> None:
+def test_what_was_measured_is_not_called_estimated() -> None:
     plan = sample_outcomes.scale_plan()
     measured = {step.action: 2.0 for step in plan.steps}
-    assert "assumed" not in printed(terminal.render_plan(plan, measured))
+    assert "estimated" not in printed(terminal.render_plan(plan, measured))
 
 
 def test_every_gate_has_a_tick_or_a_cross_and_every_refusal_its_remedy() -> None:

@@ -110,6 +110,47 @@ def test_only_a_test_with_a_reason_is_retried(project: Path, marker: str, code: 
     assert output in done.stdout + done.stderr
 
 
+WITHOUT_PRIVILEGES = """
+import pytest
+@pytest.fixture(autouse=True)
+def without_privileges(request):
+    from tests.conftest import POWERLESS
+    request.config.stash[POWERLESS] = True
+def test_no_privilege(): raise OSError("unshare: unshare failed: Operation not permitted")
+def test_no_program(): raise OSError("sh: 1: haproxy: not found")
+def test_denied_write(): raise PermissionError(13, "Permission denied", "/etc/token")
+def test_part_of_a_word(): raise ValueError("vip: wrong holder")
+def test_no_vm(): raise ValueError("shop-web-1: not found")
+def test_only_in_the_source(): raise ValueError  # mount: permission denied
+"""
+
+
+def test_only_a_missing_privilege_or_program_is_a_skip_and_never_in_a_unit_test(project: Path) -> None:
+    for folder in ("integration", "unit"):
+        (project / "tests" / folder).mkdir()
+        (project / "tests" / folder / "__init__.py").touch()
+        (project / "tests" / folder / "test_it.py").write_text(WITHOUT_PRIVILEGES)
+    output = run(*PYTEST, "-rf", cwd=project).stdout
+    assert "10 failed, 2 skipped" in output
+    assert "FAILED tests/integration/test_it.py::test_no_pr" not in output
+
+
+@pytest.mark.parametrize("may_mount", [True, False], ids=["mount namespace", "Landlock"])
+def test_an_output_option_does_not_open_its_parent_directory(project: Path, may_mount: bool) -> None:
+    if os.geteuid() != 0 or run("unshare", "--mount", "true").returncode != 0:
+        pytest.skip("needs the right to mount")
+    test = "def test_it(tmp_path):\n    (tmp_path / 'allowed').touch()\n    open('/mnt/token', 'w')\n"
+    (project / "tests" / "test_it.py").write_text(test)
+    host = 'mount -t tmpfs host /mnt && echo secret >/mnt/token && "$@" >&2; cat /mnt/token /mnt/*.xml; ls -R /mnt/tmp'
+    drop = [] if may_mount else ["setpriv", "--bounding-set=-sys_admin", "--inh-caps=-sys_admin"]
+    command = [*drop, *PYTEST, "--junitxml=/mnt/report.xml", "--basetemp=/mnt/tmp"]
+    done = run("unshare", "--mount", "sh", "-c", host, "sh", *command, cwd=project)
+    if not may_mount and sandbox.UNENFORCED in done.stderr:
+        pytest.skip("this kernel has no Landlock")
+    assert done.stdout.startswith("secret\n<?xml"), done.stderr
+    assert "\nallowed\n" in done.stdout, done.stderr
+
+
 def test_make_retries_nothing() -> None:
     recipes = (CHECKOUT / "Makefile").read_text()
     assert not [option for option in ("--last-failed", "--lf", "--reruns") if option in recipes]

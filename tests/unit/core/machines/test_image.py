@@ -249,7 +249,7 @@ def test_a_changed_image_in_the_platform_file_triggers_a_new_template(platform: 
         return nothing(templates={"web": tuple(replace(t, source=source) for t in standing("pve1", "pve2")["web"])})
 
     assert plan_build(platform, "web", AT - 1, of("local:import/debian.qcow2")).steps == ()
-    assert plan_build(platform, "web", AT - 1, of("")).steps == ()  # built by an older version
+    assert plan_build(platform, "web", AT - 1, of("")).steps == ()  # its source is unknown
     assert Action.CREATE in {s.action for s in plan_build(platform, "web", AT - 1, of("local:import/old.qcow2")).steps}
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from thems_jobs.core.facts import Unknown
-from thems_jobs.core.machines.packages import Packages, TemplatePackages, Update, diff_packages, find_security_updates
+from thems_jobs.core.machines.packages import Packages, Update, find_security_updates
 
 NOW = 1_800_000_000.0
 HAS = Packages("trixie", {"apache2": "2.4.65", "openssl": "3.5.1"})
@@ -22,11 +22,6 @@ def test_the_digest_covers_packages_and_versions(other: Packages, same: bool) ->
     assert (other.digest == HAS.digest) is same
 
 
-def test_packages_that_only_the_vm_has_are_not_a_difference() -> None:
-    template = TemplatePackages("trixie", {"apache2": "2.4.66", "libnew": "1"}, "")
-    assert diff_packages(template, HAS) == {"apache2": ("2.4.66", "2.4.65"), "libnew": ("1", "")}
-
-
 def machine(since: float = 0, security: bool = True, refreshed_at: float = NOW - 3600) -> Packages:
     pending = {"openssl": Update("3.5.1", "3.5.2", security, since)} if since else {}
     return Packages("trixie", {}, pending=pending, refreshed_at=refreshed_at)
@@ -39,5 +34,6 @@ def test_a_security_update_is_pending_since_the_first_vm_saw_it() -> None:
 
 def test_stale_package_lists_give_an_unknown_result() -> None:
     old = machine(100, refreshed_at=NOW - 3 * 86400)
-    assert isinstance(find_security_updates([old, Unknown("it does not respond")], NOW), Unknown)
+    stale = Unknown("no VM has refreshed its APT index in the last two days")
+    assert find_security_updates([old, Unknown("it does not respond")], NOW) == stale
     assert find_security_updates([old, machine()], NOW) == {}

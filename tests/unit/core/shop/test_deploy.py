@@ -68,7 +68,7 @@ def test_an_unreachable_web_server_keeps_its_release_and_is_named() -> None:
 def test_a_deployment_without_a_reachable_web_server_is_refused() -> None:
     silent = Unknown("timed out")
     plan = deploy.plan(PLATFORM, with_releases(2, web_1=silent, web_2=silent), NEW, "new")
-    assert [refusal.reference for refusal in plan.refusals] == ["no-web-machine"]
+    assert [refusal.reference for refusal in plan.refusals] == ["no-web-server"]
     assert "timed out" in plan.refusals[0].measured
 
 

@@ -69,9 +69,21 @@ def test_a_lock_file_has_a_line_per_component_and_survives_a_round_trip() -> Non
     assert [line.split(":")[0].strip('"') for line in text.splitlines()[1:-1]] == [*sorted(OLD.parts), "release"]
 
 
-@pytest.mark.parametrize("text", ["[]", "{}", '{"release": "", "wordpress": {"colour": "red"}}', "half a li"])
-def test_an_invalid_lock_file_is_rejected(text: str) -> None:
-    with pytest.raises(ValueError, match=r"."):
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("[]", "the top level must be a JSON object"),
+        ("{}", "the top level lacks the key 'release'"),
+        ('{"release": "", "before": []}', "before must be a JSON object"),
+        ('{"release": "", "wordpress": "6.9"}', "wordpress must be a JSON object"),
+        ('{"release": "", "wordpress": {"colour": "red"}}', "wordpress lacks the key 'version'"),
+        ('{"release": "", "a": {"version": "", "source": "", "sha256": "", "b": 1}}', "a has the unknown key 'b'"),
+        ('{"release": "", "a": {"version": "", "source": "", "sha256": "", "plugins": 1}}', "a.plugins must be a"),
+        ("half a li", "Expecting value: line 1"),
+    ],
+)
+def test_an_invalid_lock_file_is_rejected(text: str, reason: str) -> None:
+    with pytest.raises(ValueError, match=f"not a valid lock file: {reason}"):
         lockfile.read(text)
 
 

@@ -1,4 +1,4 @@
-/** A step with a body, as Jenkins runs one: entered, left however the body ends, and saved at any step within. */
+/** Run a step with a body as Jenkins does: enter it, allow serialization at any inner step, and always leave it. */
 Object call(String name, Object argument, Closure body) {
     enter(name, argument)
     try {

@@ -1,4 +1,4 @@
-/** The branches of `parallel`, one after the other. */
+/** Run the branches of `parallel` sequentially. */
 void call(List bodies) {
     for (int index = 0; index < bodies.size(); index++) {
         Closure body = bodies[index]

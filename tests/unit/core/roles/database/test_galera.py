@@ -25,13 +25,7 @@ from tests.support.sample_clusters import (
 )
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Backend, Cluster
-from thems_jobs.core.roles.database.galera import (
-    CONDITIONS,
-    PlannedOperation,
-    check_operation,
-    collect_refusals,
-    evaluate_conditions,
-)
+from thems_jobs.core.roles.database.galera import CONDITIONS, PlannedOperation, collect_refusals, evaluate_conditions
 from thems_jobs.core.roles.database.rejoin import predict_rejoin
 from thems_jobs.core.schema.database import DatabaseCluster
 
@@ -44,7 +38,7 @@ OTHER = "0b1dfeed-c9e1-11f0-8000-0242ac110003"
 def references(
     cluster: Cluster, asked: PlannedOperation = NONE, allow: Any = frozenset(), of: DatabaseCluster = SETTINGS
 ) -> list[str]:
-    return sorted({refusal.reference for refusal in check_operation(of, cluster, asked, allow)})
+    return sorted({refusal.reference for refusal in collect_refusals(evaluate_conditions(of, cluster, asked, allow))})
 
 
 def member(**changes: Any) -> Breaking:
@@ -139,7 +133,7 @@ BROKEN: list[tuple[str, str, Breaking]] = [
 
 def test_a_healthy_cluster_passes_all_conditions() -> None:
     for count in (3, 5, 9):
-        assert check_operation(SETTINGS, make_cluster(count), NONE) == ()
+        assert references(make_cluster(count)) == []
 
 
 @pytest.mark.parametrize(("reference", "breaking"), [row[1:] for row in BROKEN], ids=[row[0] for row in BROKEN])
@@ -168,10 +162,9 @@ def test_a_refusal_is_reported_whatever_else_is_wrong(rows: list[tuple[str, str,
         assert last in found or (last == "vip-holder" and "proxy-unreachable" in found)
 
 
-def test_the_refusals_match_the_table_of_checks() -> None:
+def test_every_check_has_its_values_and_every_failure_a_remedy() -> None:
     for _, _, breaking in BROKEN:
         checks = evaluate_conditions(SETTINGS, breaking(make_cluster()), NONE)
-        assert collect_refusals(checks) == check_operation(SETTINGS, breaking(make_cluster()), NONE)
         assert all(check.measured and check.required for check in checks)
         assert all(check.remedy for check in checks if check.ok is False)
 

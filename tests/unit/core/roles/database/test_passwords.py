@@ -109,7 +109,7 @@ def test_due_mtls_certificates_are_renewed_on_schedule_but_not_before_an_event()
     assert not plan_tiers(PLATFORM, ignore_config_drift(facts), compute_targets(PLATFORM, facts)).steps
     later = certificate.plan(PLATFORM, replace(facts, configurations=dict.fromkeys(PLATFORM.tiers, "another")))
     assert not later.steps
-    assert "wait for thems-jobs provision" in later.warnings[0]
+    assert "needs thems-jobs provision" in later.warnings[0]
 
 
 def test_every_run_warns_in_time_that_a_ca_expires() -> None:

@@ -14,16 +14,16 @@ import java.util.Map;
 import thems.Controller.Failed;
 import thems.Controller.Interrupted;
 
-/** An agent with a real workspace and a real shell; what the command line would do there is said beforehand. */
+/** An agent with a real workspace and shell. The results of the command line are scripted in advance. */
 public final class Agent {
-    /** How a run of the command line ends; a code below zero means that the process was lost. */
+    /** The result of one command-line run; a negative exit code means that the process was lost. */
     public record Run(int code, String plan, String message, RuntimeException thrown) {
         public static Run ends(int code, String message) {
             return new Run(code, "shop-web-3: make on pve1, to reach the target\n43 steps, 30 s in all. Plan d94eb31acc77\n",
                     message, null);
         }
 
-        /** True if there is a plan that nobody has said yes to, also in the place of one that is no longer true. */
+        /** True if a plan awaits approval, including one that replaces an outdated plan. */
         boolean asks() {
             return code == 3 || message.contains("no longer the one that was approved");
         }
@@ -47,7 +47,7 @@ public final class Agent {
     public final Map<String, String> environment = new LinkedHashMap<>();
     public final List<String> archived = new ArrayList<>();
     public final StringBuilder log = new StringBuilder();
-    public RuntimeException answer; // what an approval ends with instead of a yes
+    public RuntimeException answer; // thrown by the approval step instead of approving
     public Runnable onInput = () -> {};
     public Runnable onSleep = () -> {};
     public boolean mailFails;
@@ -133,7 +133,7 @@ public final class Agent {
 
     private Integer shell(Controller controller, Step step, Path here) throws IOException {
         if (step.get("script") == null) {
-            return null; // a plain `sh 'make ...'`, which is not ours to try
+            return null; // a plain `sh 'make ...'`, which these tests do not run
         }
         ProcessBuilder shell = new ProcessBuilder("sh", "-xe", "-c", step.text("script")).directory(here.toFile());
         shell.redirectErrorStream(true);

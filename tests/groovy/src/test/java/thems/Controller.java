@@ -30,11 +30,11 @@ import org.codehaus.groovy.control.customizers.ImportCustomizer;
 import org.codehaus.groovy.runtime.InvokerHelper;
 
 /**
- * Runs one build of a pipeline as a Jenkins controller does: transformed to continuations, every call through the
- * sandbox, and at every step written to bytes and read again, as if the controller were restarted there.
+ * Runs one pipeline build as a Jenkins controller does: CPS-transformed, with every call passing the sandbox, and
+ * serialized and deserialized at every step, as if the controller restarted there.
  */
 public final class Controller {
-    /** How a build that somebody aborted ends; Jenkins' own is called FlowInterruptedException. */
+    /** Ends an aborted build, like Jenkins' FlowInterruptedException. */
     public static final class Interrupted extends RuntimeException {
         private static final long serialVersionUID = 1;
 
@@ -43,7 +43,7 @@ public final class Controller {
         }
     }
 
-    /** What a step throws that cannot do its work, and the step `error`. */
+    /** Thrown by a step that fails, and by the step `error`. */
     public static final class Failed extends RuntimeException {
         private static final long serialVersionUID = 1;
 
@@ -52,7 +52,7 @@ public final class Controller {
         }
     }
 
-    /** The build in hand, as scripts see it. */
+    /** The current build, as scripts see it. */
     public static final class CurrentBuild {
         public List<Map<String, String>> getBuildCauses() {
             return running().causes;
@@ -75,7 +75,7 @@ public final class Controller {
         }
     }
 
-    /** Marks what it transforms as a folder's library is marked: nobody has looked at it. */
+    /** Marks the transformed code as untrusted, like a folder-level library. */
     private static final class UntrustedTransformer extends CpsTransformer {
         @Override
         @SuppressWarnings("rawtypes")
@@ -99,7 +99,7 @@ public final class Controller {
     public String result = "SUCCESS";
     public String description = "";
     public int restarts;
-    public boolean lastBranchFirst; // of `parallel`, whose branches are run one after the other here
+    public boolean lastBranchFirst; // of `parallel`, whose branches run sequentially here
     public Throwable ending;
 
     private final Agent agent;
@@ -132,7 +132,7 @@ public final class Controller {
         return running;
     }
 
-    /** Given a pipeline's text, run it to its end. */
+    /** Run a pipeline script to its end. */
     public void build(String pipeline) throws IOException, ClassNotFoundException {
         running = this;
         Continuable program = new Continuable(parse(pipeline), Envs.empty(new Sandbox()));
@@ -153,17 +153,17 @@ public final class Controller {
         }
     }
 
-    /** Return the calls of a step, in their order. */
+    /** Return the calls of a step, in order. */
     public List<Step> all(String name) {
         return steps.stream().filter(step -> step.name().equals(name)).toList();
     }
 
-    /** Return whether the body of such a step is being run. */
+    /** Return whether the body of this step is running. */
     public boolean within(String name) {
         return open.stream().anyMatch(step -> step.name().equals(name));
     }
 
-    /** Return the arguments of all steps of this name whose bodies are being run, the outermost first. */
+    /** Return the arguments of all steps of this name whose bodies are running, outermost first. */
     public List<Step> opened(String name) {
         List<Step> found = new ArrayList<>();
         open.descendingIterator().forEachRemaining(step -> {

@@ -14,7 +14,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/** What the other tests rely on: a pipeline that Jenkins would not run is not run here either. */
+/** Checks what the other tests rely on: a pipeline that Jenkins would reject is rejected here too. */
 class ControllerTest {
     private Controller controller;
 

@@ -1,6 +1,6 @@
 package thems;
 
-/** Stands for the annotation by which a Jenkinsfile names a library. */
+/** A fake of the annotation with which a Jenkinsfile loads a library. */
 public @interface Library {
     String[] value();
 }

@@ -2,7 +2,7 @@ package thems;
 
 import com.cloudbees.groovy.cps.SerializableScript;
 
-/** What every script of a pipeline is: what it does not define itself is asked of the controller. */
+/** The base class of pipeline scripts: it delegates undefined names to the controller. */
 public abstract class PipelineScript extends SerializableScript {
     private static final long serialVersionUID = 1;
 

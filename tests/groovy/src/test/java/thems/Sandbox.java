@@ -12,8 +12,8 @@ import java.util.Map;
 import java.util.Set;
 
 /**
- * Every call that a pipeline makes passes here, as it passes Jenkins' sandbox. Allowed is the little that the steps use,
- * each looked up in script-security's list of approved signatures; whatever is new must be looked up there first.
+ * Intercepts every call of a pipeline, like Jenkins' sandbox. It allows only the calls that the steps use. Each was
+ * checked against script-security's list of approved signatures; check a new call there before adding it.
  */
 public final class Sandbox extends DefaultInvoker {
     private static final long serialVersionUID = 1;
@@ -25,7 +25,7 @@ public final class Sandbox extends DefaultInvoker {
             "Map.get", "Map.put", "Map.putAll", "Map.plus", "Map.collect",
             "List.collect", "List.join", "List.last", "List.getAt",
             "String.trim", "String.tokenize", "String.plus", "String.startsWith", "Integer.compareTo",
-            // What plugins approve of themselves: build variables and the build in hand.
+            // Signatures that the plugins approve themselves: build variables and the current build.
             "CurrentBuild.getBuildCauses", "CurrentBuild.startTimeInMillis", "CurrentBuild.result=",
             "CurrentBuild.description", "CurrentBuild.description=");
 

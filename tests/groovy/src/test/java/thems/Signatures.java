@@ -3,7 +3,7 @@ package thems;
 import java.util.Map;
 import java.util.Set;
 
-/** The steps that the plugins we ask for have, and the arguments by which we may call them. */
+/** The steps of the required plugins, and the arguments that each accepts. */
 final class Signatures {
     private static final Map<String, Set<String>> KNOWN = Map.ofEntries(
             Map.entry("archiveArtifacts", Set.of("artifacts", "allowEmptyArchive", "fingerprint")),
@@ -38,7 +38,7 @@ final class Signatures {
 
     private Signatures() {}
 
-    /** Throw unless Jenkins has this step, takes these arguments, and has an agent for it where it needs one. */
+    /** Throw unless the step exists, accepts these arguments, and has an agent if it needs one. */
     static void check(Step step) {
         if (!KNOWN.containsKey(step.name())) {
             throw new Controller.Failed("No such DSL method '" + step.name() + "'");

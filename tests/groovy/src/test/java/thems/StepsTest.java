@@ -20,7 +20,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import thems.Agent.Run;
 
-/** Every step, started by the Jenkinsfile of its job. */
+/** Tests each step through the Jenkinsfile of its job. */
 class StepsTest {
     @TempDir
     Path home;
@@ -190,7 +190,7 @@ class StepsTest {
         assertEquals(read, given.get("calendar"));
         assertEquals(true, given.get("yes"));
         assertEquals(List.of(), controller.all("input"));
-        assertEquals(List.of(), controller.all("lock"), "whoever comes first is decided by the platform's own lease");
+        assertEquals(List.of(), controller.all("lock"), "the run that comes first is decided by the platform's own lease");
         assertTrue(agent.environment.containsKey("THEMS_SHOP_DATABASE_PASSWORD_FILE"));
     }
 

@@ -20,7 +20,7 @@ import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import thems.Agent.Run;
 
-/** All that is Jenkins about a job. */
+/** Tests the Jenkins side of a job. */
 class ThemsJobTest {
     private static final String RUN = "themsJob(command: 'scale', parameters: [expire: true, yes: true],"
             + " credentials: [THEMS_PROXMOX_TOKEN_FILE: 'proxmox-token'])";
@@ -199,7 +199,7 @@ class ThemsJobTest {
         assertTrue(controller.description.endsWith("Done."), controller.description);
     }
 
-    /** Let the run say this, one line each time the build looks; return what the page showed just before. */
+    /** Make the run output one of these lines per poll; return what the build page showed just before each. */
     private List<String> waitFor(String... lines) {
         List<String> pages = new ArrayList<>();
         agent.onSleep = () -> {
