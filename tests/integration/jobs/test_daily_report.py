@@ -157,7 +157,7 @@ def test_hours_follow_local_time(
     object.__setattr__(platform, "time_zone", zone)
     columns = build_context(seen, {1: (yesterday, None)}, platform)["visitors"]
     assert [column.mark for column in columns if column.mark] == marks
-    assert columns[-1].said.startswith(f"23:00: {hours} visitors, 123 ")
+    assert columns[-1].tooltip.startswith(f"23:00: {hours} visitors, 123 ")
 
 
 def test_gaps_in_the_logs_are_reported(store: LogStore, platform: Platform) -> None:

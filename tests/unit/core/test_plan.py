@@ -292,6 +292,14 @@ def test_a_surplus_vm_that_needed_retries_is_not_rebuilt(attempts: str) -> None:
     assert [(change.kind, change.machine) for change in rest.changes] == [("remove", surplus.name)]
 
 
+def test_the_predicted_grace_period_starts_when_a_vm_begins_to_serve() -> None:
+    new = serving(PLATFORM, "lb", 3, phase=Phase.BUILDING)
+    facts = with_machine(sound_facts(PLATFORM), new)
+    stamp = predict.predict_plan(PLATFORM, facts, plan_tiers(PLATFORM, facts, {"lb": 3})).machines[new.name].stamp
+    assert stamp is not None
+    assert (stamp.phase, stamp.since) == (Phase.SERVING, AT)
+
+
 def test_a_rebuild_without_a_free_node_is_refused_at_once() -> None:
     platform = make_platform(placement="strict-spread")
     broken = serving(platform, "web", 3, phase=Phase.BUILDING, running=False, locked="destroyed", rebuilding=True)

@@ -122,7 +122,8 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
         case Action.SERVE | Action.UNDRAIN:
             stamp = machine.stamp or _stamp(machine, facts)
             image = machine.build or stamp.image
-            stamp = replace(stamp, phase=Phase.SERVING, converged=machine.converged, image=image, data="")
+            since = stamp.since if stamp.phase is Phase.SERVING else facts.at
+            stamp = replace(stamp, phase=Phase.SERVING, since=since, converged=machine.converged, image=image, data="")
             return machine.updated(stamp=stamp, renewed=False)
         case Action.DRAIN:
             stamp = machine.stamp or _stamp(machine, facts)

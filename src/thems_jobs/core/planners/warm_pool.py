@@ -114,7 +114,7 @@ def plan_warm_pool(platform: Platform, facts: Facts, events: Sequence[Event] = (
     for name, tier in platform.tiers.items():
         there = len(facts.list_machines(name)) - len(_unfinished(facts, usages[name], name))
         if wanted[name] > tier.baseline:
-            later.append(f"{name} has an event")
+            later.append(f"{name} is refilled after the active event")
         elif there < wanted[name]:
             later.append(f"{name} has too few serving VMs: thems-jobs provision {name}")
         elif counts[name] or facts.list_standby(name):

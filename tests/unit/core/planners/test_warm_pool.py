@@ -128,7 +128,7 @@ def test_a_standby_vm_counts_for_no_gate_and_its_disk_can_be_reclaimed() -> None
 def test_the_pool_is_not_refilled_during_an_event() -> None:
     gala = Claim("gala", {"web": 5}, AT + 3600, "anna")
     plan = plan_warm_pool(PLATFORM, replace(with_ready(0), record=Record(claims=(gala,))))
-    assert (plan.steps, plan.notes) == ((), ("web has an event",))
+    assert (plan.steps, plan.notes) == ((), ("web is refilled after the active event",))
 
 
 def test_missing_serving_vms_take_priority_over_the_pool() -> None:
