@@ -59,8 +59,10 @@ nav:
       - reference/database.md
       - reference/plugin-compatibility.md
       - reference/glossary.md
-  - faq.md
-  - Runbooks: runbooks/README.md
-  - decisions.md
-  - SECURITY.md
-  - CHANGELOG.md
+  - Troubleshooting:
+      - faq.md
+      - runbooks/README.md
+  - Project:
+      - decisions.md
+      - SECURITY.md
+      - CHANGELOG.md
