@@ -51,7 +51,7 @@ def member(joins: Member | None = None) -> Iterator[Member]:
         home = Path(folder)
         data, made = home / "data", Member(home, free_port())
         data.mkdir()
-        where = ["--no-defaults", f"--datadir={data}"]
+        where = ["--no-defaults", f"--datadir={data}", f"--tmpdir={home}"]
         if os.getuid() == 0:  # the rsync SST refuses to write as root
             where.append(f"--user={USER}")
             for each in (home, data):

@@ -163,14 +163,14 @@ def _front(running: ExitStack, shop: LoopbackShop, web: WebLab, more: dict[str, 
 
 @contextmanager
 def _database(folder: Path, port: int) -> Iterator[None]:
-    root = ["--user=root"] if os.geteuid() == 0 else []
+    where = [f"--datadir={folder}", f"--tmpdir={folder}", *(["--user=root"] if os.geteuid() == 0 else [])]
     subprocess.run(
-        ["mariadb-install-db", "--no-defaults", *INSTALL_OPTIONS, f"--datadir={folder}", *root],
+        ["mariadb-install-db", "--no-defaults", *INSTALL_OPTIONS, *where],
         check=True,
         stdout=subprocess.DEVNULL,
     )
     process = subprocess.Popen(
-        ["mariadbd", "--no-defaults", *root, f"--datadir={folder}", f"--socket={folder}/socket", f"--port={port}",
+        ["mariadbd", "--no-defaults", *where, f"--socket={folder}/socket", f"--port={port}",
          f"--pid-file={folder}/pid", "--bind-address=127.0.0.1", "--innodb-flush-log-at-trx-commit=0"],
         stderr=subprocess.DEVNULL,
     )  # fmt: skip

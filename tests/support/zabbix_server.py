@@ -190,7 +190,7 @@ def _database(home: Path) -> list[str]:
     options = [f"--{name}={value}" for name, value in FAST.items()]
     return [
         "mariadbd", "--no-defaults", f"--datadir={home}/data", f"--socket={home}/socket", f"--pid-file={home}/pid",
-        *USER, *options,
+        f"--tmpdir={home}", *USER, *options,
     ]  # fmt: skip
 
 
@@ -255,6 +255,7 @@ def _fill(home: Path) -> None:
         "--no-defaults",
         *INSTALL_OPTIONS,
         f"--datadir={data}",
+        f"--tmpdir={data}",
         *USER,
         *options,
         "--skip-test-db",

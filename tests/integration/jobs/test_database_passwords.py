@@ -49,7 +49,7 @@ class Server:
         self.port = 0
 
     def start(self) -> "subprocess.Popen[bytes]":
-        where = ["--no-defaults", f"--datadir={self.folder / 'data'}", "--user=root"]
+        where = ["--no-defaults", f"--datadir={self.folder / 'data'}", f"--tmpdir={self.folder}", "--user=root"]
         make = ["mariadb-install-db", *where, *INSTALL_OPTIONS, "--skip-test-db"]
         subprocess.run(make, check=True, capture_output=True)
         tls = [f"--ssl-{name}={self.folder / 'server.pem'}" for name in ("cert", "key")]

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from tests.support.sample_platforms import AT
 from thems_jobs.core import record as records
+from thems_jobs.core.plan import Action
 from thems_jobs.core.record import Approval, Claim, Intent, Lease, Record
 
 words = st.text(max_size=12)
@@ -15,6 +16,7 @@ times = st.integers(0, 2_000_000_000).map(float)
 names = st.from_regex(r"shop-web-[1-9][0-9]?", fullmatch=True)
 counts = st.dictionaries(words, st.integers(0, 99), max_size=2)
 changes = st.dictionaries(words, st.lists(names, max_size=3).map(tuple), max_size=2)
+steps = st.sampled_from([action.value for action in Action])  # old step names are translated when read
 known = st.builds(
     Record,
     lease=st.none() | st.builds(Lease, words, words, times, times, words, st.booleans()),
@@ -22,7 +24,7 @@ known = st.builds(
     claims=st.lists(st.builds(Claim, words, counts, times, words, words, words, times), max_size=3).map(tuple),
     intents=st.dictionaries(names, st.builds(Intent, st.integers(100, 999), st.integers(1, 3), times), max_size=3),
     approved=st.none() | st.builds(Approval, words, words, times, changes),
-    seconds=st.dictionaries(words, st.integers(0, 999).map(lambda tenths: tenths / 10), max_size=3),
+    seconds=st.dictionaries(steps, st.integers(0, 999).map(lambda tenths: tenths / 10), max_size=3),
 )
 
 
