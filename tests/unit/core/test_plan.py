@@ -300,6 +300,16 @@ def test_the_predicted_grace_period_starts_when_a_vm_begins_to_serve() -> None:
     assert (stamp.phase, stamp.since) == (Phase.SERVING, AT)
 
 
+def test_removing_a_stale_backend_needs_no_consistent_health() -> None:
+    facts = sound_facts(PLATFORM, web=3)
+    balancers = facts.get(BalancerFacts)
+    servers = {name: entry for name, entry in balancers.reachable["shop-lb-1"].servers.items() if name != "shop-web-1"}
+    facts = facts.updated(replace(balancers, serving={**balancers.serving, "shop-lb-1": BackendList(servers, "")}))
+    facts = replace(facts, machines={name: vm for name, vm in facts.machines.items() if name != "shop-web-3"})
+    plan = plan_tiers(PLATFORM, facts, {"lb": 2})
+    assert ([step.key for step in plan.steps], plan.refusals) == (["remove-backend shop-web-3"], ())
+
+
 def test_a_rebuild_without_a_free_node_is_refused_at_once() -> None:
     platform = make_platform(placement="strict-spread")
     broken = serving(platform, "web", 3, phase=Phase.BUILDING, running=False, locked="destroyed", rebuilding=True)

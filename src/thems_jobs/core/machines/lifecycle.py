@@ -316,16 +316,10 @@ def _plan_log_flush(platform: Platform, uses: TierUsages, machine: Machine) -> l
 
     If the log server is down, the VM keeps running, and a later run removes it.
     """
-    accepts_logs, served = log_server_available(uses), machine.phase in SERVED
-    served = served or uses[machine.tier].get(machine.name).holds_vip  # keepalived can give the VIP to a new VM
-    is_log_server = uses[machine.tier].accepts_logs is not None
-    if (
-        accepts_logs is None
-        or is_log_server
-        or not served
-        or not machine.reachable
-        or machine.run.lines == LOGS_SHIPPED
-    ):
+    tier, accepts_logs = uses[machine.tier], log_server_available(uses)
+    use, is_log_server = tier.get(machine.name), tier.accepts_logs is not None
+    served = machine.phase in SERVED or use.holds_vip or bool(use.weights)  # an unfinished VM can have traffic too
+    if accepts_logs is None or is_log_server or machine.run.lines == LOGS_SHIPPED or not (served and machine.reachable):
         return []
     if accepts_logs and machine.run.lines != LOGS_STUCK:
         flush = [] if machine.run.log_markers else [Step(Action.FLUSH_LOGS, machine.name)]

@@ -90,7 +90,8 @@ def plan_additions(
     redundant = tuple(step.key for step in steps if step.action is Action.UNDRAIN) if refusals else ()
     if any(step.action is not Action.UNDRAIN for step in own):
         refusals += balancer.check_balancers(platform, facts, {step.target for step in of_balancers})
-        refusals += _check_backend_consistency(facts, balancing.web_tier, {step.target for step in steps})
+        if any(step.action not in (Action.UNDRAIN, Action.REMOVE_BACKEND) for step in own):  # not just stale backends
+            refusals += _check_backend_consistency(facts, balancing.web_tier, {step.target for step in steps})
         made = {step.target for step in own if step.action is Action.CLONE}
         refusals += _too_many_connections(platform, facts, made)
     return PlanFragment(refusals=tuple(refusals), redundant_steps=redundant, warnings=warn_low_memory(platform))

@@ -40,6 +40,11 @@ def held() -> Facts:
     return predict.predict_plan(PLATFORM, facts, planned(facts))
 
 
+def test_an_unfinished_web_server_in_the_backend_list_flushes_its_logs() -> None:
+    facts, new = seen("ok"), serving(PLATFORM, "web", 3, phase=Phase.BUILDING)
+    assert {*SENT} <= {*done_to(planned(replace(facts, machines={**facts.machines, new.name: new})), new.name)}
+
+
 def test_an_unfinished_load_balancer_that_holds_the_vip_flushes_its_logs() -> None:
     facts, new = seen("ok", web=2), serving(PLATFORM, "lb", 1, phase=Phase.BUILDING)
     facts = replace(facts, machines={**facts.machines, new.name: new})
