@@ -23,9 +23,9 @@ def running(*command: str | Path) -> Iterator[None]:
 def cpu_s(*names: str) -> float:
     """Return the CPU seconds that all processes with these names have used so far."""
     ticks = 0
-    for path in Path("/proc").glob("[0-9]*/stat"):
+    for process in Path("/proc").glob("[0-9]*"):
         try:
-            before, _, after = path.read_text().rpartition(")")
+            before, _, after = (process / "stat").read_text().rpartition(")")
         except OSError:
             continue
         if before.partition("(")[2] in names:

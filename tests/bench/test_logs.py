@@ -90,11 +90,11 @@ def test_search_latency_and_memory_of_each_service(machines: LogMachines, tell: 
 def used_s() -> Counter[str]:
     """Return the CPU seconds of this test's descendant processes, by name."""
     seen = dict[int, tuple[int, str, float]]()
-    for path in Path("/proc").glob("[0-9]*/stat"):
+    for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            name, _, after = path.read_text().partition("(")[2].rpartition(")")
+            name, _, after = (process / "stat").read_text().partition("(")[2].rpartition(")")
             fields = after.split()
-            seen[int(path.parent.name)] = int(fields[1]), name, sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
+            seen[int(process.name)] = int(fields[1]), name, sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
     found = Counter[str]()
     for pid, (_, name, seconds) in seen.items():
         while pid in seen and pid != os.getpid():

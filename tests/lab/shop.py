@@ -143,12 +143,12 @@ class Run:
     def processes(self) -> dict[int, str]:
         """Return its live processes, including itself, as {PID: command line}."""
         found = {}
-        for environment in Path("/proc").glob("[0-9]*/environ"):
+        for process in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
-                if f"{MARK}={self.mark}".encode() in environment.read_bytes():
-                    line = environment.with_name("cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
+                if f"{MARK}={self.mark}".encode() in (process / "environ").read_bytes():
+                    line = (process / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
                     if line:  # a zombie has none
-                        found[int(environment.parent.name)] = line
+                        found[int(process.name)] = line
         return found
 
     def __str__(self) -> str:

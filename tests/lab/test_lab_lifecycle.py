@@ -61,14 +61,13 @@ def lab_processes(layout: LabLayout) -> list[int]:
 
 def namespaces(pids: list[int]) -> set[str]:
     """Return the namespaces of these processes that differ from the test's."""
-    kinds = ("net", "mnt", "pid", "uts", "ipc")
-    own = {str(Path(f"/proc/self/ns/{kind}").readlink()) for kind in kinds}
-    return _links([Path(f"/proc/{pid}/ns/{kind}") for pid in pids for kind in kinds]) - own
+    return namespaces_of(map(str, pids)) - namespaces_of(["self"])
 
 
-def namespaces_of(pids: set[str]) -> set[str]:
+def namespaces_of(pids: Iterable[str]) -> set[str]:
     """Return the namespaces that these processes are in."""
-    return _links([path for pid in pids for path in Path(f"/proc/{pid}/ns").glob("*")])
+    kinds = ("net", "mnt", "pid", "pid_for_children", "uts", "ipc")
+    return _links(Path(f"/proc/{pid}/ns/{kind}") for pid in pids for kind in kinds)
 
 
 def all_processes() -> set[str]:
@@ -116,7 +115,7 @@ def assert_nothing_is_left(
     Namespace numbers are reused, so only the processes in `older` are checked for them.
     """
     # They die at once, but disappear only when the host's init has reaped them.
-    eventually(lambda: not [pid for pid in pids if Path(f"/proc/{pid}").exists()], "processes are left", within_s=10)
+    eventually(lambda: all_processes().isdisjoint(map(str, pids)), "processes are left", within_s=10)
     assert not theirs & namespaces_of(older)
     trees = find_trees()
     assert not (trees.unified / layout.group).exists()
@@ -170,7 +169,7 @@ def test_a_killed_lab_takes_everything_with_it(layout: LabLayout, below_unshare:
     if below_unshare:
         victim = int(Path(f"/proc/{victim}/task/{victim}/children").read_text().split()[0])
     os.kill(victim, signal.SIGKILL)
-    eventually(lambda: not [p for p in pids if Path(f"/proc/{p}").exists()], "processes are left", within_s=10)
+    eventually(lambda: all_processes().isdisjoint(map(str, pids)), "processes are left", within_s=10)
     status = run_lab("status", "--dir", layout.directory)
     assert status.returncode == 4
     assert "no lab is up" in status.stderr
@@ -243,9 +242,9 @@ def _kill_up_at(layout: LabLayout, cache: Path, phase: str, number: signal.Signa
 def _processes_naming(path: Path) -> list[str]:
     """Return the command lines in which the path occurs."""
     found = []
-    for file in Path("/proc").glob("[0-9]*/cmdline"):
+    for process in Path("/proc").glob("[0-9]*"):
         try:
-            line = file.read_text()
+            line = (process / "cmdline").read_text()
         except OSError:
             continue
         if str(path) in line and "\0down\0" not in line:
@@ -265,7 +264,7 @@ def test_a_lab_on_a_host_with_unified_control_groups_only(layout: LabLayout) -> 
     pids = lab_processes(layout)
     assert len(pids) > 5
     subprocess.run([*unified, *lab_command("down", "--dir", layout.directory)], check=True, timeout=60)
-    eventually(lambda: not [pid for pid in pids if Path(f"/proc/{pid}").exists()], "processes are left", within_s=10)
+    eventually(lambda: all_processes().isdisjoint(map(str, pids)), "processes are left", within_s=10)
     assert not (find_trees().unified / layout.group).exists()
 
 

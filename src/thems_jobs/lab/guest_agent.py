@@ -1,6 +1,7 @@
 """An imitation of the QEMU guest agent: commands enter the VM's namespaces from outside."""
 
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 from thems_jobs.lab.hypervisor import GuestError
@@ -11,7 +12,9 @@ GUEST_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 def is_active(leader: int) -> bool:
     """Return whether the agent unit is active in the guest whose init process is `leader`."""
-    return Path(f"/proc/{leader}/root/run/lab-agent").is_dir()
+    with suppress(ProcessLookupError):  # the guest has just stopped
+        return Path(f"/proc/{leader}/root/run/lab-agent").is_dir()
+    return False
 
 
 def execute(leader: int, groups: list[Path], argv: list[str], input_data: bytes) -> tuple[int, bytes, bytes]:

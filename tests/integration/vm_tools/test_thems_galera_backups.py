@@ -237,7 +237,7 @@ def test_a_backup_stops_when_its_caller_is_gone(how: str, source: Machine) -> No
         copying: list[Path] = []
 
         def both_run() -> bool:
-            copying[:] = [entry for entry in Path("/proc").glob("[0-9]*/environ") if of(source, entry)]
+            copying[:] = [entry for entry in Path("/proc").glob("[0-9]*") if of(source, entry)]
             return len(copying) >= 3  # thems-galera, its session and mariadb-backup
 
         eventually(both_run, "no child processes started", 10)
@@ -322,9 +322,9 @@ def test_a_cancelled_backup_also_stops_on_the_node(jobs: tuple[Backups, GaleraMa
 
 
 def of(machine: Machine, entry: Path) -> bool:
-    """Return whether the process with this /proc environ file is alive and belongs to the node."""
+    """Return whether the process with this /proc directory is alive and belongs to the node."""
     try:
-        return f"HERE={machine.folder}".encode() in entry.read_bytes()
+        return f"HERE={machine.folder}".encode() in (entry / "environ").read_bytes()
     except OSError:
         return False
 

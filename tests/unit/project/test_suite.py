@@ -154,3 +154,13 @@ def test_an_output_option_does_not_open_its_parent_directory(project: Path, may_
 def test_make_retries_nothing() -> None:
     recipes = (CHECKOUT / "Makefile").read_text()
     assert not [option for option in ("--last-failed", "--lf", "--reruns") if option in recipes]
+
+
+def test_no_glob_looks_into_the_directory_of_a_process() -> None:
+    """Path.glob raises ProcessLookupError if the process exits meanwhile, and the caller cannot resume the loop.
+
+    Seen with Python 3.11.2. List the processes first; then read each file and handle its OSError.
+    """
+    patterns = [r'"/proc/?"\)\.glob\(f?"[^"]*/', r'"/proc/[^"]+"\)\.glob\(']
+    found = run("git", "grep", "-nE", *(f"-e{pattern}" for pattern in patterns))
+    assert (found.returncode, found.stdout) == (1, ""), found.stderr
