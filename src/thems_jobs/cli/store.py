@@ -13,7 +13,7 @@ app = typer.Typer(rich_markup_mode=None)
 
 
 @app.command("store-replicate", epilog="Example: thems-jobs store-replicate --incremental")
-@add_shared_options("platform_file", "as_json", "report_dir", "started_by", "parameters")
+@add_shared_options("platform_file", "plan", "as_json", "report_dir", "started_by", "parameters")
 def store_replicate(
     invocation: Invocation,
     incremental: Annotated[
@@ -33,7 +33,8 @@ def store_replicate(
     from thems_jobs.core.replication import ReplicationResult
     from thems_jobs.jobs import store_replicate as job
 
-    platform, parameters = execute.load_platform(invocation), job.Parameters(incremental, from_replica, max_delete)
+    platform = execute.load_platform(invocation)
+    parameters = job.Parameters(incremental, from_replica, max_delete, invocation.plan_only)
     if incremental and (problems := job.validate(platform)):
         execute.skip_unconfigured(platform, invocation, problems)
     execute.raise_usage_errors(job.validate(platform, parameters))
@@ -47,7 +48,7 @@ def store_replicate(
             result = ReplicationResult(
                 ExitCode.ABORTED, "Aborted on request. The next run copies the remaining objects."
             )
-        execute.exit_with_outcome(
-            platform, invocation, result.exit, result.message, clients, started_at=started_at, refusals=result.refusals,
-            warnings=result.warnings,
+        execute.exit_with_outcome(  # a logged dry run would hide the alert about missed runs
+            platform, invocation, result.exit, result.message, None if parameters.dry_run else clients,
+            started_at=started_at, refusals=result.refusals, warnings=result.warnings,
         )  # fmt: skip

@@ -195,6 +195,16 @@ def summarize_replication(results: Sequence[BucketResult], everything: bool, bac
     )
 
 
+def summarize_dry_run(results: Sequence[BucketResult], back: bool) -> ReplicationResult:
+    """Return a dry run's outcome. Here, `copied` and `deleted` count what a run would do. `back`: a failback."""
+    copied, deleted = sum(one.copied for one in results), sum(one.deleted for one in results)
+    changes = "in object storage" if back else "in the replica"
+    message = f"Dry run: {copied:,} to copy and {deleted:,} to delete {changes}. Nothing was changed."
+    refusals = tuple(_delete_limit_refusal(one) for one in results if one.held_back)
+    failures = tuple(f"{one.bucket}: {failure}" for one in results for failure in one.failures)
+    return ReplicationResult(ExitCode.DEGRADED if refusals or failures else ExitCode.OK, message, refusals, failures)
+
+
 def _delete_limit_refusal(one: BucketResult) -> Refusal:
     return Refusal(
         "replica-delete-limit", f"bucket {one.bucket}",

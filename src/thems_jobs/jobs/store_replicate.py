@@ -29,11 +29,12 @@ MAX_FAILURES = 10  # consecutive failures after which the target is considered d
 
 @dataclass(frozen=True)
 class Parameters:
-    """Options: only recent objects unless a full sync is due; failback from the replica; the deletion limit."""
+    """Options: only recent objects unless a full sync is due; failback; the deletion limit; a dry run."""
 
     incremental: bool = False
     from_replica: bool = False
     max_delete: int = 0
+    dry_run: bool = False
 
 
 def validate(platform: Platform, parameters: Parameters = Parameters()) -> list[str]:
@@ -61,7 +62,7 @@ class ReplicationPair:
 def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: float = 0.0) -> ReplicationResult:
     """Replicate and return the result. Repeat every minute for `for_s` seconds, or until a pass has a problem.
 
-    Raise Unreachable if either side is down, and Stopped on a stop request.
+    A dry run compares once and writes nothing. Raise Unreachable if either side is down, and Stopped on a stop request.
     """
     until, done = clock.now() + for_s, list[BucketResult]()
     while True:
@@ -70,6 +71,8 @@ def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: floa
         done = replication.merge_bucket_results(done, seen)
         if clock.is_stopping():
             raise Stopped
+        if options.dry_run:
+            return replication.summarize_dry_run(done, options.from_replica)
         summary = replication.summarize_replication(done, everything, options.from_replica)
         if summary.exit is not ExitCode.OK or began + PAUSE_S > until:
             return summary
@@ -88,7 +91,7 @@ def _replicate_once(
     for bucket in pair.store.buckets:
         prefixes = ("",) if everything else replication.recent_prefixes(pair.platform, bucket, now)
         results.append(_replicate_bucket(pair, bucket, prefixes, options, stopping))
-    if not everything or options.from_replica or stopping():
+    if not everything or options.from_replica or options.dry_run or stopping():
         return results, everything
     results = [
         replace(one, unguarded=pair.replica.find_protection_gap(one.bucket)) if one.there else one for one in results
@@ -138,19 +141,15 @@ def _replicate_bucket(
     if options.from_replica:  # only objects that are newer on the replica are copied back
         other = [name for name in other if at_source[name].written_at > at_target[name].written_at]
     missing = {name: at_source[name].size for name in (*seen.missing, *other)}
-    failures, done = _run_parallel(partial(_copy, source, target, bucket), missing, stopping)
-    deleted, held_back = 0, 0
-    if not options.from_replica and seen.extra:
-        if replication.exceeds_delete_limit(len(seen.extra), len(at_target)) and len(seen.extra) > options.max_delete:
-            held_back = len(seen.extra)
-        else:
-            errors, deleted = _run_parallel(
-                partial(_delete, source, target, bucket), dict.fromkeys(seen.extra, 0), stopping
-            )
-            failures += errors
-    return BucketResult(
-        bucket, len(at_source), len(at_source) - len(missing) + done, done, deleted, held_back, tuple(failures)
-    )
+    extra, held_back = {} if options.from_replica else dict.fromkeys(seen.extra, 0), 0
+    if len(extra) > options.max_delete and replication.exceeds_delete_limit(len(extra), len(at_target)):
+        extra, held_back = {}, len(extra)
+    in_sync = len(at_source) - len(missing)
+    if options.dry_run:
+        return BucketResult(bucket, len(at_source), in_sync, len(missing), len(extra), held_back)
+    failures, copied = _run_parallel(partial(_copy, source, target, bucket), missing, stopping)
+    errors, deleted = _run_parallel(partial(_delete, source, target, bucket), extra, stopping)
+    return BucketResult(bucket, len(at_source), in_sync + copied, copied, deleted, held_back, (*failures, *errors))
 
 
 def _find_differing(

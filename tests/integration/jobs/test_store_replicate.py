@@ -113,6 +113,8 @@ def test_the_replica_follows_the_store_and_is_reported_in_sync(places: Places) -
     put(places.home, "uploads", f"{month}/film.mp4", FILM, "video/mp4", **{"Cache-Control": "max-age=9"})
     put(places.home, "uploads", f"{month}/page.css", gzip.compress(b"a {}"), "text/css", **{"Content-Encoding": "gzip"})
     put(places.home, "backups", "shop-db-1-20261201T010000Z", b"sealed", "application/octet-stream", Member="shop-db-1")
+    assert "Dry run: 43 to copy and 0 to delete in the replica." in places.run("--dry-run")
+    assert not [*places.away.list_objects("uploads"), *places.away.list_objects("backups")], "a dry run wrote"
     assert "The replica is in sync: 43 of 43; 43 copied." in places.run()
     assert "The replica is in sync: 43 of 43.\n" in places.run(), "something was copied again"
     assert names(places.away, "uploads") == names(places.home, "uploads")
@@ -127,6 +129,7 @@ def test_the_replica_follows_the_store_and_is_reported_in_sync(places: Places) -
     replaced = min(old)
     put(places.home, "uploads", replaced, replaced.encode()[::-1])
     places.home.remove_object("uploads", f"{month}/film.mp4")
+    assert "2 to copy and 1 to delete" in places.run("--incremental", "--loop-minutes", "60", "--dry-run")
     assert "objects in the replica: 42 of 42; 2 copied; 1 deleted." in places.run("--incremental")
     assert content(places.away, "uploads", replaced) == replaced.encode()[::-1]
     kept = places.away.list_objects("uploads", f"{month}/film", include_version=True)
@@ -167,6 +170,9 @@ def test_a_lost_store_deletes_nothing_in_its_replica_and_is_restored_from_it(pla
         for name in names(places.home, bucket):
             places.home.remove_object(bucket, name)
     put(places.home, "uploads", "2026/12/new.jpg")  # the shop goes on
+    assert "replica-delete-limit" in places.run("--dry-run", exit_code=5)
+    assert "and 0 to delete in object storage." in places.run("--from-replica", "--dry-run")
+    assert names(places.home, "uploads") == {"2026/12/new.jpg"}, "a dry run restored objects"
     told = places.run(exit_code=5)
     assert f"replication would delete {len(before)} objects" in " ".join(told.split())
     assert names(places.away, "uploads") == {*before, "2026/12/new.jpg"}
