@@ -100,8 +100,7 @@ def parsing_response(system: str, call: str, kind: type[Unreachable | StepFailed
         found = f"{error} is missing" if isinstance(error, KeyError) else " ".join(str(error).split())[:200]
         raise kind(
             system, f"unexpected response to {call}: {found.rstrip('.')}.",
-            "Check its version and any proxy in front of it: docs/runbooks/unexpected-response.md.",
-            reference="unexpected-response",
+            "Check its version and any proxy in front of it.", reference="unexpected-response",
         ) from error  # fmt: skip
 
 

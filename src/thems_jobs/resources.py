@@ -46,23 +46,24 @@ def _list_tracked_files(root: Path) -> frozenset[Path]:
 
 
 def find_jobs_dir() -> Path:
-    """Return the directory of the Jenkins job definitions, in the installed package or the checkout."""
-    package = Path(__file__).parent
-    packaged = package / "resources" / "jobs"
-    return packaged if packaged.is_dir() else package.parent.parent / "jobs"
+    """Return the directory of the Jenkins job definitions."""
+    return _find_directory("resources/jobs", in_checkout="jobs")
 
 
 def find_runbooks_dir() -> Path:
-    """Return the directory of the runbooks: in the installed package, or in the checkout."""
-    package = Path(__file__).parent
-    packaged = package / "resources" / "runbooks"
-    return packaged if packaged.is_dir() else package.parent.parent / "docs" / "runbooks"
+    """Return the directory of the runbooks."""
+    return _find_directory("resources/runbooks", in_checkout="docs/runbooks")
 
 
 def find_resource(*parts: str) -> Path:
-    """Return the location of a path below resources/, in the installed package or the checkout."""
+    """Return the location of a path below resources/."""
+    return _find_directory("resources", in_checkout="resources").joinpath(*parts)
+
+
+def _find_directory(in_package: str, in_checkout: str) -> Path:
+    """Return a shipped directory in the installed package, or else in the checkout. Raise FileNotFoundError."""
     package = Path(__file__).parent
-    for root in (package / "resources", package.parent.parent / "resources"):
-        if root.is_dir():
-            return root.joinpath(*parts)
+    for directory in (package / in_package, package.parent.parent / in_checkout):
+        if directory.is_dir():
+            return directory
     raise FileNotFoundError("the resources of thems-jobs are missing: install the package again")

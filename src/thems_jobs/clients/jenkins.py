@@ -206,7 +206,7 @@ class Jenkins:
         if code == 403:
             return Refused(
                 "jenkins-permission-missing", subject, f"{self._user} lacks a permission: {message}.",
-                "Give that user the permissions listed in docs/runbooks/jenkins-permission-missing.md.",
+                "Give that user the permissions that the runbook lists.",
             )  # fmt: skip
         if code == 404:
             return _MissingError()

@@ -266,7 +266,7 @@ def _nodes(platform: Platform, resources: Resources) -> Iterator[Check]:
             continue
         remedy = "Bring it back online, or remove it from proxmox.nodes."
         if node.degradation:
-            remedy = "Its VMs may still be serving traffic: do not touch them. See docs/runbooks/node-offline.md"
+            remedy = "Its VMs may still be serving traffic: do not touch them. See: thems-jobs explain node-offline"
         check = _check(f"node {name}", not node.problem, node.problem or "online", "online", remedy)
         yield replace(check, needed=not node.online)
 
@@ -350,7 +350,7 @@ def _record_under_ha(platform: Platform, proxmox: Proxmox) -> Check:
         _check(
             f"record {vmid} under HA", state == "stopped", f"in state {state}" if state else "not managed by HA",
             "an HA resource in state stopped, so that it is relocated if its node fails",
-            f"{command} (if its node fails without HA, see docs/runbooks/record-unreadable.md)",
+            f"{command} (if its node fails without HA, see: thems-jobs explain record-unreadable)",
         ),
         needed=False,
     )  # fmt: skip
