@@ -84,14 +84,26 @@ def _links(paths: Iterable[Path]) -> set[str]:
     return found
 
 
-def host_state() -> dict[str, object]:
+def host_state() -> set[str]:
     """Return what a lab could leave on the host outside its folder: mounts and files of its tools.
 
     FUSE mounts are ignored: parallel tests create them, and a lab does not.
     """
-    files = sorted(str(path) for pattern in HOST_TRACES for path in Path("/").glob(pattern))
+    files = {str(path) for pattern in HOST_TRACES for path in Path("/").glob(pattern)}
     mounts = Path("/proc/self/mounts").read_text().splitlines()
-    return {"mounts": [line for line in mounts if line.split()[2] != "fuse"], "files": files}
+    return files | {line for line in mounts if line.split()[2] != "fuse"}
+
+
+def assert_host_is_unchanged(before: set[str]) -> None:
+    """Compare with an earlier `host_state`. Parallel tests run apt too, but its files vanish when it exits."""
+
+    def is_unchanged() -> bool:
+        now = host_state()
+        assert now - before == set()
+        assert {entry for entry in before - now if not entry.startswith("/tmp/apt-")} == set()  # noqa: S108
+        return True
+
+    eventually(is_unchanged, "the lab has changed the host", within_s=60)
 
 
 def boot_two_machines(layout: LabLayout) -> None:
@@ -108,7 +120,7 @@ def boot_two_machines(layout: LabLayout) -> None:
 
 
 def assert_nothing_is_left(
-    layout: LabLayout, pids: list[int], theirs: set[str], older: set[str], before: dict[str, object]
+    layout: LabLayout, pids: list[int], theirs: set[str], older: set[str], before: set[str]
 ) -> None:
     """Check processes, namespaces, mounts, control groups and files.
 
@@ -120,7 +132,7 @@ def assert_nothing_is_left(
     trees = find_trees()
     assert not (trees.unified / layout.group).exists()
     assert trees.v1_memory is None or not (trees.v1_memory / layout.group).exists()
-    assert host_state() == before
+    assert_host_is_unchanged(before)
     assert not layout.directory.exists()
 
 
@@ -200,7 +212,7 @@ def test_up_that_is_terminated_takes_down_the_partial_lab(layout: LabLayout) -> 
     assert _kill_up_at(layout, CACHE, "network, API", signal.SIGTERM) == 143
     assert [path.name for path in layout.directory.iterdir()] == ["lock"]
     assert not (find_trees().unified / layout.group).exists()
-    assert host_state() == before
+    assert_host_is_unchanged(before)
 
 
 def test_a_template_build_that_is_killed_leaves_neither_process_nor_mount(layout: LabLayout) -> None:
@@ -244,7 +256,7 @@ def _processes_naming(path: Path) -> list[str]:
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         try:
-            line = (process / "cmdline").read_text()
+            line = (process / "cmdline").read_text(errors="replace")
         except OSError:
             continue
         if str(path) in line and "\0down\0" not in line:

@@ -97,4 +97,9 @@ class Writer:
         new = self.path.with_suffix(".new")
         new.symlink_to(to.socket)
         new.rename(self.path)
-        threading.Timer(GRACE_S, lambda: before.ask((before.ask(SESSIONS) or "").replace("\n", ";"))).start()
+        threading.Timer(GRACE_S, self._kill_sessions, [before]).start()
+
+    def _kill_sessions(self, former: Member) -> None:
+        statements = (former.ask(SESSIONS) or "").replace("\n", ";")
+        if former != self.now:  # it may be the writer again
+            former.ask(statements)

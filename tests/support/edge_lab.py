@@ -9,7 +9,7 @@ import ssl
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import trustme
@@ -29,12 +29,17 @@ def unplugged(*programs: "subprocess.Popen[bytes]") -> Iterator[None]:
     """Suspend the processes, so that connections hang instead of being refused, as after a power loss."""
     processes = with_workers(*programs)
     try:
-        for process in processes:
-            os.kill(process, signal.SIGSTOP)
+        signal_all(processes, signal.SIGSTOP)
         yield
     finally:
-        for process in processes:
-            os.kill(process, signal.SIGCONT)
+        signal_all(processes, signal.SIGCONT)
+
+
+def signal_all(processes: list[int], number: signal.Signals) -> None:
+    """Send a signal to each PID, except to those that have exited since they were listed."""
+    for process in processes:
+        with suppress(ProcessLookupError):
+            os.kill(process, number)
 
 
 def with_workers(*programs: "subprocess.Popen[bytes]") -> list[int]:
@@ -127,11 +132,10 @@ class Edge:
 
     def die(self) -> None:
         """Kill all its processes, as in a power loss."""
-        for process in with_workers(*self.processes):
-            os.kill(process, signal.SIGKILL)
+        signal_all(with_workers(*self.processes), signal.SIGKILL)
 
     def stop(self) -> None:
         for process in self.processes:
             process.terminate()
             process.wait(10)
-        shutil.rmtree(self.run_folder)
+        shutil.rmtree(self.run_folder, ignore_errors=True)  # a child of the origin probe may still write there

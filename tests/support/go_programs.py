@@ -1,5 +1,6 @@
 """Third-party Go servers that the tests run against."""
 
+import fcntl
 import os
 import shutil
 import subprocess
@@ -13,11 +14,14 @@ FOLDER = Path(__file__).parents[2] / ".cache" / "go"
 def built(source: str) -> Path:
     """Return the binary for MODULE/PATH@VERSION. Compile it on first use."""
     program, go = FOLDER / source.partition("@")[0].rpartition("/")[2], shutil.which("go")
-    if not program.exists():
-        if not go:
-            pytest.skip(f"there is no Go compiler to build {program.name} with")
-        places = {"GOBIN": str(FOLDER), "GOPATH": str(FOLDER / "path"), "GOMODCACHE": str(FOLDER / "modules")}
-        done = subprocess.run([go, "install", "-modcacherw", source], env=os.environ | places, capture_output=True)
-        if done.returncode:
-            pytest.skip(f"{program.name} cannot be built here: {done.stderr.decode()[-300:]}")
+    FOLDER.mkdir(parents=True, exist_ok=True)
+    with program.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # the binary exists, but cannot run, while another worker writes it
+        if not program.exists():
+            if not go:
+                pytest.skip(f"there is no Go compiler to build {program.name} with")
+            places = {"GOBIN": str(FOLDER), "GOPATH": str(FOLDER / "path"), "GOMODCACHE": str(FOLDER / "modules")}
+            done = subprocess.run([go, "install", "-modcacherw", source], env=os.environ | places, capture_output=True)
+            if done.returncode:
+                pytest.skip(f"{program.name} cannot be built here: {done.stderr.decode()[-300:]}")
     return program

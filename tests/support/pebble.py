@@ -12,12 +12,13 @@ import requests
 import trustme
 
 from tests.support.go_programs import built
+from tests.support.ports import free_port
 from tests.support.waiting import eventually
 from thems_jobs.core.schema.platform import AcmeConfig
 
 MODULE, VERSION = "github.com/letsencrypt/pebble/v2/cmd", "v2.10.3"  # MPL-2.0
 ELSEWHERE = "elsewhere.example"
-PORT, MANAGEMENT, DNS, DNS_MANAGEMENT = 14000, 15000, 8053, 8055  # as in its documentation
+PORT, MANAGEMENT, DNS, DNS_MANAGEMENT = (free_port() for _ in range(4))  # two parts of `make test` run Pebble
 
 
 def account_key(folder: Path) -> Path:

@@ -3,16 +3,16 @@
 import json
 import os
 import secrets
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 import requests
 from minio import Minio
 
+from tests.support.ports import reserve_port
 from tests.support.waiting import eventually
 from thems_jobs import resources
 from thems_jobs.core.schema.store import BucketConfig, Store
@@ -32,23 +32,12 @@ def key_of(user: str) -> str:
 
 
 def ports() -> list[int]:
-    """Return four free ports for SeaweedFS, which also uses each port plus 10000.
-
-    All are below the ephemeral range. The search starts at random, because other tests search at the same time.
-    """
+    """Reserve and return four ports for SeaweedFS, which also uses each port plus 10000."""
     found = list[int]()
-    with ExitStack() as held:
-        for port in range(start := 11000 + secrets.randbelow(9000), start + 1000):
-            with ExitStack() as pair:
-                try:
-                    for number in (port, port + 10000):
-                        pair.enter_context(socket.socket()).bind(("127.0.0.1", number))
-                except OSError:
-                    continue
-                held.push(pair.pop_all())
-                found.append(port)
-            if len(found) == 4:
-                break
+    while len(found) < 4:
+        port = 11000 + secrets.randbelow(10000)  # both are below the ephemeral range
+        if reserve_port(port) and reserve_port(port + 10000):
+            found.append(port)
     return found
 
 

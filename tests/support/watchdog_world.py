@@ -39,10 +39,12 @@ class Machine:
     def __init__(self, folder: Path, alerts_port: int = 0) -> None:
         self.folder, self.port = folder, free_port()
         self.store, self.sender = (200, ""), (200, {"troubles": [], "away_until": 0})
+        self.is_watched = False
         machine = self
 
         class Answers(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
+                machine.is_watched |= self.path == "/alerts"
                 status, said = machine.sender if self.path == "/alerts" else machine.store
                 self.send_response(status)
                 with suppress(ConnectionError):  # HAProxy's checks close the connection early

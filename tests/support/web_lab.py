@@ -106,7 +106,10 @@ class WebLab:
 
     def restart_php(self) -> None:
         """Reload PHP-FPM's configuration."""
+        log, ready = self.home / "fpm.log", "ready to handle connections"
+        before = log.read_text().count(ready)
         self._processes[0].send_signal(signal.SIGUSR2)
+        eventually(lambda: log.read_text().count(ready) > before, "PHP-FPM does not reload", within_s=30)
         eventually(self._answers, "PHP does not respond", within_s=30)
 
     def _answers(self) -> bool:

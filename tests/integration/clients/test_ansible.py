@@ -122,13 +122,14 @@ def processes_with(mark: str) -> list[str]:
 def test_it_stops_promptly_and_leaves_no_process(tmp_path: Path, name: str, end: str) -> None:
     """The `bake` playbook keeps its own processes running between tasks."""
     play = write_play(tmp_path, name, "    - ansible.builtin.command: sleep 100\n")
+    limit_s = 30  # includes Ansible's start, which is slow on a busy host
     script = f"""
 import sys, threading
 from pathlib import Path
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.ssh import Ssh
 folder = Path({str(tmp_path)!r})
-ansible = Ansible(Ssh("nobody", folder / "no-key", folder), folder, {12 if end == "limit" else 200})
+ansible = Ansible(Ssh("nobody", folder / "no-key", folder), folder, {limit_s if end == "limit" else 200})
 if {end == "cancel"}:
     threading.Thread(target=lambda: (sys.stdin.readline(), ansible.cancel())).start()
 print(ansible.play({play!r}, {HOSTS!r}, {HERE!r}), flush=True)
@@ -151,7 +152,8 @@ print(ansible.play({play!r}, {HOSTS!r}, {HERE!r}), flush=True)
         process.stdin.flush()
     elif end == "kill":
         process.send_signal(signal.SIGKILL)
-    eventually(lambda: process.poll() is not None and left(mark, name) == [], "processes are left", within_s=30)
+    within_s = limit_s + 18 if end == "limit" else 30
+    eventually(lambda: process.poll() is not None and left(mark, name) == [], "processes are left", within_s)
 
 
 def left(mark: str, name: str) -> list[str]:

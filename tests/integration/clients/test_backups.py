@@ -211,9 +211,11 @@ def hanging(folder: Path) -> Iterator[Callable[[], None]]:
 
     def end() -> None:
         if note.is_fifo():
-            note.write_text(text)  # unblocks the reader
-            note.unlink()
-            note.write_text(text)
+            file = folder.with_name("metadata")
+            file.write_text(text)
+            with note.open("w") as pipe:
+                file.replace(note)  # first, so that the next reader finds neither the pipe nor a partial file
+                pipe.write(text)
 
     yield end
     end()

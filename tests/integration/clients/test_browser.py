@@ -101,6 +101,6 @@ def test_an_order_is_placed_or_a_fault_says_where_it_failed(
 ) -> None:
     assert not visitor.place_order().faults - {"/wp-content/uploads/hat.png returns 404"}
     monkeypatch.setattr(Shop, "sells", False)
-    monkeypatch.setattr(browser, "STEP_MS", 3000.0)
+    monkeypatch.setattr(browser, "STEP_MS", 10_000.0)  # the steps before the failing one must finish in time
     (fault,) = (fault for fault in visitor.place_order().faults if "order" in fault)
     assert fault.startswith("the test order failed: at /cart/")

@@ -20,6 +20,7 @@ pytestmark = pytest.mark.python313
 
 PASSWORDS = {"thems": "correct horse"}
 WINDOW_S = 0.2
+LONG_WINDOW_S = 3.0  # for tests that compare two polls, so that delays on a busy host matter little
 
 
 @pytest.fixture(scope="module")
@@ -121,11 +122,11 @@ def create_poller(wires: Wires, served: Served, **changes: Any) -> Callable[[], 
 
 def test_the_window_covers_the_time_since_the_previous_poll(wires: Wires) -> None:
     member = Galera(status={"wsrep_flow_control_paused_ns": "5000"})
-    poll = create_poller(wires, wires.serve(member.answer, PASSWORDS))
+    poll = create_poller(wires, wires.serve(member.answer, PASSWORDS), sample_s=LONG_WINDOW_S)
     assert poll().flow_control_ratio == 0
     member.status["wsrep_flow_control_paused_ns"] = str(5000 + 10**8)
     seen = poll()
-    assert seen.window_s > WINDOW_S
+    assert seen.window_s > LONG_WINDOW_S
     assert seen.flow_control_ratio == pytest.approx(0.1 / seen.window_s, rel=0.01)
 
 
@@ -139,7 +140,7 @@ def test_a_window_is_never_shorter_than_configured(wires: Wires) -> None:
 
 def test_a_burst_in_the_receive_queue_counts_by_its_part_of_the_window(wires: Wires) -> None:
     member = Galera()
-    poll = create_poller(wires, wires.serve(member.answer, PASSWORDS))
+    poll = create_poller(wires, wires.serve(member.answer, PASSWORDS), sample_s=LONG_WINDOW_S)
     poll()
     member.queue = 90
     assert 0 < (poll().receive_queue or 0) < 90
@@ -148,12 +149,12 @@ def test_a_burst_in_the_receive_queue_counts_by_its_part_of_the_window(wires: Wi
 def test_a_sample_from_before_a_restart_is_discarded(wires: Wires) -> None:
     member = Galera(stopped_ratio=0.5)
     member._began -= 3600
-    poll = create_poller(wires, wires.serve(member.answer, PASSWORDS))
+    poll = create_poller(wires, wires.serve(member.answer, PASSWORDS), sample_s=LONG_WINDOW_S)
     poll()
     member.flushed = True
     seen = poll()
     assert seen.flow_control_ratio == pytest.approx(0.5, rel=0.2)
-    assert seen.window_s < 2 * WINDOW_S
+    assert seen.window_s < 2 * LONG_WINDOW_S
 
 
 @pytest.mark.parametrize(

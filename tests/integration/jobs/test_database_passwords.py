@@ -12,6 +12,7 @@ import pytest
 import trustme
 
 from tests.support.mariadb_install import INSTALL_OPTIONS
+from tests.support.ports import free_port
 from tests.support.waiting import eventually
 from thems_jobs.clients.galera_machines import GaleraMachines
 from thems_jobs.clients.mysql import Databases
@@ -46,7 +47,7 @@ class Server:
             (folder / "bin" / name).write_text(text)
             (folder / "bin" / name).chmod(0o755)
         (folder / "key").write_text("a key")
-        self.port = 0
+        self.port = free_port()
 
     def start(self) -> "subprocess.Popen[bytes]":
         where = ["--no-defaults", f"--datadir={self.folder / 'data'}", f"--tmpdir={self.folder}", "--user=root"]
@@ -85,12 +86,7 @@ class Server:
 
 @pytest.fixture
 def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
-    import socket
-
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
     made = Server(tmp_path)
-    made.port = port
     monkeypatch.setenv("HERE", str(tmp_path))
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
     running = made.start()

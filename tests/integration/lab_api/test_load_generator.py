@@ -53,9 +53,9 @@ class Pages(BaseHTTPRequestHandler):
         if self.path == "/last":
             self.send_header("Connection", "close")
         self.end_headers()
+        self.server.answered += 1  # before the client can see the response
         self.wfile.write(b"he" if self.path == "/half" else b"hello")
         self.close_connection = self.path in ("/half", "/idle-close", "/last")
-        self.server.answered += 1
 
     def log_message(self, *_: object) -> None:
         """Keep the test's output clean."""

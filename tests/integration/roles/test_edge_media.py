@@ -94,7 +94,8 @@ def test_a_range_request_fetches_only_the_needed_slices_of_a_video(pictures: Pic
         answer = browser.getresponse()
         assert (answer.status, answer.read()) == (206, film[first : last + 1])
         assert answer.headers["Content-Range"] == f"bytes {first}-{last}/{len(film)}"
-    kept = [path for path in (edge.folder / "cache" / "films").iterdir() if path.is_file()]
+    # nginx writes a slice as KEY.NUMBER and renames it to KEY, also when it refreshes one.
+    kept = {path.stem for path in (edge.folder / "cache" / "films").iterdir()}
     assert len(kept) == 3, "the edge fetched slices that were not requested"
     browser.request("GET", address, headers={"Host": SHOP})
     assert browser.getresponse().read() == film

@@ -286,7 +286,8 @@ def test_a_vm_flushes_its_logs_before_removal_or_reports_the_loss(machines: LogM
     machines.end("vlagent", signal.SIGKILL)  # stop shipping; VictoriaLogs shows entries after a second
     wanted = build_filter(LogQuery("very end", ("shop-web-1",)))
     eventually(lambda: logs.find(wanted), "an entry written before the flush is lost", ARRIVE_S)
-    assert logs.find("app:=burst | stats count() lines") == [{"lines": "30000"}]
+    count = "app:=burst | stats count() lines"
+    eventually(lambda: logs.find(count) == [{"lines": "30000"}], "the burst did not arrive exactly once", ARRIVE_S)
     machines.start_sender()
     machines.end("victoria-logs")
     machines.journal("apache", "this cannot be shipped")

@@ -172,4 +172,6 @@ def test_pages_are_refreshed_and_served_stale_during_an_outage(fronts: list[Fron
     time.sleep(8)  # until every health check has failed
     assert first.ask("/scarfs/").status_code == 200
     first.stop()  # the VIP fails over to a load balancer that has had no client traffic
-    assert second.ask("/scarfs/").text.split(" for ")[0] >= shown.split(" for ")[0]
+    path, number, *_ = second.ask("/scarfs/").text.split()
+    assert path == "/scarfs/"
+    assert int(number) >= int(shown.split()[1])

@@ -69,6 +69,7 @@ def test_a_severe_problem_is_repeated_until_it_is_acknowledged(watch: Watch) -> 
 
 def test_five_hundred_problems_are_batched_and_survive_outages(watch: Watch) -> None:
     watch.start()
+    eventually((watch.folder / "book.json").exists, "the first poll, which skips resolved problems, does not end", 60)
     troubles = [Trouble(f"shop-web-{n % 9}", f"Trouble {n} there", 2 + n % 4) for n in range(500)]
     watch.telegram.away = 502
     events = watch.zabbix.begin(*troubles[:250], ago_s=8 * 3600)  # Telegram was down overnight

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import eventually
 from tests.support.watchdog_world import Machine, Post, start_watch
 
 
@@ -21,6 +22,7 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
 def post(machine: Machine, tmp_path: Path) -> Iterator[Post]:
     post = Post()
     watch = start_watch(tmp_path, machine, post)
+    eventually(lambda: machine.is_watched, "the watchdog does not poll", 60)
     yield post
     watch.kill()
     watch.wait(10)

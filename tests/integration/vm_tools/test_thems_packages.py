@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -269,7 +270,8 @@ def test_a_rollback_works_however_long_the_upgrade_was_postponed(tier: Tier) -> 
 
 def test_an_upgrade_that_was_killed_is_finished_by_the_next(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"), Package("other", "1"))
-    slow = f"touch {tier.serving.path}/begun; [ ! -e {tier.serving.path}/holds ] || exec sleep 600"
+    # `touch` would be a child that exits while the processes are listed.
+    slow = f": > {tier.serving.path}/begun; [ ! -e {tier.serving.path}/holds ] || exec sleep 600"
     template = tier.bake(Package("web", "1.1", postinst=slow), Package("other", "2"))
     (tier.serving.path / "begun").unlink(missing_ok=True)
     (tier.serving.path / "holds").touch()
@@ -279,7 +281,8 @@ def test_an_upgrade_that_was_killed_is_finished_by_the_next(tier: Tier) -> None:
     run.stdin.close()
     eventually((tier.serving.path / "begun").exists, "the package's script does not run", within_s=30)
     for pid in [run.pid, *children(run.pid)]:
-        os.kill(pid, signal.SIGKILL)
+        with suppress(ProcessLookupError):  # it ended with its parent
+            os.kill(pid, signal.SIGKILL)
     run.wait()
     (tier.serving.path / "holds").unlink()
     done = tier.serving.ask("upgrade", template)
