@@ -82,8 +82,7 @@ def shop(provisioned: Shop) -> Iterator[Shop]:
 @pytest.fixture(scope="module")
 def strangers(provisioned: Shop) -> Iterator[None]:
     """Unmanaged VMs in another pool that resemble managed ones: same tags, similar names, even the same stamp."""
-    model = provisioned.vm("shop-web-1")
-    assert model is not None
+    model = provisioned.tier("web")[0]
     stamp, tags = model.config["description"], model.config["tags"]
     provisioned.plant(7001, "shop-web-1-copy", pool="theirs", tags=tags, description=stamp)
     provisioned.plant(7002, "shop-web-three", pool="theirs", tags="thems")

@@ -302,10 +302,23 @@ class Shop:
             if vm.config.get("lock") == "clone":
                 self.unlock_and_destroy(vm)
             if vm.pool == POOL and vm.status == "running":
-                self.fault(do="freeze", vm=vm.vmid, frozen=False)
-                self.fault(do="cut", vm=vm.vmid, cut=False)
+                self._revive(vm)
         for arguments in (PROVISION, ("scale", "--end", "test", "--yes")):
             eventually(partial(self._succeeds, *arguments), f"{arguments} does not recover", 180)
+
+    def _revive(self, vm: Vm) -> None:
+        try:
+            self.fault(do="freeze", vm=vm.vmid, frozen=False)
+            self.fault(do="cut", vm=vm.vmid, cut=False)
+        except ValueError:  # it never booted; `provision` starts it again
+            self.client.await_task(self.client.call("POST", f"/nodes/{vm.node}/qemu/{vm.vmid}/status/stop"))
+
+    def renumber_web_servers(self) -> None:
+        """Replace web servers until the two are shop-web-1 and shop-web-2. A new VM gets the lowest free number."""
+        for vm in self.tier("web"):
+            if vm.name not in ("shop-web-1", "shop-web-2"):
+                self.run("provision", "--replace", vm.name, "--yes")
+                self.expect_settled(web=2)
 
     def _succeeds(self, *arguments: str) -> bool:
         run = self.start(*arguments).wait()

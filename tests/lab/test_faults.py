@@ -26,6 +26,13 @@ def _no_fault_stays(provisioned: Shop) -> Iterator[None]:
     provisioned.fault(do="clear")
 
 
+@pytest.fixture
+def shop(shop: Shop) -> Shop:
+    """The platform, with web servers 1 and 2: these tests name the VMs that come next."""
+    shop.renumber_web_servers()
+    return shop
+
+
 def lab_fault(shop: Shop, *arguments: str) -> None:
     """Inject a fault with `thems-jobs lab fault`."""
     done = run_lab("fault", *arguments, "--dir", shop.layout.directory)
