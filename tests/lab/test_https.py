@@ -16,11 +16,11 @@ import yaml
 from tests.lab.inside import network_of
 from tests.lab.shop import PROVISION, Shop, Visitors
 from tests.support.pebble import MANAGEMENT, account_key, pebble, programs
-from thems_jobs.lab.layout import ROUTER_ADDRESS
+from thems_jobs.lab.layout import ROUTER_ADDRESS, SHOP_NAME
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
-NAME, BALANCERS = "shop.example.com", ("10.77.0.10", 443)
+NAME, BALANCERS = SHOP_NAME, ("10.77.0.10", 443)
 BALANCERS_ONLY = ("provision", "balancer", "--yes")
 
 
@@ -62,7 +62,10 @@ def test_a_certificate_is_renewed_with_zero_downtime(shop_again: Shop, tmp_path:
     def renew() -> None:
         authority.issue_cert(NAME).private_key_and_cert_chain_pem.write_to_path(str(tmp_path / "certificate.pem"))
 
-    visitors = Visitors.enter(shop, count=12, slow=2)
+    with pytest.MonkeyPatch.context() as patch:  # the visitors follow the redirect to HTTPS
+        (tmp_path / "ca.pem").write_text(trusted)
+        patch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+        visitors = Visitors.enter(shop, count=12, slow=2)
     renew()
     shop.run(*BALANCERS_ONLY, platform=platform)
     renew()
@@ -73,7 +76,8 @@ def test_a_certificate_is_renewed_with_zero_downtime(shop_again: Shop, tmp_path:
     numbers.append(visit(shop, trusted))
     assert len({*numbers}) == 2, "the certificate before, and the new one"
     saw = visitors.leave()
-    assert saw["failures"].keys() <= {"HTTP 301"}, "only redirects to HTTPS may count as failures"
+    assert saw["failed"] == 0, saw["failure_samples"]
+    assert any(url.startswith("https:") for url in saw["latency_ms"]), "no visitor used HTTPS"
 
 
 def test_an_acme_ca_issues_the_certificate_and_new_load_balancers_get_it(shop_again: Shop, tmp_path: Path) -> None:
