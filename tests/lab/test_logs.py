@@ -95,7 +95,10 @@ def is_there(shop: Shop, vm: Vm) -> bool:
 
 def test_a_vm_ships_the_logs_of_its_first_boot(shop: Shop, web: Vm) -> None:
     """Lab VMs have no kernel of their own, so there are no kernel messages."""
-    assert "systemd" in {line["app"] for line in found(shop, "--since", "1d", "--machine", web.name)}
+    eventually(  # the VM booted before the log server, so its shipper retries
+        lambda: "systemd" in {line["app"] for line in found(shop, "--since", "1d", "--machine", web.name)},
+        "the entries of the first boot did not arrive", ARRIVE_S,
+    )  # fmt: skip
 
 
 def test_logs_are_buffered_while_the_log_server_is_down_and_delay_a_scale_in(shop: Shop, monitor: Vm, web: Vm) -> None:
