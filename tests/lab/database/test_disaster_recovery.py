@@ -41,6 +41,16 @@ def copy(database_shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
         yield endpoint
 
 
+@pytest.fixture(autouse=True)
+def _restore_platform(database_shop: DatabaseShop) -> Iterator[None]:
+    """Remove the shop and its object storage afterwards, because other tests do not expect them."""
+    yield
+    database_shop.end_runs()
+    database_shop.remove("store")
+    database_shop.forget_shop()
+    database_shop.do("provision", "--yes")
+
+
 def platform_with_copy(shop: DatabaseShop, endpoint: str, key: Path) -> Path:
     """Write a platform file whose uploads, releases and backups are in object storage with an offsite replica."""
     path = platform_with_uploads(shop)
