@@ -10,7 +10,7 @@ import pytest
 import requests
 
 from tests.lab.monitored_shop import WatchedShop, watched
-from tests.lab.real_lab import run_lab
+from tests.lab.real_lab import a_lab, run_lab
 from tests.lab.shop import PROGRAM, Vm
 from tests.support.waiting import eventually
 from thems_jobs.clients.zabbix import UI_PORT
@@ -28,8 +28,9 @@ FIGURES = {
 
 
 @pytest.fixture(scope="module")
-def shop(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[WatchedShop]:
-    with watched(request.getfixturevalue("lab"), tmp_path_factory.mktemp("watched")) as shop:
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WatchedShop]:
+    """All tiers with Zabbix, in a separate lab: other tests do not expect them."""
+    with a_lab(tmp_path_factory.mktemp("lab")) as lab, watched(lab, tmp_path_factory.mktemp("watched")) as shop:
         yield shop
 
 
