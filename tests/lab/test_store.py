@@ -2,6 +2,7 @@
 
 import hashlib
 import io
+import json
 import re
 import secrets
 import subprocess
@@ -119,6 +120,24 @@ def test_objects_survive_a_power_failure_and_the_loss_of_all_metadata(store: Sto
     lose_all_names(store, objects)
     let_old_versions_expire(store, objects)
     fill_a_disk(store)
+
+
+def test_admitting_a_node_removes_a_member_only_if_its_etcd_is_down(store: StoreShop) -> None:
+    """etcd 3.5 refuses a new member while another is down, but also for five seconds after one has connected."""
+    first, second, third = store.machines()
+
+    def admit(vm: Vm) -> set[str]:
+        options = ("--name", "shop-store-6", "--address", "10.77.5.16", "--gone", vm.address)
+        return set(json.loads(store.shop.ssh(first, "sudo", "thems-store", "admit", *options))["machines"].values())
+
+    store.shop.ssh(second, "sudo", "systemctl", "restart", "store@etcd")
+    store.shop.ssh(second, "until curl --fail --silent http://127.0.0.1:2379/health; do sleep 0.1; done")
+    assert admit(second) == {first.address, second.address, third.address, "10.77.5.16"}
+    store.shop.ssh(first, "sudo", "thems-store", "forget", "--address", "10.77.5.16")
+    store.power(third, "stop")
+    peers = "curl --silent http://127.0.0.1:2379/metrics | grep --count '^etcd_network_active_peers.* 1$'"
+    eventually(lambda: store.shop.ssh(first, peers).strip() == "1", "etcd does not notice the lost member", 60)
+    assert admit(third) == {first.address, second.address, "10.77.5.16"}
 
 
 def test_the_key_and_the_ca_are_rotated_while_objects_are_written_and_read(store: StoreShop) -> None:
