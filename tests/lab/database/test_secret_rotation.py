@@ -159,7 +159,7 @@ def give_short_certificate(shop: DatabaseShop, vm: Vm) -> None:
     folder = "cd /etc/mysql/thems"
     request = shop.ssh(vm, f"sudo sh -ec '{folder}; openssl req -new -key key.pem -subj /CN={vm.name}'")
     authority = ["-CA", shop.layout.database_ca, "-CAkey", shop.layout.database_ca_key]
-    (names := shop.folder / "names").write_text(f"subjectAltName=IP:{vm.address}\n")
+    (names := shop.folder / "names.cnf").write_text(f"subjectAltName=IP:{vm.address}\n")
     signed = subprocess.run(
         ["openssl", "x509", "-req", *authority, "-days", "30", "-extfile", names],
         input=request, capture_output=True, text=True, check=True,
