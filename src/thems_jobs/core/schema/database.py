@@ -69,6 +69,9 @@ class DatabaseCluster:
     """Debian's MariaDB with Galera, or Percona XtraDB Cluster, for which the image needs Percona's APT repository."""
     proxy: Literal["haproxy", "proxysql"] = "haproxy"
     """Database proxy software."""
+    read_write_splitting: bool = True
+    """Whether the shop reads from all healthy database nodes. Writes always go to the writer, through `vip`. With
+    `false`, the writer serves all queries, and more nodes add no capacity. `provision` applies a change."""
     port: int = 3306
     """TCP port for SQL connections."""
     user: str = "thems"

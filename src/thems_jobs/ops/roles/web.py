@@ -30,6 +30,8 @@ from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.monitoring.logs import fetch_page_latencies
 
+READERS_ENDPOINT = "127.0.0.1:3307"  # each web server's own HAProxy, which balances reads over the database nodes
+DATABASE_CA_FILE = "/etc/thems-site/database-ca.pem"
 FIRST_SAMPLE_REQUESTS = 250  # responses needed to spot a clearly bad canary; until then its weight is low
 SYNTHETIC_TRAFFIC_S = (
     10.0  # duration of synthetic traffic between two comparisons; sequential, so the load is negligible
@@ -47,7 +49,19 @@ def build_variables(platform: Platform, name: str) -> dict[str, Any]:
         "web_trusted_proxies": list(list_addresses(balancers.network)),
         "web_site": _site(platform),
         "web_own_address": _own_address(platform),
-    }
+    } | _build_reader_variables(platform)
+
+
+def _build_reader_variables(platform: Platform) -> dict[str, Any]:
+    """Return `web_readers`, or {} without read/write splitting.
+
+    It lists every IP address that a database node can have, so that scaling changes nothing on the web servers.
+    """
+    settings = get_cluster_config(platform)
+    if platform.shop is None or settings is None or not settings.read_write_splitting:
+        return {}
+    addresses = list(list_addresses(platform.tiers[settings.tier].network))
+    return {"web_readers": {"addresses": addresses, "port": settings.port}}
 
 
 def _own_address(platform: Platform) -> dict[str, Any]:
@@ -81,7 +95,8 @@ def _site(platform: Platform) -> dict[str, Any]:
         "address": f"{settings.vip}:{settings.port}",
         "name": application.database,
         "user": application.user,
-    }
+        "ca_file": DATABASE_CA_FILE,
+    } | ({"readers": READERS_ENDPOINT} if settings.read_write_splitting else {})
     site = {"address": shop.url, "database": database, "mail_relay": shop.smtp_relay}
     login = {"mail_login": {"user": shop.smtp_login.user}} if shop.smtp_login else {}
     return site | login | _uploads(platform, shop)
