@@ -21,11 +21,10 @@ add_filter('query', static fn(mixed $query): mixed =>
 // thems-jobs runs WooCommerce's database migrations, after testing them on a staging database.
 add_filter('woocommerce_enable_auto_update_db', '__return_false');
 
-// Keep stock reserved until it has been reduced. WooCommerce ignores the reservation as soon as the order leaves
-// the draft or pending status, which is slightly earlier, so a concurrent order could oversell.
-add_filter('woocommerce_query_for_reserved_stock', static fn(string $query): string => str_replace(
-    "'wc-checkout-draft'", "'wc-checkout-draft', 'wc-processing', 'wc-on-hold', 'wc-completed'", $query
-));
+// WooCommerce traces each step of a checkout to its log, which is in the database here, and saves the order for each
+// entry. That is a third of a checkout's commits. To get the trace, set WooCommerce's log level threshold to Debug.
+add_filter('woocommerce_order_step_logging_enabled', static fn(): bool =>
+    (defined('WC_LOG_THRESHOLD') ? WC_LOG_THRESHOLD : get_option('woocommerce_logs_level_threshold')) === 'debug', 0);
 
 // On staging: suppress all email, and let orders be paid without a payment provider.
 if (json_decode((string) file_get_contents(getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json'), true)['trial'] ?? false) {
