@@ -19,7 +19,8 @@
           default: ""
           trim: true
           description: >-
-            Total number of database nodes, for example 5. It must be odd, because the cluster needs a majority. Empty
+            Total number of database nodes, for example 5. It must be odd, because the cluster needs a majority. More
+            nodes serve more page views, unless read_write_splitting is off. Checkouts still have one writer. Empty
             means no change.
       - string:
           name: UNTIL

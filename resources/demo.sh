@@ -21,6 +21,16 @@ await_background() {
     return $code
 }
 
+# Browse quickly while `status` samples the database nodes.
+show_reads() {
+    rm -f "$OUT/reads.stop"
+    run_in_background thems-jobs lab traffic --count 4 --pause 0.1 --slow-count 0 --seconds 60 --stop-file "$OUT/reads.stop"
+    printf '$ thems-jobs status | grep reads\n'
+    COLUMNS=200 thems-jobs status | grep reads
+    touch "$OUT/reads.stop"
+    wait "$background_pid" || { cat "$OUT/background.txt"; return 1; }
+}
+
 prepare() {
     sh resources/bootstrap/debian-packages.sh "$@"
     if [ -n "${image:-}" ]; then
@@ -112,10 +122,13 @@ TEXT
     thems-jobs lab traffic --count 7 --pause 5 --slow-count 1 --shoppers 2 --stop-file "$OUT/visitors.stop" --report "$OUT/visitors.json" >"$OUT/visitors.txt" 2>&1 &
     traffic_pid=$!
     trap 'touch "$OUT/visitors.stop"; wait "$traffic_pid" 2>/dev/null || true' EXIT
+    show_reads
 
     say "5. Scale for event: first the plan, then all its steps"
     run thems-jobs scale --tier web=6 --tier db=5 "${event[@]}" --yes --report-dir .reports/event
     cp .reports/event/report.html .
+    say "The new database nodes take their share of the reads"
+    show_reads
 
     say "6. The event is over: drain and scale back to two web servers and three database nodes"
     run thems-jobs scale --end fashion-show --yes --report-dir .reports/back

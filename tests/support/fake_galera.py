@@ -53,6 +53,7 @@ class Galera:
     tables: dict[str, Table] = field(default_factory=lambda: {"wp_orders": orders()})
     bytes_s: float = 1e6  # replicated and received
     stopped_ratio: float = 0.0  # share of the time that flow control pauses writes
+    selects_s: float = 0.0  # of other sessions
     queue: int = 0
     idle_s: int = 0  # idle time of the sessions
     data_bytes: int = 48_873_472
@@ -125,6 +126,7 @@ class Galera:
             "wsrep_received_bytes": str(int(seconds * self.bytes_s / 2)),
             "wsrep_flow_control_paused_ns": str(int(seconds * self.stopped_ratio * 1e9)),
             "wsrep_local_recv_queue": str(self.queue), "Uptime": str(int(seconds) + 1),
+            "Com_select": str(int(seconds * self.selects_s) + sum(text.startswith("SELECT") for text in self.asked)),
         }  # fmt: skip
         return moving | self.status
 

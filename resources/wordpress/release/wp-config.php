@@ -22,8 +22,12 @@
         return $database['password'];
     }
     [$host, $port] = [...explode(':', $database['address']), 3306];
+    $probe = mysqli_init();
+    // With a CA, mysqlnd requires TLS and verifies the certificate's issuer and name.
+    isset($database['ca_file']) && $probe->ssl_set(null, null, $database['ca_file'], null, null);
     try {
-        (new mysqli($host, $database['user'], $database['password'], $database['name'], (int) $port))->close();
+        $probe->real_connect($host, $database['user'], $database['password'], $database['name'], (int) $port);
+        $probe->close();
         touch($taken);
     } catch (mysqli_sql_exception $error) {
         return $error->getCode() === 1045 ? $before : $database['password'];

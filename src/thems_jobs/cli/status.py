@@ -37,6 +37,7 @@ def status(invocation: Invocation) -> None:
     from thems_jobs.ops.inventory.disk_usage import list_disk_warnings
     from thems_jobs.ops.monitoring.logs import find_shipping_problems
     from thems_jobs.ops.packages import fetch_security_updates
+    from thems_jobs.ops.roles.database import observe_readers
     from thems_jobs.ops.roles.web import fetch_backlog
     from thems_jobs.output import status as output
     from thems_jobs.run import runner
@@ -44,6 +45,7 @@ def status(invocation: Invocation) -> None:
     platform = execute.load_platform(invocation)
     with execute.connect(platform) as (clients, _):
         plan, facts = runner.preview(job.job(platform, job.Parameters(), clients))
+        facts = observe_readers(platform, clients, facts)
         updates, vulnerabilities = fetch_security_updates(clients, facts), list_vulnerability_warnings(platform)
         backlog, warnings = fetch_backlog(clients, facts), list_disk_warnings(platform, clients, facts)
         warnings += find_shipping_problems(platform, clients, facts)

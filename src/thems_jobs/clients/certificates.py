@@ -37,6 +37,10 @@ for one in /var/lib/thems/certificates/*; do
 done
 """
 NOT_AFTER = "notAfter="
+# The roles `database` and `proxy` write this file once the server presents a certificate that is valid for the VIP.
+SHOP_CA_FILE = "/var/lib/thems/shop-ca.pem"
+NO_SHOP_CA = "none"
+SHOP_CA_SCRIPT = f"if [ -e {SHOP_CA_FILE} ]; then cat {SHOP_CA_FILE}; else echo {NO_SHOP_CA}; fi"
 
 
 def fetch_earliest_expiry(ssh: Ssh, address: str) -> float:
@@ -48,6 +52,15 @@ def fetch_earliest_expiry(ssh: Ssh, address: str) -> float:
     dates = [line.removeprefix(NOT_AFTER) for line in lines if line.startswith(NOT_AFTER)]
     with parsing_response(address, "openssl x509 -enddate"):
         return float(min(map(ssl.cert_time_to_seconds, dates), default=0))
+
+
+def fetch_shop_ca(ssh: Ssh, address: str) -> str | None:
+    """Return the CA (PEM) with which the shop can verify a database node or ProxySQL.
+
+    Return "" if there is none, and None if the file cannot be read. Raise Unreachable if the VM does not respond.
+    """
+    text = ssh.run(address, ["sudo", "sh", "-c", SHOP_CA_SCRIPT]).output.strip()
+    return "" if text == NO_SHOP_CA else text if "END CERTIFICATE" in text else None
 
 
 def inspect_certificate(ssh: Ssh, name: str, address: str) -> Certificate | None:

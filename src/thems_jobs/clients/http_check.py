@@ -48,6 +48,10 @@ class WebCheck:
             raise Transient(name, f"http://{address}:{port}{path} {detail}")
         return response.seconds
 
+    def fetch_text(self, name: str, address: str, port: int, path: str) -> str:
+        """Return the start of a page's body on one line, whatever its status. Raise Transient without a response."""
+        return _excerpt(_get(name, address, port, path, TIMEOUT_S).body)
+
     def warm(self, name: str, address: str, port: int, site: str = "") -> tuple[float, ...]:
         """Request the front page in parallel rounds until it stops getting faster. Return each median in seconds.
 

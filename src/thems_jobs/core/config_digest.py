@@ -1,4 +1,9 @@
-"""The configuration digest in a VM's stamp: `ROLES+SECRETS`, the digests of its Ansible roles and of its secrets."""
+"""The configuration digest in a VM's stamp: `ROLES+SECRETS`, the digests of its Ansible roles and of its secrets.
+
+A web server that verifies the database has a third part, the digests of the CAs that it trusts: `ROLES+SECRETS+CA.CA`.
+"""
+
+from collections.abc import Iterable
 
 from thems_jobs.core.facts import Facts, Machine
 
@@ -15,10 +20,31 @@ def get_roles_digest(configuration: str) -> str:
     return configuration.partition(DIGEST_SEPARATOR)[0]
 
 
+def set_trusted_cas(configuration: str, cas: Iterable[str]) -> str:
+    """Return the configuration digest with these CA digests as its third part; without one if there are none."""
+    roles, secrets, _ = _split(configuration)
+    trusted = ".".join(cas)
+    return DIGEST_SEPARATOR.join((roles, secrets, trusted)) if trusted else join_digests(roles, secrets)
+
+
+def list_trusted_cas(configuration: str) -> list[str]:
+    """Return the digests of the CAs with which a web server verifies the database; [] if it does not use TLS."""
+    trusted = _split(configuration)[2]
+    return trusted.split(".") if trusted else []
+
+
+def _split(configuration: str) -> list[str]:
+    return [*configuration.split(DIGEST_SEPARATOR), "", ""][:3]
+
+
+def get_applied_digest(machine: Machine) -> str:
+    """Return the digest of the configuration that a VM has, even if a plan ignores its drift."""
+    return machine.stamp.converged if machine.stamp and not machine.run.renewed else machine.converged
+
+
 def has_old_secrets(facts: Facts, machine: Machine) -> bool:
     """Return whether a VM has a password or key that was since rotated. False if its stamp has no secrets digest."""
-    had = machine.stamp.converged if machine.stamp and not machine.run.renewed else machine.converged
-    known, wanted = (word.partition(DIGEST_SEPARATOR)[2] for word in (had, facts.configurations.get(machine.tier, "")))
+    known, wanted = _split(get_applied_digest(machine))[1], _split(facts.configurations.get(machine.tier, ""))[1]
     return bool(known) and known != wanted
 
 

@@ -249,6 +249,7 @@ class PlanFragment:
     warnings: tuple[str, ...] = ()
     checks: tuple[Condition, ...] = ()
     redundant_steps: tuple[str, ...] = ()  # keys of steps that would have no effect now
+    notes: tuple[str, ...] = ()  # for the approver
 
 
 @dataclass(frozen=True)
@@ -326,6 +327,7 @@ def merge_fragments(parts: Sequence[PlanFragment]) -> PlanFragment:
         warnings=tuple(warning for part in parts for warning in part.warnings),
         checks=tuple(check for part in parts for check in part.checks),
         redundant_steps=tuple(key for part in parts for key in part.redundant_steps),
+        notes=tuple(note for part in parts for note in part.notes),
     )
 
 

@@ -5,16 +5,17 @@ from functools import partial
 
 from thems_jobs.core import humanize
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.job import Job
+from thems_jobs.core.job import Job, RefreshScope
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Plan, Rejoin
-from thems_jobs.core.roles.database import galera
+from thems_jobs.core.roles.database import galera, reads
 from thems_jobs.core.roles.database.facts import Cluster, DatabaseFacts
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.rejoin import compute_gcache_window, predict_rejoin
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
+from thems_jobs.ops.roles.database import observe_readers
 
 ACTIONS = ("remove", "restart", "add", "upgrade")
 # Default downtime of a member: for a clean restart, and for a package upgrade with a reboot.
@@ -59,7 +60,7 @@ def validate(platform: Platform, parameters: Parameters) -> list[str]:
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Return a plan without steps that holds the checks, any refusals and the rejoin forecast."""
+    """Return a plan without steps that holds the checks, any refusals, the rejoin forecast and the reads."""
     settings, cluster = get_cluster_config(platform), facts.get(DatabaseFacts).cluster
     if settings is None or cluster is None:
         raise ValueError("galera-health was run on a platform without a database cluster")
@@ -76,7 +77,9 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
         else None
     )
     refusals = galera.collect_refusals(checks)
-    return Plan(refusals=refusals, checks=checks, rejoin=rejoin, finding=_finding(operation, cluster, rejoin))
+    lines = [reads.describe_reads(facts), *reads.describe_read_problems(facts)]
+    finding = _finding(operation, cluster, rejoin)
+    return Plan(refusals=refusals, checks=checks, rejoin=rejoin, finding=finding, notes=tuple(filter(None, lines)))
 
 
 def build_operation(parameters: Parameters) -> galera.PlannedOperation:
@@ -117,6 +120,10 @@ def describe_rejoin(rejoin: Rejoin | None) -> str:
     return f"It will rejoin by {rejoin.by}, {duration}: {rejoin.why}."
 
 
+def _observe(platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope) -> Facts:
+    return observe_readers(platform, clients, observe(platform, clients, previous, scope))
+
+
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Build the job for the runner."""
-    return build_job("galera-health", platform, clients, observe, partial(plan, platform, parameters), lambda *_: {})
+    return build_job("galera-health", platform, clients, _observe, partial(plan, platform, parameters), lambda *_: {})

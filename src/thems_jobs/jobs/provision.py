@@ -61,9 +61,8 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     missing = _describe_missing(platform, parameters, facts)
     if not missing:
         return remaining
-    return replace(
-        remaining, finding=f"Nothing to do: {'; '.join(missing)}.", notes=tuple(missing) if remaining.steps else ()
-    )
+    notes = (*missing, *remaining.notes) if remaining.steps else ()
+    return replace(remaining, finding=f"Nothing to do: {'; '.join(missing)}.", notes=notes)
 
 
 def _describe_missing(platform: Platform, parameters: Parameters, facts: Facts) -> list[str]:

@@ -180,6 +180,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
         notes=(
             *_describe_end(parameters, written, requested.at), *_describe_raised(parameters, requested, claiming),
             *(remarks if claiming or steps else ()), *_describe_other_claims(others, parameters.zone),
+            *tiers_plan.notes,
         ),
         for_event=parameters.calendar is not None and (creates or any(s.action is Action.CLAIM for s in claiming)),
     )  # fmt: skip

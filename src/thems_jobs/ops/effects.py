@@ -26,6 +26,10 @@ def _no_variables(_platform: Platform, _tier: str) -> dict[str, Any]:
     return {}
 
 
+def _no_observed_variables(_facts: Facts) -> dict[str, Any]:
+    return {}
+
+
 def _do_nothing(_platform: Platform, _clients: Clients, _facts: Facts, _machine: Machine) -> None:
     """Do nothing."""
 
@@ -61,6 +65,8 @@ class Effects:
     # Return the variables for a tier's Ansible role. Secrets are paths on the control node.
     variables: Callable[[Platform, str], dict[str, Any]] = _no_variables
     secrets: Callable[[Platform, str], dict[str, Any]] = _no_variables
+    # Variables that depend on other VMs. `observe` must add them to the tier's configuration digest.
+    observed_variables: Callable[[Facts], dict[str, Any]] = _no_observed_variables
     # Variables that this role contributes to all tiers, such as the log server's address.
     variables_for_all: Callable[[Platform, str], dict[str, Any]] = _no_variables
     secrets_for_all: Callable[[Platform, str], dict[str, Any]] = _no_variables

@@ -309,6 +309,7 @@ def _converge(platform: Platform, clients: Clients, facts: Facts, steps: Sequenc
     tier = machines[0].tier
     variables = {
         **collect_variables(platform, tier), **collect_secrets(platform, tier),
+        **get_effects(platform, tier).observed_variables(facts),
         "thems_roles_digest": get_roles_digest(facts.configurations.get(tier, "")),
     }  # fmt: skip
     if old := clients.ssh.old_public_key:

@@ -24,6 +24,7 @@ from thems_jobs.core.planners.warm_pool import compute_max_standby_s, is_usable
 from thems_jobs.core.record import Claim
 from thems_jobs.core.replication import SyncMarker
 from thems_jobs.core.roles.balancer import NO_CERTIFICATE, BalancerFacts
+from thems_jobs.core.roles.database import reads
 from thems_jobs.core.roles.database.facts import DatabaseFacts
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.runs import queue
@@ -87,6 +88,7 @@ def build_status_json(
             if query.until > facts.at
         ],
         "certificate": _certificate_json(facts),
+        "database_reads": _reads_json(facts),
         "backup": _backup_json(facts),
         "copy": {"unknown": copy}
         if isinstance(copy, str)
@@ -150,6 +152,20 @@ def _certificate_json(facts: Facts) -> dict[str, Any] | None:
     return {"names": list(first.names), "ends_at": humanize.format_iso(first.ends_at)} if first else None
 
 
+def _reads_json(facts: Facts) -> dict[str, Any]:
+    """Return, by serving node, its reads a second, its share (None: the shop is idle), and why it takes none."""
+    rates, shares = reads.compute_read_rates(facts), reads.compute_read_shares(facts)
+    problems = facts.get(DatabaseFacts).read_problems
+    return {
+        name: {
+            "per_second": round(rates[name], 1) if name in rates else None,
+            "share": round(shares[name], 3) if name in shares else None,
+            "problem": problems.get(name),
+        }
+        for name in {**rates, **problems}
+    }
+
+
 def _backup_json(facts: Facts) -> dict[str, Any] | None:
     newest = facts.get(DatabaseFacts).backup
     if isinstance(newest, Unknown):
@@ -201,7 +217,7 @@ def render_status(
             make_text(health, "green" if health in ("ok", "reachable") else "red"),
         )  # fmt: skip
     parts: list[RenderableType] = [table, Text()]
-    parts += _balancer_lines(platform, facts)
+    parts += _balancer_lines(platform, facts) + _read_lines(facts)
     parts += _certificate_lines(platform, facts) + _mtls_certificate_lines(platform, facts)
     for name, edge in facts.get(EdgeFacts).machines.items():
         description, healthy = describe_edge_state(edge)
@@ -256,6 +272,12 @@ def _balancer_lines(platform: Platform, facts: Facts) -> list[Text]:
         else:
             lines.append(make_text(f"{name}: {view.reason}", "bold red"))
     return lines
+
+
+def _read_lines(facts: Facts) -> list[Text]:
+    """Return the database nodes' shares of the reads, and a warning for each node that takes none."""
+    shares = [make_text(line)] if (line := reads.describe_reads(facts)) else []
+    return shares + [make_text(problem, "yellow") for problem in reads.describe_read_problems(facts)]
 
 
 def _certificate_lines(platform: Platform, facts: Facts) -> list[Text]:

@@ -168,7 +168,8 @@ def render_health(plan: Plan, at: float) -> RenderableType:
         Text(f"Not safe: {closed} not met.", "bold yellow") if plan.refusals else make_text(plan.finding, "bold green")
     )
     seen = Text(humanize.format_utc(at), "dim")
-    return _stack([render_conditions(plan.checks), render_refusals(plan.refusals), Text.assemble(verdict, "  ", seen)])
+    parts = [render_conditions(plan.checks), *map(make_text, plan.notes), render_refusals(plan.refusals)]
+    return _stack([*parts, Text.assemble(verdict, "  ", seen)])
 
 
 def _conditions_table(subjects: Sequence[str], rows: Mapping[str, Mapping[str, Condition]]) -> Table:
@@ -226,7 +227,7 @@ def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType
     """Render a run's outcome, with the result line last. `plan_shown` omits what the plan already showed."""
     parts: list[RenderableType] = []
     if outcome.plan.checks and not plan_shown and not outcome.plan.steps:
-        parts += [render_conditions(outcome.plan.checks), Text()]
+        parts += [render_conditions(outcome.plan.checks), Text(), *map(make_text, outcome.plan.notes)]
     if outcome.refusals and not plan_shown:
         parts += [render_refusals(outcome.refusals), Text()]
     if not plan_shown:

@@ -59,7 +59,7 @@ Defined in git: jobs/scale-for-event.yaml. Changes made here show up as drift in
         </hudson.model.StringParameterDefinition>
         <hudson.model.StringParameterDefinition>
           <name>DB</name>
-          <description>Total number of database nodes, for example 5. It must be odd, because the cluster needs a majority. Empty means no change.</description>
+          <description>Total number of database nodes, for example 5. It must be odd, because the cluster needs a majority. More nodes serve more page views, unless read_write_splitting is off. Checkouts still have one writer. Empty means no change.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>

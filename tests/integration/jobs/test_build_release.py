@@ -100,6 +100,7 @@ def test_a_release_has_exactly_the_components_in_the_manifest(site: Site) -> Non
     files = site.files(made.release)
     assert {"wp-load.php", "wp-content/plugins/woocommerce/woocommerce.php", "wp-content/themes/storefront/style.css",
             "wp-content/plugins/our-checkout/checkout.php", "wp-config.php"} <= files.keys()  # fmt: skip
+    assert b"Read/write splitting" in files["wp-content/db.php"]
     assert "wp-content/plugins/hello.php" not in files, "bundled plugins are not in the manifest"
     told = json.loads(files[MANIFEST])
     assert told["plugins"] == ["woocommerce/woocommerce.php", "our-checkout/checkout.php"]

@@ -28,6 +28,7 @@ from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.roles.database.facts import Member
 from thems_jobs.core.roles.database.members import NIL_UUID, get_cluster_config, has_no_sessions
 from thems_jobs.core.roles.database.retention import RetentionPolicy
+from thems_jobs.core.schema.shop import Administrator, ShopConfig
 from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.ops.clients import Clients, DatabaseClients
 from thems_jobs.ops.roles import database, proxy
@@ -73,6 +74,7 @@ class World:
             member.status["wsrep_cluster_size"] = str(member.size - self.falls_by)
         elif text.startswith("SET GLOBAL wsrep_reject_queries = 'ALL'"):
             self.rejected_before_leave = True
+            member.sessions = [OURS]  # its health check fails, so the web servers close their sessions
         return member.answer(text)
 
     def told(self, command: str) -> list[str]:
@@ -213,6 +215,22 @@ def test_a_member_rejects_queries_before_it_is_stopped(world: World) -> None:
     assert world.told("leave") == ["leave"]
     assert world.rejected_before_leave
     assert world.members["shop-db-2"].variables["wsrep_reject_queries"] == "NONE"
+
+
+def test_behind_proxysql_a_node_that_never_served_sheds_its_readers_and_leaves(world: World) -> None:
+    """A node that joins for the warm pool is never drained, but takes reads once it is synced."""
+    assert PLATFORM.database
+    assert PLATFORM.database.cluster
+    cluster = replace(PLATFORM.database.cluster, proxy="proxysql")
+    shop = ShopConfig("http://shop", "site.yaml", "key", Administrator("anna", "a@example.com", "p"), "releases")
+    platform = replace(PLATFORM, shop=shop, database=replace(PLATFORM.database, cluster=cluster))
+    machine, member = world.facts.machines["shop-db-3"], world.members["shop-db-3"]
+    assert machine.stamp
+    building = replace(machine, stamp=replace(machine.stamp, phase=Phase.BUILDING))
+    facts = replace(world.facts, machines={**world.facts.machines, machine.name: building})
+    member.sessions = [OURS, (14, "shop", "Sleep", "", None)]
+    database.leave(platform, world.clients(), facts, Step(Action.LEAVE, machine.name))
+    assert world.told("leave") == ["leave"]
 
 
 @pytest.mark.parametrize("phase", [Phase.DRAINING, Phase.SERVING])

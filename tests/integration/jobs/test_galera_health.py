@@ -66,6 +66,17 @@ def test_a_healthy_cluster_exits_0_and_lists_every_gate(world: Running, tmp_path
     assert "correct horse" not in done.stdout + done.stderr + (tmp_path / "report.json").read_text()
 
 
+def test_the_shares_of_the_reads_come_from_the_counters_of_the_members(world: Running) -> None:
+    assert "database reads: too few to show" in world.health().stdout, "its own queries count as reads"
+    world.change(member="shop-db-2", selects_s=1e6)
+    try:
+        said = " ".join(world.health().stdout.split())
+    finally:
+        world.change(member="shop-db-2", selects_s=0, flushed=True)
+    assert "a second: shop-db-1 (writer) 0 %, shop-db-2 100 %, shop-db-3 0 %" in said
+    assert "shop-db-3 takes no reads: " in said, "nothing listens on its health port here"
+
+
 def test_an_unhealthy_cluster_exits_4_and_lists_every_problem(world: Running, tmp_path: Path) -> None:
     world.change(member="shop-db-2", variables={"wsrep_desync": "ON"})
     world.change(proxy="shop-proxy-2", writer="shop-db-3", holds=["10.77.0.20"])

@@ -148,6 +148,8 @@ def test_certificates_and_cas_are_renewed_before_they_expire(full_shop: Database
     places = {"db": "/etc/mysql/thems/ca.pem", "store": "/etc/thems-store/ca.pem"}
     for (tier, place), (authority, _) in zip(places.items(), authorities.values(), strict=True):
         assert {shop.ssh(vm, "sudo", "cat", place) for vm in shop.tier(tier)} == {authority.read_text()}
+    trusted = {shop.ssh(vm, "sudo", "cat", "/etc/thems-site/database-ca.pem") for vm in shop.tier("web")}
+    assert trusted == {shop.layout.database_ca.read_text()}
     assert started(shop) == before, "a database or the store was restarted"
     cut_the_power(shop)
     assert "Nothing to do" in shop.do("provision", "--yes").said
@@ -159,7 +161,8 @@ def give_short_certificate(shop: DatabaseShop, vm: Vm) -> None:
     folder = "cd /etc/mysql/thems"
     request = shop.ssh(vm, f"sudo sh -ec '{folder}; openssl req -new -key key.pem -subj /CN={vm.name}'")
     authority = ["-CA", shop.layout.database_ca, "-CAkey", shop.layout.database_ca_key]
-    (names := shop.folder / "names.cnf").write_text(f"subjectAltName=IP:{vm.address}\n")
+    vip = yaml.safe_load(shop.layout.platform.read_text())["database"]["cluster"]["vip"]
+    (names := shop.folder / "names.cnf").write_text(f"subjectAltName=IP:{vm.address},IP:{vip},IP:127.0.0.1\n")
     signed = subprocess.run(
         ["openssl", "x509", "-req", *authority, "-days", "30", "-extfile", names],
         input=request, capture_output=True, text=True, check=True,

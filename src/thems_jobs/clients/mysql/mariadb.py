@@ -32,6 +32,7 @@ LIMIT_S = 10.0  # for all queries to one server, excluding the sampling window
 WINDOWS_KEPT = 5  # maximum age of a baseline, in windows; older samples are not representative
 POLLS = 8  # receive queue readings per window ...
 SHORT_WINDOW_RATIO = 1 / 16  # ... or within this fraction of it, if an earlier sample is the baseline
+OWN_SELECTS = 3  # within a window: SESSIONS, DATA and LOCKS. SHOW statements do not count as Com_select
 IDLE_SESSION_S = 60  # older idle sessions may belong to a dead proxy, which TCP keepalive detects after two hours
 NEVER = 2**64 - 1  # Galera's value for "none"
 # Accounts that read all data: the system user (for SST), the backup user and Percona's SST user.
@@ -40,7 +41,7 @@ BACKUP_USERS = ("mysql", "thems_backup", "mysql.pxc.sst.user")
 HEALTH_CHECK = "information_schema"
 
 SWITCHES = ("wsrep_reject_queries", "wsrep_desync", "wsrep_sst_donor_rejects_queries", "pxc_maint_mode")
-STATUS = "SHOW GLOBAL STATUS WHERE Variable_name LIKE 'wsrep\\_%' OR Variable_name = 'Uptime'"
+STATUS = "SHOW GLOBAL STATUS WHERE Variable_name LIKE 'wsrep\\_%' OR Variable_name IN ('Uptime', 'Com_select')"
 QUEUE = "SHOW GLOBAL STATUS LIKE 'wsrep\\_local\\_recv\\_queue'"
 VARIABLES = (
     "SHOW GLOBAL VARIABLES WHERE Variable_name IN "
@@ -299,6 +300,7 @@ def parse_member(
 ) -> Member:
     """Build a Member from the status at the start and end of a window of `seconds`."""
     paused = _difference(first, last, "wsrep_flow_control_paused_ns")
+    selects = _difference(first, last, "Com_select")
     written = [_difference(first, last, f"wsrep_{way}_bytes") for way in ("replicated", "received")]
     lifetime = [_number(last.get(f"wsrep_{way}_bytes")) for way in ("replicated", "received")]
     uptime = _number(last.get("Uptime"))
@@ -329,6 +331,7 @@ def parse_member(
         connections=connections,
         version=variables.get("version", ""),
         resend_s=_resend_s(variables.get("wsrep_provider_options", "")),
+        selects_s=max(0, selects - OWN_SELECTS) / seconds if selects is not None and seconds else None,
     )
 
 

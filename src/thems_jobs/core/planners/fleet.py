@@ -101,6 +101,7 @@ def plan_tiers(
             *added.warnings,
         ),
         checks=added.checks,
+        notes=added.notes,
     )
 
 

@@ -1,5 +1,6 @@
 """Rules for web servers: they are the load balancers' backends, and their weights set their share of the traffic."""
 
+import math
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
@@ -9,6 +10,7 @@ from thems_jobs.core.machines.identity import find_tier, get_address, group_by_t
 from thems_jobs.core.plan import Action, PlanFragment, Refusal, Step
 from thems_jobs.core.roles import balancer
 from thems_jobs.core.roles.balancer import BalancerFacts
+from thems_jobs.core.roles.database.reads import is_splitting
 from thems_jobs.core.rules import (
     FULL_WEIGHT,
     TRAFFIC_ACTIONS,
@@ -88,13 +90,15 @@ def plan_additions(
         facts, [step.target for step in of_balancers if step.action is Action.SERVE]
     )
     redundant = tuple(step.key for step in steps if step.action is Action.UNDRAIN) if refusals else ()
+    made = {step.target for step in own if step.action is Action.CLONE}
+    count = len(made | {m.name for m in facts.list_machines(balancing.web_tier) if m.exists or m.clone == "cloning"})
     if any(step.action is not Action.UNDRAIN for step in own):
         refusals += balancer.check_balancers(platform, facts, {step.target for step in of_balancers})
         if any(step.action not in (Action.UNDRAIN, Action.REMOVE_BACKEND) for step in own):  # not just stale backends
             refusals += _check_backend_consistency(facts, balancing.web_tier, {step.target for step in steps})
-        made = {step.target for step in own if step.action is Action.CLONE}
-        refusals += _too_many_connections(platform, facts, made)
-    return PlanFragment(refusals=tuple(refusals), redundant_steps=redundant, warnings=warn_low_memory(platform))
+        refusals += _too_many_connections(platform, count)
+    warnings = warn_low_memory(platform) + (_warn_few_connections(platform, count) if made and not refusals else ())
+    return PlanFragment(refusals=tuple(refusals), redundant_steps=redundant, warnings=warnings)
 
 
 def warn_low_memory(platform: Platform) -> tuple[str, ...]:
@@ -140,14 +144,32 @@ def _check_backend_consistency(facts: Facts, tier: str, touched: Collection[str]
     return refusals
 
 
-def _too_many_connections(platform: Platform, facts: Facts, made: Collection[str]) -> list[Refusal]:
-    """Refuse if all PHP workers exceed the database's connection limit, counting old and new VMs together."""
+def _warn_few_connections(platform: Platform, count: int) -> tuple[str, ...]:
+    """Return a warning if `count` web servers may exceed the writer's connection limit with read/write splitting.
+
+    Each PHP worker may hold a connection for writes, and the writer takes at most an equal share of those for reads.
+    That only matters if all workers are busy and write, so it is no gate.
+    """
+    if platform.database is None or platform.database.cluster is None or not is_splitting(platform):
+        return ()
+    database, workers = platform.database, count * platform.tiers[platform.balancing.web_tier].php_workers
+    nodes = platform.tiers[platform.database.cluster.tier].minimum - 1  # one may be down, or being backed up
+    needed = workers + math.ceil(workers / nodes) + database.reserved_connections
+    if needed <= database.max_connections:
+        return ()
+    warning = (
+        f"At full load with one database node out, {workers} PHP workers may need {needed} connections on the writer, "
+        f"which then serves reads too. Raise database.max_connections from {database.max_connections} to {needed}"
+    )
+    return (warning,)
+
+
+def _too_many_connections(platform: Platform, count: int) -> list[Refusal]:
+    """Refuse if the PHP workers of `count` web servers, old and new together, exceed the database's connections."""
     tier, database = platform.balancing.web_tier, platform.database
     if not database:
         return []
-    there = {machine.name for machine in facts.list_machines(tier) if machine.exists or machine.clone == "cloning"}
-    count, workers = len(there | {*made}), platform.tiers[tier].php_workers
-    capacity = database.max_connections - database.reserved_connections
+    workers, capacity = platform.tiers[tier].php_workers, database.max_connections - database.reserved_connections
     if count * workers <= capacity:
         return []
     return [

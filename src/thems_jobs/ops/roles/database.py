@@ -10,7 +10,7 @@ from thems_jobs.core.facts import SERVED, Facts, Machine, Phase, Unknown
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Step
-from thems_jobs.core.roles.database import passwords
+from thems_jobs.core.roles.database import passwords, reads
 from thems_jobs.core.roles.database.facts import DatabaseFacts, Member, MemberState, PasswordState, Proxy
 from thems_jobs.core.roles.database.members import (
     NIL_UUID,
@@ -39,6 +39,8 @@ from thems_jobs.ops.roles.proxy import query_proxies
 
 NEW_VIEW_S = 10.0  # for a new cluster view after a member leaves, even if its leave message is lost (5 s)
 POLL_S = 0.2
+READERS_GONE_S = 5.0  # for the web servers to close their sessions on a node in maintenance mode
+READING = ("reader", "it is listed at /writer")  # clustercheck's responses at /reader for a node that takes reads
 FRESH_S = 4.0  # interval for polling all members and proxies while a node is booting or joining
 
 
@@ -129,6 +131,26 @@ def observe_databases(platform: Platform, clients: Clients, facts: Facts, window
     )
     newest = databases.backups.find_latest() if databases.backups else None
     return facts.updated(replace(before, cluster=cluster, seen_at=facts.at, member_states=kept, backup=newest))
+
+
+def observe_readers(platform: Platform, clients: Clients, facts: Facts) -> Facts:
+    """Add to the facts why serving nodes take no reads, as their health checks tell the web servers."""
+    if not reads.is_splitting(platform):
+        return facts
+
+    def query(machine: Machine) -> str:
+        port = platform.tiers[machine.tier].health.port
+        try:
+            text = clients.pages.fetch_text(machine.name, machine.address, port, "/reader")
+        except ThemsError as error:
+            return error.detail
+        # Earlier versions respond to every path as to the proxies.
+        return "its health check is out of date: thems-jobs provision" if text == "well" else text
+
+    nodes = [m for m in list_database_machines(platform, facts) if m.phase is Phase.SERVING and m.running]
+    answers = zip(nodes, clients.clock.map_parallel(query, nodes), strict=True)
+    problems = {machine.name: text for machine, text in answers if text not in READING}
+    return facts.updated(replace(facts.get(DatabaseFacts), read_problems=problems))
 
 
 def _find_backup_sources(databases: DatabaseClients) -> frozenset[str]:
@@ -293,6 +315,10 @@ def leave(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
     addresses = {other.name: other.address for other in _present(platform, facts, machine.name)}
     staying = databases.members.fetch_members({**addresses, machine.name: machine.address}, 0.0)
     own = staying.pop(machine.name)
+    # Behind ProxySQL, a node takes reads once it is synced. If it never served, no drain has ended that.
+    is_reading = uses_proxysql(platform) and reads.is_splitting(platform) and machine.phase is Phase.BUILDING
+    if is_reading and isinstance(own, Member) and not describe_stop_blocker(replace(own, connections=0), staying):
+        own = _stop_reads(clients, machine)
     if reason := describe_stop_blocker(own, staying):
         raise Transient(machine.name, f"it cannot be stopped: {reason}.")
     if isinstance(own, Member):
@@ -303,6 +329,18 @@ def leave(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
     least = len(staying) if coming else count_remaining_members(own, staying)
     _await_size(clients, machine.name, addresses, range(least, least + coming + 1))
     return {"joining": False, "data": format_position(left.uuid, left.seqno)}
+
+
+def _stop_reads(clients: Clients, machine: Machine) -> Member | Unknown:
+    """Put a node into maintenance mode. Return its status once the shop has left it, or after READERS_GONE_S."""
+    members = require_database_clients(clients).members
+    members.reject_queries(machine.name, machine.address, on=True)
+    deadline = clients.clock.now() + READERS_GONE_S
+    while True:
+        status = members.fetch_members({machine.name: machine.address}, 0.0)[machine.name]
+        if not (isinstance(status, Member) and status.connections) or clients.clock.now() > deadline:
+            return status
+        clients.clock.wait([], POLL_S)
 
 
 def _await_size(clients: Clients, left: str, addresses: Mapping[str, str], expected: range) -> None:
@@ -368,9 +406,17 @@ def _set_weight(platform: Platform, clients: Clients, facts: Facts, steps: Seque
     )
 
 
+def build_variables(platform: Platform, tier: str) -> dict[str, Any]:
+    """Return the variables for the Ansible role `database`."""
+    found, settings = proxy.build_database_variables(platform, tier), get_cluster_config(platform)
+    if settings and settings.proxy == "haproxy":
+        found["database_proxy_statistics"] = f"{settings.vip}:{platform.tiers[settings.proxy_tier].health.port}"
+    return found | {"database_disk_gib": platform.tiers[tier].disk_gib}
+
+
 EFFECTS = Effects(
     observe=observe_role,
-    variables=proxy.build_database_variables,
+    variables=build_variables,
     secrets=proxy.list_secrets,
     check=verify_data,
     set_weight=_set_weight,

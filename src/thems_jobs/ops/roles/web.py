@@ -3,11 +3,16 @@
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import IO, Any
 from urllib.parse import urlsplit
 
+from thems_jobs.clients.certificates import fetch_shop_ca
 from thems_jobs.clients.haproxy_stats import fetch_response_stats
+from thems_jobs.config.platform_file import SECRET_LIMIT
+from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.canary import CanaryResult, count_synthetic_requests, evaluate_canary
+from thems_jobs.core.config_digest import set_trusted_cas
 from thems_jobs.core.facts import PASSED, SOAK_OK_SO_FAR, Facts, Machine, Unknown
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.machines.identity import find_tier
@@ -15,6 +20,8 @@ from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.planners.rolling_upgrade import CanaryComparison
 from thems_jobs.core.roles.balancer import BalancerFacts
 from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.database.reads import is_splitting
+from thems_jobs.core.roles.database.shop_tls import IN_USE, ShopTlsFacts, compute_ca_digest, list_tls_tiers
 from thems_jobs.core.schema.platform import Platform, is_address, list_addresses
 from thems_jobs.core.schema.shop import ShopConfig
 from thems_jobs.core.shop.backlog import EMPTY_BACKLOG, Backlog
@@ -58,7 +65,7 @@ def _build_reader_variables(platform: Platform) -> dict[str, Any]:
     It lists every IP address that a database node can have, so that scaling changes nothing on the web servers.
     """
     settings = get_cluster_config(platform)
-    if platform.shop is None or settings is None or not settings.read_write_splitting:
+    if settings is None or not is_splitting(platform):
         return {}
     addresses = list(list_addresses(platform.tiers[settings.tier].network))
     return {"web_readers": {"addresses": addresses, "port": settings.port}}
@@ -128,10 +135,46 @@ def list_secrets(platform: Platform, _tier: str) -> dict[str, Any]:
 
 
 def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope | None) -> Facts:
-    """Query the web servers' installed releases, if a release has been deployed."""
+    """Query which CAs the web servers must trust, and their installed releases if a release has been deployed."""
+    facts = observe_database_cas(platform, clients, facts)
     if not facts.known_record.delivered.release:
         return facts
     return observe_releases(platform, clients, facts, scope)
+
+
+def observe_database_cas(platform: Platform, clients: Clients, facts: Facts) -> Facts:
+    """Add the CAs of the database's certificates to the facts, and to the web tier's configuration digest.
+
+    Only outdated VMs are queried, once: all others present a certificate from the configured CA. The answers are kept
+    until no VM is outdated, because an unreachable one may come back with a certificate like theirs.
+    """
+    settings, tiers, before = get_cluster_config(platform), list_tls_tiers(platform), facts.get(ShopTlsFacts)
+    if settings is None or not tiers:
+        return facts
+
+    def query(machine: Machine) -> str | None:
+        try:
+            return fetch_shop_ca(clients.ssh, machine.address)
+        except ThemsError:  # reported by the steps that need this VM
+            return None
+
+    in_use = [machine for tier in tiers for machine in facts.list_machines(tier) if machine.phase in IN_USE]
+    outdated = [machine for machine in in_use if machine.converged != facts.configurations.get(machine.tier)]
+    pending = [machine for machine in outdated if machine.reachable and machine.name not in before.presented]
+    answers = zip(pending, clients.clock.map_parallel(query, pending), strict=True)
+    presented = {**before.presented, **{machine.name: ca for machine, ca in answers if ca is not None}}
+    configured = before.configured or read_text(Path(settings.ca_file), "CA certificate", SECRET_LIMIT).strip()
+    now = ShopTlsFacts(configured, frozenset(machine.name for machine in outdated), presented if outdated else {})
+    if now == before:
+        return facts
+    web = platform.balancing.web_tier
+    digest = set_trusted_cas(facts.configurations.get(web, ""), map(compute_ca_digest, now.cas))
+    return replace(facts, configurations={**facts.configurations, web: digest}).updated(now)
+
+
+def build_ca_variables(facts: Facts) -> dict[str, Any]:
+    """Return `web_database_cas`: the CAs (PEM) with which the shop verifies the database; "" for no TLS."""
+    return {"web_database_cas": "".join(f"{pem}\n" for pem in facts.get(ShopTlsFacts).cas)}
 
 
 def observe_releases(platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope | None) -> Facts:
@@ -292,6 +335,6 @@ def compare_canary(platform: Platform, clients: Clients, facts: Facts, canary: M
 
 EFFECTS = Effects(
     observe=observe_role, variables=build_variables, secrets=list_secrets, check=warm, set_weight=set_weight,
-    prepare=check_through_vip, compare=compare_canary,
+    observed_variables=build_ca_variables, prepare=check_through_vip, compare=compare_canary,
     steps={Action.UNPACK_RELEASE: unpack_release, Action.ACTIVATE_RELEASE: activate_release},
 )  # fmt: skip

@@ -5,8 +5,9 @@ base_time_zone: Etc/UTC
 base_seal_commands: ""
 # The handler that files.yml notifies, if any.
 base_files_notify: []
-# Subject alternative names besides the VM's name.
+# Subject alternative names besides the VM's name and IP.
 base_certificate_names: []
+base_certificate_ips: []
 # File names for certificate.yml, and the validity in days. A certificate with fewer than base_certificate_left_days
 # is renewed; that must exceed the threshold at which the jobs plan a renewal (MTLS_RENEW_BEFORE_S).
 base_certificate_files:

@@ -24,8 +24,10 @@
     mkdir -p "{{ base_certificate_links }}"  # the jobs read the expiry dates here
     ln -sfn "$PWD/$certificate" "{{ base_certificate_links }}/$(basename "$PWD")"
     good() {
+      for ip in {{ ([ansible_host] + base_certificate_ips) | join(' ') }}; do
+        openssl verify -CAfile "$authority.new" -verify_ip "$ip" "$certificate" || return 1
+      done
       openssl x509 -in "$certificate" -noout -checkend {{ base_certificate_left_days * 86400 }} &&
-        openssl verify -CAfile "$authority.new" -verify_ip {{ ansible_host }} "$certificate" &&
         [ "$(openssl x509 -in "$certificate" -noout -pubkey)" = "$(openssl pkey -in "$key" -pubout)" ]
     }
     good >/dev/null 2>&1 || openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes \

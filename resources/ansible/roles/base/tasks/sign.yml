@@ -5,7 +5,8 @@
     openssl x509 -req -in <(cat) -subj /CN={{ inventory_hostname }} -CA "$CA" -CAkey "$CA_KEY" \
       -days {{ base_certificate_days }} \
       -extfile <(printf 'subjectAltName=IP:%s,DNS:%s\nextendedKeyUsage=serverAuth,clientAuth\n' \
-      {{ ansible_host }} {{ ([inventory_hostname] + base_certificate_names) | join(',DNS:') }})
+      {{ ([ansible_host] + base_certificate_ips) | join(',IP:') }} \
+      {{ ([inventory_hostname] + base_certificate_names) | join(',DNS:') }})
   args:
     executable: /bin/bash
     stdin: "{{ base_request.stdout }}"

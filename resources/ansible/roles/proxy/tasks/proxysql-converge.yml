@@ -9,6 +9,7 @@
     base_ca_key_file: "{{ database_secrets.ca_key_file }}"
     base_certificate_folder: "{{ proxy_folder }}"
     base_certificate_group: proxysql
+    base_certificate_ips: ["{{ proxy_vrrp_address }}"]
     base_certificate_files:
       authority: proxysql-ca.pem
       certificate: proxysql-cert.pem
@@ -33,6 +34,11 @@
     state: started
     daemon_reload: true
 
+# shop-ca.pem then tells the jobs with which CA web servers can verify this proxy.
 - name: Load and save the settings in the running ProxySQL
-  ansible.builtin.command: thems-proxysql configure
+  ansible.builtin.shell: |
+    set -eu
+    thems-proxysql configure
+    cp {{ proxy_folder }}/proxysql-ca.pem.new /var/lib/thems/shop-ca.pem.new
+    mv /var/lib/thems/shop-ca.pem.new /var/lib/thems/shop-ca.pem
   changed_when: false

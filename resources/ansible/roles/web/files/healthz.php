@@ -13,8 +13,10 @@ function database(string $file): ?string
     $connection = mysqli_init();
     $connection->options(MYSQLI_OPT_CONNECT_TIMEOUT, 1);
     $connection->options(MYSQLI_OPT_READ_TIMEOUT, 1);
+    // With a CA, mysqlnd requires TLS and verifies the certificate's issuer and name.
+    isset($site['database']['ca_file']) && $connection->ssl_set(null, null, $site['database']['ca_file'], null, null);
     try {
-        $connection->real_connect($host, $user, $password, $name, (int) $port);
+        @$connection->real_connect($host, $user, $password, $name, (int) $port);
         return 'answers';
     } catch (mysqli_sql_exception $error) {
         return $error->getMessage();

@@ -226,8 +226,12 @@ function connection(array $site): mysqli
 {
     ['address' => $host, 'user' => $user, 'password' => $password, 'name' => $name] = $site['database'];
     [$host, $port] = [...explode(':', $host), 3306];
+    $connection = mysqli_init();
+    // With a CA, mysqlnd requires TLS and verifies the certificate's issuer and name.
+    isset($site['database']['ca_file']) && $connection->ssl_set(null, null, $site['database']['ca_file'], null, null);
     try {
-        return new mysqli($host, $user, $password, $name, (int) $port);
+        $connection->real_connect($host, $user, $password, $name, (int) $port);
+        return $connection;
     } catch (mysqli_sql_exception $error) {
         finish(['error' => "the database is unreachable: {$error->getMessage()}"], 1);
     }

@@ -12,6 +12,17 @@
   register: web_hosts
   changed_when: web_hosts.stdout | length > 0
 
+# Before the settings, which refer to it. PHP reads it for each connection.
+- name: Write the CAs that verify the database
+  ansible.builtin.include_role:
+    name: base
+    tasks_from: files
+  vars:
+    base_files:
+      - path: "{{ web_site.database.ca_file }}"
+        text: "{{ web_database_cas }}"
+  when: web_database_cas | length > 0
+
 - name: Write the WordPress settings and secrets
   ansible.builtin.include_role:
     name: base

@@ -35,6 +35,7 @@ class Member:
     connections: int | None  # the shop's sessions, except those idle for long
     version: str = ""
     resend_s: float | None = None  # the longer of evs.keepalive_period and evs.join_retrans_period
+    selects_s: float | None = None  # Com_select per second, without those of this sample
 
 
 @dataclass(frozen=True)
@@ -117,13 +118,14 @@ class PasswordState:
 class DatabaseFacts:
     """The observed state of the database and its backups.
 
-    `all_member_states` and `backups` are filled only if the job requests them, as `restore` does.
+    `read_problems`, `all_member_states` and `backups` are filled only if the job requests them.
     """
 
     cluster: Cluster | None = None  # None: not queried, or the platform runs no cluster
     seen_at: float = 0.0  # Unix time of the query
     member_states: Mapping[str, MemberState | Unknown] = field(default_factory=dict)  # nodes unreachable by SQL
     passwords: PasswordState = PasswordState()
+    read_problems: Mapping[str, str] = field(default_factory=dict)  # by serving node: why it takes no reads
     backup: Backup | Unknown | None = None  # the latest; Unknown: the backup storage is unusable
     all_member_states: Mapping[str, MemberState | Unknown] = field(default_factory=dict)
     backups: tuple[Backup, ...] = ()  # newest first

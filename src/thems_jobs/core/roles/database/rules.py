@@ -7,7 +7,16 @@ from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.machines.identity import group_by_tier
 from thems_jobs.core.plan import Action, PlanFragment, Step, merge_fragments
 from thems_jobs.core.roles import proxy
-from thems_jobs.core.roles.database import backups, cluster_gates, galera, passwords, predict, validation
+from thems_jobs.core.roles.database import (
+    backups,
+    cluster_gates,
+    galera,
+    passwords,
+    predict,
+    reads,
+    shop_tls,
+    validation,
+)
 from thems_jobs.core.roles.database.facts import DatabaseFacts
 from thems_jobs.core.roles.database.members import (
     can_rejoin_concurrently,
@@ -63,7 +72,7 @@ def _machine_usage(platform: Platform, facts: Facts, machine: Machine, tables: p
 
 
 def plan_additions(platform: Platform, facts: Facts, steps: Sequence[Step], targets: Mapping[str, int]) -> PlanFragment:
-    """Return what the cluster adds to a plan: a backup before members leave, password rotation, and its gates.
+    """Return what the cluster adds to a plan: a backup before members leave, password and CA rotation, its gates.
 
     A plan that only undrains VMs is not refused.
     """
@@ -77,7 +86,9 @@ def plan_additions(platform: Platform, facts: Facts, steps: Sequence[Step], targ
     checks = cluster_gates.list_cluster_conditions(platform, facts, own, targets)
     forward = any(step.action is not Action.UNDRAIN for step in steps)
     closed = cluster_gates.check_cluster_gates(platform, facts, own, checks) if forward else []
-    return merge_fragments([copied, changed, PlanFragment(refusals=tuple(closed), checks=checks)])
+    trusted = shop_tls.plan_ca_change(platform, facts, steps, targets)
+    notes = reads.describe_resize(platform, facts, targets) if own else ()
+    return merge_fragments([copied, changed, trusted, PlanFragment(refusals=tuple(closed), checks=checks, notes=notes)])
 
 
 _RECOVERY = frozenset({Action.FORBID_BOOTSTRAP})
