@@ -47,7 +47,6 @@ database:
     ca_key_file: database-ca.key
     password_file: database-password
     application: {database: shop, user: shop, password_file: shop-database-password}
-    gcache_mib: 128
     backup: {folder: backups}
 
 # `thems-jobs lab site` writes the manifest. The URL also works on the lab's host.

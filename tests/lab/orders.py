@@ -13,6 +13,7 @@ import pymysql
 from tests.lab.inside import network_of
 from tests.support.waiting import eventually
 from thems_jobs.lab.layout import LabLayout
+from thems_jobs.lab.shoppers import execute_causal_read
 
 ADDRESS = "10.77.0.20"  # the VIP of the database proxies
 
@@ -111,8 +112,7 @@ class Orders:
         """Assert that a node has every acknowledged order."""
         wanted = {(session, number) for _, session, number in self.acknowledged}
         with connect(self.layout, machine.address) as connection, connection.cursor() as cursor:
-            cursor.execute("SET SESSION wsrep_sync_wait = 1")
-            cursor.execute("SELECT session, number FROM orders WHERE run = %s", (self.run,))
+            execute_causal_read(cursor, "SELECT session, number FROM orders WHERE run = %s", (self.run,))
             lost = wanted - set(cursor.fetchall())
         assert not lost, (
             f"{len(lost)} of {len(wanted)} acknowledged orders are not on {machine.name}: {sorted(lost)[:5]}"

@@ -55,6 +55,7 @@ class Galera:
     stopped_ratio: float = 0.0  # share of the time that flow control pauses writes
     selects_s: float = 0.0  # of other sessions
     queue: int = 0
+    causal_timeouts: int = 0  # how many causal reads time out before it has caught up
     idle_s: int = 0  # idle time of the sessions
     data_bytes: int = 48_873_472
     slow_s: float = 0.0  # delay of each response
@@ -101,6 +102,11 @@ class Galera:
             wanted = re.findall(r"'(\w+)'", text)
             rows: list[tuple[Any, ...]] = [(key, self.variables[key]) for key in wanted if key in self.variables]
             return rows, ["Variable_name", "Value"]
+        if text == "SELECT 1":
+            if self.causal_timeouts:
+                self.causal_timeouts -= 1
+                raise Refusal(1205, "Lock wait timeout exceeded; try restarting transaction")
+            return [(1,)], ["1"]
         if text.startswith("SET SESSION wsrep_"):
             return NONE
         if text.startswith("SET GLOBAL"):

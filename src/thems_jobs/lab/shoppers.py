@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 import pymysql
 import requests
+from pymysql.constants.ER import LOCK_WAIT_TIMEOUT
 
 from thems_jobs.lab.acme_server import get_root_certificate_path
 from thems_jobs.lab.http_adapter import HostHeaderAdapter, resolve_url
@@ -26,6 +27,19 @@ TEST_CUSTOMER = {
     "first_name": "Ada", "last_name": "Shopper", "address_1": "ul. Prosta 1", "city": "Warszawa", "postcode": "00-001",
     "country": "PL", "email": "shopper@example.com",
 }  # fmt: skip
+
+
+def execute_causal_read(cursor: pymysql.cursors.Cursor, query: str, values: tuple[object, ...] | None = None) -> None:
+    """Run a query that sees all earlier commits. Each attempt waits a second for them (repl.causal_read_timeout)."""
+    cursor.execute("SET SESSION wsrep_sync_wait = 1")
+    for attempts_left in reversed(range(30)):
+        try:
+            cursor.execute(query, values)
+        except pymysql.OperationalError as error:
+            if error.args[0] != LOCK_WAIT_TIMEOUT or not attempts_left:
+                raise
+        else:
+            return
 
 
 @dataclass
@@ -45,8 +59,7 @@ class Orders:
             ) as connection,
             connection.cursor() as cursor,
         ):  # fmt: skip
-            cursor.execute("SET SESSION wsrep_sync_wait = 1")
-            cursor.execute(self.query)
+            execute_causal_read(cursor, self.query)
             stored = Counter(str(order) for (order,) in cursor.fetchall())
         return {order for order in self.acknowledged if stored[order] != 1}
 

@@ -444,6 +444,14 @@ def test_data_that_was_not_replicated_is_detected(
     assert "SET SESSION wsrep_sync_wait = 1" in copy.asked
 
 
+def test_the_comparison_waits_for_a_member_that_lags_longer_than_a_causal_read_waits(wires: Wires) -> None:
+    copy = Galera(causal_timeouts=3)
+    source = wires.serve(Galera().answer, PASSWORDS).address
+    pair = (("shop-db-1", source), ("shop-db-4", wires.serve(copy.answer, PASSWORDS).address))
+    assert databases(wires).compare_data(*pair) == ()
+    assert copy.causal_timeouts == 0
+
+
 def test_writes_during_the_comparison_are_not_a_difference(wires: Wires) -> None:
     member, copy = Galera(), Galera(tables={"wp_orders": orders(5007)})
     answer = member.answer

@@ -28,6 +28,7 @@ VARIABLES: dict[str, Any] = {
         "user": "thems", "application_user": "shop", "application_database": "shop", "proxysql_user": "thems",
         "gcache_mib": 2048, "max_connections": 400, "memory_mib": 32768, "cores": 8,
     },
+    "database_proxy_statistics": "192.0.2.20:8404",
     "database_password": "it's a \\secret",
     "database_application_password": "another",
     "proxy_admin_password": "of-the-admin",
@@ -36,19 +37,20 @@ VARIABLES: dict[str, Any] = {
 }  # fmt: skip
 
 
-def render(target: Path, flavour: str) -> dict[str, str]:
-    """Return the files that the roles render for this flavour, as {name: content}."""
+def render(target: Path, flavour: str, disk_gib: int = 200, **vm: int) -> dict[str, str]:
+    """Return the files that the roles render for this flavour and VM (memory_mib, cores), as {name: content}."""
     inventory = target / "inventory"
     inventory.write_text(
         f"shop-db-1 ansible_connection=local ansible_host=192.0.2.151 ansible_python_interpreter={sys.executable}\n"
     )
-    settings = {**VARIABLES["database_settings"], "flavour": flavour}
+    settings = {**VARIABLES["database_settings"], "flavour": flavour, **vm}
+    own = {"database_settings": settings, "database_disk_gib": disk_gib}
     folder = target / "files"
     folder.mkdir()
     done = subprocess.run(
         [
             Path(sys.executable).with_name("ansible-playbook"), "--inventory", inventory, PLAYBOOK,
-            "--extra-vars", json.dumps({**VARIABLES, "target": str(folder), "database_settings": settings}),
+            "--extra-vars", json.dumps({**VARIABLES, "target": str(folder), **own}),
         ],
         capture_output=True, text=True, check=False,
         env={
@@ -69,6 +71,19 @@ def test_the_rendered_files_match_the_golden_files(tmp_path: Path, flavour: str)
         for name, text in rendered.items():
             (golden / name).write_text(text)
     assert rendered == {path.name: path.read_text() for path in golden.iterdir()}
+
+
+@pytest.mark.parametrize(
+    ("vm", "redo_mib", "io_capacity"),
+    [
+        ({"memory_mib": 512, "cores": 1, "disk_gib": 4}, 128, 250),
+        ({"memory_mib": 262144, "cores": 32, "disk_gib": 40}, 2048, 2000),  # the disk limits the redo log
+    ],
+)
+def test_settings_scale_with_the_vm(tmp_path: Path, vm: dict[str, int], redo_mib: int, io_capacity: int) -> None:
+    rendered = render(tmp_path, "mariadb", **vm)
+    assert f"\ninnodb_log_file_size = {redo_mib}M\n" in rendered["common-mariadb.cnf"]
+    assert f"\ninnodb_io_capacity = {io_capacity}\n" in rendered["member-mariadb.cnf"]
 
 
 def test_shared_files_are_identical_for_both_flavours() -> None:

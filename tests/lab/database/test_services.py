@@ -16,7 +16,7 @@ SERVICES = {
     "balancer": {"haproxy.service", "keepalived.service"},
     "web": {"apache2.service", "php-fpm.service", "shop-php@1.service", "shop-php@2.service", "thems-events.timer"},
     "proxy": {"haproxy.service", "keepalived.service", "thems-balancer-watch.service"},
-    "db": {"clustercheck.socket", "clustercheck.service"},
+    "db": {"clustercheck.socket", "clustercheck.service", "thems-buffer-pool-dump.timer"},
 }
 KILL = "kill --signal KILL --kill-whom main"
 BACK_S = 30  # on two busy cores

@@ -283,6 +283,7 @@ def test_files_of_the_database_are_relative_and_bound_secrets_win(tmp_path: Path
         ("database: shop", "database: s`hop", r"application\.database: found 's`hop', expected at most 64 letters"),
         ("    proxysql_password_file: /etc/thems-jobs/proxysql-password\n", "", r"proxysql_password_file: found None"),
         ("gcache_mib: 4096", "gcache_mib: 0", r"gcache_mib: found 0"),
+        ("gcache_mib: 4096", "gcache_mib: 102401", r"gcache_mib: found 102401, expected 1 to 102400"),
         ("gcache_mib: 4096", "sample_s: .nan", r"sample_s: found nan, expected 0\.1 to 60 seconds"),
         ("gcache_mib: 4096", "receive_queue_limit: 0", r"receive_queue_limit: found 0"),
         (

@@ -93,6 +93,7 @@ UNAVAILABLE_ERRORS = (1109, 1142)
 UNITS = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
 DENIED = 1045
+LOCK_WAIT_TIMEOUT = 1205  # also the error of a causal read after repl.causal_read_timeout
 
 T = TypeVar("T")
 PasswordLookup = Callable[[str], Mapping[str, str]]  # member address -> its configured passwords by account
@@ -243,7 +244,7 @@ class Databases:
     def _tables(self, session: Session, caught_up: bool = False) -> dict[str, tuple[str, int]]:
         """Return (column definitions, highest auto-increment value or 0) for each of the shop's tables."""
         if caught_up:
-            session.execute("SET SESSION wsrep_sync_wait = 1")
+            _await_replication(session)
         schema = self._settings.application.database
         rows = session.query(
             "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, EXTRA FROM information_schema.COLUMNS "
@@ -333,6 +334,19 @@ def parse_member(
         resend_s=_resend_s(variables.get("wsrep_provider_options", "")),
         selects_s=max(0, selects - OWN_SELECTS) / seconds if selects is not None and seconds else None,
     )
+
+
+def _await_replication(session: Session) -> None:
+    """Wait until the member has applied all writes so far. Raise Unreachable at the session's time limit."""
+    session.execute("SET SESSION wsrep_sync_wait = 1")
+    while True:
+        try:
+            session.query("SELECT 1")
+            break
+        except Unreachable as error:
+            if get_error_code(error) != LOCK_WAIT_TIMEOUT:  # each attempt waits only a second
+                raise
+    session.execute("SET SESSION wsrep_sync_wait = 0")
 
 
 def _sample(session: Session) -> Sample:

@@ -83,12 +83,13 @@ class DatabaseCluster:
         LocalFile("ProxySQL password", "THEMS_PROXYSQL_PASSWORD_FILE", lambda cluster: cluster.proxy == "proxysql"),
     ] = None
     """File with the password of `proxysql_user`. Required with `proxy: proxysql`."""
-    gcache_mib: int = 128
-    """Size of Galera's write-set cache in MiB; the default is Galera's. It must hold all writes made while a member is
-    upgraded, or the member needs an SST. `galera-health` reports the size needed at the current write rate."""
+    gcache_mib: int | None = None
+    """Size of Galera's write-set cache in MiB, at most half of the disk. If omitted: an eighth of a node's RAM, at most
+    a twentieth of its disk, and at least 128. It must hold all writes made while a member is upgraded, or the member
+    needs an SST. `galera-health` reports the size needed at the current write rate."""
     sample_s: float = 2.0
     """Seconds over which the receive queue and flow control are measured, 0.1 to 60."""
-    receive_queue_limit: float = 10.0  # Galera's own limit, at which it pauses writers, is 100 by default
+    receive_queue_limit: float = 10.0
     """Highest mean receive queue of a member, in write sets, at which changes are allowed."""
     flow_control_limit_ratio: float = 0.05
     """Highest fraction of time in flow control, above 0 and up to 1, at which changes are allowed."""
@@ -103,7 +104,7 @@ class Database:
 
     max_connections: int
     """The database's connection limit. Scaling is refused if web servers times `php_workers` would exceed it, less
-    `reserved_connections`."""
+    `reserved_connections`. With read/write splitting, allow half as many again: the writer may serve reads too."""
     reserved_connections: int = 20
     """Connections reserved for administrators and monitoring."""
     cluster: DatabaseCluster | None = None

@@ -19,6 +19,7 @@ from thems_jobs.core.roles.database.members import (
     list_database_machines,
     member_status,
 )
+from thems_jobs.core.roles.database.rejoin import compute_gcache_mib
 from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.platform import Platform, list_addresses
 from thems_jobs.errors import ThemsError, Transient, Unreachable
@@ -56,13 +57,14 @@ def build_database_variables(platform: Platform, _tier: str) -> dict[str, Any]:
         "flavour": settings.flavour,
         "proxy": settings.proxy,
         "port": settings.port,
+        "vip": settings.vip,
         "cluster_name": platform.name,
         "addresses": list(list_addresses(members.network)),
         "user": settings.user,
         "application_user": settings.application.user,
         "application_database": settings.application.database,
         "proxysql_user": settings.proxysql_user,
-        "gcache_mib": settings.gcache_mib,
+        "gcache_mib": settings.gcache_mib or compute_gcache_mib(members.memory_mib, members.disk_gib),
         "max_connections": database.max_connections,
         "memory_mib": members.memory_mib,
         "cores": members.cores,

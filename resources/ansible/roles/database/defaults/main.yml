@@ -3,6 +3,9 @@
 # Secrets are paths on the control node.
 database_settings: {}
 database_secrets: {}
+database_disk_gib: 4
+# IP:PORT of HAProxy's statistics at the VIP, where clustercheck sees a drain. Empty with ProxySQL.
+database_proxy_statistics: ""
 database_password: "{{ lookup('file', database_secrets.password_file) }}"
 database_application_password: "{{ lookup('file', database_secrets.application_password_file) }}"
 database_address: "{{ ansible_host }}"
@@ -12,7 +15,10 @@ database_member: "{{ inventory_hostname }}"
 database_buffer_pool_ratio: 0.5
 # 1: each transaction is durable on its member once acknowledged. 2: if all members lose power, up to a second is lost.
 database_flush_log_at_commit: 1
-database_redo_log_mib: 128
+# A sixteenth of the RAM, from 128 MiB to 4 GiB, and at most a twentieth of the disk.
+database_redo_log_mib: "{{ [128, [database_settings.memory_mib // 16, database_disk_gib * 1024 // 20, 4096] | min] | max }}"
+# Pages a second for background flushing. InnoDB's default of 200 suits one spinning disk.
+database_io_capacity: "{{ [database_settings.cores * 250, 2000] | min }}"
 # 0 suffices for reads from the single writer. Sessions that read from another member set this to 1 themselves.
 database_sync_wait: 0
 # Writes stall during a membership change. Galera retransmits after a second by default, so that takes one to five
@@ -24,6 +30,17 @@ database_provider_options:
   - pc.recovery=false
   - evs.keepalive_period=PT0.1S
   - evs.join_retrans_period=PT0.1S
+  - gcs.fc_limit={{ database_fc_limit }}
+  - gcs.fc_factor={{ database_fc_factor }}
+  - repl.causal_read_timeout=PT{{ database_causal_read_timeout_s }}S
+# Flow control: a member pauses all writes when this many write sets wait in its queue. The default of 16 is less than
+# one order. This is over a minute of heavy traffic, after which clustercheck has fenced a stuck member.
+database_fc_limit: 100000
+# The fraction of that limit at which a joiner or former donor reports Synced, and at which paused writes resume. With
+# the default of 1, a member would be Synced while far behind.
+database_fc_factor: 0.001
+# How long a page waits for a lagging reader before it asks the writer. The default is 30.
+database_causal_read_timeout_s: 1
 database_check_port: 9200
 # The backup account, used over the local socket. Only the members need its password.
 database_backup_user: thems_backup

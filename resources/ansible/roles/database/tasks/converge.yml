@@ -1,9 +1,10 @@
-# Settings take effect at the member's next start. The jobs schedule restarts, one member at a time.
+# Most settings take effect at the member's next start. The jobs schedule restarts, one member at a time.
 - name: Write the member configuration, the thems-galera settings and the bootstrap accounts
   ansible.builtin.import_role:
     name: base
     tasks_from: files
   vars:
+    base_files_notify: Apply the dynamic database settings
     base_files:
       - path: "{{ database_parts.config_files }}71-thems-member.cnf"
         text: "{{ lookup('template', 'member-' ~ database_settings.flavour ~ '.cnf.j2') }}"
@@ -26,11 +27,18 @@
     base_ca_key_file: "{{ database_secrets.ca_key_file }}"
     base_certificate_folder: /etc/mysql/thems
     base_certificate_group: mysql
+    # The shop connects through HAProxy: to the VIP, and to the web server's own for reads.
+    base_certificate_ips: ["{{ database_settings.vip }}", 127.0.0.1]
     base_certificate_load: thems-galera take-certificate
 
 # Always runs, in case an earlier run was killed before this task. Connections stay open.
+# shop-ca.pem then tells the jobs with which CA web servers can verify this member.
 - name: Load the certificate into a running member
-  ansible.builtin.command: thems-galera take-certificate
+  ansible.builtin.shell: |
+    set -eu
+    thems-galera take-certificate
+    cp /etc/mysql/thems/ca.pem.new /var/lib/thems/shop-ca.pem.new
+    mv /var/lib/thems/shop-ca.pem.new /var/lib/thems/shop-ca.pem
   changed_when: base_request.stdout | length > 0
 
 - name: Drop the old CA

@@ -45,6 +45,7 @@
     dest: /usr/local/sbin/{{ item }}
     mode: "0755"
   loop: [thems-galera, clustercheck]
+  notify: Restart clustercheck
 
 - name: Install the SST wrapper that skips the donor's delay
   ansible.builtin.copy:
@@ -67,11 +68,15 @@
       dest: /etc/systemd/system/clustercheck.socket
     - src: clustercheck.service.j2
       dest: /etc/systemd/system/clustercheck.service
+    - src: thems-buffer-pool-dump.service.j2
+      dest: /etc/systemd/system/thems-buffer-pool-dump.service
+    - src: thems-buffer-pool-dump.timer.j2
+      dest: /etc/systemd/system/thems-buffer-pool-dump.timer
   loop_control:
     label: "{{ item.dest }}"
   notify: Restart clustercheck
 
-- name: Keep the Galera health endpoint running
+- name: Keep the Galera health endpoint and the buffer pool dump running
   ansible.builtin.include_role:
     name: base
     tasks_from: services
@@ -79,6 +84,7 @@
     base_services:
       - unit: clustercheck.socket
       - unit: clustercheck.service
+      - unit: thems-buffer-pool-dump.timer
     base_seal_commands: |
       systemctl stop {{ database_parts.unit }}.service
       cd /var/lib/mysql

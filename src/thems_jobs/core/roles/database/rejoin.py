@@ -55,6 +55,11 @@ class GcacheWindow:
     needed_mib: int
 
 
+def compute_gcache_mib(memory_mib: int, disk_gib: int) -> int:
+    """Return the default gcache size for a node. Larger nodes take more writes; 128 MiB is Galera's default."""
+    return max(128, min(memory_mib // 8, disk_gib * 1024 // 20))
+
+
 def compute_gcache_window(cluster: Cluster, outage_s: float) -> GcacheWindow | None:
     """Return the smallest gcache's window for an outage of `outage_s`, or None without writes or known sizes."""
     members = [member for member in cluster.members.values() if isinstance(member, Member)]

@@ -68,7 +68,9 @@ def _validate_cluster(platform: Platform, cluster: DatabaseCluster) -> list[Conf
         cluster.proxy != "proxysql" or bool(cluster.proxysql_password_file),
         "proxysql_password_file", cluster.proxysql_password_file, "a file with ProxySQL's admin password",
     )  # fmt: skip
-    expect(cluster.gcache_mib >= 1, "gcache_mib", cluster.gcache_mib, "at least 1")
+    if (gcache_mib := cluster.gcache_mib) is not None and tier is not None:
+        most = tier.disk_gib * 1024 // 2
+        expect(1 <= gcache_mib <= most, "gcache_mib", gcache_mib, f"1 to {most}, which is half of a node's disk")
     expect(0.1 <= cluster.sample_s <= 60, "sample_s", cluster.sample_s, "0.1 to 60 seconds")
     limit, ratio = cluster.receive_queue_limit, cluster.flow_control_limit_ratio
     expect(0 < limit < math.inf, "receive_queue_limit", limit, "a number above 0")

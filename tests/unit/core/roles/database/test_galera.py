@@ -26,7 +26,7 @@ from tests.support.sample_clusters import (
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Backend, Cluster
 from thems_jobs.core.roles.database.galera import CONDITIONS, PlannedOperation, collect_refusals, evaluate_conditions
-from thems_jobs.core.roles.database.rejoin import predict_rejoin
+from thems_jobs.core.roles.database.rejoin import compute_gcache_mib, predict_rejoin
 from thems_jobs.core.schema.database import DatabaseCluster
 
 NONE = PlannedOperation()
@@ -356,6 +356,15 @@ def test_a_short_outage_is_an_ist_and_a_long_one_an_sst() -> None:
     assert (long.by, long.bytes) == ("SST", 2_000 * MIB)
     assert long.seconds == pytest.approx(50)
     assert "114 MiB written in 1200 s, 102 MiB kept by shop-db-1" in long.why
+
+
+@pytest.mark.parametrize(
+    ("memory_mib", "disk_gib", "gcache_mib"), [(512, 4, 128), (32768, 200, 4096), (32768, 20, 1024)]
+)
+def test_the_default_gcache_grows_with_the_memory_and_fits_the_disk(
+    memory_mib: int, disk_gib: int, gcache_mib: int
+) -> None:
+    assert compute_gcache_mib(memory_mib, disk_gib) == gcache_mib
 
 
 def test_the_donor_with_the_largest_gcache_is_chosen() -> None:
