@@ -121,12 +121,13 @@ def _debians() -> Path:
 
 
 @contextmanager
-def loopback_shop(home: Path, **balancer: Any) -> Iterator[LoopbackShop]:
-    """Run a shop. `balancer` holds variables of that role."""
+def loopback_shop(home: Path, database: dict[str, str] | None = None, **balancer: Any) -> Iterator[LoopbackShop]:
+    """Run a shop. `database` has the settings of a running one; None starts one. `balancer` holds role variables."""
     shop = LoopbackShop(home)
     with ExitStack() as running:
-        running.enter_context(_database(home / "database", shop.database_port))
-        shop.configure()
+        if database is None:
+            running.enter_context(_database(home / "database", shop.database_port))
+        shop.configure(**({"database": database} if database else {}))
         shop.make_release()
         assert "error" not in (told := shop.run("schema") | shop.run("plugins")), told
         web = WebLab(home, shop.release, web_trusted_proxies=["127.0.0.1"])

@@ -21,6 +21,13 @@ web_own_address: {}
 web_demo_pages: false
 # WordPress settings: `address` (the URL) and `database` (address, name, user). {}: no WordPress yet.
 web_site: {}
+# The CAs (PEM) for database.ca_file. "": no TLS, because the database's certificates are not valid for its VIP yet.
+web_database_cas: ""
+# Read/write splitting: all possible IPs of the database tier ([]: off), the local HAProxy's address, and the port of
+# the nodes' health check.
+web_readers: {addresses: [], port: 3306}
+web_readers_address: "{{ web_site.database.readers | default('127.0.0.1:3307') }}"
+web_readers_check_port: 9200
 # Paths on the control node: the secret that WordPress' keys are derived from, and its passwords.
 web_secrets: {}
 web_key: "{{ lookup('file', web_secrets.key_file) }}"

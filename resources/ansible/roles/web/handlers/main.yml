@@ -26,6 +26,12 @@
     state: reloaded
     daemon_reload: true
 
+- name: Reload HAProxy for reads
+  ansible.builtin.systemd_service:
+    name: haproxy
+    state: reloaded
+    daemon_reload: true
+
 - name: Restart the uploads mount
   ansible.builtin.systemd_service:
     name: thems-uploads

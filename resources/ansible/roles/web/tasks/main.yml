@@ -212,6 +212,10 @@
           [Unit]
           After=php{{ web_php_version }}-fpm.service shop-php@1.service shop-php@2.service
 
+- name: Balance reads across the database nodes
+  ansible.builtin.include_tasks: readers.yml
+  when: web_site | length > 0
+
 - name: Install the WP-Cron runner
   ansible.builtin.template:
     src: "{{ item }}.j2"

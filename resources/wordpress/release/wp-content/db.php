@@ -1,0 +1,255 @@
+<?php
+/*
+Plugin Name: Read/write splitting
+Description: Reads from any healthy Galera node with causal reads, and writes through the virtual IP.
+*/
+
+// A request sees everything that was committed before it began, and its own writes. See
+// docs/how-to/scale-the-database.md.
+
+namespace Thems\Database;
+
+use mysqli;
+
+defined('THEMS_BARRIER_TIMEOUT_S') || define('THEMS_BARRIER_TIMEOUT_S', 1);
+
+enum Kind
+{
+    case Read;  // any node can run it
+    case Write;  // one autocommit statement; later reads need a new barrier
+    case Session;  // it leaves or uses session state, or is unknown; the request stays on the writer
+}
+
+/** Return a statement in upper case, without its strings, quoted names, comments and leading parentheses. */
+function strip(string $query): string
+{
+    // MySQL and MariaDB execute comments that start with /*! or /*M!, so these stay.
+    $quoted = '\'(?:[^\'\\\\]++|\\\\.)*+\'|"(?:[^"\\\\]++|\\\\.)*+"|`[^`]*+`';
+    $bare = preg_replace("~$quoted|/\*(?!M?!).*?\*/|(?:--\s|#)[^\n]*+~s", ' ', $query);
+    return strtoupper(ltrim($bare ?? '', "( \t\r\n"));
+}
+
+/** Return the kind of a stripped statement. */
+function classify(string $bare): Kind
+{
+    $state = '~@|/\*|\b(INTO\s+(OUT|DUMP)FILE|(GET|RELEASE|IS_FREE|IS_USED)_LOCK|RELEASE_ALL_LOCKS)\b~';
+    $lock = '~\b(FOR\s+(UPDATE|SHARE)|LOCK\s+IN\s+SHARE|LAST_INSERT_ID|ROW_COUNT|CONNECTION_ID|(NEXT|LAST|SET)VAL)\b~';
+    $schema = 'SHOW\s+(FULL\s+)?(COLUMNS|FIELDS|TABLES?|INDEX|INDEXES|KEYS|CREATE)|DESC|DESCRIBE';
+    return match (true) {
+        (bool) preg_match($state, $bare) => Kind::Session,
+        (bool) preg_match('~^(INSERT|UPDATE|DELETE|REPLACE)\b~', $bare) => Kind::Write,
+        preg_match("~^(SELECT|WITH|$schema)\b~", $bare) && !preg_match($lock, $bare) => Kind::Read,
+        default => Kind::Session,
+    };
+}
+
+/** Wait until a node has applied all that the cluster has committed. Return false on timeout; do not use it then. */
+function pass_barrier(mysqli $node): bool
+{
+    // One barrier costs less than wsrep_sync_wait on every read. DO 1 would not wait.
+    if (!@$node->query('SET SESSION wsrep_sync_wait = 1') || !@$node->query('SELECT 1', MYSQLI_ASYNC)) {
+        return false;
+    }
+    // repl.causal_read_timeout does not cover the seconds in which the cluster waits for a member that has died.
+    [$ready, $errors, $rejected] = [[$node], [], []];
+    return mysqli_poll($ready, $errors, $rejected, THEMS_BARRIER_TIMEOUT_S)
+        && @$node->reap_async_query() && @$node->query('SET SESSION wsrep_sync_wait = 0');
+}
+
+final class Splitter extends \wpdb
+{
+    private const MAX_BARRIERS = 8;  // a request that writes more often is cheaper on the writer
+    private const IDLE_S = 0.1;  // after this, test the writer's connection before a statement that is not repeatable
+
+    private ?mysqli $reader = null;  // null: the request stays on the writer
+    private ?mysqli $writer = null;  // connected on first use
+    private int $barriers = 0;
+    private bool $has_written = false;  // since the last barrier
+    private bool $in_transaction = false;
+    private float $writer_used_at = 0;
+    private string $last_read = '';  // if it ran on the reader
+    private ?string $running = null;  // the stripped statement in progress
+
+    /** `$readers` is HOST:PORT, or "" to use only the writer. `$ca_file` is "" for connections without TLS. */
+    public function __construct(private string $readers, private string $ca_file)
+    {
+        parent::__construct(DB_USER, DB_PASSWORD, DB_NAME, DB_HOST);
+    }
+
+    public function query($query)
+    {
+        if (!$this->ready) {
+            return parent::query($query);
+        }
+        // wpdb and its filters run queries within a query.
+        [$outer, $outer_reader] = [$this->running, $this->is_reading() ? $this->dbh : null];
+        $this->running = strip((string) $query);
+        try {
+            return $this->route($query, classify($this->running));
+        } finally {
+            $this->running = $outer;
+            $this->dbh = $outer === null ? $this->dbh : $outer_reader ?? $this->writer;
+        }
+    }
+
+    private function route(mixed $query, Kind $kind): int|bool|\mysqli_result
+    {
+        $counts = preg_match('~\bFOUND_ROWS\s*\(~', $this->running);  // a barrier would change the count
+        if ($kind === Kind::Read && $this->reader && ($counts || $this->catch_up())) {
+            $reader = $this->dbh = $this->reader;
+            $result = parent::query($query);
+            if (!$reader->errno) {
+                $this->last_read = $query;
+                return $result;
+            }
+        }
+        $this->reader = $kind === Kind::Write ? $this->reader : null;
+        $this->use_writer();
+        if ($counts && $this->last_read) {
+            parent::query($this->last_read);
+        }
+        $this->last_read = $kind === Kind::Read ? '' : $this->last_read;
+        return $this->query_writer($query);
+    }
+
+    private function query_writer(mixed $query): int|bool|\mysqli_result
+    {
+        // A proxy may have closed the connection meanwhile. Find out while it is still certain that nothing was sent.
+        if (!$this->in_transaction && !$this->is_repeatable() && microtime(true) - $this->writer_used_at > self::IDLE_S) {
+            parent::check_connection(false) || $this->fail('cannot reconnect to the writer');
+        }
+        $result = parent::query($query);
+        [$this->writer_used_at, $this->has_written] = [microtime(true), true];
+        if (preg_match('~^(START\s+TRANSACTION|BEGIN|COMMIT|ROLLBACK)\b(?!.*\bTO\b)~s', $this->running, $found)) {
+            $this->in_transaction = !in_array($found[1], ['COMMIT', 'ROLLBACK'], true);
+        }
+        return $result;
+    }
+
+    /** Pass a barrier if the request has written since the last one. Return false if the reader cannot be used. */
+    private function catch_up(): bool
+    {
+        $ready = !$this->has_written || (++$this->barriers <= self::MAX_BARRIERS && pass_barrier($this->reader));
+        $this->has_written = false;
+        return $ready;
+    }
+
+    private function use_writer(): void
+    {
+        $this->writer || $this->db_connect();
+        $this->dbh = $this->writer;
+    }
+
+    private function pin(): void
+    {
+        $this->reader = null;
+        $this->ready && $this->use_writer();
+    }
+
+    private function is_repeatable(): bool
+    {
+        return !$this->in_transaction && preg_match('~^(SELECT|SHOW|DESC|DESCRIBE|START|BEGIN)\b~', $this->running);
+    }
+
+    private function is_reading(): bool
+    {
+        return $this->running !== null && $this->dbh !== $this->writer;
+    }
+
+    /** Connect to a reader at the start of the request. Otherwise connect to the writer. */
+    public function db_connect($allow_bail = true)
+    {
+        mysqli_report(MYSQLI_REPORT_OFF);
+        $this->is_mysql = true;
+        [$readers, $this->readers] = [$this->readers, ''];
+        // READ ONLY: a SELECT that writes, through a stored function, fails there and runs on the writer.
+        if ($readers && ($node = $this->open($readers)) && @$node->query('SET SESSION TRANSACTION READ ONLY')
+            && pass_barrier($node)) {
+            $this->reader = $node;
+            return true;
+        }
+        if (!$node = $this->open($this->dbhost)) {
+            return $allow_bail && $this->fail("cannot connect to $this->dbhost: " . mysqli_connect_error());
+        }
+        [$this->writer, $this->writer_used_at, $this->in_transaction] = [$node, microtime(true), false];
+        return true;
+    }
+
+    /** Connect to HOST:PORT and set the session up as wpdb does. Return null on failure. */
+    private function open(string $address): ?mysqli
+    {
+        [$host, $port, $socket] = $this->parse_db_host($address);
+        $node = mysqli_init();
+        if ($this->ca_file) {
+            $node->ssl_set(null, null, $this->ca_file, null, null);
+            $node->options(MYSQLI_OPT_SSL_VERIFY_SERVER_CERT, 1);
+        }
+        $flags = $this->ca_file ? MYSQLI_CLIENT_SSL : 0;
+        if (!@$node->real_connect($host, $this->dbuser, $this->dbpassword, $this->dbname, $port, $socket, $flags)) {
+            return null;
+        }
+        [$this->dbh, $this->ready] = [$node, true];
+        $this->charset || $this->init_charset();
+        $this->set_charset($node);
+        parent::set_sql_mode();
+        return $node;
+    }
+
+    /** wpdb calls this when a connection was lost during a statement, and repeats the statement if it returns true. */
+    public function check_connection($allow_bail = true)
+    {
+        if ($this->is_reading()) {
+            return false;  // route() repeats it on the writer
+        }
+        if ($this->running !== null && !$this->is_repeatable()) {
+            $this->fail('lost the connection to the writer during a write or a transaction; it is not repeated');
+        }
+        $this->pin();
+        return parent::check_connection($allow_bail);
+    }
+
+    /** End the request with WordPress' database error page. Most callers would ignore a failed write and go on. */
+    private function fail(string $reason): never
+    {
+        $this->ready = false;
+        error_log($this->error = "WordPress database error: $reason");
+        dead_db();
+    }
+
+    public function print_error($str = '')
+    {
+        return $this->is_reading() ? false : parent::print_error($str);
+    }
+
+    // Plugins that use the connection itself, or change its session, get the writer for the rest of the request.
+
+    public function __get($name)
+    {
+        $name === 'dbh' && $this->pin();
+        return parent::__get($name);
+    }
+
+    public function select($db, $dbh = null)
+    {
+        $this->pin();
+        parent::select($db, $dbh);
+    }
+
+    public function set_sql_mode($modes = [])
+    {
+        $this->pin();
+        parent::set_sql_mode($modes);
+    }
+
+    public function close()
+    {
+        $this->reader = $this->writer = null;
+        return parent::close();
+    }
+}
+
+// WP-Cron and migrations run on the command line. They write much and run long, so they use only the writer.
+$GLOBALS['wpdb'] = (static fn(array $database): Splitter => new Splitter(
+    PHP_SAPI === 'cli' ? '' : $database['readers'] ?? '',
+    $database['ca_file'] ?? '',
+))(json_decode((string) file_get_contents(getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json'), true)['database']);
