@@ -27,6 +27,7 @@ nav:
       - tutorials/object-store.md
   - How-to guides:
       - how-to/scale-for-events.md
+      - how-to/scale-the-database.md
       - how-to/warm-pool.md
       - how-to/replace-a-vm.md
       - how-to/rebooting-a-node.md

@@ -36,7 +36,9 @@ ACTIVATE = (
 )
 # Even an IST runs the SST script, to pass the position. All nodes start with the same data, so it does nothing else.
 SST_SCRIPT = """#!/bin/bash
-for word; do case $name in --role) role=$word ;; --address) address=$word ;; --gtid) gtid=$word ;; esac; name=$word; done
+for word; do
+    case $name in --role) role=$word ;; --address) address=$word ;; --gtid) gtid=$word ;; esac; name=$word
+done
 file=$(dirname "$0")/position-${address%%[:/]*}
 if [ "$role" = joiner ]; then
     rm -f "$file"; echo "ready $address"
@@ -144,10 +146,12 @@ class LoopbackGalera:
         host, port = self.readers.split(":")
 
         def find_node() -> str:
-            with suppress(pymysql.MySQLError):
-                with pymysql.connect(host=host, port=int(port), user="shop", password="secret", read_timeout=5) as db:
-                    (cursor := db.cursor()).execute("SELECT @@wsrep_node_address")
-                    return str(cursor.fetchall()[0][0])
+            with (
+                suppress(pymysql.MySQLError),
+                pymysql.connect(host=host, port=int(port), user="shop", password="secret", read_timeout=5) as session,
+            ):
+                (cursor := session.cursor()).execute("SELECT @@wsrep_node_address")
+                return str(cursor.fetchall()[0][0])
             return ""
 
         def has_settled() -> bool:
@@ -159,7 +163,7 @@ class LoopbackGalera:
 @contextmanager
 def loopback_galera(home: Path, size: int = 3, running: int | None = None, **vm: int) -> Iterator[LoopbackGalera]:
     """Run a cluster of `size` nodes, of which only the first `running` are started. `vm`: memory_mib, cores, ..."""
-    network, port, check_port = f"127.{random.randint(1, 254)}.{random.randint(1, 254)}", free_port(), free_port()  # noqa: S311
+    network, port, check_port = f"127.{random.randint(1, 254)}.{random.randint(1, 254)}", free_port(), free_port()
     nodes = [Node(home / f"shop-db-{n}", f"{network}.{n}", port, check_port) for n in range(1, size + 1)]
     cluster = LoopbackGalera(nodes, home / "ca.pem", f"127.0.0.1:{free_port()}")
     accounts = _configure(cluster, vm)

@@ -3,9 +3,11 @@
 WOOCOMMERCE=FOLDER adds the cart, the checkout and Action Scheduler of the released WooCommerce.
 QUERY_MONITOR=FOLDER adds that plugin.
 """
+# ruff: noqa: S608
 
 import json
 import os
+import shutil
 import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -239,7 +241,8 @@ def test_splitting_can_be_turned_off(site: Site) -> None:
 def test_a_failed_read_is_repeated_on_the_writer(site: Site, fault: str) -> None:
     site.cluster.nodes[0].query("INSERT INTO shop.notes (text) VALUES ('a'), ('b')")
     code = f"""$first = {NODE}; $wpdb->query('SELECT SQL_CALC_FOUND_ROWS * FROM notes LIMIT 1'); PAUSE;
-        return [$first, $wpdb->get_var('SELECT FOUND_ROWS()'), {NODE}, $wpdb->last_error, $GLOBALS['EZSQL_ERROR'] ?? 0];"""
+        return [$first, $wpdb->get_var('SELECT FOUND_ROWS()'), {NODE}, $wpdb->last_error,
+            $GLOBALS['EZSQL_ERROR'] ?? 0];"""
     try:
         with interrupt(site, code) as responses:
             site.reader.query(fault)
@@ -253,6 +256,11 @@ def test_an_invalid_query_is_reported_once(site: Site) -> None:
         "return [$wpdb->query('SELECT * FROM missing'), $wpdb->last_error, count($GLOBALS['EZSQL_ERROR'])];"
     )
     assert (result, "shop.missing" in error, count) == (False, True, 1)
+
+
+def test_saved_queries_name_their_caller(site: Site) -> None:
+    code = "define('SAVEQUERIES', true); function plugin($db) { $db->get_var('SELECT 1'); } plugin($wpdb);"
+    assert site.run(f"{code} return $wpdb->queries[0][2];").endswith(", plugin")
 
 
 def test_a_write_is_never_repeated(site: Site) -> None:
@@ -343,15 +351,17 @@ def test_action_scheduler_claims_its_actions(site: Site) -> None:
 
 @pytest.mark.skipif(not QUERY_MONITOR, reason="QUERY_MONITOR is not set to the directory of that plugin")
 def test_query_monitor_lists_the_queries_of_both_nodes(site: Site) -> None:
+    shutil.copytree(QUERY_MONITOR, site.shop.release / "wp-content" / "plugins" / "query-monitor")
     (site.shop.release / "monitored.php").write_text(f"""<?php
-        $GLOBALS['wp_filter']['muplugins_loaded'][10][] = ['accepted_args' => 0,
-            'function' => fn() => require '{QUERY_MONITOR}/query-monitor.php'];
+        $GLOBALS['wp_filter']['pre_option_active_plugins'][99][] = ['accepted_args' => 1,
+            'function' => fn($active) => ['query-monitor/query-monitor.php', ...$active]];
+        $GLOBALS['wp_filter']['determine_current_user'][99][] = ['accepted_args' => 0, 'function' => fn() => 1];
         require 'wp-load.php';
         $wpdb->insert('notes', ['text' => 'monitored']);
         $node = {NODE};
         QM_Collectors::init()->process();
         $queries = array_column(QM_Collectors::get('db_queries')->get_data()->rows, 'sql');
-        echo json_encode([$node, count(preg_grep('/monitored|node\\(/', $queries))]);""")
+        echo json_encode([$node, count(preg_grep("/'monitored'|node[(]/", $queries))]);""")
     assert site.shop.ask("/monitored.php", "POST").text.startswith(f'["{READER}",2]')
 
 

@@ -50,7 +50,7 @@ function pass_barrier(mysqli $node): bool
     if (!@$node->query('SET SESSION wsrep_sync_wait = 1') || !@$node->query('SELECT 1', MYSQLI_ASYNC)) {
         return false;
     }
-    // repl.causal_read_timeout does not cover the seconds in which the cluster waits for a member that has died.
+    // Galera's own timeout does not apply while a member is lost: findings/galera-causal-read-outlasts-timeout.sh
     [$ready, $errors, $rejected] = [[$node], [], []];
     return mysqli_poll($ready, $errors, $rejected, THEMS_BARRIER_TIMEOUT_S)
         && @$node->reap_async_query() && @$node->query('SET SESSION wsrep_sync_wait = 0');
@@ -219,6 +219,12 @@ final class Splitter extends \wpdb
     public function print_error($str = '')
     {
         return $this->is_reading() ? false : parent::print_error($str);
+    }
+
+    /** Leave this class out of the stack that error messages and Query Monitor show, as wpdb leaves itself out. */
+    public function get_caller()
+    {
+        return preg_replace('~(^|, )' . preg_quote(self::class) . '->\w+~', '', parent::get_caller());
     }
 
     // Plugins that use the connection itself, or change its session, get the writer for the rest of the request.
