@@ -146,7 +146,17 @@ def test_lag_is_the_wait_of_the_oldest_queued_write_set(snapshots: list[tuple[in
     for now, (committed, queued) in enumerate(snapshots):
         status = {"wsrep_last_committed": str(committed), "wsrep_local_recv_queue": str(queued)}
         backlog = CHECK["track_backlog"](backlog, status, now)
-    assert (now - backlog[0][0] if backlog else 0) == lag_s
+    assert CHECK["estimate_lag_s"](backlog, (-100, -90), now) == lag_s
+
+
+@pytest.mark.parametrize("queued_until", [0, 200])
+def test_a_member_that_hung_is_not_healthy_before_it_has_caught_up(queued_until: int) -> None:
+    """It did not respond from 0 s to 40 s. A former writer would otherwise take over again with old data."""
+    healthy_at = []
+    for now in range(40, 60):
+        lag_s = CHECK["estimate_lag_s"]([(40, 9000)] if now < queued_until else [], (0, 40), now)
+        healthy_at += [now] * (list_open_paths({"lag_s": lag_s}) != "")
+    assert healthy_at == ([] if queued_until else [*range(46, 60)])
 
 
 @pytest.mark.parametrize(

@@ -242,7 +242,7 @@ def _check_load(settings: DatabaseCluster, cluster: Cluster) -> Iterator[Conditi
     remedy = "It is in maintenance mode: find out why, or put it back into service."
     yield from _check_each_member("galera-maintenance", "in service", remedy, cluster, in_service)
     required = f"queue at most {longest:g}, flow control at most {most:.0%}"
-    remedy = "Wait for the load to fall, or find the slowest member (wsrep_flow_control_sent)."
+    remedy = "Wait for the load to fall, or find the slowest member (wsrep_local_recv_queue)."
     yield from _check_each_member("galera-lagging", required, remedy, cluster, keeps_up)
     yield from _check_each_member("galera-busy", "idle", "Wait until it has finished.", cluster, idle)
 
