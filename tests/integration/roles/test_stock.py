@@ -16,6 +16,7 @@ from urllib.parse import urlencode
 import pytest
 import requests
 
+from tests.support.loopback_galera import loopback_galera
 from tests.support.loopback_shop import WOOCOMMERCE, LoopbackShop, loopback_shop
 from tests.support.web_lab import WebLab
 
@@ -89,7 +90,12 @@ isset($_GET['stock']) && add_action('wp_loaded', function () {
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LoopbackShop]:
-    with loopback_shop(tmp_path_factory.mktemp("shop")) as shop:
+    """A shop with read/write splitting on three database nodes."""
+    with (
+        loopback_galera(tmp_path_factory.mktemp("galera")) as cluster,
+        loopback_shop(tmp_path_factory.mktemp("shop"), cluster.build_settings()) as shop,
+    ):
+        cluster.await_readers(*cluster.nodes[1:])
         (shop.release / "wp-content" / "mu-plugins" / "steps.php").write_text(STEPS)
         yield shop
 
@@ -122,7 +128,8 @@ def run_step(shop: LoopbackShop, machine: str, step: str, *given: object) -> Any
 def expect(quantity: int, status: str, hidden: bool | None = None) -> dict[str, object]:
     """Return what the step `read` gives for a consistent product."""
     hidden = status == "outofstock" if hidden is None else hidden
-    return dict(quantity=quantity, lookup_quantity=quantity, status=status, lookup_status=status, hidden=hidden)  # noqa: C408
+    return {"quantity": quantity, "lookup_quantity": quantity, "status": status, "lookup_status": status,
+            "hidden": hidden}  # fmt: skip
 
 
 def stock(quantity: int, **more: object) -> dict[str, object]:

@@ -1,7 +1,7 @@
 <?php
 /*
 Plugin Name: Stock
-Description: Keeps WooCommerce's stock correct under concurrent orders: nothing is oversold, and sold out means out of stock.
+Description: Under concurrent orders, nothing is oversold, and sold out means out of stock.
 */
 
 namespace Thems\Stock;
@@ -21,7 +21,8 @@ add_filter('woocommerce_query_for_reserved_stock', static fn(string $query): str
     $remember = static function (mixed $id) use (&$unchecked): void {
         $unchecked += array_fill_keys(array_filter([(int) $id, wp_get_post_parent_id((int) $id)]), true);
     };
-    foreach (['updated_product_stock', 'updated_product_sales', 'update_product', 'update_product_variation'] as $hook) {
+    $writes = ['updated_product_stock', 'updated_product_sales', 'update_product', 'update_product_variation'];
+    foreach ($writes as $hook) {
         add_action("woocommerce_$hook", $remember);
     }
     add_action('shutdown', static function () use (&$unchecked, $remember): void {
@@ -30,8 +31,8 @@ add_filter('woocommerce_query_for_reserved_stock', static fn(string $query): str
             if (($repairs[$id] ??= 0) < MAX_REPAIRS && repair($id)) {
                 $remember($id);
                 if (++$repairs[$id] === MAX_REPAIRS) {
-                    error_log("The stock status of product $id may be wrong: it changed again after each of " . MAX_REPAIRS
-                        . ' repairs. Save the product. If this recurs, look for a plugin that overrides the stock status.');
+                    error_log("The stock status of product $id may be wrong: it needed " . MAX_REPAIRS . ' repairs. '
+                        . 'Save the product. If this recurs, look for a plugin that overrides the stock status.');
                 }
             }
         }
@@ -66,11 +67,15 @@ function clear_caches(int $id): void
 /** Set or remove the term that hides a product from the catalog. Return whether it was wrong. */
 function repair_term(\WC_Product $product): bool
 {
+    global $wpdb;
     $isOut = $product->get_stock_status('edit') === 'outofstock';
     if (has_term('outofstock', 'product_visibility', $product->get_id()) === $isOut) {
         return false;
     }
+    // Two requests may add it at once, and one gets a duplicate key. The next check finds any other failure.
+    $suppressed = $wpdb->suppress_errors();
     ($isOut ? 'wp_add_object_terms' : 'wp_remove_object_terms')($product->get_id(), 'outofstock', 'product_visibility');
+    $wpdb->suppress_errors($suppressed);
     wc_delete_product_transients($product->get_parent_id() ?: $product->get_id());  // they list the visible variations
     return true;
 }
@@ -82,13 +87,15 @@ function repair_lookup_table(\WC_Product $product): bool
     [$id, $status] = [$product->get_id(), $product->get_stock_status('edit')];
     $ids = implode(',', wp_parse_id_list([$id, ...($product->get_manage_stock() ? $product->get_children() : [])]));
     $rows = $wpdb->get_results(
-        "SELECT product_id, stock_quantity, stock_status, status.meta_value AS status FROM $wpdb->wc_product_meta_lookup "
+        "SELECT product_id, stock_quantity, stock_status, status.meta_value AS status "
+        . "FROM $wpdb->wc_product_meta_lookup "
         . "JOIN $wpdb->postmeta status ON status.post_id = product_id AND status.meta_key = '_stock_status' "
         . "JOIN $wpdb->postmeta own ON own.post_id = product_id AND own.meta_key = '_manage_stock' "
         . "WHERE product_id IN ($ids) AND (product_id = $id OR own.meta_value <> 'yes')"
     );
     $quantity = $product->get_manage_stock('edit') ? (float) $product->get_stock_quantity('edit') : null;
-    $stale = array_filter($rows, static fn(object $row): bool => $row->status !== $status || $row->stock_status !== $status
+    $stale = array_filter($rows, static fn(object $row): bool =>
+        $row->status !== $status || $row->stock_status !== $status
         || ((int) $row->product_id === $id && $quantity !== null && (float) $row->stock_quantity !== $quantity));
     foreach (array_map('intval', array_column($stale, 'product_id')) as $each) {
         clear_caches($each);
