@@ -158,13 +158,13 @@ def test_the_barrier_waits_for_a_reader_that_catches_up(site: Site) -> None:
         with site.reader.lag():
             result = pool.submit(site.run, code)
             eventually(site.count_notes, "the request does not write", within_s=60)
-            await_session(site.reader, "info = 'SELECT 1'")
+            await_session(site.reader, "info LIKE '%SELECT 1'")
         assert result.result() == ["a", READER]
 
 
 def test_a_request_that_writes_often_stays_on_the_writer(site: Site) -> None:
-    code = f"for ($i = 0; $i < 10; $i++) {{ $wpdb->insert('notes', ['text' => 'a']); $at[] = {NODE}; }} return $at;"
-    assert site.run(code) == [READER] * 8 + [WRITER] * 2
+    code = f"for ($i = 0; $i < 34; $i++) {{ $wpdb->insert('notes', ['text' => 'a']); $at[] = {NODE}; }} return $at;"
+    assert site.run(code) == [READER] * 32 + [WRITER] * 2
 
 
 def test_a_login_holds_on_the_next_page(site: Site) -> None:

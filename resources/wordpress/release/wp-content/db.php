@@ -46,19 +46,20 @@ function classify(string $bare): Kind
 /** Wait until a node has applied all that the cluster has committed. Return false on timeout; do not use it then. */
 function pass_barrier(mysqli $node): bool
 {
-    // One barrier costs less than wsrep_sync_wait on every read. DO 1 would not wait.
-    if (!@$node->query('SET SESSION wsrep_sync_wait = 1') || !@$node->query('SELECT 1', MYSQLI_ASYNC)) {
-        return false;
-    }
+    // One barrier costs less than wsrep_sync_wait on every read. DO 1 would not wait. Percona has no SET STATEMENT.
+    $in_one = str_contains($node->server_info, 'MariaDB');
+    $barrier = $in_one ? 'SET STATEMENT wsrep_sync_wait = 1 FOR SELECT 1' : 'SELECT 1';
     // Galera's own timeout does not apply while a member is lost: findings/galera-causal-read-outlasts-timeout.sh
     [$ready, $errors, $rejected] = [[$node], [], []];
-    return mysqli_poll($ready, $errors, $rejected, THEMS_BARRIER_TIMEOUT_S)
-        && @$node->reap_async_query() && @$node->query('SET SESSION wsrep_sync_wait = 0');
+    return ($in_one || @$node->query('SET SESSION wsrep_sync_wait = 1'))
+        && @$node->query($barrier, MYSQLI_ASYNC)
+        && mysqli_poll($ready, $errors, $rejected, THEMS_BARRIER_TIMEOUT_S) && @$node->reap_async_query()
+        && ($in_one || @$node->query('SET SESSION wsrep_sync_wait = 0'));
 }
 
 final class Splitter extends \wpdb
 {
-    private const MAX_BARRIERS = 8;  // a request that writes more often is cheaper on the writer
+    private const MAX_BARRIERS = 32;  // each waits for replication, so a request with more stays on the writer
     private const IDLE_S = 0.1;  // after this, test the writer's connection before a statement that is not repeatable
 
     private ?mysqli $reader = null;  // null: the request stays on the writer
