@@ -10,7 +10,7 @@
   ansible.builtin.shell: |
     set -e
     ask() { {{ database_parts.client }} --batch --skip-column-names --connect-timeout=2 --execute "$1"; }
-    ask "SHOW GLOBAL STATUS LIKE 'wsrep_ready'" | grep -qw ON || exit 0
+    case $(ask "SHOW GLOBAL STATUS LIKE 'wsrep_ready'") in *ON) ;; *) exit 0 ;; esac
     ask "SET GLOBAL innodb_io_capacity = {{ database_io_capacity }}"
     if [ -n "$(ask "SHOW GLOBAL VARIABLES LIKE 'wsrep_provider_gcs_fc_limit'")" ]; then
       ask "SET GLOBAL wsrep_provider_gcs_fc_limit = {{ database_fc_limit }}"
