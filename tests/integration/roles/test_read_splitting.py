@@ -9,6 +9,8 @@ import json
 import os
 import shutil
 import signal
+import socket
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -162,6 +164,15 @@ def test_the_barrier_waits_for_a_reader_that_catches_up(site: Site) -> None:
         assert result.result() == ["a", READER]
 
 
+def test_a_new_writer_that_lags_is_awaited(site: Site) -> None:
+    site.configure(address=f"{site.reader.address}:{site.reader.port}", readers="")
+    with ThreadPoolExecutor(1) as pool:
+        with site.lag():
+            result = pool.submit(site.run, "return $wpdb->get_var('SELECT text FROM notes');")
+            await_session(site.reader, "info LIKE '%SELECT 1' AND time_ms > 1500")  # longer than a reader may take
+        assert result.result() == "a"
+
+
 def test_a_request_that_writes_often_stays_on_the_writer(site: Site) -> None:
     code = f"for ($i = 0; $i < 34; $i++) {{ $wpdb->insert('notes', ['text' => 'a']); $at[] = {NODE}; }} return $at;"
     assert site.run(code) == [READER] * 32 + [WRITER] * 2
@@ -210,6 +221,13 @@ def test_last_insert_id_is_that_of_the_writer(site: Site) -> None:
 def test_found_rows_counts_the_previous_select(site: Site, between: str) -> None:
     site.cluster.nodes[0].query("INSERT INTO shop.notes (text) VALUES ('a'), ('b'), ('c')")
     code = f"""$wpdb->query('SELECT DISTINCT SQL_CALC_FOUND_ROWS text FROM notes LIMIT 1'); $wpdb->query('{between}');
+        return $wpdb->get_var('SELECT FOUND_ROWS()');"""
+    assert site.run(code) == "3"
+
+
+def test_found_rows_counts_a_select_that_went_to_the_writer(site: Site) -> None:
+    site.cluster.nodes[0].query("INSERT INTO shop.notes (text) VALUES ('a'), ('b'), ('c')")
+    code = f"""{NODE}; $wpdb->query('SELECT SQL_CALC_FOUND_ROWS @n := id FROM notes LIMIT 2');
         return $wpdb->get_var('SELECT FOUND_ROWS()');"""
     assert site.run(code) == "3"
 
@@ -263,13 +281,15 @@ def test_saved_queries_name_their_caller(site: Site) -> None:
     assert site.run(f"{code} return $wpdb->queries[0][2];").endswith(", plugin")
 
 
-def test_a_write_is_never_repeated(site: Site) -> None:
+@pytest.mark.parametrize("form", ["{}", "BEGIN NOT ATOMIC {}; END"])
+def test_a_write_is_never_repeated(site: Site, form: str) -> None:
     """wpdb itself reconnects and sends it again, although it may have been committed."""
     writer = site.cluster.nodes[0]
     with ThreadPoolExecutor(1) as pool, writer.connect() as blocker:
         blocker.begin()
         blocker.cursor().execute("INSERT INTO shop.notes VALUES (1, 'blocker')")
-        response = pool.submit(site.request, "$wpdb->query(\"INSERT INTO notes VALUES (1, 'a')\"); return 1;")
+        write = form.format("INSERT INTO notes VALUES (1, 'a')")
+        response = pool.submit(site.request, f"$wpdb->query({json.dumps(write)}); return 1;")
         session = await_session(writer, "info LIKE 'INSERT%'")
         writer.query(f"KILL {session}")
         blocker.rollback()
@@ -277,9 +297,10 @@ def test_a_write_is_never_repeated(site: Site) -> None:
     assert site.count_notes() == 0
 
 
-def test_a_transaction_does_not_go_on_after_its_connection_is_lost(site: Site) -> None:
+@pytest.mark.parametrize("state", ["START TRANSACTION", "BEGIN", "SET autocommit = 0", "SELECT GET_LOCK(1, 0)"])
+def test_a_request_does_not_go_on_after_its_session_state_is_lost(site: Site, state: str) -> None:
     insert = "$wpdb->insert('notes', ['text' => 'a']);"
-    with interrupt(site, f"$wpdb->query('START TRANSACTION'); {insert} PAUSE; {NODE}; {insert}") as responses:
+    with interrupt(site, f"$wpdb->query('{state}'); PAUSE; {NODE}; {insert} $wpdb->query('COMMIT');") as responses:
         site.cluster.nodes[0].query("KILL USER shop")
     assert (responses[0].status_code, site.count_notes()) == (500, 0)
 
@@ -289,6 +310,20 @@ def test_a_write_goes_on_after_its_idle_connection_was_closed(site: Site) -> Non
     with interrupt(site, f"{insert} PAUSE; return {insert}") as responses:
         site.cluster.nodes[0].query("KILL USER shop")
     assert (responses[0].text, site.count_notes()) == ("1", 2)
+
+
+@pytest.mark.load_sensitive(reason="the drop-in retries for two seconds")
+def test_a_connection_to_the_writer_is_retried_during_a_failover(site: Site) -> None:
+    """The proxy closes the first connection, as HAProxy does until it has noticed that the writer is down."""
+    with socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor(1) as pool:
+        proxy.settimeout(60)
+        site.configure(address=f"127.0.0.1:{proxy.getsockname()[1]}", readers="")
+        result = pool.submit(site.run, f"return {NODE};")
+        proxy.accept()[0].close()
+        writer = site.cluster.build_settings()["address"]
+        with proxy.accept()[0] as client:
+            subprocess.run(["socat", "-", f"TCP:{writer}"], stdin=client.fileno(), stdout=client.fileno(), check=False)
+        assert result.result() == WRITER
 
 
 # TLS

@@ -43,8 +43,8 @@ function classify(string $bare): Kind
     };
 }
 
-/** Wait until a node has applied all that the cluster has committed. Return false on timeout; do not use it then. */
-function pass_barrier(mysqli $node): bool
+/** Wait until a node has applied all that the cluster has committed. Return false on timeout or error. */
+function pass_barrier(mysqli $node, int $timeout_s = THEMS_BARRIER_TIMEOUT_S): bool
 {
     // One barrier costs less than wsrep_sync_wait on every read. DO 1 would not wait. Percona has no SET STATEMENT.
     $in_one = str_contains($node->server_info, 'MariaDB');
@@ -53,13 +53,15 @@ function pass_barrier(mysqli $node): bool
     [$ready, $errors, $rejected] = [[$node], [], []];
     return ($in_one || @$node->query('SET SESSION wsrep_sync_wait = 1'))
         && @$node->query($barrier, MYSQLI_ASYNC)
-        && mysqli_poll($ready, $errors, $rejected, THEMS_BARRIER_TIMEOUT_S) && @$node->reap_async_query()
+        && mysqli_poll($ready, $errors, $rejected, $timeout_s) && @$node->reap_async_query()
         && ($in_one || @$node->query('SET SESSION wsrep_sync_wait = 0'));
 }
 
 final class Splitter extends \wpdb
 {
     private const MAX_BARRIERS = 32;  // each waits for replication, so a request with more stays on the writer
+    private const FAILOVER_S = 2;  // until the proxies have chosen another writer
+    private const WRITER_LAG_S = 30;  // a request fails rather than read old data
     private const IDLE_S = 0.1;  // after this, test the writer's connection before a statement that is not repeatable
 
     private ?mysqli $reader = null;  // null: the request stays on the writer
@@ -67,6 +69,7 @@ final class Splitter extends \wpdb
     private int $barriers = 0;
     private bool $has_written = false;  // since the last barrier
     private bool $in_transaction = false;
+    private bool $has_state = false;  // locks, variables or temporary tables, which a new connection would lack
     private float $writer_used_at = 0;
     private string $last_read = '';  // if it ran on the reader
     private ?string $running = null;  // the stripped statement in progress
@@ -109,19 +112,20 @@ final class Splitter extends \wpdb
         if ($counts && $this->last_read) {
             parent::query($this->last_read);
         }
-        $this->last_read = $kind === Kind::Read ? '' : $this->last_read;
+        $this->last_read = preg_match('~^(SELECT|WITH|SHOW)\b~', $this->running) ? '' : $this->last_read;
         return $this->query_writer($query);
     }
 
     private function query_writer(mixed $query): int|bool|\mysqli_result
     {
         // A proxy may have closed the connection meanwhile. Find out while it is still certain that nothing was sent.
-        if (!$this->in_transaction && !$this->is_repeatable() && microtime(true) - $this->writer_used_at > self::IDLE_S) {
+        if ($this->can_reconnect() && !$this->is_repeatable() && microtime(true) - $this->writer_used_at > self::IDLE_S) {
             parent::check_connection(false) || $this->fail('cannot reconnect to the writer');
         }
         $result = parent::query($query);
         [$this->writer_used_at, $this->has_written] = [microtime(true), true];
-        if (preg_match('~^(START\s+TRANSACTION|BEGIN|COMMIT|ROLLBACK)\b(?!.*\bTO\b)~s', $this->running, $found)) {
+        $this->has_state = $this->has_state || preg_match('~^(SET|USE|LOCK|XA)\b|GET_LOCK|TEMPORARY|:=~', $this->running);
+        if (preg_match('~^(START\s+TRANSACTION|BEGIN|COMMIT|ROLLBACK)\b(?!.*\b(TO|ATOMIC|CHAIN)\b)~s', $this->running, $found)) {
             $this->in_transaction = !in_array($found[1], ['COMMIT', 'ROLLBACK'], true);
         }
         return $result;
@@ -147,9 +151,14 @@ final class Splitter extends \wpdb
         $this->ready && $this->use_writer();
     }
 
+    private function can_reconnect(): bool
+    {
+        return !$this->in_transaction && !$this->has_state;
+    }
+
     private function is_repeatable(): bool
     {
-        return !$this->in_transaction && preg_match('~^(SELECT|SHOW|DESC|DESCRIBE|START|BEGIN)\b~', $this->running);
+        return $this->can_reconnect() && preg_match('~^(SELECT|SHOW|DESC|DESCRIBE|START)\b~', $this->running);
     }
 
     private function is_reading(): bool
@@ -169,11 +178,28 @@ final class Splitter extends \wpdb
             $this->reader = $node;
             return true;
         }
-        if (!$node = $this->open($this->dbhost)) {
-            return $allow_bail && $this->fail("cannot connect to $this->dbhost: " . mysqli_connect_error());
+        $error = $this->connect_writer();
+        return !$error || ($allow_bail && $this->fail($error));
+    }
+
+    /** Connect to the writer and wait until it has caught up, which it may not have after a failover. Return the error. */
+    private function connect_writer(): string
+    {
+        for ($until = microtime(true) + self::FAILOVER_S; !$node = $this->open($this->dbhost); usleep(250_000)) {
+            if (mysqli_connect_errno() < 2000 || microtime(true) > $until) {  // below 2000, the server has answered
+                return "cannot connect to $this->dbhost: " . mysqli_connect_error();
+            }
         }
-        [$this->writer, $this->writer_used_at, $this->in_transaction] = [$node, microtime(true), false];
-        return true;
+        // 1205 is Galera's own timeout, 0 is ours. After any other error, the query itself will tell more.
+        $until = time() + self::WRITER_LAG_S;
+        while (!pass_barrier($node, self::WRITER_LAG_S) && in_array($node->errno, [0, 1205], true)) {
+            if (time() >= $until) {
+                return "the writer at $this->dbhost has not caught up within " . self::WRITER_LAG_S . ' s';
+            }
+        }
+        [$this->writer, $this->writer_used_at] = [$node, microtime(true)];
+        $this->in_transaction = $this->has_state = false;
+        return '';
     }
 
     /** Connect to HOST:PORT and set the session up as wpdb does. Return null on failure. */
@@ -203,7 +229,7 @@ final class Splitter extends \wpdb
             return false;  // route() repeats it on the writer
         }
         if ($this->running !== null && !$this->is_repeatable()) {
-            $this->fail('lost the connection to the writer during a write or a transaction; it is not repeated');
+            $this->fail('lost the connection to the writer during a write, or with session state; nothing is repeated');
         }
         $this->pin();
         return parent::check_connection($allow_bail);
@@ -214,7 +240,7 @@ final class Splitter extends \wpdb
     {
         $this->ready = false;
         error_log($this->error = "WordPress database error: $reason");
-        dead_db();
+        headers_sent() ? exit(1) : dead_db();
     }
 
     public function print_error($str = '')
