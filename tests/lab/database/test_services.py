@@ -14,7 +14,14 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 EVERYWHERE = {"ssh.service", "rsyslog.service", "thems-room.timer"}
 SERVICES = {
     "balancer": {"haproxy.service", "keepalived.service"},
-    "web": {"apache2.service", "php-fpm.service", "shop-php@1.service", "shop-php@2.service", "thems-events.timer"},
+    "web": {
+        "apache2.service",
+        "php-fpm.service",
+        "shop-php@1.service",
+        "shop-php@2.service",
+        "thems-events.timer",
+        "haproxy.service",
+    },
     "proxy": {"haproxy.service", "keepalived.service", "thems-balancer-watch.service"},
     "db": {"clustercheck.socket", "clustercheck.service", "thems-buffer-pool-dump.timer"},
 }
