@@ -17,7 +17,7 @@ from tests.bench.wan_link import HERE, far_line
 from tests.support.edge_lab import Edge, unplugged
 from tests.support.page_cache_lab import NEW_S, SHOP, Web, start
 from tests.support.ports import free_port
-from tests.support.s3_server import login, s3_server, store_in
+from tests.support.s3_server import HEALTH_PATH, login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.schema.store import BucketConfig
@@ -63,6 +63,7 @@ def test_far_visitors(one_way_s: float, tmp_path: Path, tell: Tell) -> None:
             tmp_path / "home", HERE, free_port(), balancer_https_port=(port := free_port()),
             balancer_certificates=str(tmp_path / "certificates"), balancer_trusted_proxies=["198.18.0.0/15"],
             balancer_media={PATH: "uploads"}, balancer_store_nodes=[endpoint],
+            balancer_store_health_path=HEALTH_PATH,
         )  # fmt: skip
         home.balancer.put_up({"web-1": (web.address, 100)})
         near = Edge(

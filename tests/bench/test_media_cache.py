@@ -14,7 +14,7 @@ from tests.bench.bench_lab import Tell
 from tests.bench.per_core import per_cpu_second, running
 from tests.support.balancer_lab import BalancerLab
 from tests.support.ports import free_port
-from tests.support.s3_server import login, s3_server, store_in
+from tests.support.s3_server import HEALTH_PATH, login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.schema.store import BucketConfig
@@ -57,7 +57,10 @@ def test_cached_images(tmp_path: Path, tell: Tell) -> None:
         Buckets(store_in(tmp_path), f"http://{endpoint}").ensure({"uploads": BucketConfig(public=True, path=PATH)})
         jobs = login(endpoint, "thems")
         jobs.put_object("uploads", "hat.jpg", io.BytesIO(picture), SIZE)
-        balancer = BalancerLab(tmp_path / "balancer", balancer_media={PATH: "uploads"}, balancer_store_nodes=[endpoint])
+        balancer = BalancerLab(
+            tmp_path / "balancer", balancer_media={PATH: "uploads"}, balancer_store_nodes=[endpoint],
+            balancer_store_health_path=HEALTH_PATH,
+        )  # fmt: skip
         balancer.start()
         try:
             memory = per_cpu_second(f"http://127.0.0.1:{balancer.port}{PATH}hat.jpg", "haproxy")

@@ -1,6 +1,6 @@
 """Conformance checks for your S3 endpoint, in temporary buckets.
 
-Run: make test-s3 S3_URL=https://s3.example.com S3_USER=NAME S3_KEY_FILE=FILE
+Run: make test-s3 S3_URL=https://s3.example.com S3_USER=NAME S3_KEY_FILE=FILE [S3_CA_FILE=FILE]
 """
 
 import os
@@ -16,7 +16,8 @@ pytestmark = pytest.mark.skipif(not URL, reason="S3_URL names no endpoint")
 
 @pytest.fixture(scope="module")
 def found() -> dict[ConformanceCheck, str]:
-    return run_checks(Store(os.environ["S3_KEY_FILE"], user=os.environ["S3_USER"]), URL)
+    store = Store(os.environ["S3_KEY_FILE"], user=os.environ["S3_USER"], ca_file=os.environ.get("S3_CA_FILE") or None)
+    return run_checks(store, URL)
 
 
 @pytest.mark.parametrize("promise", ALL_CHECKS, ids=lambda promise: promise.name)

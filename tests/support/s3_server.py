@@ -1,22 +1,35 @@
-"""A real SeaweedFS as one local process, with the users of the role `store`."""
+"""A real S3 server as one local process, with the users of the role `store`.
+
+It is MinIO, unless the environment variable WEED names a SeaweedFS binary.
+"""
 
 import json
 import os
 import secrets
 import subprocess
 import sys
+import warnings
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 import requests
-from minio import Minio
+import trustme
+from minio import Minio, MinioAdmin
+from minio.credentials import StaticProvider
+from urllib3.exceptions import InsecureRequestWarning
 
-from tests.support.ports import reserve_port
+from tests.support.conda_programs import install_package
+from tests.support.ports import free_port, reserve_port
 from tests.support.waiting import eventually
 from thems_jobs import resources
+from thems_jobs.core.s3_policies import build_user_policy
 from thems_jobs.core.schema.store import BucketConfig, Store
 
+MINIO_VERSION = "2025.01.20.14.49.07"
+MINIO_HEALTH_PATH = "/minio/health/cluster"  # 200 while there is a write quorum
+WEED = os.environ.get("WEED", "")
+HEALTH_PATH = "/healthz" if WEED else MINIO_HEALTH_PATH
 KEY = secrets.token_hex(16)
 USERS = {
     "shop": ["uploads"], "releaser": ["releases"],
@@ -58,30 +71,82 @@ def write_users(target: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@contextmanager
-def s3_server(folder: Path) -> Iterator[str]:
+def s3_server(folder: Path) -> AbstractContextManager[str]:
     """Run the server in a folder and yield its S3 endpoint, HOST:PORT."""
+    return run_seaweedfs(folder, Path(WEED)) if WEED else run_minio(folder)
+
+
+def install_minio() -> Path:
+    """Return MinIO's binary. The first call downloads it, so make it before entering a network namespace."""
+    return install_package("minio-server", MINIO_VERSION) / "bin" / "minio"
+
+
+@contextmanager
+def run_minio(folder: Path, authority: trustme.CA | None = None, region: str = "") -> Iterator[str]:
+    """Run MinIO and yield HOST:PORT. With `authority`, it speaks TLS as `localhost`; its CA is FOLDER/ca.pem."""
+    program, port = install_minio(), free_port()
+    (certificates := folder / "certs").mkdir()
+    endpoint = f"{'localhost' if authority else '127.0.0.1'}:{port}"
+    if authority:
+        authority.cert_pem.write_to_path(folder / "ca.pem")
+        issued = authority.issue_cert("localhost")
+        issued.private_key_pem.write_to_path(certificates / "private.key")
+        issued.cert_chain_pems[0].write_to_path(certificates / "public.crt")
+    settings = {
+        "MINIO_ROOT_USER": "thems", "MINIO_ROOT_PASSWORD": KEY, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off",
+        "MINIO_SITE_REGION": region,
+    }  # fmt: skip
+    command = [program, "server", "--address", f"127.0.0.1:{port}", "--certs-dir", certificates, folder / "drive"]
+    url = f"{'https' if authority else 'http'}://{endpoint}{MINIO_HEALTH_PATH}"
+    with (
+        (folder / "log").open("w") as log,
+        subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | settings) as process,
+    ):
+        try:
+            eventually(lambda: is_healthy(url, process, folder), "MinIO does not start", 60)
+            for user, buckets in USERS.items():
+                add_minio_user(endpoint, user, build_user_policy(buckets), is_tls=authority is not None)
+            yield endpoint
+        finally:
+            process.kill()
+
+
+def add_minio_user(endpoint: str, user: str, policy: dict[str, object], is_tls: bool = False) -> None:
+    """Create a user whose secret is `key_of(user)`, with its own policy."""
+    admin = MinioAdmin(endpoint=endpoint, credentials=StaticProvider("thems", KEY), secure=is_tls, cert_check=False)
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", InsecureRequestWarning)
+        admin.user_add(user, key_of(user))
+        admin.policy_add(user, policy=policy)
+        admin.policy_set(user, user=user)
+
+
+@contextmanager
+def run_seaweedfs(folder: Path, weed: Path) -> Iterator[str]:
+    """Run SeaweedFS and yield HOST:PORT."""
     users = folder / "s3.json"
     write_users(users)
     master, volume, filer, s3 = ports()
     command = [
-        str(Path(sys.executable).with_name("weed")), "-logtostderr", "server", f"-dir={folder}", "-ip=127.0.0.1",
+        str(weed), "-logtostderr", "server", f"-dir={folder}", "-ip=127.0.0.1",
         f"-master.port={master}", f"-volume.port={volume}", "-volume.max=30", "-master.volumeSizeLimitMB=16",
         "-filer", f"-filer.port={filer}", "-s3", f"-s3.port={s3}", f"-s3.config={users}", "-s3.port.iceberg=0",
         "-s3.port.lance=0", "-s3.allowDeleteBucketNotEmpty=false", "-master.telemetry=false",
     ]  # fmt: skip
     with (folder / "log").open("w") as log, subprocess.Popen(command, stdout=log, stderr=log, cwd=folder) as process:
         try:
-            eventually(lambda: answers(s3, process, folder / "log"), "SeaweedFS does not start", 40)
+            eventually(
+                lambda: is_healthy(f"http://127.0.0.1:{s3}/healthz", process, folder), "SeaweedFS does not start", 40
+            )
             yield f"127.0.0.1:{s3}"
         finally:
             process.kill()
 
 
-def answers(port: int, process: "subprocess.Popen[bytes]", log: Path) -> bool:
+def is_healthy(url: str, process: "subprocess.Popen[bytes]", folder: Path) -> bool:
     if process.poll() is not None:
-        raise RuntimeError(f"SeaweedFS has exited; its log: {log.read_text()[-2000:]}")
-    return requests.get(f"http://127.0.0.1:{port}/healthz", timeout=2).status_code == 200
+        raise RuntimeError(f"the S3 server has exited; its log: {(folder / 'log').read_text()[-2000:]}")
+    return requests.get(url, timeout=2, verify=str(folder / "ca.pem")).status_code == 200
 
 
 def store_in(folder: Path, key: str = KEY, **buckets: BucketConfig) -> Store:

@@ -1,4 +1,4 @@
-"""Backups in a bucket of a real SeaweedFS: encrypted on upload, decrypted on download."""
+"""Backups in a bucket of a real S3 server: encrypted on upload, decrypted on download."""
 
 import shutil
 import subprocess

@@ -1,4 +1,4 @@
-"""The platform file's buckets on a real SeaweedFS, and the permissions of each S3 user."""
+"""The platform file's buckets on a real S3 server, and the permissions of each S3 user."""
 
 import io
 from collections.abc import Callable, Iterator
@@ -15,6 +15,7 @@ from tests.support.s3_server import login, s3_server, store_in
 from thems_jobs.clients.releases import Archives
 from thems_jobs.clients.releases.archives import RETAINED, RETAINED_IN_BUCKET
 from thems_jobs.clients.s3 import Buckets, Objects
+from thems_jobs.clients.s3.objects import is_locked_error
 from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.errors import Transient
 
@@ -92,7 +93,9 @@ def test_a_stolen_key_of_the_shop_reaches_no_other_bucket_and_destroys_no_old_ve
 def test_even_the_jobs_cannot_delete_a_backup_under_object_lock(endpoint: str) -> None:
     jobs = login(endpoint, "thems")
     version = put(jobs, "backups", "night.tar")
-    assert refused(lambda: jobs.remove_object("backups", "night.tar", version))
+    with pytest.raises(S3Error) as refusal:
+        jobs.remove_object("backups", "night.tar", version)
+    assert is_locked_error(refusal.value)
     assert jobs.get_object("backups", "night.tar", version_id=version).data == b"picture"
 
 

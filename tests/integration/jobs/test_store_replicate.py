@@ -1,4 +1,4 @@
-"""The store-replicate command between two real SeaweedFS servers."""
+"""The store-replicate command between two real S3 servers."""
 
 import gzip
 import io

@@ -1,4 +1,4 @@
-"""Media through an edge cache: real nginx in front of real HAProxy and SeaweedFS."""
+"""Media through an edge cache: real nginx in front of real HAProxy and object storage."""
 
 import io
 import os
@@ -15,7 +15,7 @@ from tests.support.balancer_lab import BalancerLab, log_in_to
 from tests.support.edge_lab import GIVEN_UP_S, Edge, unplugged
 from tests.support.page_cache_lab import NEW_S, SHOP
 from tests.support.ports import free_port
-from tests.support.s3_server import login, s3_server, store_in
+from tests.support.s3_server import HEALTH_PATH, login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.schema.store import BucketConfig
@@ -48,6 +48,7 @@ def pictures(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pictures]:
             folder / "balancer", balancer_https_port=(port := free_port()),
             balancer_certificates=str(folder / "certificates"), balancer_trusted_proxies=["127.0.0.1"],
             balancer_media={PATH: "uploads"}, balancer_store_nodes=[endpoint],
+            balancer_store_health_path=HEALTH_PATH,
             balancer_uploads_port=(uploads := free_port()), balancer_uploads_for=["127.0.0.1"],
         )  # fmt: skip
         balancer.start()

@@ -1,10 +1,12 @@
-"""The load balancers' media cache: a real HAProxy with the role's configuration in front of a real SeaweedFS."""
+"""The load balancers' media cache: a real HAProxy with the role's configuration in front of a real S3 server."""
 
 import io
 import shutil
 import socket
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from email.utils import formatdate
 from functools import partial
 from http.client import HTTPConnection, HTTPResponse
 from pathlib import Path
@@ -16,7 +18,7 @@ from minio import Minio
 from tests.support.balancer_lab import BalancerLab, log_in_to
 from tests.support.platform_files import whole_example
 from tests.support.ports import free_port
-from tests.support.s3_server import login, s3_server, store_in
+from tests.support.s3_server import HEALTH_PATH, login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.config.platform_file import read_platform
@@ -67,6 +69,7 @@ def pictures(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pictures]:
             tmp_path / "balancer",
             balancer_media={PATH: "uploads"},
             balancer_store_nodes=addresses,
+            balancer_store_health_path=HEALTH_PATH,
             balancer_media_host=STATIC,
             balancer_uploads_port=(uploads := free_port()),
             balancer_uploads_for=["127.0.0.1"],
@@ -85,12 +88,20 @@ def test_an_image_comes_from_object_storage_and_then_from_the_cache(pictures: Pi
     first, content = pictures.ask(f"{PATH}2026/a%20b.jpg?ver=3")
     assert (first.status, content, first.headers["Content-Type"]) == (200, b"picture", "image/jpeg")
     assert first.headers["X-Content-Type-Options"] == "nosniff"
-    assert not [name for name in first.headers if name.lower().startswith(("x-amz", "seaweed", "server"))]
+    of_the_store = ("x-amz", "seaweed", "server", "strict-transport", "x-ratelimit", "x-xss", "vary")
+    assert not [name for name in first.headers if name.lower().startswith(of_the_store)]
     pictures.jobs.remove_object("uploads", "2026/a b.jpg")
     again, content = pictures.ask(f"{PATH}2026/a%20b.jpg?ver=3")
     assert (again.status, content) == (200, b"picture"), "the image was not cached"
     assert int(again.headers["Age"]) >= 0
     assert pictures.ask(f"{PATH}2026/missing.jpg")[0].status == 404
+
+
+def test_one_client_s_origin_is_not_cached_for_the_others(pictures: Pictures) -> None:
+    pictures.put("uploads", "fonts/a.woff2", "font/woff2")
+    for origin in ("https://other.example", "https://shop.example.com"):
+        answer, _ = pictures.ask(f"{PATH}fonts/a.woff2", Origin=origin)
+        assert answer.headers.get_all("Access-Control-Allow-Origin") == ["*"]
 
 
 def odd(sign: str) -> str:
@@ -164,6 +175,13 @@ def test_browser_caching_and_range_requests_work(pictures: Pictures) -> None:
     assert (same.status, content) == (304, b"")
     part, content = pictures.ask(film, Range="bytes=2-4")
     assert (part.status, content) == (206, b"234")
+
+
+def test_a_changed_etag_counts_more_than_an_unchanged_date(pictures: Pictures) -> None:
+    pictures.put("uploads", "2026/12/twice.jpg")
+    date = formatdate(time.time() + 60, usegmt=True)
+    answer, content = pictures.ask(f"{PATH}2026/12/twice.jpg", **{"If-None-Match": '"old"', "If-Modified-Since": date})
+    assert (answer.status, content) == (200, b"picture")
 
 
 def test_versioned_files_are_cached_long_and_feeds_briefly(pictures: Pictures) -> None:

@@ -1,4 +1,4 @@
-"""The uploads mount with real PHP and SeaweedFS: plugins see an ordinary directory shared by all web servers."""
+"""The uploads mount with real PHP and S3: plugins see an ordinary directory shared by all web servers."""
 
 import os
 import re
@@ -15,7 +15,7 @@ from minio.error import S3Error
 
 from tests.support.balancer_lab import BalancerLab
 from tests.support.ports import free_port
-from tests.support.s3_server import login
+from tests.support.s3_server import HEALTH_PATH, login
 from tests.support.uploads_machines import BUCKETS, Machine, machine_with_uploads, store_of_uploads, way_to
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not Path("/dev/fuse").exists(), reason="needs root and /dev/fuse")
@@ -33,6 +33,7 @@ def machines(endpoint: str, tmp_path_factory: pytest.TempPathFactory) -> Iterato
     balancer = BalancerLab(
         tmp_path_factory.mktemp("balancer"), balancer_media={"/wp-content/uploads/": "uploads"},
         balancer_store_nodes=[f"127.0.0.1:{free_port()}", endpoint],
+        balancer_store_health_path=HEALTH_PATH,
         balancer_uploads_port=free_port(), balancer_uploads_for=["127.0.0.1"],
     )  # fmt: skip
     balancer.start()

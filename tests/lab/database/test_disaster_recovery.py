@@ -18,7 +18,7 @@ from tests.lab.real_lab import run_lab
 from tests.lab.shop import RECORD
 from tests.lab.store_shop import KEY, platform_with_uploads
 from tests.lab.wordpress_shop import Browser, picture, shopping, upload
-from tests.support.s3_server import key_of, s3_server
+from tests.support.s3_server import install_minio, key_of, s3_server
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.schema.store import BucketConfig, Store
@@ -31,6 +31,7 @@ BUCKETS = ("uploads", "shop-files", "releases", "backups")
 @pytest.fixture
 def copy(database_shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
     """The endpoint of an offsite S3 service with empty buckets, reachable only from the lab's network."""
+    install_minio()
     with ExitStack() as running:
         with network_of(database_shop.layout.netns):
             endpoint = running.enter_context(s3_server(tmp_path))

@@ -14,7 +14,6 @@ from thems_jobs.clients.s3.buckets import Buckets
 from thems_jobs.clients.s3.connection import connect, find_reachable_endpoint, translate_s3_errors
 from thems_jobs.core.schema.store import Store
 
-LOCKED = "AccessDenied"  # error code for a version under Object Lock retention
 PART_SIZE = 64 << 20  # bytes in memory at a time; with S3's limit of 10,000 parts, objects can reach 625 GiB
 
 
@@ -97,5 +96,10 @@ def _remove(s3: Minio, bucket: str, name: str, version: str | None) -> None:
     try:
         s3.remove_object(bucket, name, version)
     except S3Error as error:
-        if error.code != LOCKED:
+        if not is_locked_error(error):
             raise
+
+
+def is_locked_error(error: S3Error) -> bool:
+    """Return whether a deletion was refused as it is under Object Lock: MinIO has its own code for that."""
+    return error.code == "AccessDenied" or (error.code == "InvalidRequest" and "WORM protected" in str(error.message))

@@ -98,6 +98,8 @@ balancer_for_peers_port: 8085
 balancer_media: {}
 balancer_store_nodes: []
 balancer_media_cache_mib: 64
+# The storage nodes' health check: /healthz on SeaweedFS, /minio/health/cluster on MinIO.
+balancer_store_health_path: /healthz
 # Local port for media purge requests.
 balancer_purge_port: 8086
 # A separate host name that serves only media. "": none.
