@@ -108,6 +108,14 @@ year-of-secrets:
 	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=9 tests/lab/database/test_secret_rotation.py; \
 	else echo "NOT RUN: secret rotation in the lab. $$why"; fi
 
+# The others in tests/lab/database use MariaDB's own commands.
+PERCONA_TESTS := $(addprefix tests/lab/database/test_database_,replace.py partition.py recover.py restore.py)
+test-percona: export THEMS_TEST_PERCONA := 1
+test-percona: export THEMS_LAB_CACHE := $(LAB_CACHE)-percona
+test-percona: venv-dev ## the database's lab tests on Percona XtraDB Cluster 8.4, from Percona's repository (root)
+	@why=$$(sh resources/bootstrap/machines.sh) || { echo "NOT RUN: the lab tests with Percona XtraDB Cluster. $$why"; exit 0; }; \
+	.venv/bin/python -m tests.lab.percona; case $$? in 0) $(PYTEST) -q $(PERCONA_TESTS);; 3) ;; *) exit 1;; esac
+
 test-kill: venv-dev ## kill a run at every step boundary in the lab, and resume it (root, long)
 	$(PYTEST) -m every_step tests/lab/test_kill.py tests/lab/database/test_database_kill.py
 
@@ -151,4 +159,4 @@ clean: ## take the lab down and remove all build output
 	-.venv/bin/thems-jobs lab down --purge
 	rm -rf .venv .cache .reports dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-.PHONY: help demo test check docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-nightly test-year year-of-events year-of-secrets test-kill test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package clean
+.PHONY: help demo test check docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-nightly test-year year-of-events year-of-secrets test-kill test-percona test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package clean

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.lab import percona
 from tests.lab.real_lab import Lab, NewMachine, a_lab, connect
 from tests.lab.shop import Shop
 from thems_jobs.lab.layout import LabLayout
@@ -58,6 +59,8 @@ def provisioned(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPat
         layout = LabLayout(Path(up))
         return Shop(layout, connect(layout), folder)
     lab: Lab = request.getfixturevalue("lab")
+    if percona.IS_SELECTED:
+        percona.select_percona(lab.layout.platform)
     shop = Shop(lab.layout, lab.client, folder)
     with_database = any("database_shop" in item.fixturenames for item in request.session.items)
     tiers = ("balancer", "web", "proxy", "db") if with_database else ("balancer", "web")

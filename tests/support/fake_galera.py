@@ -81,6 +81,13 @@ class Galera:
             (13, "thems", "Query", "Filling schema table", "SELECT ID FROM information_schema.PROCESSLIST"),
         ]  # fmt: skip
 
+    def change_view(self, primary: bool) -> None:
+        """Lose or regain quorum. Percona sets pxc_maint_mode with it, whatever it was (read in tests of 8.4.10)."""
+        self.status["wsrep_cluster_status"] = "Primary" if primary else "non-Primary"
+        self.status["wsrep_ready"] = "ON" if primary else "OFF"
+        if self.flavour == "percona":
+            self.variables["pxc_maint_mode"] = "DISABLED" if primary else "MAINTENANCE"
+
     def answer(self, statement: str) -> Answer:
         """Return the result of a statement, or raise the member's error for it."""
         time.sleep(self.slow_s)

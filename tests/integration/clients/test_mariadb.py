@@ -9,10 +9,12 @@ import trustme
 
 from tests.support.fake_galera import UUID, Galera, Table, orders
 from tests.support.mysql_wire import Refusal, Served, Wires, open_wires
+from tests.support.sample_clusters import PERCONA, make_cluster
 from thems_jobs.clients.mysql import Databases, mariadb
 from thems_jobs.clients.mysql import connection as connection_module
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Member
+from thems_jobs.core.roles.database.galera import PlannedOperation, collect_refusals, evaluate_conditions
 from thems_jobs.core.schema.database import Application, DatabaseCluster
 from thems_jobs.errors import Unreachable, UsageError
 
@@ -415,6 +417,21 @@ def test_percona_confirms_maintenance_after_its_transition_period(
     client, served = databases(wires, flavour="percona"), wires.serve(member.answer, PASSWORDS)
     client.reject_queries("shop-db-1", served.address, True)
     assert member.variables["pxc_maint_mode"] == "MAINTENANCE"
+
+
+def test_maintenance_mode_without_quorum_is_not_blamed_on_an_operator(wires: Wires) -> None:
+    member = Galera(flavour="percona")
+
+    def list_refusals() -> set[str]:
+        cluster = make_cluster(1, members={"shop-db-1": fetch_member(wires, member, flavour="percona")})
+        return {r.reference for r in collect_refusals(evaluate_conditions(PERCONA, cluster, PlannedOperation()))}
+
+    member.variables["pxc_maint_mode"] = "MAINTENANCE"
+    assert "galera-maintenance" in list_refusals()
+    member.change_view(primary=False)
+    assert list_refusals() & {"galera-maintenance", "galera-not-primary"} == {"galera-not-primary"}
+    member.change_view(primary=True)
+    assert not list_refusals() & {"galera-maintenance", "galera-not-primary"}
 
 
 def test_a_change_that_is_not_confirmed_is_unreachable(wires: Wires) -> None:

@@ -109,6 +109,8 @@ def test_logs_of_every_source_arrive_without_secrets(machines: LogMachines, tmp_
     machines.note("mysql/slow.log", SLOW, SLOW.replace("wp_users", "wp_options"))
     machines.journal("mariadbd", "2026-12-23 22:00:00 0 [Note] WSREP: Winning thread, SQL: UPDATE t SET a='SECRET'")
     machines.journal("mariadbd", "UPDATE t SET a='SECRET'")
+    machines.journal("mysqld", "2026-12-23T22:00:00.000000Z 0 [System] [MY-010931] [Server] ready for connections")
+    machines.journal("mysqld", " 0: len 6; hex 534543524554; asc SECRET;;")
     machines.journal("sshd", "Accepted publickey for thems")
     words = ("received", "fatal", "well", "max_children", "wp_users", "WSREP")
     request, fatal, well, busy, slow, winner = entries = [found(machines, word)[0] for word in words]
@@ -124,6 +126,7 @@ def test_logs_of_every_source_arrive_without_secrets(machines: LogMachines, tmp_
     assert winner["_msg"].endswith("Winning thread, …")
     everything = "".join(path.read_text() for path in (machines.folder / "thems").iterdir())
     assert "Accepted" in everything
+    assert "ready for connections" in everything
     assert "SECRET" not in everything
     assert [line["_msg"] for line in machines.logs().find(build_filter(LogQuery(errors=True)))] == [fatal["_msg"]]
     balancer.stop()

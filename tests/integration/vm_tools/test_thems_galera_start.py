@@ -99,6 +99,19 @@ def test_a_member_without_peers_is_not_started(tmp_path: Path, address: str) -> 
     assert "start" not in asked(member)
 
 
+def test_percona_bootstraps_in_the_unit_that_restarts_it_as_a_joiner(tmp_path: Path) -> None:
+    """That is also the unit in which clustercheck looks for the server to fence."""
+    member = machine(tmp_path, "percona")
+    (tmp_path / "bin" / "mariadb").write_text("#!/bin/sh\nprintf 'wsrep_ready\\tON\\n'\n")
+    member.run(*BOOTSTRAP)
+    assert [line for line in asked(member).splitlines() if line.startswith("start")] == ["start --no-block mariadb"]
+    assert (tmp_path / "new-cluster").read_text() == "_WSREP_NEW_CLUSTER=--wsrep-new-cluster\n"
+    unit = (GOLDEN / "percona" / "unit.conf").read_text()
+    assert "\nEnvironmentFile=-/run/mariadb-wsrep-new-cluster\n" in unit
+    assert "\nExecStart=/usr/sbin/mysqld $_WSREP_NEW_CLUSTER " in unit
+    assert unit.index("\nExecStartPre=\n") < unit.index("thems-galera expect-others"), "the reset drops the guard"
+
+
 def test_the_unit_checks_for_peers_before_every_start() -> None:
     for flavour in ("percona", "mariadb"):
         assert (

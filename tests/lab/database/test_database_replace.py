@@ -4,6 +4,7 @@ from datetime import datetime
 
 import pytest
 
+from tests.lab import percona
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import connect, writing
 from tests.lab.shop import later
@@ -36,7 +37,7 @@ def test_the_writer_is_replaced_after_a_switchover(shop: DatabaseShop) -> None:
     shop.health()
     # The SST donor skipped MariaDB's fixed ten-second wait.
     logs = [shop.ssh(vm, "sudo journalctl --identifier=-wsrep-sst-donor") for vm in shop.tier("db")]
-    assert any("Retrying until the joiner listens" in log for log in logs)
+    assert percona.IS_SELECTED or any("Retrying until the joiner listens" in log for log in logs)
 
 
 @pytest.mark.nightly

@@ -59,12 +59,14 @@ database_flavours:
     account_plugin: VIA unix_socket
     provider: /usr/lib/galera/libgalera_smm.so
   percona:
-    packages: [percona-xtradb-cluster-server, percona-xtradb-cluster-client, percona-xtrabackup-80, socat, openssl]
+    packages: [percona-xtradb-cluster-server, percona-xtradb-cluster-client, socat, openssl]
     unit: mysql
+    # Never started here. A member that runs in it, after a bootstrap by hand, is detected and can be stopped.
     bootstrap_unit: mysql@bootstrap
     program: /usr/sbin/mysqld
     client: /usr/bin/mysql
-    backup: /usr/bin/xtrabackup
+    # The server package's own XtraBackup, which its SST uses. It always matches the server.
+    backup: /usr/bin/pxc_extra/pxb-8.4/bin/xtrabackup
     # Files are read in name order. The package's mysqld.cnf would bootstrap a new cluster, so these must sort last.
     config_files: /etc/mysql/mysql.conf.d/zz-
     account_plugin: WITH auth_socket

@@ -18,6 +18,10 @@
   vars:
     base_wanted: "{{ database_parts.packages }}"
 
+- name: Require Percona XtraDB Cluster 8.4
+  ansible.builtin.include_tasks: percona-version.yml
+  when: database_settings.flavour == 'percona'
+
 - name: Unmask the service, which only thems-galera starts
   ansible.builtin.systemd_service:
     name: "{{ database_parts.unit }}"

@@ -215,7 +215,7 @@ def _membership(cluster: Cluster, allow: Allowed) -> Iterator[Condition]:
         "galera-not-synced", "Synced (4)", "Wait until it is synced, or check its log.", cluster, synced
     )
     yield from _check_each_member(
-        "galera-not-ready", "connected, ready", "Check its log (journalctl -u mariadb).", cluster, ready
+        "galera-not-ready", "connected, ready", "Check its log (journalctl -u mariadb -u mysql).", cluster, ready
     )
 
 
@@ -226,6 +226,8 @@ def _check_load(settings: DatabaseCluster, cluster: Cluster) -> Iterator[Conditi
 
     def in_service(_: str, member: Member) -> tuple[str, bool]:
         reported = {key: member.switches.get(key, NOT_REPORTED) for key in wanted}
+        if member.status != "Primary":  # Percona then sets it by itself; galera-not-primary reports the cause
+            reported.pop("pxc_maint_mode", None)
         wrong = [f"{key} {value}" for key, value in reported.items() if value != wanted[key]]
         return ", ".join(wrong) or "in service", not wrong
 
