@@ -30,7 +30,7 @@ from tests.support.mysql_wire import NONE, Answer, Refusal
 WRITER, READER, BACKUP, OFFLINE = 10, 11, 12, 9999
 LAYERS = ("main.", "main.runtime_", "disk.")
 FILE = Path(__file__).parents[1] / "integration" / "golden" / "percona" / "proxysql.cnf"  # as the role writes it
-DEFAULTS = {"mysql-query_retries_on_failure": "1", "mysql-monitor_password": "monitor"}
+DEFAULTS = {"mysql-query_retries_on_failure": "1", "mysql-monitor_password": "monitor", "admin-version": "2.7.2"}
 Row = dict[str, Any]  # a row of mysql_servers
 
 SERVERS = """(

@@ -30,6 +30,7 @@ app = typer.Typer(rich_markup_mode=None)
 @add_shared_options("platform_file", "as_json")
 def status(invocation: Invocation) -> None:
     """Show the state of the platform."""
+    from thems_jobs.core.roles.database.proxysql_version import list_proxysql_warnings
     from thems_jobs.jobs import provision as job
     from thems_jobs.jobs.jobs_sync import list_token_warnings
     from thems_jobs.jobs.store_replicate import fetch_sync_marker
@@ -50,7 +51,7 @@ def status(invocation: Invocation) -> None:
         backlog, warnings = fetch_backlog(clients, facts), list_disk_warnings(platform, clients, facts)
         warnings += find_shipping_problems(platform, clients, facts)
         replica = fetch_sync_marker(platform)
-    warnings += list_token_warnings(os.environ, facts.at)
+    warnings += list_token_warnings(os.environ, facts.at) + list_proxysql_warnings(facts)
     state = (platform, facts, plan, updates, vulnerabilities, backlog, warnings, replica)
     if invocation.as_json:
         print(json.dumps(output.build_status_json(*state), indent=2))

@@ -38,6 +38,7 @@ from thems_jobs.errors import Refused, ThemsError
 from thems_jobs.ops.checks import Check
 from thems_jobs.ops.inventory.certificates import list_mtls_tiers
 from thems_jobs.ops.inventory.templates import TAG, find_image_nodes
+from thems_jobs.ops.roles.proxy import check_proxysql_versions
 from thems_jobs.tempdir import PrivateTempDir
 
 ENDPOINT_S = 5.0  # timeout for probing one API endpoint
@@ -161,6 +162,7 @@ def _login(platform: Platform, base: Path, proxmox: Proxmox, resources: Resource
             yield _check(name, bool(there), measured, required, "Check their health: thems-jobs status.")
             if there and list_mtls_tiers(platform):
                 yield _certificates(platform, ssh, keys)
+                yield from check_proxysql_versions(platform, ssh, [vm.name for vm in managed], keys)
         finally:
             ssh.close()
 

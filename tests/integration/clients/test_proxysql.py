@@ -66,6 +66,10 @@ def pair(wires: Wires, members: dict[str, Galera]) -> Pair:
     return Pair(wires, members)
 
 
+def test_every_proxy_reports_its_version(pair: Pair) -> None:
+    assert {view.proxysql_version for view in pair.show().values()} == {"2.7.2"}
+
+
 def test_every_proxy_shows_writer_members_and_sessions(pair: Pair) -> None:
     pair.servers[0].used["10.77.3.11:3306"] = 17
     views = pair.show()

@@ -51,6 +51,7 @@ SESSIONS = (
 )
 QUERY_RETRIES, MONITOR = "mysql-query_retries_on_failure", "mysql-monitor_password"
 VARIABLES = "SELECT variable_name, variable_value FROM runtime_global_variables"
+VERSION = "SELECT variable_value FROM global_variables WHERE variable_name = 'admin-version'"
 USERS = "SELECT username, password FROM runtime_mysql_users WHERE frontend = 1"
 
 
@@ -184,6 +185,7 @@ class ProxySql:
             generation=compute_generation(read_server_rows(session, "")),
             besides=tuple(sorted(names.get(address, address) for address in written - writers)) if writers else (),
             wrong=self._wrong_settings(session) or _wrong_on_disk(session, groups, lines),
+            proxysql_version="".join(str(row["variable_value"]) for row in session.query(VERSION)),
         )
 
     def _wrong_settings(self, session: Session) -> str:

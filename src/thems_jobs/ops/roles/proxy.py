@@ -1,13 +1,14 @@
 """Database proxies: Ansible variables, backend lists and the VIP."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.config.platform_file import list_required_files
 from thems_jobs.core.facts import Facts, Machine, Phase, Unknown
+from thems_jobs.core.machines.identity import find_tier, get_address
 from thems_jobs.core.plan import Step
 from thems_jobs.core.roles.database.facts import DatabaseFacts, Proxy
 from thems_jobs.core.roles.database.members import (
@@ -19,10 +20,12 @@ from thems_jobs.core.roles.database.members import (
     list_database_machines,
     member_status,
 )
+from thems_jobs.core.roles.database.proxysql_version import MINIMUM, describe_vulnerabilities
 from thems_jobs.core.roles.database.rejoin import compute_gcache_mib
 from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.platform import Platform, list_addresses
 from thems_jobs.errors import ThemsError, Transient, Unreachable
+from thems_jobs.ops.checks import Check
 from thems_jobs.ops.clients import Clients, DatabaseClients, require_database_clients
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import vrrp
@@ -279,6 +282,27 @@ def check_proxy(_platform: Platform, clients: Clients, _facts: Facts, machine: M
     proxysql = require_database_clients(clients).proxysql
     if proxysql is not None:
         proxysql.check(machine.name, machine.address)
+
+
+def check_proxysql_versions(
+    platform: Platform, ssh: Ssh, names: Sequence[str], serving: Collection[str]
+) -> Iterator[Check]:
+    """Yield `doctor`'s check of each ProxySQL among the VMs `names` whose IP address is in `serving`.
+
+    It reads the installed version over SSH, so it needs no database password. A failure is only a warning.
+    """
+    settings = get_cluster_config(platform)
+    if settings is None or settings.proxy != "proxysql":
+        return
+    for name in names:
+        if find_tier(platform, name) == settings.proxy_tier and (address := get_address(platform, name)) in serving:
+            try:
+                result = ssh.run(address, ["proxysql", "--version"])
+                version = (result.output + result.error).strip() if result.code == 0 else ""
+            except ThemsError:  # the warning says that the version is unknown
+                version = ""
+            warning = describe_vulnerabilities(name, version)
+            yield Check(f"ProxySQL {name}", not warning, version or "unknown", f"{MINIMUM} or newer", warning, False)
 
 
 def switch_over(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> None:

@@ -16,6 +16,8 @@ proxy_check: >-
 proxy_grace_s: "{{ (proxy_flavour == 'proxysql') | ternary(5.0, 1.0) }}"
 proxy_idle_limit_s: 28800
 
+proxy_program_file: /usr/bin/proxysql
+proxy_minimum_version: 3.0.10
 # ProxySQL: Galera hostgroups, admin interface and credentials.
 proxy_writer_group: 10
 proxy_backup_writer_group: 12

@@ -1,7 +1,7 @@
 # If ProxySQL started before converge.yml, it would create default settings, credentials and certificates.
 - name: Check whether ProxySQL is installed
   ansible.builtin.stat:
-    path: /usr/bin/proxysql
+    path: "{{ proxy_program_file }}"
     get_checksum: false
   register: proxy_program
 
@@ -11,12 +11,16 @@
     masked: true
   when: not proxy_program.stat.exists
 
+# The makers' package. An installed ProxySQL is never changed: that would restart it, on all proxies at once.
 - name: Install ProxySQL, and a client for its admin interface
   ansible.builtin.include_role:
     name: base
     tasks_from: packages
   vars:
-    base_wanted: [proxysql2, python3-pymysql]
+    base_wanted: "{{ ['python3-pymysql'] + ([] if proxy_program.stat.exists else ['proxysql']) }}"
+
+- name: Require a ProxySQL without known vulnerabilities
+  ansible.builtin.import_tasks: proxysql-version.yml
 
 - name: Install thems-proxysql
   ansible.builtin.copy:

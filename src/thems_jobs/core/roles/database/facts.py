@@ -88,6 +88,7 @@ class Proxy:
     generation: str = ""
     besides: tuple[str, ...] = ()  # other members that still get writes, from lingering sessions
     wrong: str = ""  # description of an incorrect setting; "": none
+    proxysql_version: str | None = None  # of the running process; None: HAProxy; "": not reported
 
 
 @dataclass(frozen=True)
