@@ -86,12 +86,18 @@ test-lab: venv-dev ## tests on lab VMs (root)
 PATIENT := --timeout 3600 # exhaustive runs take longer than samples
 # Shortened and without targets, only to check that they still run.
 SHORT_BENCHES := $(addprefix tests/bench/test_,api_requests.py makespan.py warm_pool.py database.py)
+# The S3 tests run against MinIO, unless WEED names SeaweedFS' binary. This builds it, once, and prints its path.
+FETCH_WEED := .venv/bin/python -c 'from thems_jobs.clients.binaries import Binaries; \
+	from thems_jobs.core.binaries import WEED; print(Binaries().fetch(WEED))'
+S3_TESTS := $(addprefix tests/integration/,clients/test_s3_contract.py clients/test_buckets.py \
+	clients/test_backups_in_bucket.py jobs/test_store_replicate.py roles/test_uploads.py)
 test-nightly: export THEMS_SWEEP := whole
 test-nightly: venv-dev ## exhaustive runs, new random cases and the slow lab tests (root, hours)
 	@failed=0; \
 	$(PYTEST) -q -n 2 $(PATIENT) --junitxml=.cache/nightly/unit.xml tests/unit || failed=1; \
 	$(PYTEST) -q -n 2 $(PATIENT) --junitxml=.cache/nightly/simulation.xml tests/simulation || failed=1; \
 	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --junitxml=.cache/nightly/integration.xml tests/integration || failed=1; \
+	weed=$$($(FETCH_WEED)) && WEED=$$weed $(PYTEST) -q -n 2 --dist loadfile --junitxml=.cache/nightly/seaweedfs.xml $(S3_TESTS) || failed=1; \
 	$(PYTEST) -q -s --durations=15 --junitxml=.cache/nightly/machines.xml tests/lab || failed=1; \
 	THEMS_BENCH=short $(PYTEST) -q -s --junitxml=.cache/nightly/benchmarks.xml $(SHORT_BENCHES) || failed=1; \
 	exit $$failed

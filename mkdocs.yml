@@ -45,6 +45,7 @@ nav:
       - how-to/os-upgrades.md
       - how-to/upgrade-debian.md
       - how-to/upgrade-thems-jobs.md
+      - how-to/binaries.md
       - how-to/rotate-secrets.md
       - how-to/monitoring.md
       - how-to/logs.md

@@ -88,7 +88,6 @@ database:
 #   router_id: 53
 #   ca_file: /etc/thems-jobs/logs-ca.pem
 #   ca_key_file: /etc/thems-jobs/logs-ca.key
-#   binaries_folder: /opt/victoria-logs
 #   retention_days: 30
 #   backup_folder: /srv/backups/shop-logs
 #   # report_to: [anna@example.com]

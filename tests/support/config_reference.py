@@ -46,13 +46,12 @@ def render_config_reference() -> str:
         (CALENDAR, build_json_schema("calendar")),
     ):
         root = _resolve(schema.get("items", schema), schema["$defs"])
-        parts += [heading, *_render_section(root, "", schema["$defs"], set())]
+        parts += [heading, *_render_section(root, "", schema["$defs"])]
     return "\n".join(parts)
 
 
-def _render_section(section: Schema, prefix: str, definitions: Schema, rendered: set[str]) -> Iterator[str]:
-    """Yield a section's table, then a heading and a table for each subsection whose model is not yet `rendered`."""
-    rendered.add(section["title"])
+def _render_section(section: Schema, prefix: str, definitions: Schema) -> Iterator[str]:
+    """Yield a section's table, then a heading and a table for each subsection."""
     rows = ["| Key | Type | Default | Description |", "|---|---|---|---|"]
     for name, key in section["properties"].items():
         default = "*required*" if name in section.get("required", ()) else _format_default(key.get("default"))
@@ -62,9 +61,9 @@ def _render_section(section: Schema, prefix: str, definitions: Schema, rendered:
         path, inner = f"{prefix}{name}", _resolve(key, definitions)
         if values := inner.get("additionalProperties"):
             path, inner = f"{path}.NAME", _resolve(values, definitions)
-        if "properties" in inner and inner["title"] not in rendered:
+        if "properties" in inner:
             yield f"{'####' if prefix else '###'} `{path}`\n"
-            yield from _render_section(inner, f"{path}.", definitions, rendered)
+            yield from _render_section(inner, f"{path}.", definitions)
 
 
 def _resolve(key: Schema, definitions: Schema) -> Schema:

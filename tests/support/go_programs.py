@@ -8,6 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from thems_jobs.clients.binaries import Binaries, BinaryUnavailable
+from thems_jobs.core.binaries import Binary
+
 FOLDER = Path(__file__).parents[2] / ".cache" / "go"
 
 
@@ -25,3 +28,13 @@ def built(source: str) -> Path:
             if done.returncode:
                 pytest.skip(f"{program.name} cannot be built here: {done.stderr.decode()[-300:]}")
     return program
+
+
+def fetch_pinned(binary: Binary) -> Path:
+    """Return a binary that the VMs run, from the product's cache. Build it on first use."""
+    try:
+        return Binaries().fetch(binary)
+    except BinaryUnavailable as error:
+        if not error.detail.startswith("Go failed") and shutil.which("go"):
+            raise
+        pytest.skip(f"not run: {error}")

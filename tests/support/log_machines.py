@@ -10,16 +10,13 @@ import time
 from pathlib import Path
 
 from tests.support.balancer_lab import ROLES, BalancerLab, render, role_defaults, unprivileged
-from tests.support.go_programs import built
+from tests.support.go_programs import fetch_pinned
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.clients.victorialogs import Logs
+from thems_jobs.core.binaries import VICTORIA_LOGS, VLAGENT
 
-MODULE = "github.com/VictoriaMetrics/VictoriaLogs/app"
-VERSION = re.findall("^version=(.*)", (ROLES.parents[1] / "bootstrap" / "victoria-logs.sh").read_text(), re.MULTILINE)[
-    0
-]
 KEEPER = "192.0.2.31"
 NEW_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
 # A fake ssh. Its last argument is the command.
@@ -60,7 +57,7 @@ class LogMachines:
     def start_store(self) -> None:
         unit = render("monitor", "victoria-logs.service.j2", {**role_defaults("monitor"), "monitor_free_mib": 1})
         command = self._command_of(unit, {"/var/lib/victoria-logs": "store", "9428": str(self.store_port)})
-        self._run("victoria-logs", [str(built(f"{MODULE}/victoria-logs@{VERSION}")), *command[1:]])
+        self._run("victoria-logs", [str(fetch_pinned(VICTORIA_LOGS)), *command[1:]])
         eventually(lambda: self._listens(self.store_port), "VictoriaLogs does not start", 30)
 
     def start_monitor(self, ended_hard: str = "0") -> None:
@@ -109,7 +106,7 @@ class LogMachines:
             "/etc/thems-logs/key.pem": "tls/web.pem.key",
         }  # fmt: skip
         command = self._command_of(unit, places)
-        self._run("vlagent", [str(built(f"{MODULE}/vlagent@{VERSION}")), *command[1:]])
+        self._run("vlagent", [str(fetch_pinned(VLAGENT)), *command[1:]])
 
     def send_again(self) -> None:
         """Ship the log files again from the start, as the unit does after a crash."""

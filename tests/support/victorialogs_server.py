@@ -14,13 +14,13 @@ import pytest
 import requests
 
 from tests.support.balancer_lab import render, role_defaults
-from tests.support.go_programs import built
-from tests.support.log_machines import MODULE, VERSION
+from tests.support.go_programs import fetch_pinned
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
 from thems_jobs.clients.proxmox.responses import VmRow
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.clock import SystemClock
+from thems_jobs.core.binaries import VICTORIA_LOGS
 from thems_jobs.core.logs import Line
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.clients import Clients
@@ -65,7 +65,7 @@ def log_store(folder: Path, **settings: Any) -> Iterator[LogStore]:
     )
     (command,) = re.findall(r"^ExecStart=(.*)", unit.replace("\\\n", " "), re.MULTILINE)
     words = command.replace("/var/lib/victoria-logs", str(folder)).replace("9428", str(port)).split()[1:]
-    with subprocess.Popen([built(f"{MODULE}/victoria-logs@{VERSION}"), *words]) as process:
+    with subprocess.Popen([fetch_pinned(VICTORIA_LOGS), *words]) as process:
         store = LogStore(port, process.pid)
         eventually(lambda: store.find("* | limit 1") == [], "VictoriaLogs does not start", 30)
         try:

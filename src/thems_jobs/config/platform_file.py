@@ -159,9 +159,9 @@ def _check_log_binaries(platform: Platform) -> list[str]:
     """Return a sentence for each missing VictoriaLogs binary."""
     folder = Path(platform.logs.binaries_folder) if platform.logs else Path()
     return [
-        f"{folder / name}: this binary is missing. docs/how-to/logs.md says how to get it."
+        f"{folder / name}: this binary is missing. docs/how-to/binaries.md says how to get it."
         for name in LOG_BINARIES
-        if platform.logs and not (folder / name).is_file()
+        if platform.logs and platform.logs.binaries_folder and not (folder / name).is_file()
     ]
 
 

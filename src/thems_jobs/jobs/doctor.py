@@ -35,6 +35,7 @@ from thems_jobs.core.roles.store import list_endpoints
 from thems_jobs.core.schema.platform import Platform, Tier, list_addresses
 from thems_jobs.core.times import format_time
 from thems_jobs.errors import Refused, ThemsError
+from thems_jobs.ops.binaries import check_binaries
 from thems_jobs.ops.checks import Check
 from thems_jobs.ops.inventory.certificates import list_mtls_tiers
 from thems_jobs.ops.inventory.templates import TAG, find_image_nodes
@@ -50,7 +51,7 @@ def run_checks(platform: Platform, base: Path, proxmox: Proxmox) -> tuple[Check,
 
     If the Proxmox login fails, or the cluster's resources cannot be read, the checks that depend on that are skipped.
     """
-    checks = [_reach(platform, base), *_ssh(platform, base), *_ca_expiries(platform)]
+    checks = [_reach(platform, base), *_ssh(platform, base), *_ca_expiries(platform), *check_binaries(platform)]
     with ThreadPoolExecutor() as pool:  # an endpoint on a dead node blocks until its timeout
         checks += pool.map(lambda url: _endpoint(platform, base, url), platform.proxmox.endpoints)
     try:

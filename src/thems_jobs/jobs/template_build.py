@@ -38,6 +38,7 @@ from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.schema.platform import Platform, Tier, build_hardware_options
 from thems_jobs.errors import IdentityMismatch, StepFailed, ThemsError, Transient
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
+from thems_jobs.ops.binaries import provide_binaries
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.ownership import compute_other_usage
 from thems_jobs.ops.inventory.partial_templates import (
@@ -383,7 +384,7 @@ def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
     machine, roles = facts.machines[step.target], facts.configurations[facts.machines[step.target].tier]
     variables = {
         **collect_variables(platform, machine.tier), **collect_secrets(platform, machine.tier),
-        "thems_roles_digest": roles,
+        **provide_binaries(platform, machine.tier, clients.binaries, baking=True), "thems_roles_digest": roles,
     }  # fmt: skip
     _expect_done(clients, step, clients.ansible.bake({machine.name: (machine.address, machine.host_key)}, variables))
     _stamp(clients, machine, TemplateStage.BAKED, roles=roles)

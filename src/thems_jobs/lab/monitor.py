@@ -1,17 +1,13 @@
-"""Adding a log server and Zabbix to a lab's platform file, with the binaries and secrets that they need."""
+"""Adding a log server and Zabbix to a lab's platform file, with the packages and secrets that they need."""
 
 import secrets
-import shutil
-import subprocess
 from pathlib import Path
 
 from thems_jobs.lab import zabbix_packages
 from thems_jobs.lab.apt_repository import publish_backports
-from thems_jobs.lab.errors import LabError
-from thems_jobs.lab.layout import LabLayout, find_resource
+from thems_jobs.lab.layout import LabLayout
 from thems_jobs.lab.secrets import make_certificate
 
-PROGRAMS = ("victoria-logs", "vlagent")
 LOGS = """\
 logs:
   tier: monitor
@@ -19,7 +15,6 @@ logs:
   router_id: 79
   ca_file: logs-ca.pem
   ca_key_file: logs-ca.key
-  binaries_folder: {programs}
   backup_folder: backups
 """
 TIER = """
@@ -38,17 +33,14 @@ TIER = """
 """
 
 
-def add_log_server(layout: LabLayout, cache: Path) -> bool:
+def add_log_server(layout: LabLayout) -> bool:
     """Add the log server to the platform file. Return False if it is already there. Raise LabError on failure."""
     text = layout.platform.read_text()
     if "\nlogs:\n" in text:
         return False
-    programs = cache / "victoria-logs"
-    if not all((programs / name).is_file() for name in PROGRAMS):
-        _build(programs)
     make_certificate("logs CA", layout.logs_ca_key, layout.logs_ca)
     before, tiers = text.split("\ntiers:\n")
-    layout.platform.write_text(f"{before}\n{LOGS.format(programs=programs)}\ntiers:\n{tiers.rstrip()}\n{TIER}")
+    layout.platform.write_text(f"{before}\n{LOGS}\ntiers:\n{tiers.rstrip()}\n{TIER}")
     return True
 
 
@@ -63,15 +55,3 @@ def enable_zabbix(layout: LabLayout, cache: Path) -> bool:
     layout.zabbix_key.chmod(0o600)
     layout.platform.write_text(text.replace("\nlogs:\n", f"\nzabbix: {{key_file: {layout.zabbix_key.name}}}\nlogs:\n"))
     return True
-
-
-def _build(folder: Path) -> None:
-    if shutil.which("go") is None:
-        raise LabError(
-            "`go` is not installed, and VictoriaLogs has no Debian package: install Go 1.21 or newer (on Debian 13: "
-            f"`apt-get install golang-go`), or put the upstream binaries {' and '.join(PROGRAMS)} into {folder}"
-        )
-    script = find_resource("bootstrap", "victoria-logs.sh")
-    done = subprocess.run(["sh", str(script), str(folder)], capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise LabError(f"VictoriaLogs could not be built: {done.stderr.strip()[-300:]}")

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.backups import Backups
+from thems_jobs.clients.binaries import Binaries
 from thems_jobs.clients.galera_machines import GaleraMachines
 from thems_jobs.clients.haproxy import Balancers
 from thems_jobs.clients.http_check import WebCheck
@@ -59,6 +60,7 @@ class Clients:
     log_copies: Backups | None = None  # log backups; None if not configured
     archives: Archives | None = None  # release archives; None if the platform has no shop
     report: Path | None = None  # directory for the report's attachments; None if no report is written
+    binaries: Binaries | None = None  # None if the VMs are simulated
 
     @property
     def releases(self) -> WebReleases:
@@ -83,8 +85,10 @@ class Clients:
         return " ".join(key.split()[:2]) if key else ""
 
     def cancel(self) -> None:
-        """Cancel running Ansible playbooks and backups."""
+        """Cancel running Ansible playbooks, builds and backups."""
         self.ansible.cancel()
+        if self.binaries:
+            self.binaries.cancel()
         for backups in (self.names, self.log_copies, self.databases.backups if self.databases else None):
             if backups:
                 backups.cancel()

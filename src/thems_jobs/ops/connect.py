@@ -4,6 +4,7 @@ from pathlib import Path
 
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.backups import Backups, Bucket, Folder
+from thems_jobs.clients.binaries import Binaries
 from thems_jobs.clients.galera_machines import GaleraMachines
 from thems_jobs.clients.haproxy import Balancers
 from thems_jobs.clients.http_check import WebCheck
@@ -47,6 +48,7 @@ def open_clients(platform: Platform, base: Path, run_dir: Path, clock: Clock, lo
         log_copies=_log_backups(platform, base),
         archives=open_archives(platform),
         report=logs,
+        binaries=None if platform.reach.simulated else Binaries(),
     )
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from thems_jobs.core.binaries import Binary
 from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.plan import Action, Step
@@ -23,6 +24,10 @@ def _observe_nothing(_platform: Platform, _clients: Clients, facts: Facts, _scop
 
 
 def _no_variables(_platform: Platform, _tier: str) -> dict[str, Any]:
+    return {}
+
+
+def _no_binaries(_platform: Platform) -> dict[str, Binary]:
     return {}
 
 
@@ -70,6 +75,10 @@ class Effects:
     # Variables that this role contributes to all tiers, such as the log server's address.
     variables_for_all: Callable[[Platform, str], dict[str, Any]] = _no_variables
     secrets_for_all: Callable[[Platform, str], dict[str, Any]] = _no_variables
+    # Upstream binaries for this role and for all tiers, by the variable that gets their directory on the control node.
+    # Their pins belong in the variables, so that a new one marks the VMs as outdated.
+    binaries: Callable[[Platform], dict[str, Binary]] = _no_binaries
+    binaries_for_all: Callable[[Platform], dict[str, Binary]] = _no_binaries
     # Verify a VM after its health check has passed and before it gets traffic.
     check: Callable[[Platform, Clients, Facts, Machine], None] = _do_nothing
     # Make a VM of any tier write final log entries before its removal. Return their markers.

@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 from tests.support.balancer_lab import ROLES
-from tests.support.go_programs import built
-from tests.support.log_machines import MODULE, VERSION
+from tests.support.go_programs import fetch_pinned
 from tests.support.platform_files import whole_example
 from tests.support.ports import free_port
 from tests.support.victorialogs_server import LogStore, clients_of, log_store
 from thems_jobs.clients.backups import Backups, Folder
 from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.binaries import VICTORIA_LOGS
 from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.record import Record
@@ -31,7 +31,7 @@ DAYS = ("2026-12-21", "2026-12-22", "2026-12-23")
 @pytest.fixture(autouse=True)
 def _programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "bin").mkdir()
-    (tmp_path / "bin" / "victoria-logs").symlink_to(built(f"{MODULE}/victoria-logs@{VERSION}"))
+    (tmp_path / "bin" / "victoria-logs").symlink_to(fetch_pinned(VICTORIA_LOGS))
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
 
 

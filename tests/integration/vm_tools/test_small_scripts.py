@@ -1,10 +1,8 @@
 """Small shell scripts on VMs: frequent checks, wrappers around vendor scripts, and cleanup."""
 
-import hashlib
 import os
 import re
 import subprocess
-import tarfile
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -83,26 +81,6 @@ def test_a_vm_logs_the_load_of_its_busiest_minute(tmp_path: Path) -> None:
     found = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
     done = subprocess.run(["sh", "-c", program], env=found, capture_output=True, text=True, check=False)
     assert done.stdout == "75 % busy in the busiest minute of ten\n", done.stderr
-
-
-def test_log_binaries_are_installed_from_upstream_archives_if_the_checksums_match(tmp_path: Path) -> None:
-    def ask(*archives: str) -> int:
-        command = ["sh", resources.find_resource("bootstrap", "victoria-logs.sh"), tmp_path / "programs", *archives]
-        return subprocess.run(command, cwd=tmp_path, capture_output=True, check=False).returncode
-
-    asked = list[str]()
-    for name in ("victoria-logs", "vlagent"):
-        (tmp_path / f"{name}-prod").write_text(name)
-        with tarfile.open(tmp_path / f"{name}.tar.gz", "w:gz") as archive:
-            archive.add(tmp_path / f"{name}-prod", f"{name}-prod")
-        asked += [f"{name}.tar.gz", hashlib.sha256((tmp_path / f"{name}.tar.gz").read_bytes()).hexdigest()]
-    assert ask(*asked[:3], "0" * 64) != 0
-    assert list((tmp_path / "programs").iterdir()) == []
-    assert ask(*asked) == 0
-    assert {path.name: path.read_text() for path in (tmp_path / "programs").iterdir()} == {
-        "victoria-logs": "victoria-logs",
-        "vlagent": "vlagent",
-    }
 
 
 def test_sealing_a_template_removes_the_log_shipper_s_state(tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Annotated, Literal
 
+from thems_jobs.core.schema.binaries import BinariesConfig
 from thems_jobs.core.schema.database import Database
 from thems_jobs.core.schema.edges import Edges
 from thems_jobs.core.schema.local_file import STRICT, LocalFile
@@ -244,8 +245,9 @@ class LogsConfig:
     """Certificate of a dedicated CA for mTLS. Each log entry carries the name from its sender's certificate."""
     ca_key_file: Annotated[str, LocalFile("log CA key", "THEMS_LOGS_CA_KEY_FILE")]
     """Private key of that CA."""
-    binaries_folder: Annotated[str, LocalFile()]
-    """Directory on the control node with the binaries `victoria-logs` and `vlagent`, which Debian does not package."""
+    binaries_folder: Annotated[str, LocalFile()] = ""
+    """Directory on the control node with the binaries `victoria-logs` and `vlagent`, which every job then needs. If
+    omitted, they come from `binaries`."""
     retention_days: int = 30
     """Days for which log entries are retained."""
     report_to: tuple[str, ...] = ()
@@ -320,6 +322,9 @@ class Platform:
     """Edge caches (CDN) for media and cacheable pages; requires `balancing.https`."""
     notifications: NotificationConfig | None = None
     """Notifications about the outcome of runs, by Telegram, email, Slack or any other service that Apprise supports."""
+    binaries: BinariesConfig = field(default_factory=BinariesConfig)
+    """Upstream releases of the servers that Debian does not package. One that the platform needs and that is not named
+    here is built from its pinned Go module."""
     timeouts: Timeouts = field(default_factory=Timeouts)
     """Timeouts, each at most a week. When one expires, the run halts and names the VM. It is safe to run it again."""
     time_zone: str = "UTC"

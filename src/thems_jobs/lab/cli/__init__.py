@@ -151,6 +151,8 @@ def enable_page_cache(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 def store(directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Add object storage for uploads. The next provision creates its three nodes.
 
+    The first template build needs Go to build SeaweedFS, which takes about 10 CPU minutes.
+
     Example: thems-jobs lab store && thems-jobs template build store && thems-jobs provision
     """
     _enable_feature("store", require_running_lab(directory))
@@ -177,19 +179,14 @@ def _enable_feature(feature: str, layout: LabLayout) -> None:
 
 
 @app.command("log-server")
-def add_log_server(
-    directory: DirOption = DEFAULT_DIRECTORY,
-    cache: Annotated[
-        Path | None, typer.Option(envvar="THEMS_LAB_CACHE", help="Cache of the binaries [default: DIR/cache].")
-    ] = None,
-) -> None:
-    """Add a log server. The first run needs Go to build VictoriaLogs.
+def add_log_server(directory: DirOption = DEFAULT_DIRECTORY) -> None:
+    """Add a log server. The next template build needs Go to build VictoriaLogs.
 
     Example: thems-jobs lab log-server && thems-jobs template build monitor --yes && thems-jobs provision
     """
     with exit_on_error(REFUSED):
         layout, _ = find_running_lab(directory)
-        changed = monitor.add_log_server(layout, (cache or layout.cache).absolute())
+        changed = monitor.add_log_server(layout)
     print(f"{layout.platform} {'now has a log server' if changed else 'already has a log server'}.")
     print("Next: thems-jobs template build monitor --yes && thems-jobs provision")
 
@@ -208,7 +205,7 @@ def enable_zabbix(
     with exit_on_error(REFUSED):
         layout, _ = find_running_lab(directory)
         folder = (cache or layout.cache).absolute()
-        monitor.add_log_server(layout, folder)
+        monitor.add_log_server(layout)
         changed = monitor.enable_zabbix(layout, folder)
     print(f"{layout.platform} {'now enables Zabbix' if changed else 'already enables Zabbix'}.")
     print("Next: thems-jobs template build --yes && thems-jobs provision")

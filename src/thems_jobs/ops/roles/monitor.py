@@ -9,6 +9,7 @@ from typing import Any
 
 from thems_jobs.clients.victorialogs import Logs
 from thems_jobs.config.platform_file import LOG_BINARIES, list_required_files
+from thems_jobs.core.binaries import VICTORIA_LOGS, VLAGENT, Binary, select_source
 from thems_jobs.core.facts import LOGS_SHIPPED, LOGS_STUCK, SERVED, Facts, Machine
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.logs import describe_lost_logs
@@ -84,7 +85,10 @@ def build_shared_variables(platform: Platform, _tier: str) -> dict[str, Any]:
     """Return the log shipper's variables, which apply to all VMs."""
     logs = platform.logs
     assert logs  # noqa: S101 - ensured by validation
-    digests = [_digest(Path(logs.binaries_folder) / name) for name in LOG_BINARIES]
+    if logs.binaries_folder:
+        digests = [_digest(Path(logs.binaries_folder) / name) for name in LOG_BINARIES]
+    else:
+        digests = [select_source(platform, binary).pin for binary in (VICTORIA_LOGS, VLAGENT)]
     return {"log_shipper_to": f"{logs.vip}:{PORT}", "log_shipper_programs_digest": " ".join(digests)}
 
 
@@ -93,6 +97,18 @@ def list_shared_secrets(platform: Platform, _tier: str) -> dict[str, Any]:
     logs = platform.logs
     assert logs  # noqa: S101 - ensured by validation
     return {"log_shipper_programs": logs.binaries_folder, "log_shipper_secrets": list_required_files(logs)}
+
+
+def list_binaries(platform: Platform) -> dict[str, Binary]:
+    """Return the log server's binary; {} if `logs.binaries_folder` has it."""
+    has_folder = platform.logs and platform.logs.binaries_folder
+    return {} if has_folder else {"monitor_programs": select_source(platform, VICTORIA_LOGS)}
+
+
+def list_shared_binaries(platform: Platform) -> dict[str, Binary]:
+    """Return the log shipper's binary; {} if `logs.binaries_folder` has it."""
+    has_folder = platform.logs and platform.logs.binaries_folder
+    return {} if has_folder else {"log_shipper_programs": select_source(platform, VLAGENT)}
 
 
 @cache
@@ -188,6 +204,8 @@ EFFECTS = Effects(
     secrets=list_secrets,
     variables_for_all=build_shared_variables,
     secrets_for_all=list_shared_secrets,
+    binaries=list_binaries,
+    binaries_for_all=list_shared_binaries,
     observe=observe_role,
     flush_logs=flush_logs,
     describe_loss=check_log_loss,

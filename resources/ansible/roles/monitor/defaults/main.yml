@@ -5,6 +5,8 @@ monitor_health_path: /healthz
 # Log retention in days, and the RAM that VictoriaLogs may use.
 monitor_retention_days: 30
 monitor_memory_mib: 256
+# The directory on the control node with victoria-logs. With logs.binaries_folder, it is that of vlagent.
+monitor_programs: "{{ log_shipper_programs }}"
 # Minimum free disk space. Below it, ingestion stops and the VMs buffer their entries.
 monitor_free_mib: 1024
 # Health port of the Telegram notifier. 0: not installed.

@@ -21,7 +21,7 @@
 
 - name: Install VictoriaLogs
   ansible.builtin.copy:
-    src: "{{ log_shipper_programs }}/victoria-logs"
+    src: "{{ monitor_programs }}/victoria-logs"
     dest: /usr/local/bin/victoria-logs
     mode: "0755"
   notify: Restart VictoriaLogs

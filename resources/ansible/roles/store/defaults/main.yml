@@ -11,5 +11,5 @@ store_address: "{{ ansible_host }}"
 store_name: "{{ inventory_hostname }}"
 # Size of a SeaweedFS volume file. Each bucket starts with three.
 store_volume_mib: 1024
-# The SeaweedFS binary is installed with thems-jobs, in its virtual environment.
-store_program: "{{ ansible_playbook_python | dirname }}/weed"
+# The directory on the control node with the SeaweedFS binary.
+store_programs: ""

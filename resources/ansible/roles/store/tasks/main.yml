@@ -42,7 +42,7 @@
     dest: "{{ item.dest }}"
     mode: "0755"
   loop:
-    - src: "{{ store_program }}"
+    - src: "{{ store_programs }}/weed"
       dest: /usr/local/bin/weed
     - src: thems-store
       dest: /usr/local/sbin/thems-store

@@ -1,0 +1,43 @@
+"""The upstream binaries of a platform's tiers: for Ansible, and for `doctor`."""
+
+from thems_jobs.clients.binaries import Binaries
+from thems_jobs.core.binaries import Binary
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import ThemsError
+from thems_jobs.ops.checks import Check
+from thems_jobs.ops.roles.registry import get_effects
+
+
+def collect_binaries(platform: Platform, tier: str) -> dict[str, Binary]:
+    """Return the binaries that a tier's VMs run, by the Ansible variable that holds their directory."""
+    found = dict[str, Binary]()
+    for other in platform.tiers:
+        found |= get_effects(platform, other).binaries_for_all(platform)
+    return found | get_effects(platform, tier).binaries(platform)
+
+
+def list_binaries(platform: Platform) -> list[Binary]:
+    """Return each binary that the platform needs, once."""
+    return list(dict.fromkeys(one for tier in platform.tiers for one in collect_binaries(platform, tier).values()))
+
+
+def provide_binaries(platform: Platform, tier: str, cache: Binaries | None, baking: bool) -> dict[str, str]:
+    """Return the Ansible variables with the directories of a tier's binaries; {} without a cache.
+
+    Only `baking` installs them, so only then are they downloaded or built. Raise BinaryUnavailable if that fails.
+    """
+    if cache is None:
+        return {}
+    locate = cache.fetch if baking else cache.get_path
+    return {variable: str(locate(binary).parent) for variable, binary in collect_binaries(platform, tier).items()}
+
+
+def check_binaries(platform: Platform) -> list[Check]:
+    """Check that each binary is cached, or that its source is there. Download and build nothing."""
+    found, required = [], "a cached binary, an upstream release or Go"
+    for binary in [] if platform.reach.simulated else list_binaries(platform):
+        try:
+            found.append(Check(f"binary {binary.name}", True, Binaries().probe(binary), required))
+        except ThemsError as error:
+            found.append(Check(f"binary {binary.name}", False, error.detail, required, error.remedy))
+    return found
