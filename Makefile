@@ -131,10 +131,10 @@ test-jenkins: ## against a real controller: make test-jenkins JENKINS_URL=https:
 		JENKINS_URL="$(JENKINS_URL)" $(PYTEST) -q tests/jenkins --timeout 1800; \
 	else echo "NOT RUN: tests/jenkins needs a Jenkins; run: make test-jenkins JENKINS_URL=https://..."; fi
 
-test-s3: ## check the S3 features that we need: make test-s3 S3_URL=https://... S3_USER=... S3_KEY_FILE=... [S3_CA_FILE=...]
+test-s3: ## check the S3 features that we need: make test-s3 S3_URL=https://... S3_USER=... S3_KEY_FILE=...
 	@sh resources/bootstrap/venv.sh
 	S3_URL="$(S3_URL)" S3_USER="$(S3_USER)" S3_KEY_FILE="$(S3_KEY_FILE)" S3_CA_FILE="$(S3_CA_FILE)" \
-		$(PYTEST) -q tests/s3
+		S3_REGION="$(S3_REGION)" $(PYTEST) -q tests/s3
 
 simulate: venv-dev ## as many simulated schedules as you like: make simulate SEEDS=100000
 	THEMS_SEEDS=$(SEEDS) $(PYTEST) -q -s tests/simulation/test_schedules.py tests/simulation/test_concurrent_runs.py --timeout 86400

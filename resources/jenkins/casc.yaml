@@ -39,6 +39,7 @@ jenkins:
               THEMS_STORE_CA_KEY_FILE=thems-store-ca-key
               THEMS_STORE_KEY_FILE=thems-store-key
               THEMS_STORE_COPY_KEY_FILE=thems-store-copy-key
+              THEMS_UPLOADS_KEY_FILE=thems-uploads-key
               THEMS_LOGS_CA_KEY_FILE=thems-logs-ca-key
               THEMS_ZABBIX_KEY_FILE=thems-zabbix-key
               THEMS_ZABBIX_TOKEN_FILE=thems-zabbix-token
@@ -185,6 +186,12 @@ credentials:
               fileName: store-copy-key
               description: The jobs' S3 secret key for the offsite replica
               secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-store-copy-key}"
+          - file:
+              id: thems-uploads-key
+              scope: GLOBAL
+              fileName: uploads-key
+              description: The shop's S3 secret key at an external endpoint
+              secretBytes: "${readFileBase64:/etc/jenkins/secrets/thems-uploads-key}"
           - file:
               id: thems-backup-key
               scope: GLOBAL

@@ -70,7 +70,7 @@ database:
 #     releases: {}
 #     shop-files: {}
 #     backups: {object_lock_days: 14}
-#   # For an external S3 service, set `endpoint` and `user` instead of `cluster`.
+#   # For an external S3 service, set `endpoint` and `user` instead of `cluster`, and `shop.uploads.key_file`.
 #   cluster:
 #     tier: store
 #     ca_file: /etc/thems-jobs/store-ca.pem

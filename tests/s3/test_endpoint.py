@@ -1,6 +1,6 @@
 """Conformance checks for your S3 endpoint, in temporary buckets.
 
-Run: make test-s3 S3_URL=https://s3.example.com S3_USER=NAME S3_KEY_FILE=FILE [S3_CA_FILE=FILE]
+Run: make test-s3 S3_URL=https://s3.example.com S3_USER=NAME S3_KEY_FILE=FILE [S3_CA_FILE=FILE] [S3_REGION=NAME]
 """
 
 import os
@@ -8,7 +8,7 @@ import os
 import pytest
 
 from thems_jobs.clients.s3.contract import ALL_CHECKS, ConformanceCheck, run_checks
-from thems_jobs.core.schema.store import Store
+from thems_jobs.core.schema.store import DEFAULT_REGION, Store
 
 URL = os.environ.get("S3_URL", "")
 pytestmark = pytest.mark.skipif(not URL, reason="S3_URL names no endpoint")
@@ -16,7 +16,8 @@ pytestmark = pytest.mark.skipif(not URL, reason="S3_URL names no endpoint")
 
 @pytest.fixture(scope="module")
 def found() -> dict[ConformanceCheck, str]:
-    store = Store(os.environ["S3_KEY_FILE"], user=os.environ["S3_USER"], ca_file=os.environ.get("S3_CA_FILE") or None)
+    ca_file, region = os.environ.get("S3_CA_FILE") or None, os.environ.get("S3_REGION") or DEFAULT_REGION
+    store = Store(os.environ["S3_KEY_FILE"], user=os.environ["S3_USER"], ca_file=ca_file, region=region)
     return run_checks(store, URL)
 
 

@@ -35,6 +35,16 @@ def with_proxysql(text: str) -> str:
     return text.replace("flavour: mariadb", "flavour: percona").replace("proxy: haproxy", proxysql)
 
 
+def with_external_store(endpoint: str, **store: object) -> dict[str, Any]:
+    """Return the whole example, parsed, with uploads at an external endpoint. Its secrets' paths are relative."""
+    document: dict[str, Any] = yaml.safe_load(whole_example().replace("/etc/thems-jobs/", ""))
+    del document["store"]["cluster"], document["tiers"]["store"]
+    document["store"] |= {"endpoint": endpoint, **store}
+    buckets = {"public_bucket": "uploads", "private_bucket": "shop-files"}
+    document["shop"]["uploads"] = {**buckets, "user": "shop", "key_file": "uploads-key"}
+    return document
+
+
 def _without_signs(block: re.Match[str]) -> str:
     return re.sub(rf"^{block[1]}# ", block[1], block[0], flags=re.MULTILINE)
 

@@ -65,15 +65,15 @@ class Machine:
 
 
 @contextmanager
-def machine_with_uploads(home: Path, endpoint: str, newer_secret: str = "") -> Iterator[Machine]:
-    """Run the FUSE mount. `newer_secret` is a rotated secret that the web server has before the store does."""
+def machine_with_uploads(home: Path, endpoint: str, newer_secret: str = "", **more: str) -> Iterator[Machine]:
+    """Run the FUSE mount, with `more` settings. `newer_secret` is a rotated secret that the store does not have yet."""
     folder, settings = home / "uploads", home / "uploads.json"
     folder.mkdir(parents=True)
     secret = home / "uploads.secret"
     if newer_secret:
         secret.write_text(newer_secret)
-    (home / "uploads.secret.before" if newer_secret else secret).write_text(key_of("shop"))
-    settings.write_text(json.dumps({**place(endpoint), "secret_file": str(secret)}))
+    (home / "uploads.secret.before" if newer_secret else secret).write_text(more.pop("secret", key_of("shop")))
+    settings.write_text(json.dumps({**place(endpoint), **more, "secret_file": str(secret)}))
     with subprocess.Popen([PYTHON, PROGRAM, settings, folder], stdout=sys.stderr) as process:
         try:
             eventually(lambda: os.path.ismount(folder), "the uploads are not mounted", 20)

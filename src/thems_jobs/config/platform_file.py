@@ -117,12 +117,23 @@ def check_files(platform: Platform) -> None:
     if not problems:
         problems = (
             _check_proxysql_passwords(platform)
+            + _check_uploads_key(platform)
             + _check_certificate(platform)
             + _check_log_binaries(platform)
             + _check_geoip_file(platform)
         )
     if problems:
         raise UsageError("unreadable-file", "secrets", problems, "Nothing was changed.")
+
+
+def _check_uploads_key(platform: Platform) -> list[str]:
+    """Return a sentence if the web servers would get the jobs' S3 secret key."""
+    store, uploads = platform.store, platform.shop.uploads if platform.shop else None
+    if store is None or uploads is None or not uploads.key_file:
+        return []
+    keys = {read_text(Path(path), "S3 secret key", SECRET_LIMIT).strip() for path in (store.key_file, uploads.key_file)}
+    same = f"{uploads.key_file}: this is the jobs' S3 secret key, which web servers must not get. Create another key."
+    return [same] if len(keys) == 1 else []
 
 
 def _check_certificate(platform: Platform) -> list[str]:

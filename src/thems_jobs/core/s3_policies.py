@@ -6,13 +6,15 @@ from collections.abc import Sequence
 def build_user_policy(buckets: Sequence[str]) -> dict[str, object]:
     """Return the policy of a key that reads, writes and deletes objects in `buckets`, but cannot destroy versions.
 
-    The Deny is needed: on MinIO, s3:DeleteObject includes deleting a version unless that is denied explicitly.
+    MinIO needs both Deny statements, and Object Lock on the bucket: see `Buckets`.
     """
     whole, objects = ([f"arn:aws:s3:::{name}{suffix}" for name in buckets] for suffix in ("", "/*"))
     changing = ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
+    names_a_version = {"StringLike": {"s3:versionid": "?*"}}
     statements = [
         {"Effect": "Allow", "Action": changing, "Resource": objects},
         {"Effect": "Allow", "Action": ["s3:ListBucket", "s3:GetBucketLocation"], "Resource": whole},
         {"Effect": "Deny", "Action": ["s3:DeleteObjectVersion"], "Resource": objects},
+        {"Effect": "Deny", "Action": ["s3:PutObject"], "Resource": objects, "Condition": names_a_version},
     ]
     return {"Version": "2012-10-17", "Statement": statements}

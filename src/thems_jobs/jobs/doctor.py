@@ -12,8 +12,6 @@ from pathlib import Path
 from thems_jobs.clients.certificates import fetch_earliest_expiry
 from thems_jobs.clients.mail_relay import check_relay
 from thems_jobs.clients.proxmox import Proxmox, Resources, VmRow
-from thems_jobs.clients.s3 import Objects, find_reachable_endpoint
-from thems_jobs.clients.s3.contract import run_checks as run_s3_checks
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.config.platform_file import read_ca_expiries
 from thems_jobs.config.yaml_loader import read_text
@@ -31,7 +29,6 @@ from thems_jobs.core.machines.identity import (
 )
 from thems_jobs.core.machines.image import COPIES, get_build_address, is_shared, list_image_vmids
 from thems_jobs.core.machines.template import describe_image_remedy
-from thems_jobs.core.roles.store import list_endpoints
 from thems_jobs.core.schema.platform import Platform, Tier, list_addresses
 from thems_jobs.core.times import format_time
 from thems_jobs.errors import Refused, ThemsError
@@ -40,6 +37,7 @@ from thems_jobs.ops.checks import Check
 from thems_jobs.ops.inventory.certificates import list_mtls_tiers
 from thems_jobs.ops.inventory.templates import TAG, find_image_nodes
 from thems_jobs.ops.roles.proxy import check_proxysql_versions
+from thems_jobs.ops.store_checks import check_shop_key, check_store
 from thems_jobs.tempdir import PrivateTempDir
 
 ENDPOINT_S = 5.0  # timeout for probing one API endpoint
@@ -80,7 +78,8 @@ def run_checks(platform: Platform, base: Path, proxmox: Proxmox) -> tuple[Check,
         checks += _run_guarded("image", lambda name=name: [_image(platform, name, resources, proxmox)])  # type: ignore[misc]
     checks += _run_guarded("ssh login", lambda: _login(platform, base, proxmox, resources))
     checks += _run_guarded("unmanaged VMs", lambda: _unmanaged_vms(platform, proxmox, resources))
-    checks += [_addresses(platform, base, resources), *check_store(platform), *check_mail(platform)]
+    checks += [_addresses(platform, base, resources), *check_store(platform)]
+    checks += [*_run_guarded("shop's S3 key", lambda: check_shop_key(platform)), *check_mail(platform)]
     return (*checks,)
 
 
@@ -446,27 +445,6 @@ def _addresses(platform: Platform, base: Path, resources: Resources) -> Check:
         "no other host in the platform's IP ranges",
         "Identify the host, or change the ranges in the platform file.",
     )  # fmt: skip
-
-
-def check_store(platform: Platform) -> list[Check]:
-    """Check the required S3 features with a small test object, which is deleted afterwards."""
-    store, name, required = platform.store, "object storage", "an S3 endpoint with the required features"
-    if store is None:
-        return []
-    try:
-        endpoint = find_reachable_endpoint(list_endpoints(platform))
-        bucket = next((name for name, bucket in store.buckets.items() if bucket.object_lock_days is None), "")
-        if not bucket or not Objects(store, bucket, [endpoint]).exists():
-            remedy = "Create the bucket, or run: thems-jobs provision."
-            return [Check(name, False, f"{endpoint} has no bucket {bucket!r}", required, remedy, needed=False)]
-    except ThemsError as error:
-        managed = "Nothing to do before the first provision." if store.cluster else error.remedy
-        return [Check(name, False, f"{error.subject}: {error.detail}", required, managed, needed=not store.cluster)]
-    broken = {check: seen for check, seen in run_s3_checks(store, endpoint, bucket).items() if seen}
-    remedy = "Check the S3 service's documentation for this feature, or use another service."
-    return [
-        Check(name, False, seen, f"{check.name} (for {check.needed_for})", remedy) for check, seen in broken.items()
-    ] or [Check(name, True, f"{endpoint} supports the required features", required)]
 
 
 def check_mail(platform: Platform) -> list[Check]:

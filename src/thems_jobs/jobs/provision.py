@@ -4,15 +4,18 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
+from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.edges.edges import add_edge_steps, validate_tier_names
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job
 from thems_jobs.core.machines.capacity import compute_targets, exclude_node
 from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Plan
 from thems_jobs.core.planners.warm_pool import plan_with_warm_pool
 from thems_jobs.core.schema.edges import EDGE
 from thems_jobs.core.schema.platform import ConfigError, Platform
+from thems_jobs.errors import ThemsError
 from thems_jobs.ops import edges
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
@@ -76,6 +79,22 @@ def _describe_missing(platform: Platform, parameters: Parameters, facts: Facts) 
             there = ", ".join(machine.name for machine in facts.list_machines(tier)) or "no VMs"
             remarks.append(f"{name} does not exist: it was replaced, or has another name ({tier} has {there})")
     return remarks
+
+
+def ensure_external_buckets(platform: Platform, outcome: Outcome) -> Outcome:
+    """After a successful run, create and configure the buckets at `store.endpoint`. A failure degrades the outcome.
+
+    This is not a step, so that an outage of the external service never stops the repair of a VM.
+    """
+    store = platform.store
+    if store is None or store.cluster or outcome.exit not in (ExitCode.OK, ExitCode.DEGRADED):
+        return outcome
+    try:
+        Buckets(store, store.endpoint).ensure(store.buckets)
+    except ThemsError as error:
+        warning = f"{error.subject}: {error.detail} Fix that, and run again: thems-jobs provision"
+        return replace(outcome, exit=ExitCode.DEGRADED, warnings=(*outcome.warnings, warning))
+    return outcome
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:

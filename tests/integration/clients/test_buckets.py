@@ -54,11 +54,12 @@ def test_ensure_is_idempotent_and_follows_the_platform_file(endpoint: str, tmp_p
     rules = own.get_bucket_lifecycle("drafts")
     assert rules is not None
     assert [rule.noncurrent_version_expiration.noncurrent_days for rule in rules.rules] == [3]  # type: ignore[union-attr]
-    jobs.ensure({"drafts": BucketConfig()})
-    assert own.get_bucket_lifecycle("drafts") is None
-    assert own.get_bucket_versioning("drafts").status == SUSPENDED
-    put(own, "drafts", "secret")
-    assert requests.get(f"http://{endpoint}/drafts/secret", timeout=5).status_code == 403
+    for bucket in (BucketConfig(), BucketConfig(public=True, version_retention_days=3), BucketConfig()):
+        jobs.ensure({"notes": bucket})
+    assert own.get_bucket_lifecycle("notes") is None
+    assert own.get_bucket_versioning("notes").status == SUSPENDED
+    put(own, "notes", "secret")
+    assert requests.get(f"http://{endpoint}/notes/secret", timeout=5).status_code == 403
 
 
 def test_anonymous_users_read_uploads_by_name_and_nothing_else(endpoint: str) -> None:

@@ -18,7 +18,7 @@ from tests.support.sampling import WHOLE
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3.contract import ALL_CHECKS, QUICK_CHECKS, ConformanceCheck, run_checks
 from thems_jobs.core.schema.store import BucketConfig
-from thems_jobs.jobs.doctor import check_store
+from thems_jobs.ops.store_checks import check_store
 
 pytestmark = [pytest.mark.timeout(900)]  # the second server is compiled first
 VERSITY = "github.com/versity/versitygw/cmd/versitygw@v1.8.0"  # S3 over a directory; Apache-2.0

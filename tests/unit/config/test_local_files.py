@@ -43,7 +43,9 @@ def written(folder: Path, *, ours: bool) -> Path:
             "ca_file": "zabbix-ca",
         }
         document["store"] |= {"endpoint": "https://s3.example.com", "ca_file": "s3-ca"}
-        del document["store"]["cluster"], document["store"]["buckets"]["uploads"]["path"], document["tiers"]["store"]
+        uploads = {"public_bucket": "uploads", "private_bucket": "shop-files", "user": "shop"}
+        document["shop"]["uploads"] = uploads | {"key_file": "uploads-key"}
+        del document["store"]["cluster"], document["tiers"]["store"]
     (folder / "platform.yaml").write_text(yaml.safe_dump(document))
     return folder / "platform.yaml"
 
@@ -54,6 +56,7 @@ def test_a_missing_file_is_reported_in_one_sentence(tmp_path: Path, *, ours: boo
     named = {path: (mark, value_at(platform, path)) for path, mark in fields() if mark and mark.label}
     there = {path: (mark.label, Path(file)) for path, (mark, file) in named.items() if file}
     only_others = {"balancing.https.certificate_file", "store.ca_file", "zabbix.ca_file", "zabbix.token_file"}
+    only_others |= {"shop.uploads.key_file"}
     only_ours = {path for path in named if path.startswith(("balancing.https.acme", "store.cluster"))}
     assert named.keys() - there.keys() - {"ssh.old_key_file"} == (only_others if ours else only_ours)
     for _, file in there.values():

@@ -18,20 +18,23 @@ from thems_jobs.tls import create_context
 PROBE_TIMEOUT_S = 1.0  # a live host on the same network accepts a connection in milliseconds
 TIMEOUT_S = 30.0  # object storage takes 20 s to respond after losing its leader
 CONCURRENCY = 32  # endpoints probed in parallel
-REGION = "us-east-1"  # the default of S3 servers without regions
 FAILURES = (MinioException, urllib3.exceptions.HTTPError, OSError, *SHAPE_ERRORS)  # minio parses responses unchecked
+
+
+def create_pool(store: Store, endpoint: str, at_once: int = 1) -> urllib3.PoolManager:
+    """Return an HTTP client with `at_once` connections, which verifies the endpoint with the store's CA."""
+    return urllib3.PoolManager(
+        timeout=TIMEOUT_S, retries=urllib3.Retry(total=2, backoff_factor=0.5),
+        ssl_context=create_context(store.ca_file) if endpoint.startswith("https:") else None,
+        maxsize=at_once,
+    )  # fmt: skip
 
 
 def connect(store: Store, endpoint: str, at_once: int = 1) -> Minio:
     """Return a client for one endpoint, with a connection pool of size `at_once`. No request is sent yet."""
-    url = urlsplit(endpoint)
-    web = urllib3.PoolManager(
-        timeout=TIMEOUT_S, retries=urllib3.Retry(total=2, backoff_factor=0.5),
-        ssl_context=create_context(store.ca_file) if url.scheme == "https" else None,
-        maxsize=at_once,
-    )  # fmt: skip
+    url, web = urlsplit(endpoint), create_pool(store, endpoint, at_once)
     secret = Path(store.key_file).read_text().strip()
-    return Minio(url.netloc, store.user, secret, secure=url.scheme == "https", region=REGION, http_client=web)
+    return Minio(url.netloc, store.user, secret, secure=url.scheme == "https", region=store.region, http_client=web)
 
 
 def find_reachable_endpoint(endpoints: Sequence[str]) -> str:

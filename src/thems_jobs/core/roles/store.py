@@ -22,12 +22,15 @@ from thems_jobs.core.plan import (
 )
 from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, RoleRules, TierUsage
 from thems_jobs.core.schema.platform import ConfigError, Platform, list_addresses
-from thems_jobs.core.schema.store import Store, StoreCluster
+from thems_jobs.core.schema.store import DEFAULT_REGION, Store, StoreCluster
 
 JOBS_USER = "thems"  # the S3 account of thems-jobs itself
 BUCKET = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")  # S3's bucket naming rules, without dots
 ENDPOINT = re.compile(r"https?://[A-Za-z0-9.-]+(:\d{1,5})?/?")
 PATH = re.compile(r"/([A-Za-z0-9._-]+/)+")
+REGION = re.compile(r"[A-Za-z0-9_-]+")
+HTTPS_TO_IP = re.compile(r"https://[0-9.]+(:\d+)?/?")
+S3_PROXY_PORT = 8333  # for an external endpoint; the same as SeaweedFS' S3 port
 MAX_RETENTION_DAYS = 36500
 MIN_NODES = 3  # any two of three VMs are a majority and can hold both replicas
 SETTLED = (Phase.SERVING, Phase.DRAINING)
@@ -77,7 +80,22 @@ def get_replica(store: Store) -> Store | None:
     """Return the offsite replica as a `Store`, or None if none is configured."""
     if (replica := store.replica) is None:
         return None
-    return Store(replica.key_file, store.buckets, endpoint=replica.endpoint, user=replica.user, ca_file=replica.ca_file)
+    return Store(
+        replica.key_file, store.buckets, endpoint=replica.endpoint, user=replica.user, ca_file=replica.ca_file,
+        region=replica.region,
+    )  # fmt: skip
+
+
+def get_s3_proxy_port(platform: Platform) -> int:
+    """Return the port on which the load balancers pass the web servers' requests on to object storage."""
+    cluster = get_store_cluster(platform)
+    return platform.tiers[cluster.tier].health.port if cluster else S3_PROXY_PORT
+
+
+def get_s3_host(endpoint: str) -> str:
+    """Return the Host header for an endpoint's URL. S3 servers expect it without a default port."""
+    scheme, _, host = endpoint.rstrip("/").partition("://")
+    return host.removesuffix(":443" if scheme == "https" else ":80")
 
 
 def get_store_nodes(facts: Facts) -> NodeStatuses:
@@ -318,6 +336,11 @@ def _validate_backend(store: Store) -> list[ConfigError]:
         return [
             ConfigError("store.endpoint", repr(store.endpoint), "no endpoint, user or ca_file beside store.cluster")
         ]
+    if not REGION.fullmatch(store.region) or (store.cluster and store.region != DEFAULT_REGION):
+        return [ConfigError("store.region", repr(store.region), "the region of store.endpoint, such as eu-central-1")]
+    if HTTPS_TO_IP.fullmatch(store.endpoint) and any(bucket.path for bucket in store.buckets.values()):
+        expected = "a DNS name, because HAProxy cannot verify a certificate for an IP address"
+        return [ConfigError("store.endpoint", repr(store.endpoint), expected)]
     if not store.cluster and not ENDPOINT.fullmatch(store.endpoint):
         return [
             ConfigError("store.endpoint", repr(store.endpoint), "https://HOST[:PORT], or store.cluster to run your own")
@@ -337,9 +360,8 @@ def _validate_buckets(store: Store) -> list[ConfigError]:
         path = f"store.buckets.{name}"
         if not BUCKET.fullmatch(name):
             found.append(ConfigError(path, repr(name), "3 to 63 lower-case letters, digits and dashes"))
-        served = store.cluster is not None and bucket.public and PATH.fullmatch(bucket.path)
-        if bucket.path and not served:
-            expected = "a path such as /pictures/, on a public bucket in a store.cluster"
+        if bucket.path and not (bucket.public and PATH.fullmatch(bucket.path)):
+            expected = "a path such as /pictures/, on a public bucket"
             found.append(ConfigError(f"{path}.path", repr(bucket.path), expected))
         for key in ("version_retention_days", "object_lock_days"):
             days = getattr(bucket, key)

@@ -30,6 +30,7 @@ HEALTH_CHECK_GRACE_S = 15.0
 # Measured with WooCommerce 11: Debian, Apache and two OPcaches, plus the tasks that run every minute.
 MACHINE_MIB = 360 + 110
 WORKER_MIB = 48  # a shop or wp-admin request takes 10 to 28 MiB, and PHP itself 13
+ACCESS_KEY_ID = re.compile(r"[\w.:@+-]+", re.ASCII)
 UPLOADS_PATH = "/wp-content/uploads/"  # WordPress' default URL path for uploads
 RELAY = re.compile(r"|[A-Za-z0-9.-]+:[0-9]{1,5}")
 ADDRESS = re.compile(r"https?://[a-z0-9.-]+(:[0-9]{1,5})?")
@@ -276,8 +277,8 @@ def validate(platform: Platform) -> list[ConfigError]:
 
 
 def _validate_uploads(store: Store | None, uploads: Uploads) -> list[ConfigError]:
-    if store is None or store.cluster is None:
-        return [ConfigError("shop.uploads", "no store.cluster", "a cluster that the load balancers serve uploads from")]
+    if store is None:
+        return [ConfigError("shop.uploads", "no store", "object storage that the load balancers serve uploads from")]
     found, buckets = list[ConfigError](), store.buckets
     if uploads.url and not ADDRESS.fullmatch(uploads.url):
         found.append(
@@ -289,9 +290,22 @@ def _validate_uploads(store: Store | None, uploads: Uploads) -> list[ConfigError
     if uploads.private_bucket not in buckets or buckets[uploads.private_bucket].public:
         expected = "one of store.buckets that is not public"
         found.append(ConfigError("shop.uploads.private_bucket", repr(uploads.private_bucket), expected))
-    if not {uploads.public_bucket, uploads.private_bucket} <= {*store.cluster.users.get(uploads.user, ())}:
-        expected = "one of store.cluster.users with access to both buckets"
-        found.append(ConfigError("shop.uploads.user", repr(uploads.user), expected))
+    return found + _validate_uploads_key(store, uploads)
+
+
+def _validate_uploads_key(store: Store, uploads: Uploads) -> list[ConfigError]:
+    """Check that the shop has an S3 key of its own. Web servers must never get the jobs' key."""
+    if store.cluster:
+        is_user = {uploads.public_bucket, uploads.private_bucket} <= {*store.cluster.users.get(uploads.user, ())}
+        user = "one of store.cluster.users with access to both buckets"
+        is_key, key = not uploads.key_file, "no key_file, because store.cluster derives its users' keys"
+    else:
+        is_user = uploads.user != store.user and bool(ACCESS_KEY_ID.fullmatch(uploads.user))
+        user = "the shop's own access key ID, not store.user"
+        is_key = uploads.key_file not in ("", store.key_file)
+        key = "a file with the shop's own secret key, not store.key_file"
+    found = [] if is_user else [ConfigError("shop.uploads.user", repr(uploads.user), user)]
+    found += [] if is_key else [ConfigError("shop.uploads.key_file", repr(uploads.key_file), key)]
     return found
 
 

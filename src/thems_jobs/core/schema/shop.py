@@ -28,9 +28,11 @@ class Uploads:
     private_bucket: str
     """Private bucket from `store.buckets` for other uploads, such as downloads that only buyers may access."""
     user: str
-    """User from `store.cluster.users` with access to both buckets."""
+    """S3 user with access to both buckets: one of `store.cluster.users`, or an access key ID at `store.endpoint`."""
     url: str = ""
     """Separate base URL for media, such as `https://static.example.com`. It must resolve to the load balancers."""
+    key_file: Annotated[str, LocalFile("shop's S3 secret key", "THEMS_UPLOADS_KEY_FILE")] = ""
+    """File with the secret key of `user`. Required with `store.endpoint`; not allowed with `store.cluster`."""
     __pydantic_config__ = STRICT
 
 
@@ -87,7 +89,7 @@ class ShopConfig:
     """Dedicated private bucket from `store.buckets` for the latest 20 releases. If omitted, a new web server gets its
     release from another one."""
     uploads: Uploads | None = None
-    """Shared uploads; requires `store.cluster`. If omitted, each upload stays on the web server that received it."""
+    """Shared uploads; requires `store`. If omitted, each upload stays on the web server that received it."""
     vulnerability_feed: VulnerabilityFeedConfig | None = None
     """Feed of vulnerabilities (CVEs). Security fixes are deployed without delay. If omitted, nothing is checked."""
     smtp_relay: str = ""

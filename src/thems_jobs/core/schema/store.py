@@ -5,6 +5,8 @@ from typing import Annotated
 
 from thems_jobs.core.schema.local_file import STRICT, LocalFile
 
+DEFAULT_REGION = "us-east-1"  # what S3 servers without regions accept
+
 
 @dataclass(frozen=True)
 class BucketConfig:
@@ -50,6 +52,8 @@ class ReplicaConfig:
     """S3 access key ID. It must not be allowed to delete noncurrent versions."""
     ca_file: Annotated[str | None, LocalFile("replica's CA certificate")] = None
     """Certificate of the CA that issued the endpoint's certificate. Only for a private CA."""
+    region: str = DEFAULT_REGION
+    """Region for which requests are signed."""
     __pydantic_config__ = STRICT
 
 
@@ -69,6 +73,8 @@ class Store:
     """The jobs' S3 access key ID at `endpoint`."""
     ca_file: Annotated[str | None, LocalFile("S3 endpoint's CA certificate")] = None
     """Certificate of the CA that issued the endpoint's certificate. Only for a private CA."""
+    region: str = DEFAULT_REGION
+    """Region for which requests to `endpoint` are signed."""
     replica: ReplicaConfig | None = None
     """Offsite S3 replica for disaster recovery, with buckets of the same names. If omitted, nothing is replicated."""
     __pydantic_config__ = STRICT

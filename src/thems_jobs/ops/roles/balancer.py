@@ -1,8 +1,9 @@
 """Load balancers: Ansible variables, backend lists, the public certificate and the VIP."""
 
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -11,6 +12,7 @@ from thems_jobs.clients.certificates import fetch_pem as fetch_certificate
 from thems_jobs.clients.certificates import inspect_certificate
 from thems_jobs.clients.certificates import install as install_certificate
 from thems_jobs.config.certificate_file import read_certificate
+from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.certificate import Certificate, certificates_due
 from thems_jobs.core.facts import BackendList, Facts, Machine, Phase, Unknown
 from thems_jobs.core.job import RefreshScope
@@ -18,7 +20,7 @@ from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.roles.balancer import BalancerFacts, get_rate_limits, list_certificate_domains
 from thems_jobs.core.roles.monitor import list_watchdog_endpoints
-from thems_jobs.core.roles.store import list_endpoints
+from thems_jobs.core.roles.store import get_s3_host, get_s3_proxy_port, list_endpoints
 from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.edges import Edges
 from thems_jobs.core.schema.platform import Platform, Tier, list_addresses, summarize_networks
@@ -28,6 +30,7 @@ from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import vrrp
 
 LARGEST_CACHE_MIB = 4095  # the limit of HAProxy's `total-max-size`
+CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")  # never a key in the same file
 
 
 def build_variables(platform: Platform, name: str) -> dict[str, Any]:
@@ -49,6 +52,7 @@ def build_variables(platform: Platform, name: str) -> dict[str, Any]:
         **_page_cache(platform, tier),
         **_media_cache(platform, tier),
         **_uploads(platform),
+        **_external_buckets(platform),
         **_watchdog(platform),
         **vrrp.build_variables(tier, balancing.vip, balancing.router_id),
     }
@@ -104,19 +108,44 @@ def _media_cache(platform: Platform, tier: Tier) -> dict[str, Any]:
     return {
         "balancer_media": served,
         "balancer_media_host": urlsplit(uploads.url).netloc if uploads else "",
-        "balancer_store_nodes": [url.removeprefix("http://") for url in list_endpoints(platform)] if served else [],
         "balancer_media_cache_mib": min(tier.memory_mib // 4, LARGEST_CACHE_MIB),
+        **(_store_servers(platform) if served else {}),
     }
+
+
+def _store_servers(platform: Platform) -> dict[str, Any]:
+    """Return how HAProxy reaches object storage: the cluster's nodes, or an external endpoint."""
+    store = platform.store
+    if store is None or store.cluster:
+        return {"balancer_store_nodes": [url.removeprefix("http://") for url in list_endpoints(platform)]}
+    url = urlsplit(store.endpoint)
+    is_tls, name = url.scheme == "https", url.hostname or ""
+    pem = read_text(Path(store.ca_file), "S3 endpoint's CA certificate") if store.ca_file and is_tls else ""
+    return {
+        "balancer_store_nodes": [f"{name}:{url.port or (443 if is_tls else 80)}"],
+        "balancer_store_host": get_s3_host(store.endpoint),
+        "balancer_store_resolve": not name.replace(".", "").isdigit(),
+        "balancer_store_health_path": "",
+        "balancer_store_tls_name": name if is_tls else "",
+        "balancer_store_ca": "".join(f"{certificate}\n" for certificate in CERTIFICATE.findall(pem)),
+    }
+
+
+def _external_buckets(platform: Platform) -> dict[str, Any]:
+    """Return the buckets at an external endpoint. No task uses them, but a change gives `provision` a plan to apply."""
+    store = platform.store
+    if store is None or store.cluster:
+        return {}
+    return {"balancer_external_buckets": {name: asdict(bucket) for name, bucket in store.buckets.items()}}
 
 
 def _uploads(platform: Platform) -> dict[str, Any]:
     """Return the port through which the web servers reach object storage, and the IP addresses allowed to use it."""
-    cluster = platform.store.cluster if platform.store else None
-    if cluster is None or platform.shop is None or platform.shop.uploads is None:
+    if platform.shop is None or platform.shop.uploads is None:
         return {}
     web = platform.tiers[platform.balancing.web_tier]
     return {
-        "balancer_uploads_port": platform.tiers[cluster.tier].health.port,
+        "balancer_uploads_port": get_s3_proxy_port(platform),
         "balancer_uploads_for": list(list_addresses(web.network)),
     }
 

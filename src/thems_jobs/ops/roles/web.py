@@ -22,6 +22,7 @@ from thems_jobs.core.roles.balancer import BalancerFacts
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.reads import is_splitting
 from thems_jobs.core.roles.database.shop_tls import IN_USE, ShopTlsFacts, compute_ca_digest, list_tls_tiers
+from thems_jobs.core.roles.store import get_s3_host, get_s3_proxy_port
 from thems_jobs.core.schema.platform import Platform, is_address, list_addresses
 from thems_jobs.core.schema.shop import ShopConfig
 from thems_jobs.core.shop.backlog import EMPTY_BACKLOG, Backlog
@@ -111,14 +112,16 @@ def _site(platform: Platform) -> dict[str, Any]:
 
 def _uploads(platform: Platform, shop: ShopConfig) -> dict[str, Any]:
     """Return the upload settings. Uploads go to object storage through the load balancers."""
-    cluster, uploads = platform.store.cluster if platform.store else None, shop.uploads
-    if cluster is None or uploads is None:
+    store, uploads = platform.store, shop.uploads
+    if store is None or uploads is None:
         return {}
-    endpoint = f"http://{platform.balancing.vip}:{platform.tiers[cluster.tier].health.port}"
+    endpoint = f"http://{platform.balancing.vip}:{get_s3_proxy_port(platform)}"
+    # The signature covers the Host header, so the web servers send the one that the external service expects.
+    external = {"host": get_s3_host(store.endpoint), "region": store.region} if store.endpoint else {}
     return {
         "uploads": {
             "endpoint": endpoint, "user": uploads.user, "pictures": uploads.public_bucket,
-            "others": uploads.private_bucket, "address": uploads.url,
+            "others": uploads.private_bucket, "address": uploads.url, **external,
         }
     }  # fmt: skip
 
@@ -129,7 +132,9 @@ def list_secrets(platform: Platform, _tier: str) -> dict[str, Any]:
     if shop is None or settings is None:
         return {}
     files = {"key_file": shop.key_file, "database_password_file": settings.application.password_file}
-    store = {"store_key_file": platform.store.key_file} if platform.store and shop.uploads else {}
+    store = {"uploads_key_file": shop.uploads.key_file} if shop.uploads and shop.uploads.key_file else {}
+    if shop.uploads and platform.store and platform.store.cluster:
+        store = {"store_key_file": platform.store.key_file}  # the role derives the shop's key from it
     mails = {"mail_password_file": shop.smtp_login.password_file} if shop.smtp_login else {}
     return {"web_secrets": files | store | mails}
 

@@ -99,7 +99,16 @@ balancer_media: {}
 balancer_store_nodes: []
 balancer_media_cache_mib: 64
 # The storage nodes' health check: /healthz on SeaweedFS, /minio/health/cluster on MinIO.
+# "": any S3 service; it is healthy unless it answers a request for / with a 5xx status.
 balancer_store_health_path: /healthz
+# The Host header that the S3 service expects. "": it accepts any.
+balancer_store_host: ""
+# Whether the nodes are DNS names. Each is resolved continually, to at most four IP addresses.
+balancer_store_resolve: false
+# The name for SNI and in the nodes' certificate ("": no TLS), and the PEM of its CA ("": the system trust store).
+balancer_store_tls_name: ""
+balancer_store_ca: ""
+balancer_store_ca_file: /etc/haproxy/store-ca.pem
 # Local port for media purge requests.
 balancer_purge_port: 8086
 # A separate host name that serves only media. "": none.

@@ -51,6 +51,14 @@
   loop: [waiting-room.html, 429.html, 429.json, 429.xml]
   notify: Reload HAProxy
 
+- name: Install the CA of the S3 endpoint
+  ansible.builtin.copy:
+    content: "{{ balancer_store_ca }}"
+    dest: "{{ balancer_store_ca_file }}"
+    mode: "0644"
+  when: balancer_store_ca | length > 0
+  notify: Reload HAProxy
+
 - name: Configure HAProxy
   ansible.builtin.template:
     src: haproxy.cfg.j2

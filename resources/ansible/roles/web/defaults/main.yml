@@ -32,7 +32,10 @@ web_readers_check_port: 9200
 web_secrets: {}
 web_key: "{{ lookup('file', web_secrets.key_file) }}"
 web_database_password: "{{ lookup('file', web_secrets.database_password_file) }}"
-web_store_key: "{{ lookup('file', web_secrets.store_key_file) }}"
+# The shop's S3 secret key: its own file for an external service, or else derived as in the role store.
+web_uploads_key: >-
+  {{ lookup('file', web_secrets.uploads_key_file) if web_secrets.uploads_key_file is defined
+  else ('s3 ' ~ web_site.uploads.user ~ ' ' ~ lookup('file', web_secrets.store_key_file)) | hash('sha256') }}
 web_mail_password: "{{ lookup('file', web_secrets.mail_password_file) }}"
 # The last two build installed-only.c.
 web_packages: [apache2, fuse3, nftables, php-fpm, python3-fusepy, binutils, tcc]

@@ -47,7 +47,7 @@
       vars:
         base_files:
           - path: /etc/thems-uploads.secret
-            text: "{{ ('s3 ' ~ web_site.uploads.user ~ ' ' ~ web_store_key) | hash('sha256') }}"
+            text: "{{ web_uploads_key }}"
             group: uploads
             mode: 640
             before: true

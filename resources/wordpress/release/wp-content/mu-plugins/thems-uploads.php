@@ -23,7 +23,10 @@ add_filter('woocommerce_file_download_method', static fn(string $how, mixed $pro
     require __DIR__ . '/thems-uploads/store.php';
     require __DIR__ . '/thems-uploads/files.php';
     Thems\Uploads\Files::begin(
-        new Thems\Uploads\Store($place['endpoint'], $place['user'], $place['secret'], $before['secret'] ?? ''),
+        new Thems\Uploads\Store(
+            $place['endpoint'], $place['user'], $place['secret'], $before['secret'] ?? '',
+            $place['host'] ?? '', $place['region'] ?? 'us-east-1'
+        ),
         $place['pictures'], $place['others'],
         static fn(string $name): string => wp_check_filetype($name)['type'] ?: 'application/octet-stream'
     );

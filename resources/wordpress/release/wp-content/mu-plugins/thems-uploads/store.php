@@ -13,9 +13,15 @@ final class Store
     private float $down_until = 0;
     private \CurlHandle $curl;
 
-    /** $endpoint is http://HOST:PORT. $before is the previous secret, which is tried after a 403 during rotation. */
-    public function __construct(private string $endpoint, private string $user, private string $secret, private string $before = '')
-    {
+    /**
+     * $endpoint is http://HOST:PORT. $before is the previous secret, which is tried after a 403 during rotation.
+     * $host is the Host header, if $endpoint is a proxy for a service with another name.
+     */
+    public function __construct(
+        private string $endpoint, private string $user, private string $secret, private string $before = '',
+        private string $host = '', private string $region = 'us-east-1'
+    ) {
+        $this->host = $host ?: preg_replace('#^https?://#', '', $endpoint);
         $this->curl = curl_init();
     }
 
@@ -90,12 +96,12 @@ final class Store
     private function signed(string $method, string $path, string $query, string $hash, array $headers): array
     {
         $at = gmdate('Ymd\THis\Z');
-        $headers += ['host' => preg_replace('#^https?://#', '', $this->endpoint), 'x-amz-content-sha256' => $hash, 'x-amz-date' => $at];
+        $headers += ['host' => $this->host, 'x-amz-content-sha256' => $hash, 'x-amz-date' => $at];
         ksort($headers);
         $names = implode(';', array_keys($headers));
         $lines = array_map(static fn(string $name, string $value) => "$name:$value", array_keys($headers), $headers);
         $request = implode("\n", [$method, $path, $query, ...$lines, '', $names, $hash]);
-        $scope = substr($at, 0, 8) . '/us-east-1/s3/aws4_request';
+        $scope = substr($at, 0, 8) . "/$this->region/s3/aws4_request";
         $key = "AWS4$this->secret";
         foreach (explode('/', $scope) as $part) {
             $key = hash_hmac('sha256', $part, $key, true);

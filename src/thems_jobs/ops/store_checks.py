@@ -1,0 +1,68 @@
+"""`doctor`'s checks of object storage."""
+
+import json
+from dataclasses import replace
+
+from thems_jobs.clients.s3 import Buckets, Objects, find_reachable_endpoint
+from thems_jobs.clients.s3.contract import run_checks as run_s3_checks
+from thems_jobs.clients.s3.shop_key import ShopKey
+from thems_jobs.core.roles.store import list_endpoints
+from thems_jobs.core.s3_policies import build_user_policy
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import ThemsError
+from thems_jobs.ops.checks import Check
+
+RECREATE = "On MinIO, a policy is not enough. Move to a bucket that `provision` creates: docs/how-to/object-store.md."
+
+
+def check_store(platform: Platform) -> list[Check]:
+    """Check the required S3 features with a small test object, which is deleted afterwards."""
+    store, name, required = platform.store, "object storage", "an S3 endpoint with the required features"
+    if store is None:
+        return []
+    try:
+        endpoint = find_reachable_endpoint(list_endpoints(platform))
+        bucket = next((name for name, bucket in store.buckets.items() if bucket.object_lock_days is None), "")
+        if not bucket or not Objects(store, bucket, [endpoint]).exists():
+            remedy = "Create the bucket, or run: thems-jobs provision."
+            return [Check(name, False, f"{endpoint} has no bucket {bucket!r}", required, remedy, needed=False)]
+    except ThemsError as error:
+        managed = "Nothing to do before the first provision." if store.cluster else error.remedy
+        return [Check(name, False, f"{error.subject}: {error.detail}", required, managed, needed=not store.cluster)]
+    broken = {check: seen for check, seen in run_s3_checks(store, endpoint, bucket).items() if seen}
+    remedy = "Check the S3 service's documentation for this feature, or use another service."
+    return [
+        Check(name, False, seen, f"{check.name} (for {check.needed_for})", remedy) for check, seen in broken.items()
+    ] or [Check(name, True, f"{endpoint} supports the required features", required)]
+
+
+def check_shop_key(platform: Platform) -> list[Check]:
+    """Check that the shop's key at an external endpoint can store uploads, and neither destroy versions nor do more.
+
+    Return [] if the shop has no such key. Raise Unreachable or Transient if the endpoint fails.
+    """
+    store, uploads = platform.store, platform.shop.uploads if platform.shop else None
+    if store is None or uploads is None or store.cluster:
+        return []
+    name, required = "shop's S3 key", "access to the upload buckets only, and not to old versions"
+    own = (uploads.public_bucket, uploads.private_bucket)
+    set_policy = f"Give {uploads.user} this policy, and no other: {json.dumps(build_user_policy(own))}"
+    if missing := [bucket for bucket in own if not Objects(store, bucket, [store.endpoint]).exists()]:
+        remedy = f"Run: thems-jobs provision. {set_policy}"
+        return [Check(name, False, f"not tested: there is no bucket {missing[0]}", required, remedy, needed=False)]
+    key = ShopKey(store, replace(store, user=uploads.user, key_file=uploads.key_file), store.endpoint)
+    unlocked = [bucket for bucket in own if store.buckets[bucket].object_lock_days is None]  # else a test object stays
+    faults = [fault for bucket in unlocked if (fault := key.find_missing_access(bucket))]
+    remedy = f"Check shop.uploads.key_file, and run: thems-jobs provision. {set_policy}"
+    found = [Check(name, False, "; ".join(faults), required, remedy)] if faults else []
+    excess = [f"list {bucket}" for bucket in store.buckets if bucket not in own and key.can_list(bucket)]
+    for bucket in unlocked:
+        ways = key.list_ways_to_destroy(bucket) if store.buckets[bucket].version_retention_days else []
+        excess += [f"{way} in {bucket}" for way in ways]
+        if store.buckets[bucket].version_retention_days and Buckets(store, store.endpoint).lacks_version_guard(bucket):
+            found.append(Check(name, False, f"{bucket} does not have Object Lock enabled", required, RECREATE))
+    if excess:
+        found.append(Check(name, False, f"it can {'; '.join(excess)}", required, set_policy))
+    unversioned = [bucket for bucket in unlocked if not store.buckets[bucket].version_retention_days]
+    note = f"; {' and '.join(unversioned)}: no versions are kept" if unversioned else ""
+    return found or [Check(name, True, f"it stores uploads and cannot delete old versions{note}", required)]
