@@ -16,7 +16,7 @@ from tests.lab.real_lab import CACHE
 from thems_jobs.lab.template import ENVIRONMENT, SUITES, template_root
 
 IS_SELECTED = bool(os.environ.get("THEMS_TEST_PERCONA"))
-RELEASE_PACKAGE = "https://repo.percona.com/apt/percona-release_latest.generic_all.deb"
+RELEASE_PACKAGE = os.environ.get("PERCONA_RELEASE", "")  # the URL of percona-release, from Percona's manual
 # Runs in the root filesystem. As in Percona's manual, but no service starts.
 INSTALL = """set -eu
 printf '#!/bin/sh\\nexit 101\\n' > /usr/sbin/policy-rc.d
@@ -52,6 +52,9 @@ def install_percona(root: Path, release_package: bytes) -> None:
 def main() -> int:
     if not IS_SELECTED:
         sys.exit("This changes the lab's cache. Run it through: make test-percona")
+    if not RELEASE_PACKAGE:
+        print("NOT RUN: the lab tests with Percona XtraDB Cluster. Set PERCONA_RELEASE to the URL of percona-release.")
+        return 3
     try:
         response = requests.get(RELEASE_PACKAGE, timeout=30)
         response.raise_for_status()
