@@ -33,6 +33,12 @@
       ansible.builtin.include_tasks: tasks/bake.yml
       when: thems_machine.stdout_lines[1:] != [thems_role ~ ' ' ~ thems_roles_digest | default('by hand')]
 
+    - name: Configure the firewall
+      ansible.builtin.include_role:
+        name: base
+        tasks_from: firewall
+      when: base_firewall_rules is defined
+
     - name: Apply the per-VM configuration
       ansible.builtin.include_role:
         name: "{{ thems_role }}"

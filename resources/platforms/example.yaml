@@ -25,6 +25,10 @@ ssh:
   user: thems
   key_file: /etc/thems-jobs/ssh_key
 
+# Who may reach SSH; by default, all but the platform's own VMs: docs/reference/ports.md.
+# firewall:
+#   control_networks: [198.51.100.0/28]
+
 # Load balancers: docs/how-to/tls.md, page-cache.md and rate-limiting.md.
 balancing:
   vip: 192.0.2.10

@@ -61,6 +61,8 @@ def _render_section(section: Schema, prefix: str, definitions: Schema) -> Iterat
         path, inner = f"{prefix}{name}", _resolve(key, definitions)
         if values := inner.get("additionalProperties"):
             path, inner = f"{path}.NAME", _resolve(values, definitions)
+        if items := inner.get("items"):
+            inner = _resolve(items, definitions)
         if "properties" in inner:
             yield f"{'####' if prefix else '###'} `{path}`\n"
             yield from _render_section(inner, f"{path}.", definitions)

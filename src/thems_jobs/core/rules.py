@@ -7,10 +7,11 @@ The planners read only that result.
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import StrEnum
 
 from thems_jobs.core.facts import BackendList, Facts, Machine, Unknown
 from thems_jobs.core.plan import Action, PlanFragment, Step
-from thems_jobs.core.schema.platform import ConfigError, Platform
+from thems_jobs.core.schema.platform import ConfigError, Platform, Tier
 
 FULL_WEIGHT = 100  # backend weight of a VM that takes its full share of traffic
 
@@ -86,6 +87,32 @@ TRAFFIC_ACTIONS = frozenset(
 Gate = tuple[str, frozenset[Action]]  # its title (what holds while it is open), and the actions that require it
 
 
+class Source(StrEnum):
+    """The clients of a port that are not the VMs of one role."""
+
+    CONTROL = "control nodes"  # `firewall.control_networks`
+    VMS = "every VM"
+    ANY = "anywhere"
+
+
+@dataclass(frozen=True)
+class Opening:
+    """Ports that the firewall of a role's VMs opens. docs/reference/ports.md is generated from these, too."""
+
+    ports: tuple[int, ...]  # TCP; (): VRRP, which has no ports
+    sources: tuple[str, ...]  # each the name of a role, or a Source
+    purpose: str
+
+
+def open_vrrp(role: str) -> Opening:
+    """Return the opening for keepalived's advertisements between the VMs of a role."""
+    return Opening((), (role,), "VIP failover")
+
+
+def _open_health_port(_platform: Platform, tier: Tier) -> list[Opening]:
+    return [Opening((tier.health.port,), (Source.CONTROL,), "health check")]
+
+
 def _standalone_usage(_platform: Platform, facts: Facts, tier: str) -> TierUsage:
     return TierUsage({machine.name: MachineUsage(quiet=True) for machine in facts.list_machines(tier)})
 
@@ -122,6 +149,7 @@ class RoleRules:
     conditions: Mapping[str, str] = field(default_factory=dict)  # titles of its other checks
     capacity: frozenset[str] = frozenset()  # the gates that close when too many VMs are requested
     validate: Callable[[Platform], list[ConfigError]] = _no_errors  # validates its part of the platform file
+    list_openings: Callable[[Platform, Tier], list[Opening]] = _open_health_port  # besides SSH; the rest is closed
     keeps_data: bool = False  # OS upgrades run in place, because replacing a VM would transfer all its data
     odd_size_reason: str = ""  # why the tier's size must be odd; "" if it need not be
     # Returns for how many more seconds a standby VM can rejoin without a full state transfer; negative: it must not

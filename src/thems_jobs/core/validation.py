@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import fields, is_dataclass
 
-from thems_jobs.core import binaries
+from thems_jobs.core import binaries, firewall
 from thems_jobs.core.edges import edges
 from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, get_vmid_range, is_address, list_addresses
@@ -80,7 +80,7 @@ def _validate_names(platform: Platform) -> list[ConfigError]:
 
 def validate(platform: Platform) -> list[ConfigError]:
     """Return all validation errors of a platform; [] if it is valid."""
-    found = _validate_names(platform)
+    found = _validate_names(platform) + firewall.validate(platform)
 
     def expect(ok: bool, path: str, value: object, expected: str) -> None:
         if not ok:

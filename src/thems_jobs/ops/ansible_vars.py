@@ -14,6 +14,7 @@ from thems_jobs import resources
 from thems_jobs.config.platform_file import SECRET_LIMIT
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.config_digest import join_digests
+from thems_jobs.core.firewall import render_rules
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.zabbix import get_server_address
 from thems_jobs.errors import UsageError
@@ -30,6 +31,7 @@ _DIGEST_NAMES = {
 def collect_variables(platform: Platform, tier: str) -> dict[str, Any]:
     """Return the variables for a tier's Ansible role. They are the same for all its VMs."""
     found: dict[str, Any] = {"thems_role": platform.tiers[tier].role, "thems_platform": platform.name}
+    found["base_firewall_rules"] = render_rules(platform, tier)
     for other in platform.tiers:
         found |= get_effects(platform, other).variables_for_all(platform, other)
     if platform.zabbix:

@@ -12,6 +12,8 @@ from tests.support.platform_files import whole_example, with_proxysql
 from thems_jobs import resources
 from thems_jobs.config.platform_file import list_required_files, read_platform
 from thems_jobs.core.config_digest import get_roles_digest
+from thems_jobs.core.roles.registry import RULES
+from thems_jobs.core.rules import RoleRules
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, compute_config_digest, compute_tier_digest
 from thems_jobs.ops.effects import Effects
@@ -110,6 +112,7 @@ def test_a_role_can_pass_variables_to_all_vms(platform: Platform, monkeypatch: p
         )
 
     monkeypatch.setitem(EFFECTS, "logs", told("192.0.2.9", "/ca.pem"))
+    monkeypatch.setitem(RULES, "logs", RoleRules())
     collector = replace(platform.tiers["web"], role="logs")  # type: ignore[arg-type]
     platform = replace(platform, tiers={**platform.tiers, "collector": collector})
     for tier in platform.tiers:

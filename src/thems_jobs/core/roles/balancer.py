@@ -8,11 +8,13 @@ from thems_jobs.core.certificate import Certificate, find_first_expiring, format
 from thems_jobs.core.facts import BackendList, Facts, Machine, Unknown
 from thems_jobs.core.machines.identity import find_tier, list_unreachable_vms
 from thems_jobs.core.plan import Action, PlanFragment, Refusal, Step
-from thems_jobs.core.rules import TRAFFIC_ACTIONS, MachineUsage, RoleRules, TierUsage
-from thems_jobs.core.schema.platform import ConfigError, Platform, is_address, is_network
+from thems_jobs.core.roles.store import get_s3_proxy_port
+from thems_jobs.core.rules import TRAFFIC_ACTIONS, MachineUsage, Opening, RoleRules, Source, TierUsage, open_vrrp
+from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, is_address, is_network
 
 HOST = re.compile(r"^\w+://|[:/].*")  # the parts of a URL around its host name
 NO_CERTIFICATE = "No load balancer has a TLS certificate, so HTTPS does not work. Issue one: thems-jobs certificate"
+PEERS_PORT = 8085  # balancer_for_peers_port of the Ansible role
 MAX_PAGE_CACHE_TTL_S = 600  # cached pages may show prices and stock this old
 # Requests per client IP in ten minutes for expensive endpoints and brute-force targets; see `balancing.rate_limits`.
 DEFAULT_RATE_LIMITS = {
@@ -238,8 +240,24 @@ def _predict_join(facts: Facts, name: str) -> Facts:
     return facts.updated(replace(seen, serving={**seen.serving, name: table}, vip_holders=seen.vip_holders or (name,)))
 
 
+def list_openings(platform: Platform, tier: Tier) -> list[Opening]:
+    """Return the ports of a load balancer."""
+    balancing = platform.balancing
+    public = (balancing.port, balancing.https.port) if balancing.https else (balancing.port,)
+    found = [
+        Opening(public, (Source.ANY,), "the shop; ACME HTTP-01"),
+        Opening((PEERS_PORT,), ("balancer",), "page cache peers"),
+        Opening((tier.health.port,), (Source.CONTROL,), "health check, HAProxy stats, `/metrics`; no authentication"),
+        open_vrrp("balancer"),
+    ]
+    if platform.store:
+        found.append(Opening((get_s3_proxy_port(platform),), ("web",), "S3 proxy for uploads"))
+    return found
+
+
 RULES = RoleRules(
     compute_usage=compute_usage, plan_additions=warn_certificate_expiry, predict=predict, validate=validate,
+    list_openings=list_openings,
     gates={
         "no-balancer": ("a load balancer is reachable", TRAFFIC_ACTIONS | {Action.UNDRAIN}),
         "balancer-unreachable": ("all load balancers are reachable", TRAFFIC_ACTIONS),

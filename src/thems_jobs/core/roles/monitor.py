@@ -6,10 +6,11 @@ from dataclasses import dataclass, field, replace
 
 from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.plan import Action, Change, Plan, Step
-from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, RoleRules, TierUsage
-from thems_jobs.core.schema.platform import ConfigError, Platform, is_address
+from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, Opening, RoleRules, Source, TierUsage, open_vrrp
+from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, is_address
 from thems_jobs.core.schema.zabbix import FRONTEND_URL
 
+LOGS_PORT = 9440  # log ingestion
 MAX_RETENTION_DAYS = 3650
 ALERTS = "/alerts"  # health endpoint of the Telegram notifier
 ADDRESS = re.compile(r"[^@\s<>,;]+@[^@\s<>,;]+")
@@ -117,6 +118,19 @@ def _validate_zabbix(platform: Platform) -> list[ConfigError]:
     return found
 
 
+def list_openings(platform: Platform, tier: Tier) -> list[Opening]:
+    """Return the ports of the log server, which may also run Zabbix."""
+    found = [
+        Opening((LOGS_PORT,), (Source.VMS,), "log shipping (mTLS)"),
+        Opening((tier.health.port,), ("balancer", Source.CONTROL), "health check, watchdog"),
+        open_vrrp("monitor"),
+    ]
+    if platform.zabbix and not platform.zabbix.url:
+        found.append(Opening((10051,), (Source.VMS, Source.CONTROL), "Zabbix server"))
+    return found
+
+
 RULES = RoleRules(
-    compute_usage=compute_usage, predict=predict, validate=validate, keeps_data=True, compute_max_standby_s=None
-)
+    compute_usage=compute_usage, predict=predict, validate=validate, keeps_data=True, compute_max_standby_s=None,
+    list_openings=list_openings,
+)  # fmt: skip

@@ -5,9 +5,9 @@ from collections.abc import Mapping
 from thems_jobs.core.facts import BackendList, BackendServer, Facts, Phase, Unknown
 from thems_jobs.core.roles.database import galera, predict
 from thems_jobs.core.roles.database.facts import Backend, DatabaseFacts, Proxy
-from thems_jobs.core.roles.database.members import get_proxies, member_status
-from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, RoleRules, TierUsage
-from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.roles.database.members import get_cluster_config, get_proxies, member_status
+from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, Opening, RoleRules, Source, TierUsage, open_vrrp
+from thems_jobs.core.schema.platform import Platform, Tier
 
 
 def compute_usage(_platform: Platform, facts: Facts, tier: str) -> TierUsage:
@@ -64,4 +64,18 @@ def is_up(views: BackendLists, name: str) -> bool:
     return any(server.up for server in seen)
 
 
-RULES = RoleRules(compute_usage=compute_usage, predict=predict.predict)
+def list_openings(platform: Platform, tier: Tier) -> list[Opening]:
+    """Return the ports of a database proxy."""
+    cluster = get_cluster_config(platform)
+    found = [
+        Opening((tier.health.port,), ("database", Source.CONTROL), "health check, HAProxy stats; no authentication"),
+        open_vrrp("proxy"),
+    ]
+    if cluster:
+        found.append(Opening((cluster.port,), ("web", Source.CONTROL), "MySQL, on the VIP"))
+    if cluster and cluster.proxy == "proxysql":
+        found.append(Opening((6032,), (Source.CONTROL,), "ProxySQL admin interface (TLS)"))
+    return found
+
+
+RULES = RoleRules(compute_usage=compute_usage, predict=predict.predict, list_openings=list_openings)

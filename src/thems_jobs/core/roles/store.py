@@ -20,8 +20,8 @@ from thems_jobs.core.plan import (
     add_predecessors,
     merge_fragments,
 )
-from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, RoleRules, TierUsage
-from thems_jobs.core.schema.platform import ConfigError, Platform, list_addresses
+from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, Opening, RoleRules, Source, TierUsage
+from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, list_addresses
 from thems_jobs.core.schema.store import DEFAULT_REGION, Store, StoreCluster
 
 JOBS_USER = "thems"  # the S3 account of thems-jobs itself
@@ -381,8 +381,18 @@ def _validate_users(store: Store) -> list[ConfigError]:
     return found
 
 
+def list_openings(_platform: Platform, tier: Tier) -> list[Opening]:
+    """Return the ports of a storage VM."""
+    internal = (2379, 2380, 6060, 8080, 8888, 9324, 9325, 9326, 9327, 9333, 18080, 18333, 18888, 19333)
+    return [
+        Opening((tier.health.port,), ("balancer", "store", Source.CONTROL), "S3, without TLS"),
+        Opening(internal, ("store",), "etcd, SeaweedFS"),
+    ]
+
+
 RULES = RoleRules(
     compute_usage=compute_usage,
+    list_openings=list_openings,
     plan_additions=plan_additions,
     predict=predict,
     validate=validate,

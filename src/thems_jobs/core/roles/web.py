@@ -15,16 +15,19 @@ from thems_jobs.core.rules import (
     FULL_WEIGHT,
     TRAFFIC_ACTIONS,
     MachineUsage,
+    Opening,
     RoleRules,
+    Source,
     TierUsage,
     compute_backend_usage,
 )
-from thems_jobs.core.schema.platform import ConfigError, Platform
+from thems_jobs.core.schema.platform import ConfigError, Platform, Tier
 from thems_jobs.core.schema.shop import Uploads
 from thems_jobs.core.schema.store import Store
 from thems_jobs.core.shop import deploy
 from thems_jobs.core.shop.manifest import URL, URL_FORM
 
+STAGING_PORT = 8098  # where a web server serves the release under test
 # For this long after a web server or load balancer starts serving, HAProxy's health checks may not have finished.
 HEALTH_CHECK_GRACE_S = 15.0
 # Measured with WooCommerce 11: Debian, Apache and two OPcaches, plus the tasks that run every minute.
@@ -309,8 +312,17 @@ def _validate_uploads_key(store: Store, uploads: Uploads) -> list[ConfigError]:
     return found
 
 
+def list_openings(_platform: Platform, tier: Tier) -> list[Opening]:
+    """Return the ports of a web server."""
+    return [
+        Opening((tier.health.port,), ("balancer", Source.CONTROL), "Apache, health check"),
+        Opening((STAGING_PORT,), (Source.CONTROL,), "the release under test, on a staging VM"),
+    ]
+
+
 RULES = RoleRules(
     compute_usage=compute_usage, plan_additions=plan_additions, predict=predict, validate=validate,
+    list_openings=list_openings,
     conditions={
         "canary-low-traffic": "enough traffic to compare",
         "canary-5xx-rate": "5xx rate no higher than the others'",

@@ -15,7 +15,7 @@ from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.logs import describe_lost_logs
 from thems_jobs.core.machines.lifecycle import LOG_FLUSH_TIMEOUT_S
 from thems_jobs.core.plan import Action, Step
-from thems_jobs.core.roles.monitor import LogServerFacts
+from thems_jobs.core.roles.monitor import LOGS_PORT, LogServerFacts
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.ops.clients import Clients
@@ -23,7 +23,6 @@ from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.monitoring.logs import TIMEOUT_S, fetch_log_queue
 from thems_jobs.ops.roles import vrrp
 
-PORT = 9440  # log ingestion
 ALERTS_PORT = 9441  # local health endpoint of the Telegram notifier
 PROGRAM = "/usr/local/sbin/thems-logs"
 FINAL_ENTRY_MARKER = "leaves"
@@ -49,7 +48,7 @@ def build_variables(platform: Platform, name: str) -> dict[str, Any]:
     return {
         **({"zabbix_server_database_mib": max(64, tier.memory_mib // 8)} if built_in else {}),
         **_telegram(platform),
-        "monitor_port": PORT,
+        "monitor_port": LOGS_PORT,
         "monitor_health_port": tier.health.port,
         "monitor_health_path": tier.health.path,
         "monitor_retention_days": logs.retention_days,
@@ -89,7 +88,7 @@ def build_shared_variables(platform: Platform, _tier: str) -> dict[str, Any]:
         digests = [_digest(Path(logs.binaries_folder) / name) for name in LOG_BINARIES]
     else:
         digests = [select_source(platform, binary).pin for binary in (VICTORIA_LOGS, VLAGENT)]
-    return {"log_shipper_to": f"{logs.vip}:{PORT}", "log_shipper_programs_digest": " ".join(digests)}
+    return {"log_shipper_to": f"{logs.vip}:{LOGS_PORT}", "log_shipper_programs_digest": " ".join(digests)}
 
 
 def list_shared_secrets(platform: Platform, _tier: str) -> dict[str, Any]:

@@ -20,7 +20,7 @@ from thems_jobs.core.roles.store import (
     list_ready_nodes,
     list_under_replicated,
 )
-from thems_jobs.core.schema.platform import Platform, list_addresses
+from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
@@ -30,12 +30,10 @@ CONSENSUS_TIMEOUT_S = 90.0  # time for the remaining nodes to elect a leader
 POLL_S = 1.0
 
 
-def build_variables(platform: Platform, name: str) -> dict[str, Any]:
+def build_variables(platform: Platform, _tier: str) -> dict[str, Any]:
     """Return the variables for the Ansible role `store`."""
-    addresses = list_addresses(platform.tiers[name].network)
     store, cluster = platform.store, get_store_cluster(platform)
     return {
-        "store_addresses": list(addresses),
         "store_version": select_source(platform, WEED).pin,
         "store_users": cluster.users if cluster else {},
         # Included so that a bucket change marks the VMs as outdated; `check` then applies it.

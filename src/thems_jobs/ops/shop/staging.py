@@ -13,6 +13,7 @@ from thems_jobs.core.outcome import ScreenshotPair
 from thems_jobs.core.planners.temporary_vms import find_temporary_vm
 from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts
 from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.web import STAGING_PORT
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop import deploy
 from thems_jobs.core.shop.manifest import Manifest
@@ -21,7 +22,6 @@ from thems_jobs.ops.clients import Clients, require_database_clients
 from thems_jobs.ops.perform import guard_by_lease
 from thems_jobs.ops.roles.web import deploy_release
 
-PORT = 8098  # where a web server serves the release under test
 MAX_DIFF_RATIO = 0.1  # of a page's pixels; WooCommerce updates without design changes altered up to 6 %
 CHECKOUT = "an order"  # label of the test order among the captured pages
 PAYMENT, PAYU = "a payment through PayU", "thems-payu"  # tested if the site manifest lists the plugin
@@ -75,7 +75,9 @@ class StagingEnvironment:
             raise ValueError("staging test on a platform without a shop")
         secure, pictures = balancing.https, shop.uploads.url if shop.uploads else ""
         balancers = f"https://{balancing.vip}:{secure.port}" if secure else f"http://{balancing.vip}:{balancing.port}"
-        with browser.open_browser(shop.url, f"http://{self.web.address}:{PORT}", balancers, pictures) as session:
+        with browser.open_browser(
+            shop.url, f"http://{self.web.address}:{STAGING_PORT}", balancers, pictures
+        ) as session:
             yield session
 
     def capture_pages(self, session: BrowserSession | None, twice: bool = False) -> Pages:

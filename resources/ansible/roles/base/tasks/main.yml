@@ -1,7 +1,7 @@
 - name: Install the base packages
   ansible.builtin.include_tasks: packages.yml
   vars:
-    base_wanted: "{{ base_packages }}"
+    base_wanted: "{{ base_packages + (['nftables'] if base_firewall_rules is defined else []) }}"
 
 - name: Disable automatic upgrades
   ansible.builtin.import_tasks: upgrades.yml

@@ -1,5 +1,3 @@
-# All possible IPs of the tier. Other hosts can reach only SSH and S3.
-store_addresses: []
 store_version: ""
 # S3 users and the buckets that each may use. The jobs create the buckets.
 store_users: {}

@@ -1,9 +1,3 @@
-- name: Load the firewall
-  ansible.builtin.systemd_service:
-    name: nftables
-    state: restarted
-    daemon_reload: true
-
 # All nodes share the keys, so they load them at the same time.
 - name: Load the keys
   ansible.builtin.command: thems-store load

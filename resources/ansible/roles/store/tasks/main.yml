@@ -5,12 +5,12 @@
     dest: /etc/systemd/system/etcd.service
     state: link
 
-- name: Install etcd, nftables and OpenSSL
+- name: Install etcd and OpenSSL
   ansible.builtin.include_role:
     name: base
     tasks_from: packages
   vars:
-    base_wanted: [etcd-server, nftables, openssl]
+    base_wanted: [etcd-server, openssl]
 
 - name: Create the object storage user
   ansible.builtin.user:
@@ -69,11 +69,8 @@
       dest: /etc/thems-store/filer.toml
     - src: master.toml.j2
       dest: /etc/thems-store/master.toml
-    - src: nftables.conf.j2
-      dest: /etc/nftables.conf
   loop_control:
     label: "{{ item.dest }}"
-  notify: Load the firewall
 
 - name: Link the SeaweedFS configuration directory
   ansible.builtin.file:
@@ -81,12 +78,10 @@
     dest: /etc/seaweedfs
     state: link
 
-- name: Keep the firewall and the version expiry timer running
+- name: Keep the version expiry timer running
   ansible.builtin.include_role:
     name: base
     tasks_from: services
   vars:
     base_services:
-      - unit: nftables.service
-        settings: Restart=no
       - unit: store-expire.timer

@@ -30,8 +30,8 @@ from thems_jobs.core.roles.database.members import (
     is_in_cluster,
     is_unresponsive_member,
 )
-from thems_jobs.core.rules import MachineUsage, RoleRules, TierUsage, compute_backend_usage
-from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.rules import MachineUsage, Opening, RoleRules, Source, TierUsage, compute_backend_usage
+from thems_jobs.core.schema.platform import Platform, Tier
 
 
 def compute_usage(platform: Platform, facts: Facts, tier: str) -> TierUsage:
@@ -93,8 +93,20 @@ def plan_additions(platform: Platform, facts: Facts, steps: Sequence[Step], targ
 
 _RECOVERY = frozenset({Action.FORBID_BOOTSTRAP})
 
+
+def list_openings(platform: Platform, tier: Tier) -> list[Opening]:
+    """Return the ports of a database node. Web servers read from the nodes directly."""
+    cluster, clients = get_cluster_config(platform), ("proxy", "web", "database", Source.CONTROL)
+    return [
+        *([Opening((cluster.port,), clients, "MySQL")] if cluster else []),
+        Opening((4444, 4567, 4568), ("database",), "Galera SST, replication and IST (TLS)"),
+        Opening((tier.health.port,), clients, "health check"),
+    ]
+
+
 RULES = RoleRules(
     compute_usage=compute_usage, plan_additions=plan_additions, predict=predict.predict, keeps_data=True,
+    list_openings=list_openings,
     odd_size_reason="a Galera cluster of even size loses quorum if it splits in half",
     compute_max_standby_s=compute_max_standby_s, validate=validation.validate, conditions=galera.CONDITIONS,
     optional_gates={  # checked by galera-recover, and by every job for nodes that it joins
