@@ -137,6 +137,6 @@ def test_the_rules_return_after_a_reboot_and_after_debians_service_flushes_them(
         return False
 
     eventually(is_closed, "the rules are not loaded at boot", 60)
-    for action in ("start", "reload", "restart"):
+    for action in ("start", "reload", "restart", "stop"):
         shop.ssh(vm, f"sudo systemctl {action} nftables")
         eventually(is_closed, f"the rules are gone after a {action} of nftables.service", 30)
