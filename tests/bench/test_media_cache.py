@@ -14,7 +14,7 @@ from tests.bench.bench_lab import Tell
 from tests.bench.per_core import per_cpu_second, running
 from tests.support.balancer_lab import BalancerLab
 from tests.support.ports import free_port
-from tests.support.s3_server import HEALTH_PATH, login, s3_server, store_in
+from tests.support.s3_server import HEALTH_PATH, WEED, login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.schema.store import BucketConfig
@@ -66,7 +66,8 @@ def test_cached_images(tmp_path: Path, tell: Tell) -> None:
             memory = per_cpu_second(f"http://127.0.0.1:{balancer.port}{PATH}hat.jpg", "haproxy")
         finally:
             balancer.stop()
-        disk, store = per_cpu_second(plain, "apache2"), per_cpu_second(f"http://{endpoint}/uploads/hat.jpg", "weed")
+        disk = per_cpu_second(plain, "apache2")
+        store = per_cpu_second(f"http://{endpoint}/uploads/hat.jpg", "weed" if WEED else "minio")
         began = time.monotonic()
         jobs.put_object("uploads", "large", io.BytesIO(bytes(LARGE)), LARGE)
         up_s, began = time.monotonic() - began, time.monotonic()
