@@ -1,7 +1,6 @@
 """What read/write splitting gains and costs, with the released WooCommerce on a real Galera cluster."""
 
 import json
-import signal
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -216,22 +215,8 @@ def test_the_writer_does_less_and_php_no_more(site: Site, tell: Tell) -> None:
     assert not [name for key, (name, aim) in aims.items() if split[key] > aim * off[key] * NOISE]
 
 
-@contextmanager
-def lock_for_backup(node: Node) -> Iterator[None]:
-    with node.connect() as session:
-        session.cursor().execute("FLUSH TABLES WITH READ LOCK")
-        yield
-
-
-@contextmanager
-def kill(node: Node) -> Iterator[None]:
-    node.stop(signal.SIGKILL)
-    yield
-    node.recover()
-
-
 FAULTS: dict[str, Callable[[Node], AbstractContextManager[None]]] = {
-    "backed up": lock_for_backup, "frozen": Node.freeze, "killed": kill,
+    "backed up": Node.lock_for_backup, "frozen": Node.freeze, "killed": Node.crash,
 }  # fmt: skip
 
 

@@ -107,6 +107,20 @@ class Node:
             self.process.wait(120)
 
     @contextmanager
+    def crash(self) -> Iterator[None]:
+        """Kill the server, and start it again afterwards."""
+        self.stop(signal.SIGKILL)
+        yield
+        self.recover()
+
+    @contextmanager
+    def lock_for_backup(self) -> Iterator[None]:
+        """Hold the global read lock, which pauses replication on this node."""
+        with self.connect() as session:
+            session.cursor().execute("FLUSH TABLES WITH READ LOCK")
+            yield
+
+    @contextmanager
     def freeze(self) -> Iterator[None]:
         """Stop the whole server. Its ports still accept connections."""
         self.process.send_signal(signal.SIGSTOP)

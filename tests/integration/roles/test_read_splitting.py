@@ -8,7 +8,6 @@ QUERY_MONITOR=FOLDER adds that plugin.
 import json
 import os
 import shutil
-import signal
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -432,21 +431,9 @@ def test_the_writer_takes_reads_only_while_all_readers_are_busy(balanced: Site) 
     eventually(is_spread, "reads are not spread as expected", within_s=90)
 
 
-@contextmanager
-def back_up(node: Node) -> Iterator[None]:
-    with node.connect() as session:
-        session.cursor().execute("FLUSH TABLES WITH READ LOCK")
-        yield
-
-
-@contextmanager
-def kill(node: Node) -> Iterator[None]:
-    node.stop(signal.SIGKILL)
-    yield
-    node.recover()
-
-
-@pytest.mark.parametrize("fault", [back_up, Node.freeze, pytest.param(kill, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(
+    "fault", [Node.lock_for_backup, Node.freeze, pytest.param(Node.crash, marks=pytest.mark.nightly)]
+)
 def test_no_page_fails_while_a_reader_is_away(balanced: Site, fault: Any) -> None:
     done, nodes = Event(), balanced.cluster.nodes
 
