@@ -190,7 +190,7 @@ def measure_purchases(site: Site, number: int) -> dict[WebLab, Counter[str]]:
 
 
 def test_the_writer_does_less_and_php_no_more(site: Site, tell: Tell) -> None:
-    """The aims bind splitting. TLS misses them: it costs a handshake on each of a request's two connections."""
+    """The aims are checked without TLS, which costs a handshake on each of a request's two connections."""
     measure_purchases(site, PURCHASES)  # compiles the checkout's code
     rounds = [measure_purchases(site, number) for number in range(PURCHASES)]
     webs = (site.on, site.split, site.tls, site.off)
