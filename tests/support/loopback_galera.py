@@ -21,6 +21,7 @@ import requests
 import trustme
 
 from tests.support.balancer_lab import ROLES, render, role_defaults, unprivileged
+from tests.support.local_database import LocalDatabase
 from tests.support.mariadb_install import INSTALL_OPTIONS
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
@@ -51,24 +52,13 @@ fi
 
 
 @dataclass
-class Node:
+class Node(LocalDatabase):
     """One mariadbd with its clustercheck."""
 
-    home: Path
     address: str
     port: int
     check_port: int
     process: subprocess.Popen[bytes] = field(init=False)
-
-    def connect(self) -> "pymysql.Connection[Any]":
-        """Return a session as root, with autocommit."""
-        return pymysql.connect(unix_socket=str(self.home / "socket"), user="root", autocommit=True)
-
-    def query(self, sql: str) -> list[tuple[Any, ...]]:
-        """Run one statement as root and return its rows."""
-        with self.connect() as connection, connection.cursor() as cursor:
-            cursor.execute(sql)
-            return list(cursor.fetchall())
 
     def read_status(self, name: str) -> str:
         """Return a global status variable, or "" if the server does not accept connections."""

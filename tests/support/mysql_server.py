@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import pymysql
 import trustme
 
 from tests.support.conda_programs import install_package
+from tests.support.local_database import LocalDatabase
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
 
@@ -29,10 +29,9 @@ AS_PACKAGED = (
 
 
 @dataclass
-class MysqlServer:
+class MysqlServer(LocalDatabase):
     """A server in `home`. `program` and `client` are mysqld and mysql; `home`/journal has the server's stderr."""
 
-    home: Path
     port: int
     program: Path
     client: Path
@@ -41,16 +40,6 @@ class MysqlServer:
     def command(self) -> list[str]:
         """The client's command line, as root."""
         return [str(self.client), "--no-defaults", f"--socket={self.home}/socket"]
-
-    def connect(self) -> "pymysql.Connection[Any]":
-        """Return a session as root, with autocommit."""
-        return pymysql.connect(unix_socket=str(self.home / "socket"), user="root", autocommit=True)
-
-    def query(self, sql: str) -> list[tuple[Any, ...]]:
-        """Run one statement as root and return its rows."""
-        with self.connect() as connection, connection.cursor() as cursor:
-            cursor.execute(sql)
-            return list(cursor.fetchall())
 
     def run_script(self, sql: str) -> None:
         """Run statements with the command-line client."""
