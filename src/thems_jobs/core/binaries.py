@@ -7,7 +7,7 @@ from thems_jobs.core.schema.binaries import BinarySource
 from thems_jobs.core.schema.platform import ConfigError, Platform
 
 SHA256 = re.compile(r"[0-9a-f]{64}")
-URL = re.compile(r"https?://[^/@\s]+/\S+")
+URL = re.compile(r"https?://([\w-]+(\.[\w-]+)*\.?|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?/\S+")
 
 
 @dataclass(frozen=True)

@@ -11,6 +11,7 @@ from thems_jobs.ops.ansible_vars import collect_secrets
 from thems_jobs.ops.roles import balancer, web
 
 ENDPOINT = "https://s3.example.com"
+REPLICA = {"user": "copier", "key_file": "replica-key"}
 
 
 def load(folder, document):
@@ -26,6 +27,11 @@ def load(folder, document):
         ({}, {"user": "thems"}, "shop.uploads.user"),
         ({"endpoint": "https://192.0.2.9:9000"}, {}, "store.endpoint"),
         ({"region": "eu/1"}, {}, "store.region"),
+        ({"endpoint": "https://s3.example.com:99999"}, {}, "store.endpoint"),
+        ({"endpoint": "https://s3..example.com"}, {}, "store.endpoint"),
+        ({"replica": {**REPLICA, "endpoint": "https://dr.example.com:0"}}, {}, "store.replica.endpoint"),
+        ({"replica": {**REPLICA, "endpoint": "https://S3.example.com.:443/"}}, {}, "other than the primary's"),
+        ({"replica": {**REPLICA, "endpoint": ENDPOINT}}, {}, "other than the primary's"),
     ],
 )
 def test_unsafe_or_unusable_settings_are_refused(tmp_path, store, uploads, key):
@@ -35,6 +41,17 @@ def test_unsafe_or_unusable_settings_are_refused(tmp_path, store, uploads, key):
         load(tmp_path, document)
     (problem,) = caught.value.problems
     assert key in problem
+
+
+def test_two_buckets_cannot_serve_one_path_and_backups_are_never_public(tmp_path):
+    document = with_external_store(ENDPOINT)
+    document["store"]["buckets"]["videos"] = {"public": True, "path": "/wp-content/uploads/"}
+    document["database"]["cluster"]["backup"] = {"bucket": "videos", "encryption_key_file": "backup-key"}
+    with pytest.raises(UsageError) as caught:
+        load(tmp_path, document)
+    backup, path = caught.value.problems
+    assert "that is not public" in backup
+    assert "which the bucket uploads serves" in path
 
 
 def test_the_own_cluster_takes_no_key_file(tmp_path):

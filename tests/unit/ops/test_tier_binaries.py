@@ -76,9 +76,10 @@ def test_doctor_names_each_binary_that_cannot_be_had(tmp_path: Path) -> None:
         ("weed: {file: weed, sha256: abc}", "expected 64 lowercase hex digits"),
         (f"weed: {{sha256: {ONE}}}", "found neither, expected either url or file"),
         (f"weed: {{url: 'https://anna:hunter2@example.com/weed', sha256: {ONE}}}", "without credentials"),
+        (f"weed: {{url: 'https://[example.com/weed', sha256: {ONE}}}", "HOST/PATH"),
         (f"vlagent: {{file: vlagent, sha256: {ONE}}}", "found logs.binaries_folder as well"),
     ],
-    ids=["checksum", "no place", "password", "two sources"],
+    ids=["checksum", "no place", "password", "host", "two sources"],
 )
 def test_an_invalid_source_is_refused(tmp_path: Path, binaries: str, sentence: str) -> None:
     with pytest.raises(UsageError, match=sentence) as raised:

@@ -81,8 +81,9 @@ def _validate_cluster(platform: Platform, cluster: DatabaseCluster) -> list[Conf
 def _validate_backup(platform: Platform, backup: BackupConfig) -> list[ConfigError]:
     buckets = platform.store.buckets if platform.store else {}
     if backup.bucket:
+        private = [name for name, bucket in buckets.items() if not bucket.public]
         rules = [
-            (backup.bucket in buckets, "bucket", "one of store.buckets"),
+            (backup.bucket in private, "bucket", "one of store.buckets that is not public"),
             (bool(backup.encryption_key_file), "encryption_key_file", "a file with an age identity"),
             (not backup.folder, "folder", "either folder or bucket, not both"),
         ]
