@@ -1,11 +1,17 @@
 """The upstream binaries of a platform's tiers: for Ansible, and for `doctor`."""
 
+from collections.abc import Callable, Mapping
+from typing import Any
+
 from thems_jobs.clients.binaries import Binaries
 from thems_jobs.core.binaries import Binary
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.checks import Check
 from thems_jobs.ops.roles.registry import get_effects
+
+Hosts = Mapping[str, tuple[str, str]]  # IP address and SSH host key, by VM name
+Converge = Callable[[Hosts, Mapping[str, Any], bool], dict[str, str]]  # Ansible.converge
 
 
 def collect_binaries(platform: Platform, tier: str) -> dict[str, Binary]:
@@ -30,6 +36,24 @@ def provide_binaries(platform: Platform, tier: str, cache: Binaries | None, baki
         return {}
     locate = cache.fetch if baking else cache.get_path
     return {variable: str(locate(binary).parent) for variable, binary in collect_binaries(platform, tier).items()}
+
+
+def converge_with_binaries(
+    platform: Platform, tier: str, cache: Binaries | None, converge: Converge, hosts: Hosts,
+    variables: Mapping[str, Any], rebake: bool,
+) -> dict[str, str]:  # fmt: skip
+    """Configure VMs of a tier and return the errors by name. Raise BinaryUnavailable if a needed binary cannot be had.
+
+    The playbook may bake a VM although `rebake` is False, such as one whose service fails to start. If it then misses
+    a binary, that is fetched and the VM is configured again.
+    """
+    folders = provide_binaries(platform, tier, cache, baking=rebake)
+    errors = converge(hosts, {**variables, **folders}, rebake)
+    again = {name: hosts[name] for name, error in errors.items() if any(path in error for path in folders.values())}
+    if rebake or not again:
+        return errors
+    others = {name: error for name, error in errors.items() if name not in again}
+    return others | converge_with_binaries(platform, tier, cache, converge, again, variables, rebake=True)
 
 
 def check_binaries(platform: Platform) -> list[Check]:

@@ -27,7 +27,7 @@ from thems_jobs.core.schema.platform import Platform, build_hardware_options
 from thems_jobs.errors import IdentityMismatch, LeaseLost, StepFailed, ThemsError, Transient, Unreachable
 from thems_jobs.ops import packages
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
-from thems_jobs.ops.binaries import provide_binaries
+from thems_jobs.ops.binaries import converge_with_binaries
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effect, Effects
 from thems_jobs.ops.roles.registry import get_effects
@@ -319,8 +319,10 @@ def _converge(platform: Platform, clients: Clients, facts: Facts, steps: Sequenc
     template = facts.get_template(tier)
     baked_from = {get_roles_digest(machine.converged) or (template.roles if template else "") for machine in machines}
     rebake = bool(baked_from - {variables["thems_roles_digest"]})
-    variables |= provide_binaries(platform, tier, clients.binaries, baking=rebake)
-    errors = clients.ansible.converge({m.name: (m.address, m.host_key) for m in machines}, variables, rebake)
+    hosts = {machine.name: (machine.address, machine.host_key) for machine in machines}
+    errors = converge_with_binaries(
+        platform, tier, clients.binaries, clients.ansible.converge, hosts, variables, rebake
+    )
     converged = facts.configurations.get(tier, "")
     learned = {"renewed": True, "warm": False, "converged": converged, "health": "", "certified_until": 0.0}
     return {

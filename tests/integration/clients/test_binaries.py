@@ -12,14 +12,21 @@ import zipfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
 
+from tests.integration.clients.test_ansible import HERE, HOSTS, write_play
+from tests.support.platform_files import whole_example
+from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.binaries import Binaries, BinaryUnavailable
+from thems_jobs.clients.ssh import Ssh
+from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.binaries import VLAGENT, WEED, Binary, GoModule
-from thems_jobs.core.schema.binaries import BinarySource
+from thems_jobs.core.schema.binaries import BinariesConfig, BinarySource
+from thems_jobs.ops.binaries import converge_with_binaries
 
 LARGE_DISK = b"#!/bin/sh\necho version 8000GB 4.48 linux amd64\n"
 SMALL_DISK = LARGE_DISK.replace(b"8000GB", b"30GB")
@@ -173,3 +180,25 @@ def test_a_module_that_differs_from_its_pin_is_not_built(cache: Binaries, module
 def test_a_cancelled_run_builds_nothing(cache: Binaries, module: Binary) -> None:
     cache.cancel()
     expect_refusal(cache, module, "cancelled")
+
+
+@pytest.mark.nightly
+def test_an_unplanned_bake_fetches_the_binary_that_it_misses(
+    upstream: Upstream, cache: Binaries, tmp_path: Path
+) -> None:
+    weed, platform = upstream.publish(LARGE_DISK), tmp_path / "platform.yaml"
+    platform.write_text(whole_example().replace("\nlogs:\n", "\nlogs:\n  binaries_folder: /opt/logs\n"))
+    loaded = replace(read_platform(platform, {}), binaries=BinariesConfig(weed=weed.source))
+    ansible = Ansible(Ssh("nobody", tmp_path / "no-key", tmp_path), tmp_path, 60)
+    copy = f"{{src: '{{{{ store_programs }}}}/weed', dest: {tmp_path}/installed}}"
+    fail = "    - {ansible.builtin.fail: {msg: broken}, when: inventory_hostname == 'second'}\n"
+    play = write_play(tmp_path, "bake", f"{fail}    - ansible.builtin.copy: {copy}\n")
+
+    def converge(*names: str) -> list[str]:
+        chosen = {name: HOSTS[name] for name in names}
+        run = partial(ansible.play, play)
+        return [*converge_with_binaries(loaded, "store", cache, run, chosen, HERE, rebake=False)]
+
+    assert (converge("second"), upstream.requests) == (["second"], 0), "another failure fetches nothing"
+    assert converge("first", "second") == ["second"]
+    assert (tmp_path / "installed").read_bytes() == LARGE_DISK
