@@ -40,10 +40,7 @@ def provision(
     platform = execute.load_platform(invocation)
     parameters = job.Parameters(tuple(tiers or ()), tuple(replace or ()), exclude_node)
     execute.raise_usage_errors(format_form_errors(CURRENT.form, job.validate(platform, parameters)))
-    execute.execute_job(
-        platform, partial(job.job, platform, parameters), invocation,
-        then=lambda _, outcome: job.ensure_external_buckets(platform, outcome),
-    )  # fmt: skip
+    execute.execute_job(platform, partial(job.job, platform, parameters), invocation)
 
 
 SCALE_EXAMPLES = """

@@ -40,6 +40,7 @@ def status(invocation: Invocation) -> None:
     from thems_jobs.ops.packages import fetch_security_updates
     from thems_jobs.ops.roles.database import observe_readers
     from thems_jobs.ops.roles.web import fetch_backlog
+    from thems_jobs.ops.store_checks import list_store_warnings
     from thems_jobs.output import status as output
     from thems_jobs.run import runner
 
@@ -50,6 +51,7 @@ def status(invocation: Invocation) -> None:
         updates, vulnerabilities = fetch_security_updates(clients, facts), list_vulnerability_warnings(platform)
         backlog, warnings = fetch_backlog(clients, facts), list_disk_warnings(platform, clients, facts)
         warnings += find_shipping_problems(platform, clients, facts)
+        warnings += list_store_warnings(platform, facts)
         replica = fetch_sync_marker(platform)
     warnings += list_token_warnings(os.environ, facts.at) + list_proxysql_warnings(facts)
     state = (platform, facts, plan, updates, vulnerabilities, backlog, warnings, replica)

@@ -51,6 +51,8 @@ class Action(StrEnum):
     CHECK = "check", ActionInfo("configure", "checking and warming up", assumed_s=3)
     REVOKE_PASSWORD = "revoke-password", ActionInfo("configure", "revoking the old password", "old password revoked")
     ISSUE_CERTIFICATE = "issue-certificate", ActionInfo("configure", "issuing the TLS certificate", assumed_s=20)
+    CONFIGURE_BUCKET = "configure-bucket", ActionInfo(
+        "configure", "configuring the bucket", "bucket configured", note_is_approved=True)  # fmt: skip
     UNPACK_RELEASE = "unpack-release", ActionInfo("configure", "unpacking the release", assumed_s=10)
     TEST_RELEASE = "test-release", ActionInfo("configure", "testing on staging", assumed_s=60)
     PUBLISH = "publish", ActionInfo("configure", "running database migrations", assumed_s=5, note_is_approved=True)

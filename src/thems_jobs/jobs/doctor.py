@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from thems_jobs.clients.certificates import fetch_earliest_expiry
@@ -20,6 +21,7 @@ from thems_jobs.core.facts import Phase
 from thems_jobs.core.machines import privileges
 from thems_jobs.core.machines.expiry import describe_ca_expiry, describe_mtls_expiry
 from thems_jobs.core.machines.identity import (
+    find_tier,
     format_destroy_command,
     get_address,
     is_declared,
@@ -35,9 +37,9 @@ from thems_jobs.errors import Refused, ThemsError
 from thems_jobs.ops.binaries import check_binaries
 from thems_jobs.ops.checks import Check
 from thems_jobs.ops.inventory.certificates import list_mtls_tiers
-from thems_jobs.ops.inventory.templates import TAG, find_image_nodes
+from thems_jobs.ops.inventory.templates import TAG, find_image_nodes, find_images
 from thems_jobs.ops.roles.proxy import check_proxysql_versions
-from thems_jobs.ops.store_checks import check_shop_key, check_store
+from thems_jobs.ops.store_checks import check_balancers_reach_store, check_shop_key, check_store
 from thems_jobs.tempdir import PrivateTempDir
 
 ENDPOINT_S = 5.0  # timeout for probing one API endpoint
@@ -73,14 +75,22 @@ def run_checks(platform: Platform, base: Path, proxmox: Proxmox) -> tuple[Check,
     checks += _run_guarded("record", lambda: [_record(platform, proxmox)])
     if len(resources.nodes) > 1:
         checks += _run_guarded("record under HA", lambda: [_record_under_ha(platform, proxmox)], needed=False)
-    for name, tier in platform.tiers.items():
-        checks.append(_template(platform, name, tier, resources))
+    for name in platform.tiers:
+        checks += _run_guarded("template", partial(check_template, platform, name, resources, proxmox))
         checks += _run_guarded("image", lambda name=name: [_image(platform, name, resources, proxmox)])  # type: ignore[misc]
     checks += _run_guarded("ssh login", lambda: _login(platform, base, proxmox, resources))
     checks += _run_guarded("unmanaged VMs", lambda: _unmanaged_vms(platform, proxmox, resources))
     checks += [_addresses(platform, base, resources), *check_store(platform)]
+    checks += check_balancers_reach_store(platform, _list_balancers(platform, resources))
     checks += [*_run_guarded("shop's S3 key", lambda: check_shop_key(platform)), *check_mail(platform)]
     return (*checks,)
+
+
+def _list_balancers(platform: Platform, resources: Resources) -> dict[str, str]:
+    """Return the IP addresses of the running load balancers, by name."""
+    names = (vm.name for vm in resources.vms if vm.pool == platform.proxmox.pool and vm.status == "running")
+    tier = platform.balancing.balancer_tier
+    return {name: get_address(platform, name) for name in names if find_tier(platform, name) == tier}
 
 
 def _run_guarded(name: str, checks: Callable[[], Iterable[Check]], *, needed: bool = True) -> list[Check]:
@@ -358,13 +368,17 @@ def _record_under_ha(platform: Platform, proxmox: Proxmox) -> Check:
     )  # fmt: skip
 
 
-def _template(platform: Platform, name: str, tier: Tier, resources: Resources) -> Check:
+def check_template(platform: Platform, name: str, resources: Resources, proxmox: Proxmox) -> Iterator[Check]:
     """Check that the template exists on two nodes, because it can only be cloned while its node is online."""
-    wanted, pool = tier.template.name, platform.proxmox.pool
-    there = [vm for vm in resources.vms if vm.template and vm.name == wanted and vm.pool == pool]
+    wanted, pool = platform.tiers[name].template.name, platform.proxmox.pool
+    # The cluster's VM list lags by seconds behind a conversion to a template.
+    converted = {one.row.vmid for one in find_images(platform, name, resources, proxmox) if one.config.is_template}
+    there = [
+        vm for vm in resources.vms if vm.pool == pool and (vm.vmid in converted or (vm.template and vm.name == wanted))
+    ]
     measured = ", ".join(f"VM {vm.vmid} on {vm.node}" for vm in there) or "does not exist"
     count = min(COPIES, len(platform.proxmox.nodes))
-    return _check(
+    yield _check(
         f"template {wanted}", len({vm.node for vm in there}) >= count, measured,
         f"a template in pool {pool}" + (f" on each of {count} nodes" if count > 1 else ""),
         f"thems-jobs template build {name}",

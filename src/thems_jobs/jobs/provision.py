@@ -4,20 +4,19 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
-from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.edges.edges import add_edge_steps, validate_tier_names
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job
 from thems_jobs.core.machines.capacity import compute_targets, exclude_node
 from thems_jobs.core.machines.identity import find_tier
-from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Plan
+from thems_jobs.core.planners.external_buckets import add_bucket_steps
 from thems_jobs.core.planners.warm_pool import plan_with_warm_pool
 from thems_jobs.core.schema.edges import EDGE
 from thems_jobs.core.schema.platform import ConfigError, Platform
-from thems_jobs.errors import ThemsError
 from thems_jobs.ops import edges
 from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.external_buckets import with_bucket_facts, with_bucket_steps
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import perform
 
@@ -61,6 +60,8 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     )
     if EDGE in parameters.tiers or not (parameters.tiers or parameters.replace):
         remaining = add_edge_steps(platform, facts, remaining)
+    if platform.store and not platform.store.cluster:
+        remaining = add_bucket_steps(platform.store.buckets, facts, remaining)
     missing = _describe_missing(platform, parameters, facts)
     if not missing:
         return remaining
@@ -81,23 +82,8 @@ def _describe_missing(platform: Platform, parameters: Parameters, facts: Facts) 
     return remarks
 
 
-def ensure_external_buckets(platform: Platform, outcome: Outcome) -> Outcome:
-    """After a successful run, create and configure the buckets at `store.endpoint`. A failure degrades the outcome.
-
-    This is not a step, so that an outage of the external service never stops the repair of a VM.
-    """
-    store = platform.store
-    if store is None or store.cluster or outcome.exit not in (ExitCode.OK, ExitCode.DEGRADED):
-        return outcome
-    try:
-        Buckets(store, store.endpoint).ensure(store.buckets)
-    except ThemsError as error:
-        warning = f"{error.subject}: {error.detail} Fix that, and run again: thems-jobs provision"
-        return replace(outcome, exit=ExitCode.DEGRADED, warnings=(*outcome.warnings, warning))
-    return outcome
-
-
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Build the job for the runner."""
-    observe_job, perform_steps = edges.with_edge_facts(observe), edges.with_edge_steps(perform)
+    observe_job = with_bucket_facts(edges.with_edge_facts(observe))
+    perform_steps = with_bucket_steps(edges.with_edge_steps(perform))
     return build_job("provision", platform, clients, observe_job, partial(plan, platform, parameters), perform_steps)

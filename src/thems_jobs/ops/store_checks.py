@@ -1,11 +1,15 @@
 """`doctor`'s checks of object storage."""
 
 import json
+from collections.abc import Mapping
 from dataclasses import replace
 
+from thems_jobs.clients.haproxy_health import fetch_backend_problem
 from thems_jobs.clients.s3 import Buckets, Objects, find_reachable_endpoint
 from thems_jobs.clients.s3.contract import run_checks as run_s3_checks
 from thems_jobs.clients.s3.shop_key import ShopKey
+from thems_jobs.core.facts import Facts
+from thems_jobs.core.roles.balancer import BalancerFacts
 from thems_jobs.core.roles.store import list_endpoints
 from thems_jobs.core.s3_policies import build_user_policy
 from thems_jobs.core.schema.platform import Platform
@@ -22,7 +26,8 @@ def check_store(platform: Platform) -> list[Check]:
         return []
     try:
         endpoint = find_reachable_endpoint(list_endpoints(platform))
-        bucket = next((name for name, bucket in store.buckets.items() if bucket.object_lock_days is None), "")
+        unlocked = (name for name, bucket in store.buckets.items() if bucket.object_lock_days is None)
+        bucket = min(unlocked, key=lambda name: store.buckets[name].public, default="")  # a private one shows more
         if not bucket or not Objects(store, bucket, [endpoint]).exists():
             remedy = "Create the bucket, or run: thems-jobs provision."
             return [Check(name, False, f"{endpoint} has no bucket {bucket!r}", required, remedy, needed=False)]
@@ -34,6 +39,30 @@ def check_store(platform: Platform) -> list[Check]:
     return [
         Check(name, False, seen, f"{check.name} (for {check.needed_for})", remedy) for check, seen in broken.items()
     ] or [Check(name, True, f"{endpoint} supports the required features", required)]
+
+
+def check_balancers_reach_store(platform: Platform, balancers: Mapping[str, str]) -> list[Check]:
+    """Check that these load balancers (IP address by name) reach `store.endpoint`; [] if they serve no media from it.
+
+    They may have another DNS server, route and trust store than the control node.
+    """
+    store, port = platform.store, platform.tiers[platform.balancing.balancer_tier].health.port
+    if store is None or store.cluster or not any(bucket.path for bucket in store.buckets.values()):
+        return []
+    remedy = "Check the VM's DNS server and route, and store.ca_file. Then run: thems-jobs provision"
+    found = []
+    for name, address in balancers.items():
+        problem = fetch_backend_problem(address, port, "pictures")
+        measured = f"no media or uploads from {store.endpoint}: {problem}" if problem else f"reaches {store.endpoint}"
+        found.append(Check(f"S3 from {name}", not problem, measured, "a connection", remedy if problem else ""))
+    return found
+
+
+def list_store_warnings(platform: Platform, facts: Facts) -> list[str]:
+    """Return a sentence for each responding load balancer that does not reach `store.endpoint`."""
+    balancers = {name: facts.machines[name].address for name in facts.get(BalancerFacts).reachable}
+    checks = check_balancers_reach_store(platform, balancers)
+    return [f"{check.name}: {check.measured}. {check.remedy}" for check in checks if not check.ok]
 
 
 def check_shop_key(platform: Platform) -> list[Check]:

@@ -20,7 +20,7 @@ from thems_jobs.core.facts import TemplateImage
 from thems_jobs.core.machines import privileges as role
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused, StepFailed, ThemsError, Unreachable
-from thems_jobs.jobs.doctor import run_checks
+from thems_jobs.jobs.doctor import check_template, run_checks
 from thems_jobs.lab import operator_setup
 from thems_jobs.ops.checks import Check
 
@@ -196,6 +196,16 @@ def test_a_network_that_a_node_lacks_is_named_and_a_vnet_has_its_zone(site: Site
         live(vnet, 0)
     site.lab.root.access.acl.put(path="/sdn/zones/shops/shopnet", roles=role.BRIDGES.role, users=USER)
     live(vnet, 1)
+
+
+def test_a_template_is_found_before_the_vm_list_shows_it(site: Site) -> None:
+    template, qemu = site.platform.tiers["web"].template, site.lab.root.nodes("pve1").qemu
+    made = qemu.post(vmid=template.vmid, name=template.name, pool=site.platform.proxmox.pool, memory=16)
+    assert site.lab.ended(made) == "OK"
+    lagging = site.connect().fetch_resources()
+    assert site.lab.ended(qemu(template.vmid).template.post()) == "OK"
+    (check,) = check_template(site.platform, "web", lagging, site.connect())
+    assert check.measured == f"VM {template.vmid} on pve1"
 
 
 def test_a_failed_clone_is_reported_with_a_cleanup_command_and_not_as_unmanaged(site: Site) -> None:

@@ -36,20 +36,22 @@ from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets, Objects, ReplicationEndpoint
 from thems_jobs.clients.s3.connection import connect
 from thems_jobs.config.platform_file import read_platform
-from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.facts import Facts
 from thems_jobs.core.plan import Plan
+from thems_jobs.core.planners.external_buckets import add_bucket_steps
+from thems_jobs.core.record import Record
 from thems_jobs.core.roles.store import get_replica
 from thems_jobs.core.s3_policies import build_user_policy
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import BucketConfig, Store
-from thems_jobs.jobs.provision import ensure_external_buckets
+from thems_jobs.ops.checks import Check
+from thems_jobs.ops.external_buckets import configure_bucket, observe_buckets
 from thems_jobs.ops.roles import balancer, web
-from thems_jobs.ops.store_checks import check_shop_key, check_store
+from thems_jobs.ops.store_checks import check_balancers_reach_store, check_shop_key, check_store
 
 pytestmark = pytest.mark.timeout(600)
 PATH, REGION, USER = "/wp-content/uploads/", "eu-central-1", "website"
 AUTHORITY = trustme.CA()
-PROVISIONED = Outcome("provision", "shop", "anna", 0.0, 0.0, ExitCode.OK, "", "", Plan(), {})
 
 
 @dataclass
@@ -84,6 +86,18 @@ class External:
         self.jobs.put_object("uploads", name, io.BytesIO(content), len(content), "image/jpeg")
 
 
+def plan_buckets(store: Store) -> Plan:
+    return add_bucket_steps(store.buckets, Facts(0.0, Record()).updated(observe_buckets(store)), Plan())
+
+
+def provision_buckets(store: Store) -> list[str]:
+    """Perform the planned steps, assert that none remain, and return the reasons that the plan gave."""
+    plan = plan_buckets(store)
+    assert [configure_bucket(store, step).error for step in plan.steps] == [None] * len(plan.steps)
+    assert plan_buckets(store) == Plan()
+    return [f"{change.kind}: {change.why}" for change in plan.changes]
+
+
 @pytest.fixture(scope="module")
 def external(tmp_path_factory: pytest.TempPathFactory) -> Iterator[External]:
     """Follows the guide: `doctor` prints the policy, an administrator sets it, and `provision` creates the buckets."""
@@ -93,7 +107,7 @@ def external(tmp_path_factory: pytest.TempPathFactory) -> Iterator[External]:
         external = External(folder, address)
         (advice,) = check_shop_key(external.load())
         external.add_user(USER, json.loads(advice.remedy[advice.remedy.index("{") :]))
-        assert ensure_external_buckets(external.load(), PROVISIONED) == PROVISIONED
+        provision_buckets(external.store)
         yield external
 
 
@@ -215,6 +229,28 @@ def test_haproxy_verifies_the_endpoint(external: External, tmp_path: Path, chang
         eventually(lambda: fetch(lab, "logo.jpg").status_code == status, f"the status is not {status}", 20)
         log = tmp_path / "haproxy.log"
         eventually(lambda: status == 200 or "Layer6 invalid response" in log.read_text(), "TLS is not the reason", 30)
+        (check,) = check_balancer(external, lab)
+        assert (check.ok, "Layer6" in check.measured) == (status == 200, status != 200), check
+
+
+def check_balancer(external: External, lab: BalancerLab) -> list[Check]:
+    platform = external.load()
+    tier = platform.tiers["balancer"]
+    tiers = {**platform.tiers, "balancer": replace(tier, health=replace(tier.health, port=lab.health_port))}
+    return check_balancers_reach_store(replace(platform, tiers=tiers), {"shop-balancer-1": "127.0.0.1"})
+
+
+def test_doctor_reports_a_name_that_only_the_control_node_resolves(external: External, tmp_path: Path) -> None:
+    variables = build_store_variables(external.load(endpoint="https://s3.invalid"), tmp_path)
+    with run_balancer(tmp_path, variables, []) as lab:
+        (check,) = check_balancer(external, lab)
+    assert (check.ok, check.measured.rpartition(": ")[2]) == (False, "the name does not resolve")
+
+
+@pytest.mark.parametrize("names", [["uploads", "shop-files"], ["uploads"]], ids=["first", "alone"])
+def test_doctor_accepts_a_public_bucket(external: External, names: list[str]) -> None:
+    store = replace(external.store, buckets={name: external.store.buckets[name] for name in names})
+    assert [check.measured for check in check_store(replace(external.load(), store=store)) if not check.ok] == []
 
 
 @contextmanager
@@ -320,7 +356,62 @@ def test_locked_backups_and_a_replica_work_with_the_ca_and_the_region(external: 
     assert ReplicationEndpoint(replica, [replica.endpoint]).find_protection_gap("uploads") == ""
 
 
-def test_provision_warns_if_the_buckets_cannot_be_configured(external: External) -> None:
-    outcome = ensure_external_buckets(external.load(region="us-west-2"), PROVISIONED)
-    assert outcome.exit is ExitCode.DEGRADED
-    assert "the buckets cannot be configured" in outcome.warnings[0]
+def test_each_change_of_a_bucket_is_planned_with_its_reason(external: External) -> None:
+    def declare(name: str = "changing", **settings: Any) -> list[str]:
+        return provision_buckets(replace(external.store, buckets={name: BucketConfig(**settings)}))
+
+    assert declare() == ["create: private"]
+    assert declare() == []
+    assert declare(public=True) == ["repair: anyone can read its objects"]
+    assert declare(version_retention_days=9) == [
+        "repair: versioning is enabled; old versions expire after 9 d; its bucket policy is removed"
+    ]
+    assert declare(version_retention_days=2) == ["repair: old versions expire after 2 d, not 9 d"]
+    assert declare() == ["repair: versioning is suspended; its lifecycle rules are removed"]
+    assert declare("vault", version_retention_days=9) == [
+        "create: versioning is enabled; old versions expire after 9 d"
+    ]
+    assert declare("vault") == ["repair: old versions expire after 1 d, not 9 d"]
+    assert declare("vault", object_lock_days=3) == [
+        "repair: new objects are locked for 3 d, irrevocably; its lifecycle rules are removed"
+    ]
+
+
+def test_an_approval_covers_one_retention_period_only(external: External) -> None:
+    stores = (replace(external.store, buckets={"planned": BucketConfig(object_lock_days=days)}) for days in (3, 3000))
+    assert len({plan_buckets(store).digest for store in stores}) == 2
+    assert not external.jobs.bucket_exists("planned")
+
+
+def test_bucket_problems_are_warnings_so_that_vms_are_still_repaired(external: External) -> None:
+    too_late = replace(external.store, buckets={"releases": BucketConfig(object_lock_days=3)})
+    for store, sentence in (
+        (too_late, "Object Lock cannot be added"),
+        (replace(external.store, user="nobody"), "(AccessDenied). Fix that"),
+        (replace(external.store, endpoint="https://localhost:9"), "no endpoint responds"),
+    ):
+        plan = plan_buckets(store)
+        assert (plan.steps, plan.refusals) == ((), ())
+        assert sentence in plan.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("user", "has_lock", "more", "gap"),
+    [
+        ("copier", True, [], ""),
+        ("unlocked", False, [], "needs Object Lock enabled"),
+        ("suspender", True, [EVERYTHING], "the key can suspend versioning and change the lifecycle rules in"),
+    ],
+)
+def test_replication_reports_what_doctor_would(
+    external: External, user: str, has_lock: bool, more: list[dict[str, Any]], gap: str
+) -> None:
+    external.jobs.make_bucket(user, object_lock=has_lock)
+    Buckets(external.store, external.store.endpoint).ensure({user: BucketConfig(version_retention_days=9)})
+    external.jobs.put_object(user, "hat.jpg", io.BytesIO(b"hat"), 3)
+    policy: dict[str, Any] = build_user_policy([user])
+    external.add_user(user, policy | {"Statement": [*policy["Statement"], *more]})
+    external.load(user)
+    replica = replace(external.store, user=user, key_file=str(external.folder / f"{user}-key"))
+    found = ReplicationEndpoint(replica, [replica.endpoint]).find_protection_gap(user)
+    assert gap in found if gap else found == ""

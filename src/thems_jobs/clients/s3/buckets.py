@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Mapping
+from typing import Any
 
 from minio.commonconfig import COMPLIANCE, ENABLED, Filter
 from minio.error import S3Error
@@ -10,6 +11,7 @@ from minio.objectlockconfig import DAYS, ObjectLockConfig
 from minio.versioningconfig import SUSPENDED, VersioningConfig
 
 from thems_jobs.clients.s3.connection import connect, create_pool, translate_s3_errors
+from thems_jobs.core.planners.external_buckets import BucketState
 from thems_jobs.core.schema.store import BucketConfig, Store
 
 RULE = "thems-old-versions"
@@ -22,9 +24,9 @@ class Buckets:
     alone does not protect old versions there.
     """
 
-    def __init__(self, store: Store, endpoint: str) -> None:
+    def __init__(self, store: Store, endpoint: str, timeout_s: float | None = None) -> None:
         self._endpoint = endpoint
-        self._s3, self._web = connect(store, endpoint), create_pool(store, endpoint)
+        self._s3, self._web = connect(store, endpoint, timeout_s=timeout_s), create_pool(store, endpoint)
 
     def ensure(self, buckets: Mapping[str, BucketConfig]) -> None:
         """Create missing buckets and apply versioning, Object Lock, lifecycle and policy. Ignore undeclared buckets.
@@ -37,7 +39,7 @@ class Buckets:
 
     def _ensure(self, name: str, bucket: BucketConfig) -> None:
         if not self._s3.bucket_exists(name):
-            is_guarded = bucket.version_retention_days is not None and self._is_minio()
+            is_guarded = bucket.version_retention_days is not None and self.is_minio()
             self._s3.make_bucket(name, object_lock=bucket.object_lock_days is not None or is_guarded)
         if bucket.object_lock_days is not None:
             self._s3.set_object_lock_config(name, ObjectLockConfig(COMPLIANCE, bucket.object_lock_days, DAYS))
@@ -47,20 +49,40 @@ class Buckets:
         self._expire(name, days)
         if bucket.public:
             self._s3.set_bucket_policy(name, json.dumps(public_read_policy(name)))
-        elif self._has_policy(name):
+        elif self._fetch_policy(name):
             self._s3.delete_bucket_policy(name)
+
+    def fetch_state(self, name: str) -> BucketState | None:
+        """Return a bucket's settings; None if it does not exist. Raise Transient if a request fails."""
+        with translate_s3_errors(self._endpoint, f"bucket {name} at {self._endpoint} cannot be read"):
+            if not self._s3.bucket_exists(name):
+                return None
+            lock, lifecycle = self._fetch_lock(name), self._s3.get_bucket_lifecycle(name)
+            policy = self._fetch_policy(name)
+            return BucketState(
+                is_versioned=self._s3.get_bucket_versioning(name).status == ENABLED,
+                is_lockable=lock is not None,
+                lock_days=lock.duration if lock and (lock.mode, lock.duration_unit) == (COMPLIANCE, DAYS) else None,
+                has_lifecycle=lifecycle is not None,
+                expiry_days=_get_expiry_days(lifecycle) if lifecycle else None,
+                has_policy=bool(policy),
+                is_public=bool(policy) and _list_grants(json.loads(policy)) == _list_grants(public_read_policy(name)),
+            )
+
+    def _fetch_lock(self, name: str) -> ObjectLockConfig | None:
+        try:
+            return self._s3.get_object_lock_config(name)
+        except S3Error as error:
+            if error.code in ("ObjectLockConfigurationNotFoundError", "NotImplemented"):
+                return None
+            raise
 
     def lacks_version_guard(self, name: str) -> bool:
         """Return whether this is a bucket on MinIO without Object Lock. Raise Transient if a request fails."""
         with translate_s3_errors(f"bucket {name}", "its Object Lock configuration cannot be read"):
-            try:
-                return self._is_minio() and not self._s3.get_object_lock_config(name)
-            except S3Error as error:
-                if error.code != "ObjectLockConfigurationNotFoundError":
-                    raise
-                return True
+            return self.is_minio() and self._fetch_lock(name) is None
 
-    def _is_minio(self) -> bool:
+    def is_minio(self) -> bool:
         """Return whether the endpoint has MinIO's health API. Its forks have it too, and proxies do not hide it."""
         return self._web.request("GET", f"{self._endpoint.rstrip('/')}/minio/health/live").status == 200
 
@@ -82,13 +104,33 @@ class Buckets:
             return
         self._s3.set_bucket_lifecycle(name, version_expiry_rule(days))
 
-    def _has_policy(self, name: str) -> bool:
+    def _fetch_policy(self, name: str) -> str:
         try:
-            return bool(self._s3.get_bucket_policy(name))
+            return self._s3.get_bucket_policy(name)
         except S3Error as error:
             if error.code == "NoSuchBucketPolicy":
-                return False
+                return ""
             raise
+
+
+def _get_expiry_days(lifecycle: LifecycleConfig) -> int | None:
+    """Return the days of `version_expiry_rule`; None if the configuration has other rules."""
+    if [(rule.rule_id, rule.status) for rule in lifecycle.rules] != [(RULE, ENABLED)]:
+        return None
+    expiration = lifecycle.rules[0].noncurrent_version_expiration
+    return expiration.noncurrent_days if expiration else None
+
+
+def _list_grants(policy: Mapping[str, Any]) -> list[dict[str, object]]:
+    """Return a policy's statements in one spelling. Services rewrite "*" as {"AWS": ["*"]}, and add an empty Sid."""
+
+    def unwrap(value: Any) -> Any:
+        if isinstance(value, list) and len(value) == 1:
+            return unwrap(value[0])
+        return unwrap(value["AWS"]) if isinstance(value, dict) and value.keys() == {"AWS"} else value
+
+    statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
+    return [{key: unwrap(value) for key, value in one.items() if key != "Sid"} for one in statements]
 
 
 def version_expiry_rule(days: int) -> LifecycleConfig:

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import urllib3
 from minio import Minio
-from minio.error import MinioException
+from minio.error import MinioException, S3Error
 
 from thems_jobs.core.schema.store import Store
 from thems_jobs.errors import SHAPE_ERRORS, Transient, Unreachable
@@ -21,18 +21,18 @@ CONCURRENCY = 32  # endpoints probed in parallel
 FAILURES = (MinioException, urllib3.exceptions.HTTPError, OSError, *SHAPE_ERRORS)  # minio parses responses unchecked
 
 
-def create_pool(store: Store, endpoint: str, at_once: int = 1) -> urllib3.PoolManager:
+def create_pool(store: Store, endpoint: str, at_once: int = 1, timeout_s: float | None = None) -> urllib3.PoolManager:
     """Return an HTTP client with `at_once` connections, which verifies the endpoint with the store's CA."""
     return urllib3.PoolManager(
-        timeout=TIMEOUT_S, retries=urllib3.Retry(total=2, backoff_factor=0.5),
+        timeout=timeout_s or TIMEOUT_S, retries=urllib3.Retry(total=2, backoff_factor=0.5),
         ssl_context=create_context(store.ca_file) if endpoint.startswith("https:") else None,
         maxsize=at_once,
     )  # fmt: skip
 
 
-def connect(store: Store, endpoint: str, at_once: int = 1) -> Minio:
+def connect(store: Store, endpoint: str, at_once: int = 1, timeout_s: float | None = None) -> Minio:
     """Return a client for one endpoint, with a connection pool of size `at_once`. No request is sent yet."""
-    url, web = urlsplit(endpoint), create_pool(store, endpoint, at_once)
+    url, web = urlsplit(endpoint), create_pool(store, endpoint, at_once, timeout_s)
     secret = Path(store.key_file).read_text().strip()
     return Minio(url.netloc, store.user, secret, secure=url.scheme == "https", region=store.region, http_client=web)
 
@@ -64,4 +64,12 @@ def translate_s3_errors(subject: str, doing: str) -> Iterator[None]:
     try:
         yield
     except FAILURES as error:
-        raise Transient(subject, f"{doing}: {' '.join(str(error).split())[:300]}.") from error
+        raise Transient(subject, f"{doing}: {describe_failure(error)}.") from error
+
+
+def describe_failure(error: BaseException) -> str:
+    """Return one of FAILURES as a short phrase, without request IDs and the accounts of retries."""
+    if isinstance(error, urllib3.exceptions.MaxRetryError) and error.reason:
+        error = error.reason
+    text = f"{error.message} ({error.code})" if isinstance(error, S3Error) else str(error)
+    return " ".join(text.split())[:300].rstrip(".")

@@ -18,7 +18,7 @@ from minio.retention import Retention
 from minio.versioningconfig import VersioningConfig
 
 from thems_jobs.clients.s3.buckets import public_read_policy, version_expiry_rule
-from thems_jobs.clients.s3.connection import FAILURES, connect
+from thems_jobs.clients.s3.connection import FAILURES, connect, describe_failure
 from thems_jobs.core.schema.store import Store
 from thems_jobs.tls import create_context
 
@@ -37,6 +37,7 @@ class TestLocation:
     url: str
     bucket: str
     prefix: str = ""
+    is_public: bool = False  # anonymous reads are intended
 
     def put(self, name: str, text: bytes = TEXT) -> str | None:
         """Write an object and return its version ID."""
@@ -90,6 +91,8 @@ def _one_writer_wins(location: TestLocation) -> str:
 def _denies_anonymous(location: TestLocation) -> str:
     location.put("private")
     paths = {"GET": f"{location.prefix}private", "PUT": f"{location.prefix}mine", "DELETE": f"{location.prefix}private"}
+    if location.is_public:
+        del paths["GET"]
     open_to = [
         method for method, path in paths.items() if location.fetch_anonymous_status(method, path) not in (401, 403)
     ]
@@ -177,7 +180,8 @@ def run_checks(store: Store, endpoint: str, bucket: str = "") -> dict[Conformanc
     """
     s3, tls = connect(store, endpoint), create_context(store.ca_file)
     if bucket:
-        location = TestLocation(s3, tls, endpoint, bucket, f"thems-doctor/{secrets.token_hex(4)}/")
+        is_public = bucket in store.buckets and store.buckets[bucket].public
+        location = TestLocation(s3, tls, endpoint, bucket, f"thems-doctor/{secrets.token_hex(4)}/", is_public)
         try:
             return {check: _run_check(check, location) for check in QUICK_CHECKS}
         finally:
@@ -196,7 +200,7 @@ def _run_check(check: ConformanceCheck, location: TestLocation) -> str:
     try:
         return check.run(location)
     except FAILURES as error:
-        return " ".join(str(error).split())[:200]
+        return describe_failure(error)
 
 
 @contextmanager

@@ -5,10 +5,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
+from io import BytesIO
 from typing import BinaryIO, cast
 
+from minio.commonconfig import ENABLED
 from minio.error import S3Error
+from minio.versioningconfig import VersioningConfig
 
+from thems_jobs.clients.s3.buckets import Buckets
 from thems_jobs.clients.s3.connection import connect, find_reachable_endpoint, translate_s3_errors
 from thems_jobs.core.replication import METADATA_PREFIX, ObjectEntry
 from thems_jobs.core.schema.store import Store
@@ -21,6 +25,8 @@ COPIED_HEADERS = ("cache-control", "content-disposition", "content-encoding", "c
 MISSING = ("NoSuchKey", "NoSuchObject", "NoSuchBucket", "MethodNotAllowed")
 DENIED = "AccessDenied"
 PROBE_KEY = f"{METADATA_PREFIX}nothing"  # never exists
+LOCK_PROBE_KEY = f"{METADATA_PREFIX}lock-probe"
+LEGAL_HOLD_HEADER = "x-amz-object-lock-legal-hold"
 
 
 @dataclass(frozen=True)
@@ -39,7 +45,7 @@ class ReplicationEndpoint:
 
     def __init__(self, store: Store, endpoints: Sequence[str]) -> None:
         self.endpoint = find_reachable_endpoint(endpoints)
-        self._s3 = connect(store, self.endpoint, CONCURRENCY)
+        self._s3, self._buckets = connect(store, self.endpoint, CONCURRENCY), Buckets(store, self.endpoint)
 
     def list_objects(self, bucket: str, prefixes: Iterable[str] = ("",)) -> dict[str, ObjectEntry] | None:
         """Return all objects under these prefixes, by key; None if the bucket does not exist."""
@@ -120,20 +126,44 @@ class ReplicationEndpoint:
     def find_protection_gap(self, bucket: str) -> str:
         """Return how an attacker with the access key could destroy a bucket's data, or "" if that is impossible.
 
-        The permission to delete versions is probed with a key that does not exist.
+        The permission to delete versions is probed with a key that does not exist. Settings are written unchanged.
         """
         with self._translate_errors(bucket, "its deletion protection cannot be checked"):
             some = next((found for found in self._s3.list_objects(bucket, recursive=True) if found.object_name), None)
             known = some and self._s3.stat_object(bucket, str(some.object_name)).version_id
             if some and known in (None, "null"):
                 return f"bucket {bucket} is not versioned on the replica: enable versioning"
-            try:
-                self._s3.remove_object(bucket, PROBE_KEY, "null")
-            except S3Error as error:
-                if error.code == DENIED:
-                    return ""
+            if ways := " and ".join(self._list_ways_to_destroy(bucket, is_versioned=bool(some))):
+                return f"the key can {ways} in bucket {bucket} on the replica: revoke that permission"
+            if self._buckets.is_minio() and not self._has_object_lock(bucket):
+                return f"bucket {bucket} on the replica needs Object Lock enabled, because it is MinIO: recreate it"
+        return ""
+
+    def _list_ways_to_destroy(self, bucket: str, is_versioned: bool) -> list[str]:
+        s3, found = self._s3, list[str]()
+        with _unless_denied():
+            s3.remove_object(bucket, PROBE_KEY, "null")
+            found.append("delete object versions")
+        with _unless_denied():
+            if is_versioned:
+                s3.set_bucket_versioning(bucket, VersioningConfig(ENABLED))
+                found.append("suspend versioning")
+        with _unless_denied():
+            if rules := s3.get_bucket_lifecycle(bucket):
+                s3.set_bucket_lifecycle(bucket, rules)
+                found.append("change the lifecycle rules")
+        return found
+
+    def _has_object_lock(self, bucket: str) -> bool:
+        """The key may not read that setting. But MinIO rejects a write with a lock header as invalid without it."""
+        try:
+            with _unless_denied():
+                self._s3.put_object(bucket, LOCK_PROBE_KEY, BytesIO(), 0, metadata={LEGAL_HOLD_HEADER: "OFF"})
+        except S3Error as error:
+            if error.code != "InvalidRequest":
                 raise
-        return f"the key can delete object versions in bucket {bucket} on the replica: revoke that permission"
+            return False
+        return True
 
     def read_internal(self, bucket: str, name: str) -> bytes | None:
         """Return a small replication metadata object, or None if it does not exist."""
@@ -152,3 +182,13 @@ class ReplicationEndpoint:
 
     def _translate_errors(self, bucket: str, message: str) -> AbstractContextManager[None]:
         return translate_s3_errors(f"bucket {bucket} at {self.endpoint}", message)
+
+
+@contextmanager
+def _unless_denied() -> Iterator[None]:
+    """Skip the rest of the block if the key lacks the permission for a request, or the service the feature."""
+    try:
+        yield
+    except S3Error as error:
+        if error.code not in (DENIED, "NotImplemented"):
+            raise

@@ -20,6 +20,7 @@ from thems_jobs.core.machines.identity import choose_vmids, find_tier, get_addre
 from thems_jobs.core.machines.idle import exclude_idle_vms
 from thems_jobs.core.machines.lifecycle import DRAIN_QUIET_S, cannot_start
 from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
+from thems_jobs.core.planners.external_buckets import predict_bucket
 from thems_jobs.core.record import Intent
 from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.schema.platform import Platform
@@ -39,6 +40,8 @@ def predict_step(platform: Platform, facts: Facts, plan: Plan, step: Step) -> Fa
         return replace(facts, record=replace(facts.known_record, intents=kept), machines=there)
     if step.action in (Action.TEST_RELEASE, Action.PUBLISH, Action.WATCH_ERRORS):
         return deploy.predict_release_state(facts, step)
+    if step.action is Action.CONFIGURE_BUCKET:
+        return predict_bucket(facts, step)
     if step.action in (Action.PROMOTE, Action.REJECT):
         return _predict_promotion(facts, step)
     if step.action is Action.REVERT_TEMPLATE:

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -52,7 +52,6 @@ def build_variables(platform: Platform, name: str) -> dict[str, Any]:
         **_page_cache(platform, tier),
         **_media_cache(platform, tier),
         **_uploads(platform),
-        **_external_buckets(platform),
         **_watchdog(platform),
         **vrrp.build_variables(tier, balancing.vip, balancing.router_id),
     }
@@ -129,14 +128,6 @@ def _store_servers(platform: Platform) -> dict[str, Any]:
         "balancer_store_tls_name": name if is_tls else "",
         "balancer_store_ca": "".join(f"{certificate}\n" for certificate in CERTIFICATE.findall(pem)),
     }
-
-
-def _external_buckets(platform: Platform) -> dict[str, Any]:
-    """Return the buckets at an external endpoint. No task uses them, but a change gives `provision` a plan to apply."""
-    store = platform.store
-    if store is None or store.cluster:
-        return {}
-    return {"balancer_external_buckets": {name: asdict(bucket) for name, bucket in store.buckets.items()}}
 
 
 def _uploads(platform: Platform) -> dict[str, Any]:
