@@ -73,3 +73,9 @@ def test_commands_and_options_exist(page: str, text: str) -> None:
         rest = list(itertools.takewhile(lambda word: word.startswith("--"), rest))
     used = {word.split("=")[0] for word in rest if word.startswith("--")}
     assert used <= known, f"{page} says {text!r}: unknown {sorted(used - known)}"
+
+
+def test_no_code_fence_is_indented() -> None:
+    """The site renders one as inline code. In a list, indent the block by eight spaces instead."""
+    pages = (ROOT / "docs").rglob("*.md")
+    assert [page.name for page in pages if re.search(r"^ +```", page.read_text(), re.MULTILINE)] == []
