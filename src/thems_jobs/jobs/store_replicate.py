@@ -142,7 +142,8 @@ def _replicate_bucket(
         other = [name for name in other if at_source[name].written_at > at_target[name].written_at]
     missing = {name: at_source[name].size for name in (*seen.missing, *other)}
     extra, held_back = {} if options.from_replica else dict.fromkeys(seen.extra, 0), 0
-    if len(extra) > options.max_delete and replication.exceeds_delete_limit(len(extra), len(at_target)):
+    replicated = sum(not name.startswith(replication.METADATA_PREFIX) for name in at_target)
+    if len(extra) > options.max_delete and replication.exceeds_delete_limit(len(extra), replicated):
         extra, held_back = {}, len(extra)
     in_sync = len(at_source) - len(missing)
     if options.dry_run:

@@ -165,6 +165,7 @@ def test_failover_and_failback_lose_no_upload_at_either_site(places: Places, tmp
 
 def test_a_lost_store_deletes_nothing_in_its_replica_and_is_restored_from_it(places: Places) -> None:
     places.run(exit_code=seed_objects(places))
+    put(places.away, "backups", "thems-copy/own")  # our own objects must not hide that all others would be deleted
     before = {name: content(places.away, "uploads", name) for name in names(places.away, "uploads")}
     for bucket in BUCKETS:
         for name in names(places.home, bucket):
@@ -227,7 +228,7 @@ def test_a_key_that_could_destroy_the_replica_is_reported(places: Places) -> Non
     other = places.platform.with_name("unguarded.yaml")
     other.write_text(yaml.safe_dump(document))
     told = Places(places.home, places.away, other).run("--json", exit_code=5)
-    assert "can delete object versions in bucket uploads" in json.dumps(json.loads(told)["warnings"])
+    assert "can delete object versions and suspend versioning" in json.dumps(json.loads(told)["warnings"])
 
 
 def test_an_unreachable_replica_is_a_refusal(places: Places) -> None:

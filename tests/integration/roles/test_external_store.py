@@ -44,7 +44,6 @@ from thems_jobs.core.roles.store import get_replica
 from thems_jobs.core.s3_policies import build_user_policy
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import BucketConfig, Store
-from thems_jobs.ops.checks import Check
 from thems_jobs.ops.external_buckets import configure_bucket, observe_buckets
 from thems_jobs.ops.roles import balancer, web
 from thems_jobs.ops.store_checks import check_balancers_reach_store, check_shop_key, check_store
@@ -229,22 +228,26 @@ def test_haproxy_verifies_the_endpoint(external: External, tmp_path: Path, chang
         eventually(lambda: fetch(lab, "logo.jpg").status_code == status, f"the status is not {status}", 20)
         log = tmp_path / "haproxy.log"
         eventually(lambda: status == 200 or "Layer6 invalid response" in log.read_text(), "TLS is not the reason", 30)
-        (check,) = check_balancer(external, lab)
-        assert (check.ok, "Layer6" in check.measured) == (status == 200, status != 200), check
+        await_check(external, lab, "reaches" if status == 200 else "Layer6 invalid response", ok=status == 200)
 
 
-def check_balancer(external: External, lab: BalancerLab) -> list[Check]:
+def await_check(external: External, lab: BalancerLab, text: str, ok: bool) -> None:
+    """Wait until `doctor` says this about the load balancer."""
     platform = external.load()
     tier = platform.tiers["balancer"]
     tiers = {**platform.tiers, "balancer": replace(tier, health=replace(tier.health, port=lab.health_port))}
-    return check_balancers_reach_store(replace(platform, tiers=tiers), {"shop-balancer-1": "127.0.0.1"})
+
+    def is_said() -> bool:
+        (check,) = check_balancers_reach_store(replace(platform, tiers=tiers), {"shop-balancer-1": "127.0.0.1"})
+        return check.ok == ok and text in check.measured
+
+    eventually(is_said, f"doctor does not say {text!r}", 30)
 
 
 def test_doctor_reports_a_name_that_only_the_control_node_resolves(external: External, tmp_path: Path) -> None:
     variables = build_store_variables(external.load(endpoint="https://s3.invalid"), tmp_path)
     with run_balancer(tmp_path, variables, []) as lab:
-        (check,) = check_balancer(external, lab)
-    assert (check.ok, check.measured.rpartition(": ")[2]) == (False, "the name does not resolve")
+        await_check(external, lab, "the name does not resolve", ok=False)
 
 
 @pytest.mark.parametrize("names", [["uploads", "shop-files"], ["uploads"]], ids=["first", "alone"])
@@ -415,3 +418,4 @@ def test_replication_reports_what_doctor_would(
     replica = replace(external.store, user=user, key_file=str(external.folder / f"{user}-key"))
     found = ReplicationEndpoint(replica, [replica.endpoint]).find_protection_gap(user)
     assert gap in found if gap else found == ""
+    assert [one.object_name for one in external.jobs.list_objects(user, recursive=True)] == ["hat.jpg"]

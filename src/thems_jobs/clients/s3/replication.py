@@ -25,8 +25,6 @@ COPIED_HEADERS = ("cache-control", "content-disposition", "content-encoding", "c
 MISSING = ("NoSuchKey", "NoSuchObject", "NoSuchBucket", "MethodNotAllowed")
 DENIED = "AccessDenied"
 PROBE_KEY = f"{METADATA_PREFIX}nothing"  # never exists
-LOCK_PROBE_KEY = f"{METADATA_PREFIX}lock-probe"
-LEGAL_HOLD_HEADER = "x-amz-object-lock-legal-hold"
 
 
 @dataclass(frozen=True)
@@ -155,14 +153,11 @@ class ReplicationEndpoint:
         return found
 
     def _has_object_lock(self, bucket: str) -> bool:
-        """The key may not read that setting. But MinIO rejects a write with a lock header as invalid without it."""
+        """The key may not read that setting. MinIO rejects a lock mode without a date, and its reason shows it."""
         try:
-            with _unless_denied():
-                self._s3.put_object(bucket, LOCK_PROBE_KEY, BytesIO(), 0, metadata={LEGAL_HOLD_HEADER: "OFF"})
+            self._s3.put_object(bucket, PROBE_KEY, BytesIO(), 0, metadata={"x-amz-object-lock-mode": "GOVERNANCE"})
         except S3Error as error:
-            if error.code != "InvalidRequest":
-                raise
-            return False
+            return "missing ObjectLockConfiguration" not in (error.message or "")
         return True
 
     def read_internal(self, bucket: str, name: str) -> bytes | None:
