@@ -1,5 +1,6 @@
 """The control node's cache of upstream binaries. A missing one is downloaded or built, verified, and then added."""
 
+import errno
 import fcntl
 import hashlib
 import json
@@ -236,10 +237,12 @@ def _check_version(binary: Binary, path: Path) -> None:
     """Run the binary, which therefore must match the control node's architecture as well as the VMs'."""
     try:
         done = subprocess.run(
-            [path, binary.version_argument], capture_output=True, text=True, timeout=TIMEOUT_S, check=True
+            [path, binary.version_argument], capture_output=True, errors="replace", timeout=TIMEOUT_S, check=True
         )
     except (OSError, subprocess.SubprocessError) as error:
-        raise BinaryUnavailable(binary, f"it does not run on the control node: {error}") from error
+        is_no_program = isinstance(error, OSError) and error.errno == errno.ENOEXEC
+        reason = "expected a program for its architecture, alone or in a tar archive." if is_no_program else error
+        raise BinaryUnavailable(binary, f"it does not run on the control node: {reason}") from error
     if binary.marker not in done.stdout:
         version = done.stdout.strip().partition("\n")[0]
         raise BinaryUnavailable(binary, f"it says {version!r}, expected {binary.marker}: {binary.marker_meaning}.")

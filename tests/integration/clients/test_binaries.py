@@ -144,10 +144,11 @@ def test_a_release_with_another_checksum_is_never_run(cache: Binaries, upstream:
     [
         (SMALL_DISK, "30GB .* expected 8000GB: a large_disk build"),
         (pack("README", LARGE_DISK), "contains no file named weed"),
-        (b"<html>Sign in</html>", "does not run on the control node"),
+        (b"<html>Sign in</html>", "does not run on the control node: .* alone or in a tar archive"),
+        (b"#!/bin/sh\nprintf '\\377'\n", "expected 8000GB"),
         (b"", "the download failed: 404"),
     ],
-    ids=["4-byte offsets", "another archive", "no program", "not found"],
+    ids=["4-byte offsets", "another archive", "no program", "no text", "not found"],
 )
 def test_an_unusable_release_is_refused(cache: Binaries, upstream: Upstream, content: bytes, reason: str) -> None:
     expect_refusal(cache, upstream.publish(content), reason)
