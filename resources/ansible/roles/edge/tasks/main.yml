@@ -1,12 +1,3 @@
-# Edges are not cloned from a template. Ansible would install python3-apt itself, but find it only in the next run.
-- name: Install python3-apt
-  ansible.builtin.shell: |
-    export DEBIAN_FRONTEND=noninteractive
-    apt-get -q update
-    apt-get -q -y -o DPkg::Lock::Timeout=300 --no-install-recommends install python3-apt
-  args:
-    creates: /usr/lib/python3/dist-packages/apt/__init__.py
-
 - name: Install nginx
   ansible.builtin.include_role:
     name: base
