@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from threading import Event
 from typing import Any
 
@@ -23,6 +24,7 @@ import trustme
 
 from tests.support.loopback_galera import LAG_TRIGGER, LoopbackGalera, Node, loopback_galera
 from tests.support.loopback_shop import ADMINISTRATOR, WOOCOMMERCE, LoopbackShop, loopback_shop
+from tests.support.mysql_wire import Answer, Refusal, open_wires
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.timeout(900)]
@@ -323,6 +325,28 @@ def test_a_connection_to_the_writer_is_retried_during_a_failover(site: Site) -> 
         with proxy.accept()[0] as client:
             subprocess.run(["socat", "-", f"TCP:{writer}"], stdin=client.fileno(), stdout=client.fileno(), check=False)
         assert result.result() == WRITER
+
+
+def test_a_request_ends_at_once_if_proxysql_has_no_writer(site: Site, tmp_path: Path) -> None:
+    """ProxySQL 2.7.2 accepts the login, then fails each statement after ten seconds. WordPress would try them all."""
+    statements, settings = list[str](), site.cluster.build_settings()
+
+    def refuse(statement: str) -> Answer:
+        statements.append(statement)
+        raise Refusal(9001, "Max connect timeout reached while reaching hostgroup 10 after 10000ms")
+
+    with open_wires(tmp_path) as wires:
+        proxy = wires.serve_openly(refuse, {settings["user"]: settings["password"]})
+        site.configure(address=proxy.address, readers="", ca_file="")
+        assert site.request(f"return {NODE};").status_code == 500
+    assert len(statements) == 1, statements
+
+
+def test_a_request_does_not_go_on_after_proxysql_has_lost_its_writer(site: Site) -> None:
+    code = (
+        """$wpdb->query("SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 9001"); $wpdb->insert('notes', ['text' => 'a']);"""
+    )
+    assert (site.request(code).status_code, site.count_notes()) == (500, 0)
 
 
 # TLS

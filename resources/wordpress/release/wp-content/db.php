@@ -57,6 +57,12 @@ function pass_barrier(mysqli $node, int $timeout_s = THEMS_BARRIER_TIMEOUT_S): b
         && ($in_one || @$node->query('SET SESSION wsrep_sync_wait = 0'));
 }
 
+/** Return whether ProxySQL found no writer for the last statement. It accepts logins even then. */
+function lacks_writer(?mysqli $node): bool
+{
+    return in_array($node?->errno, [9001, 9002], true);  // its "Max connect timeout" and "Max connect failure"
+}
+
 final class Splitter extends \wpdb
 {
     private const MAX_BARRIERS = 32;  // each waits for replication, so a request with more stays on the writer
@@ -123,6 +129,9 @@ final class Splitter extends \wpdb
             parent::check_connection(false) || $this->fail('cannot reconnect to the writer');
         }
         $result = parent::query($query);
+        if ($result === false && lacks_writer($this->writer)) {
+            $this->fail("$this->dbhost has no writer: {$this->writer->error}");
+        }
         [$this->writer_used_at, $this->has_written] = [microtime(true), true];
         $this->has_state = $this->has_state || preg_match('~^(SET|USE|LOCK|XA)\b|GET_LOCK|TEMPORARY|:=~', $this->running);
         if (preg_match('~^(START\s+TRANSACTION|BEGIN|COMMIT|ROLLBACK)\b(?!.*\b(TO|ATOMIC|CHAIN)\b)~s', $this->running, $found)) {
@@ -192,10 +201,13 @@ final class Splitter extends \wpdb
         }
         // 1205 is Galera's own timeout, 0 is ours. After any other error, the query itself will tell more.
         $until = time() + self::WRITER_LAG_S;
-        while (!pass_barrier($node, self::WRITER_LAG_S) && in_array($node->errno, [0, 1205], true)) {
+        while (!lacks_writer($node) && !pass_barrier($node, self::WRITER_LAG_S) && in_array($node->errno, [0, 1205], true)) {
             if (time() >= $until) {
                 return "the writer at $this->dbhost has not caught up within " . self::WRITER_LAG_S . ' s';
             }
+        }
+        if (lacks_writer($node)) {
+            return "$this->dbhost has no writer: $node->error";
         }
         [$this->writer, $this->writer_used_at] = [$node, microtime(true)];
         $this->in_transaction = $this->has_state = false;

@@ -17,6 +17,7 @@ function database(string $file): ?string
     isset($site['database']['ca_file']) && $connection->ssl_set(null, null, $site['database']['ca_file'], null, null);
     try {
         @$connection->real_connect($host, $user, $password, $name, (int) $port);
+        @$connection->query('SELECT 1');  // ProxySQL accepts logins even without a writer
         return 'answers';
     } catch (mysqli_sql_exception $error) {
         return $error->getMessage();
