@@ -406,7 +406,7 @@ def _seal(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
 
 def _expect_done(clients: Clients, step: Step, errors: Mapping[str, str]) -> None:
     for error in errors.values():
-        raise StepFailed(step.target, f"{error}.", clients.ansible.log_hint, f"{step.action}-failed")
+        raise StepFailed(step.target, f"{error.rstrip('.')}.", clients.ansible.log_hint, f"{step.action}-failed")
 
 
 def _stamp(clients: Clients, machine: Machine, stage: TemplateStage, **changes: Any) -> ImageStamp:
