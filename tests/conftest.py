@@ -15,12 +15,15 @@ from thems_jobs import cli, resources
 
 for name in [name for name in os.environ if name.startswith("THEMS_")]:
     if name not in (
+        "THEMS_BENCH",
         "THEMS_LAB_CACHE",
         "THEMS_SEEDS",
         "THEMS_SEED",
         "THEMS_EXAMPLES",
         "THEMS_SWEEP",
         "THEMS_TEST_LAB",
+        "THEMS_TEST_PERCONA",
+        "THEMS_TEST_PROXYSQL",
         "THEMS_JENKINS_USER",
         "THEMS_JENKINS_TOKEN_FILE",
         "THEMS_JENKINS_CA_FILE",

@@ -2,6 +2,7 @@
 
 import os
 import pwd
+import re
 import shutil
 import subprocess
 import sys
@@ -154,6 +155,15 @@ def test_an_output_option_does_not_open_its_parent_directory(project: Path, may_
 def test_make_retries_nothing() -> None:
     recipes = (CHECKOUT / "Makefile").read_text()
     assert not [option for option in ("--last-failed", "--lf", "--reruns") if option in recipes]
+
+
+def test_the_variables_that_make_sets_reach_the_tests() -> None:
+    """conftest.py removes all other THEMS_ variables."""
+    names = set(re.findall(r"THEMS_\w+", (CHECKOUT / "Makefile").read_text()))
+    command = [sys.executable, "-c", "import os, tests.conftest; print(*os.environ)"]
+    environment = os.environ | dict.fromkeys(names, "1")
+    done = subprocess.run(command, env=environment, cwd=CHECKOUT, capture_output=True, text=True, check=True)
+    assert not names - set(done.stdout.split())
 
 
 def test_no_glob_looks_into_the_directory_of_a_process() -> None:
