@@ -122,6 +122,12 @@ test-percona: venv-dev ## the database's lab tests on Percona XtraDB Cluster 8.4
 	@why=$$(sh resources/bootstrap/machines.sh) || { echo "NOT RUN: the lab tests with Percona XtraDB Cluster. $$why"; exit 0; }; \
 	.venv/bin/python -m tests.lab.percona; case $$? in 0) $(PYTEST) -q $(PERCONA_TESTS);; 3) ;; *) exit 1;; esac
 
+PROXYSQL_TESTS := $(addprefix tests/lab/database/test_,proxysql.py database_replace.py database_partition.py database_recover.py database_event.py)
+test-proxysql: venv-dev ## the database's lab tests behind a real ProxySQL: THEMS_TEST_PROXYSQL=FILE.deb (root)
+	@if [ ! -f "$$THEMS_TEST_PROXYSQL" ]; then echo "NOT RUN: the lab tests with ProxySQL. Set THEMS_TEST_PROXYSQL to its .deb file for Debian 13."; \
+	elif why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q $(PROXYSQL_TESTS); \
+	else echo "NOT RUN: the lab tests with ProxySQL. $$why"; fi
+
 test-kill: venv-dev ## kill a run at every step boundary in the lab, and resume it (root, long)
 	$(PYTEST) -m every_step tests/lab/test_kill.py tests/lab/database/test_database_kill.py
 
@@ -165,4 +171,4 @@ clean: ## take the lab down and remove all build output
 	-.venv/bin/thems-jobs lab down --purge
 	rm -rf .venv .cache .reports dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-.PHONY: help demo test check docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-nightly test-year year-of-events year-of-secrets test-kill test-percona test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package clean
+.PHONY: help demo test check docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-nightly test-year year-of-events year-of-secrets test-kill test-percona test-proxysql test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package clean

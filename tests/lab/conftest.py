@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab import percona
+from tests.lab import percona, proxysql
 from tests.lab.real_lab import Lab, NewMachine, a_lab, connect
 from tests.lab.shop import Shop
 from thems_jobs.lab.layout import LabLayout
@@ -61,6 +61,9 @@ def provisioned(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPat
     lab: Lab = request.getfixturevalue("lab")
     if percona.IS_SELECTED:
         percona.select_percona(lab.layout.platform)
+    if proxysql.PACKAGE:
+        proxysql.publish_proxysql(lab.layout)
+        proxysql.select_proxysql(lab.layout)
     shop = Shop(lab.layout, lab.client, folder)
     with_database = any("database_shop" in item.fixturenames for item in request.session.items)
     tiers = ("balancer", "web", "proxy", "db") if with_database else ("balancer", "web")

@@ -40,6 +40,13 @@ def connect(layout: LabLayout, address: str = ADDRESS, user: str = "shop") -> "p
         )  # fmt: skip
 
 
+def find_writer(layout: LabLayout) -> str:
+    """Return the name of the member that a new session through the VIP reaches."""
+    with connect(layout) as connection, connection.cursor() as cursor:
+        cursor.execute("SELECT @@wsrep_node_name")
+        return str(cursor.fetchall()[0][0])
+
+
 @contextmanager
 def writing(layout: LabLayout, sessions: int = 4) -> Iterator["Orders"]:
     """Write orders through the VIP in parallel sessions until the block ends."""

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.orders import writing
+from tests.lab.orders import find_writer, writing
 from tests.lab.turns import in_turn
 from tests.support.sampling import sample
 from tests.support.waiting import eventually
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 @in_turn("a member is cut off")
 @pytest.mark.parametrize("who", sample(["writer", "reader"], 1))
 def test_a_partitioned_member_loses_no_order_closes_the_gates_and_rejoins(shop: DatabaseShop, who: str) -> None:
-    writer = shop.table(shop.tier("proxy")[0])["writer"]
+    writer = find_writer(shop.layout)
     cut = next(vm for vm in shop.tier("db") if (vm.name == writer) is (who == "writer"))
 
     def well() -> bool:
