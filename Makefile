@@ -122,7 +122,7 @@ test-percona: venv-dev ## the database's lab tests on Percona XtraDB Cluster 8.4
 	@why=$$(sh resources/bootstrap/machines.sh) || { echo "NOT RUN: the lab tests with Percona XtraDB Cluster. $$why"; exit 0; }; \
 	.venv/bin/python -m tests.lab.percona; case $$? in 0) $(PYTEST) -q $(PERCONA_TESTS);; 3) ;; *) exit 1;; esac
 
-PROXYSQL_TESTS := $(addprefix tests/lab/database/test_,proxysql.py database_replace.py database_partition.py database_recover.py database_event.py)
+PROXYSQL_TESTS := $(addprefix tests/lab/database/test_,database_event.py database_partition.py database_recover.py database_replace.py proxysql.py)
 test-proxysql: venv-dev ## the database's lab tests behind a real ProxySQL: THEMS_TEST_PROXYSQL=FILE.deb (root)
 	@if [ ! -f "$$THEMS_TEST_PROXYSQL" ]; then echo "NOT RUN: the lab tests with ProxySQL. Set THEMS_TEST_PROXYSQL to its .deb file for Debian 13."; \
 	elif why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q $(PROXYSQL_TESTS); \
