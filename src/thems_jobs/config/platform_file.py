@@ -118,6 +118,7 @@ def check_files(platform: Platform) -> None:
         problems = (
             _check_proxysql_passwords(platform)
             + _check_uploads_key(platform)
+            + _check_store_ca(platform)
             + _check_certificate(platform)
             + _check_log_binaries(platform)
             + _check_geoip_file(platform)
@@ -134,6 +135,15 @@ def _check_uploads_key(platform: Platform) -> list[str]:
     keys = {read_text(Path(path), "S3 secret key", SECRET_LIMIT).strip() for path in (store.key_file, uploads.key_file)}
     same = f"{uploads.key_file}: this is the jobs' S3 secret key, which web servers must not get. Create another key."
     return [same] if len(keys) == 1 else []
+
+
+def _check_store_ca(platform: Platform) -> list[str]:
+    """Return a sentence if the load balancers would get no certificate from `store.ca_file`."""
+    store = platform.store
+    if store is None or not store.ca_file or not any(bucket.path for bucket in store.buckets.values()):
+        return []
+    wrong = f"{store.ca_file}: store.ca_file must contain the PEM certificate of the S3 endpoint's CA."
+    return [] if "ca_file" in read_ca_expiries(store) else [wrong]
 
 
 def _check_certificate(platform: Platform) -> list[str]:

@@ -61,14 +61,15 @@ def test_the_own_cluster_takes_no_key_file(tmp_path):
         load(tmp_path, document)
 
 
-def test_a_copy_of_the_jobs_key_is_refused(tmp_path):
-    platform = load(tmp_path, with_external_store(ENDPOINT))
+def test_a_copy_of_the_jobs_key_and_a_ca_file_without_a_certificate_are_refused(tmp_path):
+    platform = load(tmp_path, with_external_store(ENDPOINT, ca_file="ca.pem"))
     for line in (tmp_path / "platform.yaml").read_text().splitlines():
         if "_file: " in line:
             (tmp_path / line.split()[-1].rpartition("/")[2]).write_text("the same secret")
     with pytest.raises(UsageError) as caught:
         check_files(platform)
     assert any("web servers must not get" in problem for problem in caught.value.problems)
+    assert any("store.ca_file must contain" in problem for problem in caught.value.problems)
 
 
 def test_no_vm_is_configured_with_the_jobs_key(tmp_path):
