@@ -40,6 +40,7 @@ nav:
       - how-to/edge-caches.md
       - how-to/backup-and-restore.md
       - how-to/object-store.md
+      - how-to/minio.md
       - how-to/recover-galera.md
       - how-to/disaster-recovery.md
       - how-to/os-upgrades.md

@@ -75,7 +75,7 @@ database:
 #     shop-files: {}
 #     backups: {object_lock_days: 14}
 #   # For an external S3 service, set `endpoint` and `user` instead of `cluster`, and `shop.uploads.key_file`.
-#   cluster:
+#   cluster: # SeaweedFS; for MinIO, see docs/how-to/minio.md
 #     tier: store
 #     ca_file: /etc/thems-jobs/store-ca.pem
 #     ca_key_file: /etc/thems-jobs/store-ca.key

@@ -1,5 +1,6 @@
 # The lab's platform file. `thems-jobs lab up` copies it to the lab's directory, which holds the files named here.
-# `lab page-cache`, `lab https` and `lab store` uncomment the lines that start with #pages, #https and #store.
+# `lab page-cache`, `lab https` and `lab store` uncomment the lines that start with #pages, #https, #store and
+# the store's flavour.
 # For a real cluster, start from example.yaml.
 name: shop
 
@@ -70,7 +71,8 @@ shop:
 #store     ca_file: store-ca.pem
 #store     ca_key_file: store-ca.key
 #store     users: {shop: [uploads, shop-files]}
-#store     metadata_backup_folder: store-names
+#seaweedfs     metadata_backup_folder: store-names
+#minio     flavour: minio
 
 timeouts:
   api_s: 15
@@ -142,12 +144,16 @@ tiers:
   #store store:
   #store   role: store
   #store   template: {name: shop-store, vmid: 9014, storage: shared, image: *image}
-  #store   minimum: 3
-  #store   baseline: 3
+  #seaweedfs   minimum: 3
+  #seaweedfs   baseline: 3
+  #minio   minimum: 4
+  #minio   baseline: 4
   #store   maximum: 4
   #store   cores: 1
   #store   memory_mib: 1024
   #store   disk_gib: 4
   #store   vmids: 1400-1419
-  #store   network: {bridge: vmbr0, addresses: 10.77.5.11-10.77.5.16, prefix: 16, gateway: 10.77.0.1}
-  #store   health: {port: 8333, path: /healthz}
+  #seaweedfs   network: {bridge: vmbr0, addresses: 10.77.5.11-10.77.5.16, prefix: 16, gateway: 10.77.0.1}
+  #seaweedfs   health: {port: 8333, path: /healthz}
+  #minio   network: {bridge: vmbr0, addresses: 10.77.5.11-10.77.5.14, prefix: 16, gateway: 10.77.0.1}
+  #minio   health: {port: 8404, path: /healthz}

@@ -1,5 +1,6 @@
 """A lab platform with object storage: its platform file, and clients that use it continuously."""
 
+import hashlib
 import io
 import itertools
 import json
@@ -21,9 +22,11 @@ from minio import Minio
 from minio.error import MinioException, S3Error
 
 from tests.lab.shop import Shop, Vm
+from tests.support.s3_server import install_minio
 from tests.support.waiting import eventually
 from thems_jobs.lab.errors import LabError
 from thems_jobs.run.host import enter_network
+from thems_jobs.tls import create_context
 
 PAUSE_S = 0.2  # between a client's requests, because clients share the cores with the VMs
 KEY = "store-key"  # the file with the jobs' S3 secret
@@ -67,6 +70,20 @@ def platform_with_store(shop: Shop) -> Path:
     return path
 
 
+def platform_with_minio(shop: Shop) -> Path:
+    """Write a copy of the lab's platform file with conda-forge's MinIO as object storage; return its path."""
+    binary, path = install_minio(), platform_with_store(shop)
+    document = yaml.safe_load(path.read_text())
+    tier, cluster = document["tiers"]["store"], document["store"]["cluster"]
+    tier |= {"minimum": 4, "baseline": 4, "health": {"port": 8404, "path": "/healthz"}}
+    tier["network"]["addresses"] = "10.77.5.11-10.77.5.14"
+    cluster |= {"flavour": "minio", "metadata_backup_folder": ""}
+    document["store"]["buckets"]["uploads"]["path"] = "/wp-content/uploads/"
+    document["binaries"] = {"minio": {"file": str(binary), "sha256": hashlib.sha256(binary.read_bytes()).hexdigest()}}
+    path.write_text(yaml.safe_dump(document))
+    return path
+
+
 def new_authority(shop: Shop) -> tuple[Path, Path]:
     """Create a CA for object storage as documented; return its certificate and key."""
     authority, key = shop.folder / "store-ca.pem", shop.folder / "store-ca.key"
@@ -96,12 +113,15 @@ def store_told(shop: Shop, vm: Vm) -> dict[str, Any]:
 
 
 def store_is_whole(shop: Shop) -> bool:
-    """Return whether all storage nodes are ready. Assert that every volume has two replicas."""
+    """Return whether all storage nodes are ready. Assert that MinIO is healed, or every volume has two replicas."""
     try:
         seen = [store_told(shop, vm) for vm in shop.tier("store")]
     except LabError:  # one is starting
         return False
     assert all(machine["ready"] for machine in seen), seen
+    if seen[0].get("flavour") == "minio":
+        assert seen[0]["healed"], seen[0]["problem"]
+        return True
     volumes = [volume for machine in seen for volume in machine["copies"]]
     alone = {volume for volume in volumes if volumes.count(volume) < 2}
     assert not alone, f"volumes on one VM only: {alone}"
@@ -120,6 +140,7 @@ class Objects:
     shop: Shop
     addresses: list[str]  # of the nodes that clients use
     secrets: list[str]  # clients try them in turn
+    ca_file: Path | None = None  # for MinIO, which has TLS
     acknowledged: list[str] = field(default_factory=list)  # their names
     written_at: list[float] = field(default_factory=list)
     missing: list[str] = field(default_factory=list)  # acknowledged, but not found
@@ -132,8 +153,10 @@ class Objects:
         """Yield clients for one node each, round-robin like a load balancer."""
         while True:
             for address, secret in itertools.product(list(self.addresses), list(self.secrets)):
-                web = urllib3.PoolManager(timeout=5, retries=False)
-                yield Minio(f"{address}:8333", "thems", secret, secure=False, region="us-east-1", http_client=web)
+                context = create_context(self.ca_file) if self.ca_file else None
+                web = urllib3.PoolManager(timeout=5, retries=False, ssl_context=context)
+                endpoint = f"{address}:{9000 if context else 8333}"
+                yield Minio(endpoint, "thems", secret, secure=bool(context), region="us-east-1", http_client=web)
 
     def write(self, writer: int) -> None:
         """Write objects in sequence. An unacknowledged write is retried on another node."""
@@ -196,6 +219,11 @@ class Objects:
         ) as pool:
             list(pool.map(ask, clients))
 
+    def measure_stall_s(self, since: float) -> float:
+        """Return the longest time without an acknowledged write after `since` (monotonic seconds)."""
+        times = [since, *(at for at in self.written_at if at > since), time.monotonic()]
+        return max(later - earlier for earlier, later in itertools.pairwise(times))
+
     def wait_for_more(self, within_s: float = 60) -> None:
         """Wait until objects are written again."""
         before = len(self.acknowledged)
@@ -208,9 +236,9 @@ class Objects:
 
 
 @contextmanager
-def in_use(shop: Shop, addresses: list[str]) -> Iterator[Objects]:
+def in_use(shop: Shop, addresses: list[str], ca_file: Path | None = None) -> Iterator[Objects]:
     """Have three writers and two readers use the store until the block ends."""
-    objects = Objects(shop, addresses, [(shop.folder / KEY).read_text()])
+    objects = Objects(shop, addresses, [(shop.folder / KEY).read_text()], ca_file)
     threads = [threading.Thread(target=objects.write, args=(number,), daemon=True) for number in range(3)]
     threads += [threading.Thread(target=objects.read, daemon=True) for _ in range(2)]
     for thread in threads:

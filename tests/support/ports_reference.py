@@ -6,6 +6,7 @@ from tests.support.sample_database_tier import platform_with_databases
 from tests.support.sample_platforms import MONITOR, with_logs
 from thems_jobs.core.firewall import list_common_openings
 from thems_jobs.core.roles.registry import RULES
+from thems_jobs.core.roles.store import minio
 from thems_jobs.core.rules import Opening
 from thems_jobs.core.schema.platform import Health, Https, Network, Platform
 from thems_jobs.core.schema.store import Store, StoreCluster
@@ -37,7 +38,10 @@ def list_inbound_rows() -> list[tuple[str, ...]]:
     tiers = {tier.role: tier for tier in platform.tiers.values()}
     rows = [_describe("every VM", opening) for opening in list_common_openings(platform)]
     for role, rules in RULES.items():
-        rows += [_describe(f"`{role}`", opening) for opening in rules.list_openings(platform, tiers[role])]
+        openings = rules.list_openings(platform, tiers[role])
+        if role == "store":
+            openings += minio.list_openings(platform, replace(tiers[role], health=Health(8404)))
+        rows += [_describe(f"`{role}`", opening) for opening in openings]
     return rows
 
 

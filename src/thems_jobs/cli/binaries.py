@@ -12,7 +12,7 @@ app = typer.Typer(rich_markup_mode=None)
 @app.command("fetch-binaries", epilog="Example: thems-jobs fetch-binaries")
 @add_shared_options("platform_file")
 def fetch_binaries(invocation: Invocation) -> None:
-    """Download or build SeaweedFS and VictoriaLogs.
+    """Download or build SeaweedFS, MinIO and VictoriaLogs.
 
     Fetches those that the platform needs and that are not cached yet. Reads no secrets and changes no VM.
     """

@@ -136,6 +136,8 @@ class Binaries:
     def _build(self, binary: Binary, target: Path) -> None:
         """Build inside the downloaded module: `go install` refuses modules with `replace` directives."""
         module, go = binary.module, _find_go(binary)
+        if module is None:
+            raise ValueError(f"{binary.name} has neither a source nor a Go module")
         name = f"{module.path}@{module.version}"
         log.warning("%s: building it from %s. This takes minutes, once on each control node.", binary.name, name)
         self._reported_at = time.monotonic()
@@ -225,7 +227,7 @@ def _unpack(binary: Binary, release: Path, target: Path) -> None:
         return
     with tarfile.open(release) as archive:
         for member in archive:
-            is_wanted = Path(member.name).name in (binary.name, f"{binary.name}-prod")  # VictoriaLogs adds -prod
+            is_wanted = Path(member.name).name in (binary.name, *binary.other_names)
             if is_wanted and member.isfile() and (content := archive.extractfile(member)):
                 with target.open("wb") as file:
                     shutil.copyfileobj(content, file)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from thems_jobs.core.roles.store import StoreNode
@@ -24,15 +25,27 @@ class StoreMachines:
     def __init__(self, ssh: Ssh) -> None:
         self._ssh = ssh
 
-    def fetch_state(self, name: str, address: str) -> StoreNode:
-        """Return a storage node's state. Raise Unreachable or StepFailed if the query fails."""
+    def fetch_state(self, name: str, address: str, generation: str = "", ca: str = "") -> StoreNode:
+        """Return a storage node's state. Raise Unreachable or StepFailed if the query fails.
+
+        `generation` and `ca` (PEM) are what a MinIO node should run with.
+        """
         result = self.run(name, address, "show", timeout_s=SHOW_S)
         with parsing_response(name, "thems-store show", StepFailed):
-            return StoreNode(
-                members=frozenset(expect(member, str) for member in expect(result["members"], list)),
+            node = StoreNode(joined=expect(result["joined"], bool), ready=expect(result["ready"], bool))
+            if result.get("flavour") == "minio":
+                return replace(
+                    node, flavour="minio", healed=expect(result["healed"], bool),
+                    problem=expect(result["problem"], str),
+                    outdated=expect(result["generation"], str) not in ("", generation),
+                    old_ca="" if expect(result["ca"], str).strip() == ca.strip() else result["ca"],
+                )  # fmt: skip
+            return replace(
+                node, members=frozenset(expect(member, str) for member in expect(result["members"], list)),
                 copies={volume: int(count) for volume, count in result["copies"].items()},
-                **{flag: expect(result[flag], bool) for flag in ("joined", "ready", "leaving", "empty", "data")},
-            )
+                leaving=expect(result["leaving"], bool), empty=expect(result["empty"], bool),
+                data=expect(result["data"], bool),
+            )  # fmt: skip
 
     def start_metadata_backup(self, address: str) -> subprocess.Popen[bytes]:
         """Start streaming a backup of all object metadata to standard output."""

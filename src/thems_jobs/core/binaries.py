@@ -24,12 +24,13 @@ class Binary:
     """A binary: taken from `source` if there is one, otherwise built from `package` in `module` with `tags`."""
 
     name: str
-    module: GoModule
-    package: str
+    module: GoModule | None = None  # None: it is never built
+    package: str = ""
     tags: str = ""
     version_argument: str = "-version"
     marker: str = ""  # text that its version output must contain
     marker_meaning: str = ""  # for errors
+    other_names: tuple[str, ...] = ()  # that it may have in an archive
     source: BinarySource | None = None
 
     @property
@@ -40,7 +41,7 @@ class Binary:
     @property
     def pin(self) -> str:
         """What identifies it without the file: the release's SHA-256, or the module's version."""
-        return self.source.sha256 if self.source else self.module.version
+        return self.source.sha256 if self.source else self.module.version if self.module else ""
 
 
 # SeaweedFS 4.48. Its tags are not semantic versions, so Go names the commit.
@@ -56,8 +57,9 @@ WEED = Binary(
     "weed", _SEAWEEDFS, "./weed", tags="5BytesOffset", version_argument="version", marker="8000GB",
     marker_meaning="a large_disk build, because volumes have 5-byte offsets and other builds have 4",
 )  # fmt: skip
-VICTORIA_LOGS = Binary("victoria-logs", _VICTORIALOGS, "./app/victoria-logs")
-VLAGENT = Binary("vlagent", _VICTORIALOGS, "./app/vlagent")
+MINIO = Binary("minio", version_argument="--version", other_names=("silo",))
+VICTORIA_LOGS = Binary("victoria-logs", _VICTORIALOGS, "./app/victoria-logs", other_names=("victoria-logs-prod",))
+VLAGENT = Binary("vlagent", _VICTORIALOGS, "./app/vlagent", other_names=("vlagent-prod",))
 
 
 def select_source(platform: Platform, binary: Binary) -> Binary:

@@ -73,6 +73,7 @@ class Action(StrEnum):
         "await-sync",
         ActionInfo("join", "synchronizing data", assumed_s=30, polls_peers=True, runbook="galera-sync-timeout"),
     )
+    RESTART = "restart", ActionInfo("join", "restarting with its peers", assumed_s=5)
     LEAVE = "leave", ActionInfo("remove", "leaving the cluster", assumed_s=10)
     ADD_BACKEND = "add-backend", ActionInfo("serve", "adding to the load balancers", changes_backends=True)
     AWAIT_HEALTHY = (

@@ -131,6 +131,10 @@ def _no_errors(_platform: Platform) -> list[ConfigError]:
     return []
 
 
+def _never(_platform: Platform) -> bool:
+    return False
+
+
 def _unlimited_standby_s(_platform: Platform, _facts: Facts, _machine: Machine) -> float:
     return math.inf
 
@@ -151,6 +155,8 @@ class RoleRules:
     validate: Callable[[Platform], list[ConfigError]] = _no_errors  # validates its part of the platform file
     list_openings: Callable[[Platform, Tier], list[Opening]] = _open_health_port  # besides SSH; the rest is closed
     keeps_data: bool = False  # OS upgrades run in place, because replacing a VM would transfer all its data
+    # Whether the cluster knows its members by IP address. They join together, and a VM is rebuilt under its own name.
+    has_fixed_members: Callable[[Platform], bool] = _never
     odd_size_reason: str = ""  # why the tier's size must be odd; "" if it need not be
     # Returns for how many more seconds a standby VM can rejoin without a full state transfer; negative: it must not
     # rejoin. None: the role supports no warm pool.

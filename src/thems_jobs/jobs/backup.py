@@ -11,6 +11,7 @@ from thems_jobs.core.roles import monitor, store
 from thems_jobs.core.roles.database import backups
 from thems_jobs.core.roles.database.facts import Backup
 from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.store.seaweedfs import plan_metadata_backup
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
@@ -58,7 +59,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     data = (
         backups.plan(platform, facts, since) if has_cluster else Plan(refusals=(*gates.check_record(platform, facts),))
     )
-    metadata, logs = store.plan_metadata_backup(platform, facts, since), monitor.plan_log_backup(platform, facts, since)
+    metadata, logs = plan_metadata_backup(platform, facts, since), monitor.plan_log_backup(platform, facts, since)
     notes = metadata.notes + logs.notes
     return replace(
         data, steps=data.steps + metadata.steps + logs.steps, changes=data.changes + metadata.changes + logs.changes,

@@ -1,6 +1,6 @@
 """The `provision` command: bring tiers or the whole platform to the declared state, or replace single VMs."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -9,9 +9,12 @@ from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job
 from thems_jobs.core.machines.capacity import compute_targets, exclude_node
 from thems_jobs.core.machines.identity import find_tier
-from thems_jobs.core.plan import Plan
+from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners.external_buckets import add_bucket_steps
+from thems_jobs.core.planners.predict import predict_plan
+from thems_jobs.core.planners.rolling_upgrade import Stage, chain_stages
 from thems_jobs.core.planners.warm_pool import plan_with_warm_pool
+from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.schema.edges import EDGE
 from thems_jobs.core.schema.platform import ConfigError, Platform
 from thems_jobs.ops import edges
@@ -43,6 +46,8 @@ def validate(platform: Platform, parameters: Parameters) -> list[ConfigError]:
             errors.append(ConfigError("--replace", repr(name) if name else "nothing", expected))
         elif parameters.tiers and tier not in parameters.tiers:
             errors.append(ConfigError("--replace", f"{name} of tier {tier}", "a VM of one of the tiers you named"))
+    if len(fixed := _list_fixed_members(platform, parameters.replace)) > 1:
+        errors.append(ConfigError("--replace", " and ".join(fixed), "one at a time, as each is destroyed first"))
     if parameters.excluded_node and parameters.excluded_node not in platform.proxmox.nodes:
         expected = f"a node that the platform uses: {', '.join(platform.proxmox.nodes)}"
         errors.append(ConfigError("--exclude-node", repr(parameters.excluded_node), expected))
@@ -55,9 +60,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     tiers: Mapping[str, int] = {n: wanted[n] for n in parameters.tiers if n != EDGE} if parameters.tiers else wanted
     if parameters.replace and not parameters.tiers:
         tiers = {name: wanted[name] for name in {find_tier(platform, machine) or "" for machine in parameters.replace}}
-    remaining = plan_with_warm_pool(
-        exclude_node(platform, parameters.excluded_node), facts, tiers, frozenset(parameters.replace)
-    )
+    remaining = _plan_machines(exclude_node(platform, parameters.excluded_node), facts, tiers, parameters.replace)
     if EDGE in parameters.tiers or not (parameters.tiers or parameters.replace):
         remaining = add_edge_steps(platform, facts, remaining)
     if platform.store and not platform.store.cluster:
@@ -67,6 +70,27 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
         return remaining
     notes = (*missing, *remaining.notes) if remaining.steps else ()
     return replace(remaining, finding=f"Nothing to do: {'; '.join(missing)}.", notes=notes)
+
+
+def _plan_machines(platform: Platform, facts: Facts, tiers: Mapping[str, int], replaced: Sequence[str]) -> Plan:
+    """Return the steps for the VMs. The successor of a fixed member is planned from the facts after its removal."""
+    first = plan_with_warm_pool(platform, facts, tiers, frozenset(replaced))
+    rebuilt = _list_fixed_members(platform, [s.target for s in first.steps if s.action is Action.AWAIT_DESTROY])
+    if first.refusals or not rebuilt:
+        return first
+    after = predict_plan(platform, facts, first)
+    second = plan_with_warm_pool(platform, after, {tier: tiers[tier] for tier in rebuilt.values()})
+    whole = chain_stages([Stage(first, after), Stage(second, after)])
+    nodes = {change.machine: change.node for change in second.changes}
+    changes = [replace(change, node=nodes.pop(change.machine, change.node)) for change in first.changes]
+    changes += [change for change in second.changes if change.machine in nodes]
+    return replace(whole, changes=tuple(changes), notes=second.notes)
+
+
+def _list_fixed_members(platform: Platform, names: Sequence[str]) -> dict[str, str]:
+    """Return {VM name: tier} for the VMs that are rebuilt under their own names."""
+    tiers = {name: tier for name in names if (tier := find_tier(platform, name))}
+    return {name: tier for name, tier in tiers.items() if RULES[platform.tiers[tier].role].has_fixed_members(platform)}
 
 
 def _describe_missing(platform: Platform, parameters: Parameters, facts: Facts) -> list[str]:

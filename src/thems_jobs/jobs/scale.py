@@ -80,6 +80,8 @@ def _count_expected(platform: Platform, name: str, count: int) -> str:
     tier = platform.tiers[name]
     limits = f"from {tier.minimum} to {tier.maximum}, the limits of tier {name}"
     odd = RULES[tier.role].odd_size_reason
+    if RULES[tier.role].has_fixed_members(platform) and count != tier.baseline:
+        return f"{tier.baseline}, because the cluster of tier {name} cannot grow or shrink"
     if odd and (count % 2 == 0 or not tier.minimum <= count <= tier.maximum):
         return f"an odd number {limits}: {odd}"
     return "" if tier.minimum <= count <= tier.maximum else f"a number {limits}"

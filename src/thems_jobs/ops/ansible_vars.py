@@ -78,7 +78,8 @@ def compute_tier_digest(platform: Platform, tier: str, ansible: Path | None = No
 
     `ansible` is the directory with the playbooks and roles; None selects the bundled one.
     """
-    return compute_role_digest(platform.tiers[tier].role, collect_variables(platform, tier), ansible)
+    variables = collect_variables(platform, tier)
+    return compute_role_digest(variables["thems_role"], variables, ansible)
 
 
 def compute_role_digest(role: str, variables: Mapping[str, Any], ansible: Path | None = None) -> str:

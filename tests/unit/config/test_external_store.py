@@ -29,6 +29,7 @@ def load(folder, document):
         ({"region": "eu/1"}, {}, "store.region"),
         ({"endpoint": "https://s3.example.com:99999"}, {}, "store.endpoint"),
         ({"endpoint": "https://s3..example.com"}, {}, "store.endpoint"),
+        ({"endpoint": "https://user:password@s3.example.com"}, {}, "found a URL with credentials"),
         ({"replica": {**REPLICA, "endpoint": "https://dr.example.com:0"}}, {}, "store.replica.endpoint"),
         ({"replica": {**REPLICA, "endpoint": "https://S3.example.com.:443/"}}, {}, "other than the primary's"),
         ({"replica": {**REPLICA, "endpoint": ENDPOINT}}, {}, "other than the primary's"),

@@ -16,6 +16,7 @@ from thems_jobs.core.roles.balancer import NO_CERTIFICATE, BalancerFacts
 from thems_jobs.core.roles.database import galera
 from thems_jobs.core.roles.database.facts import DatabaseFacts
 from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.store import minio, seaweedfs
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop.backlog import EMPTY_BACKLOG, Backlog
 from thems_jobs.core.times import format_duration, format_time
@@ -153,7 +154,9 @@ def _store(facts: Facts) -> list[str]:
     down = [
         f"{name}: {seen.reason}" for name, seen in store.get_store_nodes(facts).items() if isinstance(seen, Unknown)
     ]
-    short = len(store.list_under_replicated(facts))
+    short = len(seaweedfs.list_under_replicated(facts))
+    if unhealed := minio.describe_unhealed(facts):
+        down.append(f"MinIO is not healed: {unhealed}")
     return down + ([f"{humanize.format_count(short, 'volume has', 'volumes have')} too few replicas"] if short else [])
 
 

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from thems_jobs.core.config_digest import has_old_secrets
-from thems_jobs.core.facts import Facts, Machine, Phase, parse_machine_number
+from thems_jobs.core.facts import SERVED, Facts, Machine, Phase, parse_machine_number
 from thems_jobs.core.machines import gates, idle, ordering
 from thems_jobs.core.machines.capacity import check_capacity, compute_free_capacity, is_serving, place, sort_for_removal
 from thems_jobs.core.machines.expiry import expiry_warnings
@@ -188,6 +188,8 @@ def _plan_tier(
     promised: Mapping[str, Sequence[Tier]],
 ) -> PlanFragment:
     tier, usage = platform.tiers[name], usages[name]
+    is_fixed = _has_fixed_members(platform, name)
+    replaced = _select_replaced(platform, facts, name, replaced)
     leaving, staying = _choose(facts, usage, name, target, replaced)
     steps, changes = list[Step](), list[Change]()
     refusals = gates.check_tier_size(name, tier, target) + [
@@ -231,10 +233,24 @@ def _plan_tier(
     serving = [machine.name for machine in leaving if machine.phase is Phase.SERVING]
     dependencies.append(ordering.order_vip_holders_last(gone, [name for name in serving if usage.get(name).holds_vip]))
     steps += gone
-    if usage.joins:
+    if usage.joins and not is_fixed:
         returning = {machine for machine, seen in usage.machines.items() if seen.can_rejoin_concurrently}
         dependencies += ordering.serialize_cluster_changes(steps, [machine.name for machine in leaving], returning)
     return PlanFragment(tuple(steps), tuple(dependencies), tuple(changes), tuple(refusals))
+
+
+def _has_fixed_members(platform: Platform, tier: str) -> bool:
+    return registry.RULES[platform.tiers[tier].role].has_fixed_members(platform)
+
+
+def _select_replaced(platform: Platform, facts: Facts, tier: str, replaced: frozenset[str]) -> frozenset[str]:
+    """Return the names in `replaced` that still belong to an old VM.
+
+    A fixed member's successor has the same name. It is unfinished, or this run has put it into service.
+    """
+    if not _has_fixed_members(platform, tier):
+        return replaced
+    return replaced & {m.name for m in facts.list_machines(tier) if m.phase in SERVED and not m.run.warm}
 
 
 def _plan_leaving(
@@ -264,6 +280,8 @@ def _plan_leaving(
         counts = own.holds_vip
     reason += ", once Proxmox has backed it up" if machine.locked == "backup" else ""
     changes = (Change("remove", machine.name, machine.node, reason),)
+    if _has_fixed_members(platform, machine.tier):
+        changes = (Change("create", machine.name, machine.node, "it is destroyed, then rebuilt with its IP address"),)
     if is_tier_short and counts and machine.phase is not Phase.DRAINING:
         return PlanFragment(changes=changes)
     return PlanFragment(steps, tuple(ordering.order_removal(steps, first if counts else frozenset())), changes)
@@ -278,6 +296,9 @@ def count_new_machines(
 
 def _count_missing(platform: Platform, facts: Facts, name: str, target: int, staying: Sequence[Machine]) -> int:
     """Return how many more VMs the tier needs now. A VM that cannot start is only rebuilt after its removal."""
+    if _has_fixed_members(platform, name):  # so is each of these
+        staying = facts.list_machines(name)
+        return max(0, target - len(staying) - len(list_unreachable_vms(platform, facts, name)))
     coming = sum(vm.runs for vm in list_unreachable_vms(platform, facts, name))
     coming += sum(map(cannot_start, facts.list_machines(name)))
     return max(0, target - len(staying) - coming)

@@ -4,8 +4,9 @@ from collections.abc import Mapping, Sequence
 
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.plan import PlanFragment, Step
-from thems_jobs.core.roles import balancer, monitor, proxy, store, web
+from thems_jobs.core.roles import balancer, monitor, proxy, web
 from thems_jobs.core.roles.database import rules as database
+from thems_jobs.core.roles.store import rules as store
 from thems_jobs.core.rules import RoleRules, TierUsages
 from thems_jobs.core.schema.platform import Platform
 

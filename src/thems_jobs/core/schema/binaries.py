@@ -25,6 +25,8 @@ class BinariesConfig:
 
     weed: BinarySource | None = None
     """SeaweedFS, for `store.cluster`. It must be a `large_disk` build, which has 5-byte offsets."""
+    minio: BinarySource | None = None
+    """MinIO or its fork Silo. Required for `store.cluster.flavour: minio`."""
     victoria_logs: BinarySource | None = None
     """VictoriaLogs, for the log server."""
     vlagent: BinarySource | None = None

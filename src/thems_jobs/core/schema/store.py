@@ -1,7 +1,7 @@
 """The `store` section of the platform file."""
 
 from dataclasses import dataclass, field
-from typing import Annotated
+from typing import Annotated, Literal
 
 from thems_jobs.core.schema.local_file import STRICT, LocalFile
 
@@ -25,7 +25,7 @@ class BucketConfig:
 
 @dataclass(frozen=True)
 class StoreCluster:
-    """The managed SeaweedFS cluster."""
+    """The managed object storage cluster."""
 
     tier: str
     """Tier of the storage VMs (role `store`)."""
@@ -35,8 +35,10 @@ class StoreCluster:
     """Private key of that CA."""
     users: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """S3 users by name, each with the buckets in which it may read, write and delete objects."""
+    flavour: Literal["seaweedfs", "minio"] = "seaweedfs"
+    """The S3 server. `minio` needs exactly four VMs and `binaries.minio`. It cannot be changed later."""
     metadata_backup_folder: Annotated[str, LocalFile()] = ""
-    """Directory on the control node for nightly backups of the object metadata (etcd). If omitted, there are none."""
+    """Directory on the control node for nightly backups of SeaweedFS' metadata (etcd). If omitted, there are none."""
     __pydantic_config__ = STRICT
 
 
@@ -66,7 +68,7 @@ class Store:
     buckets: dict[str, BucketConfig] = field(default_factory=dict)
     """Buckets by name."""
     cluster: StoreCluster | None = None
-    """A SeaweedFS cluster that thems-jobs manages. Set either this or `endpoint`."""
+    """A SeaweedFS or MinIO cluster that thems-jobs manages. Set either this or `endpoint`."""
     endpoint: str = ""
     """Endpoint of an external S3 service, such as MinIO or Ceph: `https://HOST[:PORT]`."""
     user: str = "thems"

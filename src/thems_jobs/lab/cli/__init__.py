@@ -39,6 +39,7 @@ from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import DEFAULT_DIRECTORY, LabLayout, find_resource
 from thems_jobs.lab.lifecycle import LabOptions, find_endpoint, start_lab, stop_lab
 from thems_jobs.lab.site import write_site
+from thems_jobs.lab.store import Flavour, add_store
 
 SHOPPERS_PAUSE_S = 2.0  # between two orders of one shopper
 
@@ -148,14 +149,23 @@ def enable_page_cache(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 
 
 @app.command()
-def store(directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Add object storage for uploads. The next provision creates its three nodes.
+def store(
+    flavour: Annotated[Flavour, typer.Option(help="The S3 server.")] = Flavour.SEAWEEDFS,
+    directory: DirOption = DEFAULT_DIRECTORY,
+) -> None:
+    """Add object storage for uploads. The next provision creates its nodes.
 
-    The first template build needs Go to build SeaweedFS, which takes about 10 CPU minutes.
+    SeaweedFS (three nodes) is built with Go, in about 10 CPU minutes. MinIO (four) needs micromamba.
 
     Example: thems-jobs lab store && thems-jobs template build store && thems-jobs provision
     """
-    _enable_feature("store", require_running_lab(directory))
+    layout = require_running_lab(directory)
+    if flavour is Flavour.MINIO:
+        print("Getting MinIO from conda-forge, unless it is cached.", flush=True)
+    with exit_on_error(REFUSED):
+        changed = add_store(layout, flavour)
+    print(f"{layout.platform} {'now has' if changed else 'already has'} object storage.")
+    print("Next: thems-jobs template build store --yes && thems-jobs provision")
 
 
 @app.command()

@@ -54,7 +54,7 @@ def format_suggestions(layout: LabLayout) -> list[str]:
 
 
 def enable_feature(platform: Path, what: str) -> bool:
-    """Uncomment the platform file's lines marked `#pages`, `#https` or `#store`. Return False if already enabled."""
+    """Uncomment the platform file's lines marked `#pages` or `#https`. Return False if already enabled."""
     text = platform.read_text()
     changed = re.sub(rf"^( *)#{what} ", r"\1", text, flags=re.MULTILINE)
     if what == "https" and (port := re.search(r"^    port: (\d+)$", changed, re.MULTILINE)):

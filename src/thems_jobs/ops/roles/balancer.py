@@ -20,10 +20,12 @@ from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.roles.balancer import BalancerFacts, get_rate_limits, list_certificate_domains
 from thems_jobs.core.roles.monitor import list_watchdog_endpoints
-from thems_jobs.core.roles.store import get_s3_host, get_s3_proxy_port, list_endpoints
+from thems_jobs.core.roles.store import MINIO_TLS_NAME, get_s3_host, get_s3_proxy_port, is_minio, list_endpoints
+from thems_jobs.core.roles.store.minio import list_old_cas, trust_old_cas
 from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.edges import Edges
 from thems_jobs.core.schema.platform import Platform, Tier, list_addresses, summarize_networks
+from thems_jobs.core.schema.store import StoreCluster
 from thems_jobs.errors import StepFailed, Unreachable
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
@@ -116,18 +118,33 @@ def _store_servers(platform: Platform) -> dict[str, Any]:
     """Return how HAProxy reaches object storage: the cluster's nodes, or an external endpoint."""
     store = platform.store
     if store is None or store.cluster:
-        return {"balancer_store_nodes": [url.removeprefix("http://") for url in list_endpoints(platform)]}
+        nodes = {"balancer_store_nodes": [urlsplit(url).netloc for url in list_endpoints(platform)]}
+        return nodes | (_minio_tls(store.cluster) if store and store.cluster and is_minio(platform) else {})
     url = urlsplit(store.endpoint)
     is_tls, name = url.scheme == "https", url.hostname or ""
-    pem = read_text(Path(store.ca_file), "S3 endpoint's CA certificate") if store.ca_file and is_tls else ""
     return {
         "balancer_store_nodes": [f"{name}:{url.port or (443 if is_tls else 80)}"],
         "balancer_store_host": get_s3_host(store.endpoint),
         "balancer_store_resolve": not name.replace(".", "").isdigit(),
         "balancer_store_health_path": "",
         "balancer_store_tls_name": name if is_tls else "",
-        "balancer_store_ca": "".join(f"{certificate}\n" for certificate in CERTIFICATE.findall(pem)),
+        "balancer_store_ca": _read_certificates(store.ca_file) if store.ca_file and is_tls else "",
     }
+
+
+def _minio_tls(cluster: StoreCluster) -> dict[str, Any]:
+    """Return how HAProxy verifies and checks MinIO nodes."""
+    return {
+        "balancer_store_health_path": "/minio/health/cluster",
+        "balancer_store_tls_name": MINIO_TLS_NAME,
+        "balancer_store_ca": _read_certificates(cluster.ca_file),
+    }
+
+
+def _read_certificates(ca_file: str) -> str:
+    """Return only the certificates in a PEM file, never a key."""
+    pem = read_text(Path(ca_file), "object storage CA certificate")
+    return "".join(f"{certificate}\n" for certificate in CERTIFICATE.findall(pem))
 
 
 def _uploads(platform: Platform) -> dict[str, Any]:
@@ -161,6 +178,7 @@ def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: Refr
 
     A load balancer left by an interrupted run may hold the VIP although it is not stamped as serving.
     """
+    facts = trust_old_cas(platform, facts)
     if scope is not None and not _is_affected(platform, facts, scope):
         return facts
     hosts = {
@@ -261,6 +279,7 @@ EFFECTS = Effects(
     variables=build_variables,
     secrets=list_secrets,
     observe=observe_role,
+    observed_variables=lambda facts: {"balancer_store_old_cas": list_old_cas(facts)},
     prepare=copy_backend_list,
     switch_over=switch_over,
     steps={Action.ISSUE_CERTIFICATE: issue_certificate},

@@ -11,7 +11,8 @@ from tests.support.sample_platforms import make_platform, serving, sound_facts
 from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
-from thems_jobs.core.roles.store import StoreNode, get_store_nodes, plan_metadata_backup
+from thems_jobs.core.roles.store import StoreNode, get_store_nodes
+from thems_jobs.core.roles.store.seaweedfs import plan_metadata_backup
 from thems_jobs.core.schema.platform import Health, Network, Platform, Template, Tier
 from thems_jobs.core.schema.shop import Administrator, ShopConfig, Uploads
 from thems_jobs.core.schema.store import Store, StoreCluster

@@ -108,6 +108,8 @@ balancer_store_resolve: false
 # The name for SNI and in the nodes' certificate ("": no TLS), and the PEM of its CA ("": the system trust store).
 balancer_store_tls_name: ""
 balancer_store_ca: ""
+# The replaced CAs of MinIO nodes that have not restarted yet.
+balancer_store_old_cas: []
 balancer_store_ca_file: /etc/haproxy/store-ca.pem
 # Local port for media purge requests.
 balancer_purge_port: 8086

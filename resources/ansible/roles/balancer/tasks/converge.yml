@@ -24,6 +24,9 @@
   when: balancer_certificate.stat.exists | default(false)
   notify: Reload HAProxy for the TLS certificate
 
+- name: Install the CAs of object storage
+  ansible.builtin.import_tasks: store-ca.yml
+
 - name: Configure VIP failover
   ansible.builtin.import_role:
     name: vrrp

@@ -51,13 +51,8 @@
   loop: [waiting-room.html, 429.html, 429.json, 429.xml]
   notify: Reload HAProxy
 
-- name: Install the CA of the S3 endpoint
-  ansible.builtin.copy:
-    content: "{{ balancer_store_ca }}"
-    dest: "{{ balancer_store_ca_file }}"
-    mode: "0644"
-  when: balancer_store_ca | length > 0
-  notify: Reload HAProxy
+- name: Install the CAs of object storage
+  ansible.builtin.import_tasks: store-ca.yml
 
 - name: Configure HAProxy
   ansible.builtin.template:

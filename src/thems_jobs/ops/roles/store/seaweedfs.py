@@ -1,29 +1,25 @@
-"""Object storage nodes: queried in parallel; they join and leave one at a time."""
+"""SeaweedFS nodes. They join and leave one at a time."""
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from typing import Any
 
 from thems_jobs.clients.s3 import Buckets
-from thems_jobs.config.platform_file import list_required_files
 from thems_jobs.core.binaries import WEED, Binary, select_source
-from thems_jobs.core.facts import Facts, Machine, Unknown
-from thems_jobs.core.job import RefreshScope
-from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.roles.store import (
-    StoreFacts,
-    StoreNode,
     get_store_cluster,
     get_store_node,
     list_ready_nodes,
-    list_under_replicated,
 )
+from thems_jobs.core.roles.store.seaweedfs import list_under_replicated
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import StepFailed, ThemsError, Transient
+from thems_jobs.errors import StepFailed, Transient
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
+from thems_jobs.ops.roles.store import observe_role
 
 FIRST_START_S = 60.0  # time for the first node of a new cluster to become ready
 CONSENSUS_TIMEOUT_S = 90.0  # time for the remaining nodes to elect a leader
@@ -44,51 +40,6 @@ def build_variables(platform: Platform, _tier: str) -> dict[str, Any]:
 def list_binaries(platform: Platform) -> dict[str, Binary]:
     """Return the SeaweedFS binary."""
     return {"store_programs": select_source(platform, WEED)}
-
-
-def list_secrets(platform: Platform, _tier: str) -> dict[str, Any]:
-    """Return the control node's paths of the object storage secrets."""
-    store, cluster = platform.store, get_store_cluster(platform)
-    if store is None or cluster is None:
-        return {}
-    return {"store_secrets": {**list_required_files(cluster), "key_file": store.key_file}}
-
-
-def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope | None) -> Facts:
-    """Query the storage nodes, unless no step has changed one or is waiting for one."""
-    store = get_store_cluster(platform)
-    if store is None:
-        return facts
-    if scope is not None:
-        names = [*scope.touched, *(step.target for step in scope.waits if step.action.about.polls_peers)]
-        if not any(find_tier(platform, name) == store.tier for name in names):
-            return facts
-    machines = [
-        machine for machine in facts.list_machines(store.tier)
-        if machine.complete and machine.running and machine.power != "stopping"
-        and machine.converged and machine.host_key
-    ]  # fmt: skip
-    states = dict(
-        zip(
-            [m.name for m in machines],
-            clients.clock.map_parallel(lambda m: _fetch_state(clients, m), machines),
-            strict=True,
-        )
-    )
-    arrived = {
-        m.name: replace(m, joining=False)
-        for m in machines
-        if isinstance(seen := states[m.name], StoreNode) and seen.ready
-    }
-    facts = replace(facts, machines={**facts.machines, **arrived})
-    return facts.updated(replace(facts.get(StoreFacts), store_nodes=states))
-
-
-def _fetch_state(clients: Clients, machine: Machine) -> StoreNode | Unknown:
-    try:
-        return clients.store.fetch_state(machine.name, machine.address)
-    except ThemsError as error:
-        return Unknown(error.detail)
 
 
 def bootstrap(_platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
@@ -204,8 +155,7 @@ def back_up_metadata(_platform: Platform, clients: Clients, facts: Facts, step: 
 
 
 EFFECTS = Effects(
-    observe=observe_role, variables=build_variables, secrets=list_secrets, check=check, set_weight=update_membership,
-    binaries=list_binaries,
+    variables=build_variables, check=check, set_weight=update_membership, binaries=list_binaries,
     steps={
         Action.BOOTSTRAP: bootstrap, Action.JOIN: join, Action.COPY: evacuate, Action.LEAVE: leave,
         Action.BACKUP: back_up_metadata,

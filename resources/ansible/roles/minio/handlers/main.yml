@@ -1,0 +1,3 @@
+- name: Restart the health check
+  ansible.builtin.command: systemctl try-restart minio-watch.service
+  changed_when: true

@@ -1,0 +1,79 @@
+"""MinIO and SeaweedFS on lab VMs: a photo with ten sizes, and the longest write stall when a node goes away."""
+
+import io
+import random
+import statistics
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.bench.bench_lab import Tell
+from tests.lab.inside import network_of
+from tests.lab.real_lab import a_lab
+from tests.lab.shop import Shop, Vm
+from tests.lab.store_shop import Objects, in_use, platform_with_minio, platform_with_store, store_is_whole
+from tests.support.waiting import eventually
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400)]
+SIZES_KB = (3000, 900, 500, 300, 150, 90, 50, 30, 15, 8, 5)  # the original and its ten sizes
+PHOTOS = 15
+PLANNED_STALL_S = 2.0
+RESTART = {"minio": "sudo thems-store leave && sudo thems-store join", "seaweedfs": "sudo thems-store restart"}
+
+
+def measure_photo_s(shop: Shop, objects: Objects) -> tuple[float, float]:
+    """Return the median seconds to upload, and to download, all files of a photo one after the other."""
+    client, uploads, downloads = next(objects.clients()), [], []
+    with network_of(shop.layout.netns):
+        for photo in range(PHOTOS):
+            files = {f"{photo}-{size}.jpg": random.randbytes(size * 1000) for size in SIZES_KB}
+            began = time.monotonic()
+            for name, data in files.items():
+                client.put_object("uploads", name, io.BytesIO(data), len(data))
+            uploaded = time.monotonic()
+            assert {name: client.get_object("uploads", name).data for name in files} == files
+            uploads.append(uploaded - began)
+            downloads.append(time.monotonic() - uploaded)
+    return statistics.median(uploads), statistics.median(downloads)
+
+
+def measure_stalls_s(shop: Shop, objects: Objects, flavour: str) -> dict[str, float]:
+    """Return the longest write stall by event. Each event hits every node in turn, so also SeaweedFS' leader."""
+
+    def kill(vm: Vm) -> None:
+        shop.ssh(vm, "sudo systemctl kill --signal KILL", "minio" if flavour == "minio" else "'store@*'")
+
+    def unplug(vm: Vm) -> None:
+        shop.fault(do="cut", vm=vm.vmid, cut=True)
+        objects.wait_for_more(180)
+        shop.fault(do="cut", vm=vm.vmid, cut=False)
+
+    def measure(event: Callable[[Vm], object], vm: Vm) -> float:
+        began = time.monotonic()
+        event(vm)
+        objects.wait_for_more(180)
+        eventually(lambda: store_is_whole(shop), "the store does not recover", 300)
+        objects.wait_for_more(180)
+        return objects.measure_stall_s(began)
+
+    events = {"restarted": lambda vm: shop.ssh(vm, RESTART[flavour]), "killed": kill, "unplugged": unplug}
+    return {name: max(measure(event, vm) for vm in shop.tier("store")) for name, event in events.items()}
+
+
+@pytest.mark.parametrize("flavour", ["minio", "seaweedfs"])
+def test_a_planned_restart_hardly_stalls_writes(flavour: str, tmp_path: Path, tell: Tell) -> None:
+    with a_lab(tmp_path / "lab", "--no-templates") as lab:
+        shop = Shop(lab.layout, lab.client, tmp_path)
+        platform = platform_with_minio(shop) if flavour == "minio" else platform_with_store(shop)
+        shop.run("template", "build", "store", "--yes", platform=platform)
+        shop.run("provision", "store", "--yes", platform=platform)
+        ca_file = tmp_path / "store-ca.pem" if flavour == "minio" else None
+        with in_use(shop, [vm.address for vm in shop.tier("store")], ca_file) as objects:
+            upload_s, download_s = measure_photo_s(shop, objects)
+            tell(f"{flavour}: a photo with ten sizes is uploaded in {upload_s:.2f} s, downloaded in {download_s:.2f} s")
+            stalls = measure_stalls_s(shop, objects, flavour)
+        objects.expect_all()
+    tell(f"{flavour}: longest write stall: " + ", ".join(f"{name} {s:.1f} s" for name, s in stalls.items()))
+    assert stalls["restarted"] <= 1.05 * PLANNED_STALL_S

@@ -1,0 +1,172 @@
+"""MinIO's four nodes start together, stop only after a heal, and are rebuilt under their own names."""
+
+import random
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from tests.support.fact_builders import seeing
+from tests.support.sample_database_tier import follow, order
+from tests.support.sample_platforms import make_platform, serving, sound_facts
+from thems_jobs.core.facts import Facts, Phase, Unknown
+from thems_jobs.core.monitoring.problems import _store
+from thems_jobs.core.plan import Action, Plan, find_ready_steps
+from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
+from thems_jobs.core.planners.predict import predict_step
+from thems_jobs.core.roles.store import StoreNode, get_store_nodes
+from thems_jobs.core.roles.store.minio import RESTART_NOTE, trust_old_cas
+from thems_jobs.core.schema.binaries import BinariesConfig, BinarySource
+from thems_jobs.core.schema.platform import Health, Network, Platform, Template, Tier
+from thems_jobs.core.schema.store import BucketConfig, Store, StoreCluster
+from thems_jobs.core.validation import validate
+from thems_jobs.jobs import provision
+
+TIER = Tier("store", Template("store", 904, "shared"), 4, 4, 4, 1, 512, 4, "1500-1509",
+            Network("vmbr0", "10.77.5.11-10.77.5.14", 16), Health(8404))  # fmt: skip
+NAMES = [f"shop-store-{number}" for number in range(1, 5)]
+
+
+def make_minio_platform(nodes: int = 4, **tier: Any) -> Platform:
+    platform = make_platform(nodes=tuple(f"pve{number + 1}" for number in range(nodes)))
+    cluster = StoreCluster("store", "ca.pem", "ca.key", flavour="minio")
+    return replace(
+        platform,
+        tiers={**platform.tiers, "store": replace(TIER, **tier)},
+        store=Store("key", {"uploads": BucketConfig(public=True, path="/uploads/")}, cluster),
+        binaries=BinariesConfig(minio=BinarySource("a" * 64, file="minio")),
+    )
+
+
+PLATFORM = make_minio_platform()
+
+
+def make_facts(**node: Any) -> Facts:
+    """Return the facts of a serving cluster. Only its first node knows whether it is healed."""
+    facts = sound_facts(PLATFORM)
+    machines = {
+        **facts.machines,
+        **{name: serving(PLATFORM, "store", n + 1, f"pve{n + 1}") for n, name in enumerate(NAMES)},
+    }
+    state = replace(StoreNode("minio", joined=True, ready=True, healed=True), **node)
+    nodes = {name: replace(state, healed=state.healed and name == NAMES[0]) for name in NAMES}
+    return seeing(facts, machines=machines, taken_vmids=frozenset(m.vmid for m in machines.values()), store_nodes=nodes)
+
+
+def kill(facts: Facts, name: str) -> Facts:
+    nodes = {
+        key: replace(node, healed=False) for key, node in get_store_nodes(facts).items() if isinstance(node, StoreNode)
+    }
+    machines = {**facts.machines, name: replace(facts.machines[name], running=False, ssh_open=False)}
+    return seeing(facts, machines=machines, store_nodes={**nodes, name: Unknown("no route to host")})
+
+
+def plan(facts: Facts, *replaced: str, platform: Platform = PLATFORM) -> Plan:
+    return provision.plan(platform, provision.Parameters(("store",), replaced), facts)
+
+
+def list_refused(found: Plan) -> set[tuple[str, str]]:
+    return {(refusal.reference, refusal.subject) for refusal in found.refusals}
+
+
+def outdate(facts: Facts) -> Facts:
+    return replace(facts, configurations={**facts.configurations, "store": "new"})
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_no_new_node_waits_for_another_to_serve(seed: int) -> None:
+    joins = [step for step in plan(sound_facts(PLATFORM)).steps if step.action is Action.JOIN]
+    assert [step.after for step in joins] == [{f"converge {name}"} for name in NAMES]
+    facts, _ = follow(PLATFORM, sound_facts(PLATFORM), plan, random.Random(seed))
+    assert [machine.phase for machine in facts.list_machines("store")] == [Phase.SERVING] * 4
+
+
+@pytest.mark.parametrize("is_dead", [False, True])
+@pytest.mark.parametrize("name", NAMES[:2])
+def test_a_node_is_destroyed_then_rebuilt_once_under_its_name(name: str, is_dead: bool) -> None:
+    facts = kill(make_facts(), name) if is_dead else make_facts()
+    first, done = plan(facts, name), list[str]()
+    assert [(change.kind, change.machine) for change in first.changes] == [("create", name)]
+    while (now := plan(facts, name)).steps:
+        assert not now.refusals
+        step = find_ready_steps(now, frozenset())[0]
+        facts = predict_step(PLATFORM, facts, now, step)
+        done.append(step.key)
+        assert len(done) < 30, done
+    assert order(done, f"await-destroy {name}", f"clone {name}", f"await-sync {name}", f"serve {name}")
+    assert [key for key in done if key.endswith(name)] == [step.key for step in first.steps if step.target == name]
+
+
+def test_no_node_stops_before_a_heal_or_while_another_is_down() -> None:
+    unhealed = make_facts(healed=False, problem="a heal is running, 7 objects so far")
+    upgrade = plan_tiers(PLATFORM, unhealed, {"store": 4}, changed={NAMES[2]: Action.UPGRADE})
+    for found in (plan(unhealed, NAMES[2]), upgrade):
+        assert list_refused(found) == {("store-not-healed", "tier store")}
+        assert "7 objects" in found.refusals[0].measured
+    assert _store(unhealed) == ["MinIO is not healed: a heal is running, 7 objects so far"]
+    assert not _store(make_facts())
+    assert list_refused(plan(kill(make_facts(), NAMES[1]), NAMES[2])) == {("store-node-down", NAMES[1])}
+    assert not plan(kill(make_facts(), NAMES[1])).refusals, "a repair is always allowed"
+
+
+def test_a_dead_node_is_kept_while_an_empty_one_is_not_healed_yet() -> None:
+    facts = kill(make_facts(), NAMES[1])
+    new = facts.machines[NAMES[3]]
+    assert new.stamp
+    new = replace(new, stamp=replace(new.stamp, phase=Phase.BUILDING))
+    facts = replace(facts, machines={**facts.machines, new.name: new})
+    assert list_refused(plan(facts, NAMES[1])) == {("store-not-healed", "tier store")}
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_all_nodes_have_a_new_binary_before_any_restarts(seed: int) -> None:
+    facts = outdate(make_facts(outdated=True))
+    assert RESTART_NOTE in plan(facts).notes
+    _, done = follow(PLATFORM, facts, plan, random.Random(seed))
+    assert [key.split()[0] for key in done[:8]] == ["converge"] * 4 + ["restart"] * 4
+
+
+def test_a_change_that_needs_no_restart_gets_none() -> None:
+    assert {step.action for step in plan(outdate(make_facts())).steps} == {Action.CONVERGE, Action.CHECK, Action.SERVE}
+
+
+def test_one_node_never_gets_a_new_binary_alone() -> None:
+    facts = outdate(make_facts(outdated=True))
+    upgrade = plan_tiers(PLATFORM, ignore_config_drift(facts), {"store": 4}, changed={NAMES[2]: Action.UPGRADE})
+    for found in (plan(facts, NAMES[2]), upgrade):
+        assert {refusal.reference for refusal in found.refusals} == {"store-restart-needed"}
+    assert not plan_tiers(PLATFORM, ignore_config_drift(facts), {"store": 4, "web": 4}).refusals, "an event scales"
+
+
+def test_the_load_balancers_trust_both_cas_before_the_restart_and_drop_the_old_one_after_it() -> None:
+    before = make_facts(outdated=True, old_ca="PEM")
+    before = replace(before, configurations={**before.configurations, "lb": "roles+secrets"})
+    facts = trust_old_cas(PLATFORM, outdate(before))
+    assert {refusal.reference for refusal in plan(facts).refusals} == {"store-restart-needed"}
+    steps = {step.key: step for step in provision.plan(PLATFORM, provision.Parameters(), facts).steps}
+    assert {"converge shop-lb-1", "converge shop-lb-2"} < steps[f"restart {NAMES[0]}"].after
+    restarted = trust_old_cas(PLATFORM, seeing(facts, store_nodes=get_store_nodes(make_facts())))
+    assert facts.configurations["lb"] != restarted.configurations["lb"] == "roles+secrets"
+
+
+def test_the_plan_says_what_the_loss_of_a_proxmox_node_costs() -> None:
+    three = make_minio_platform(nodes=3)
+    (note,) = plan(sound_facts(three), platform=three).notes
+    assert "has 2 of the 4 MinIO VMs. While it is down, media can be read, but uploads" in note
+    assert not plan(sound_facts(PLATFORM)).notes
+
+
+def test_the_flavour_of_a_running_cluster_cannot_change() -> None:
+    facts = outdate(make_facts(flavour="seaweedfs"))
+    assert list_refused(plan(facts)) == {("store-flavour-differs", NAMES[0])}
+
+
+def test_what_minio_cannot_do_is_a_usage_error() -> None:
+    known = {*validate(PLATFORM)}  # the sample's tiers share a template
+    assert all(error.path.endswith(".template.name") for error in known)
+    wrong = make_minio_platform(maximum=5, network=Network("vmbr0", "10.77.5.11-10.77.5.16", 16), health=Health(9000))
+    assert {error.path for error in {*validate(replace(wrong, binaries=BinariesConfig()))} - known} == {
+        "tiers.store.maximum", "tiers.store.network.addresses", "tiers.store.health.port", "binaries.minio",
+    }  # fmt: skip
+    (error,) = provision.validate(PLATFORM, provision.Parameters(replace=(NAMES[0], NAMES[1])))
+    assert error.path == "--replace"
