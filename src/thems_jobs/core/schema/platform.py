@@ -271,7 +271,7 @@ class Timeouts:
     converge_s: float = 900.0
     """Seconds for one Ansible run, for all VMs that it configures together."""
     state_transfer_s: float = 7200.0
-    """Seconds for a Galera state transfer (SST), or for evacuating a storage VM."""
+    """Seconds for a Galera state transfer (SST), or for evacuating or healing a storage VM."""
     health_check_s: float = 60.0
     """Seconds until a new VM passes the load balancers' health checks."""
     soak_s: float = 7200.0

@@ -44,6 +44,7 @@ class StoreFacts:
     """The state of the object storage VMs, and the time of the last backup of the object metadata."""
 
     store_nodes: NodeStatuses = field(default_factory=dict)  # by VM name; only those queried
+    queried_at: float = 0.0  # Unix time
     metadata_backed_up_at: float | None = None  # Unix time
 
 

@@ -22,6 +22,8 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients
 
+POLL_S = 3.0  # between queries during a wait; a heal or an evacuation can take hours
+
 
 def list_secrets(platform: Platform, _tier: str) -> dict[str, Any]:
     """Return the control node's paths of the object storage secrets."""
@@ -48,7 +50,8 @@ def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: Refr
     if store is None:
         return facts
     if scope is not None:
-        names = [*scope.touched, *(step.target for step in scope.waits if step.action.about.polls_peers)]
+        is_due = facts.at - facts.get(StoreFacts).queried_at >= POLL_S
+        names = [*scope.touched, *(step.target for step in scope.waits if step.action.about.polls_peers and is_due)]
         if not any(find_tier(platform, name) == store.tier for name in names):
             return facts
     machines = [
@@ -65,7 +68,7 @@ def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: Refr
         if isinstance(seen := states[m.name], StoreNode) and seen.ready and not is_minio(platform)
     }
     facts = replace(facts, machines={**facts.machines, **arrived})
-    return facts.updated(replace(facts.get(StoreFacts), store_nodes=states))
+    return facts.updated(replace(facts.get(StoreFacts), store_nodes=states, queried_at=clients.clock.now()))
 
 
 def _fetch_state(clients: Clients, machine: Machine, generation: str, ca: str) -> StoreNode | Unknown:
