@@ -8,23 +8,24 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.lab.inside import network_of
 from tests.lab.real_lab import CACHE, Lab, run_lab
 from tests.lab.shop import Shop, Vm
-from tests.support.fake_telegram import CHAT, TOKEN, Telegram
 from thems_jobs.core.schema.zabbix import derive_secret
-from thems_jobs.lab import mailbox
-from thems_jobs.lab.layout import ROUTER_ADDRESS
+from thems_jobs.lab import mailbox, telegram
+from thems_jobs.lab.fake_telegram import Message
+from thems_jobs.lab.monitor import WATCHDOG_EMAIL
 
 API = "http://127.0.0.1:8480/api_jsonrpc.php"
-POST = "people@shop.example"
 GRAVE = "🔴🔥"
 
 
 class WatchedShop(Shop):
-    """A platform with Zabbix. `telegram` receives its notifications."""
+    """A platform with Zabbix."""
 
-    telegram: Telegram
+    @property
+    def messages(self) -> list[Message]:
+        """The messages in the lab's Telegram chat."""
+        return telegram.read_messages(self.layout)
 
     def ask(self, method: str, **parameters: Any) -> Any:
         """Call the Zabbix API on the monitoring VM, with the jobs' token."""
@@ -63,19 +64,19 @@ class WatchedShop(Shop):
         """Return a host's high-severity notifications, each with the time it was first sent."""
         return {
             line: message.at
-            for message in reversed(self.telegram.messages)
+            for message in reversed(self.messages)
             for line in message.text.split("\n\n")
             if line[:1] in GRAVE and re.search(f"{host}[,:]", line)
         }
 
     def heard(self, text: str) -> list[str]:
         """Return the messages that contain this text."""
-        return [message.text for message in self.telegram.messages if text in message.text]
+        return [message.text for message in self.messages if text in message.text]
 
     @property
     def mails(self) -> list[str]:
         """The subjects of the watchdog's emails."""
-        return [str(mail["Subject"]) for mail in mailbox.read_emails(self.layout.mail) if mail["To"] == POST]
+        return [str(mail["Subject"]) for mail in mailbox.read_emails(self.layout.mail) if mail["To"] == WATCHDOG_EMAIL]
 
 
 @contextmanager
@@ -84,21 +85,9 @@ def watched(lab: Lab, folder: Path, *tiers: str) -> Iterator[WatchedShop]:
     added = run_lab("zabbix", "--dir", lab.layout.directory, "--cache", CACHE)
     assert added.returncode == 0, added.stderr
     shop = WatchedShop(lab.layout, lab.client, folder)
-    with network_of(lab.layout.netns):
-        shop.telegram = Telegram(host=ROUTER_ADDRESS)
-    token = lab.layout.directory / "telegram-token"
-    token.write_text(TOKEN)
-    token.chmod(0o600)
-    telegram = {"token_file": token.name, "chat": CHAT, "url": shop.telegram.url}
-    settings = {"key_file": lab.layout.zabbix_key.name, "watchdog_email": POST, "telegram": telegram}
-    text = lab.layout.platform.read_text()
-    before, _, after = text.partition("\nzabbix: ")
-    lab.layout.platform.write_text(f"{before}\nzabbix: {json.dumps(settings)}\n{after.partition(chr(10))[2]}")
     try:
         shop.run("template", "build", *tiers, "--yes")
         shop.run("provision", *tiers, "--yes")
         yield shop
     finally:
         shop.end_runs()
-        shop.telegram.close()
-        token.unlink()

@@ -12,7 +12,7 @@ from tests.lab.real_lab import a_lab, run_lab
 from tests.lab.shop import Shop
 from tests.support.lab_suggestions import copy_all
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(4800)]
 
 
 @pytest.fixture

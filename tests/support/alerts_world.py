@@ -9,11 +9,11 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from tests.support.fake_telegram import CHAT, TOKEN, Telegram
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
 from tests.support.zabbix_server import Zabbix
 from thems_jobs import resources
+from thems_jobs.lab.fake_telegram import CHAT, TOKEN, Telegram
 
 PROGRAM = resources.find_resource("ansible", "roles", "telegram_alerts", "files", "thems-alerts")
 MINUTE_S = 6.0  # length of a minute for the fake Telegram and the notifier

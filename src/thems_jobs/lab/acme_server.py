@@ -10,7 +10,7 @@ from pathlib import Path
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.layout import BALANCERS, ROUTER_ADDRESS, SHOP_NAME, LabLayout
 from thems_jobs.lab.network import enter_namespace
-from thems_jobs.lab.process import read_process
+from thems_jobs.lab.process import format_nsenter
 from thems_jobs.lab.secrets import make_certificate
 
 PORT, MANAGEMENT = 14000, 15000  # PORT must match lab.yaml
@@ -52,9 +52,7 @@ def _write_settings(folder: Path) -> None:
 
 
 def _run_inside(layout: LabLayout) -> None:
-    process = read_process(layout.process)
-    assert process is not None  # noqa: S101 (for the type checker: the lab is up)
-    inside = ["nsenter", f"--net={layout.netns}", f"--pid=/proc/{process.pid}/ns/pid_for_children"]
+    inside = format_nsenter(layout, "net")
     _run(layout.acme_folder, *inside, "unshare", "--mount", "sh", "-ec", RUN, "sh", *SETTINGS)
 
 

@@ -6,6 +6,7 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
+from collections.abc import Callable
 from typing import Any
 
 from thems_jobs.lab.errors import LabError
@@ -13,6 +14,7 @@ from thems_jobs.lab.layout import LabLayout
 
 TIMEOUT_S = 30.0
 TASK_TIMEOUT_S = 60.0
+BOOT_TIMEOUT_S = 300.0
 
 
 class RootClient:
@@ -30,9 +32,9 @@ class RootClient:
             "CSRFPreventionToken": ticket["CSRFPreventionToken"],
         }
 
-    def call(self, method: str, path: str, /, **params: str | int) -> Any:
+    def call(self, method: str, path: str, /, **params: str | int | list[str]) -> Any:
         """Send a request and return `data` from the response. Raise LabError, with the API's text, on failure."""
-        data = urllib.parse.urlencode(params)
+        data = urllib.parse.urlencode(params, doseq=True)
         url = f"{self._endpoint}/api2/json{path}"
         body = None if method == "GET" else data.encode()
         if method == "GET" and data:
@@ -49,6 +51,37 @@ class RootClient:
             raise LabError(f"the lab's API refused {method} {path}: {error.code} {error.reason}") from error
         except (OSError, ValueError) as error:
             raise LabError(f"the lab's API at {self._endpoint} is unreachable: {error}") from error
+
+    def run_in_guest(self, vm_path: str, argv: list[str]) -> str:
+        """Run a command through a VM's guest agent and return its output. Raise LabError if it fails or times out."""
+        pid = self.call("POST", f"{vm_path}/agent/exec", command=argv)["pid"]
+        deadline = time.monotonic() + TASK_TIMEOUT_S
+        while not (result := self.call("GET", f"{vm_path}/agent/exec-status", pid=pid))["exited"]:
+            if time.monotonic() > deadline:
+                raise LabError(f"`{' '.join(argv)}` did not end within {TASK_TIMEOUT_S:g} s")
+            time.sleep(0.05)
+        if result.get("exitcode") != 0:
+            raise LabError(f"`{' '.join(argv)}` failed: {result.get('err-data', '').strip()}")
+        return str(result.get("out-data", ""))
+
+    def reboot(self, vm_path: str, meanwhile: Callable[[], None]) -> None:
+        """Shut a VM down, call `meanwhile`, start the VM and wait for its guest agent. Raise LabError on failure."""
+        if self.call("GET", f"{vm_path}/status/current")["status"] == "running":
+            self.await_task(self.call("POST", f"{vm_path}/status/shutdown", timeout=45, forceStop=1))
+        try:
+            meanwhile()
+        finally:
+            self.await_task(self.call("POST", f"{vm_path}/status/start"))
+        deadline = time.monotonic() + BOOT_TIMEOUT_S
+        while True:
+            try:
+                self.call("POST", f"{vm_path}/agent/ping")
+            except LabError:
+                if time.monotonic() > deadline:
+                    raise
+                time.sleep(0.5)
+            else:
+                return
 
     def await_task(self, upid: str) -> None:
         """Wait for a task to finish. Raise LabError if it fails or times out."""

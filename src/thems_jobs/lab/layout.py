@@ -189,6 +189,16 @@ class LabLayout:
         return self.directory / "zabbix-key"
 
     @property
+    def telegram_token(self) -> Path:
+        """The token of the fake Telegram bot. `lab zabbix` creates it."""
+        return self.directory / "telegram-token"
+
+    @property
+    def telegram_chat(self) -> Path:
+        """The messages of the fake Telegram chat, one line of JSON each."""
+        return self.log / "telegram.jsonl"
+
+    @property
     def token(self) -> Path:
         """The secret of the API token."""
         return self.directory / "token"
@@ -230,7 +240,7 @@ class LabLayout:
             self.endpoint, self.process, self.netns, self.control, self.platform, self.token, self.root_password,
             self.api_ca, self.certificate, self.certificate_key, self.ssh_key, self.ssh_key.with_suffix(".pub"),
             self.database_ca, self.database_ca_key, *self.database_passwords,
-            self.logs_ca, self.logs_ca_key, self.zabbix_key,
+            self.logs_ca, self.logs_ca_key, self.zabbix_key, self.telegram_token,
             self.store_ca, self.store_ca_key, self.store_key, self.store_metadata, self.acme_folder,
             self.shop_key, self.administrator_password, self.site, self.releases, self.mail, self.apt_repository,
             self.backups, self.state, self.log, self.fake_machines,

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -37,6 +38,7 @@ TOOLS = {
 }  # fmt: skip
 SIMULATION_TOOLS = ("openssl", "ssh-keygen")  # all that a simulated lab needs
 SIMULATED_ENDPOINT = "https://127.0.0.1:8006"  # placeholder in the platform file of a simulated lab
+DELETERS = 8  # threads; deleting mostly waits for the host's disk
 SOCKET_PATH_LIMIT = 107  # bytes of a unix socket's address
 
 Report = Callable[[str], None]
@@ -66,7 +68,7 @@ def start_lab(layout: LabLayout, options: LabOptions, report: Report) -> bool:
             return False
         if any(path.exists() or path.is_symlink() for path in layout.generated_paths):
             report("removing the leftovers of a killed lab")
-            _remove(layout)
+            _remove(layout, report)
         try:
             if not options.simulated:
                 raise_limits(layout, report)
@@ -74,20 +76,21 @@ def start_lab(layout: LabLayout, options: LabOptions, report: Report) -> bool:
             roots = {image: root_of(options.cache, SUITES[image], report) for image in options.images}
             _build(layout, options, roots, report)
         except BaseException:
-            _remove(layout)
+            _remove(layout, report)
             raise
     return True
 
 
-def stop_lab(layout: LabLayout, *, purge: bool) -> bool:
+def stop_lab(layout: LabLayout, report: Report, *, purge: bool) -> bool:
     """Stop and remove the lab; with `purge`, also the cache in its directory. Return False if there was no lab."""
     if not layout.lock.exists():
         return False
     with _locked(layout):
         existed = any(path.exists() or path.is_symlink() for path in layout.generated_paths)
         existed |= purge and layout.cache.is_dir()
-        _remove(layout)
+        _remove(layout, report)
         if purge and layout.cache.is_dir():
+            report("deleting the cache")
             shutil.rmtree(layout.cache)
         layout.lock.unlink(missing_ok=True)
         if not any(layout.directory.iterdir()):
@@ -229,19 +232,21 @@ def _loopback_socket(port: int) -> socket.socket:
     raise LabError(f"no free port on this host: tried {port} and every 100th port above it, up to 32768")
 
 
-def _remove(layout: LabLayout) -> None:
+def _remove(layout: LabLayout, report: Report) -> None:
     """Kill the lab, remove its cgroups and files, and restore the inotify limit.
 
     Its templates are saved in the cache.
     """
     process: ProcessRecord | None = read_process(layout.process)
     if process is not None:
+        report("powering off the VMs")
         process.kill()
     simulated = layout.fake_machines.is_dir()
     if not simulated:
         cgroups.kill_lab_groups(layout.group)
         cgroups.remove_lab_groups(layout.group)
-        template_cache.cache_templates(layout)
+        template_cache.cache_templates(layout, report)
+        _delete_disks(layout, report)
     for path in layout.generated_paths:
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
@@ -249,3 +254,14 @@ def _remove(layout: LabLayout) -> None:
             path.unlink(missing_ok=True)
     if not simulated:
         restore_limits(layout)
+
+
+def _delete_disks(layout: LabLayout, report: Report) -> None:
+    """Delete the VMs' disks, several at a time. A web server has tens of thousands of files per release."""
+    found = sorted((layout.state / "disks").glob("*/*/*"))  # STORAGE/VMID/ID
+    if found:
+        report(f"deleting {len(found)} disks")
+    with ThreadPoolExecutor(DELETERS) as pool:
+        for number, done in enumerate(as_completed(pool.submit(disks.delete_disk, disk) for disk in found), 1):
+            done.result()
+            report(f"deleted disk {number} of {len(found)}")

@@ -1,9 +1,10 @@
 """Adding a log server and Zabbix to a lab's platform file, with the packages and secrets that they need."""
 
+import json
 import secrets
 from pathlib import Path
 
-from thems_jobs.lab import zabbix_packages
+from thems_jobs.lab import telegram, zabbix_packages
 from thems_jobs.lab.apt_repository import publish_backports
 from thems_jobs.lab.layout import LabLayout
 from thems_jobs.lab.secrets import make_certificate
@@ -17,6 +18,8 @@ logs:
   ca_key_file: logs-ca.key
   backup_folder: backups
 """
+WATCHDOG_EMAIL = "people@shop.example"
+WITHOUT_CHAT = "\nzabbix: {key_file: zabbix-key}\n"  # as older labs have it
 TIER = """
   monitor:
     role: monitor
@@ -45,13 +48,23 @@ def add_log_server(layout: LabLayout) -> bool:
 
 
 def enable_zabbix(layout: LabLayout, cache: Path) -> bool:
-    """Enable Zabbix on the log server. Return False if it is already enabled. Raise LabError on failure."""
+    """Enable Zabbix, with alerts to the lab's chat and mailbox. Return False if it is already enabled.
+
+    Raise LabError on failure.
+    """
     text = layout.platform.read_text()
-    if "\nzabbix:" in text:
+    if "\nzabbix:" not in text:
+        root = Path((layout.images / "debian" / "lower").read_text().splitlines()[-1])  # the VMs' root filesystem
+        publish_backports(layout.apt_repository, zabbix_packages.fetch(root, cache / f"zabbix-{root.name}"))
+        layout.zabbix_key.write_text(secrets.token_hex(32))
+        layout.zabbix_key.chmod(0o600)
+    elif WITHOUT_CHAT not in text:
         return False
-    root = Path((layout.images / "debian" / "lower").read_text().splitlines()[-1])  # the VMs' root filesystem
-    publish_backports(layout.apt_repository, zabbix_packages.fetch(root, cache / f"zabbix-{root.name}"))
-    layout.zabbix_key.write_text(secrets.token_hex(32))
-    layout.zabbix_key.chmod(0o600)
-    layout.platform.write_text(text.replace("\nlogs:\n", f"\nzabbix: {{key_file: {layout.zabbix_key.name}}}\nlogs:\n"))
+    settings = {
+        "key_file": layout.zabbix_key.name,
+        "watchdog_email": WATCHDOG_EMAIL,
+        "telegram": telegram.start(layout),
+    }
+    text = text.replace(WITHOUT_CHAT, "\n")
+    layout.platform.write_text(text.replace("\nlogs:\n", f"\nzabbix: {json.dumps(settings)}\nlogs:\n"))
     return True

@@ -7,8 +7,10 @@ import time
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from typing import Literal
 
 from thems_jobs.lab.errors import LabError
+from thems_jobs.lab.layout import LabLayout
 
 KILL_TIMEOUT_S = 10.0
 
@@ -51,6 +53,20 @@ def read_process(file: Path) -> ProcessRecord | None:
         return ProcessRecord(**json.loads(file.read_text()))
     except (FileNotFoundError, ValueError, TypeError):
         return None
+
+
+def require_process(layout: LabLayout) -> ProcessRecord:
+    """Return the record of a lab's supervisor. Raise LabError if it is not running."""
+    process = read_process(layout.process)
+    if process is None or not process.is_alive():
+        raise LabError(f"no lab is up in {layout.directory}; start one with `thems-jobs lab up`")
+    return process
+
+
+def format_nsenter(layout: LabLayout, namespace: Literal["net", "mount"]) -> list[str]:
+    """Return the prefix that runs a command in the lab's PID namespace and one more. The command ends with the lab."""
+    pid = require_process(layout).pid
+    return ["nsenter", f"--target={pid}", f"--{namespace}", f"--pid=/proc/{pid}/ns/pid_for_children"]
 
 
 def _state_and_start(pid: int) -> tuple[str, int]:

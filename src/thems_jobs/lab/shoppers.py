@@ -50,25 +50,34 @@ class Orders:
     failures: Counter[str] = field(default_factory=Counter)
     query: str = "SELECT token FROM wp_thems_orders"  # lists the orders in the database
 
-    def find_lost(self, layout: LabLayout) -> set[str]:
-        """Return the acknowledged orders that are missing from the database or duplicated in it."""
+    def find_lost(self, layout: LabLayout) -> set[str] | None:
+        """Return the acknowledged orders that are missing from the database or duplicated; None if it is away."""
+        try:
+            stored = self._count_stored(layout)
+        except (pymysql.MySQLError, OSError) as error:
+            self.failures[f"the database at {DATABASE} did not list the orders: {error}"] += 1
+            return None
+        return {order for order in self.acknowledged if stored[order] != 1}
+
+    def _count_stored(self, layout: LabLayout) -> Counter[str]:
         password = layout.database_passwords[1].read_text().strip()
         with (
             pymysql.connect(
-                host=DATABASE, user="shop", password=password, database="shop", ssl_ca=str(layout.database_ca)
+                host=DATABASE, user="shop", password=password, database="shop", ssl_ca=str(layout.database_ca),
+                read_timeout=TIMEOUT_S, write_timeout=TIMEOUT_S,
             ) as connection,
             connection.cursor() as cursor,
         ):  # fmt: skip
             execute_causal_read(cursor, self.query)
-            stored = Counter(str(order) for (order,) in cursor.fetchall())
-        return {order for order in self.acknowledged if stored[order] != 1}
+            return Counter(str(order) for (order,) in cursor.fetchall())
 
-    def format_summary(self, lost: set[str]) -> list[str]:
+    def format_summary(self, lost: set[str] | None) -> list[str]:
         """Format the failures and order counts as lines for the terminal. `lost` is the result of find_lost()."""
         total = len(self.acknowledged)
+        stored = "not checked against" if lost is None else f"{total - len(lost):,} of them in"
         return [
             *(f"{times:,} times: {failure}" for failure, times in self.failures.items()),
-            f"{total:,} orders acknowledged, {total - len(lost):,} of them in the database.",
+            f"{total:,} orders acknowledged, {stored} the database.",
         ]
 
 
@@ -77,10 +86,13 @@ def run_shopper(layout: LabLayout, stop: threading.Event, orders: Orders, pause_
     while not stop.is_set():
         visit = _ShopperSession(layout, orders, stop)
         if page := visit.request("GET", "/"):
-            if "/plugins/woocommerce/" in page.text:
-                visit.buy_at_woocommerce()
-            else:
-                visit.buy(PRODUCT.findall(page.text))
+            try:
+                if "/plugins/woocommerce/" in page.text:
+                    visit.buy_at_woocommerce()
+                else:
+                    visit.buy(PRODUCT.findall(page.text))
+            except (ValueError, LookupError, TypeError) as error:  # such as an error page with status 200
+                orders.failures[f"unexpected response: {type(error).__name__}"] += 1
         stop.wait(pause_s)
 
 

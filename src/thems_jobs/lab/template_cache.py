@@ -8,7 +8,7 @@ import fcntl
 import json
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -26,7 +26,7 @@ def restore_templates(layout: LabLayout, root: Path) -> list[int]:
     return sorted(int(file.stem) for file in _configs(layout.state))
 
 
-def cache_templates(layout: LabLayout) -> None:
+def cache_templates(layout: LabLayout, report: Callable[[str], None] = lambda _: None) -> None:
     """Replace the cached templates with those of a stopped lab. This leaves the lab's state unusable."""
     images, packages = [*layout.images.glob("*/lower")], [*layout.apt_repository.glob("pool/*.deb")]
     if not layout.endpoint.exists() or (len(images), len(packages)) != (1, 1):  # no endpoint: it never started
@@ -34,6 +34,7 @@ def cache_templates(layout: LabLayout) -> None:
     ids = {int(file.stem) for file in _configs(layout.state) if _is_template(file)}
     if not ids or urlsplit(layout.shop).port not in (SHOP_PORT, SHOP_HTTPS_PORT):
         return
+    report(f"saving the templates in the cache: {len(ids)}")
     layout.endpoint.unlink()  # so that an interrupted run does not cache incomplete state
     root = Path(images[0].read_text().splitlines()[-1])
     volumes = [volume for volume in json.loads((layout.state / "volumes.json").read_text()) if volume["vmid"] in ids]

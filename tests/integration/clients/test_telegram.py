@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.fake_telegram import CHAT, TOKEN, Telegram
 from thems_jobs.clients.telegram import check
 from thems_jobs.errors import Unreachable
+from thems_jobs.lab.fake_telegram import CHAT, TOKEN, Telegram
 
 pytestmark = pytest.mark.python313
 

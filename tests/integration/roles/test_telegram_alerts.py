@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.alerts_world import FASTER, Watch
-from tests.support.fake_telegram import CHAT, TOKEN
 from tests.support.waiting import eventually
 from tests.support.zabbix_server import DISASTER, HIGH, WARNING, Trouble, Zabbix
+from thems_jobs.lab.fake_telegram import CHAT, TOKEN
 
 pytestmark = pytest.mark.timeout(600)  # Zabbix is built first
 

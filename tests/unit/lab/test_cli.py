@@ -8,6 +8,8 @@ from typer.testing import CliRunner
 
 from thems_jobs import resources
 from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.logs import BY_TIMER
+from thems_jobs.lab import schedule, shoppers
 from thems_jobs.lab.cli import app, suggestions
 from thems_jobs.lab.layout import LabLayout
 
@@ -22,7 +24,12 @@ COMMANDS = (
     ["updates"],
     ["store"],
     ["https"],
+    ["telegram"],
+    ["schedule"],
     ["fault", "list"],
+    ["fault", "hang-service", "web", "apache2"],
+    ["fault", "kill-service", "web", "apache2"],
+    ["fault", "full-disk", "web"],
 )
 
 
@@ -105,3 +112,19 @@ def test_the_demo_uses_the_platform_file_that_lab_up_names() -> None:
     demo = resources.find_resource("demo.sh").read_text()
     assert f'THEMS_PLATFORM="{LabLayout(Path("$LAB")).platform}"' in demo
     assert "run thems-jobs template build --yes" in demo, "of all tiers"
+
+
+@pytest.mark.parametrize("job", schedule.JOBS, ids=lambda job: job.definition)
+def test_scheduled_jobs_run_as_in_jenkins(job: schedule.ScheduledJob) -> None:
+    definition = Path(__file__).parents[3] / "jobs" / f"{job.definition}.yaml"
+    assert f"timed: H/{job.every_min} * * * *" in definition.read_text()
+    assert schedule.STARTED_BY == BY_TIMER
+
+
+def test_orders_are_reported_as_not_checked_if_the_database_cannot_be_queried(tmp_path: Path) -> None:
+    orders, layout = shoppers.Orders(["1", "2"]), LabLayout(tmp_path)
+    lost = orders.find_lost(layout)
+    assert lost is None
+    failure, total = orders.format_summary(lost)
+    assert "did not list the orders" in failure
+    assert total == "2 orders acknowledged, not checked against the database."

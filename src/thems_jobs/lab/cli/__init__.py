@@ -8,6 +8,7 @@ import sys
 import tempfile
 import threading
 import time
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -15,7 +16,7 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
-from thems_jobs.lab import acme_server, faults, load_generator, mailbox, monitor, network, shoppers
+from thems_jobs.lab import acme_server, faults, load_generator, mailbox, network, shoppers
 from thems_jobs.lab.apt_repository import AptRepository, publish_update
 from thems_jobs.lab.cli import suggestions
 from thems_jobs.lab.cli.common import (  # fmt: skip
@@ -33,6 +34,7 @@ from thems_jobs.lab.cli.common import (  # fmt: skip
     run_control_command,
 )
 from thems_jobs.lab.cli.fault import fault
+from thems_jobs.lab.cli.monitoring import monitoring
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
@@ -45,6 +47,7 @@ SHOPPERS_PAUSE_S = 2.0  # between two orders of one shopper
 
 app = typer.Typer(name="lab", rich_markup_mode=None)
 app.add_typer(fault)
+app.add_typer(monitoring)
 
 
 @app.callback(invoke_without_command=True)
@@ -88,19 +91,19 @@ def up(
     layout = get_layout(directory, simulated)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # clean up a partial start
     began = time.monotonic()
-
-    def report(line: str) -> None:
-        print(f"{time.monotonic() - began:6.1f} s  {line}", file=sys.stderr, flush=True)
-
     images = ("debian", "debian-previous") if previous else ("debian",)
     platform = find_resource("platforms", "simulated.yaml" if simulated else "lab.yaml")
     options = LabOptions((cache or layout.cache).absolute(), node_memory, images, platform, simulated, templates)
     with exit_on_error(REFUSED):
-        fresh = start_lab(layout, options, report)
+        fresh = start_lab(layout, options, partial(_print_progress, began))
     state = f"is up after {time.monotonic() - began:.1f} s" if fresh else "is already running; nothing was changed"
     print(f"The lab in {layout.directory} {state}. API for this host: {find_endpoint(layout)} (CA: {layout.api_ca})")
     print(f"Next: export THEMS_PLATFORM={layout.platform}")
     print("Then: thems-jobs template build && thems-jobs provision")
+
+
+def _print_progress(began: float, line: str) -> None:
+    print(f"{time.monotonic() - began:6.1f} s  {line}", file=sys.stderr, flush=True)
 
 
 @app.command()
@@ -114,7 +117,7 @@ def down(
     """
     layout = get_layout(directory)
     with exit_on_error(HALTED):
-        existed = stop_lab(layout, purge=purge)
+        existed = stop_lab(layout, partial(_print_progress, time.monotonic()), purge=purge)
     if not existed:
         print(f"There is no lab in {layout.directory}; nothing was changed.")
         return
@@ -186,39 +189,6 @@ def _enable_feature(feature: str, layout: LabLayout) -> None:
     with exit_on_error(REFUSED):
         changed = suggestions.enable_feature(layout.platform, feature)
     print(f"{layout.platform} {'now enables it' if changed else 'already enables it'}. Next: thems-jobs provision")
-
-
-@app.command("log-server")
-def add_log_server(directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Add a log server. The next template build needs Go to build VictoriaLogs.
-
-    Example: thems-jobs lab log-server && thems-jobs template build monitor --yes && thems-jobs provision
-    """
-    with exit_on_error(REFUSED):
-        layout, _ = find_running_lab(directory)
-        changed = monitor.add_log_server(layout)
-    print(f"{layout.platform} {'now has a log server' if changed else 'already has a log server'}.")
-    print("Next: thems-jobs template build monitor --yes && thems-jobs provision")
-
-
-@app.command("zabbix")
-def enable_zabbix(
-    directory: DirOption = DEFAULT_DIRECTORY,
-    cache: Annotated[
-        Path | None, typer.Option(envvar="THEMS_LAB_CACHE", help="Cache of the binaries [default: DIR/cache].")
-    ] = None,
-) -> None:
-    """Add Zabbix monitoring, and the log server that it runs on.
-
-    Example: thems-jobs lab zabbix && thems-jobs template build --yes && thems-jobs provision
-    """
-    with exit_on_error(REFUSED):
-        layout, _ = find_running_lab(directory)
-        folder = (cache or layout.cache).absolute()
-        monitor.add_log_server(layout)
-        changed = monitor.enable_zabbix(layout, folder)
-    print(f"{layout.platform} {'now enables Zabbix' if changed else 'already enables Zabbix'}.")
-    print("Next: thems-jobs template build --yes && thems-jobs provision")
 
 
 @app.command()
@@ -406,7 +376,7 @@ def generate_traffic(
     lost = orders.find_lost(layout) if buyers else set()
     if buyers:
         print("\n".join(orders.format_summary(lost)))
-    if summary["failed"] or lost or orders.failures:
+    if summary["failed"] or lost != set() or orders.failures:
         raise typer.Exit(DEGRADED)
 
 

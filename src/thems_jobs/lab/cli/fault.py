@@ -1,26 +1,32 @@
 """The `thems-jobs lab fault` commands: fault injection."""
 
+from fnmatch import fnmatch
+from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from thems_jobs.lab import faults
+from thems_jobs.lab import faults, full_disk
 from thems_jobs.lab.cli.common import (
     REFUSED,
+    USAGE,
     DirOption,
     exit_on_error,
     find_machine,
     find_running_lab,
     format_vm_path,
+    require_running_lab,
     run_control_command,
 )
 from thems_jobs.lab.client import RootClient
+from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.layout import DEFAULT_DIRECTORY
 
 fault = typer.Typer(name="fault", help="Inject faults.", no_args_is_help=True, rich_markup_mode=None)
 TimesOption = Annotated[int, typer.Option(min=1, help="How many times the fault occurs.")]
 OffOption = Annotated[bool, typer.Option("--off", help="Clear this fault.")]
 MachineArgument = Annotated[str, typer.Argument(help="Name or VMID.")]
+UnitArgument = Annotated[str, typer.Argument(help="A systemd service, or a pattern such as 'shop-php@*'.")]
 
 
 @fault.command("slow-clones")
@@ -112,6 +118,70 @@ def frozen_machine(name: MachineArgument, off: OffOption = False, directory: Dir
     run_control_command(directory, {"do": "freeze", "vm": name, "frozen": not off})
 
 
+@fault.command("hang-service")
+def hang_service(
+    name: MachineArgument, unit: UnitArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY
+) -> None:
+    """Freeze a service with SIGSTOP. Example: thems-jobs lab fault hang-service shop-web-1 'shop-php@*'"""
+    _signal_service(directory, name, unit, "SIGCONT" if off else "SIGSTOP")
+
+
+@fault.command("kill-service")
+def kill_service(name: MachineArgument, unit: UnitArgument, directory: DirOption = DEFAULT_DIRECTORY) -> None:
+    """Crash a service with SIGKILL. Example: thems-jobs lab fault kill-service shop-db-1 mariadb"""
+    _signal_service(directory, name, unit, "SIGKILL")
+
+
+def _signal_service(directory: Path, name: str, unit: str, signal: str) -> None:
+    """Send a signal to all processes of the running services that match `unit`. Exit with 2 if there is none."""
+    require_running_lab(directory)
+    with exit_on_error(REFUSED):
+        client = RootClient(*find_running_lab(directory))
+        path = format_vm_path(find_machine(client, name)[0])
+        listing = [
+            "systemctl",
+            "list-units",
+            "--type=service",
+            "--state=running,deactivating",
+            "--plain",
+            "--no-legend",
+        ]
+        running = [line.split()[0].removesuffix(".service") for line in client.run_in_guest(path, listing).splitlines()]
+        found = [each for each in running if fnmatch(each, unit.removesuffix(".service"))]
+        if found:
+            client.run_in_guest(path, ["systemctl", "kill", f"--signal={signal}", "--", *found])
+    with exit_on_error(USAGE):
+        if not found:
+            raise LabError(f"no service {unit!r} is running on {name}; expected one of: {', '.join(running)}")
+    print(f"Sent {signal} to {', '.join(found)} on {name}.")
+
+
+@fault.command("full-disk")
+def fill_disk(
+    name: MachineArgument,
+    off: OffOption = False,
+    prepare: Annotated[bool, typer.Option("--prepare", help="Only do the reboot, so that it is over.")] = False,
+    directory: DirOption = DEFAULT_DIRECTORY,
+) -> None:
+    """Fill a VM's disk, but not the host's. The first time, this reboots the VM onto a file system of its own.
+
+    Example: thems-jobs lab fault full-disk shop-web-1
+    """
+    layout = require_running_lab(directory)
+    with exit_on_error(REFUSED):
+        client = RootClient(*find_running_lab(directory))
+        vm, config = find_machine(client, name)
+        if config.get("template"):
+            raise LabError(f"{name} is a template; name a VM that `thems-jobs lab status` lists as running")
+        disk = full_disk.find_disk(layout, int(vm["vmid"]))
+        if not off and not full_disk.has_own_file_system(disk):
+            print(f"Rebooting {name} onto a file system of its own.", flush=True)
+            client.reboot(format_vm_path(vm), lambda: full_disk.move_to_own_file_system(layout, disk))
+        if not prepare and full_disk.has_own_file_system(disk):
+            full_disk.set_full(layout, disk, not off)
+    print(f"The disk of {name} {'has free space' if off or prepare else 'is full'}.")
+
+
 @fault.command("backup")
 def backup(name: MachineArgument, off: OffOption = False, directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Lock a VM as a Proxmox backup does. Example: thems-jobs lab fault backup shop-web-2"""
@@ -180,5 +250,5 @@ def list_faults(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 
 @fault.command("clear")
 def clear(directory: DirOption = DEFAULT_DIRECTORY) -> None:
-    """Clear faults. Partitioned, dead and frozen VMs need --off. Example: thems-jobs lab fault clear"""
+    """Clear faults. Those of one VM, service or disk need --off. Example: thems-jobs lab fault clear"""
     run_control_command(directory, {"do": "clear"})

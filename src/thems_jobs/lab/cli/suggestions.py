@@ -25,6 +25,18 @@ SUGGESTIONS = {
         "enable HTTPS with a certificate from a test ACME CA"
     ),
     "thems-jobs lab mail": "show the email that the shop has sent",
+    "thems-jobs lab log-server && thems-jobs template build monitor --yes && thems-jobs provision --yes": (
+        "add a log server"
+    ),
+    "thems-jobs logs --errors": "search the logs of all VMs",
+    "thems-jobs lab zabbix && thems-jobs template build --yes && thems-jobs provision --yes": (
+        "add Zabbix, with alerts to a fake Telegram chat"
+    ),
+    "thems-jobs lab schedule": "run the scheduled jobs, until Ctrl-C",
+    "thems-jobs dashboard": "open the shop's dashboard in Zabbix, until Ctrl-C",
+    "thems-jobs lab fault hang-service shop-db-3 mariadb": "freeze a service; kill-service crashes one",
+    "thems-jobs lab fault full-disk shop-proxy-2": "fill a disk; --off frees it",
+    "thems-jobs lab telegram --follow": "show the alerts, until Ctrl-C",
 }
 SIMULATED_SUGGESTIONS = {
     "thems-jobs status": "show the simulated VMs",

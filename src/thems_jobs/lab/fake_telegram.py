@@ -8,10 +8,11 @@ import time
 from collections import deque
 from collections.abc import Mapping
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, urlsplit
 
-TOKEN = "123456:AAF-a_secret"
+TOKEN = "123456:AAF-a_secret"  # noqa: S105 (of the fake bot)
 CHAT, SUPERGROUP = -4001, -1001234567890
 BOT = {"id": 123456, "is_bot": True, "first_name": "Watch", "username": "watch_bot"}
 LONGEST = 4096  # characters
@@ -39,10 +40,15 @@ class Message(NamedTuple):
 
 
 class Telegram:
-    """The server and the group's state. `minute_s` shortens the rate limit window for tests."""
+    """The server and the group's state.
 
-    def __init__(self, minute_s: float = 60.0, host: str = "127.0.0.1", port: int = 0) -> None:
-        self.minute_s = minute_s
+    `minute_s` shortens the rate limit window for tests. Each message is appended to `chat_file` as a line of JSON.
+    """
+
+    def __init__(
+        self, minute_s: float = 60.0, host: str = "127.0.0.1", port: int = 0, chat_file: Path | None = None
+    ) -> None:
+        self.minute_s, self._chat_file = minute_s, chat_file
         self.messages, self.refused = list[Message](), list[str]()
         self.away = 0  # 500 or more: respond with that status; -1: close the connection
         self.status = "administrator"  # the bot's, in the group
@@ -183,6 +189,9 @@ class Telegram:
             self._count()
             silent = asked.get("disable_notification") in (True, "true", "True", "1")
             self.messages.append(Message(len(self.messages) + 100, text, not silent, time.time()))
+            if self._chat_file:
+                with self._chat_file.open("a") as file:
+                    file.write(json.dumps(self.messages[-1]) + "\n")
             return {"message_id": self.messages[-1].number, "chat": {"id": self.chat}, "date": 0, "text": text}
 
     def _count(self) -> None:
