@@ -103,6 +103,7 @@ database:
 #   # token_file: /etc/thems-jobs/zabbix-token
 #   telegram: {token_file: /etc/thems-jobs/telegram-token, chat: -1001234567890}
 #   watchdog_email: ops@example.com
+#   runbook_url: "https://git.example.com/thems-jobs/blob/main/docs/runbooks/{name}.md"
 
 # WordPress (docs/how-to/deploy-wordpress.md). Requires database.cluster.
 # shop:

@@ -1,7 +1,7 @@
 <?php
 // Reports WooCommerce's latest order time, its orders per hour, and its overdue Action Scheduler actions.
 // zabbix-sync sends this script after a line that sets $asked: `since` (Unix time).
-// Prints one line of JSON, or nothing without WooCommerce.
+// Prints one line of JSON, or nothing without WooCommerce or if a query fails.
 
 $_SERVER += ['HTTP_HOST' => 'localhost', 'REQUEST_METHOD' => 'GET', 'REQUEST_URI' => '/', 'SERVER_PROTOCOL' => ''];
 ob_start();
@@ -18,12 +18,18 @@ $hours = $wpdb->get_results($wpdb->prepare(
      'wc-refunded') GROUP BY 1 ORDER BY 1",
     gmdate('Y-m-d H:i:s', (int) $asked['since'])
 ));
+if ($wpdb->last_error) {
+    exit(1);
+}
 // Action Scheduler runs every minute, so an action is overdue after 15 minutes.
 $late = $wpdb->get_row($wpdb->prepare(
     "SELECT COUNT(*) AS actions, TIMESTAMPDIFF(SECOND, '1970-01-01', MIN(scheduled_date_gmt)) AS since
      FROM {$wpdb->prefix}actionscheduler_actions WHERE status = 'pending' AND scheduled_date_gmt < %s",
     gmdate('Y-m-d H:i:s', time() - 900)
 ));
+if ($wpdb->last_error) {
+    exit(1);
+}
 $last = $hours ? (int) end($hours)->last : 0;
 echo json_encode(['hours' => array_map(static fn($row) => [(int) $row->hour, (int) $row->orders], $hours), 'last' => $last,
     'late' => (int) ($late->actions ?? 0), 'late_since' => (int) ($late->since ?? 0)]);

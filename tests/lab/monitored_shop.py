@@ -66,7 +66,7 @@ class WatchedShop(Shop):
             line: message.at
             for message in reversed(self.messages)
             for line in message.text.split("\n\n")
-            if line[:1] in GRAVE and re.search(f"{host}[,:]", line)
+            if line[:1] in GRAVE and re.search(rf"{host}\b", line)
         }
 
     def heard(self, text: str) -> list[str]:

@@ -88,7 +88,7 @@ def test_a_fault_left_by_a_killed_run_is_reported_after_the_maintenance_window(s
     works = shop.ask("maintenance.get", output=["active_till"], search={"name": "thems-jobs works"})
     shop.on(vm, f"echo Nonsense > {BROKEN}; systemctl restart apache2 || true")
     eventually(
-        lambda: any("Service down: apache2.service" in line for line in shop.alarms(vm.name)),
+        lambda: any(f"apache2.service on {vm.name} is down" in line for line in shop.alarms(vm.name)),
         f"no such alert, only {shop.alarms(vm.name)}", 2 * TOLD_S,
     )  # fmt: skip
     assert min(shop.alarms(vm.name).values()) > max(int(work["active_till"]) for work in works)

@@ -43,7 +43,7 @@ class Trouble(NamedTuple):
 
 
 class Zabbix:
-    """The Zabbix API and database, without zabbix-server, which would only use CPU."""
+    """The Zabbix API and database, without zabbix-server: zabbix_daemons.py adds it."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.port = folder, free_port()

@@ -82,8 +82,8 @@ def zabbix_sync(
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.errors import ThemsError
     from thems_jobs.jobs import alert, provision
-    from thems_jobs.jobs.jobs_sync import list_token_warnings
-    from thems_jobs.jobs.wordpress_update import list_vulnerability_warnings
+    from thems_jobs.jobs.jobs_sync import find_token_warnings
+    from thems_jobs.jobs.wordpress_update import find_vulnerabilities
     from thems_jobs.jobs.zabbix_sync import format_sync_result, run
     from thems_jobs.ops.monitoring.zabbix import open_ui_tunnel
     from thems_jobs.run import runner
@@ -99,7 +99,7 @@ def zabbix_sync(
             _serve_ui(listener, forward, "")
         _, facts = runner.preview(provision.job(platform, provision.Parameters(), clients))
         try:
-            warnings = list_vulnerability_warnings(platform), list_token_warnings(os.environ, facts.at)
+            warnings = find_vulnerabilities(platform), find_token_warnings(os.environ, facts.at)
             result = alert.retry_zabbix(clients, lambda: run(platform, clients, facts, *warnings))
             message, problems = format_sync_result(*result), alert.alerting_problems(platform, clients)
         except ThemsError as error:  # the monitoring VM may report a more specific cause

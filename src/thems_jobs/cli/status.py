@@ -31,6 +31,7 @@ app = typer.Typer(rich_markup_mode=None)
 def status(invocation: Invocation) -> None:
     """Show the state of the platform."""
     from thems_jobs.core.roles.database.proxysql_version import list_proxysql_warnings
+    from thems_jobs.core.shop.backlog import EMPTY_BACKLOG
     from thems_jobs.jobs import provision as job
     from thems_jobs.jobs.jobs_sync import list_token_warnings
     from thems_jobs.jobs.store_replicate import fetch_sync_marker
@@ -49,7 +50,8 @@ def status(invocation: Invocation) -> None:
         plan, facts = runner.preview(job.job(platform, job.Parameters(), clients))
         facts = observe_readers(platform, clients, facts)
         updates, vulnerabilities = fetch_security_updates(clients, facts), list_vulnerability_warnings(platform)
-        backlog, warnings = fetch_backlog(clients, facts), list_disk_warnings(platform, clients, facts)
+        backlog = fetch_backlog(clients, facts) or EMPTY_BACKLOG
+        warnings = list_disk_warnings(platform, clients, facts)
         warnings += find_shipping_problems(platform, clients, facts)
         warnings += list_store_warnings(platform, facts)
         replica = fetch_sync_marker(platform)

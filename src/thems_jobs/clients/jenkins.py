@@ -91,15 +91,18 @@ class Jenkins:
         with parsing_response(self.url, f"GET {WHO_AM_I}"):
             return expect(found.get("id", ""), str)
 
-    def fetch_token_expiries(self) -> dict[str, float]:
+    def fetch_token_expiries(self, *, required: bool = False) -> dict[str, float]:
         """Return the expiry of the user's API tokens (Unix time) by token name; {} if unavailable.
 
+        If they are `required`, raise ThemsError when Jenkins cannot be queried.
         In recent Jenkins versions, tokens expire after 30 days by default. Older versions report no expiry.
         """
         try:
             page = str(self._read("", self._api.jenkins_open, requests.Request("GET", self.url + TOKENS, ISO_DATES)))
             ends = {html.unescape(found["name"]): date.fromisoformat(found["day"]) for found in TOKEN.finditer(page)}
-        except (ThemsError, _MissingError, ValueError):  # only a warning depends on it
+        except (ThemsError, _MissingError, ValueError) as error:  # only a warning depends on it
+            if required and isinstance(error, ThemsError):
+                raise
             return {}
         times = {name: datetime(day.year, day.month, day.day, tzinfo=UTC).timestamp() for name, day in ends.items()}
         return {name: at for name, at in times.items() if is_timestamp(at)}

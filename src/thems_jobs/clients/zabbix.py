@@ -14,6 +14,7 @@ from http.client import HTTPException
 from typing import TYPE_CHECKING, Any
 
 from thems_jobs.core.monitoring.hosts import DIGEST_TAG, OWNER_TAG, Host
+from thems_jobs.core.monitoring.problems import OpenProblem
 from thems_jobs.errors import StepFailed, Unreachable, expect, parsing_response
 
 if TYPE_CHECKING:
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 UI_PORT = 8480  # the platform's own Zabbix listens on loopback only
 AGENT_PORT, AGENT = 10050, 1
 BY_PSK, OPEN = 2, 1  # values of tls_connect and tls_accept
+CLOSE, COMMENT = 1, 4  # actions of event.acknowledge
 TIER, VMID = "tier", "vmid"
 
 
@@ -158,12 +160,33 @@ class Zabbix:
             if found := self._get_rows(f"{kind}.get", enabled, "triggerid"):
                 self.call(f"{kind}.update", [{"triggerid": one["triggerid"], "status": 1} for one in found])
 
-    def push(self, host: str, values: Mapping[str, str]) -> list[str]:
-        """Push values to a host's items, by key. Return "KEY: error" for each value that Zabbix rejected."""
-        items = [{"host": host, "key": key, "value": value} for key, value in values.items()]
-        with self.calling("history.push", items) as result:
-            items_results = zip(values, result["data"], strict=True)
-            return [f"{key}: {response['error']}" for key, response in items_results if "error" in response]
+    def push(self, host: str, values: Sequence[tuple[str, str]]) -> list[str]:
+        """Push (item key, value) pairs to a host. Return "KEY: error" for each value that Zabbix rejected."""
+        with self.calling(
+            "history.push", [{"host": host, "key": key, "value": text} for key, text in values]
+        ) as result:
+            results = zip(values, result["data"], strict=True)
+            return [f"{key}: {response['error']}" for (key, _), response in results if "error" in response]
+
+    # Problems
+
+    def list_open_problems(self, host: str) -> list[OpenProblem]:
+        """Return a host's open problems."""
+        keys = {"host": host, "output": ["triggerid"], "selectItems": ["key_"]}
+        with self.calling("trigger.get", keys) as rows:
+            items = {row["triggerid"]: expect(row["items"][0]["key_"], str) for row in rows if row["items"]}
+        params = {"objectids": [*items], "output": ["eventid", "objectid"], "selectTags": ["tag", "value"]}
+        with self.calling("problem.get", params) as rows:
+            tags = [{tag["tag"]: expect(tag["value"], str) for tag in row["tags"]} for row in rows]
+            return [
+                OpenProblem(row["eventid"], items[row["objectid"]], own.get("subject", ""))
+                for row, own in zip(rows, tags, strict=True)
+            ]
+
+    def close_problems(self, event_ids: Sequence[str], reason: str) -> None:
+        """Close problems as an operator would, with a comment."""
+        if event_ids:
+            self.call("event.acknowledge", {"eventids": [*event_ids], "action": CLOSE | COMMENT, "message": reason})
 
     # Maintenance windows
 

@@ -316,6 +316,9 @@ class BackendList:
     rate_limited: Mapping[str, int] = field(default_factory=dict)  # since yesterday, by "login/ADDRESS" or "rush"
 
 
+EXPIRY_UNKNOWN = -1.0
+
+
 @dataclass(frozen=True)
 class Facts:
     """All input of the planners and gates, observed at `at` (Unix time)."""
@@ -338,7 +341,7 @@ class Facts:
     quorate: bool = True
     record_node: str = ""  # where the record VM is
     ca_expiries: Mapping[str, float] = field(default_factory=dict)  # expiry of each CA, by configuration key
-    token_expires_at: float = 0.0  # expiry of the API token or its user; 0: never, or not readable
+    token_expires_at: float = 0.0  # expiry of the API token or its user; 0: never; or EXPIRY_UNKNOWN
     polled_at: float = 0.0  # when the cluster's tasks were last read
     listed_at: float = 0.0  # when the VM list was last read to check that booting VMs still run
     locks_at: float = 0.0  # when locked VMs were last polled

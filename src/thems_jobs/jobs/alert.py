@@ -8,7 +8,7 @@ from typing import TypeVar
 from thems_jobs.clients.telegram import check
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.monitoring.problems import TEST
+from thems_jobs.core.monitoring.problems import TEST, Problem, format_opening, format_resolution
 from thems_jobs.core.roles.monitor import list_watchdog_endpoints
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import SHAPE_ERRORS, StepFailed, ThemsError, Unreachable, expect
@@ -82,20 +82,21 @@ def is_upgrade_running(facts: Facts) -> bool:
 def send_test_alert(platform: Platform, clients: Clients, who: str) -> str:
     """Raise a test problem in Zabbix and return its delivery confirmation. Raise ThemsError if it is not delivered."""
     zabbix, began = open_zabbix(platform, clients), clients.clock.now()
-    text = f"delivery test ({who}, {began:.0f}). No action is needed"
-    key = f"thems[{TEST}]"
-    if refused := zabbix.push(platform.name, {key: text}):
+    subject = f"{began:.0f}"
+    test = Problem(TEST, subject, f"this is a delivery test by {who}", "Nothing", "Customers notice nothing")
+    if refused := zabbix.push(platform.name, [format_opening(test)]):
         raise StepFailed(zabbix.name, f"it rejected the test alert: {refused[0]}.", "First run: thems-jobs zabbix-sync")
+    tags = [{"tag": "subject", "value": subject, "operator": 1}]
     try:
         while clients.clock.now() < began + TEST_ALERT_TIMEOUT_S:
             clients.clock.wait([], POLL_S)
-            params = {"output": ["eventid"], "search": {"name": text}, "selectAcknowledges": ["message"]}
+            params = {"output": ["eventid"], "tags": tags, "selectAcknowledges": ["message"]}
             with zabbix.calling("problem.get", params) as problems:
                 for comment in [comment for problem in problems for comment in problem["acknowledges"]]:
                     if comment["message"].startswith(NOTIFIED):
                         return f"{comment['message']}, {clients.clock.now() - began:.0f} s after the problem began"
     finally:
-        zabbix.push(platform.name, {key: ""})
+        zabbix.push(platform.name, [format_resolution(TEST, subject)])
     reasons = _fetch_problems(platform, clients) or [f"nothing arrived within {TEST_ALERT_TIMEOUT_S:g} s"]
     raise Unreachable("Telegram", f"{'; '.join(reasons)}.", REMEDY)
 

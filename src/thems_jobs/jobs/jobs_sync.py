@@ -83,13 +83,21 @@ def open_jenkins(url: str, ca_file: Path | None, environment: Mapping[str, str])
 
 def list_token_warnings(environment: Mapping[str, str], now: float) -> list[str]:
     """Return a warning for each Jenkins API token that expires soon; [] if Jenkins cannot be queried."""
+    return [warning for warning in find_token_warnings(environment, now).values() if warning]
+
+
+def find_token_warnings(environment: Mapping[str, str], now: float) -> dict[str, str | None]:
+    """Return those warnings by subject; {"Jenkins token": None} if Jenkins cannot be queried."""
     url, ca_file = environment.get("THEMS_JENKINS_URL", ""), environment.get("THEMS_JENKINS_CA_FILE")
     try:
-        return describe_expiring_tokens(
-            open_jenkins(url, Path(ca_file) if ca_file else None, environment).fetch_token_expiries(), now
-        )
+        ends = open_jenkins(url, Path(ca_file) if ca_file else None, environment).fetch_token_expiries(required=True)
     except ThemsError:
-        return []
+        return {"Jenkins token": None}
+    return {
+        f"Jenkins token {name}": text
+        for name, end in ends.items()
+        for text in describe_expiring_tokens({name: end}, now)
+    }
 
 
 def observe(jenkins: Jenkins, definitions: Definitions, now: float) -> LiveJobs:

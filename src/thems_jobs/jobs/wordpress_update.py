@@ -382,3 +382,19 @@ def list_vulnerability_warnings(platform: Platform) -> tuple[str, ...]:
             parts, VulnerabilityFeed(shop.vulnerability_feed, Path(shop.cache_folder)).find([*parts])
         ).values()
     )
+
+
+def find_vulnerabilities(platform: Platform) -> dict[str, str | None]:
+    """Return {subject: warning} for each vulnerability; {"": None} without a cached lock file or feed."""
+    shop = platform.shop
+    if shop is None or shop.vulnerability_feed is None:
+        return {}
+    feed = VulnerabilityFeed(shop.vulnerability_feed, Path(shop.cache_folder))
+    parts = read_lock(get_lock_path(SiteFiles(shop).get_cached_manifest())).parts
+    if not parts or feed.get_age_s() == float("inf"):
+        return {"": None}
+    return {
+        f"{key.rpartition('/')[2]} {entry.title}": text
+        for entry in feed.find([*parts])
+        for key, text in vulnerable_components(parts, [entry]).items()
+    }

@@ -1,90 +1,102 @@
 """The `zabbix-sync` command: register all VMs as Zabbix hosts and push the platform's status."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Any
+from dataclasses import replace
 
+from thems_jobs.clients.zabbix import Zabbix
 from thems_jobs.core import humanize
 from thems_jobs.core.facts import Facts
-from thems_jobs.core.monitoring import missed_runs, templates
+from thems_jobs.core.monitoring import missed_runs, triggers
+from thems_jobs.core.monitoring.findings import ExtraStatus, Warnings, list_findings
 from thems_jobs.core.monitoring.hosts import Changes
 from thems_jobs.core.monitoring.order_gap import WEEK_S, WEEKS, order_gap_warning
-from thems_jobs.core.monitoring.problems import PROBLEMS, ExtraStatus, describe_problems
+from thems_jobs.core.monitoring.problems import PROBLEMS, Finding, Problem, Unchecked, plan_values
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import SHAPE_ERRORS, ThemsError, parsing_response
 from thems_jobs.ops.clients import Clients
-from thems_jobs.ops.inventory.disk_usage import list_disk_warnings
-from thems_jobs.ops.monitoring.logs import find_shipping_problems, open_logs
-from thems_jobs.ops.monitoring.zabbix import open_zabbix, sync_hosts
+from thems_jobs.ops.inventory.disk_usage import find_disk_warnings
+from thems_jobs.ops.monitoring.logs import check_shipping, open_logs
+from thems_jobs.ops.monitoring.zabbix import open_zabbix, sync_hosts, sync_templates
 from thems_jobs.ops.roles.web import fetch_backlog
 from thems_jobs.ops.shop.php_scripts import run_on_web_servers
 
+CONFIG_CACHE_S = 15.0  # until the server uses imported triggers; its CacheUpdateFrequency is 10 s by default
+
 
 def run(
-    platform: Platform, clients: Clients, facts: Facts, vulnerabilities: Sequence[str], expiring: Sequence[str]
-) -> tuple[Changes, dict[str, str], list[str]]:
-    """Sync the hosts and push the status, including the given vulnerability and expiry warnings.
+    platform: Platform, clients: Clients, facts: Facts, vulnerabilities: Warnings, expiring: Warnings
+) -> tuple[Changes, list[Finding], list[str]]:
+    """Sync the hosts and the problems, including the given vulnerability and expiry warnings.
 
-    Return the host changes, the problem texts by key ("" means OK), and the values that Zabbix rejected.
+    Return the host changes, the findings, and the values that Zabbix rejected.
     Raise ThemsError if Zabbix is unreachable.
     """
     zabbix = open_zabbix(platform, clients)
+    if sync_templates(zabbix, platform.zabbix.runbook_url if platform.zabbix else ""):
+        clients.clock.wait([], CONFIG_CACHE_S)
     changes = sync_hosts(platform, clients, zabbix)
-    status = describe_problems(
-        platform, facts, collect_extra_status(platform, clients, facts, vulnerabilities, expiring)
-    )
-    values = {f"thems[{key}]": text for key, text in status.items()} | {templates.HEARTBEAT_KEY: str(int(facts.at))}
-    return changes, status, zabbix.push(platform.name, values)
+    findings = list_findings(platform, facts, collect_extra_status(platform, clients, facts, vulnerabilities, expiring))
+    return changes, findings, report_findings(zabbix, platform.name, findings, facts.at)
+
+
+def report_findings(zabbix: Zabbix, host: str, findings: Sequence[Finding], now: float) -> list[str]:
+    """Open the new problems and resolve those that are over. Return the values that Zabbix rejected."""
+    values, replaced = plan_values(findings, zabbix.list_open_problems(host))
+    rejected = zabbix.push(host, [*values, (triggers.HEARTBEAT_KEY, str(int(now)))])
+    if not rejected:
+        zabbix.close_problems(replaced, "Each subject now has its own problem.")
+    return rejected
 
 
 def collect_extra_status(
-    platform: Platform,
-    clients: Clients,
-    facts: Facts,
-    vulnerabilities: Sequence[str] = (),
-    expiring: Sequence[str] = (),
+    platform: Platform, clients: Clients, facts: Facts, vulnerabilities: Warnings, expiring: Warnings
 ) -> ExtraStatus:
     """Collect the status that is not part of the facts: backlog, disks, log shipping, orders, scheduled runs."""
-    shop = _fetch_shop_activity(platform, clients, facts.at)
-    return ExtraStatus(
+    extra = ExtraStatus(
         vulnerabilities=vulnerabilities,
-        backlog=fetch_backlog(clients, facts),
-        early_warnings=[*list_disk_warnings(platform, clients, facts), *expiring],
-        logs=find_shipping_problems(platform, clients, facts),
-        orders=order_gap_warning(shop.get("hours", {}), shop.get("last", 0), facts.at, platform.time_zone),
+        early_warnings={**find_disk_warnings(platform, clients, facts), **expiring},
+        logs=check_shipping(platform, clients, facts),
         jobs=_check_scheduled_runs(platform, clients, facts.at),
-        late_actions=shop.get("late", 0),
-        late_since=shop.get("late_since", 0),
     )
+    if platform.shop is None:
+        return extra
+    outputs = run_on_web_servers(platform, clients, "pulse.php", {"since": int(facts.at - WEEKS * WEEK_S)})
+    orders, late_actions = parse_shop_activity(outputs, facts.at, platform.time_zone)
+    return replace(extra, backlog=fetch_backlog(clients, facts), orders=orders, late_actions=late_actions)
 
 
-def _check_scheduled_runs(platform: Platform, clients: Clients, now: float) -> list[str]:
-    """Describe failed or missed scheduled runs. Return [] if the logs are unavailable; that has its own alert."""
+def _check_scheduled_runs(platform: Platform, clients: Clients, now: float) -> dict[str, str]:
+    """Describe failed or missed scheduled runs. Return {} if the logs are unavailable; that has its own alert."""
     try:
         lines = open_logs(platform, clients).find(missed_runs.QUERY)
         with parsing_response("VictoriaLogs", "the query for scheduled runs"):
             return missed_runs.describe_missed_runs(lines, now, platform.time_zone)
     except ThemsError:
-        return []
+        return {}
 
 
-def _fetch_shop_activity(platform: Platform, clients: Clients, now: float) -> dict[str, Any]:
-    """Query the shop's order counts and overdue scheduled actions. Return {} if no web server provides them."""
-    for response in run_on_web_servers(platform, clients, "pulse.php", {"since": int(now - WEEKS * WEEK_S)}):
+def parse_shop_activity(outputs: Iterable[str], now: float, zone: str) -> tuple[str | None, tuple[int, float] | None]:
+    """Return `ExtraStatus.orders` and `.late_actions` from the first usable output of pulse.php, or else Nones."""
+    for output in outputs:
         with suppress(*SHAPE_ERRORS):  # try the next web server
-            status = json.loads(response)
-            hours = {int(hour): int(orders) for hour, orders in status.get("hours", ())}
-            return {"hours": hours, **{key: int(status.get(key) or 0) for key in ("last", "late", "late_since")}}
-    return {}
+            status = json.loads(output)
+            hours, last = {int(hour): int(orders) for hour, orders in status["hours"]}, int(status["last"])
+            late = int(status["late"]), float(status["late_since"])
+            return order_gap_warning(hours, last, now, zone) if last else None, late  # only an order ends a gap
+    return None, None
 
 
-def format_sync_result(changes: Changes, status: dict[str, str], refused: Sequence[str]) -> str:
+def format_sync_result(changes: Changes, findings: Sequence[Finding], refused: Sequence[str]) -> str:
     """Format the result of `run` for the terminal."""
-    problems = [f"{PROBLEMS[key][0]}: {text}" for key, text in status.items() if text]
+    problems = [f"{one.name}. {one.action}" for one in findings if isinstance(one, Problem)]
+    gaps = [one for one in findings if isinstance(one, Unchecked) and one.is_whole_kind]
     lines = [f"Zabbix hosts: {changes}; reported {humanize.format_count(len(problems), 'problem')}."]
     if changes.foreign:
         lines.append(f"Manually created hosts were not modified: {', '.join(changes.foreign)}.")
     if refused:
         lines.append(f"Zabbix rejected some values, which is normal right after its first start: {'; '.join(refused)}")
+    if gaps:
+        lines.append(f"No data, so these stay as they are: {'; '.join(PROBLEMS[gap.kind].name for gap in gaps)}.")
     return "\n".join([*lines, *problems])

@@ -30,7 +30,7 @@ from thems_jobs.clients.web_releases import WebReleases
 from thems_jobs.clients.wordpress_org import WordPressOrg
 from thems_jobs.clients.zabbix import Zabbix
 from thems_jobs.core.facts import Unknown
-from thems_jobs.core.machines.disk_usage import list_early_warnings
+from thems_jobs.core.machines.disk_usage import find_early_warnings
 from thems_jobs.core.machines.packages import Packages
 from thems_jobs.core.roles.store import StoreNode
 from thems_jobs.core.schema.shop import VulnerabilityFeedConfig
@@ -233,4 +233,4 @@ def test_text_from_a_vm(ssh: Ssh, tmp_path: Path) -> None:
         certificates.fetch_earliest_expiry(ssh, VM[1])
     with pytest.raises(ThemsError, match="unexpected response to the status query"):
         edge_machines.fetch_state(ssh, *VM)
-    assert list_early_warnings(text, 0) == []
+    assert find_early_warnings(text, 0) == {}

@@ -171,7 +171,7 @@ def test_api_errors_and_outages_are_reported(zabbix: Zabbix, server: Server) -> 
     with pytest.raises(StepFailed, match=r"re-login|authori[sz]|token"):
         unauthorized.list_hosts("shop", [])
     with pytest.raises(StepFailed, match=r"Connection to Zabbix server .* failed\.$"):  # only the frontend runs
-        zabbix.push("shop", {"thems[test]": "1"})
+        zabbix.push("shop", [("thems[test]", "1")])
     server.stop("pages")
     with pytest.raises(Unreachable, match=r"no response to host\.get"):
         zabbix.list_hosts("shop", [])

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.sources import SOURCE, nodes
+from thems_jobs.core.monitoring.templates import build_export, list_triggers
 from thems_jobs.core.plan import Action, get_timeout_reference
 from thems_jobs.core.planners.gate_registry import GATES
 
@@ -31,6 +32,7 @@ PAGES = sorted(set(INDEX.parent.glob("*.md")) - {INDEX})
 def references() -> set[str]:
     """Return every reference that the sources (but the lab's) can produce."""
     found = {get_timeout_reference(action) for action in Action if action.startswith("await-")}
+    found |= {tag["value"] for one in list_triggers(build_export()) for tag in one["tags"] if tag["tag"] == "runbook"}
     for path in SOURCE.rglob("*.py"):
         if "lab" in path.parts:
             continue
@@ -70,6 +72,16 @@ def test_every_reference_has_a_page_and_every_page_a_reference() -> None:
     assert len(used) > 30, "this test finds too few references"
     assert used - pages == set(), "references without a page in docs/runbooks"
     assert pages - used == set(), "pages that no refusal or error leads to"
+
+
+def test_every_trigger_says_what_customers_notice_and_has_an_action_and_a_runbook() -> None:
+    triggers = [*list_triggers(build_export(runbook_url="https://docs.example/{name}/"))]
+    assert len(triggers) > 30, "this test finds too few triggers"
+    for trigger in triggers:
+        tags = {tag["tag"]: tag["value"] for tag in trigger["tags"]}
+        assert trigger["event_name"].startswith(("Customers ", "{{ITEM.VALUE}")), trigger["name"]
+        assert tags["action"]
+        assert trigger["url"] == f"https://docs.example/{tags['runbook']}/"
 
 
 def test_references_are_kebab_case() -> None:

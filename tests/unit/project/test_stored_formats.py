@@ -163,7 +163,9 @@ def test_zabbix_template_names_item_keys_and_uuids():
     for template in export["templates"]:
         found[template["template"]] = template["uuid"]
         for item in template["items"]:
-            found[f"{template['template']}/{item['key']}"] = f"{item['uuid']} {item['triggers'][0]['uuid']}"
+            found[f"{template['template']}/{item['key']}"] = " ".join(
+                part["uuid"] for part in (item, *item.get("triggers", ())[:1])
+            )
     assert load_samples("zabbix-uuids.json").items() <= found.items()
 
 

@@ -11,6 +11,7 @@ DAY_S = 86400.0
 FORECAST_S = 14 * DAY_S  # both the forecast horizon and the history used
 MIN_HISTORY_S = 0.9 * DAY_S  # growth over a shorter time is no basis for a forecast
 MIN_FREE_RATIO = 0.05  # with less free space, a disk counts as full
+NEARLY_FULL = "it is nearly full"
 MAX_CLOCK_SKEW_S = 60.0  # allows for a slow response; S3 rejects requests at a skew of 15 minutes
 
 
@@ -40,12 +41,13 @@ def parse_disk_samples(text: str) -> list[DiskSample]:
     return [sample for sample in samples if sample.at <= samples[-1].at]
 
 
-def list_early_warnings(text: str, now: float) -> list[str]:
-    """Return a warning for each problem in the output of `thems-room` that needs action within weeks."""
+def find_early_warnings(text: str, now: float) -> dict[str, str]:
+    """Return {subject: warning} for each problem in the output of `thems-room` that needs action within weeks."""
     samples = parse_disk_samples(text)
     releases = (line.removeprefix("release ").strip() for line in text.splitlines() if line.startswith("release "))
     eol = describe_debian_eol(next(releases, ""), now)
-    return list(filter(None, (describe_clock_skew(samples, now), *describe_filling_disks(samples), eol)))
+    found = {"clock": describe_clock_skew(samples, now), **describe_filling_disks(samples), "Debian": eol}
+    return {subject: warning for subject, warning in found.items() if warning}
 
 
 def describe_debian_eol(codename: str, now: float) -> str:
@@ -56,19 +58,19 @@ def describe_debian_eol(codename: str, now: float) -> str:
     return f"Security updates for Debian {codename} end on {day}. See docs/how-to/upgrade-debian.md"
 
 
-def describe_filling_disks(history: Iterable[DiskSample]) -> list[str]:
-    """Return a warning for each of a VM's disks that will be full within two weeks."""
+def describe_filling_disks(history: Iterable[DiskSample]) -> dict[str, str]:
+    """Return {disk: warning} for each of a VM's disks that will be full within two weeks."""
     disks = dict[str, list[DiskSample]]()
     for sample in sorted(history, key=lambda sample: sample.at):
         disks.setdefault(sample.disk, []).append(sample)
-    return [warning for samples in disks.values() if (warning := _describe_filling_disk(samples))]
+    return {disk: warning for disk, samples in disks.items() if (warning := _describe_filling_disk(samples))}
 
 
 def _describe_filling_disk(samples: Sequence[DiskSample]) -> str:
     now = samples[-1]
     left = f"{now.disk} has {humanize.format_mib(now.free_mib)} left"
     if now.free_mib < MIN_FREE_RATIO * (now.used_mib + now.free_mib):
-        return f"{left}: it is nearly full"
+        return f"{left}: {NEARLY_FULL}"
     before = next((sample for sample in samples if now.at - FORECAST_S <= sample.at <= now.at - MIN_HISTORY_S), now)
     gained_mib = now.used_mib - before.used_mib
     full_s = now.free_mib / gained_mib * (now.at - before.at) if gained_mib > 0 else FORECAST_S

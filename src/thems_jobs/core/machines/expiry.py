@@ -15,22 +15,30 @@ TOLERATED_FAILED_NIGHTS = 2  # nightly template builds that may fail without a w
 CA_EXPIRY_WARNING_S = 60 * 86400
 MTLS_EXPIRY_WARNING_S = MTLS_RENEW_BEFORE_S - 30 * 86400  # nightly renewal has failed for a month
 TOO_OLD = "template-too-old"
+TOKEN = "Proxmox API token"  # noqa: S105 - the subject of its warning
 
 
 def expiry_warnings(platform: Platform, facts: Facts) -> list[str]:
-    """Return a warning, with the fix, for everything that expires soon and is not being renewed automatically.
+    """Return a warning, with the fix, for everything that expires soon and is not being renewed automatically."""
+    ends = {name: machine.certified_until for name, machine in facts.machines.items() if machine.certified_until}
+    warnings = [*find_expiries(platform, facts).values(), describe_mtls_expiry(ends, facts.at, platform.time_zone)]
+    return [sentence for sentence in warnings if sentence]
 
-    A template is rebuilt at half its maximum age, so an older one means that the rebuild has failed.
+
+def find_expiries(platform: Platform, facts: Facts, *, overdue: bool = False) -> dict[str, str]:
+    """Return {subject: warning or ""} for the API token, the CAs and the templates.
+
+    A template is rebuilt at half its maximum age, so an older one means that the rebuild has failed. One that is too
+    old already is included only with `overdue`, because a run refuses it.
     """
-    warnings, token, expires_at = list[str](), platform.proxmox.token_id, facts.token_expires_at
+    warnings, token, expires_at = dict[str, str](), platform.proxmox.token_id, facts.token_expires_at
     if 0 < expires_at < facts.at + EXPIRY_WARNING_S:
-        warnings.append(
-            f"Proxmox API token {token} expires on {format_time(expires_at, platform.time_zone)}. All "
+        warnings[TOKEN] = (
+            f"{TOKEN} {token} expires on {format_time(expires_at, platform.time_zone)}. All "
             f"jobs will fail after that. As root on a node: {privileges.no_expiry_command(token)}"
         )
-    warnings += [describe_ca_expiry(place, at, facts.at, platform.time_zone) for place, at in facts.ca_expiries.items()]
-    ends = {name: machine.certified_until for name, machine in facts.machines.items() if machine.certified_until}
-    warnings.append(describe_mtls_expiry(ends, facts.at, platform.time_zone))
+    for place, at in facts.ca_expiries.items():
+        warnings[f"CA {place}"] = describe_ca_expiry(place, at, facts.at, platform.time_zone)
     for name, tier in platform.tiers.items():
         template = facts.get_template(name)
         if (
@@ -39,12 +47,13 @@ def expiry_warnings(platform: Platform, facts: Facts) -> list[str]:
         ):
             continue
         left_s = template.built_at + tier.template.max_age_days * DAY_S - facts.at
-        if left_s > 0:
-            warnings.append(
-                f"The template for {name} will be too old in {format_duration(left_s)}, as no newer one was built. "
+        if left_s > 0 or overdue:
+            state = f"will be too old in {format_duration(left_s)}" if left_s > 0 else "is too old"
+            warnings[f"template {name}"] = (
+                f"The template for {name} {state}, as no newer one was built. "
                 f"Find out why: thems-jobs template build {name}"
             )
-    return [sentence for sentence in warnings if sentence]
+    return warnings
 
 
 def describe_ca_expiry(place: str, ends_at: float, now: float, zone: str) -> str:

@@ -28,8 +28,8 @@ def order_gap_warning(by_hour: Mapping[int, int], last: float, now: float, zone:
     if expected < MIN_EXPECTED_ORDERS:
         return ""
     return (
-        f"No orders for {format_duration(now - last)}, since {format_time(last, zone)}. About {expected:.0f} orders "
-        "would be usual by now. Place a test order."
+        f"no orders for {format_duration(now - last)}, since {format_time(last, zone)}. About {expected:.0f} orders "
+        "would be usual by now."
     )
 
 

@@ -5,12 +5,17 @@ Stock templates are linked, not copied. Each VM's agent reports its own health; 
 
 import hashlib
 import json
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from enum import StrEnum
 from typing import Any
 
-from thems_jobs.core.monitoring.problems import PROBLEMS, Severity
+from thems_jobs.core.monitoring.triggers import (
+    Json,
+    build_discovery_rules,
+    build_platform_items,
+    build_vm_items,
+    make_uuid,
+)
 from thems_jobs.core.roles.database.members import uses_proxysql
 from thems_jobs.core.schema.platform import Platform
 
@@ -18,9 +23,7 @@ GROUP = "Templates/thems-jobs"
 MACHINE, BALANCER, PLATFORM = "thems-jobs machine", "thems-jobs balancer", "thems-jobs platform"
 WEB, DATABASE = "thems-jobs web machine", "thems-jobs database machine"
 HAPROXY_PORT = "{$HAPROXY.STATS.PORT}"  # set per host
-NO_DATA_S = 1200  # zabbix-sync runs every three minutes
 AGENT_TIMEOUT_MACROS = {"{$AGENT.NODATA_TIMEOUT}": "5m"}
-FULL_VALUE_MACRO = '{{ITEM.LASTVALUE1}.regsub("(.*)", "\\1")}'  # without regsub, Zabbix truncates to 20 characters
 
 
 @dataclass(frozen=True)
@@ -62,42 +65,13 @@ MUTED_TRIGGERS = (
     # Also covered by the VM's own checks; these fire at every restart. PHP-FPM is polled through Apache.
     "Apache: Process is not running", "Apache: Service is down",
     "PHP-FPM: Process is not running", "PHP-FPM: Service is down",
+    # Replaced by triggers that are faster and name the VM.
+    "Linux: FS [{#FSNAME}]: Space is low", "Linux: FS [{#FSNAME}]: Space is critically low",
     # These fire on any WordPress database, or after every start.
     "MySQL: Buffer pool utilization is too low",
     "MySQL: Number of internal temporary tables created per second is high",
     "MySQL: Number of on-disk temporary tables created per second is high",
 )  # fmt: skip
-
-
-class ItemType(StrEnum):
-    """Zabbix item types: active agent check, or trapper item sent by zabbix-sync."""
-
-    AGENT = "ZABBIX_ACTIVE"
-    JOBS = "TRAP"
-
-
-@dataclass(frozen=True)
-class Item:
-    """A text item with its trigger. The value is "" when healthy and otherwise describes the problem."""
-
-    key: str
-    name: str
-    severity: Severity
-    item_type: ItemType
-    delay: str = "0"  # update interval; "0" for trapper items
-    times: int = 1  # consecutive non-empty values that fire the trigger
-
-
-MACHINE_ITEMS = (
-    # Includes services that never started: the check compares with the list of required services.
-    Item("thems.down", "Service down", Severity.HIGH, ItemType.AGENT, "1m", 3),
-    # The shortest interval, because this is the first value that a new VM sends.
-    Item("thems.health", "Health check failing", Severity.HIGH, ItemType.AGENT, "15s", 8),
-)
-PLATFORM_ITEMS = tuple(
-    Item(f"thems[{key}]", name, severity, ItemType.JOBS) for key, (name, severity) in PROBLEMS.items()
-)
-HEARTBEAT_KEY = "thems.looked"  # time of the last zabbix-sync run
 
 
 def get_template_name(platform: Platform, tier: str) -> str:
@@ -111,21 +85,23 @@ def get_template_name(platform: Platform, tier: str) -> str:
 STOCK_TEMPLATES = (LINUX, *dict.fromkeys(name for kind in KINDS.values() for name in kind.templates))
 
 
-def build_export(there: Collection[str] = STOCK_TEMPLATES) -> dict[str, Any]:
+def build_export(there: Collection[str] = STOCK_TEMPLATES, runbook_url: str = "") -> dict[str, Any]:
     """Return the document to import. `there` names the stock templates that this Zabbix release has."""
 
     def of(name: str, kind: StockTemplates) -> dict[str, Any]:
         linked = [one for one in (LINUX, *kind.templates) if one in there]
-        return _template(name, MACHINE_ITEMS, {**AGENT_TIMEOUT_MACROS, **kind.macros}, linked)
+        macros = {**AGENT_TIMEOUT_MACROS, **kind.macros}
+        return _template(name, macros, linked, build_vm_items(name), build_discovery_rules(name))
 
     templates = [
         *(of(name, kind) for name, kind in KINDS.items()),
-        _template(PLATFORM, PLATFORM_ITEMS, {}, [], _heartbeat()),
+        _template(PLATFORM, {}, [], build_platform_items(PLATFORM), []),
     ]
+    _link_runbooks(templates, runbook_url)
     version = hashlib.sha256(json.dumps([templates, MUTED_TRIGGERS], sort_keys=True).encode()).hexdigest()[:16]
     for template in templates:
         template["vendor"] = {"name": "thems-jobs", "version": version}
-    groups = [{"uuid": _id(GROUP), "name": GROUP}]
+    groups = [{"uuid": make_uuid(GROUP), "name": GROUP}]
     return {"zabbix_export": {"version": "7.0", "template_groups": groups, "templates": templates}}
 
 
@@ -135,43 +111,28 @@ def compute_version(document: Mapping[str, Any]) -> str:
 
 
 def _template(
-    name: str, items: Iterable[Item], macros: Mapping[str, str], linked: Iterable[str], *more: dict[str, Any]
+    name: str, macros: Mapping[str, str], linked: Iterable[str], items: list[Json], rules: list[Json]
 ) -> dict[str, Any]:
     return {
-        "uuid": _id(name), "template": name, "name": name, "groups": [{"name": GROUP}],
+        "uuid": make_uuid(name), "template": name, "name": name, "groups": [{"name": GROUP}],
         "templates": [{"name": one} for one in linked],
         "macros": [{"macro": macro, "value": value} for macro, value in macros.items()],
-        "items": [*(_item(name, item) for item in items), *more],
+        "items": items, "discovery_rules": rules,
     }  # fmt: skip
 
 
-def _item(template: str, item: Item) -> dict[str, Any]:
-    expression = f'count(/{template}/{item.key},#{item.times},"regexp",".")={item.times}'
-    trigger = {
-        "uuid": _id(f"{template} {item.key} says"), "expression": expression, "name": item.name,
-        "event_name": f"{item.name}: {FULL_VALUE_MACRO}", "priority": item.severity.name,
-    }  # fmt: skip
-    return {
-        "uuid": _id(f"{template} {item.key}"), "name": f"Check: {item.name}", "type": item.item_type.value,
-        "key": item.key, "delay": item.delay, "history": "7d", "trends": "0", "value_type": "TEXT",
-        "triggers": [trigger],
-    }  # fmt: skip
+def list_triggers(part: object) -> Iterator[Json]:
+    """Yield all triggers and trigger prototypes in any part of an export document."""
+    if isinstance(part, dict) and "expression" in part and "uuid" in part:
+        yield part
+    elif isinstance(part, dict | list):
+        for inner in part.values() if isinstance(part, dict) else part:
+            yield from list_triggers(inner)
 
 
-def _heartbeat() -> dict[str, Any]:
-    name = "Last zabbix-sync run"
-    trigger = {
-        "uuid": _id("nobody looks"), "expression": f"nodata(/{PLATFORM}/{HEARTBEAT_KEY},{NO_DATA_S}s)=1",
-        "name": "No data from zabbix-sync for 20 minutes",
-        "priority": Severity.AVERAGE.name,
-    }  # fmt: skip
-    return {
-        "uuid": _id(HEARTBEAT_KEY), "name": name, "type": ItemType.JOBS.value, "key": HEARTBEAT_KEY, "delay": "0",
-        "history": "7d", "trends": "0", "value_type": "UNSIGNED", "units": "unixtime", "triggers": [trigger],
-    }  # fmt: skip
-
-
-def _id(what: str) -> str:
-    """Return a stable UUID in version 4 format. Never change a seed: Zabbix would delete and recreate the object."""
-    digits = hashlib.sha256(f"thems-jobs {what}".encode()).hexdigest()
-    return f"{digits[:12]}4{digits[13:16]}a{digits[17:32]}"
+def _link_runbooks(templates: list[Json], runbook_url: str) -> None:
+    """Set each trigger's URL from its tag `runbook`."""
+    for trigger in list_triggers(templates):
+        for tag in trigger.get("tags", ()):
+            if tag["tag"] == "runbook":
+                trigger["url"] = runbook_url.replace("{name}", tag["value"])

@@ -8,7 +8,7 @@ from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.plan import Action, Change, Plan, Step
 from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, Opening, RoleRules, Source, TierUsage, open_vrrp
 from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, is_address
-from thems_jobs.core.schema.zabbix import FRONTEND_URL
+from thems_jobs.core.schema.zabbix import FRONTEND_URL, RUNBOOK_URL
 
 LOGS_PORT = 9440  # log ingestion
 MAX_RETENTION_DAYS = 3650
@@ -106,6 +106,8 @@ def _validate_zabbix(platform: Platform) -> list[ConfigError]:
         found.append(
             ConfigError("zabbix.watchdog_email", repr(zabbix.watchdog_email), "`logs` and shop.smtp_relay to send it")
         )
+    if zabbix.runbook_url and not RUNBOOK_URL.fullmatch(zabbix.runbook_url):
+        found.append(ConfigError("zabbix.runbook_url", repr(zabbix.runbook_url), "an http(s):// URL with {name} in it"))
     if not zabbix.url:
         expected = "the URL of an existing Zabbix server, or `logs`, to run one on the log server"
         return found if platform.logs else [*found, ConfigError("zabbix.url", repr(zabbix.url), expected)]

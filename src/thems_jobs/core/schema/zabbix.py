@@ -8,6 +8,7 @@ from typing import Annotated
 from thems_jobs.core.schema.local_file import STRICT, LocalFile
 
 FRONTEND_URL = re.compile(r"https://(?P<host>[A-Za-z0-9.-]+)(:(?P<port>[0-9]{1,5}))?(?P<path>/[A-Za-z0-9._~/-]*)?")
+RUNBOOK_URL = re.compile(r"https?://[^\s{}]+\{name\}[^\s{}]*")
 
 
 @dataclass(frozen=True)
@@ -41,6 +42,9 @@ class ZabbixConfig:
     """`HOST[:PORT]` of the Zabbix server or proxy for the agents. If omitted, the host of `url`, port 10051."""
     telegram: Telegram | None = None
     """Alerts by Telegram. If omitted, problems appear only in Zabbix."""
+    runbook_url: str = ""
+    """URL of a runbook, with `{name}` for its name, such as `https://docs.example.com/runbooks/{name}/`. Alerts link to
+    it. If omitted, they name the command `thems-jobs explain NAME`."""
     watchdog_email: str = ""
     """Email address that the watchdog alerts when monitoring is down. Requires `logs` and `shop.smtp_relay`."""
     __pydantic_config__ = STRICT

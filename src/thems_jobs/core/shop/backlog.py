@@ -22,7 +22,7 @@ class StuckPayments:
 
 @dataclass(frozen=True)
 class Backlog:
-    """Both backlogs. A field is None if nothing is waiting or the shop could not be queried."""
+    """Both backlogs. A field is None if nothing is waiting."""
 
     mails: QueuedEmails | None = None
     payments: StuckPayments | None = None

@@ -5,7 +5,12 @@ from pathlib import Path
 
 from thems_jobs.core import humanize
 from thems_jobs.core.facts import Facts, Machine, Storage
-from thems_jobs.core.machines.disk_usage import DiskSample, describe_filling_disks, list_early_warnings
+from thems_jobs.core.machines.disk_usage import (
+    DiskSample,
+    describe_filling_disks,
+    find_early_warnings,
+    parse_disk_samples,
+)
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients
@@ -15,37 +20,47 @@ TIMEOUT_S = 5.0
 
 
 def list_disk_warnings(platform: Platform, clients: Clients, facts: Facts) -> list[str]:
-    """Return a warning for each disk or storage that will be full within two weeks. VMs are queried in parallel."""
+    """Return a warning for each disk or storage that will be full within two weeks."""
+    return [warning for warning in find_disk_warnings(platform, clients, facts).values() if warning]
 
-    def query(machine: Machine) -> list[str]:
+
+def find_disk_warnings(platform: Platform, clients: Clients, facts: Facts) -> dict[str, str | None]:
+    """Return those warnings by subject, and None for each place that did not respond. VMs are queried in parallel."""
+
+    def query(machine: Machine) -> dict[str, str] | None:
         try:
             text = clients.ssh.run(machine.address, [PROGRAM], "", TIMEOUT_S).output
         except ThemsError:  # `status` reports unreachable VMs
-            return []
-        return list_early_warnings(text, clients.clock.now())
+            return None
+        return find_early_warnings(text, clients.clock.now()) if parse_disk_samples(text) else None
 
     machines = [machine for machine in facts.machines.values() if machine.ssh_open and machine.host_key]
-    seen = zip(machines, clients.clock.map_parallel(query, machines), strict=True)
-    warnings = [f"{machine.name}: {message}" for machine, lines in seen for message in lines]
-    warnings += [f"Proxmox: {message}" for message in describe_filling_disks(_storages(platform, clients, facts))]
-    local = [f"control node: {message}" for message in describe_filling_disks(_control_node_disks(platform, facts))]
-    return warnings + local + _backups(clients)
+    places = dict(zip((m.name for m in machines), clients.clock.map_parallel(query, machines), strict=True))
+    histories = _storages(platform, clients, facts)
+    places["Proxmox"] = describe_filling_disks(sample for history in histories for sample in history)
+    places["control node"] = describe_filling_disks(_control_node_disks(platform, facts))
+    found: dict[str, str | None] = {place: None for place, warnings in places.items() if warnings is None}
+    for place, warnings in places.items():
+        found |= {f"{place} {subject}": f"{place}: {text}" for subject, text in (warnings or {}).items()}
+    if not histories or not all(histories) or facts.unreachable_vms:
+        found["Proxmox"] = None
+    return {**found, "backups": _backups(clients)}
 
 
-def _storages(platform: Platform, clients: Clients, facts: Facts) -> list[DiskSample]:
-    """Return the usage history of the platform's Proxmox storages. A shared storage is queried once."""
+def _storages(platform: Platform, clients: Clients, facts: Facts) -> list[tuple[DiskSample, ...]]:
+    """Return the usage history of each Proxmox storage of the platform; () if unknown. A shared one is queried once."""
     names, storages = {tier.template.storage for tier in platform.tiers.values()}, dict[tuple[str, str], Storage]()
-    for storage in facts.storages:
-        if storage.name in names and storage.active:
+    for storage in sorted(facts.storages, key=lambda storage: not storage.active):
+        if storage.name in names:
             storages.setdefault((storage.name, "" if storage.shared else storage.node), storage)
 
     def query(storage: Storage) -> tuple[DiskSample, ...]:
         try:
-            return clients.proxmox.fetch_storage_history(storage)
+            return clients.proxmox.fetch_storage_history(storage) if storage.active else ()
         except ThemsError:
             return ()
 
-    return [sample for history in clients.clock.map_parallel(query, [*storages.values()]) for sample in history]
+    return [*clients.clock.map_parallel(query, [*storages.values()])]
 
 
 def _control_node_disks(platform: Platform, facts: Facts) -> list[DiskSample]:
@@ -58,10 +73,10 @@ def _control_node_disks(platform: Platform, facts: Facts) -> list[DiskSample]:
     return [*found.values()]
 
 
-def _backups(clients: Clients) -> list[str]:
+def _backups(clients: Clients) -> str | None:
     backups = clients.databases.backups if clients.databases else None
     try:
         shortfall = backups.estimate_shortfall() if backups else 0
     except ThemsError:
-        return []
-    return [f"backups: will be {humanize.format_mib(shortfall / 2**20)} short within two weeks"] if shortfall else []
+        return None
+    return f"backups: will be {humanize.format_mib(shortfall / 2**20)} short within two weeks" if shortfall else ""

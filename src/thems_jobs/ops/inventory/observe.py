@@ -9,7 +9,17 @@ from typing import Any
 
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig, VmRow
 from thems_jobs.clients.ssh import PROBE_TIMEOUT_S
-from thems_jobs.core.facts import Facts, Machine, NodeDegradation, Phase, Promotion, RunMemory, Unknown, UnmanagedVm
+from thems_jobs.core.facts import (
+    EXPIRY_UNKNOWN,
+    Facts,
+    Machine,
+    NodeDegradation,
+    Phase,
+    Promotion,
+    RunMemory,
+    Unknown,
+    UnmanagedVm,
+)
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.machines.identity import build_tags, is_declared, mark_running
 from thems_jobs.core.machines.idle import exclude_idle_vms
@@ -151,11 +161,11 @@ def _observe_all(
 
 
 def _read_token_expiry(clients: Clients) -> float:
-    """Return when the API token expires (Unix time); 0 if never or unknown. It is only used for a warning."""
+    """Return when the API token expires (Unix time); 0 if never, EXPIRY_UNKNOWN if Proxmox does not say."""
     try:
         token = clients.proxmox.fetch_token()
     except ThemsError:  # doctor reports it
-        return 0.0
+        return EXPIRY_UNKNOWN
     return (token.ends_at or 0.0) if token else 0.0
 
 

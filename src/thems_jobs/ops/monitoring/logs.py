@@ -86,18 +86,23 @@ def build_log_entry(outcome: Outcome) -> dict[str, str]:
 
 def find_shipping_problems(platform: Platform, clients: Clients, facts: Facts) -> list[str]:
     """Return a warning for each serving VM with a log backlog, and one if the log server is unreachable."""
+    return [warning for warning in check_shipping(platform, clients, facts).values() if warning]
+
+
+def check_shipping(platform: Platform, clients: Clients, facts: Facts) -> dict[str, str | None]:
+    """Return {VM name or "log server": its warning or ""}, with None for a VM that did not respond."""
     if platform.logs is None:
-        return []
-    machines = [m for m in facts.machines.values() if m.reachable and m.phase is Phase.SERVING]
-    queues = zip(machines, clients.clock.map_parallel(partial(fetch_log_queue, clients), machines), strict=True)
-    warnings = [
-        backlog_warning(machine.name, queue, facts.at, platform.time_zone) for machine, queue in queues if queue
-    ]
+        return {}
+    found = dict[str, str | None]()
     try:
         open_logs(platform, clients).find("_time:1m | limit 1", answer_s=TIMEOUT_S)
     except ThemsError as error:
-        warnings.insert(0, f"{error.subject}: {error.detail} All VMs buffer their logs until it is back.")
-    return [message for message in warnings if message]
+        found["log server"] = f"{error.subject}: {error.detail} All VMs buffer their logs until it is back."
+    machines = [m for m in facts.machines.values() if m.reachable and m.phase is Phase.SERVING]
+    queues = clients.clock.map_parallel(partial(fetch_log_queue, clients), machines)
+    for machine, queue in zip(machines, queues, strict=True):
+        found[machine.name] = backlog_warning(machine.name, queue, facts.at, platform.time_zone) if queue else None
+    return found
 
 
 def fetch_page_latencies(

@@ -81,7 +81,7 @@ def _connect_via_ssh(ssh: Ssh, address: str) -> HTTPConnection:
 
 def sync_hosts(platform: Platform, clients: Clients, zabbix: Zabbix) -> Changes:
     """Sync the Zabbix hosts with the existing VMs and return the changes. Raise ThemsError on failure."""
-    sync_templates(zabbix)
+    sync_templates(zabbix, platform.zabbix.runbook_url if platform.zabbix else "")
     vms = _vms(platform, clients)
     changes = compare(
         platform, vms, zabbix.list_hosts(platform.name, [vm.name for vm in vms if vm.name]), read_master_key(platform)
@@ -92,14 +92,16 @@ def sync_hosts(platform: Platform, clients: Clients, zabbix: Zabbix) -> Changes:
     return changes
 
 
-def sync_templates(zabbix: Zabbix) -> None:
-    """Import the platform's templates into Zabbix if they have changed. Raise ThemsError on failure."""
+def sync_templates(zabbix: Zabbix, runbook_url: str = "") -> bool:
+    """Import the platform's templates if they have changed, and return whether they had. Raise ThemsError."""
     there = zabbix.fetch_template_versions([*templates.STOCK_TEMPLATES, templates.MACHINE])
-    document = templates.build_export(there)
-    if there.get(templates.MACHINE) != templates.compute_version(document):
+    document = templates.build_export(there, runbook_url)
+    has_changed = there.get(templates.MACHINE) != templates.compute_version(document)
+    if has_changed:
         zabbix.import_templates(document)
         for template in templates.KINDS:
             zabbix.disable_triggers(template, templates.MUTED_TRIGGERS)
+    return has_changed
 
 
 def _vms(platform: Platform, clients: Clients) -> list[Vm]:

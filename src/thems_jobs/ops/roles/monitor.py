@@ -66,6 +66,7 @@ def _telegram(platform: Platform) -> dict[str, Any]:
     return {
         "telegram_alerts_chat": str(telegram.chat), "telegram_alerts_address": telegram.url,
         "telegram_alerts_zone": platform.time_zone, "monitor_alerts_port": ALERTS_PORT,
+        **({"telegram_alerts_runbook_url": platform.zabbix.runbook_url} if platform.zabbix.runbook_url else {}),
         **({"telegram_alerts_zabbix": f"{existing.rstrip('/')}/api_jsonrpc.php"} if existing else {}),
     }  # fmt: skip
 

@@ -25,7 +25,7 @@ from thems_jobs.core.roles.database.shop_tls import IN_USE, ShopTlsFacts, comput
 from thems_jobs.core.roles.store import get_s3_host, get_s3_proxy_port
 from thems_jobs.core.schema.platform import Platform, is_address, list_addresses
 from thems_jobs.core.schema.shop import ShopConfig
-from thems_jobs.core.shop.backlog import EMPTY_BACKLOG, Backlog
+from thems_jobs.core.shop.backlog import Backlog
 from thems_jobs.core.shop.deploy import (
     InstalledReleases,
     ReleaseFacts,
@@ -212,15 +212,15 @@ def observe_modified_files(clients: Clients, facts: Facts) -> Facts:
     return facts.updated(replace(facts.get(ReleaseFacts), altered=dict(zip(names, results, strict=True))))
 
 
-def fetch_backlog(clients: Clients, facts: Facts) -> Backlog:
-    """Return the shop's queued email and stuck payments, from the first web server that responds."""
+def fetch_backlog(clients: Clients, facts: Facts) -> Backlog | None:
+    """Return the shop's queued email and stuck payments from the first web server that responds; None if none does."""
     for name in [name for name in get_all_installed(facts) if get_installed(facts, name)]:
         address = facts.machines[name].address
         with suppress(ThemsError):
             mails = clients.releases.fetch_mail_queue(name, address)
             payments = clients.releases.fetch_stuck_payments(name, address)
             return Backlog(mails if mails.waiting else None, payments if payments.hanging else None)
-    return EMPTY_BACKLOG
+    return None
 
 
 def _fetch_state(clients: Clients, machine: Machine) -> InstalledReleases | Unknown:

@@ -11,7 +11,7 @@ from thems_jobs.core.machines.disk_usage import (
     DiskSample,
     describe_clock_skew,
     describe_filling_disks,
-    list_early_warnings,
+    find_early_warnings,
     parse_disk_samples,
 )
 
@@ -34,7 +34,7 @@ GIB = 1024
 )
 def test_a_filling_disk_is_reported_with_the_reason(usage: list[tuple[float, int, int]], message: str) -> None:
     seen = [DiskSample(NOW - days * DAY, "/", used * GIB, free * GIB) for days, used, free in usage]
-    assert describe_filling_disks(seen) == [message][: bool(message)]
+    assert describe_filling_disks(seen) == ({"/": message} if message else {})
 
 
 def test_the_output_of_the_script_on_the_vms_is_parsed() -> None:
@@ -60,6 +60,6 @@ def test_the_end_of_security_support_is_reported_half_a_year_ahead() -> None:
     end = datetime(2028, 6, 30, tzinfo=UTC).timestamp()
     for days, reported in ((200, False), (170, True), (-10, True)):
         now = end - days * DAY
-        message = list_early_warnings(f"{int(now)} / 10 90\nrelease bookworm\n", now)
+        message = [*find_early_warnings(f"{int(now)} / 10 90\nrelease bookworm\n", now).values()]
         assert [sentence for sentence in message if "end on 2028-06-30" in sentence] == message
         assert bool(message) is reported, days

@@ -24,6 +24,11 @@ def test_a_chat_is_a_number(tmp_path: Path) -> None:
         read(tmp_path, "chat: -1001234567890", "chat: on-call")
 
 
+def test_the_runbook_url_needs_a_place_for_the_name(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=r"zabbix\.runbook_url.*with \{name\} in it"):
+        read(tmp_path, "{name}.md", "")
+
+
 def test_the_watchdog_email_needs_an_smtp_relay(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"zabbix\.watchdog_email.*shop\.smtp_relay"):
         read(tmp_path, "  smtp_relay: mail.example.com:25\n", "")

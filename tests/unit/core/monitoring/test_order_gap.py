@@ -39,7 +39,7 @@ def ordered(until: float, each_hour: float = 5, weeks: int = 8) -> dict[int, int
 def test_it_depends_on_hour_and_weekday(last: str, now: str, strange: bool) -> None:
     warning = order_gap_warning(ordered(at(last)), at(last), at(now), ZONE)
     assert bool(warning) is strange
-    assert not strange or "Place a test order" in warning
+    assert not strange or "would be usual by now" in warning
 
 
 def test_an_event_last_week_causes_no_alert_on_an_ordinary_day() -> None:

@@ -1,81 +1,207 @@
-"""The problems sent to Zabbix: none for a healthy platform, otherwise what is wrong and what to do."""
+"""The problems sent to Zabbix: one per subject, in plain words, and resolved only by data."""
 
 from dataclasses import replace
 
 import pytest
 
+from tests.support import sample_clusters
+from tests.support import sample_database_tier as databases
 from tests.support.sample_platforms import AT, make_platform, serving, sound_facts
+from thems_jobs.core.certificate import Certificate
 from thems_jobs.core.edges.edges import Edge, EdgeFacts
-from thems_jobs.core.facts import Facts, Unknown
-from thems_jobs.core.monitoring.problems import PROBLEMS, ExtraStatus, describe_problems
+from thems_jobs.core.facts import EXPIRY_UNKNOWN, Facts, Machine, TemplateImage, Unknown, UnmanagedVm
+from thems_jobs.core.monitoring.findings import ExtraStatus, list_findings
+from thems_jobs.core.monitoring.problems import PROBLEMS, OpenProblem, Problem, clean_text, format_key, plan_values
 from thems_jobs.core.monitoring.templates import build_export
 from thems_jobs.core.record import Lease
+from thems_jobs.core.roles.balancer import BalancerFacts
+from thems_jobs.core.roles.database.facts import DatabaseFacts
+from thems_jobs.core.schema.platform import AcmeConfig, Https, Platform
 from thems_jobs.core.shop.backlog import Backlog, QueuedEmails, StuckPayments
+from thems_jobs.jobs.zabbix_sync import parse_shop_activity
 
-PLATFORM, NOTHING = make_platform(), ExtraStatus()
+PLATFORM, NOTHING, DAY_S = make_platform(), ExtraStatus(), 86400
+SOUND = sound_facts(PLATFORM)
 
 
-def wrong(facts: Facts, known: ExtraStatus = NOTHING) -> dict[str, str]:
-    return {key: text for key, text in describe_problems(PLATFORM, facts, known).items() if text}
+def wrong(facts: Facts, extra: ExtraStatus = NOTHING, platform: Platform = PLATFORM) -> dict[str, Problem]:
+    return {
+        f"{one.kind}: {one.subject}": one for one in list_findings(platform, facts, extra) if isinstance(one, Problem)
+    }
+
+
+def is_resolved(problem: str, facts: Facts, extra: ExtraStatus = NOTHING, platform: Platform = PLATFORM) -> bool:
+    kind, _, subject = problem.partition(": ")
+    values, _ = plan_values(list_findings(platform, facts, extra), [OpenProblem("1", format_key(kind), subject)])
+    return (format_key(kind), f"OK|{subject}") in values
+
+
+def having(facts: Facts, *machines: Machine, without: str = "") -> Facts:
+    kept = {name: machine for name, machine in facts.machines.items() if name != without}
+    return replace(facts, machines=kept | {machine.name: machine for machine in machines})
 
 
 def test_a_healthy_platform_has_no_problems() -> None:
-    assert describe_problems(PLATFORM, sound_facts(PLATFORM), ExtraStatus()).keys() == PROBLEMS.keys()
-    assert not wrong(sound_facts(PLATFORM))
+    assert plan_values(list_findings(PLATFORM, SOUND, NOTHING), []) == ([], [])
+    assert not wrong(databases.facts_with_databases(databases.BARE), platform=databases.BARE)
 
 
 @pytest.mark.parametrize(
-    ("holders", "message"),
+    ("holders", "name"),
     [
-        ((), "lb: no VM holds the VIP"),
-        (("shop-lb-1", "shop-lb-2"), "lb: shop-lb-1 and shop-lb-2 hold the VIP"),
+        ((), "Customers probably cannot reach the shop: no VM of the tier lb holds the VIP"),
+        (("shop-lb-1", "shop-lb-2"), "Customers may lose connections: shop-lb-1 and shop-lb-2 hold the same VIP"),
     ],
 )
-def test_exactly_one_vm_must_hold_the_vip(holders: tuple[str, ...], message: str) -> None:
-    assert wrong(sound_facts(PLATFORM, vip_holders=holders)) == {"addresses": message}
+def test_exactly_one_vm_must_hold_the_vip(holders: tuple[str, ...], name: str) -> None:
+    assert [one.name for one in wrong(sound_facts(PLATFORM, vip_holders=holders)).values()] == [name]
 
 
-def test_missing_and_unhealthy_vms_are_reported_except_during_a_run() -> None:
-    facts = sound_facts(PLATFORM)
-    unhealthy = serving(PLATFORM, "web", 2, health="503 from the health check")
-    facts = replace(facts, machines={**facts.machines, unhealthy.name: unhealthy})
-    problems = wrong(facts)["machines"]
-    assert "web: 1 of 2 serving: thems-jobs provision web" in problems
-    assert "shop-web-2: 503 from the health check" in problems
-
-    record = replace(facts.known_record, lease=Lease("token", "anna", AT + 60))
-    assert "machines" not in describe_problems(PLATFORM, replace(facts, record=record), ExtraStatus())
+def test_each_vm_has_one_problem_that_says_whether_customers_notice() -> None:
+    facts = having(SOUND, serving(PLATFORM, "web", 2, health="503 <html><h1>Unavailable</h1></html>"))
+    (problem,) = wrong(facts).values()
+    assert problem.name == "Customers notice nothing yet: shop-web-2 fails its health check (503 Unavailable)"
+    assert problem.action == "Run thems-jobs provision web"
+    both = wrong(having(facts, serving(PLATFORM, "web", 1, running=False)))
+    assert both["machines: shop-web-1"].name == "Customers probably cannot buy: shop-web-1 is switched off"
+    assert [*wrong(having(SOUND, without="shop-web-2"))] == ["machines: tier web"]
 
 
-def test_an_unhealthy_edge_is_reported() -> None:
+def test_each_unhealthy_edge_is_reported() -> None:
     healthy = Edge("edge", "", serves=True, home_s=0.08, known=True, system="debian 13")
-    seen = EdgeFacts(
-        "", {"edge-us": healthy, "edge-br": replace(healthy, serves=False), "edge-in": Unknown("timed out")}
-    )
-    problems = wrong(sound_facts(PLATFORM).updated(seen))
-    assert problems == {"machines": "edge-br is not serving: thems-jobs provision edge · edge-in timed out"}
+    seen = {"edge-us": healthy, "edge-br": replace(healthy, serves=False), "edge-in": Unknown("timed out")}
+    problems = wrong(SOUND.updated(EdgeFacts("", seen)))  # type: ignore[arg-type]
+    assert [one.fact for one in problems.values()] == ["the edge edge-br is not serving", "the edge edge-in timed out"]
 
 
-def test_backlogs_in_the_shop_are_reported() -> None:
-    known = ExtraStatus(
-        vulnerabilities=["form 1.2: anybody can log in"],
-        backlog=Backlog(QueuedEmails(2, AT, "no route"), StuckPayments(1, AT)),
-        late_actions=3, late_since=AT, orders="No orders for 3 h.",
+def test_a_dead_member_and_proxy_are_two_problems_without_their_consequences() -> None:
+    facts = databases.facts_with_databases(databases.BARE)
+    cluster = facts.get(DatabaseFacts).cluster
+    assert cluster
+    for name in cluster.members:
+        cluster = sample_clusters.with_member(cluster, name, size=2)
+    cluster = replace(
+        cluster, members={**cluster.members, "shop-db-3": Unknown("refused")},
+        proxies={**cluster.proxies, "shop-proxy-2": Unknown("refused")},
     )  # fmt: skip
-    problems = wrong(sound_facts(PLATFORM), known)
-    assert problems.keys() == {"holes", "mails", "payments", "actions", "orders"}
-    assert problems["mails"].startswith("2 emails since ")
-    assert "3 actions are overdue" in problems["actions"]
-
-
-def test_each_problem_has_an_item_and_a_trigger() -> None:
-    templates = build_export()["zabbix_export"]["templates"]
-    platform = templates[-1]
-    items = {item["key"]: item for item in platform["items"]}
-    assert {f"thems[{key}]" for key in PROBLEMS} < items.keys()
-    ids = [part["uuid"] for template in templates for item in template["items"]
-           for part in (template, item, *item["triggers"])]  # fmt: skip
-    assert len({*ids}) == sum(1 + 2 * len(template["items"]) for template in templates)
-    assert all(len(one) == 32 and one[12] == "4" and one[16] in "89ab" for one in ids), (
-        "Zabbix requires version 4 UUIDs"
+    facts = facts.updated(DatabaseFacts(cluster))
+    assert [one.name for one in wrong(facts, platform=databases.BARE).values()] == [
+        "Customers notice nothing yet: the database on shop-db-3 does not respond",
+        "Customers notice nothing yet: the database proxy on shop-proxy-2 does not respond",
+    ]
+    assert not is_resolved("database: shop-db-3 lag", facts, platform=databases.BARE)
+    assert is_resolved("database: shop-db-2 lag", facts, platform=databases.BARE)
+    no_writer = facts.updated(DatabaseFacts(sample_clusters.with_proxy(cluster, "shop-proxy-1", writer="")))
+    assert wrong(no_writer, platform=databases.BARE)["database: writer"].name.startswith(
+        "Customers probably cannot buy"
     )
+
+
+@pytest.mark.parametrize(
+    ("https", "action"),
+    [(Https("shop.pem"), "certificate_file"), (Https(acme=AcmeConfig("k")), "thems-jobs certificate")],
+)
+def test_the_action_for_a_certificate_fits_its_source(https: Https, action: str) -> None:
+    platform = replace(PLATFORM, balancing=replace(PLATFORM.balancing, https=https))
+
+    def ending(days: int) -> Facts:
+        held = dict.fromkeys(("shop-lb-1", "shop-lb-2"), Certificate(("shop.example",), AT + days * DAY_S, "d"))
+        return SOUND.updated(replace(SOUND.get(BalancerFacts), certificates=held))
+
+    assert action in wrong(ending(5), platform=platform)["certificate: shop.example"].action
+    assert [*wrong(ending(-1), platform=platform)] == ["certificate: shop.example expired"]
+    resolved = [is_resolved("certificate: shop.example", f, platform=platform) for f in (ending(-1), SOUND, ending(60))]
+    assert resolved == [False, False, True]
+
+
+def test_an_open_problem_hides_no_other() -> None:
+    extra = ExtraStatus(
+        vulnerabilities={"form CVE-1": "form 1.2: CVE-1", "form CVE-2": "form 1.2: CVE-2"},
+        backlog=Backlog(QueuedEmails(2, AT, "no route"), StuckPayments(1, AT)), late_actions=(3, AT),
+        orders="no orders for 3 h.", jobs={"backup": "it halted", "certificate": "it halted", "deploy": ""},
+        early_warnings={"Proxmox local": "Proxmox: local has 0 MiB left: it is nearly full"},
+    )  # fmt: skip
+    facts = replace(SOUND, ca_expiries={"logs.ca_file": AT + DAY_S, "store.ca_file": AT + DAY_S})
+    known = [OpenProblem("1", "thems[soon]", "CA logs.ca_file"), OpenProblem("2", "thems[holes]", "form CVE-1")]
+    values, _ = plan_values(list_findings(PLATFORM, facts, extra), known)
+    assert sorted(value.split("|")[1] for _, value in values) == [
+        "CA store.ca_file", "PayU", "Proxmox local", "WooCommerce", "backup", "certificate", "emails", "form CVE-2",
+        "orders",
+    ]  # fmt: skip
+    assert all(value.startswith("PROBLEM|") for _, value in values)
+
+
+SILENT = having(SOUND, serving(PLATFORM, "web", 2, ssh_open=False))
+OFFLINE = replace(having(SOUND, without="shop-web-2"), unreachable_vms=(UnmanagedVm(1101, "", "shop", "offline"),))
+LEASED = replace(SOUND, record=replace(SOUND.known_record, lease=Lease("token", "anna", AT + 60)))
+NO_BALANCER = having(SOUND, *(serving(PLATFORM, "lb", number, running=False) for number in (1, 2)))
+TOO_OLD = replace(SOUND, templates={"web": (TemplateImage("debian", 900, "pve1", AT - 999 * DAY_S),)})
+
+
+@pytest.mark.parametrize(
+    ("problem", "facts", "extra"),
+    [
+        ("orders: orders", SOUND, ExtraStatus(orders=None)),
+        ("mails: emails", SOUND, ExtraStatus(backlog=None)),
+        ("payments: PayU", SOUND, ExtraStatus(backlog=None)),
+        ("actions: WooCommerce", SOUND, ExtraStatus(late_actions=None)),
+        ("holes: form CVE-1", SOUND, ExtraStatus(vulnerabilities={"": None})),
+        ("jobs: backup", SOUND, NOTHING),
+        ("jobs: backup", SOUND, ExtraStatus(jobs={"certificate": ""})),
+        ("logs: shop-web-2", SOUND, ExtraStatus(logs={"shop-web-2": None})),
+        ("logs: shop-web-2", SILENT, NOTHING),
+        ("soon: shop-web-2 /", SILENT, NOTHING),
+        ("soon: shop-web-2 /", OFFLINE, NOTHING),
+        ("soon: shop-web-2 /", SOUND, ExtraStatus(early_warnings={"shop-web-2": None})),
+        ("soon: shop-web-2 /", SOUND, ExtraStatus(early_warnings={"shop-web-2 /": "/: it is nearly full"})),
+        ("disks: Proxmox local", SOUND, ExtraStatus(early_warnings={"Proxmox": None})),
+        ("soon: Jenkins token jobs", SOUND, ExtraStatus(early_warnings={"Jenkins token": None})),
+        ("soon: Proxmox API token", replace(SOUND, token_expires_at=EXPIRY_UNKNOWN), NOTHING),
+        ("soon: template web", TOO_OLD, NOTHING),
+        ("machines: shop-web-2", OFFLINE, NOTHING),
+        ("machines: shop-web-2", LEASED, NOTHING),
+        ("addresses: lb missing", NO_BALANCER, NOTHING),
+    ],
+)
+def test_missing_data_or_a_worse_state_is_no_recovery(problem: str, facts: Facts, extra: ExtraStatus) -> None:
+    assert not is_resolved(problem, facts, extra)
+    assert is_resolved(problem, SOUND, ExtraStatus(jobs={"backup": ""}))
+
+
+@pytest.mark.parametrize("problem", ["machines: shop-web-1", "soon: shop-web-1 /", "logs: shop-web-1"])
+def test_a_silent_vm_holds_back_no_other_recovery(problem: str) -> None:
+    assert is_resolved(problem, SILENT)
+    assert is_resolved(problem, OFFLINE)
+    assert is_resolved(problem.replace("web-1", "web-20"), SILENT), "that VM was destroyed"
+
+
+@pytest.mark.parametrize("outputs", [[], [""], ["<h1>Error establishing a database connection</h1>"], ["{}"], ["[]"]])
+def test_a_shop_that_does_not_answer_gives_no_data(outputs: list[str]) -> None:
+    assert parse_shop_activity(outputs, AT, "UTC") == (None, None)
+    answer = f'{{"hours": [[{AT:.0f}, 1]], "last": {AT:.0f}, "late": 0, "late_since": 0}}'
+    assert parse_shop_activity([*outputs, answer], AT, "UTC") == ("", (0, 0))
+
+
+def test_the_problem_of_an_earlier_version_is_closed_once_there_is_data() -> None:
+    old = [OpenProblem("1", "thems[orders]", ""), OpenProblem("2", "thems[soon]", ""), OpenProblem("3", "other", "")]
+    assert plan_values(list_findings(PLATFORM, SOUND, ExtraStatus(orders=None)), old) == ([], ["2"])
+
+
+def test_text_is_shortened_between_words() -> None:
+    assert clean_text("Check the\nnetwork | now", 15) == "Check the …"
+    assert clean_text("<style>p {}</style><p>Form <= 1.3 &amp; more</p><a href=", 99) == "Form <= 1.3 & more"
+
+
+def list_uuids(part: object) -> list[str]:
+    if isinstance(part, dict):
+        return [*([part["uuid"]] if "uuid" in part else []), *list_uuids([*part.values()])]
+    return [uuid for inner in part for uuid in list_uuids(inner)] if isinstance(part, list) else []
+
+
+def test_each_kind_has_an_item_and_each_object_its_own_uuid() -> None:
+    export = build_export()
+    keys = {item["key"] for template in export["zabbix_export"]["templates"] for item in template["items"]}
+    assert {format_key(kind) for kind in PROBLEMS} < keys
+    ids = list_uuids(export)
+    assert len({*ids}) == len(ids)
+    assert all(len(one) == 32 and one[12] == "4" and one[16] in "89ab" for one in ids), "Zabbix requires version 4"

@@ -10,7 +10,8 @@ from tests.support.fact_builders import seeing
 from tests.support.sample_database_tier import follow, order
 from tests.support.sample_platforms import make_platform, serving, sound_facts
 from thems_jobs.core.facts import Facts, Phase, Unknown
-from thems_jobs.core.monitoring.problems import _store
+from thems_jobs.core.monitoring.findings import _check_store
+from thems_jobs.core.monitoring.problems import Problem
 from thems_jobs.core.plan import Action, Plan, find_ready_steps
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
 from thems_jobs.core.planners.predict import predict_step
@@ -103,8 +104,12 @@ def test_no_node_stops_before_a_heal_or_while_another_is_down() -> None:
     for found in (plan(unhealed, NAMES[2]), upgrade):
         assert list_refused(found) == {("store-not-healed", "tier store")}
         assert "7 objects" in found.refusals[0].measured
-    assert _store(unhealed) == ["MinIO is not healed: a heal is running, 7 objects so far"]
-    assert not _store(make_facts())
+    assert [*_check_store(unhealed, set())] == [
+        Problem(
+            "store", "replicas", "MinIO is not healed: a heal is running, 7 objects so far", "Run thems-jobs provision"
+        )
+    ]
+    assert not [*_check_store(make_facts(), set())]
     assert list_refused(plan(kill(make_facts(), NAMES[1]), NAMES[2])) == {("store-node-down", NAMES[1])}
     assert not plan(kill(make_facts(), NAMES[1])).refusals, "a repair is always allowed"
 

@@ -4,6 +4,8 @@ telegram_alerts_chat: ""
 telegram_alerts_secrets: {}
 # URL of the Telegram Bot API.
 telegram_alerts_address: https://api.telegram.org
+# URL of a runbook, with {name} for its name.
+telegram_alerts_runbook_url: ""
 # Time zone for notifications.
 telegram_alerts_zone: UTC
 # URL of the Zabbix API. For a local server, the role zabbix_server writes the token.

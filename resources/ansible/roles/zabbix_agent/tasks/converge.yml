@@ -14,4 +14,5 @@
           Hostname={{ inventory_hostname }}
           TLSPSKIdentity={{ inventory_hostname }}
           UserParameter=thems.down,/usr/local/sbin/thems-say services
+          UserParameter=thems.heal,/usr/local/sbin/thems-say healed /run/thems-heal
           UserParameter=thems.health,/usr/local/sbin/thems-say health {{ zabbix_agent_health_url }} {{ zabbix_agent_health.status }}

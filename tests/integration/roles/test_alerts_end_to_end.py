@@ -1,0 +1,183 @@
+"""From a finding or a VM's agent to the chat, through the real Zabbix server."""
+
+import json
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from functools import partial
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+
+from tests.support.alerts_world import Watch
+from tests.support.ports import free_port
+from tests.support.sample_platforms import AT, make_platform, sound_facts
+from tests.support.waiting import eventually
+from tests.support.zabbix_daemons import run_agent, run_server
+from tests.support.zabbix_server import Zabbix as Server
+from thems_jobs import resources
+from thems_jobs.clients.zabbix import Zabbix
+from thems_jobs.core.monitoring import templates, triggers
+from thems_jobs.core.monitoring.findings import ExtraStatus, list_findings
+from thems_jobs.core.monitoring.hosts import Changes, DesiredHost
+from thems_jobs.core.monitoring.problems import Finding, Problem, Unchecked
+from thems_jobs.jobs.zabbix_sync import report_findings
+from thems_jobs.ops.monitoring.zabbix import sync_templates
+
+pytestmark = [pytest.mark.nightly, pytest.mark.timeout(900)]
+SAY = resources.find_resource("ansible", "roles/zabbix_agent/files/say.sh")
+PLATFORM, RUNBOOKS = make_platform(), "https://docs.example/runbooks/{name}/"
+
+
+@dataclass
+class Site:
+    server: Server
+    client: Zabbix
+    port: int
+    watch: Watch
+
+    def report(self, *findings: Finding) -> None:
+        """Do what zabbix-sync does, and wait until the server has processed it."""
+        assert report_findings(self.client, "shop", findings, time.time()) == []
+        time.sleep(4)
+
+    def list_subjects(self) -> list[str]:
+        return sorted(problem.subject for problem in self.client.list_open_problems("shop"))
+
+    def list_names(self) -> list[str]:
+        return [problem["name"] for problem in self.server.ask("problem.get", output=["name"])]
+
+
+@pytest.fixture(scope="module")
+def site() -> Iterator[Site]:
+    with tempfile.TemporaryDirectory() as folder:  # short enough for Unix sockets
+        server = Server(Path(folder))
+        (made,) = server.ask("token.create", name="jobs", userid="1")["tokenids"]
+        token = server.ask("token.generate", made)[0]["token"]
+        client = Zabbix("Zabbix", partial(HTTPConnection, "127.0.0.1", server.port, timeout=300), token)
+        Path(folder, "watch").mkdir()
+        watch = Watch(Path(folder, "watch"), server, server.token())
+        watch.run = watch.run.replace("'REMIND_S': 3.0", "'REMIND_S': 900")
+        try:
+            sync_templates(client, RUNBOOKS)
+            client.apply_changes("shop", Changes((DesiredHost("shop"),)))
+            with run_server(server) as port:
+                watch.start()
+                eventually((watch.folder / "book.json").exists, "the notifier does not start", 60)
+                yield Site(server, client, port, watch)
+        finally:
+            print(watch.said)
+            watch.kill()
+            watch.telegram.close()
+            server.stop()
+
+
+def test_each_subject_opens_and_resolves_by_itself_and_only_with_data(site: Site) -> None:
+    holes = {f"form CVE-{n}": f'form 1.2: CVE-{n} Form <= 1.3 - "Zażółć" {{$A}} | <b>\\1</b>' for n in (1, 2, 3)}
+    facts = sound_facts(PLATFORM, ca_expiries={"logs.ca_file": AT + 20 * 86400})
+    extra = ExtraStatus(vulnerabilities=holes, orders="no orders for 5 min")
+    for _ in range(2):
+        site.report(*list_findings(PLATFORM, facts, extra))
+    everything = ["CA logs.ca_file", *holes, "orders"]
+    assert site.list_subjects() == everything
+    site.watch.reads(
+        "🔥 Customers may be unable to buy: no orders for 5 min.\nWhat to do: Place a test order\n"
+        "Runbook: https://docs.example/runbooks/no-orders/\n"
+    )
+    site.watch.reads('form 1.2: CVE-3 Form <= 1.3 - "Zażółć" {$A} / \\1')
+
+    site.report(*list_findings(PLATFORM, facts, ExtraStatus(vulnerabilities={"": None}, orders=None)))
+    assert site.list_subjects() == everything
+
+    del holes["form CVE-2"]
+    full = {"control node /": "control node: / has 0 MiB left: it is nearly full"}
+    site.report(*list_findings(PLATFORM, facts, replace(extra, early_warnings=full)))
+    site.watch.reads("✅ Resolved: Vulnerable plugin, theme or core (form CVE-2), began")
+    number = site.watch.reads("control node: / has 0 MiB left")
+    assert next(message.rings for message in site.watch.telegram.messages if message.number == number)
+    assert site.watch.said.count("✅") == 1
+    site.report()
+    assert site.list_subjects() == []
+
+
+def test_the_problem_of_an_earlier_version_is_replaced_without_a_recovery(site: Site) -> None:
+    (trigger,) = site.server.ask(
+        "trigger.get", host=templates.PLATFORM, filter={"description": "Email queue stuck"}, output=["triggerid"]
+    )
+    site.server.ask(
+        "trigger.update", **trigger, expression=f'count(/{templates.PLATFORM}/thems[mails],#1,"regexp",".")=1', type=0,
+        correlation_mode=0, correlation_tag="", manual_close=0, tags=[], url="", event_name="Email queue stuck: old",
+    )  # fmt: skip
+    time.sleep(4)
+    site.client.push("shop", [("thems[mails]", "2 emails since noon")])
+    site.watch.reads("Email queue stuck: old")
+    site.client.import_templates(templates.build_export(runbook_url=RUNBOOKS))
+    time.sleep(4)
+    site.report(Unchecked("mails"))
+    assert site.list_subjects() == [""]
+    site.report(Problem("mails", "emails", "2 emails wait", "Check the relay"))
+    site.watch.reads("⚪ Closed by hand or replaced: shop: Email queue stuck: old")
+    assert site.list_subjects() == ["emails"]
+    assert "Resolved: shop: Email" not in site.watch.said
+    site.report()
+    site.watch.reads("✅ Resolved: Email queue stuck (emails)")
+
+
+@pytest.fixture
+def disk(tmp_path: Path) -> Iterator[Path]:
+    """A small file system. It is in RAM, so the test makes the discovery rule accept tmpfs."""
+    folder = tmp_path / "data"
+    folder.mkdir()
+    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", folder], check=False).returncode:
+        pytest.skip("this account cannot mount a file system")
+    yield folder
+    subprocess.run(["umount", "--lazy", folder], check=True)
+
+
+def test_the_agent_reports_each_disk_and_service(site: Site, disk: Path) -> None:
+    """At the real intervals."""
+    folder, name = site.server.folder, "shop-db-1"
+    document = json.dumps(templates.build_export(runbook_url=RUNBOOKS))
+    only = json.dumps({"macro": "{#FSNAME}", "value": f"^{disk}$"})[:-1]
+    stock = json.dumps({"macro": "{#FSTYPE}", "value": triggers.FILE_SYSTEMS})[:-1]
+    site.client.import_templates(json.loads(document.replace(stock, only)))
+    site.client.apply_changes("shop", Changes((DesiredHost(name, tier="db", template=templates.DATABASE),)))
+    (heal := folder / "heal").mkdir()
+    (down := folder / "down").write_text("\n")
+    checks = [
+        f"thems.down,cat {down}", f"thems.heal,sh {SAY} healed {heal}",
+        f"thems.health,sh {SAY} health http://127.0.0.1:{site.server.port}/none.php 200",
+    ]  # fmt: skip
+    settings = {"Hostname": name, "ListenPort": free_port(), "UserParameter": "\nUserParameter=".join(checks)}
+    with run_agent(folder, site.port, settings):
+        free = {"host": name, "search": {"key_": "pfree"}, "output": ["lastvalue"]}
+        eventually(
+            lambda: {"100"} & {item["lastvalue"] for item in site.server.ask("item.get", **free)}, "no disk", 120
+        )
+        began = time.time()
+        (disk / "big").write_bytes(bytes(2**20))
+        down.write_text("mariadb.service cron.service\n")
+        for unit in ("shop-php@a.service", "apache2.service"):
+            (heal / unit).write_text(f'{unit} hung and was "restarted" at 03:12.\n')
+        site.watch.reads(f"the disk {disk} on shop-db-1 is full", 120)
+        print(f"The full disk was in the chat after {time.time() - began:.0f} s")
+        site.watch.reads('on shop-db-1, shop-php@a.service hung and was "restarted" at 03:12', 60)
+        site.watch.reads("cron.service on shop-db-1 is down", 120)
+        site.watch.reads("shop-db-1 fails its health check (HTTP 404)", 120)
+        site.watch.reads("the database on shop-db-1 does not respond", 120)  # a stock trigger
+        (disk / "big").unlink()
+        (heal / "apache2.service").unlink()
+        down.write_text("mariadb.service\n")
+        for title in (f"Disk {disk} is full", "apache2.service hung", "cron.service is down"):
+            site.watch.reads(f"✅ Resolved: {title} (shop-db-1)", 90)
+        down.write_text("?\n")
+        time.sleep(40)
+        assert "mariadb.service on shop-db-1 is down" in " ".join(site.list_names())
+        assert "shop-php@a.service hung" in " ".join(site.list_names())
+        down.write_text("\n")
+        (heal / "shop-php@a.service").unlink()
+        for title in ("shop-php@a.service hung", "mariadb.service is down"):
+            site.watch.reads(f"✅ Resolved: {title} (shop-db-1)", 90)
