@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
+import syslog
 import time
 from pathlib import Path
 
@@ -144,11 +145,11 @@ class LogMachines:
         with (self.folder / name).open("a") as file:
             file.writelines(f"{line}\n" for line in lines)
 
-    def journal(self, program: str, text: str) -> None:
-        """Write a journal entry on behalf of a program."""
+    def journal(self, program: str, text: str, severity: int = syslog.LOG_INFO, to: str = "journal") -> None:
+        """Write a journal entry on behalf of a program. `to="log"` is the socket that HAProxy logs to."""
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as end:
-            end.connect(str(self.folder / "journal"))
-            end.send(f"<30>{time.strftime('%b %d %H:%M:%S')} {program}[1]: {text}".encode())
+            end.connect(str(self.folder / to))
+            end.send(f"<{syslog.LOG_DAEMON + severity}>{time.strftime('%b %d %H:%M:%S')} {program}[1]: {text}".encode())
 
     def balancer(self, folder: Path) -> BalancerLab:
         """Return a load balancer with an access log."""

@@ -18,6 +18,7 @@ from thems_jobs.tempdir import PrivateTempDir
 
 PORT = 22
 BANNER_TIMEOUT_S = 2.0  # a live host on the same network responds in milliseconds
+MAX_BANNER_BYTES = 255  # RFC 4253, 4.2
 PROBE_TIMEOUT_S = 0.5  # for a booting VM: short, because other steps wait and the probe is repeated
 CONNECT_TIMEOUT_S = 5
 ALIVE_INTERVAL_S = 5  # a dead host is detected after two intervals
@@ -122,7 +123,8 @@ class Ssh:
         try:
             with socket.create_connection((address, PORT), timeout=connect_s) as connection:
                 connection.settimeout(BANNER_TIMEOUT_S)
-                return connection.recv(4) == b"SSH-"
+                # Closing with unread data would reset the connection, and sshd logs that as an error.
+                return connection.recv(MAX_BANNER_BYTES).startswith(b"SSH-")
         except OSError:
             return False
 
