@@ -29,7 +29,7 @@ PERCONA = {
 
 @dataclass
 class Table:
-    """A table: its columns (name, type, extra) and its highest auto-increment value."""
+    """A table: its columns (name, type, extra), and rows with the auto-increment values from 1 to `highest`."""
 
     columns: list[tuple[str, str, str]]
     highest: int
@@ -124,10 +124,12 @@ class Galera:
             return list(self.locks), ["ID", "HELD"]
         if "information_schema." in text:
             return self._schema(text)
-        if found := re.fullmatch(r"SELECT MAX\(`\w+`\) AS highest FROM `shop`\.`(\w+)`", text):
+        if found := re.fullmatch(r"SELECT `\w+` AS id FROM `shop`\.`(\w+)` (ORDER|WHERE) .*?([\d, ]+)\)?", text):
             if self.variables["wsrep_reject_queries"] != "NONE" or self.status["wsrep_ready"] != "ON":
                 raise NOT_READY
-            return [(self.tables[found[1]].highest,)], ["highest"]
+            there, asked = range(self.tables[found[1]].highest, 0, -1), [int(n) for n in found[3].split(",")]
+            ids = there[: asked[0]] if found[2] == "ORDER" else [n for n in asked if n in there]
+            return [(n,) for n in ids], ["id"]
         raise Refusal(1064, f"You have an error in your SQL syntax near {text[:60]!r}")
 
     def _status(self) -> dict[str, str]:

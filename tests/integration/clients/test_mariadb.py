@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from itertools import count
 from typing import Any
 
 import pytest
@@ -445,8 +446,9 @@ def test_a_change_that_is_not_confirmed_is_unreachable(wires: Wires) -> None:
     ("tables", "wrong"),
     [
         ({"wp_orders": orders(5000)}, ()),
-        ({"wp_orders": orders(4999)}, ("table wp_orders ends at row 4999 instead of 5000",)),
-        ({"wp_orders": orders(0)}, ("table wp_orders ends at row 0 instead of 5000",)),
+        ({"wp_orders": orders(4999)}, ("table wp_orders lacks row 5000",)),
+        ({"wp_orders": orders(5002)}, ("table wp_orders has the extra row 5002",)),
+        ({"wp_orders": orders(0)}, ("table wp_orders lacks row 5000",)),
         ({}, ("table wp_orders is missing",)),
         ({"wp_orders": Table([("id", "int(11)", "auto_increment")], 5000)}, ("table wp_orders has different columns",)),
     ],
@@ -469,19 +471,15 @@ def test_the_comparison_waits_for_a_member_that_lags_longer_than_a_causal_read_w
     assert copy.causal_timeouts == 0
 
 
-def test_writes_during_the_comparison_are_not_a_difference(wires: Wires) -> None:
-    member, copy = Galera(), Galera(tables={"wp_orders": orders(5007)})
-    answer = member.answer
+def test_a_table_that_fills_and_empties_during_the_comparison_is_no_difference(wires: Wires) -> None:
+    """Both members have the same table. It has rows only at the second read, as Action Scheduler's claims may."""
+    member, reads = Galera(), count(1)
 
-    def write(statement: str) -> Any:
-        if "MAX(" in statement:
-            member.tables["wp_orders"].highest += 10
-        return answer(statement)
+    def answer(statement: str) -> Any:
+        if statement == "SELECT 1":
+            member.tables["wp_orders"].highest = 133 if next(reads) == 2 else 0
+        return member.answer(statement)
 
-    pair = (
-        ("shop-db-1", wires.serve(write, PASSWORDS).address),
-        ("shop-db-4", wires.serve(copy.answer, PASSWORDS).address),
-    )
-    assert databases(wires).compare_data(*pair) == ("table wp_orders ends at row 5007 instead of 5020",)
-    copy.tables["wp_orders"].highest = 5035
-    assert databases(wires).compare_data(*pair) == ()
+    source, new = ((name, wires.serve(answer, PASSWORDS).address) for name in ("shop-db-1", "shop-db-4"))
+    assert databases(wires).compare_data(source, new) == ()
+    assert next(reads) > 3

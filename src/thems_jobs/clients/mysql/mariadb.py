@@ -8,9 +8,11 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from thems_jobs.clients.mysql.comparison import Suspects, Table, compare_members, read_tables
 from thems_jobs.clients.mysql.connection import (
     Account,
     Row,
@@ -226,44 +228,15 @@ class Databases:
     def compare_data(self, source: tuple[str, str], copy: tuple[str, str]) -> tuple[str, ...]:
         """Compare a new member's data with a source member's, each as (name, address). Return the differences.
 
-        Compare the shop's tables, their columns and their highest auto-increment values. The new member is
-        queried once it has caught up.
+        Compare the shop's tables, their columns and which of their newest rows exist. Concurrent writes are no
+        difference. Raise Unreachable if a member does not respond or does not catch up.
         """
-        before = self._change(*source, self._tables)
-        seen = self._change(*copy, lambda session: self._tables(session, caught_up=True))
-        after = self._change(*source, self._tables)
-        differences = [f"table {table} is missing" for table in before if table not in seen and table in after]
-        for table, (columns, count) in seen.items():
-            known = [values for values in (before.get(table), after.get(table)) if values]
-            if known and all(columns != values[0] for values in known):
-                differences.append(f"table {table} has different columns")
-            elif known and not min(values[1] for values in known) <= count <= max(values[1] for values in known):
-                differences.append(f"table {table} ends at row {count} instead of {known[-1][1]}")
-        return tuple(sorted(differences))
+        return compare_members(partial(self._read_caught_up, *source), partial(self._read_caught_up, *copy))
 
-    def _tables(self, session: Session, caught_up: bool = False) -> dict[str, tuple[str, int]]:
-        """Return (column definitions, highest auto-increment value or 0) for each of the shop's tables."""
-        if caught_up:
+    def _read_caught_up(self, name: str, address: str, suspects: Suspects | None) -> dict[str, Table]:
+        with self._opened(name, address, LIMIT_S) as session:
             _await_replication(session)
-        schema = self._settings.application.database
-        rows = session.query(
-            "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, EXTRA FROM information_schema.COLUMNS "
-            "WHERE TABLE_SCHEMA = %s ORDER BY TABLE_NAME, ORDINAL_POSITION",
-            [schema],
-        )
-        columns: dict[str, str] = {}
-        counting: dict[str, str] = {}
-        for row in rows:
-            table = str(row["TABLE_NAME"])
-            columns[table] = f"{columns.get(table, '')}{row['COLUMN_NAME']} {row['COLUMN_TYPE']}, "
-            if "auto_increment" in str(row["EXTRA"]).lower():
-                counting[table] = str(row["COLUMN_NAME"])
-        highest = dict.fromkeys(columns, 0)
-        for table, column in counting.items():
-            named = ".".join(_quoted(part) for part in (schema, table))
-            found = session.query(f"SELECT MAX({_quoted(column)}) AS highest FROM {named}")  # noqa: S608 - quoted
-            highest[table] = int(found[0]["highest"] or 0)
-        return {table: (columns[table], highest[table]) for table in columns}
+            return read_tables(session, self._settings.application.database, suspects)
 
     def _change(self, name: str, address: str, work: Callable[[Session], T]) -> T:
         with self._opened(name, address, LIMIT_S) as session:
@@ -419,7 +392,3 @@ def _find_running_operations(before: Sequence[Row], sessions: Sequence[Row], loc
             if pattern.fullmatch(str(lock["HELD"])) and lock["ID"] in users:
                 found.setdefault((what, lock["ID"]), f"{what} (by {users[lock['ID']]}, {lock['HELD']})")
     return tuple(dict.fromkeys(found.values()))
-
-
-def _quoted(name: str) -> str:
-    return "`" + name.replace("`", "``") + "`"
