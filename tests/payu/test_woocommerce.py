@@ -294,6 +294,7 @@ def test_the_daily_report_has_revenue_sales_and_stuck_payments(shop: Shop, payu:
     assert [path for path, found in after["pages"].items() if found["product"]] == [page]
     assert "/no-such-page/" not in after["pages"]
     assert after["pages"][page]["sold"] == before["pages"][page]["sold"] + 2
+    assert {"title": "Silk scarf, emerald", "sold": after["pages"][page]["sold"]} in after["best"]
     shop.ask("wc_create_refund(['order_id' => $given, 'amount' => 59]);", number(payu.orders[mine]))
     assert sales()["spans"][0]["turnover"] == before["spans"][0]["turnover"] + 59
     shop.ask("$GLOBALS['wpdb']->query(\"UPDATE wp_thems_payu_payments SET problem = 'x' ORDER BY id DESC LIMIT 1\");")

@@ -2,14 +2,15 @@
 
 import json
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import date, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 from thems_jobs.core import renamed
 from thems_jobs.core.humanize import format_iso
-from thems_jobs.core.logs import ERROR_LEVEL_FILTER, NOISE_FILTER, Line, deduplicate
+from thems_jobs.core.logs import DISTINCT_REQUESTS, ERROR_LEVEL_FILTER, Line, deduplicate
+from thems_jobs.core.outages import MIN_FAILED_PAGES, MIN_FAILED_SHARE, Outage, find_outages
 from thems_jobs.core.outcome import Outcome
 from thems_jobs.core.plan import Action
 
@@ -23,9 +24,10 @@ BRUTE_FORCE_FILTER = (
     '(status:in(403,404) path:~"[.](php|env|git|sql|bak|zip|ya?ml|aspx?|cgi)"))'
 )
 STATIC_FILES_FILTER = 'path:~"[.](jpe?g|png|gif|webp|avif|css|js|svg|ico|woff2?|map|mp4|pdf)$"'
-UNPLANNED_FILTER = '!"DOWN for maintenance" !"changed from CLI"'  # HAProxy's messages for planned changes
+SHOP_CHECK = "thems-shop-check"  # the synthetic check's User-Agent, and its identifier in the journal
+SLOW_MS = 1000  # visitors notice delays from here on
 MAX_WORKER_UTILIZATION = 0.7  # share of busy PHP workers above which requests start to queue
-BARS = 8  # rows in the charts of products, slow pages and errors
+BARS = 8  # rows in the charts of products, best sellers, slow pages and errors
 MAX_PAGE_TITLES = 60  # page titles to fetch from the shop
 MIN_PAGE_VIEWS = 20  # views needed before a page's response time is rated
 LOG_HEARTBEAT_S = 900  # every VM logs at least once in this interval
@@ -74,11 +76,20 @@ class Page:
 
 
 @dataclass(frozen=True)
+class BestSeller:
+    """A product's sales in the report's range. The field names are the JSON keys of resources/web/sales.php."""
+
+    title: str
+    sold: int  # units ordered, with all variations
+
+
+@dataclass(frozen=True)
 class ShopData:
-    """Data from the shop: sales by time range, and pages by path. Empty if the shop is unreachable."""
+    """Data from the shop: sales by time range, pages by path, and best sellers. Empty if the shop is unreachable."""
 
     sales: Mapping[TimeRange, Sales] = field(default_factory=dict)
     pages: Mapping[str, Page] = field(default_factory=dict)
+    best_sellers: tuple[BestSeller, ...] = ()  # most sold first
 
 
 @dataclass(frozen=True)
@@ -130,6 +141,7 @@ class Day:
     work: tuple[PeakLoad, ...] = ()  # by column
     changes: tuple[LoggedRun, ...] = ()
     busy: Mapping[str, int] = field(default_factory=dict)  # load in percent in the busiest minute, by VM
+    outages: tuple[Outage, ...] = ()
 
     @property
     def sales(self) -> Sales | None:
@@ -153,8 +165,8 @@ def shift_days_back(span: TimeRange, days: int, zone: str) -> TimeRange:
 
 def build_traffic_queries(span: TimeRange) -> dict[str, str]:
     """Return the LogsQL queries for the headline traffic figures, by name."""
-    during, column = _time_filter(span), f"_time:{span.step_s}s offset {int(span.start) % span.step_s}s"
-    requests = f'{during} {{app="request"}}'
+    during, column = _time_filter(span), _time_buckets(span, span.step_s)
+    requests = _request_filter(span)
     return {
         "visitors": f"{requests} {PAGE_VIEW_FILTER} | stats count_uniq(ip, agent) visitors",
         "orders": f'{requests} path:~"/order-received/" | extract "order-received/<order>/" from path '
@@ -166,34 +178,51 @@ def build_traffic_queries(span: TimeRange) -> dict[str, str]:
 
 def build_report_queries(span: TimeRange, web: str = "") -> dict[str, str]:
     """Return all LogsQL queries for a report, by name. `web` is the prefix of the web servers' names."""
-    during, minute = _time_filter(span), "1m" if span.step_s <= 3600 else "10m"
-    requests = f'{during} {{app="request"}}'
-    return build_traffic_queries(span) | {
+    during, requests = _time_filter(span), _request_filter(span)
+    views = f"{requests} {PAGE_VIEW_FILTER}"
+    often_slow = (
+        f"{views} ms:>={SLOW_MS} | stats by (path) {REQUESTS} n | sort by (n desc, path) limit {MAX_PAGE_TITLES}"
+    )
+    return build_traffic_queries(span) | _build_load_queries(span, web) | {
         "total": f"{requests} | stats {REQUESTS} requests, {REQUESTS} if (robot:=1) by_bots, "
         f"{REQUESTS} if {BRUTE_FORCE_FILTER} guesses, "
         f"count_uniq(ip, agent) if ({HUMAN_FILTER} status:>=500) unlucky, "
-        f"count_uniq(ip, agent) if ({HUMAN_FILTER} status:=429 method:=GET) waited, "
-        f"quantile(0.5, ms) if ({PAGE_VIEW_FILTER}) half_ms",
-        "wanted": f"{requests} {PAGE_VIEW_FILTER} | stats by (path) count_uniq(ip, agent) people "
-        f"| sort by (people desc) | limit {MAX_PAGE_TITLES}",
-        "slow": f"{requests} {PAGE_VIEW_FILTER} | stats by (path) count() visits, quantile(0.95, ms) most_ms "
-        f"| filter visits:>={MIN_PAGE_VIEWS} | sort by (most_ms desc) | limit {BARS}",
-        "errors": f"{during} {{{NOISE_FILTER}}} {ERROR_LEVEL_FILTER} {UNPLANNED_FILTER} | collapse_nums "
-        f"| stats by (app, _msg) count() times | sort by (times desc) | limit {BARS}",
-        # Average × distinct requests: a sum would count duplicate entries twice.
-        "work": f'{requests} server:="{web}"* !{STATIC_FILES_FILTER} '
-        f"| stats by (_time:{minute}) avg(ms) each, {REQUESTS} requests, "
-        f"count_uniq(server) machines | math (each * requests / {60 if minute == '1m' else 600} / 1000) as pages",
+        f"count_uniq(ip, agent) if ({HUMAN_FILTER} status:=429 method:=GET) waited",
+        "wanted": f"{views} | stats by (path) count_uniq(ip, agent) people "
+        f"| sort by (people desc, path) | limit {MAX_PAGE_TITLES}",
+        # Histograms, because quantile() would count duplicate entries.
+        "times": f"{views} | math round(ms, 10) as took | stats by (took) {REQUESTS} views",
+        "slow": f"{views} path:in({often_slow} | fields path) | math round(ms, 100) as took "
+        f"| stats by (path, took) {REQUESTS} views",
+        "errors": f"{during} {ERROR_LEVEL_FILTER} | hash(_msg) as id | collapse_nums "
+        f"| stats by (app, _msg) count_uniq_hash(_time, machine, id) times | sort by (times desc, _msg) | limit {BARS}",
+        "failed_checks": f'{during} {{app="{SHOP_CHECK}"}} {ERROR_LEVEL_FILTER} '
+        '| extract_regexp "^customers cannot (?P<what>browse|buy)" from _msg | filter what:* '
+        "| stats by (_time:1m, what) min(_time) first, max(_time) last",
+        "failed_pages": f"{requests} !{STATIC_FILES_FILTER} | stats by (_time:1m) {REQUESTS} requests, "
+        f"{REQUESTS} if (status:>=500) failed, min(_time) if (status:>=500) first, max(_time) if (status:>=500) last "
+        f"| filter failed:>={MIN_FAILED_PAGES} | math failed / requests as share | filter share:>={MIN_FAILED_SHARE}",
         "busy": f'{during} {{app="thems-busy"}} | extract "<percent> % busy" from _msg '
         "| stats by (machine) max(percent) most",
         "runs": f'{during} {{app="thems-jobs"}} steps:>0',
+    }  # fmt: skip
+
+
+def _build_load_queries(span: TimeRange, web: str) -> dict[str, str]:
+    """Return the queries for concurrent PHP requests by minute: one for each column, to limit their memory."""
+    interval_s = 60 if span.step_s <= 3600 else 600
+    return {
+        f"work {n}": f'{_request_filter(TimeRange(at, min(at + span.step_s, span.end)))} server:="{web}"* '
+        f"!{STATIC_FILES_FILTER} {DISTINCT_REQUESTS} | stats by ({_time_buckets(span, interval_s)}) "
+        f"sum(ms) spent, count_uniq(server) machines | math spent / {1000 * interval_s} as pages"
+        for n, at in enumerate(span.columns)
     }
 
 
 def build_visits_query(span: TimeRange) -> str:
-    """Return the query for GoAccess' input: all requests except those for static files."""
+    """Return the query for GoAccess' input: all requests except those for static files and by the synthetic check."""
     fields = "_time, t, ip, method, path, status, bytes, ms, site, referer, agent"
-    requests = f'{_time_filter(span)} {{app="request"}} !{STATIC_FILES_FILTER}'
+    requests = f"{_request_filter(span)} !{STATIC_FILES_FILTER}"
     return f"{requests} | math floor(_time / 1000000000) as t | fields {fields}"
 
 
@@ -234,19 +263,53 @@ def _time_filter(span: TimeRange) -> str:
     return f"_time:[{format_iso(span.start)}, {format_iso(span.end)})"
 
 
+def _time_buckets(span: TimeRange, width_s: int) -> str:
+    """Return a grouping by time whose first bucket begins with the span. An offset moves buckets back in time."""
+    return f"_time:{width_s}s offset {-round(1000 * span.start) % (1000 * width_s)}ms"
+
+
+def _request_filter(span: TimeRange) -> str:
+    return f'{_time_filter(span)} {{app="request"}} !agent:="{SHOP_CHECK}"*'
+
+
 def parse_traffic(span: TimeRange, results: Mapping[str, Sequence[Line]]) -> Traffic:
     """Return the traffic figures from the results, by query name, of the headline queries or of all queries."""
     total = _numbers([line for name in ("visitors", "orders", "total") for line in results.get(name, ())])
     visitors = {_column(span, line): int(line["visitors"]) for line in results["by_column"]}
     logged = {_column(span, line) for line in results["noted"]}
     return Traffic(
-        **total, by_column=tuple(visitors.get(n, 0) for n in range(len(span.columns))),
+        **total, half_ms=_compute_quantile(results.get("times", ()), 0.5),
+        by_column=tuple(visitors.get(n, 0) for n in range(len(span.columns))),
         silent=tuple(at for n, at in enumerate(span.columns) if n not in logged and span.step_s >= LOG_HEARTBEAT_S),
     )  # fmt: skip
 
 
+def _compute_quantile(histogram: Iterable[Line], share: float) -> int:
+    """Return the ms within which this share of the page views finished; 0 if there were none."""
+    buckets = sorted((round(float(line["took"])), int(line["views"])) for line in histogram)
+    left = share * sum(views for _, views in buckets)
+    for ms, views in buckets:
+        left -= views
+        if left < 0:
+            return ms
+    return 0
+
+
+def find_slow_pages(histograms: Iterable[Line]) -> dict[str, int]:
+    """Return the slowest pages' 95th percentile in ms by path, slowest first, from the result of the query `slow`."""
+    by_path = dict[str, list[Line]]()
+    for line in histograms:
+        by_path.setdefault(line["path"], []).append(line)
+    rated = {
+        path: _compute_quantile(lines, 0.95)
+        for path, lines in sorted(by_path.items())
+        if sum(int(line["views"]) for line in lines) >= MIN_PAGE_VIEWS
+    }
+    return dict(sorted(rated.items(), key=lambda page: -page[1])[:BARS])
+
+
 def _column(span: TimeRange, line: Line) -> int:
-    return int((_entry_time(line) - span.start) // span.step_s)
+    return int(round(_entry_time(line) - span.start, 2) // span.step_s)
 
 
 def _entry_time(line: Line) -> float:
@@ -276,11 +339,12 @@ def build_day(span: TimeRange, results: Mapping[str, Sequence[Line]], shop: Shop
     return Day(
         span, parse_traffic(span, results), shop, event,
         {line["path"]: int(line["people"]) for line in results["wanted"]},
-        {line["path"]: round(float(line["most_ms"])) for line in results["slow"]},
+        find_slow_pages(results["slow"]),
         {f"{line['app']}: {line['_msg']}": int(line["times"]) for line in results["errors"]},
-        _peak_loads(span, results["work"]),
+        _peak_loads(span, [line for n in range(len(span.columns)) for line in results[f"work {n}"]]),
         tuple(_parse_logged_run(line) for line in deduplicate(results["runs"])),
         {line["machine"]: int(line["most"]) for line in results["busy"]},
+        find_outages(results["failed_checks"], results["failed_pages"]),
     )  # fmt: skip
 
 

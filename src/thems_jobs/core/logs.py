@@ -13,6 +13,8 @@ Line = Mapping[str, str]
 ERROR_LEVELS = ("err", "crit", "alert", "emerg")
 ERROR_LEVEL_FILTER = f"level:in({','.join(ERROR_LEVELS)})"  # entries logged as errors
 ERRORS = f"({ERROR_LEVEL_FILTER} or status:>=500)"
+# Drops requests that were shipped twice. It needs memory for each request, so use it on hours, not on days.
+DISTINCT_REQUESTS = '| format "<ip> <path> <agent> <ajax>" as id | hash(id) as id | uniq by (_time, id, ms, server)'
 BY_TIMER = "Started by timer"  # Jenkins' build cause for scheduled runs
 QUIET = "quiet"  # log field that marks scheduled runs with nothing to do
 CAUSE_S = 10.0  # context shown before an error
@@ -87,7 +89,7 @@ def build_page_times_query(machines: Iterable[str], since: float) -> str:
     names = ", ".join(map(_quoted, machines))
     return (
         f'_time:>={format_iso(since)} {{app="request"}} server:in({names}) status:<400 !path:~"[.][a-z0-9]{{2,5}}$" '
-        "| stats by (server) quantile(0.5, ms) half, quantile(0.95, ms) most"
+        f"{DISTINCT_REQUESTS} | stats by (server) quantile(0.5, ms) half, quantile(0.95, ms) most"
     )
 
 

@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from thems_jobs.core.daily_report import (
+    BestSeller,
     Day,
     Page,
     Sales,
@@ -18,6 +19,7 @@ from thems_jobs.core.daily_report import (
     build_traffic_queries,
     build_visits_query,
     find_event_range,
+    find_slow_pages,
     parse_traffic,
     shift_days_back,
 )
@@ -89,18 +91,19 @@ def send_report(platform: Platform, clients: Clients, subject: str, page: str) -
 
 
 def _paths(results: Mapping[str, Iterable[Line]]) -> list[str]:
-    return [*dict.fromkeys(line["path"] for name in ("wanted", "slow") for line in results[name])]
+    return [*dict.fromkeys([*(line["path"] for line in results["wanted"]), *find_slow_pages(results["slow"])])]
 
 
 def fetch_shop_data(
     platform: Platform, clients: Clients, spans: Sequence[TimeRange], paths: Collection[str]
 ) -> ShopData:
-    """Query WooCommerce for sales and page titles. Return an empty ShopData if no web server can provide them."""
+    """Query the shop for sales, page titles and the first span's best sellers. Empty if no web server responds."""
     arguments = {"spans": [[int(span.start), int(span.end)] for span in spans], "paths": [*paths]}
     for response in run_on_web_servers(platform, clients, "sales.php", arguments):
         with suppress(*SHAPE_ERRORS):
             data = json.loads(response)
             common = {"currency": data["currency"], "hanging": data["hanging"]}
             sales = {span: Sales(**one, **common) for span, one in zip(spans, data["spans"], strict=True)}
-            return ShopData(sales, {path: Page(**page) for path, page in data["pages"].items()})
+            pages = {path: Page(**page) for path, page in data["pages"].items()}
+            return ShopData(sales, pages, tuple(BestSeller(**product) for product in data.get("best", ())))
     return ShopData()

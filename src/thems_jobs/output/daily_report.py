@@ -1,5 +1,7 @@
 """The shop owner's report for a day or an event: charts, and key figures compared with earlier days."""
 
+import itertools
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -14,6 +16,7 @@ from thems_jobs import __version__, resources
 from thems_jobs.core import humanize
 from thems_jobs.core.daily_report import (
     BARS,
+    SLOW_MS,
     Day,
     LoggedRun,
     Sales,
@@ -24,13 +27,19 @@ from thems_jobs.core.daily_report import (
     shift_days_back,
 )
 from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.outages import Outage
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.output.report import write_atomically, write_message
 
 Earlier = Mapping[int, tuple[Traffic, Sales | None]]  # by number of days earlier
-SLOW_MS = 1000  # visitors notice delays from here on
 GOACCESS_FILE = "visits.html"  # written next to the daily report
 MARKS = 5  # time labels below a chart
+MAX_GRID_LINES = 4  # above a chart's base line
+OUTAGE_EFFECTS = {
+    "browse": "customers could not open the shop",
+    "buy": "customers could not buy",
+    "errors": "many pages showed an error",
+}
 # Non-technical labels by command. Other commands are listed only if they fail.
 COMMAND_LABELS = {
     "scale": "Servers scaled for an event",
@@ -65,7 +74,7 @@ class Bar:
 
 @dataclass(frozen=True)
 class Column:
-    """A chart column: foreground and background heights in percent of the highest, axis label (or "") and tooltip."""
+    """A chart column: foreground and background heights in percent of the scale, axis label (or "") and tooltip."""
 
     front: float
     back: float
@@ -73,10 +82,43 @@ class Column:
     tooltip: str
 
 
+@dataclass(frozen=True)
+class Chart:
+    """A column chart. `scale` has the labels of its evenly spaced grid lines, from the top down to "0"."""
+
+    columns: list[Column]
+    scale: list[str]
+
+
 # Text
 
 
 def format_summary(day: Day, zone: str) -> str:
+    """Return the headline, and a sentence on outages if there were any."""
+    return f"{_format_headline(day, zone)} {summarize_outages(day)}".strip()
+
+
+def summarize_outages(day: Day) -> str:
+    """Return the number of outages and their total length as a sentence; "" if there were none."""
+    minutes = humanize.format_count(sum(outage.minutes for outage in day.outages), "minute")
+    if len(day.outages) > 1:
+        return f"There were {len(day.outages)} outages, {minutes} in all."
+    return f"There was an outage of {minutes}." if day.outages else ""
+
+
+def describe_outage(outage: Outage, span: TimeRange, zone: str) -> str:
+    """Return an outage's start, end, length and effect as a sentence. It has dates if the span has several."""
+    first, last, start, end = (
+        datetime.fromtimestamp(at, ZoneInfo(zone)) for at in (span.start, span.end - 1, outage.start, outage.end)
+    )
+    dated = "%-d %B, %-H:%M"
+    begin = start.strftime("%-H:%M" if first.date() == last.date() else dated)
+    until = end.strftime("%-H:%M" if first.date() == last.date() or start.date() == end.date() else dated)
+    minutes = humanize.format_count(outage.minutes, "minute")
+    return f"From {begin} to {until} ({minutes}), {OUTAGE_EFFECTS[outage.effect]}."
+
+
+def _format_headline(day: Day, zone: str) -> str:
     """Return the period, visitors, orders and revenue as one sentence."""
     traffic, sales = day.traffic, day.sales
     orders = sales.orders if sales else traffic.orders
@@ -271,6 +313,13 @@ def build_product_bars(day: Day) -> list[Bar]:
     ]  # fmt: skip
 
 
+def build_best_seller_bars(day: Day) -> list[Bar]:
+    """Return the products that sold most. Two products may have the same title."""
+    best = day.shop.best_sellers
+    most = max((product.sold for product in best), default=0) or 1
+    return [Bar(product.title, round(100 * product.sold / most, 1), f"{product.sold:,} sold") for product in best]
+
+
 def get_page_title(path: str, day: Day) -> str:
     """Return a page's WordPress title, or a title derived from its path."""
     if path == "/":
@@ -279,16 +328,22 @@ def get_page_title(path: str, day: Day) -> str:
     return title or unquote(path).strip("/").removeprefix("product/").replace("-", " ").capitalize()
 
 
-def build_columns(
-    span: TimeRange, zone: str, front: Sequence[float], back: Sequence[float], tooltip: str
-) -> list[Column]:
-    """Return a span's chart columns. `tooltip` is a format string for the time, front value and back value."""
-    most, found, marks = max((*front, *back), default=0) or 1, list[Column](), _marks(span, zone)
+def build_scale(highest: float) -> list[int]:
+    """Return round values for a chart's grid lines, from the first that is at least `highest` down to 0."""
+    steps = (digit * 10**power for power in itertools.count() for digit in (1, 2, 5))
+    step = next(step for step in steps if highest <= MAX_GRID_LINES * step)
+    return [*range(step * max(1, math.ceil(highest / step)), -1, -step)]
+
+
+def build_chart(span: TimeRange, zone: str, front: Sequence[float], back: Sequence[float], tooltip: str) -> Chart:
+    """Return a span's chart. `tooltip` is a format string for the time, front value and back value."""
+    scale = build_scale(max((*front, *back), default=0))
+    most, found, marks = scale[0], list[Column](), _marks(span, zone)
     for at, now, then in zip(span.columns, front, back, strict=True):
         clock = f"{datetime.fromtimestamp(at, ZoneInfo(zone)):%-H:%M}"
         text = tooltip.format(clock, f"{now:,.0f}", f"{then:,.0f}")
         found.append(Column(round(100 * now / most, 1), round(100 * then / most, 1), marks.get(at, ""), text))
-    return found
+    return Chart(found, [f"{value:,}" for value in scale])
 
 
 def _marks(span: TimeRange, zone: str) -> dict[float, str]:
@@ -301,7 +356,7 @@ def _marks(span: TimeRange, zone: str) -> dict[float, str]:
     return {at: clock.strftime(form) for n, (at, clock) in enumerate(clocks.items()) if n % every == 0}
 
 
-def build_visitors_chart(day: Day, earlier: Earlier, zone: str) -> list[Column]:
+def build_visitors_chart(day: Day, earlier: Earlier, zone: str) -> Chart:
     """Return visitors over time against the previous day, aligned by local time: days may have 23 or 25 hours."""
     then = earlier[1][0] if 1 in earlier else Traffic()
     hours = dict[tuple[int, str], int]()
@@ -310,7 +365,7 @@ def build_visitors_chart(day: Day, earlier: Earlier, zone: str) -> list[Column]:
         hours.setdefault(_wall_clock_key(at, before, zone), count)
     back = [hours.get(_wall_clock_key(at, day.span, zone), 0) for at in day.span.columns]
     name = _day_named(day.span, 1, zone)
-    return build_columns(
+    return build_chart(
         day.span, zone, day.traffic.by_column or [0] * len(back), back, f"{{}}: {{}} visitors, {{}} {name}"
     )
 
@@ -320,12 +375,12 @@ def _wall_clock_key(at: float, span: TimeRange, zone: str) -> tuple[int, str]:
     return (moment.date() - start.date()).days, f"{moment:%H:%M}"
 
 
-def build_machines_chart(day: Day, platform: Platform) -> list[Column]:
+def build_machines_chart(day: Day, platform: Platform) -> Chart:
     """Return the number of web servers needed over time, against the number available."""
     workers = platform.tiers[platform.balancing.web_tier].php_workers
     needed = [count_machines_needed(work.pages, workers) if work.pages else 0 for work in day.work]
     available = [work.machines for work in day.work]
-    return build_columns(day.span, platform.time_zone, needed, available, "{}: {} needed, {} available")
+    return build_chart(day.span, platform.time_zone, needed, available, "{}: {} needed, {} available")
 
 
 # Rendering
@@ -351,19 +406,30 @@ def _about(change: LoggedRun) -> str:
 def build_context(day: Day, earlier: Earlier, platform: Platform, details: str = "") -> dict[str, Any]:
     """Return the template context. `details` is the file name of the GoAccess report, or ""."""
     zone = platform.time_zone
-    date, _, sentence = format_summary(day, zone).partition(": ")
+    date, _, sentence = _format_headline(day, zone).partition(": ")
     slow = {get_page_title(path, day): ms for path, ms in day.slow.items() if ms >= SLOW_MS}
     visitors = build_visitors_chart(day, earlier, zone)
+    machines = build_machines_chart(day, platform) if any(work.pages for work in day.work) else Chart([], [])
     return {
         "day": day, "shop": _shop(platform), "date": date, "said": sentence,
         "numbers": build_key_figures(day, earlier, zone),
-        "visitors": visitors, "before": _day_named(day.span, 1, zone), "compares": any(one.back for one in visitors),
-        "machines": build_machines_chart(day, platform) if any(work.pages for work in day.work) else [],
+        "downtime": summarize_outages(day), "outages": [describe_outage(one, day.span, zone) for one in day.outages],
+        "visitors": visitors.columns, "visitors_scale": visitors.scale, "per": _format_step(day.span),
+        "before": _day_named(day.span, 1, zone), "compares": any(one.back for one in visitors.columns),
+        "machines": machines.columns, "machines_scale": machines.scale,
+        "best": build_best_seller_bars(day),
         "used": f"{describe_web_usage(day, platform)} {describe_other_usage(day, platform)}".strip(),
         "wanted": build_product_bars(day), "slow": build_bars(slow, format_seconds),
         "known": list_remarks(day, platform), "changes": list_changes(day, zone), "errors": build_bars(day.errors),
         "details": details, "version": __version__,
     }  # fmt: skip
+
+
+def _format_step(span: TimeRange) -> str:
+    """Return what one chart column covers, for example "hour" or "15 minutes"."""
+    if span.step_s < 3600:
+        return f"{span.step_s // 60} minutes"
+    return {3600: "hour", 86400: "day"}.get(span.step_s, f"{span.step_s // 3600} hours")
 
 
 def _shop(platform: Platform) -> str:

@@ -175,18 +175,6 @@ def test_gaps_in_the_logs_are_reported(store: LogStore, platform: Platform) -> N
     assert "is unknown" in format_summary(nothing, ZONE)
 
 
-def test_maintenance_and_ssh_probes_are_not_reported_as_errors(store: LogStore) -> None:
-    span = compute_day_range(date(2026, 11, 17), ZONE)
-    said = {
-        "sshd-session": "error: kex_exchange_identification: read: Connection reset by peer",
-        "haproxy": "Server web/shop-web-3 is going DOWN for maintenance.",
-        "haproxy-2": "Server web/shop-web-3 is DOWN, reason: Layer4 timeout.",
-    }
-    at = {"_time": f"{int(span.start) + 60}000", "level": "err"}
-    store.take(json.dumps(at | {"app": app, "_msg": text}) for app, text in said.items())
-    assert [*day_in(store, span).errors] == ["haproxy-2: Server web/shop-web-<N> is DOWN, reason: Layer4 timeout."]
-
-
 def test_visitor_input_is_escaped(store: LogStore, platform: Platform, browser: Browser, tmp_path: Path) -> None:
     span = compute_day_range(date(2026, 11, 10), ZONE)
     at = {"_time": f"{int(span.start) + 60}000"}

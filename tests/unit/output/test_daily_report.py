@@ -19,7 +19,17 @@ from thems_jobs.core.daily_report import (
     compute_day_range,
     shift_days_back,
 )
-from thems_jobs.output.daily_report import build_context, describe_web_usage, format_comparison, format_summary
+from thems_jobs.core.outages import Outage
+from thems_jobs.output.daily_report import (
+    build_context,
+    build_scale,
+    describe_outage,
+    describe_web_usage,
+    format_comparison,
+    format_summary,
+    render_email,
+    render_html,
+)
 
 ZONE = "Europe/Warsaw"
 TUESDAY = compute_day_range(date(2026, 12, 22), ZONE)
@@ -114,3 +124,26 @@ def test_the_report_says_how_many_web_servers_were_needed(pages: int, machines: 
     day = Day(TUESDAY, Traffic(), work=(PeakLoad(TUESDAY.start, pages, machines),))
     assert describe_web_usage(day, platform) == f"At the peak, at 0:00, {said}"
     assert describe_web_usage(Day(TUESDAY, Traffic()), platform) == "The web servers were idle."
+
+
+@pytest.mark.parametrize(
+    ("highest", "scale"),
+    [(0, [1, 0]), (3, [3, 2, 1, 0]), (5, [6, 4, 2, 0]), (40, [40, 30, 20, 10, 0]), (4321, [6000, 4000, 2000, 0])],
+)
+def test_a_scale_has_whole_round_numbers(highest: int, scale: list[int]) -> None:
+    assert build_scale(highest) == scale
+
+
+def test_columns_are_drawn_to_the_scale_in_the_page_and_the_email(tmp_path: Path) -> None:
+    (tmp_path / "platform.yaml").write_text(whole_example())
+    day = Day(TUESDAY, Traffic(visitors=4500, by_column=(4500, *[0] * 23)))
+    shown = build_context(day, {}, read_platform(tmp_path / "platform.yaml", {}))
+    assert shown["visitors"][0].front == 75
+    for page in (render_html(shown), render_email(shown, "")):
+        assert all(f">{label}<" in page for label in ("6,000", "4,000", "2,000", "0", "Visitors per hour"))
+
+
+def test_an_outage_has_a_date_if_the_event_lasts_several_days() -> None:
+    event = TimeRange(TUESDAY.end - 7200, TUESDAY.end + 3600)
+    said = describe_outage(Outage(TUESDAY.end - 60, TUESDAY.end + 60, "buy"), event, ZONE)
+    assert said == "From 22 December, 23:59 to 23 December, 0:01 (2 minutes), customers could not buy."

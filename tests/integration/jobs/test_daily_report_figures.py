@@ -1,0 +1,114 @@
+"""Outages, duplicates and the synthetic check in the daily report, with a real VictoriaLogs."""
+
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import date
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.platform_files import whole_example
+from tests.support.sample_access_log import BusyDay
+from tests.support.victorialogs_server import LogStore, log_store
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.daily_report import (
+    BestSeller,
+    Day,
+    ShopData,
+    TimeRange,
+    build_day,
+    build_report_queries,
+    build_visits_query,
+    compute_day_range,
+)
+from thems_jobs.core.logs import build_page_times_query
+from thems_jobs.output.daily_report import build_context, format_summary, render_email, render_html
+
+ZONE = "Europe/Warsaw"
+
+
+@pytest.fixture(scope="module")
+def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LogStore]:
+    with log_store(tmp_path_factory.mktemp("logs"), monitor_retention_days=3650) as store:
+        yield store
+
+
+def read_day(store: LogStore, span: TimeRange) -> Day:
+    results = {name: store.find(query) for name, query in build_report_queries(span, "shop-web-").items()}
+    return build_day(span, results, ShopData())
+
+
+def format_request(at: float, **fields: Any) -> str:
+    return json.dumps({
+        "_time": f"{int(at * 1000)}", "app": "request", "_msg": "GET", "path": "/", "method": "GET", "ajax": "-",
+        "robot": "-", "status": 200, "ms": 90, "ip": "10.0.0.0", "agent": "Firefox", "server": "shop-web-1",
+    } | fields)  # fmt: skip
+
+
+def format_error(at: float, app: str, text: str) -> str:
+    return json.dumps({"_time": f"{int(at * 1000)}", "app": app, "level": "err", "_msg": text})
+
+
+def test_entries_that_were_shipped_twice_change_no_figure(store: LogStore) -> None:
+    """Only the slow requests are resent, which would shift every average and percentile."""
+    span = compute_day_range(date(2026, 10, 6), ZONE)
+    at = span.start + 3600
+    lines = [*BusyDay(span.start, 2000).lines()]
+    lines += [format_request(at + n, path="/search/", ms=9000 if n < 2 else 1500) for n in range(50)]
+    lines += [format_request(at + n, path="/rare/", ms=5000, status=500 if n < 3 else 200) for n in range(15)]
+    lines += [format_error(at + n // 2, "apache", f"worker {n} died") for n in range(430)]
+    store.take(lines)
+    store.take([format_error(at, "apache", "worker 0 died")], "shop-web-2")
+    times = build_page_times_query(["shop-web-1"], span.start)
+    once = read_day(store, span), store.find(times)
+    assert (once[0].errors, once[0].slow["/search/"]) == ({"apache: worker <N> died": 431}, 1500)
+    assert "/rare/" not in once[0].slow
+    store.take(4 * [line for line in lines if json.loads(line).get("ms", 9000) > 200])
+    assert (read_day(store, span), store.find(times)) == once
+
+
+def test_the_synthetic_check_is_neither_a_visitor_nor_a_bot(store: LogStore) -> None:
+    span = compute_day_range(date(2026, 9, 8), ZONE)
+    store.take([format_request(span.start + 5)])
+    alone = read_day(store, span), store.find(build_visits_query(span))
+    store.take(
+        format_request(span.start + n, agent="thems-shop-check", robot=robot, ms=2000)
+        for n, robot in enumerate(20 * ["-", "1"])
+    )
+    assert (read_day(store, span), store.find(build_visits_query(span))) == alone
+    assert alone[0].traffic.visitors == 1
+
+
+def test_the_columns_of_an_event_begin_at_its_start(store: LogStore) -> None:
+    begin = compute_day_range(date(2026, 9, 15), ZONE).start + 18 * 3600 + 77.123
+    store.take(format_request(begin + at, ip=f"10.0.{at}.0", ms=6000) for at in (1, 299, 301, 899))
+    day = read_day(store, TimeRange(begin, begin + 900))
+    assert day.traffic.by_column == (2, 1, 1)
+    assert [work.pages for work in day.work] == [0.1, 0.1, 0.1]
+
+
+def test_the_page_and_the_email_name_each_outage_and_the_best_sellers(store: LogStore, tmp_path: Path) -> None:
+    span = compute_day_range(date(2026, 9, 1), ZONE)
+    night, noon, evening = (span.start + 3600 * hour for hour in (3, 14, 20))
+    checks = [(night + n, "browse" if n == 60 else "buy") for n in range(0, 121, 15)]  # no visitor noticed this one
+    checks += [(noon + 125 + n, "buy") for n in range(0, 316, 15)]
+    store.take(format_error(at, "thems-shop-check", f"customers cannot {what}: it returns 500") for at, what in checks)
+    store.take(format_request(noon + n, status=500 if 125 <= n < 440 else 200) for n in range(0, 900, 3))
+    store.take(format_request(evening + n, status=503 if n < 180 and n % 2 else 200) for n in range(300))
+    # No outages: one failure in a quiet minute, a few in a busy one, and missing images.
+    store.take([format_request(evening + 1800, status=500)])
+    store.take(format_request(evening + 3600 + n / 4, status=500 if n < 6 else 200) for n in range(200))
+    store.take(format_request(evening + 7200 + n, path="/a.jpg", status=503) for n in range(20))
+    day = replace(read_day(store, span), shop=ShopData(best_sellers=(BestSeller("Hat & scarf", 1200),)))
+    (tmp_path / "platform.yaml").write_text(whole_example())
+    context = build_context(day, {}, read_platform(tmp_path / "platform.yaml", {}))
+    assert context["outages"] == [
+        "From 3:00 to 3:02 (2 minutes), customers could not open the shop.",
+        "From 14:02 to 14:07 (5 minutes), customers could not buy.",
+        "From 20:00 to 20:03 (3 minutes), many pages showed an error.",
+    ]
+    assert format_summary(day, ZONE).endswith(". There were 3 outages, 10 minutes in all.")
+    for page in (render_html(context), render_email(context, "")):
+        assert all(text in page for text in (*context["outages"], "Best sellers", "Hat &amp; scarf", "1,200 sold"))
