@@ -55,7 +55,7 @@ def test_a_test_message_arrives(shop: WatchedShop) -> None:
 
 
 def test_only_operators_can_open_the_web_ui(shop: WatchedShop) -> None:
-    command = [PROGRAM, "zabbix-sync", "--web-ui", "--platform", shop.layout.platform]
+    command = [PROGRAM, "dashboard", "--platform", shop.layout.platform]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as run:
         assert run.stdout
         password, address = run.stdout.readline().split()[-1], run.stdout.readline().split()[0]

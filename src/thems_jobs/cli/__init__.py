@@ -28,9 +28,11 @@ SECTIONS = {
     "Capacity": ("provision", "scale", "warm-pool"),
     "Updates": ("wordpress-update", "wordpress-rollback", "os-upgrade", "os-rollback", "certificate", "purge"),
     "Backup and recovery": ("backup", "restore", "restore-test", "store-replicate", "galera-health", "galera-recover"),
-    "Observe": ("status", "logs", "daily-report", "node-check", "zabbix-sync", "alert", "explain REFERENCE"),
+    "Observe": (
+        "status", "dashboard", "logs", "daily-report", "node-check", "zabbix-sync", "alert", "explain REFERENCE",
+    ),
     "Other": ("lab …", "version"),
-}
+}  # fmt: skip
 EXAMPLES = """
 \b
 Examples:

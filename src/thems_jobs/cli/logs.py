@@ -1,4 +1,4 @@
-"""The monitoring commands: logs and zabbix-sync."""
+"""The monitoring commands: logs, dashboard and zabbix-sync."""
 
 import json
 import socket
@@ -69,12 +69,33 @@ def logs(
                 _print_lines([line], platform.time_zone, invocation.as_json)
 
 
+@app.command(epilog="Example: thems-jobs dashboard")
+@add_shared_options("platform_file")
+def dashboard(invocation: Invocation) -> None:
+    """Open the shop's dashboard in Zabbix.
+
+    Forwards the Zabbix web UI to localhost, and prints its URL and the login. With `zabbix.url`, prints only the URL.
+    """
+    from thems_jobs.ops.monitoring.zabbix import open_ui_tunnel, open_zabbix, sync_dashboard
+
+    platform = execute.load_platform(invocation)
+    if platform.zabbix is None:
+        execute.raise_usage_errors([NO_ZABBIX])
+        return
+    listener = None if platform.zabbix.url else _open_listener()  # before entering the VMs' network namespace
+    with execute.connect(platform) as (clients, _):
+        path = sync_dashboard(platform, open_zabbix(platform, clients))
+        if listener is None:
+            print(f"{platform.zabbix.url.rstrip('/')}/{path}")
+            return
+        password, forward = open_ui_tunnel(platform, clients)
+        print(f"Log in as operator with the password {password}")
+        _serve_ui(listener, forward, "")
+
+
 @app.command("zabbix-sync", epilog="Example: thems-jobs zabbix-sync")
 @add_shared_options("platform_file", "report_dir", "started_by", "parameters")
-def zabbix_sync(
-    invocation: Invocation,
-    web_ui: Annotated[bool, typer.Option("--web-ui", help="Forward the Zabbix web UI to localhost.")] = False,
-) -> None:
+def zabbix_sync(invocation: Invocation) -> None:
     """Sync hosts and status to Zabbix."""
     import os
     import time
@@ -85,18 +106,12 @@ def zabbix_sync(
     from thems_jobs.jobs.jobs_sync import find_token_warnings
     from thems_jobs.jobs.wordpress_update import find_vulnerabilities
     from thems_jobs.jobs.zabbix_sync import format_sync_result, run
-    from thems_jobs.ops.monitoring.zabbix import open_ui_tunnel
     from thems_jobs.run import runner
 
     platform, started_at = execute.load_platform(invocation), time.time()
     if platform.zabbix is None:
         execute.skip_unconfigured(platform, invocation, [NO_ZABBIX])
-    listener = _open_listener() if web_ui else None
     with execute.connect(platform) as (clients, _):
-        if listener:
-            password, forward = open_ui_tunnel(platform, clients)
-            print(f"Log in as operator with the password {password}")
-            _serve_ui(listener, forward, "")
         _, facts = runner.preview(provision.job(platform, provision.Parameters(), clients))
         try:
             warnings = find_vulnerabilities(platform), find_token_warnings(os.environ, facts.at)

@@ -29,7 +29,11 @@ app = typer.Typer(rich_markup_mode=None)
 @app.command()
 @add_shared_options("platform_file", "as_json")
 def status(invocation: Invocation) -> None:
-    """Show the state of the platform."""
+    """Show the state of the platform.
+
+    The first line says whether customers can browse and buy. If they cannot, the exit code is 5.
+    """
+    from thems_jobs.core.outcome import ExitCode
     from thems_jobs.core.roles.database.proxysql_version import list_proxysql_warnings
     from thems_jobs.core.shop.backlog import EMPTY_BACKLOG
     from thems_jobs.jobs import provision as job
@@ -38,6 +42,7 @@ def status(invocation: Invocation) -> None:
     from thems_jobs.jobs.wordpress_update import list_vulnerability_warnings
     from thems_jobs.ops.inventory.disk_usage import list_disk_warnings
     from thems_jobs.ops.monitoring.logs import find_shipping_problems
+    from thems_jobs.ops.monitoring.shop import observe_shop
     from thems_jobs.ops.packages import fetch_security_updates
     from thems_jobs.ops.roles.database import observe_readers
     from thems_jobs.ops.roles.web import fetch_backlog
@@ -48,6 +53,9 @@ def status(invocation: Invocation) -> None:
     platform = execute.load_platform(invocation)
     with execute.connect(platform) as (clients, _):
         plan, facts = runner.preview(job.job(platform, job.Parameters(), clients))
+        health = observe_shop(platform, clients, facts)
+        if health and not invocation.as_json:  # at once: the rest is slow during an outage
+            errors.create_console(sys.stdout).print(output.render_health(health), soft_wrap=True)
         facts = observe_readers(platform, clients, facts)
         updates, vulnerabilities = fetch_security_updates(clients, facts), list_vulnerability_warnings(platform)
         backlog = fetch_backlog(clients, facts) or EMPTY_BACKLOG
@@ -56,11 +64,12 @@ def status(invocation: Invocation) -> None:
         warnings += list_store_warnings(platform, facts)
         replica = fetch_sync_marker(platform)
     warnings += list_token_warnings(os.environ, facts.at) + list_proxysql_warnings(facts)
-    state = (platform, facts, plan, updates, vulnerabilities, backlog, warnings, replica)
+    state = (platform, facts, plan, updates, vulnerabilities, backlog, warnings, replica, health)
     if invocation.as_json:
         print(json.dumps(output.build_status_json(*state), indent=2))
     else:
         errors.create_console(sys.stdout).print(output.render_status(*state))
+    raise typer.Exit(ExitCode.DEGRADED if health and health.runbook else ExitCode.OK)
 
 
 @app.command()

@@ -188,6 +188,27 @@ class Zabbix:
         if event_ids:
             self.call("event.acknowledge", {"eventids": [*event_ids], "action": CLOSE | COMMENT, "message": reason})
 
+    # Dashboards
+
+    def ensure_dashboard(self, dashboard: Mapping[str, Any]) -> str:
+        """Create a public dashboard, or replace its pages if none has the name of the wanted one. Return its ID."""
+        params = {"output": ["dashboardid"], "selectPages": ["name"], "filter": {"name": dashboard["name"]}}
+        with self.calling("dashboard.get", params) as rows:
+            known = {expect(row["dashboardid"], str): [page["name"] for page in row["pages"]] for row in rows}
+        for dashboard_id, pages in known.items():
+            if dashboard["pages"][0]["name"] not in pages:
+                self.call("dashboard.update", {"dashboardid": dashboard_id, **dashboard})
+            return dashboard_id
+        with self.calling("dashboard.create", {**dashboard, "private": 0}) as created:
+            return str(int(created["dashboardids"][0]))
+
+    def set_start_page(self, username: str, path: str) -> None:
+        """Set the page that a user sees after login, if the user exists."""
+        params = {"output": ["userid", "url"], "filter": {"username": username}}
+        for user in self._get_rows("user.get", params, "userid", "url"):
+            if user["url"] != path:
+                self.call("user.update", {"userid": user["userid"], "url": path})
+
     # Maintenance windows
 
     def start_maintenance(self, platform: str, names: Sequence[str], until: float, known: str = "") -> str:

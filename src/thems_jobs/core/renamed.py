@@ -8,6 +8,8 @@ COMMANDS = {
     "forget": "purge",
     "store-copy": "store-replicate",
     "node": "node-check",
+    "zabbix-sync --page": "dashboard",
+    "zabbix-sync --web-ui": "dashboard",
     "lab pages": "lab page-cache",
     "lab monitor": "lab log-server",
     "lab visitors": "lab traffic",
@@ -39,7 +41,6 @@ FLAGS = {
         "--looks-right": "--accept-visual-changes",
         "--untried": "--skip-staging",
     },
-    "zabbix-sync": {"--page": "--web-ui"},
 }
 
 # Old step name -> new step name. The record's measured durations are translated when it is read.
@@ -200,6 +201,9 @@ def translate_arguments(arguments: Sequence[str]) -> tuple[list[str], dict[str, 
     """
     words, replaced = list(arguments), dict[str, str]()
     for old, new in COMMANDS.items():
+        command, _, last = old.rpartition(" ")
+        if last.startswith("--") and words[:1] == [command] and last in words:  # a flag that became a command
+            words.insert(1, words.pop(words.index(last)))
         if words[: len(old.split())] == old.split():
             words[: len(old.split())], replaced[old] = new.split(), new
     flags = FLAGS.get(" ".join(words[:2])) or FLAGS.get(" ".join(words[:1]), {})

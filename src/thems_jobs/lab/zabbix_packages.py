@@ -8,7 +8,7 @@ from pathlib import Path
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.template import SUITES, list_debian_sources
 
-PACKAGES = ("zabbix-server-mysql", "zabbix-frontend-php", "zabbix-agent2")
+PACKAGES = ("zabbix-server-mysql", "zabbix-frontend-php", "zabbix-agent2", "locales")
 # The same pinning as in the Ansible role zabbix_agent: only Zabbix comes from backports.
 PREFERENCES = "Package: zabbix-*\nPin: release a=*-backports\nPin-Priority: 500\n"
 
@@ -19,11 +19,11 @@ def fetch(root: Path, folder: Path, packages: Sequence[str] = PACKAGES) -> list[
     `root` is the root filesystem of the lab's VMs. Raise LabError on failure.
     """
     done = folder / "complete"
-    if not done.is_file():
+    if not done.is_file() or done.read_text() != " ".join(packages):
         folder.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory() as scratch:
             _download(root, folder, Path(scratch), packages)
-        done.touch()
+        done.write_text(" ".join(packages))
     return sorted(folder.glob("*.deb"))
 
 

@@ -17,6 +17,7 @@ from thems_jobs.core.machines.capacity import compute_targets, count_serving, de
 from thems_jobs.core.machines.expiry import expiry_warnings
 from thems_jobs.core.machines.identity import describe_orphaned_vm, describe_unreachable_vm, format_destroy_command
 from thems_jobs.core.machines.idle import compute_retention_end
+from thems_jobs.core.monitoring.shop import Health
 from thems_jobs.core.outcome import MachineRow, build_machine_rows
 from thems_jobs.core.plan import Plan
 from thems_jobs.core.planners.health import list_unhealthy_nodes
@@ -50,10 +51,12 @@ def build_status_json(
     waiting: Backlog = EMPTY_BACKLOG,
     soon: Sequence[str] = (),
     copy: SyncMarker | str | None = None,
+    shop: Health | None = None,
 ) -> dict[str, Any]:
     """Return the status as JSON-serializable values. `plan` leads to the declared state."""
     record, serving = facts.known_record, {name: count_serving(platform, facts, name) for name in platform.tiers}
     return {
+        "shop": {"ok": not shop.runbook, "text": shop.text} if shop else None,
         "platform": platform.name,
         "at": humanize.format_iso(facts.at),
         "tiers": {
@@ -194,6 +197,13 @@ def _health(facts: Facts, row: MachineRow) -> str:
     return describe_problem(machine) or f"{machine.health or 'reachable'}{old}"
 
 
+def render_health(shop: Health) -> Text:
+    """Render the first line of the status: what customers experience."""
+    if shop.runbook:
+        return make_text(f"{shop.text}. Runbook: thems-jobs explain {shop.runbook}", "bold red")
+    return make_text(f"{shop.text}.", "bold green")
+
+
 def render_status(
     platform: Platform,
     facts: Facts,
@@ -203,6 +213,7 @@ def render_status(
     waiting: Backlog = EMPTY_BACKLOG,
     soon: Sequence[str] = (),
     copy: SyncMarker | str | None = None,
+    shop: Health | None = None,
 ) -> RenderableType:
     """Render the status for the terminal, with the summary last. `plan` leads to the declared state."""
     table = make_table(
@@ -243,7 +254,7 @@ def render_status(
         make_text(f"{describe_orphaned_vm(vm)}. Remove it as root: {format_destroy_command(vm.vmid)}", "yellow")
         for vm in facts.orphaned_vms
     ]
-    parts += [Text(), _summary(platform, facts, plan)]
+    parts += [Text(), _summary(platform, facts, plan, shop)]
     return Group(*parts)
 
 
@@ -436,11 +447,13 @@ def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
     return lines
 
 
-def _summary(platform: Platform, facts: Facts, plan: Plan) -> Text:
+def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None) -> Text:
     wanted = compute_targets(platform, facts)
     serving = {name: count_serving(platform, facts, name) for name in platform.tiers}
     tiers = [f"{name} {serving[name]} of {target} serving" for name, target in wanted.items()]
     text = f"{platform.name}: {', '.join(tiers)}"
+    if shop and shop.runbook:
+        return make_text(f"{text}. {shop.text}.", "bold red")
     if plan.refusals:
         gates = humanize.format_count(len(plan.refusals), "gate is", "gates are")
         references = ", ".join(dict.fromkeys(refusal.reference for refusal in plan.refusals))

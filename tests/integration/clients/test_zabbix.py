@@ -15,7 +15,7 @@ from thems_jobs import resources
 from thems_jobs.clients.zabbix import Zabbix
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.facts import Phase
-from thems_jobs.core.monitoring import templates
+from thems_jobs.core.monitoring import dashboard, templates
 from thems_jobs.core.monitoring.hosts import Changes, Vm, compare
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, Unreachable
@@ -162,6 +162,19 @@ def test_a_host_can_be_removed_while_it_is_the_only_one_in_a_maintenance_window(
     assert server.ask("maintenance.get", countOutput=True) == "1"
     zabbix.delete_expired_maintenances(platform.name, now + 3600)
     assert server.ask("maintenance.get", countOutput=True) == "0"
+
+
+def test_the_dashboard_is_replaced_only_when_its_definition_changes(
+    platform: Platform, zabbix: Zabbix, server: Server
+) -> None:
+    def list_widgets() -> list[dict[str, str]]:
+        return list(server.ask("dashboard.get", dashboardids=made, selectPages=["widgets"])[0]["pages"][0]["widgets"])
+
+    made = zabbix.ensure_dashboard(dashboard.build_dashboard(platform))
+    before = list_widgets()
+    assert (zabbix.ensure_dashboard(dashboard.build_dashboard(platform)), list_widgets()) == (made, before)
+    assert zabbix.ensure_dashboard(dashboard.build_dashboard(replace(platform, database=None))) == made
+    assert len(list_widgets()) == len(before) - 3, "the Galera graphs are gone"
 
 
 def test_api_errors_and_outages_are_reported(zabbix: Zabbix, server: Server) -> None:

@@ -5,6 +5,7 @@ import json
 import os
 import re
 import socket
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from tests.support.loopback_shop import ADMINISTRATOR, LoopbackShop, loopback_sh
 from tests.support.ports import free_port
 from tests.support.smtp_relay import Relay, smtp_relay
 from tests.support.uploads_machines import machine_with_uploads, place, store_of_uploads, way_to
+from thems_jobs.clients.shop_check import check_shop
 
 pytestmark = pytest.mark.timeout(600)
 NEEDS_FUSE = pytest.mark.skipif(os.geteuid() != 0 or not Path("/dev/fuse").exists(), reason="needs root and /dev/fuse")
@@ -32,6 +34,24 @@ def key(shop: LoopbackShop) -> tuple[str, str]:
     """An application password of the administrator."""
     made = "echo WP_Application_Passwords::create_new_application_password(1, ['name' => 'accounting'])[0];"
     return ADMINISTRATOR["name"], shop.php(made)
+
+
+@pytest.mark.nightly
+def test_the_synthetic_check_notices_a_read_only_database(shop: LoopbackShop) -> None:
+    def check_after(statement: str) -> str:
+        statements = f"DELETE FROM shop.wp_options WHERE option_name = 'thems_shop_check'; {statement}"
+        client = ["mariadb", "--no-defaults", "--user=root", f"--socket={shop.home}/database/socket"]
+        subprocess.run(client, input=statements, text=True, check=True)
+        return check_shop({"url": shop.address, "vip": "127.0.0.1", "port": shop.port, "tls": False, "timeout_s": 60})
+
+    shop.php("wp_insert_post(['post_type' => 'product', 'post_status' => 'publish', 'post_title' => 'Hat']);")
+    try:
+        assert re.fullmatch(r"cannot buy: .* the database is read-only", check_after("SET GLOBAL read_only = 1"))
+    finally:
+        assert check_after("SET GLOBAL read_only = 0") == ""
+    response = shop.ask("/thems-shop-check")
+    assert response.json()["cart"].endswith("/cart/")
+    assert not {"X-Orders", "Set-Cookie"} & {*map(str.title, response.headers)}
 
 
 def test_an_api_client_with_a_valid_key_is_not_rate_limited(shop: LoopbackShop, key: tuple[str, str]) -> None:

@@ -8,7 +8,7 @@ from itertools import chain
 
 from thems_jobs.core.facts import Phase
 from thems_jobs.core.machines.identity import find_tier, get_address, is_declared
-from thems_jobs.core.monitoring import templates
+from thems_jobs.core.monitoring import shop, templates
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.zabbix import derive_secret
 
@@ -81,7 +81,7 @@ def list_desired_hosts(platform: Platform, vms: Iterable[Vm], key: str) -> list[
 
     A stopped VM in phase `serving` is included, so that it raises an alert. Each agent's PSK is derived from `key`.
     """
-    found = [DesiredHost(platform.name)]
+    found = [DesiredHost(platform.name, macros={shop.IS_CHECKED: "1"} if shop.is_checked(platform) else {})]
     for vm in vms:
         tier = find_tier(platform, vm.name)
         if tier and vm.phase is Phase.SERVING and is_declared(platform, vm.name):

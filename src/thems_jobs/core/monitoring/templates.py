@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from thems_jobs.core.monitoring import shop, shop_items
 from thems_jobs.core.monitoring.triggers import (
     Json,
     build_discovery_rules,
@@ -91,18 +92,25 @@ def build_export(there: Collection[str] = STOCK_TEMPLATES, runbook_url: str = ""
     def of(name: str, kind: StockTemplates) -> dict[str, Any]:
         linked = [one for one in (LINUX, *kind.templates) if one in there]
         macros = {**AGENT_TIMEOUT_MACROS, **kind.macros}
-        return _template(name, macros, linked, build_vm_items(name), build_discovery_rules(name))
+        galera = shop_items.build_galera_items(name) if name == DATABASE and kind.templates[0] in there else []
+        return _template(name, macros, linked, build_vm_items(name) + galera, build_discovery_rules(name))
 
+    platform_items = build_platform_items(PLATFORM) + shop_items.build_items(PLATFORM)
     templates = [
         *(of(name, kind) for name, kind in KINDS.items()),
-        _template(PLATFORM, {}, [], build_platform_items(PLATFORM), []),
+        _template(PLATFORM, {shop.IS_CHECKED: "0"}, [], platform_items, []),
     ]
-    _link_runbooks(templates, runbook_url)
-    version = hashlib.sha256(json.dumps([templates, MUTED_TRIGGERS], sort_keys=True).encode()).hexdigest()[:16]
+    triggers = shop_items.build_triggers(PLATFORM)  # a trigger on several items is not part of any of them
+    _link_runbooks([*templates, *triggers], runbook_url)
+    version = hashlib.sha256(json.dumps([templates, triggers, MUTED_TRIGGERS], sort_keys=True).encode()).hexdigest()[
+        :16
+    ]
     for template in templates:
         template["vendor"] = {"name": "thems-jobs", "version": version}
     groups = [{"uuid": make_uuid(GROUP), "name": GROUP}]
-    return {"zabbix_export": {"version": "7.0", "template_groups": groups, "templates": templates}}
+    return {
+        "zabbix_export": {"version": "7.0", "template_groups": groups, "templates": templates, "triggers": triggers}
+    }
 
 
 def compute_version(document: Mapping[str, Any]) -> str:

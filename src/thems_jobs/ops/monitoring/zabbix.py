@@ -1,5 +1,6 @@
 """Access to Zabbix during runs. A run continues if Zabbix is down; the next sync catches up."""
 
+import logging
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -14,14 +15,16 @@ from thems_jobs.clients.zabbix import UI_PORT, Zabbix
 from thems_jobs.config.platform_file import SECRET_LIMIT
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.facts import Phase
-from thems_jobs.core.monitoring import templates
+from thems_jobs.core.monitoring import dashboard, templates
 from thems_jobs.core.monitoring.hosts import Changes, Vm, compare
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.zabbix import derive_secret
-from thems_jobs.errors import Unreachable, UsageError
+from thems_jobs.errors import StepFailed, Unreachable
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.monitoring.logs import find_reachable
 from thems_jobs.tls import create_context
+
+log = logging.getLogger(__name__)
 
 TIMEOUT_S = 60.0  # importing all templates is slow
 PASSWORD_LENGTH = 20
@@ -45,10 +48,8 @@ def open_zabbix(platform: Platform, clients: Clients) -> Zabbix:
 def open_ui_tunnel(platform: Platform, clients: Clients) -> tuple[str, Callable[[socket], None]]:
     """Return the built-in Zabbix's `operator` password, and a function that forwards a socket to its web UI.
 
-    Raise UsageError if an existing Zabbix server is used, and Unreachable if the monitoring VM is not running.
+    Raise Unreachable if the monitoring VM is not running.
     """
-    if platform.zabbix and platform.zabbix.url:
-        raise UsageError("usage", "--web-ui", [f"your Zabbix server's web UI is at {platform.zabbix.url}."])
     _, address = _machine_of(platform, clients)
 
     def forward(connection: socket) -> None:
@@ -89,7 +90,23 @@ def sync_hosts(platform: Platform, clients: Clients, zabbix: Zabbix) -> Changes:
     if changes:
         zabbix.apply_changes(platform.name, changes)
     zabbix.delete_expired_maintenances(platform.name, clients.clock.now())
+    try:
+        sync_dashboard(platform, zabbix)
+    except StepFailed as error:  # alerts must not depend on it: an existing server's token may lack the permission
+        log.warning("The shop's dashboard was not updated: %s", error)
     return changes
+
+
+def sync_dashboard(platform: Platform, zabbix: Zabbix) -> str:
+    """Create or update the shop's dashboard, and return its relative URL. Raise ThemsError on failure.
+
+    On the built-in Zabbix, it is also the start page of `operator`.
+    """
+    dashboard_id = zabbix.ensure_dashboard(dashboard.build_dashboard(platform))
+    path = f"zabbix.php?action=dashboard.view&dashboardid={dashboard_id}"
+    if platform.zabbix and not platform.zabbix.url:
+        zabbix.set_start_page("operator", path)
+    return path
 
 
 def sync_templates(zabbix: Zabbix, runbook_url: str = "") -> bool:

@@ -7,16 +7,18 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from thems_jobs.clients.victorialogs import Logs
+from thems_jobs.clients.victorialogs import UI_PORT, Logs
 from thems_jobs.config.platform_file import LOG_BINARIES, list_required_files
 from thems_jobs.core.binaries import VICTORIA_LOGS, VLAGENT, Binary, select_source
 from thems_jobs.core.facts import LOGS_SHIPPED, LOGS_STUCK, SERVED, Facts, Machine
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.logs import describe_lost_logs
 from thems_jobs.core.machines.lifecycle import LOG_FLUSH_TIMEOUT_S
+from thems_jobs.core.monitoring import shop
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.roles.monitor import LOGS_PORT, LogServerFacts
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.zabbix import get_server_address
 from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
@@ -48,6 +50,7 @@ def build_variables(platform: Platform, name: str) -> dict[str, Any]:
     return {
         **({"zabbix_server_database_mib": max(64, tier.memory_mib // 8)} if built_in else {}),
         **_telegram(platform),
+        **_shop_check(platform),
         "monitor_port": LOGS_PORT,
         "monitor_health_port": tier.health.port,
         "monitor_health_path": tier.health.path,
@@ -56,6 +59,17 @@ def build_variables(platform: Platform, name: str) -> dict[str, Any]:
         "monitor_vrrp_address": logs.vip,
         **vrrp.build_variables(tier, logs.vip, logs.router_id),
     }
+
+
+def _shop_check(platform: Platform) -> dict[str, Any]:
+    """Return the variables of the synthetic check; {} without a shop. Without Zabbix, the check only logs."""
+    if not shop.is_checked(platform):
+        return {}
+    reporting = {
+        "zabbix": get_server_address(platform.zabbix, "127.0.0.1") if platform.zabbix else "", "host": platform.name,
+        "logs": f"127.0.0.1:{UI_PORT}", "query": shop.QUERY, "interval_s": shop.INTERVAL_S,
+    }  # fmt: skip
+    return {"shop_check_settings": shop.build_check_settings(platform) | reporting}
 
 
 def _telegram(platform: Platform) -> dict[str, Any]:

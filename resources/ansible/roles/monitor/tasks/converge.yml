@@ -59,3 +59,9 @@
     name: telegram_alerts
     tasks_from: converge
   when: telegram_alerts_chat is defined
+
+- name: Configure the shop check
+  ansible.builtin.include_role:
+    name: shop_check
+    tasks_from: converge
+  when: shop_check_settings is defined

@@ -62,3 +62,8 @@
   ansible.builtin.include_role:
     name: telegram_alerts
   when: telegram_alerts_chat is defined
+
+- name: Install the shop check
+  ansible.builtin.include_role:
+    name: shop_check
+  when: shop_check_settings is defined

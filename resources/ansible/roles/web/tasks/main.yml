@@ -97,6 +97,8 @@
       dest: /srv/shop/releases/placeholder/index.php
     - src: healthz.php
       dest: /srv/shop/health/healthz.php
+    - src: shop-check.php
+      dest: /srv/shop/health/shop-check.php
     - src: memory.php
       dest: /srv/shop/health/memory.php
   loop_control:

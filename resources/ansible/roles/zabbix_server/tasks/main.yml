@@ -38,7 +38,18 @@
     name: zabbix_agent
     tasks_from: install
   vars:
-    zabbix_agent_wanted: [zabbix-server-mysql, zabbix-frontend-php, mariadb-server, php-fpm, php-mysql, nginx]
+    zabbix_agent_wanted: [zabbix-server-mysql, zabbix-frontend-php, mariadb-server, php-fpm, php-mysql, nginx, locales]
+
+# Listed in locale.gen, so that it survives an upgrade of the package locales.
+- name: Generate the web UI's locale
+  ansible.builtin.shell: |
+    set -eu
+    case "$(locale -a)" in *en_US.utf8*) exit 0 ;; esac
+    echo 'en_US.UTF-8 UTF-8' >> /etc/locale.gen
+    locale-gen
+  register: zabbix_server_locale
+  changed_when: zabbix_server_locale.stdout | length > 0
+  notify: Restart Zabbix
 
 - name: Install thems-zabbix (schema and accounts)
   ansible.builtin.copy:
