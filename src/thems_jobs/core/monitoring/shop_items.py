@@ -56,14 +56,14 @@ def build_triggers(template: str) -> list[Json]:
     no_check = build_trigger(
         "shop check is silent", Kind("No data from the synthetic check", Severity.HIGH, "shop-unmonitored"),
         f"nodata({check},{NO_DATA})=1 and {IS_CHECKED}=1",
-        "Nobody knows whether customers can buy: the synthetic check sends no results",
+        "Customers may be unable to buy, unnoticed: the synthetic check sends no results",
         "Check the shop yourself: thems-jobs status", f"nodata({check},{NO_DATA})=0 or {IS_CHECKED}=0",
     )  # fmt: skip
     no_metrics = build_trigger(
         "shop metrics are missing", Kind("No data from the access log", Severity.AVERAGE, "shop-unmonitored"),
         # While the check fails, the load balancers may be down, and that is reported already.
         f"nodata({pages},{NO_DATA})=1 and nodata({check},1m)=0 and {_count_failures(check, NO_DATA)}=0",
-        "Nobody knows whether customers see errors: the load balancers' access log does not arrive",
+        "Customers may see errors, unnoticed: the load balancers' access log does not arrive",
         "Check log shipping: thems-jobs status", f"nodata({pages},{NO_DATA})=0",
     )  # fmt: skip
     return [fails, *(_build_alert(template, alert) for alert in ALERTS), no_check, no_metrics]
