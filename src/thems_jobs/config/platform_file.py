@@ -13,6 +13,7 @@ from thems_jobs.config.certificate_file import read_certificate
 from thems_jobs.config.old_keys import translate_old_keys
 from thems_jobs.config.yaml_loader import KeyPath, parse_as, read_document, read_text
 from thems_jobs.core.roles.balancer import list_certificate_domains
+from thems_jobs.core.roles.store import is_minio
 from thems_jobs.core.schema.local_file import LocalFile
 from thems_jobs.core.schema.platform import ConfigError, Platform
 from thems_jobs.core.validation import validate
@@ -22,6 +23,7 @@ SECRET_LIMIT = 64 * 1024  # bytes; a token has 36, a long RSA key about 4,000
 # Characters that proxysql.cnf cannot express: passwords are quoted, and admin credentials are NAME:PASSWORD;…
 FORBIDDEN_CHARS, FORBIDDEN_ADMIN_CHARS = '"', '":;'
 MMDB_MARKER = b"\xab\xcd\xefMaxMind.com"  # starts the metadata section (MaxMind DB File Format Specification)
+MINIO_KEY_LENGTH = 8
 LOG_BINARIES = ("victoria-logs", "vlagent")
 
 Section = TypeVar("Section")
@@ -118,6 +120,7 @@ def check_files(platform: Platform) -> None:
         problems = (
             _check_proxysql_passwords(platform)
             + _check_uploads_key(platform)
+            + _check_minio_key(platform)
             + _check_store_ca(platform)
             + _check_certificate(platform)
             + _check_log_binaries(platform)
@@ -135,6 +138,15 @@ def _check_uploads_key(platform: Platform) -> list[str]:
     keys = {read_text(Path(path), "S3 secret key", SECRET_LIMIT).strip() for path in (store.key_file, uploads.key_file)}
     same = f"{uploads.key_file}: this is the jobs' S3 secret key, which web servers must not get. Create another key."
     return [same] if len(keys) == 1 else []
+
+
+def _check_minio_key(platform: Platform) -> list[str]:
+    """Return a sentence if MinIO would not start with the secret key. A rotation to it would stop all nodes."""
+    if platform.store is None or not is_minio(platform):
+        return []
+    path = platform.store.key_file
+    short = f"{path}: MinIO needs a secret key of at least {MINIO_KEY_LENGTH} characters. Use: openssl rand -hex 32"
+    return [short] if len(read_text(Path(path), "S3 secret key", SECRET_LIMIT).strip()) < MINIO_KEY_LENGTH else []
 
 
 def _check_store_ca(platform: Platform) -> list[str]:

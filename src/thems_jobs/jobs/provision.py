@@ -11,10 +11,10 @@ from thems_jobs.core.machines.capacity import compute_targets, exclude_node
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners.external_buckets import add_bucket_steps
+from thems_jobs.core.planners.fleet import list_fixed_members
 from thems_jobs.core.planners.predict import predict_plan
 from thems_jobs.core.planners.rolling_upgrade import Stage, chain_stages
 from thems_jobs.core.planners.warm_pool import plan_with_warm_pool
-from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.schema.edges import EDGE
 from thems_jobs.core.schema.platform import ConfigError, Platform
 from thems_jobs.ops import edges
@@ -46,7 +46,7 @@ def validate(platform: Platform, parameters: Parameters) -> list[ConfigError]:
             errors.append(ConfigError("--replace", repr(name) if name else "nothing", expected))
         elif parameters.tiers and tier not in parameters.tiers:
             errors.append(ConfigError("--replace", f"{name} of tier {tier}", "a VM of one of the tiers you named"))
-    if len(fixed := _list_fixed_members(platform, parameters.replace)) > 1:
+    if len(fixed := list_fixed_members(platform, parameters.replace)) > 1:
         errors.append(ConfigError("--replace", " and ".join(fixed), "one at a time, as each is destroyed first"))
     if parameters.excluded_node and parameters.excluded_node not in platform.proxmox.nodes:
         expected = f"a node that the platform uses: {', '.join(platform.proxmox.nodes)}"
@@ -75,7 +75,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
 def _plan_machines(platform: Platform, facts: Facts, tiers: Mapping[str, int], replaced: Sequence[str]) -> Plan:
     """Return the steps for the VMs. The successor of a fixed member is planned from the facts after its removal."""
     first = plan_with_warm_pool(platform, facts, tiers, frozenset(replaced))
-    rebuilt = _list_fixed_members(platform, [s.target for s in first.steps if s.action is Action.AWAIT_DESTROY])
+    rebuilt = list_fixed_members(platform, [s.target for s in first.steps if s.action is Action.AWAIT_DESTROY])
     if first.refusals or not rebuilt:
         return first
     after = predict_plan(platform, facts, first)
@@ -85,12 +85,6 @@ def _plan_machines(platform: Platform, facts: Facts, tiers: Mapping[str, int], r
     changes = [replace(change, node=nodes.pop(change.machine, change.node)) for change in first.changes]
     changes += [change for change in second.changes if change.machine in nodes]
     return replace(whole, changes=tuple(changes), notes=second.notes)
-
-
-def _list_fixed_members(platform: Platform, names: Sequence[str]) -> dict[str, str]:
-    """Return {VM name: tier} for the VMs that are rebuilt under their own names."""
-    tiers = {name: tier for name in names if (tier := find_tier(platform, name))}
-    return {name: tier for name, tier in tiers.items() if RULES[platform.tiers[tier].role].has_fixed_members(platform)}
 
 
 def _describe_missing(platform: Platform, parameters: Parameters, facts: Facts) -> list[str]:

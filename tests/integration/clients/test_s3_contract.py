@@ -8,16 +8,18 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import trustme
 from minio import Minio
 
 from tests.support.go_programs import built
 from tests.support.ports import free_port
-from tests.support.s3_server import KEY, login, s3_server, store_in
+from tests.support.s3_server import KEY, login, run_minio, s3_server, store_in
 from tests.support.sample_platforms import make_platform
 from tests.support.sampling import WHOLE
 from tests.support.waiting import eventually
+from thems_jobs.clients.s3.connection import connect
 from thems_jobs.clients.s3.contract import ALL_CHECKS, QUICK_CHECKS, ConformanceCheck, run_checks
-from thems_jobs.core.schema.store import BucketConfig
+from thems_jobs.core.schema.store import BucketConfig, StoreCluster
 from thems_jobs.ops.store_checks import check_store
 
 pytestmark = [pytest.mark.timeout(900)]  # the second server is compiled first
@@ -98,3 +100,11 @@ def test_doctor_checks_the_object_store(tmp_path: Path) -> None:
         assert "uploads" in measured
     ((ok, needed, measured),) = checks(endpoint)
     assert (ok, needed, measured) == (False, True, f"the object store: no endpoint responds at {endpoint}.")
+
+
+def test_doctor_trusts_the_ca_of_our_own_minio(tmp_path: Path) -> None:
+    with run_minio(tmp_path, trustme.CA()) as server:
+        cluster = StoreCluster("store", str(tmp_path / "ca.pem"), "ca.key", flavour="minio")
+        store, endpoint = replace(store_in(tmp_path), cluster=cluster), f"https://{server}"
+        connect(store, endpoint).make_bucket("uploads")
+        assert lacks(run_checks(store, endpoint, "uploads")) == {}

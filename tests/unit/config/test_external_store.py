@@ -1,11 +1,14 @@
 """A platform file whose uploads are at an external S3 endpoint."""
 
+from dataclasses import replace
+
 import pytest
 import trustme
 import yaml
 
 from tests.support.platform_files import whole_example, with_external_store
 from thems_jobs.config.platform_file import check_files, read_platform
+from thems_jobs.core.schema.store import StoreCluster
 from thems_jobs.errors import UsageError
 from thems_jobs.ops.ansible_vars import collect_secrets
 from thems_jobs.ops.roles import balancer, web
@@ -104,3 +107,14 @@ def test_load_balancers_get_no_private_key_from_the_ca_file(tmp_path):
     platform = load(tmp_path, with_external_store(ENDPOINT, ca_file="ca.pem"))
     found = balancer.build_variables(platform, platform.balancing.balancer_tier)
     assert found["balancer_store_ca"] == authority.cert_pem.bytes().decode()
+
+
+def test_a_key_that_is_too_short_for_our_own_minio_is_refused(tmp_path):
+    platform = load(tmp_path, with_external_store(ENDPOINT))
+    for line in (tmp_path / "platform.yaml").read_text().splitlines():
+        if "_file: " in line:
+            (tmp_path / line.split()[-1].rpartition("/")[2]).write_text("1234567\n")
+    cluster = StoreCluster("store", platform.store.key_file, platform.store.key_file, flavour="minio")
+    with pytest.raises(UsageError) as caught:
+        check_files(replace(platform, store=replace(platform.store, cluster=cluster)))
+    assert any("MinIO needs a secret key of at least 8" in problem for problem in caught.value.problems)

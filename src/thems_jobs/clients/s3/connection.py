@@ -21,12 +21,16 @@ CONCURRENCY = 32  # endpoints probed in parallel
 FAILURES = (MinioException, urllib3.exceptions.HTTPError, OSError, *SHAPE_ERRORS)  # minio parses responses unchecked
 
 
+def get_ca_file(store: Store) -> str | None:
+    """Return the path of the CA that signs the store's certificates, if it is a private one."""
+    return store.cluster.ca_file if store.cluster else store.ca_file
+
+
 def create_pool(store: Store, endpoint: str, at_once: int = 1, timeout_s: float | None = None) -> urllib3.PoolManager:
     """Return an HTTP client with `at_once` connections, which verifies the endpoint with the store's CA."""
-    ca_file = store.cluster.ca_file if store.cluster else store.ca_file
     return urllib3.PoolManager(
         timeout=timeout_s or TIMEOUT_S, retries=urllib3.Retry(total=2, backoff_factor=0.5),
-        ssl_context=create_context(ca_file) if endpoint.startswith("https:") else None,
+        ssl_context=create_context(get_ca_file(store)) if endpoint.startswith("https:") else None,
         maxsize=at_once,
     )  # fmt: skip
 

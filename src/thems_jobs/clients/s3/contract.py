@@ -18,7 +18,7 @@ from minio.retention import Retention
 from minio.versioningconfig import VersioningConfig
 
 from thems_jobs.clients.s3.buckets import public_read_policy, version_expiry_rule
-from thems_jobs.clients.s3.connection import FAILURES, connect, describe_failure
+from thems_jobs.clients.s3.connection import FAILURES, connect, describe_failure, get_ca_file
 from thems_jobs.core.schema.store import Store
 from thems_jobs.tls import create_context
 
@@ -178,7 +178,7 @@ def run_checks(store: Store, endpoint: str, bucket: str = "") -> dict[Conformanc
 
     With `bucket`, run only the quick checks there and clean up. Otherwise run all checks in temporary buckets.
     """
-    s3, tls = connect(store, endpoint), create_context(store.ca_file)
+    s3, tls = connect(store, endpoint), create_context(get_ca_file(store))
     if bucket:
         is_public = bucket in store.buckets and store.buckets[bucket].public
         location = TestLocation(s3, tls, endpoint, bucket, f"thems-doctor/{secrets.token_hex(4)}/", is_public)

@@ -314,7 +314,7 @@ def _plan_drain(platform: Platform, facts: Facts, tier: TierUsage, machine: Mach
 def _plan_log_flush(platform: Platform, uses: TierUsages, machine: Machine) -> list[Step]:
     """Return the remaining steps until all log entries of a drained VM have reached the log server.
 
-    If the log server is down, the VM keeps running, and a later run removes it.
+    If the log server is down, the VM keeps running if its tier allows that, and a later run removes it.
     """
     tier, accepts_logs = uses[machine.tier], log_server_available(uses)
     use, is_log_server = tier.get(machine.name), tier.accepts_logs is not None
@@ -324,4 +324,5 @@ def _plan_log_flush(platform: Platform, uses: TierUsages, machine: Machine) -> l
     if accepts_logs and machine.run.lines != LOGS_STUCK:
         flush = [] if machine.run.log_markers else [Step(Action.FLUSH_LOGS, machine.name)]
         return [*flush, _wait(platform, Action.AWAIT_LOGS, machine.name)]
-    return [] if machine.phase is Phase.SENDING else [Step(Action.HOLD_FOR_LOGS, machine.name)]
+    must_hold = tier.can_hold_for_logs and machine.phase is not Phase.SENDING
+    return [Step(Action.HOLD_FOR_LOGS, machine.name)] if must_hold else []

@@ -243,6 +243,12 @@ def _has_fixed_members(platform: Platform, tier: str) -> bool:
     return registry.RULES[platform.tiers[tier].role].has_fixed_members(platform)
 
 
+def list_fixed_members(platform: Platform, names: Sequence[str]) -> dict[str, str]:
+    """Return {VM name: tier} for the VMs that are rebuilt under their own names."""
+    tiers = {name: tier for name in names if (tier := find_tier(platform, name))}
+    return {name: tier for name, tier in tiers.items() if _has_fixed_members(platform, tier)}
+
+
 def _select_replaced(platform: Platform, facts: Facts, tier: str, replaced: frozenset[str]) -> frozenset[str]:
     """Return the names in `replaced` that still belong to an old VM.
 

@@ -7,6 +7,7 @@ from thems_jobs.core.machines.identity import format_machine_name, format_vm_nam
 from thems_jobs.core.plan import Action, Refusal, Step, merge_fragments
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
 from thems_jobs.core.roles import registry
+from thems_jobs.core.rules import TierUsage
 from thems_jobs.core.schema.platform import Platform
 
 AUTOSTART_REMEDY = "VMs start automatically within minutes of their node. If they do not: thems-jobs provision."
@@ -17,8 +18,9 @@ def check_platform_health(platform: Platform, facts: Facts) -> list[Refusal]:
     refusals = gates.check_quorum(facts) + gates.check_record(platform, facts)
     refusals += [gates.refuse_unhealthy_node(node) for node in list_unhealthy_nodes(platform, facts)]
     down, short = {tier: _list_down(facts, tier) for tier in platform.tiers}, _list_underweighted(platform, facts)
+    usages = registry.compute_tier_usages(platform, facts)
     for tier, target in compute_targets(platform, facts).items():
-        refusals += _too_few(platform, facts, tier, target, down[tier])
+        refusals += _too_few(platform, facts, tier, target, down[tier]) or _check_redundancy(tier, usages[tier])
     refusals += [
         Refusal("platform-degraded", name, "its weight is too low", "full weight", "Correct it: thems-jobs provision.")
         for name in short
@@ -49,6 +51,13 @@ def _too_few(platform: Platform, facts: Facts, tier: str, target: int, down: lis
     detail = f" ({'; '.join(reasons)})" if reasons else ""
     found = f"{count} of {target} serving{detail}"
     return [Refusal("platform-degraded", f"tier {tier}", found, f"{target}", AUTOSTART_REMEDY)]
+
+
+def _check_redundancy(tier: str, usage: TierUsage) -> list[Refusal]:
+    if not usage.missing_redundancy:
+        return []
+    remedy = "Wait: the cluster restores it by itself. If it does not: thems-jobs provision."
+    return [Refusal("platform-degraded", f"tier {tier}", usage.missing_redundancy, "full redundancy", remedy)]
 
 
 def _list_underweighted(platform: Platform, facts: Facts) -> list[str]:

@@ -8,7 +8,7 @@ from thems_jobs.core.facts import Facts, Machine, parse_machine_number
 from thems_jobs.core.machines import gates
 from thems_jobs.core.machines.capacity import compute_targets, count_serving, exclude_node, is_serving, sort_for_removal
 from thems_jobs.core.plan import Refusal
-from thems_jobs.core.planners.fleet import plan_tiers
+from thems_jobs.core.planners.fleet import list_fixed_members, plan_tiers
 from thems_jobs.core.planners.health import check_platform_health
 from thems_jobs.core.record import list_active_claims
 from thems_jobs.core.roles import registry
@@ -46,8 +46,8 @@ def check_reboot(platform: Platform, facts: Facts, node: str, events: Sequence[E
         closed=(*closed, *_check_no_lease(platform, facts), *_check_no_event(platform, facts, events)),
         first=()
         if problems
-        else (*_replace_commands(names, f" --exclude-node {node}"), *_record_move_commands(platform, facts, node)),
-        later=() if problems else _replace_commands(_to_spread(platform, facts, usages, node)),
+        else (*_replace_commands(platform, names, node), *_record_move_commands(platform, facts, node)),
+        later=() if problems else _replace_commands(platform, _to_spread(platform, facts, usages, node)),
         notes=tuple(_notes(platform, facts, node)),
     )
 
@@ -107,10 +107,12 @@ def _check_no_event(platform: Platform, facts: Facts, events: Sequence[Event]) -
 # Suggested commands
 
 
-def _replace_commands(names: Collection[str], how: str = "") -> tuple[str, ...]:
-    """Return the command that replaces these VMs, or () if there are none. `how` is appended to it."""
-    replaced = "".join(f" --replace {name}" for name in sorted(names))
-    return (f"thems-jobs provision{replaced}{how}",) if names else ()
+def _replace_commands(platform: Platform, names: Collection[str], excluded_node: str = "") -> tuple[str, ...]:
+    """Return the commands that replace these VMs. Each fixed member of a cluster needs its own."""
+    fixed = list_fixed_members(platform, sorted(names))
+    groups = [sorted({*names} - {*fixed}), *([name] for name in fixed)]
+    how = f" --exclude-node {excluded_node}" if excluded_node else ""
+    return tuple(f"thems-jobs provision --replace {' --replace '.join(group)}{how}" for group in groups if group)
 
 
 def _record_move_commands(platform: Platform, facts: Facts, node: str) -> tuple[str, ...]:

@@ -8,12 +8,14 @@ import pytest
 
 from tests.support.fact_builders import seeing
 from tests.support.sample_database_tier import follow, order
-from tests.support.sample_platforms import make_platform, serving, sound_facts
-from thems_jobs.core.facts import Facts, Phase, Unknown
+from tests.support.sample_platforms import make_platform, serving, sound_facts, with_logs
+from thems_jobs.core.facts import LOGS_STUCK, Facts, Phase, Unknown
 from thems_jobs.core.monitoring.problems import _store
 from thems_jobs.core.plan import Action, Plan, find_ready_steps
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
+from thems_jobs.core.planners.node_reboot import check_reboot
 from thems_jobs.core.planners.predict import predict_step
+from thems_jobs.core.roles.monitor import LogServerFacts
 from thems_jobs.core.roles.store import StoreNode, get_store_nodes
 from thems_jobs.core.roles.store.minio import RESTART_NOTE, trust_old_cas
 from thems_jobs.core.schema.binaries import BinariesConfig, BinarySource
@@ -170,3 +172,33 @@ def test_what_minio_cannot_do_is_a_usage_error() -> None:
     }  # fmt: skip
     (error,) = provision.validate(PLATFORM, provision.Parameters(replace=(NAMES[0], NAMES[1])))
     assert error.path == "--replace"
+
+
+@pytest.mark.parametrize(("health", "lines"), [("it does not respond", ""), ("ok", LOGS_STUCK)])
+def test_a_replaced_node_is_not_held_for_its_logs(health: str, lines: str) -> None:
+    platform, facts = with_logs(PLATFORM), make_facts()
+    monitor, old = serving(platform, "monitor", 1), facts.machines[NAMES[1]].updated(lines=lines)
+    facts = replace(facts, machines={**facts.machines, monitor.name: monitor, old.name: old})
+    facts = facts.updated(LogServerFacts({monitor.name: health}))
+    assert plan(facts, old.name, platform=platform).steps[-1].key == f"serve {old.name}"
+    refusals = plan(replace(facts, templates={}), old.name, platform=platform).refusals
+    assert [refusal.reference for refusal in refusals] == ["template-missing"], "it stops without a successor"
+
+
+def test_no_proxmox_node_may_reboot_before_a_heal() -> None:
+    assert not check_reboot(PLATFORM, make_facts(), "pve3").missing
+    (refusal,) = check_reboot(PLATFORM, make_facts(healed=False, problem="a heal is running"), "pve3").missing
+    assert (refusal.subject, refusal.measured) == ("tier store", "MinIO is not healed: a heal is running")
+
+
+def test_node_check_moves_one_node_per_command() -> None:
+    facts = make_facts()
+    crowded = {name: replace(facts.machines[name], node="pve4") for name in NAMES[1:]}
+    found = check_reboot(PLATFORM, replace(facts, machines={**facts.machines, **crowded}), "pve4")
+    assert found.first == tuple(f"thems-jobs provision --replace {name} --exclude-node pve4" for name in NAMES[2:])
+
+
+def test_a_refusal_says_that_a_node_does_not_exist() -> None:
+    facts = kill(make_facts(), NAMES[1])
+    facts = replace(facts, machines={name: vm for name, vm in facts.machines.items() if name != NAMES[1]})
+    assert [refusal.measured for refusal in plan(facts, NAMES[2]).refusals] == ["it does not exist"]

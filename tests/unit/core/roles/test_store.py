@@ -11,6 +11,7 @@ from tests.support.sample_platforms import make_platform, serving, sound_facts
 from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
+from thems_jobs.core.planners.health import check_platform_health
 from thems_jobs.core.roles.store import StoreNode, get_store_nodes
 from thems_jobs.core.roles.store.seaweedfs import plan_metadata_backup
 from thems_jobs.core.schema.platform import Health, Network, Platform, Template, Tier
@@ -165,3 +166,11 @@ def test_a_new_key_goes_to_all_vms_or_to_none(targets: dict[str, int]) -> None:
     assert references == (set() if "web" in targets else {"store-keys-differ"})
     before_a_show = plan_tiers(platform, ignore_config_drift(facts), {"store": 4}).refusals
     assert {refusal.reference for refusal in before_a_show} == {"store-keys-differ"}
+
+
+def test_the_platform_is_degraded_while_a_volume_has_one_replica() -> None:
+    facts = with_store()
+    assert not check_platform_health(PLATFORM, facts)
+    emptied = replace(get_store_nodes(facts)["shop-store-2"], copies={})  # type: ignore[type-var]
+    (refusal,) = check_platform_health(PLATFORM, answering(facts, shop_store_2=emptied))
+    assert refusal.measured == "2 volumes have too few replicas"

@@ -112,6 +112,8 @@ def refuse_node_down(facts: Facts, name: str) -> Refusal:
     """Return the refusal for a VM that must stay, but cannot read and write objects."""
     seen = get_store_nodes(facts).get(name, Unknown("it was not queried"))
     reason = f"it is unreachable: {seen.reason}" if isinstance(seen, Unknown) else "its storage services are not ready"
+    if name not in facts.machines and all(vm.name != name for vm in facts.unreachable_vms):
+        reason = "it does not exist"
     return Refusal(
         "store-node-down", name, reason, "every remaining VM can read and write objects",
         "Repair it first: thems-jobs provision.",

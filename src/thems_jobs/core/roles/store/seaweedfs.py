@@ -5,6 +5,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from thems_jobs.core.facts import Facts, Machine, Phase, Unknown, parse_machine_number
+from thems_jobs.core.humanize import format_count
 from thems_jobs.core.machines.identity import group_by_tier
 from thems_jobs.core.plan import (
     Action,
@@ -51,12 +52,14 @@ def compute_usage(platform: Platform, facts: Facts, tier: str) -> TierUsage:
     del platform
     machines = facts.list_machines(tier)
     known = any(seen.joined or seen.data for seen in get_store_nodes(facts).values() if isinstance(seen, StoreNode))
+    short = len(list_under_replicated(facts))
     return TierUsage(
         machines={machine.name: _machine_usage(facts, machine) for machine in machines},
         first_weight=FULL_WEIGHT,
         joins=True,
         bootstrapped=known or any(machine.phase in SETTLED for machine in machines),
         needs_all=True,
+        missing_redundancy=f"{format_count(short, 'volume has', 'volumes have')} too few replicas" if short else "",
     )
 
 
