@@ -124,6 +124,15 @@ def test_a_node_that_returns_gets_what_it_missed_before_another_may_stop(cluster
     cluster.expect_all_shards(objects)
 
 
+def test_provision_restores_a_deleted_drive(cluster: Cluster, objects: Objects) -> None:
+    vm = cluster.vms[2]
+    cluster.shop.ssh(vm, "sudo mv /var/lib/thems-store/minio /var/lib/thems-store/lost")
+    assert not store_told(cluster.shop, vm)["ready"]
+    cluster.run("provision", "store")
+    cluster.await_heal()
+    cluster.expect_all_shards(objects)
+
+
 def test_each_node_is_killed_and_replaced(cluster: Cluster, objects: Objects) -> None:
     for old in cluster.vms:
         cluster.shop.fault(do="kill", vm=old.vmid)

@@ -27,6 +27,7 @@ from thems_jobs.core.roles.balancer import NO_CERTIFICATE, BalancerFacts
 from thems_jobs.core.roles.database import reads
 from thems_jobs.core.roles.database.facts import DatabaseFacts
 from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.registry import compute_tier_usages
 from thems_jobs.core.runs import queue
 from thems_jobs.core.runs.claims import is_expired
 from thems_jobs.core.schema.platform import Platform
@@ -103,7 +104,7 @@ def build_status_json(
         "claims": [_claim_json(claim) for claim in record.claims],
         "unmanaged_vms": [asdict(stranger) for stranger in facts.unmanaged_vms],
         "expiring": expiry_warnings(platform, facts),
-        "warnings": list(soon),
+        "warnings": [*soon, *_describe_missing_redundancy(platform, facts)],
         "nodes": {node.name: node.problem for node in list_unhealthy_nodes(platform, facts)},
         "unreachable_vms": [asdict(vm) for vm in facts.unreachable_vms],
         "orphaned_vms": [asdict(vm) for vm in facts.orphaned_vms],
@@ -234,7 +235,7 @@ def render_status(
     parts += _record_lines(platform, facts)
     parts += [make_text(f"VM {s.vmid} ({s.name}) is unmanaged: {s.why}", "yellow") for s in facts.unmanaged_vms]
     parts += [make_text(text, "yellow") for text in expiry_warnings(platform, facts)]
-    parts += [make_text(text, "bold yellow") for text in soon]
+    parts += [make_text(text, "bold yellow") for text in (*soon, *_describe_missing_redundancy(platform, facts))]
     parts += [
         make_text(f"node {node.name} {node.problem}", "bold red") for node in list_unhealthy_nodes(platform, facts)
     ]
@@ -245,6 +246,11 @@ def render_status(
     ]
     parts += [Text(), _summary(platform, facts, plan)]
     return Group(*parts)
+
+
+def _describe_missing_redundancy(platform: Platform, facts: Facts) -> list[str]:
+    usages = compute_tier_usages(platform, facts).items()
+    return [f"tier {tier}: {usage.missing_redundancy}" for tier, usage in usages if usage.missing_redundancy]
 
 
 def _backlog_lines(waiting: Backlog, platform: Platform) -> list[str]:

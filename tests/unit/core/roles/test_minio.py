@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from rich.console import Console
 
 from tests.support.fact_builders import seeing
 from tests.support.sample_database_tier import follow, order
@@ -23,6 +24,7 @@ from thems_jobs.core.schema.platform import Health, Network, Platform, Template,
 from thems_jobs.core.schema.store import BucketConfig, Store, StoreCluster
 from thems_jobs.core.validation import validate
 from thems_jobs.jobs import provision
+from thems_jobs.output.status import render_status
 
 TIER = Tier("store", Template("store", 904, "shared"), 4, 4, 4, 1, 512, 4, "1500-1509",
             Network("vmbr0", "10.77.5.11-10.77.5.14", 16), Health(8404))  # fmt: skip
@@ -202,3 +204,9 @@ def test_a_refusal_says_that_a_node_does_not_exist() -> None:
     facts = kill(make_facts(), NAMES[1])
     facts = replace(facts, machines={name: vm for name, vm in facts.machines.items() if name != NAMES[1]})
     assert [refusal.measured for refusal in plan(facts, NAMES[2]).refusals] == ["it does not exist"]
+
+
+def test_status_says_that_the_cluster_is_not_healed() -> None:
+    console = Console(record=True, width=200)
+    console.print(render_status(PLATFORM, make_facts(healed=False, problem="a heal is running"), Plan(), {}))
+    assert "tier store: MinIO is not healed: a heal is running" in console.export_text()

@@ -64,7 +64,7 @@ def compute_usage(_platform: Platform, facts: Facts, tier: str) -> TierUsage:
             member=seen.ready and (machine.phase is Phase.SERVING or is_healed(facts)),
             must_leave_cluster=seen.joined,
             quiet=True,
-            health="ok" if seen.ready else "its MinIO is down or has no write quorum",
+            health="ok" if seen.ready else "its MinIO is down, or lacks its drive or write quorum",
         )
 
     machines = {machine.name: compute(machine) for machine in facts.list_machines(tier)}
