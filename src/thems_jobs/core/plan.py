@@ -216,7 +216,7 @@ class Condition:
 class Change:
     """One row of the plan as shown to the user: the change to one VM, and its reason."""
 
-    kind: str  # create, finish, repair, restore, upgrade, revert, remove, backup; bootstrap, join
+    kind: str  # create, rebuild, finish, repair, restore, upgrade, revert, remove, backup; bootstrap, join
     machine: str
     node: str
     why: str

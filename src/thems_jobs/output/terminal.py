@@ -31,6 +31,7 @@ CHANGE_STYLES = {
     "repair": "cyan",
     "upgrade": "cyan",
     "revert": "yellow",
+    "rebuild": "yellow",
     "backup": "cyan",
     "remove": "yellow",
     "discard": "yellow",

@@ -287,7 +287,7 @@ def _plan_leaving(
     reason += ", once Proxmox has backed it up" if machine.locked == "backup" else ""
     changes = (Change("remove", machine.name, machine.node, reason),)
     if _has_fixed_members(platform, machine.tier):
-        changes = (Change("create", machine.name, machine.node, "it is destroyed, then rebuilt with its IP address"),)
+        changes = (Change("rebuild", machine.name, machine.node, "it is destroyed, then cloned with its IP address"),)
     if is_tier_short and counts and machine.phase is not Phase.DRAINING:
         return PlanFragment(changes=changes)
     return PlanFragment(steps, tuple(ordering.order_removal(steps, first if counts else frozenset())), changes)

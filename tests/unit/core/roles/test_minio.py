@@ -90,7 +90,7 @@ def test_no_new_node_waits_for_another_to_serve(seed: int) -> None:
 def test_a_node_is_destroyed_then_rebuilt_once_under_its_name(name: str, is_dead: bool) -> None:
     facts = kill(make_facts(), name) if is_dead else make_facts()
     first, done = plan(facts, name), list[str]()
-    assert [(change.kind, change.machine) for change in first.changes] == [("create", name)]
+    assert [(change.kind, change.machine) for change in first.changes] == [("rebuild", name)]
     while (now := plan(facts, name)).steps:
         assert not now.refusals
         step = find_ready_steps(now, frozenset())[0]
