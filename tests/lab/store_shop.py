@@ -141,6 +141,7 @@ class Objects:
     addresses: list[str]  # of the nodes that clients use
     secrets: list[str]  # clients try them in turn
     ca_file: Path | None = None  # for MinIO, which has TLS
+    pause_s: float = PAUSE_S
     acknowledged: list[str] = field(default_factory=list)  # their names
     written_at: list[float] = field(default_factory=list)
     missing: list[str] = field(default_factory=list)  # acknowledged, but not found
@@ -173,7 +174,7 @@ class Objects:
             except FAILURES:
                 self.refused += 1
                 client = next(clients)
-            self.done.wait(PAUSE_S)
+            self.done.wait(self.pause_s)
 
     def read(self) -> None:
         """Read random objects, except the latest, and switch nodes after a failure."""
@@ -187,7 +188,7 @@ class Objects:
             elif names:
                 client = next(clients)
             self.unread_s = max(self.unread_s, time.monotonic() - since if names else 0.0)
-            self.done.wait(PAUSE_S)
+            self.done.wait(self.pause_s)
 
     def holds(self, client: Minio, name: str) -> bool:
         """Return whether a node serves an object unchanged. Record NoSuchKey in `missing`."""

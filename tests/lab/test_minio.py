@@ -75,6 +75,7 @@ def objects(cluster: Cluster) -> Iterator[Objects]:
     """Continuous writes and reads. Afterwards, every acknowledged object must be there."""
     cluster.await_heal()
     with in_use(cluster.shop, [vm.address for vm in cluster.vms], cluster.shop.folder / "store-ca.pem") as objects:
+        objects.pause_s = 1.0  # every heal reads all objects
         yield objects
     objects.expect_all()
     assert not objects.missing
@@ -133,22 +134,6 @@ def test_provision_restores_a_deleted_drive(cluster: Cluster, objects: Objects) 
     cluster.expect_all_shards(objects)
 
 
-def test_each_node_is_killed_and_replaced(cluster: Cluster, objects: Objects) -> None:
-    for old in cluster.vms:
-        cluster.shop.fault(do="kill", vm=old.vmid)
-        objects.wait_for_more(120)
-        cluster.run("provision", "--replace", old.name)
-        cluster.expect_all_shards(objects)
-
-
-def test_a_replacement_that_is_killed_at_every_step_finishes(cluster: Cluster, objects: Objects) -> None:
-    command = ("provision", "--replace", "shop-store-3", "--yes")
-    steps = kill_in_turn(lambda kill: cluster.shop.start(*command, platform=cluster.platform, on_step=kill))
-    assert {"leave", "destroy", "clone", "join"} <= {action for action, _ in steps}
-    cluster.await_heal()
-    cluster.expect_all_shards(objects)
-
-
 def test_a_new_binary_key_and_ca_take_one_announced_restart(cluster: Cluster, objects: Objects) -> None:
     folder, document = cluster.shop.folder, yaml.safe_load(cluster.platform.read_text())
     (folder / "newer").write_bytes(install_minio().read_bytes() + b"\0")  # MinIO compares its peers' checksums
@@ -170,6 +155,22 @@ def test_a_new_binary_key_and_ca_take_one_announced_restart(cluster: Cluster, ob
     for balancer in cluster.shop.tier("balancer"):
         assert old_ca not in cluster.shop.ssh(balancer, "cat /etc/haproxy/store-ca.pem")
     assert "Nothing to do" in cluster.run("provision", "store", "balancer").said
+
+
+def test_each_node_is_killed_and_replaced(cluster: Cluster, objects: Objects) -> None:
+    for old in cluster.vms:
+        cluster.shop.fault(do="kill", vm=old.vmid)
+        objects.wait_for_more(120)
+        cluster.run("provision", "--replace", old.name)
+        cluster.expect_all_shards(objects)
+
+
+def test_a_replacement_that_is_killed_at_every_step_finishes(cluster: Cluster, objects: Objects) -> None:
+    command = ("provision", "--replace", "shop-store-3", "--yes")
+    steps = kill_in_turn(lambda kill: cluster.shop.start(*command, platform=cluster.platform, on_step=kill))
+    assert {"leave", "destroy", "clone", "join"} <= {action for action, _ in steps}
+    cluster.await_heal()
+    cluster.expect_all_shards(objects)
 
 
 def test_an_os_upgrade_heals_after_each_node(cluster: Cluster, objects: Objects, tmp_path: Path) -> None:
