@@ -4,4 +4,4 @@
     dest: "{{ balancer_store_ca_file }}"
     mode: "0644"
   when: balancer_store_ca | length > 0
-  notify: Reload HAProxy
+  notify: Reload HAProxy for the TLS certificate

@@ -43,7 +43,7 @@ def join(_platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
 def restart(_platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     """Restart MinIO with the binary, secret key and CA that Ansible has staged."""
     clients.store.run(step.target, facts.machines[step.target].address, "restart")
-    return {}
+    return {"joining": True}
 
 
 def leave(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
