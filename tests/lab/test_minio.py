@@ -75,6 +75,7 @@ def objects(cluster: Cluster) -> Iterator[Objects]:
     """Continuous writes and reads. Afterwards, every acknowledged object must be there."""
     cluster.await_heal()
     with in_use(cluster.shop, [vm.address for vm in cluster.vms], cluster.shop.folder / "store-ca.pem") as objects:
+        objects.pause_s = 1.0  # every heal reads all objects
         yield objects
     objects.expect_all()
     assert not objects.missing
@@ -124,18 +125,11 @@ def test_a_node_that_returns_gets_what_it_missed_before_another_may_stop(cluster
     cluster.expect_all_shards(objects)
 
 
-def test_each_node_is_killed_and_replaced(cluster: Cluster, objects: Objects) -> None:
-    for old in cluster.vms:
-        cluster.shop.fault(do="kill", vm=old.vmid)
-        objects.wait_for_more(120)
-        cluster.run("provision", "--replace", old.name)
-        cluster.expect_all_shards(objects)
-
-
-def test_a_replacement_that_is_killed_at_every_step_finishes(cluster: Cluster, objects: Objects) -> None:
-    command = ("provision", "--replace", "shop-store-3", "--yes")
-    steps = kill_in_turn(lambda kill: cluster.shop.start(*command, platform=cluster.platform, on_step=kill))
-    assert {"leave", "destroy", "clone", "join"} <= {action for action, _ in steps}
+def test_provision_restores_a_deleted_drive(cluster: Cluster, objects: Objects) -> None:
+    vm = cluster.vms[2]
+    cluster.shop.ssh(vm, "sudo mv /var/lib/thems-store/minio /var/lib/thems-store/lost")
+    assert not store_told(cluster.shop, vm)["ready"]
+    cluster.run("provision", "store")
     cluster.await_heal()
     cluster.expect_all_shards(objects)
 
@@ -161,6 +155,22 @@ def test_a_new_binary_key_and_ca_take_one_announced_restart(cluster: Cluster, ob
     for balancer in cluster.shop.tier("balancer"):
         assert old_ca not in cluster.shop.ssh(balancer, "cat /etc/haproxy/store-ca.pem")
     assert "Nothing to do" in cluster.run("provision", "store", "balancer").said
+
+
+def test_each_node_is_killed_and_replaced(cluster: Cluster, objects: Objects) -> None:
+    for old in cluster.vms:
+        cluster.shop.fault(do="kill", vm=old.vmid)
+        objects.wait_for_more(120)
+        cluster.run("provision", "--replace", old.name)
+        cluster.expect_all_shards(objects)
+
+
+def test_a_replacement_that_is_killed_at_every_step_finishes(cluster: Cluster, objects: Objects) -> None:
+    command = ("provision", "--replace", "shop-store-3", "--yes")
+    steps = kill_in_turn(lambda kill: cluster.shop.start(*command, platform=cluster.platform, on_step=kill))
+    assert {"leave", "destroy", "clone", "join"} <= {action for action, _ in steps}
+    cluster.await_heal()
+    cluster.expect_all_shards(objects)
 
 
 def test_an_os_upgrade_heals_after_each_node(cluster: Cluster, objects: Objects, tmp_path: Path) -> None:

@@ -64,11 +64,15 @@ def compute_usage(_platform: Platform, facts: Facts, tier: str) -> TierUsage:
             member=seen.ready and (machine.phase is Phase.SERVING or is_healed(facts)),
             must_leave_cluster=seen.joined,
             quiet=True,
-            health="ok" if seen.ready else "its MinIO is down or has no write quorum",
+            health="ok" if seen.ready else "its MinIO is down, or lacks its drive or write quorum",
         )
 
     machines = {machine.name: compute(machine) for machine in facts.list_machines(tier)}
-    return TierUsage(machines, first_weight=FULL_WEIGHT, joins=True, majority=WRITE_QUORUM, needs_all=True)
+    unhealed = describe_unhealed(facts)
+    return TierUsage(
+        machines, first_weight=FULL_WEIGHT, joins=True, majority=WRITE_QUORUM, needs_all=True,
+        can_hold_for_logs=False, missing_redundancy=unhealed and f"MinIO is not healed: {unhealed}",
+    )  # fmt: skip
 
 
 def plan_additions(
