@@ -57,7 +57,7 @@ def list_graphs(platform: Platform) -> dict[str, tuple[Series, ...]]:
         "Busy PHP workers": (on(balancing.web_tier, "Processes, active", BLUE),),
         "Requests queued for PHP": (on(balancing.balancer_tier, "Backend web: Unassigned requests", ORANGE),),
         "Storage used": tuple(
-            on(name, "FS [*]: Space: Used, in %", STORAGE_COLORS[tier.role])
+            on(name, "Disk used", STORAGE_COLORS[tier.role])
             for name, tier in platform.tiers.items()
             if tier.role in STORAGE_COLORS
         ),

@@ -5,7 +5,7 @@ Each trigger has a recovery expression that needs new, good values. So missing d
 
 from thems_jobs.core.monitoring.problems import Kind, Severity
 from thems_jobs.core.monitoring.shop import ALERTS, IS_CHECKED, METRICS, Alert
-from thems_jobs.core.monitoring.triggers import TEXT, TRAPPER, VALUE, Json, build_trigger, make_uuid
+from thems_jobs.core.monitoring.triggers import AGENT, TEXT, TRAPPER, VALUE, Json, build_trigger, make_uuid
 
 CHECK = "thems.shop[check]"  # "" or "cannot browse: REASON" or "cannot buy: REASON"
 NO_DATA = "10m"  # longer than the first provision takes to create the load balancers
@@ -22,6 +22,12 @@ def build_items(template: str) -> list[Json]:
         for field, (name, unit) in METRICS.items()
     ]
     return [_build_item(template, CHECK, "Synthetic check", **TRAPPER, **TEXT), *metrics]
+
+
+def build_disk_item(template: str) -> Json:
+    """Return the item for the usage of a VM's only disk. The stock template misses it on lab VMs."""
+    settings = {**AGENT, "delay": "1m", "value_type": "FLOAT", "units": "%"}
+    return _build_item(template, "vfs.fs.size[/,pused]", "Disk used", **settings)
 
 
 def build_galera_items(template: str) -> list[Json]:
