@@ -116,7 +116,7 @@ def test_failures_count_only_once_a_shop_was_seen(tmp_path: Path) -> None:
 
 def test_metrics_count_customers_pages_and_are_missing_without_the_access_log(tmp_path: Path) -> None:
     def entry(path: str, status: int = 200, **fields: object) -> dict[str, object]:
-        return {"app": "request", "path": path, "status": status, "ms": 200, "method": "GET", "agent": "a", **fields}
+        return {"app": "request", "path": path, "status": status, "ms": 200, "method": "GET", "orders": "-", **fields}
 
     entries = [
         *[entry("/", cache="HIT")] * 4, entry("/", 429, waiting="1"), entry("/hat/", 500), entry("/a.css", 500),
@@ -132,7 +132,7 @@ def test_metrics_count_customers_pages_and_are_missing_without_the_access_log(tm
             return {name: float(value) for name, value in PROGRAM["fetch_metrics"](settings).items()}
 
         assert fetch_after(*entries) == {}, "the check's own requests have not arrived"
-        metrics = fetch_after(entry(CART_CHECK, agent="thems-shop-check", orders="7"))
+        metrics = fetch_after(*(entry(CART_CHECK, agent="thems-shop-check", orders=each) for each in ("7", "-")))
     assert metrics == {
         "pages": 10, "orders": 7, "p50": 0.2, "p95": 0.2, "errors": 4, "error_percent": 40, "checkouts": 1,
         "checkout_errors": 3, "checkout_error_percent": 75, "hit_percent": 40, "waiting": 1, "deployments": 0,

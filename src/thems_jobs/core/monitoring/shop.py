@@ -27,12 +27,13 @@ _PAGE = 'app:=request !path:~"[.](css|js|map|png|jpe?g|gif|webp|avif|svg|ico|wof
 _CUSTOMER = f"{_PAGE} !{_OWN}"
 _TIMED = f'{_PAGE} status:<400 !path:~"^/wp-admin/|[.]php$"'
 _CHECKOUT = 'method:=POST (ajax:=checkout or path:~"/(checkout|cart)/?$")'
+_HAS_ORDERS = f'{_OWN} orders:~"^[0-9]"'  # HAProxy logs a missing value as "-"
 _RUN = "app:=thems-jobs steps:>0 command:~"
 # One row with METRICS; none unless the check's own requests have arrived, which proves that the access log is shipped.
 # Entries arrive within ten seconds.
 QUERY = (
     '_time:1m offset 10s {app in ("request", "thems-jobs")} | stats '
-    f"count() if ({_OWN}) own, count() if ({_CUSTOMER}) pages, avg(orders) if (orders:>=0) orders, "
+    f"count() if ({_OWN}) own, count() if ({_CUSTOMER}) pages, avg(orders) if ({_HAS_ORDERS}) orders, "
     f"quantile(0.5, ms) if ({_TIMED}) p50, quantile(0.95, ms) if ({_TIMED}) p95, "
     f"count() if ({_CUSTOMER} status:>=500) errors, count() if ({_CHECKOUT} status:<400) checkouts, "
     f"count() if ({_CHECKOUT} status:>=500) checkout_errors, "

@@ -18,7 +18,7 @@ TRAPPER = {"type": "TRAP", "delay": "0"}
 TEXT = {"history": "7d", "trends": "0", "value_type": "TEXT"}
 VALUE = '{{ITEM.VALUE}.regsub("(.*)", "\\1")}'  # without regsub, Zabbix truncates to 20 characters
 READ_LOG = "Read its log: thems-jobs logs --machine {HOST.HOST} --errors"
-FILE_SYSTEMS = "^(ext[234]|xfs|btrfs|zfs|f2fs)$"
+FILE_SYSTEMS = "^(ext[234]|xfs|btrfs|zfs|f2fs|overlay)$"  # lab VMs have an overlay
 FULL_PERCENT, LOW_PERCENT, HYSTERESIS_PERCENT = round(100 * MIN_FREE_RATIO), 15, 2  # of free space
 # JavaScript that turns a check's output into lines that begin with a unit.
 DOWN_LINES, HEAL_LINES = "value.split(' ')", "value.split('\\n')"
