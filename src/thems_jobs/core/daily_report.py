@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 from thems_jobs.core import renamed
 from thems_jobs.core.humanize import format_iso
-from thems_jobs.core.logs import DISTINCT_REQUESTS, ERROR_LEVEL_FILTER, Line, deduplicate
+from thems_jobs.core.logs import DISTINCT_REQUESTS, ERROR_LEVEL_FILTER, SHOP_CHECK, Line, deduplicate
 from thems_jobs.core.outages import MIN_FAILED_PAGES, MIN_FAILED_SHARE, Outage, find_outages
 from thems_jobs.core.outcome import Outcome
 from thems_jobs.core.plan import Action
@@ -24,7 +24,8 @@ BRUTE_FORCE_FILTER = (
     '(status:in(403,404) path:~"[.](php|env|git|sql|bak|zip|ya?ml|aspx?|cgi)"))'
 )
 STATIC_FILES_FILTER = 'path:~"[.](jpe?g|png|gif|webp|avif|css|js|svg|ico|woff2?|map|mp4|pdf)$"'
-SHOP_CHECK = "thems-shop-check"  # the synthetic check's User-Agent, and its identifier in the journal
+# Makes errors of one kind equal. collapse_nums would take the start of "Access denied" for a hexadecimal number.
+MASK_NUMBERS = r"replace_regexp (`\b[0-9a-f]{8,}\b|\b[0-9]+`, '<N>')"
 SLOW_MS = 1000  # visitors notice delays from here on
 MAX_WORKER_UTILIZATION = 0.7  # share of busy PHP workers above which requests start to queue
 BARS = 8  # rows in the charts of products, best sellers, slow pages and errors
@@ -194,7 +195,7 @@ def build_report_queries(span: TimeRange, web: str = "") -> dict[str, str]:
         "times": f"{views} | math round(ms, 10) as took | stats by (took) {REQUESTS} views",
         "slow": f"{views} path:in({often_slow} | fields path) | math round(ms, 100) as took "
         f"| stats by (path, took) {REQUESTS} views",
-        "errors": f"{during} {ERROR_LEVEL_FILTER} | hash(_msg) as id | collapse_nums "
+        "errors": f"{during} {ERROR_LEVEL_FILTER} | hash(_msg) as id | {MASK_NUMBERS} "
         f"| stats by (app, _msg) count_uniq_hash(_time, machine, id) times | sort by (times desc, _msg) | limit {BARS}",
         "failed_checks": f'{during} {{app="{SHOP_CHECK}"}} {ERROR_LEVEL_FILTER} '
         '| extract_regexp "^customers cannot (?P<what>browse|buy)" from _msg | filter what:* '
@@ -269,7 +270,7 @@ def _time_buckets(span: TimeRange, width_s: int) -> str:
 
 
 def _request_filter(span: TimeRange) -> str:
-    return f'{_time_filter(span)} {{app="request"}} !agent:="{SHOP_CHECK}"*'
+    return f'{_time_filter(span)} {{app="request"}} !agent:="{SHOP_CHECK}"'
 
 
 def parse_traffic(span: TimeRange, results: Mapping[str, Sequence[Line]]) -> Traffic:

@@ -12,7 +12,9 @@ from thems_jobs.core.times import format_duration, format_time
 Line = Mapping[str, str]
 ERROR_LEVELS = ("err", "crit", "alert", "emerg")
 ERROR_LEVEL_FILTER = f"level:in({','.join(ERROR_LEVELS)})"  # entries logged as errors
-ERRORS = f"({ERROR_LEVEL_FILTER} or status:>=500)"
+SHOP_CHECK = "thems-shop-check"  # the synthetic check's User-Agent, and its identifier in the journal
+# The synthetic check logs its failures itself, but not those before the first deployment.
+ERRORS = f'({ERROR_LEVEL_FILTER} or status:>=500 !agent:="{SHOP_CHECK}")'
 # Drops requests that were shipped twice. It needs memory for each request, so use it on hours, not on days.
 DISTINCT_REQUESTS = '| format "<ip> <path> <agent> <ajax>" as id | hash(id) as id | uniq by (_time, id, ms, server)'
 BY_TIMER = "Started by timer"  # Jenkins' build cause for scheduled runs

@@ -7,7 +7,7 @@ from datetime import datetime
 from thems_jobs.core.logs import Line
 
 # A minute belongs to an outage if at least this many requests, and this share, failed. Static files do not count.
-MIN_FAILED_PAGES, MIN_FAILED_SHARE = 5, 0.1
+MIN_FAILED_PAGES, MIN_FAILED_SHARE = 5, 0.05  # as for the alert "High 5xx share"
 MAX_GAP_S = 90.0  # failures that are closer belong to one outage; a check of a hung shop ends only at its timeout
 EFFECTS = ("browse", "buy", "errors")  # worst first: cannot browse, cannot buy, many 5xx responses
 

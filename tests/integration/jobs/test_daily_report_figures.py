@@ -23,7 +23,7 @@ from thems_jobs.core.daily_report import (
     build_visits_query,
     compute_day_range,
 )
-from thems_jobs.core.logs import build_page_times_query
+from thems_jobs.core.logs import LogQuery, build_filter, build_page_times_query
 from thems_jobs.output.daily_report import build_context, format_summary, render_email, render_html
 
 ZONE = "Europe/Warsaw"
@@ -58,12 +58,13 @@ def test_entries_that_were_shipped_twice_change_no_figure(store: LogStore) -> No
     lines = [*BusyDay(span.start, 2000).lines()]
     lines += [format_request(at + n, path="/search/", ms=9000 if n < 2 else 1500) for n in range(50)]
     lines += [format_request(at + n, path="/rare/", ms=5000, status=500 if n < 3 else 200) for n in range(15)]
-    lines += [format_error(at + n // 2, "apache", f"worker {n} died") for n in range(430)]
+    lines += [format_error(at + n // 2, "apache", f"worker {n}: Access denied") for n in range(430)]
     store.take(lines)
-    store.take([format_error(at, "apache", "worker 0 died")], "shop-web-2")
+    store.take([format_error(at, "apache", "worker 0: Access denied")], "shop-web-2")
     times = build_page_times_query(["shop-web-1"], span.start)
     once = read_day(store, span), store.find(times)
-    assert (once[0].errors, once[0].slow["/search/"]) == ({"apache: worker <N> died": 431}, 1500)
+    assert once[0].errors == {"apache: worker <N>: Access denied": 431}
+    assert once[0].slow["/search/"] == 1500
     assert "/rare/" not in once[0].slow
     store.take(4 * [line for line in lines if json.loads(line).get("ms", 9000) > 200])
     assert (read_day(store, span), store.find(times)) == once
@@ -79,6 +80,15 @@ def test_the_synthetic_check_is_neither_a_visitor_nor_a_bot(store: LogStore) -> 
     )
     assert (read_day(store, span), store.find(build_visits_query(span))) == alone
     assert alone[0].traffic.visitors == 1
+
+
+def test_a_failed_synthetic_check_is_an_error_only_if_it_says_so(store: LogStore) -> None:
+    """Its requests also fail while a new platform has no web servers."""
+    at = compute_day_range(date(2026, 8, 4), ZONE).start
+    requests = [format_request(at + n, agent=agent, status=503) for n, agent in enumerate(("thems-shop-check", "Edge"))]
+    store.take([*requests, format_error(at, "thems-shop-check", "customers cannot buy: 503")], "shop-balancer-2")
+    found = store.find(build_filter(LogQuery(machines=("shop-balancer-2",), errors=True)))
+    assert sorted(line.get("agent", line["_msg"]) for line in found) == ["Edge", "customers cannot buy: 503"]
 
 
 def test_the_columns_of_an_event_begin_at_its_start(store: LogStore) -> None:

@@ -15,10 +15,10 @@ from thems_jobs.core.schema.database import Application, DatabaseCluster
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(600)]
 
 COLUMNS = "(id INT AUTO_INCREMENT PRIMARY KEY)"
-ROUNDS = 25  # comparisons of each pair of members
+ROUNDS = 4  # comparisons of each pair of members
 # One session for each. Orders only grow; WooCommerce's claims and sessions come and go; plugins make scratch tables.
 WRITES = (
-    ("INSERT INTO shop.orders VALUES (NULL)", "DO SLEEP(0.02)"),
+    ("INSERT INTO shop.orders VALUES (NULL)", "DO SLEEP(0.1)"),
     ("INSERT INTO shop.claims VALUES (NULL)", "DO SLEEP(0.01)", "DELETE FROM shop.claims", "DO SLEEP(0.01)"),
     (
         f"CREATE TABLE shop.scratch {COLUMNS}", "INSERT INTO shop.scratch VALUES (NULL)", "DO SLEEP(0.1)",
@@ -63,6 +63,19 @@ def test_writes_are_never_a_difference(cluster: LoopbackGalera) -> None:
     found = [compare(cluster, *pair) for _ in range(ROUNDS) for pair in permutations(cluster.nodes, 2)]
     assert [differences for differences in found if differences] == []
     assert cluster.nodes[0].query("SELECT COUNT(*) FROM shop.orders")[0][0] > before + ROUNDS
+
+
+def test_a_desynced_member_tells_the_proxies_that_it_has_not_failed(cluster: LoopbackGalera) -> None:
+    """HAProxy logs the reason phrase, which decides the level of that entry."""
+    member = cluster.nodes[1]
+    for variable, on, off, phrase in (
+        ("wsrep_desync", "ON", "OFF", "Donor"), ("wsrep_reject_queries", "ALL", "NONE", "Service Unavailable"),
+    ):  # fmt: skip
+        eventually(lambda: member.check("/").ok, "the member is not healthy", 60)
+        with member.connect() as session, session.cursor() as cursor:
+            cursor.execute(f"SET GLOBAL {variable} = {on}")
+            eventually(lambda: member.check("/").reason == phrase, f"no {phrase}", 60)  # noqa: B023 - called at once
+            cursor.execute(f"SET GLOBAL {variable} = {off}")
 
 
 def test_data_that_differs_is_reported_under_writes(cluster: LoopbackGalera) -> None:

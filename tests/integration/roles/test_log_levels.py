@@ -20,8 +20,11 @@ pytestmark = pytest.mark.skipif(not shutil.which("rsyslogd"), reason="rsyslog is
 APACHE = "[Wed Dec 23 22:00:00.123456 2026] [{}:error] [pid 12:tid 34] [client 10.0.0.0:0] {}"
 PHP = "AH01071: Got error 'PHP message: PHP Deprecated:  old in /a.php on line 3{}'"
 DOWN = "Server {} is DOWN, reason: Layer4 timeout, check duration: 2001ms. 0 active and 0 backup servers left."
+REFUSED = 'Server members/shop-db-2 is DOWN, reason: Layer7 wrong status, code: 503, info: "{}", check duration: 1ms.'
+SOCAT = "2026/12/23 22:00:00 socat[1681]"
 # (program, its severity, text, whether that is an error)
 JOURNAL = (
+    ("thems-heal", LOG_ERR, "shop-php@placeholder.service was frozen, and was restarted.", True),
     ("rsyslogd", LOG_ERR, "imklog: cannot open kernel log (/proc/kmsg): Operation not permitted.", False),
     ("rsyslogd", LOG_ERR, "file '/var/log/syslog': write error: No space left on device", True),
     ("-innobackupex-backup", LOG_ERR, "[01] 2026-12-23 22:00:00         ...done", False),
@@ -29,6 +32,12 @@ JOURNAL = (
     ("-innobackupex-backup", LOG_ERR, "[00] 2026-12-23 22:00:00 Error: cannot open ./ibdata1", True),
     ("-innobackupex-apply", LOG_ERR, "2026-12-23 22:00:00 0 [ERROR] InnoDB: Missing FILE_CHECKPOINT", True),
     ("-wsrep-sst-joiner", LOG_ERR, "xtrabackup_checkpoints missing, failed mariadb-backup/SST on donor", True),
+    ("-wsrep-sst-donor", LOG_ERR, f"{SOCAT} W OpenSSL: Warning: this implementation does not check CRLs", False),
+    ("-wsrep-sst-donor", LOG_ERR, f"{SOCAT} E SSL_connect(): certificate verify failed", True),
+    ("sshd-session", LOG_ERR, "error: kex_exchange_identification: read: Connection reset by peer", False),
+    ("sshd-session", LOG_ERR, "error: connect_to 127.0.0.1 port 8480: failed.", False),
+    ("sshd-session", LOG_ERR, "error: mm_reap: preauth child terminated by signal 15", False),
+    ("sshd-session", LOG_ERR, "error: mm_reap: preauth child terminated by signal 11", True),
     ("mariadbd", LOG_INFO, "2026-12-23 22:00:00 0 [Note] WSREP: the last [ERROR] is over", False),
     ("mariadbd", LOG_INFO, "2026-12-23  2:00:00 0 [ERROR] InnoDB: preallocating 4096 bytes failed with error 28", True),
     ("mysqld", LOG_INFO, "2026-12-23T22:00:00.000000Z 0 [ERROR] [MY-010119] [Server] Aborting", True),
@@ -44,6 +53,9 @@ HAPROXY = (  # in this order
     (LOG_ALERT, "Server web/shop-web-1 is DOWN, changed from CLI. 0 active and 0 backup servers left.", False),
     (LOG_EMERG, "backend web has no server available!", False),
     (LOG_ALERT, DOWN.format("peers/peer-2"), False),
+    (LOG_ALERT, REFUSED.format("Service Unavailable"), True),
+    (LOG_ALERT, REFUSED.format("Donor"), False),
+    (LOG_EMERG, "backend members has no server available!", True),
     (LOG_ALERT, DOWN.format("pictures/store-1"), True),
     (LOG_EMERG, "backend pictures has no server available!", True),
     (LOG_INFO, "[NOTICE]   (185) : New worker (188) forked", False),
@@ -74,6 +86,7 @@ def test_only_failures_are_errors(machines: LogMachines) -> None:
     lines = read_spool(machines.folder / "thems" / "lines.json", len(JOURNAL))
     assert [(line["app"], is_error(line)) for line in lines] == [(app, error) for app, *_, error in JOURNAL]
     assert [line["_msg"].split()[0] for line in lines[-4:-2]] == 2 * ["[authz_core:error]"]
+    assert lines[0]["_msg"] == JOURNAL[0][2], "a unit's name is no email address"
 
 
 def test_only_unplanned_failures_of_backends_are_errors(machines: LogMachines) -> None:
