@@ -116,11 +116,13 @@ def test_a_node_that_returns_gets_what_it_missed_before_another_may_stop(cluster
     for _ in range(3):
         objects.wait_for_more(120)
     assert "store-node-down" in cluster.run("provision", "--replace", other.name, exit_code=4).said
+    cluster.shop.ssh(cluster.vms[0], "sudo touch /run/thems-heal.off")
     cluster.shop.ssh(cluster.vms[0], "sudo systemctl kill --signal STOP minio-watch")  # delays the heal
     cluster.shop.fault(do="cut", vm=away.vmid, cut=False)
     eventually(lambda: store_told(cluster.shop, away)["ready"], "the node does not return", 120)
     assert "store-not-healed" in cluster.run("provision", "--replace", other.name, exit_code=4).said
     cluster.shop.ssh(cluster.vms[0], "sudo systemctl kill --signal CONT minio-watch")
+    cluster.shop.ssh(cluster.vms[0], "sudo rm /run/thems-heal.off")
     cluster.await_heal()
     cluster.expect_all_shards(objects)
 

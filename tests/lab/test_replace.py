@@ -1,7 +1,6 @@
 """`provision --replace` under traffic."""
 
 import json
-import warnings
 
 import pytest
 
@@ -9,8 +8,6 @@ from tests.lab.shop import BALANCERS, Shop, Visitors
 from tests.lab.turns import in_turn
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
-
-LOST_WITH_ADDRESS = 0.02  # of all requests: a VIP failover may reset open connections
 
 
 @pytest.mark.nightly
@@ -34,22 +31,17 @@ def test_a_web_server_is_replaced_under_load_and_no_request_fails(shop: Shop) ->
 
 
 @in_turn("a balancer is replaced")
-def test_the_load_balancer_that_holds_the_vip_is_replaced_under_load(shop: Shop) -> None:
-    """Requests in flight during the VIP failover may fail, and are counted."""
+def test_the_load_balancer_that_holds_the_vip_is_replaced_and_no_request_fails(shop: Shop) -> None:
+    """Slow requests overlap, so the VIP moves while some are in flight. All clients use keep-alive."""
     balancers = shop.tier("balancer")
     holder = next(vm for vm in balancers if shop.table(vm)["holds"])
-    visitors = Visitors.enter(shop, count=20, slow=2)
+    visitors = Visitors.enter(shop, count=20, slow=4)
     try:
         shop.run("provision", "--replace", holder.name, "--yes")
         shop.expect_settled(web=2)
     finally:
         saw = visitors.leave()
-    said = {key: saw[key] for key in ("requests", "failed", "failures", "latency_ms")}
-    print(f"replacing the VIP holder: {json.dumps(said)}")
-    if saw["failed"]:
-        warnings.warn(f"{saw['failed']} of {saw['requests']} requests failed: {saw['failures']}", stacklevel=1)
-    assert saw["failed"] <= LOST_WITH_ADDRESS * saw["requests"], json.dumps(saw["failure_samples"], indent=1)
+    assert saw["failed"] == 0, json.dumps(saw["failure_samples"], indent=1)
+    assert saw["requests"] > 100
     assert shop.vm(holder.name) is None, "it was not replaced"
-    worst = max((second["failed"] for second in saw["timeline"]), default=0)
-    assert sum(second["failed"] > 0 for second in saw["timeline"]) <= 3, f"not one moment, worst second: {worst}"
     assert len(shop.tier("balancer")) == len(BALANCERS)

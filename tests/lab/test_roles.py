@@ -24,6 +24,7 @@ from thems_jobs.clients.haproxy_stats import fetch_response_stats
 from thems_jobs.clients.http_check import WebCheck
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.clients.ssh import Ssh
+from thems_jobs.clients.vip import Switchover
 from thems_jobs.core.canary import sum_stats
 from thems_jobs.core.facts import BackendList
 from thems_jobs.core.schema.store import BucketConfig
@@ -336,7 +337,7 @@ def test_the_vip_moves_on_a_switchover_and_when_haproxy_hangs(roles: Roles) -> N
     (holder,) = eventually(lambda: len(h := roles.holders()) == 1 and h, "no single holder", within_s=15)
     machine = next(machine for machine in roles.balancers if machine.name == holder)
     other = next(machine for machine in roles.balancers if machine.name != holder)
-    roles.lists.switch_over(machine.name, machine.address)
+    roles.lists.switch_over(Switchover(ADDRESS, machine.name, machine.address, {other.name: other.address}, 20))
     eventually(lambda: roles.holders() == [other.name], "not handed over", within_s=10)
     roles.does(other, "systemctl kill --signal=SIGSTOP --kill-whom=all haproxy")  # hung, not dead
     hosts = {machine.name: machine.address}

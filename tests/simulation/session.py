@@ -14,6 +14,7 @@ from tests.simulation.world_databases import Programs
 from thems_jobs.clients.certificates import EXPIRY_SCRIPT
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig
 from thems_jobs.clients.ssh import CommandResult
+from thems_jobs.clients.vip import Switchover
 from thems_jobs.core.facts import BackendList, TemplateImage, Unknown
 from thems_jobs.core.machines.packages import Packages, TemplatePackages, UpgradeResult
 from thems_jobs.core.record import Record
@@ -309,8 +310,8 @@ class BalancersOfRun:
             return self._session.world.proxies.apply(name, address, expected, wanted, order)
         return self._machines.apply(name, address, expected, wanted)
 
-    def switch_over(self, name: str, address: str) -> None:
-        self._session.write(lambda: self._machines.hand_over(name, address))
+    def switch_over(self, move: Switchover) -> None:
+        self._session.write(lambda: self._machines.hand_over(move.name, move.address))
 
 
 class AnsibleOfRun:

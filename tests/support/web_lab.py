@@ -42,7 +42,7 @@ class WebLab:
         self.home, self.port, self._processes = home, free_port(), list[subprocess.Popen[bytes]]()
         self.url = f"http://127.0.0.1:{self.port}"
         self._shop = home / "srv"
-        for folder in ("health", "shared/uploads", "run"):
+        for folder in ("health", "shared/uploads", "run", "hung"):
             (self._shop / folder).mkdir(parents=True, exist_ok=True)
         for link in ("current", "next", "trial"):
             (self._shop / link).symlink_to(release)
@@ -59,6 +59,7 @@ class WebLab:
         """Return the role's text with its paths moved into the test's folder."""
         for path, ours in (("/srv/shop", self._shop), ("/run/php", self._shop / "run")):
             text = text.replace(path, str(ours))
+        text = text.replace("/run/thems-hung", str(self._shop / "hung"))
         return text.replace("${APACHE_LOG_DIR}", str(self.home))
 
     def _write_apache(self) -> None:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from tenacity import retry, retry_if_exception_type, stop_after_attempt, wait_fixed
 
+from thems_jobs.clients.vip import Switchover, move_vip
 from thems_jobs.core.facts import BackendList, BackendServer, Counters, Unknown
 from thems_jobs.core.roles.database.facts import Backend, Proxy
 from thems_jobs.errors import StepFailed, Transient, Unreachable, expect, parsing_response
@@ -125,19 +126,9 @@ class Balancers:
         self._run_on_all(hosts, query)  # the caches fill from each other, so purge all of them before checking
         return self._run_on_all(hosts, query)
 
-    def switch_over(self, name: str, address: str) -> None:
-        """Move the VIP to a peer if this load balancer holds it. With no live peer, it takes the VIP back.
-
-        The switchover drops client connections: in-flight requests are retried or lost.
-        """
-        if self._show(name, address)[0].holds:
-            self.release_vips(name, address)
-
-    def release_vips(self, name: str, address: str) -> None:
-        """Restart keepalived so that the VM releases its VIPs to a peer and returns in the BACKUP state."""
-        reply = self._ssh.run(address, ["sudo", "systemctl", "restart", "keepalived"])
-        if reply.code:
-            raise StepFailed(name, f"keepalived did not restart: {reply.error.strip()}")
+    def switch_over(self, move: Switchover) -> None:
+        """Move the VIP away from a load balancer or database proxy; see `clients.vip.move_vip`."""
+        move_vip(self._ssh, move)
 
     def _show(self, name: str, address: str) -> tuple[BackendList, Table]:
         """Return a load balancer's state and backend list. Raise Unreachable or StepFailed if it is down."""

@@ -18,7 +18,7 @@ def compute_usage(_platform: Platform, facts: Facts, tier: str) -> TierUsage:
 
 
 def _machine_usage(facts: Facts, name: str) -> MachineUsage:
-    """Return a proxy's usage. One without the VIP has no sessions, because a failover ends them."""
+    """Return a proxy's usage. One without the VIP has no sessions, because a switchover outlasts them."""
     cluster = facts.get(DatabaseFacts).cluster
     if cluster is None:
         return MachineUsage()

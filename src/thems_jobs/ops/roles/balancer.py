@@ -14,7 +14,7 @@ from thems_jobs.clients.certificates import install as install_certificate
 from thems_jobs.config.certificate_file import read_certificate
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.certificate import Certificate, certificates_due
-from thems_jobs.core.facts import BackendList, Facts, Machine, Phase, Unknown
+from thems_jobs.core.facts import BackendList, Facts, Machine, Phase
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Step
@@ -269,10 +269,10 @@ def _copy_peer_certificate(platform: Platform, clients: Clients, facts: Facts, b
     return False
 
 
-def switch_over(_platform: Platform, clients: Clients, facts: Facts, balancer: Machine) -> None:
-    """Move the VIP from a load balancer to a peer. An unreachable one is assumed not to hold it."""
-    if not isinstance(facts.get(BalancerFacts).serving.get(balancer.name), Unknown):
-        clients.balancers.switch_over(balancer.name, balancer.address)
+def switch_over(platform: Platform, clients: Clients, facts: Facts, balancer: Machine) -> None:
+    """Move the VIP from a load balancer to a peer. Its open requests finish afterwards."""
+    seen = facts.get(BalancerFacts)
+    vrrp.switch_over(platform, clients, facts, balancer, platform.balancing.vip, {**seen.serving, **seen.not_serving})
 
 
 EFFECTS = Effects(

@@ -32,6 +32,7 @@ from thems_jobs.ops.roles import vrrp
 
 SWITCHOVER_S = 15.0  # time for every proxy to switch to a new writer after the old one is drained
 POLL_S = 0.2
+SESSIONS_S = 110  # a page keeps its session for at most web_page_limit_s of the Ansible role `web`
 
 
 def build_variables(platform: Platform, name: str) -> dict[str, Any]:
@@ -306,17 +307,11 @@ def check_proxysql_versions(
 
 
 def switch_over(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> None:
-    """Move the VIP from a proxy to a peer if it holds it. This ends the proxy's sessions.
-
-    An unreachable proxy is assumed not to hold the VIP.
-    """
-    if isinstance(get_proxies(facts).get(machine.name), Unknown):
-        return
-    settings = get_cluster_config(platform)
-    if require_database_clients(clients).proxysql is None:
-        clients.balancers.switch_over(machine.name, machine.address)
-    elif settings and settings.vip in fetch_ip_addresses(clients.ssh, machine.name, machine.address):
-        clients.balancers.release_vips(machine.name, machine.address)
+    """Move the VIP from a proxy to a peer. Wait for the proxy's sessions, and close those that outlast SESSIONS_S."""
+    settings, cluster = get_cluster_config(platform), facts.get(DatabaseFacts).cluster
+    if settings and cluster:
+        views = {**cluster.proxies, **cluster.proxies_not_serving}
+        vrrp.switch_over(platform, clients, facts, machine, settings.vip, views, SESSIONS_S)
 
 
 EFFECTS = Effects(

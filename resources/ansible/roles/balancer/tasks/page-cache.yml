@@ -19,6 +19,9 @@
   vars:
     base_services:
       - unit: nginx.service
+        probe: http://127.0.0.1:{{ balancer_cache_port }}/alive
+        hung_s: 10
+        reloads: true
         settings: |
           PIDFile={{ balancer_cache_run }}/nginx.pid
           RuntimeDirectory=nginx

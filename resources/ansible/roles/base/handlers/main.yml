@@ -7,3 +7,7 @@
   ansible.builtin.systemd_service:
     name: systemd-journald
     state: restarted
+
+- name: Restart thems-heal # noqa: command-instead-of-module (it does not run in a template)
+  ansible.builtin.command: systemctl try-restart thems-heal.service
+  changed_when: true

@@ -70,11 +70,28 @@
   loop_control:
     label: "{{ item.kind }}"
 
-- name: Keep SSH, rsyslog and the disk usage timer running
+- name: Install thems-heal (restart of services that hang)
+  ansible.builtin.copy:
+    src: "{{ item.src }}"
+    dest: "{{ item.dest }}"
+    mode: "{{ item.mode }}"
+  loop:
+    - src: thems-heal
+      dest: /usr/local/sbin/thems-heal
+      mode: "0755"
+    - src: heal.service
+      dest: /etc/systemd/system/thems-heal.service
+      mode: "0644"
+  loop_control:
+    label: "{{ item.dest }}"
+  notify: Restart thems-heal
+
+- name: Keep SSH, rsyslog, thems-heal and the disk usage timer running
   ansible.builtin.import_tasks: services.yml
   vars:
     base_services:
       - unit: ssh.service
       - unit: rsyslog.service
+      - unit: thems-heal.service
       - unit: thems-room.timer
     base_seal_commands: rm -rf /var/lib/thems/room /var/lib/thems/certificates

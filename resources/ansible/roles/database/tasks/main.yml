@@ -88,6 +88,8 @@
     base_services:
       - unit: clustercheck.socket
       - unit: clustercheck.service
+        probe: http://127.0.0.1:{{ database_check_port }}/
+        hung_s: 10
       - unit: thems-buffer-pool-dump.timer
     base_seal_commands: |
       systemctl stop {{ database_parts.unit }}.service

@@ -35,3 +35,4 @@
   vars:
     base_services:
       - unit: pdns.service
+        probe: run:pdns_control rping

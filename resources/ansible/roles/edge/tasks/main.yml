@@ -77,6 +77,9 @@
   vars:
     base_services:
       - unit: nginx.service
+        probe: http://127.0.0.1:{{ edge_status_port }}/healthz
+        hung_s: 10
+        reloads: true
         settings: |
           PIDFile={{ edge_run }}/nginx.pid
           RuntimeDirectory=nginx
@@ -85,6 +88,7 @@
           KillSignal=SIGQUIT
           TimeoutStopSec=45
       - unit: thems-home.service
+        probe: "cpu:"
 
 - name: Set up GeoDNS
   ansible.builtin.include_tasks: dns.yml

@@ -36,6 +36,9 @@
   vars:
     base_services:
       - unit: haproxy.service
+        probe: haproxy:/run/haproxy/admin.sock  # unlike a frontend, it also answers at maxconn
+        hung_s: 10
+        reloads: true
         settings: |
           Environment="EXTRAOPTS=-S /run/haproxy-master.sock -f /etc/haproxy/thems/servers.cfg"
           KillSignal=SIGUSR1

@@ -85,8 +85,14 @@
   vars:
     base_services:
       - unit: thems-logs.service
+        probe: "cpu:"
+        hung_s: 900  # thems-busy logs every ten minutes
       - unit: thems-ship.service
+        probe: http://127.0.0.1:9429/health
+        hung_s: 60
       - unit: thems-busy.service
+        probe: "cpu:"
+        hung_s: 180
       - unit: thems-logs-rotate.timer
     base_seal_commands: |
       rm -rf /var/lib/thems-logs/* /var/lib/thems-ship/* /var/log/thems-left.log

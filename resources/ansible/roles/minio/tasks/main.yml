@@ -60,3 +60,8 @@
   vars:
     base_services:
       - unit: minio-watch.service
+        probe: http://127.0.0.1:{{ minio_health_port }}  # a GET would wait for MinIO
+      - unit: minio.service
+        on_demand: true
+        probe: https://127.0.0.1:{{ minio_port }}/minio/health/live
+        hung_s: 60

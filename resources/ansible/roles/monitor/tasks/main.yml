@@ -50,7 +50,10 @@
   vars:
     base_services:
       - unit: victoria-logs.service
+        probe: http://127.0.0.1:9428/health
+        hung_s: 60
       - unit: haproxy.service
+        probe: http://127.0.0.1:{{ monitor_health_port }}{{ monitor_health_path }}
     base_seal_commands: rm -rf /var/lib/victoria-logs/* /etc/thems-monitor/*
 
 - name: Install the Zabbix server

@@ -38,3 +38,4 @@
   vars:
     base_services:
       - unit: thems-balancer-watch.service
+        probe: "cpu:"

@@ -51,5 +51,7 @@
   vars:
     base_services:
       - unit: proxysql.service
+        probe: tcp://127.0.0.1:{{ proxy_port }}
       - unit: thems-proxysql-watch.service
+        probe: http://127.0.0.1:{{ proxy_health_port }}{{ proxy_health_path }}
     base_seal_commands: rm -f {{ proxy_folder }}/proxysql.db {{ proxy_folder }}/proxysql-*.pem

@@ -36,3 +36,16 @@
     name: base
     tasks_from: drop-old-ca
   vars: *certificate
+
+# Here, because SeaweedFS listens only on this VM's IP address. A GET on the master or filer may wait for other nodes.
+- name: Restart daemons that hang
+  ansible.builtin.include_role:
+    name: base
+    tasks_from: services
+  vars:
+    base_services:
+      - {unit: store@etcd.service, on_demand: true, probe: "http://127.0.0.1:2379/version"}
+      - {unit: store@master.service, on_demand: true, probe: "http://{{ store_address }}:9333"}
+      - {unit: store@volume.service, on_demand: true, probe: "http://{{ store_address }}:8080/status"}
+      - {unit: store@filer.service, on_demand: true, probe: "http://{{ store_address }}:8888"}
+      - {unit: store@s3.service, on_demand: true, probe: "http://{{ store_address }}:8333/healthz"}

@@ -32,4 +32,5 @@
   vars:
     base_services:
       - unit: thems-alerts.service
+        probe: http://127.0.0.1:{{ telegram_alerts_port }}/
     base_seal_commands: rm -rf /etc/thems-alerts/* /var/lib/private/thems-alerts/*

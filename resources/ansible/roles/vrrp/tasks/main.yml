@@ -1,9 +1,9 @@
-- name: Install keepalived
+- name: Install keepalived, and nftables for switchovers
   ansible.builtin.include_role:
     name: base
     tasks_from: packages
   vars:
-    base_wanted: [keepalived]
+    base_wanted: [keepalived, nftables]
 
 - name: Install thems-http-200 (health probe)
   ansible.builtin.copy:
@@ -18,3 +18,5 @@
   vars:
     base_services:
       - unit: keepalived.service
+        probe: "cpu:"  # it runs its checks every second
+        hung_s: 10

@@ -25,4 +25,6 @@
   vars:
     base_services:
       - unit: thems-watch.service
+        probe: "cpu:"
+        hung_s: 180
     base_seal_commands: rm -f /etc/thems-watch/*

@@ -24,6 +24,14 @@ function database(string $file): ?string
     }
 }
 
+// Return whether the load balancer that asks has no other web server to use. HAProxy's `http-check send-state` gives
+// this server's weight, and the total of all servers in rotation.
+function is_last(string $state): bool
+{
+    return preg_match('~^(\w+).*; weight=(\d+)/(\d+)~', $state, $found)
+        && $found[3] <= ($found[1] === 'UP' ? $found[2] : 0);
+}
+
 clearstatcache();
 $release = realpath('/srv/shop/current');
 $missing = [];
@@ -38,6 +46,15 @@ if (!file_exists('/srv/shop/current.sock')) {
 }
 if (get_cfg_var('thems.installed_only') && !extension_loaded('installed_only')) {
     $missing[] = 'the PHP extension installed_only is not loaded, so uploads could be executed';
+}
+// If all web servers seem to hang, the cause is overload or the database, and an empty pool would only add errors.
+if (!is_last($_SERVER['HTTP_X_HAPROXY_SERVER_STATE'] ?? '')) {
+    $live = str_replace('shop-', 'shop-php@', basename((string) @readlink('/srv/shop/current.sock'), '.sock'));
+    foreach ([$live, 'apache2', 'haproxy', 'thems-uploads'] as $unit) {
+        if (file_exists("/run/thems-hung/$unit.service")) {  // written by thems-heal
+            $missing[] = "$unit does not answer";
+        }
+    }
 }
 http_response_code($missing ? 503 : 200);
 header('Content-Type: application/json');

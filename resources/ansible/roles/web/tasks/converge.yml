@@ -71,3 +71,5 @@
       vars:
         base_services:
           - unit: thems-uploads.service
+            probe: stat:/srv/shop/shared/store
+            hung_s: 20

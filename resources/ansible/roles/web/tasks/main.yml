@@ -199,13 +199,25 @@
   vars:
     base_services:
       - unit: php{{ web_php_version }}-fpm.service
+        probe: fastcgi:/run/php/health.sock
         settings: |
           KillSignal=SIGQUIT
           TimeoutStopSec={{ web_stop_limit_s + 5 }}
           OOMPolicy=continue
       - unit: shop-php@1.service
+        probe: fastcgi:/run/php/shop-1.sock
+        live_link: /srv/shop/current.sock  # a probe would keep the idle instance's workers alive
+        hung_s: 15
+        # All workers may wait for the database. PHP-FPM ends such requests itself, also those next in the queue.
+        restart_s: "{{ 2 * web_page_limit_s + 20 }}"
       - unit: shop-php@2.service
+        probe: fastcgi:/run/php/shop-2.sock
+        live_link: /srv/shop/current.sock
+        hung_s: 15
+        restart_s: "{{ 2 * web_page_limit_s + 20 }}"
       - unit: apache2.service
+        probe: http://127.0.0.1:8099
+        hung_s: 20
         settings: |
           # apachectl graceful-stop returns at once, and systemd would then kill the remaining requests.
           ExecStop=

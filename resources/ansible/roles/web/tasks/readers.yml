@@ -20,3 +20,6 @@
   vars:
     base_services:
       - unit: haproxy.service
+        probe: haproxy:/run/haproxy/admin.sock
+        hung_s: 10
+        reloads: true

@@ -22,6 +22,7 @@
   vars:
     base_services:
       - unit: zabbix-agent2.service
+        probe: "cpu:"  # its port requires the pre-shared key
         settings: |
           [Unit]
           ConditionPathExists=/etc/zabbix/thems.psk

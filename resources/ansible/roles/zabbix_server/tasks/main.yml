@@ -79,12 +79,21 @@
   vars:
     base_services:
       - unit: mariadb.service
+        probe: run:mariadb-admin ping
+        hung_s: 120
       - unit: zabbix-server.service
+        probe: zabbix://127.0.0.1:10051
+        hung_s: 60
+        restart_s: 300  # MariaDB's turn comes first
         settings: |
           [Unit]
           After=mariadb.service
       - unit: thems-zabbix-php.service
+        probe: fastcgi:/run/thems-zabbix/php.sock
+        hung_s: 60
+        restart_s: 300
       - unit: thems-zabbix-page.service
+        probe: http://127.0.0.1:{{ zabbix_server_page_port }}
       - unit: thems-zabbix-accounts.service
         settings: Restart=on-failure
     base_seal_commands: rm -f /etc/thems-zabbix/accounts.json /etc/thems-zabbix/*-token
