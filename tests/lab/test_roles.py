@@ -20,11 +20,11 @@ from tests.support.s3_server import KEY, USERS, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.haproxy import Balancers
+from thems_jobs.clients.haproxy.vip import Switchover
 from thems_jobs.clients.haproxy_stats import fetch_response_stats
 from thems_jobs.clients.http_check import WebCheck
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.clients.ssh import Ssh
-from thems_jobs.clients.vip import Switchover
 from thems_jobs.core.canary import sum_stats
 from thems_jobs.core.facts import BackendList
 from thems_jobs.core.schema.store import BucketConfig

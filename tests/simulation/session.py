@@ -12,9 +12,9 @@ from tests.simulation.clock import Gone, Killed
 from tests.simulation.world import Cluster, Machines, World
 from tests.simulation.world_databases import Programs
 from thems_jobs.clients.certificates import EXPIRY_SCRIPT
+from thems_jobs.clients.haproxy.vip import Switchover
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig
 from thems_jobs.clients.ssh import CommandResult
-from thems_jobs.clients.vip import Switchover
 from thems_jobs.core.facts import BackendList, TemplateImage, Unknown
 from thems_jobs.core.machines.packages import Packages, TemplatePackages, UpgradeResult
 from thems_jobs.core.record import Record

@@ -1,6 +1,6 @@
 """The rules with which a new VIP holder forwards the old one's connections. tests/lab/test_replace.py runs them."""
 
-from thems_jobs.clients.vip import Switchover, render_forwarding
+from thems_jobs.clients.haproxy.vip import Switchover, render_forwarding
 
 MOVE = Switchover("192.0.2.10", "shop-balancer-1", "192.0.2.11", {}, keep_s=780)
 

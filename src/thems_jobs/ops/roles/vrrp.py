@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from thems_jobs.clients.vip import Switchover
+from thems_jobs.clients.haproxy.vip import Switchover
 from thems_jobs.core.facts import Facts, Machine, Unknown
 from thems_jobs.core.schema.platform import Platform, Tier, list_addresses
 from thems_jobs.ops.clients import Clients

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from tenacity import retry, retry_if_exception_type, stop_after_attempt, wait_fixed
 
-from thems_jobs.clients.vip import Switchover, move_vip
+from thems_jobs.clients.haproxy.vip import Switchover, move_vip
 from thems_jobs.core.facts import BackendList, BackendServer, Counters, Unknown
 from thems_jobs.core.roles.database.facts import Backend, Proxy
 from thems_jobs.errors import StepFailed, Transient, Unreachable, expect, parsing_response
@@ -127,7 +127,7 @@ class Balancers:
         return self._run_on_all(hosts, query)
 
     def switch_over(self, move: Switchover) -> None:
-        """Move the VIP away from a load balancer or database proxy; see `clients.vip.move_vip`."""
+        """Move the VIP away from a load balancer or database proxy; see `clients.haproxy.vip.move_vip`."""
         move_vip(self._ssh, move)
 
     def _show(self, name: str, address: str) -> tuple[BackendList, Table]:
