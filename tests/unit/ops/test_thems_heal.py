@@ -41,6 +41,10 @@ def test_a_frozen_service_finishes_its_requests_out_of_rotation_before_the_resta
     assert patient.is_hung()
     assert patient.describe() == "was frozen"
     assert watch(patient, [WELL]) == {1: "restart"}
+    assert not watch(patient, [SILENT] * 20 + [None, WELL])  # it finishes slow requests, and starts
+    assert patient.is_hung()
+    assert not watch(patient, [WELL] * 5)
+    assert not patient.is_hung()
 
 
 def test_a_service_that_stays_frozen_is_killed() -> None:
