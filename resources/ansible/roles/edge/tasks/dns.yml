@@ -35,4 +35,4 @@
   vars:
     base_services:
       - unit: pdns.service
-        probe: run:pdns_control rping
+        probe: run:pdns_control --socket-dir={{ edge_dns_run }} rping
