@@ -27,4 +27,6 @@
   vars:
     base_services:
       - unit: thems-shop-check.service
+        probe: "cpu:"
+        hung_s: 60
     base_seal_commands: rm -f /etc/thems-shop-check.json /var/lib/thems-shop-check/*
