@@ -14,9 +14,9 @@ from thems_jobs.core.monitoring.shop import METRICS
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.schema.platform import Platform
 
-COLUMNS, WIDTH, HEIGHT, PROBLEMS_HEIGHT = 3, 24, 4, 2  # in grid cells; a dashboard is 72 wide
+COLUMNS, WIDTH, HEIGHT, PROBLEMS_HEIGHT = 3, 24, 4, 3  # in grid cells; a dashboard is 72 wide
 INTEGER, STRING = 0, 1  # field types
-BARS = 3  # a type of data set
+BARS, OPEN_PROBLEMS, BY_SEVERITY = 3, 3, 1  # values of fields
 BLUE, GREEN, ORANGE, RED, PURPLE = "1E88E5", "2E9E5B", "FB8C00", "E53935", "8E24AA"
 STORAGE_COLORS = {"database": BLUE, "store": GREEN, "monitor": PURPLE, "web": ORANGE}  # the roles that store data
 
@@ -73,7 +73,8 @@ def list_graphs(platform: Platform) -> dict[str, tuple[Series, ...]]:
 
 def build_dashboard(platform: Platform) -> dict[str, Any]:
     """Return the dashboard. Its only page is named by a digest of the widgets; Zabbix does not show that name."""
-    problems = {"tags.0.tag": OWNER_TAG, "tags.0.operator": 1, "tags.0.value": platform.name, "show": 3}
+    problems = {"tags.0.tag": OWNER_TAG, "tags.0.operator": 1, "tags.0.value": platform.name}
+    problems |= {"show": OPEN_PROBLEMS, "sort_triggers": BY_SEVERITY}
     widgets = [_widget("problems", "Open problems", (0, 0, COLUMNS * WIDTH, PROBLEMS_HEIGHT), problems)]
     for number, (title, series) in enumerate(list_graphs(platform).items()):
         row, column = divmod(number, COLUMNS)
@@ -87,7 +88,7 @@ def _list_graph_fields(series: tuple[Series, ...]) -> Iterator[tuple[str, object
     yield from {"lefty_min": "0", "righty": 0, "legend_lines_mode": 1, "legend_lines": 3, "legend_columns": 2}.items()
     for number, one in enumerate(series):
         fields: dict[str, int | str] = {"hosts.0": one.hosts, "items.0": one.item, "color": one.color}
-        fields |= {"type": BARS} if one.is_marker else {"width": 2, "fill": 1, "transparency": 9}
+        fields |= {"type": BARS} if one.is_marker else {"width": 2, "fill": 0, "transparency": 0}
         yield from ((f"ds.{number}.{name}", value) for name, value in fields.items())
 
 
