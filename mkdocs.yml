@@ -25,6 +25,7 @@ nav:
       - getting-started/jenkins.md
       - tutorials/database.md
       - tutorials/object-store.md
+      - tutorials/monitoring.md
   - How-to guides:
       - how-to/scale-for-events.md
       - how-to/scale-the-database.md

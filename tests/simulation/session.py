@@ -123,6 +123,9 @@ class ProxmoxOfRun:
     def is_running(self, node: str, vmid: int) -> bool:
         return self._session.read(lambda: self._cluster.is_running(node, vmid))
 
+    def fetch_uptime_s(self, node: str, vmid: int) -> int:
+        return self._session.read(lambda: self._cluster.fetch_uptime_s(node, vmid))
+
     def read_guest_file(self, node: str, vmid: int, path: str) -> str | None:
         return self._session.read(lambda: self._cluster.read_guest_file(node, vmid, path))
 

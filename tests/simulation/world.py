@@ -116,6 +116,7 @@ class World:
         self.vms: dict[int, Vm] = {}
         self.tasks: dict[str, Task] = {}
         self.offline: set[str] = set()
+        self.hidden: set[str] = set()  # IP addresses whose SSH port does not respond to probes
         self.half: dict[str, NodeDegradation] = {}  # degraded nodes; their VMs keep running
         self.memory_mib = dict.fromkeys(platform.proxmox.nodes, 65536)
         self.storage_locked_until = 0.0
@@ -217,6 +218,12 @@ class World:
             self.clock.later(vm.ready_at - self.now(), lambda: self.galera.boot(vm))
         self.changed()
 
+    def hang(self, vm: Vm) -> None:
+        """Make a running VM stop responding to everything, until it is powered off."""
+        vm.ready_at = float("inf")
+        self.galera.stop(vm)
+        self.changed()
+
     def back_up(self, vm: Vm, seconds: float) -> None:
         """Lock a VM for a Proxmox backup of this duration. It keeps running."""
 
@@ -290,6 +297,9 @@ class Cluster:
         self._reach(node)
         vm = self.world.vms.get(vmid)
         return vm is not None and vm.node == node and vm.running
+
+    def fetch_uptime_s(self, node: str, vmid: int) -> int:
+        return int(self.world.now() - self.world.vms[vmid].changed_at) if self.is_running(node, vmid) else 0
 
     def read_guest_file(self, node: str, vmid: int, path: str) -> str | None:
         assert path == "/etc/ssh/ssh_host_ed25519_key.pub"
@@ -454,7 +464,7 @@ class Machines:
         self.world = world
 
     def answers(self, address: str) -> bool:
-        return self.world.at(address) is not None
+        return self.world.at(address) is not None and address not in self.world.hidden
 
     def show(self, name: str, address: str) -> BackendList:
         """Return a load balancer's backend list. Raise Unreachable if it does not respond."""

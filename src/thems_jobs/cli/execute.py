@@ -166,12 +166,12 @@ def preview(
     closed = humanize.format_count(len(refusals), "gate is", "gates are") + " closed"
     if other := queue.find_run_ahead(facts.known_record, "", partial(_is_alive, facts.at)):
         plan = replace(plan, notes=(*plan.notes, queue.format_queue_note(other, job.platform.time_zone)))
-    if refusals and not (other and plan.steps):  # gates may be closed only because of the other run
+    if refusals and not (other and plan.steps) and not (plan.repairs and refusals == plan.refusals):
         result = (ExitCode.REFUSED, f"It would be refused: {closed}. Nothing was changed.")
     elif plan.steps:
-        now = f" While {other.holder} is running, {closed}." if other and refusals else ""
+        now = f" While {other.holder} is running, {closed}." if other else f" Only repairs can run: {closed}."
         code = ExitCode.CHANGES if invocation.detailed else ExitCode.OK
-        result = (code, f"Plan {plan.digest}; nothing was changed.{now}")
+        result = (code, f"Plan {plan.digest}; nothing was changed.{now if refusals else ''}")
     else:
         result = (ExitCode.OK, plan.finding or "Nothing to do: everything is as declared.")
     rows = build_machine_rows(facts)

@@ -101,6 +101,7 @@ class RunMemory:
     clone_after: float = 0.0  # its storage was locked: do not retry before this time
     power_attempt: int = 1
     rebuilding: bool = False  # it is being destroyed because it cannot be started
+    reset: bool = False  # it was powered off because it hung
     renewed: bool = False  # it has been reconfigured, but does not serve again yet
     warm: bool = False  # it has been checked and warmed up since then
     prepared: bool = False  # it has downloaded the packages for its upgrade
@@ -144,6 +145,7 @@ class Machine:
     power: str = ""
     host_key: str = ""
     ssh_open: bool = False
+    hung: bool = False  # it runs and has had time to boot, but responds to nothing; see machines/hung.py
     converged: str = ""  # digest of its configuration, from its stamp or from this run
     health: str = ""  # "" if not checked, "ok", or what is wrong
     certified_until: float = 0.0  # earliest expiry of its mTLS certificates; 0: unknown

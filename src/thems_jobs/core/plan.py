@@ -43,6 +43,7 @@ class Action(StrEnum):
     AWAIT_UNLOCK = "await-unlock", ActionInfo(
         "drain", "waiting for Proxmox to unlock it", assumed_s=600, needs_no_approval=True)  # fmt: skip
     SET_HARDWARE = "set-hardware", ActionInfo("boot", "setting CPU, memory and network", blocked_by_lock=True)
+    RESET = "reset", ActionInfo("boot", "powering off because it hangs", "powered off", blocked_by_lock=True)
     START = "start", ActionInfo("boot", "starting", blocked_by_lock=True)
     AWAIT_BOOT = "await-boot", ActionInfo("boot", "booting", assumed_s=30, runbook="boot-timeout")
     ADD_PASSWORD = "add-password", ActionInfo(
@@ -262,6 +263,7 @@ class Plan:
     `checks` are the measurements of gates that are checked regardless of the steps. `rejoin` is how the Galera member
     in question would rejoin. `finding` is the result of a plan without steps, and `later` describes work left to
     another run. `notes` are shown to the approver. `for_event` is True if an event depends on this scheduled run.
+    `repairs` are the keys of steps that no closed gate concerns; see `planners/repair.py`.
     """
 
     steps: tuple[Step, ...] = ()
@@ -275,6 +277,11 @@ class Plan:
     later: str = ""
     notes: tuple[str, ...] = ()
     for_event: bool = False
+    repairs: frozenset[str] = frozenset()
+
+    def is_ungated(self, step: Step) -> bool:
+        """Return whether a step may start while a gate is closed, because it only restores capacity."""
+        return step.action is Action.UNDRAIN or step.key in self.repairs
 
     @property
     def approval_scope(self) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ from thems_jobs.core.job import Job
 from thems_jobs.core.machines.capacity import compute_targets, exclude_node
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Plan
+from thems_jobs.core.planners import repair
 from thems_jobs.core.planners.external_buckets import add_bucket_steps
 from thems_jobs.core.planners.fleet import list_fixed_members
 from thems_jobs.core.planners.predict import predict_plan
@@ -60,11 +61,18 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     tiers: Mapping[str, int] = {n: wanted[n] for n in parameters.tiers if n != EDGE} if parameters.tiers else wanted
     if parameters.replace and not parameters.tiers:
         tiers = {name: wanted[name] for name in {find_tier(platform, machine) or "" for machine in parameters.replace}}
-    remaining = _plan_machines(exclude_node(platform, parameters.excluded_node), facts, tiers, parameters.replace)
+
+    def plan_machines(targets: Mapping[str, int], hung: frozenset[str]) -> Plan:
+        replaced = (*parameters.replace, *hung)
+        return _plan_machines(exclude_node(platform, parameters.excluded_node), facts, targets, replaced)
+
+    hung = repair.select_replaced(platform, facts, tiers, plan_machines)
+    remaining = plan_machines(tiers, hung)
     if EDGE in parameters.tiers or not (parameters.tiers or parameters.replace):
         remaining = add_edge_steps(platform, facts, remaining)
     if platform.store and not platform.store.cluster:
         remaining = add_bucket_steps(platform.store.buckets, facts, remaining)
+    remaining = repair.ungate_repairs(platform, facts, remaining, tiers, partial(plan_machines, hung=hung))
     missing = _describe_missing(platform, parameters, facts)
     if not missing:
         return remaining

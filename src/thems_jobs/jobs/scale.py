@@ -10,6 +10,7 @@ from thems_jobs.core.machines.capacity import compute_target
 from thems_jobs.core.machines.expiry import allow_old_templates
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Plan, Refusal, Step
+from thems_jobs.core.planners import repair
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
 from thems_jobs.core.planners.temporary_vms import exclude_other_runs_vms, exclude_unfinished
 from thems_jobs.core.planners.warm_pool import plan_with_warm_pool
@@ -160,24 +161,28 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     named = _named(parameters, facts.known_record)
     # Scheduled runs remove the VMs of ended claims. A manual request only covers the tiers that it names, because
     # a surplus VM elsewhere may be another run's temporary VM.
-    # Scheduled runs also replace failed VMs in tiers that have a warm pool.
+    # Scheduled runs also replace failed VMs in tiers that have a warm pool, and heal hung VMs in all tiers.
     ready = {name for name, tier in platform.tiers.items() if tier.warm_pool}
+    ready |= {machine.tier for machine in facts.machines.values() if machine.hung or machine.run.reset}
     tiers = tiers - (surplus - named) if named else tiers | surplus | ready
     targets = {name: wanted[name] for name in sorted(tiers & set(platform.tiers))}
     # Ignore configuration drift: healthy VMs are not touched before an event.
-    tiers_plan = allow_old_templates(_plan_requested(platform, ignore_config_drift(facts), targets, named))
+    refused = tuple(_claims_refused(parameters, requested))
+    is_request = bool(refused) or any(step.action is Action.CLAIM for step in claiming)
+    tiers_plan = _plan_healing(platform, ignore_config_drift(facts), targets, named, is_request)
     first = frozenset(step.key for step in claiming)
     steps = tuple(
         replace(step, after=step.after | first) if step.action is not Action.UNDRAIN else step
         for step in tiers_plan.steps
     )
-    refusals = tiers_plan.refusals + tuple(_claims_refused(parameters, requested))
+    refusals = tiers_plan.refusals + refused
     warnings = (*tiers_plan.warnings, *_events_that_do_not_fit(platform, parameters, requested, record))
     remarks, written = _remarks(parameters, requested, record), {step.target for step in claiming}
     others = [claim for claim in live if claim.name not in written]
     creates = any(change.kind in ("create", "finish", "start") for change in tiers_plan.changes)
     return replace(
         tiers_plan, steps=(*claiming, *steps), refusals=refusals, warnings=warnings,
+        repairs=tiers_plan.repairs and tiers_plan.repairs | first,
         finding=f"Nothing to do: {'; '.join(remarks)}." if remarks else "",
         notes=(
             *_describe_end(parameters, written, requested.at), *_describe_raised(parameters, requested, claiming),
@@ -188,18 +193,35 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     )  # fmt: skip
 
 
-def _plan_requested(platform: Platform, facts: Facts, targets: Mapping[str, int], named: Collection[str]) -> Plan:
+def _plan_healing(
+    platform: Platform, facts: Facts, targets: Mapping[str, int], named: Collection[str], is_request: bool
+) -> Plan:
+    """Plan the tiers with their repairs. A request to change a claim is accepted or refused as a whole."""
+
+    def plan_part(part: Mapping[str, int], hung: frozenset[str]) -> Plan:
+        return allow_old_templates(_plan_requested(platform, facts, part, named, hung))
+
+    hung = repair.select_replaced(platform, facts, targets, plan_part)
+    whole = plan_part(targets, hung)
+    return (
+        whole if is_request else repair.ungate_repairs(platform, facts, whole, targets, partial(plan_part, hung=hung))
+    )
+
+
+def _plan_requested(
+    platform: Platform, facts: Facts, targets: Mapping[str, int], named: Collection[str], replaced: frozenset[str]
+) -> Plan:
     """Plan the tiers to their targets. `named` are the tiers of a manual request.
 
     Another run's temporary VMs are excluded. If that run abandons them, they are reused where needed. Otherwise a
     scheduled run removes them without asking for approval.
     """
     facts, approved = exclude_other_runs_vms(facts), facts.known_record.approved
-    plan = plan_with_warm_pool(platform, facts, targets)
+    plan = plan_with_warm_pool(platform, facts, targets, replaced)
     gone = {change.machine for change in plan.changes if change.kind == "remove"}
     temporary = {name for name in gone & (approval.list_temporary_vms(approved) | approval.list_leftover_vms(approved))
              if find_tier(platform, name) in named}  # fmt: skip
-    return plan_with_warm_pool(platform, exclude_unfinished(facts, temporary), targets) if temporary else plan
+    return plan_with_warm_pool(platform, exclude_unfinished(facts, temporary), targets, replaced) if temporary else plan
 
 
 def _named(parameters: Parameters, record: Record) -> set[str]:

@@ -8,7 +8,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor, as_completed
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -38,7 +38,7 @@ TOOLS = {
 }  # fmt: skip
 SIMULATION_TOOLS = ("openssl", "ssh-keygen")  # all that a simulated lab needs
 SIMULATED_ENDPOINT = "https://127.0.0.1:8006"  # placeholder in the platform file of a simulated lab
-DELETERS = 8  # threads; deleting mostly waits for the host's disk
+DELETERS = 16  # threads
 SOCKET_PATH_LIMIT = 107  # bytes of a unix socket's address
 
 Report = Callable[[str], None]
@@ -91,7 +91,7 @@ def stop_lab(layout: LabLayout, report: Report, *, purge: bool) -> bool:
         _remove(layout, report)
         if purge and layout.cache.is_dir():
             report("deleting the cache")
-            shutil.rmtree(layout.cache)
+            _delete_tree(layout.cache)
         layout.lock.unlink(missing_ok=True)
         if not any(layout.directory.iterdir()):
             layout.directory.rmdir()
@@ -249,7 +249,9 @@ def _remove(layout: LabLayout, report: Report) -> None:
         _delete_disks(layout, report)
     for path in layout.generated_paths:
         if path.is_dir() and not path.is_symlink():
-            shutil.rmtree(path)
+            if path in (layout.site, layout.releases):
+                report(f"deleting {path.name}")
+            _delete_tree(path)
         else:
             path.unlink(missing_ok=True)
     if not simulated:
@@ -257,11 +259,18 @@ def _remove(layout: LabLayout, report: Report) -> None:
 
 
 def _delete_disks(layout: LabLayout, report: Report) -> None:
-    """Delete the VMs' disks, several at a time. A web server has tens of thousands of files per release."""
     found = sorted((layout.state / "disks").glob("*/*/*"))  # STORAGE/VMID/ID
-    if found:
-        report(f"deleting {len(found)} disks")
+    for number, disk in enumerate(found, 1):
+        report(f"deleting the disk of VM {disk.parent.name} ({number} of {len(found)})")
+        _delete_tree(disk)
+
+
+def _delete_tree(folder: Path) -> None:
+    """Delete a directory, many files at a time.
+
+    A release has 10,000 files, and on a file system mounted with `discard` each deletion can wait for the disk.
+    """
+    files = (Path(parent, name) for parent, _, names in os.walk(folder) for name in names)
     with ThreadPoolExecutor(DELETERS) as pool:
-        for number, done in enumerate(as_completed(pool.submit(disks.delete_disk, disk) for disk in found), 1):
-            done.result()
-            report(f"deleted disk {number} of {len(found)}")
+        list(pool.map(Path.unlink, files))
+    shutil.rmtree(folder)

@@ -164,7 +164,7 @@ def _start(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
     del platform
     machine = facts.machines[step.target]
     task = clients.proxmox.start(machine.node, machine.vmid)
-    return {"power": "starting", "task": task, "task_at": clients.clock.now(), "running": True}
+    return {"power": "starting", "task": task, "task_at": clients.clock.now(), "running": True, "hung": False}
 
 
 def _flush_logs(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
@@ -193,6 +193,16 @@ def _stop(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ste
     task = clients.proxmox.shutdown(machine.node, machine.vmid, platform.timeouts.stop_s / 2)
     learned = {"power": "stopping", "task": task, "task_at": clients.clock.now()}
     return StepResult(learned=learned, message=" ".join(filter(None, lost)))
+
+
+def _reset(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    """Power a hung VM off, unless it responds again. It may still shut down cleanly before Proxmox forces it."""
+    machine = facts.machines[step.target]
+    _verify_unlocked(platform, clients, machine)
+    if clients.ssh.is_reachable(machine.address):
+        return {"hung": False}
+    task = clients.proxmox.shutdown(machine.node, machine.vmid, platform.timeouts.stop_s / 2)
+    return {"power": "stopping", "task": task, "task_at": clients.clock.now(), "hung": False, "reset": True}
 
 
 def _destroy(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
@@ -430,6 +440,7 @@ _WITH_MESSAGE: Mapping[Action, Callable[[Platform, Clients, Facts, Step], StepRe
 _SINGLE: Mapping[Action, Effect] = {
     Action.CLONE: _clone,
     Action.SET_HARDWARE: _configure,
+    Action.RESET: _reset,
     Action.START: _start,
     Action.CHECK: _check,
     Action.FLUSH_LOGS: _flush_logs,

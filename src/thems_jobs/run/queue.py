@@ -68,7 +68,8 @@ def plan_remaining(state: Run, facts: Facts) -> Plan:
     in_flight = [step for steps in state.calls.values() for step in steps]
     if not state.yielding_to:
         plan = state.job.plan(facts)
-        if not (state.lease.first_waiter and plan.steps and should_yield(state, plan)):
+        is_resetting = any(m.run.reset and (m.power == "stopping" or not m.running) for m in facts.machines.values())
+        if is_resetting or not (state.lease.first_waiter and plan.steps and should_yield(state, plan)):
             return plan
         state.yielding_to = state.lease.first_waiter
         state.end_waits(Plan(), "aborted")

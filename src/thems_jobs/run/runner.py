@@ -111,7 +111,7 @@ def _refusal_before(state: Run, facts: Facts) -> RunResult | None:
 def _refused(state: Run, facts: Facts) -> RunResult | None:
     """Return a refusal result if gates are closed or the plan is not the approved one, otherwise None."""
     plan = state.plan
-    if plan.refusals and not any(step.action is Action.UNDRAIN for step in plan.steps):
+    if plan.refusals and not any(map(plan.is_ungated, plan.steps)):
         count = len(plan.refusals)
         gates_closed = "1 gate is" if count == 1 else f"{count} gates are"
         return RunResult(ExitCode.REFUSED, f"Refused, nothing was changed: {gates_closed} closed.", plan.refusals)
@@ -192,7 +192,9 @@ def _reconcile(state: Run, approved: Approval, facts: Facts) -> RunResult:
         later = _retry_times(state, plan)
         if not state.calls and not waits and not state.closed_since and not later:
             return build_finished_result(state, plan)
-        if state.closed_since and _has_gate_timed_out(state):
+        if state.closed_since and _is_repairing(state, plan):
+            state.closed_since = state.clock.now()  # the repair may open the gate
+        elif state.closed_since and _has_gate_timed_out(state):
             return build_refused_result(state, plan)
         facts = _wait_and_observe(state, facts, waits, later)
 
@@ -235,7 +237,7 @@ def _ready(state: Run, plan: Plan) -> list[Step]:
             state.failed.setdefault(step.key, _no_effect_error(step))
         if step.key in state.failed or state.not_before.get(step.key, 0) > now:
             continue
-        if closed and not step.wait and step.action is not Action.UNDRAIN:
+        if closed and not step.wait and not plan.is_ungated(step):
             continue
         ready.append(step)
     busy = [steps[0].batch for steps in state.calls.values()]
@@ -322,7 +324,7 @@ def _wait_and_observe(state: Run, facts: Facts, waits: list[Step], later: list[f
     facts = replace(facts, machines=machines)
     scope = RefreshScope(frozenset(touched), tuple(waits), record)
     if state.closed_since:
-        scope = RefreshScope(frozenset(facts.machines), tuple(waits))
+        scope = RefreshScope(frozenset(facts.machines), tuple(waits), record)
     try:
         return state.call_interruptibly(lambda: state.job.observe(facts, scope))
     except (Transient, Unreachable) as error:
@@ -338,6 +340,12 @@ def _coalesce_results(state: Run) -> None:
         state.clock.wait(rest, COALESCE_S)
         if not any(call.done() for call in rest):
             return
+
+
+def _is_repairing(state: Run, plan: Plan) -> bool:
+    """Return whether a repair that passes the closed gates is running, or can go on."""
+    ready = find_ready_steps(plan, frozenset()) if plan.repairs else []
+    return any(step.key in plan.repairs and step.key not in state.failed for step in ready)
 
 
 def _has_gate_timed_out(state: Run) -> bool:

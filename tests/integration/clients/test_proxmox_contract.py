@@ -54,6 +54,7 @@ USES: dict[str, tuple[str, Callable[[Proxmox], object]]] = {
     "fetch_task": ("GET nodes/*/tasks/*/status", lambda p: p.fetch_task(UPID)),
     "fetch_config": ("GET nodes/*/qemu/*/config", lambda p: p.fetch_config("pve1", RECORD)),
     "is_running": ("GET nodes/*/qemu/*/status/current", lambda p: p.is_running("pve1", 1000)),
+    "fetch_uptime_s": ("GET nodes/*/qemu/*/status/current", lambda p: p.fetch_uptime_s("pve1", 1000)),
     "read_guest_file": (
         "GET nodes/*/qemu/*/agent/file-read?file",
         lambda p: p.read_guest_file("pve2", 1102, "/etc/hostname"),

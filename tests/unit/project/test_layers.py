@@ -198,6 +198,7 @@ GENERAL_PLANNERS = (
     "predict",
     "gate_registry",
     "undrain",
+    "repair",
     "warm_pool",
     "node_reboot",
     "temporary_vms",

@@ -218,6 +218,12 @@ class Proxmox:
             return expect(row["status"], str) == "running"
         return False
 
+    def fetch_uptime_s(self, node: str, vmid: int) -> int:
+        """Return the seconds since a VM was powered on; 0 if it is stopped or does not exist."""
+        with _ignoring(_GONE), self._reading(f"nodes/{node}/qemu/{vmid}/status/current") as row:
+            return expect(row["uptime"], int)
+        return 0
+
     def read_guest_file(self, node: str, vmid: int, path: str) -> str | None:
         """Read a file through the guest agent. Return None if the agent is not running or the file is missing."""
         with (

@@ -44,7 +44,7 @@ def describe_problem(machine: Machine) -> str:
     if not machine.running:
         return "switched off"
     if not machine.reachable:
-        return "unreachable"
+        return "hung" if machine.hung else "unreachable"
     return "" if machine.health == "ok" else machine.health
 
 

@@ -54,6 +54,8 @@ def describe_boot_wait(machine: Machine) -> str:
     """Return the reason why a booting VM cannot be configured yet."""
     if machine.ssh_open and not machine.host_key:
         return "SSH responds, but its guest agent does not (is qemu-guest-agent in its template's image?)"
+    if machine.phase is Phase.SERVING and machine.running and machine.health == "ok":
+        return "it passes its health checks, but the control node cannot reach its SSH port"
     return "it is booting"
 
 
@@ -240,9 +242,11 @@ def _plan_boot(platform: Platform, machine: Machine, node: str) -> tuple[Step, .
         steps.append(_wait(platform, Action.AWAIT_CLONE, name, slot))
     if steps or (not machine.configured and machine.phase in (None, Phase.BUILDING)):
         steps.append(Step(Action.SET_HARDWARE, name))
-    if machine.power == "stopping":
+    if resets := machine.hung and machine.running and machine.power != "stopping":
+        steps.append(Step(Action.RESET, name))
+    if resets or machine.power == "stopping":
         steps.append(_wait(platform, Action.AWAIT_STOP, name))
-    if machine.power == "stopping" or (not machine.running and machine.power != "starting"):
+    if resets or machine.power == "stopping" or (not machine.running and machine.power != "starting"):
         steps.append(Step(Action.START, name))
     if not machine.reachable:
         wait = Wait(describe_boot_wait(machine), 0.5, platform.timeouts.boot_s)
@@ -298,7 +302,8 @@ def plan_removal(platform: Platform, facts: Facts, uses: TierUsages, machine: Ma
 def _plan_drain(platform: Platform, facts: Facts, tier: TierUsage, machine: Machine) -> list[Step]:
     """Return the remaining steps until a VM has no connections.
 
-    There is no wait for an unreachable VM without a frontend, because its connections cannot be counted.
+    There is no wait for an unreachable VM without a frontend, because its connections cannot be counted. There is
+    none for a hung VM, whose requests never finish.
     """
     name, steps, use = machine.name, list[Step](), tier.get(machine.name)
     leaves = machine.phase is Phase.DRAINING and not use.holds_vip and not any(use.weights)
@@ -306,7 +311,7 @@ def _plan_drain(platform: Platform, facts: Facts, tier: TierUsage, machine: Mach
         steps.append(_batched_step(Action.DRAIN, machine))
     alone = not tier.front and may_have_traffic(machine, use)
     visited = bool(use.weights) or (alone and machine.running and machine.ssh_open and machine.power != "stopping")
-    if visited and (steps or not is_drained(facts, name)):
+    if visited and (use.up or not machine.hung) and (steps or not is_drained(facts, name)):
         steps.append(_wait(platform, Action.AWAIT_DRAIN, name))
     return steps
 

@@ -3,17 +3,23 @@
 from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
 
-from thems_jobs.core.facts import Unknown, parse_machine_number
+from thems_jobs.core.facts import Facts, Unknown, parse_machine_number
+from thems_jobs.core.machines.capacity import is_serving
+from thems_jobs.core.machines.hung import needs_repair
 from thems_jobs.core.machines.lifecycle import RESERVE_KEY
 from thems_jobs.core.plan import Action, Dependency, Step
 from thems_jobs.core.rules import TierUsage, TierUsages
+from thems_jobs.core.schema.platform import Platform
 
 Steps = Mapping[str, Sequence[Step]]  # by tier
 OFF = (Action.AWAIT_STOP, Action.HOLD_FOR_LOGS)  # after these, a VM is out of service
 
 
-def order_tiers(uses: TierUsages, steps: Steps) -> list[Dependency]:
-    """Return the dependencies between each tier and its frontend, and the tier that it needs."""
+def order_tiers(platform: Platform, facts: Facts, uses: TierUsages, steps: Steps) -> list[Dependency]:
+    """Return the dependencies between each tier and its frontend, and the tier that it needs.
+
+    A tier that has lost a VM does not wait for the tier that it needs, as long as any VM of that one works.
+    """
     dependencies = list[Dependency]()
     for name, tier in uses.items():
         mine, before, needed = (steps.get(other, ()) for other in (name, tier.front, tier.needs))
@@ -21,7 +27,9 @@ def order_tiers(uses: TierUsages, steps: Steps) -> list[Dependency]:
             dependencies += _order_with_frontend(uses[tier.front], tier, before, mine)
         if tier.needs:
             serve, ready = _keys(mine, Action.ADD_BACKEND, Action.SERVE), _keys(needed, Action.SERVE)
-            dependencies.append(Dependency(serve, ready, f"it needs tier {tier.needs}"))
+            works = any(machine.health == "ok" for machine in facts.list_machines(tier.needs) if is_serving(machine))
+            if not (works and needs_repair(facts, name, platform.tiers[name].baseline)):
+                dependencies.append(Dependency(serve, ready, f"it needs tier {tier.needs}"))
             leave, gone = _keys(needed, Action.DRAIN), _keys(mine, Action.REMOVE_BACKEND)
             dependencies.append(Dependency(leave, gone, f"tier {name} needs it until then"))
     return dependencies

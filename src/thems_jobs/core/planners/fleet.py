@@ -79,7 +79,7 @@ def plan_tiers(
         *needed.dependencies,
         *added.dependencies,
         *old.dependencies,
-        *ordering.order_tiers(usages, group_by_tier(platform, steps)),
+        *ordering.order_tiers(platform, facts, usages, group_by_tier(platform, steps)),
     ]
     steps = apply_dependencies(steps, dependencies)
     then = idle.exclude_idle_vms(platform, facts, idle.idle_vms_removed_by(facts, steps))
@@ -223,6 +223,7 @@ def _plan_tier(
     dependencies, gone, staying_first = [*made.dependencies], list[Step](), ordering.select_serving_keys(steps)
     for machine in leaving:
         reason = "to be replaced" if machine.name in replaced else f"{len(staying)} others remain"
+        reason = "it hangs" if machine.hung else reason
         part = _plan_leaving(platform, facts, usages, machine, reason, staying_first, bool(abandoned))
         gone += part.steps
         dependencies += part.dependencies
@@ -394,6 +395,8 @@ def _change_of(facts: Facts, usage: TierUsage, machine: Machine, steps: tuple[St
         return Change("finish", machine.name, machine.node, "an earlier run left it unfinished")
     if actions <= {*usage.setup_actions}:
         reason = "it missed an update"
+    elif machine.hung:
+        reason = "it hangs, so it is reset"
     elif not machine.running:
         reason = "it is stopped"
     elif not machine.reachable:

@@ -91,8 +91,10 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
             return machine.updated(locked="" if machine.is_locked_by_proxmox else machine.locked, clone_after=0.0)
         case Action.SET_HARDWARE:
             return replace(machine, configured=True)
+        case Action.RESET:
+            return machine.updated(power="stopping", hung=False, reset=True)
         case Action.START:
-            return replace(machine, running=True, power="", ssh_open=False, joining=False)
+            return replace(machine, running=True, power="", ssh_open=False, joining=False, hung=False)
         case Action.FORBID_BOOTSTRAP:
             return machine.updated(barred=True)
         case Action.JOIN:

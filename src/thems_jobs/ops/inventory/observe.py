@@ -31,6 +31,7 @@ from thems_jobs.core.schema.platform import Platform, list_addresses
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.certificates import add_certificate_expiries, fetch_certificate_expiries
+from thems_jobs.ops.inventory.hung import mark_hung_vms
 from thems_jobs.ops.inventory.ownership import (
     CLONE_LOST,
     FAILED_CLONE,
@@ -212,7 +213,7 @@ def _observe_guests(platform: Platform, clients: Clients, facts: Facts, roles: C
             lambda: fetch_certificate_expiries(platform, clients, facts) if roles is None else {},
         ),
     )
-    return add_certificate_expiries(seen, ends)
+    return add_certificate_expiries(mark_hung_vms(platform, clients, seen) if roles is None else seen, ends)
 
 
 def _find_taken_addresses(platform: Platform, clients: Clients, machines: Iterable[Machine]) -> dict[str, str]:
@@ -408,10 +409,11 @@ def _after_task(
     remembered = RunMemory(
         clone_attempt=machine.run.clone_attempt, power_attempt=machine.run.power_attempt + (1 if error else 0),
         renewed=machine.run.renewed, warm=machine.run.warm, packages=machine.run.packages, data=machine.run.data,
+        reset=machine.run.reset,
     )  # fmt: skip
     return replace(
         seen, running=running, power=error if machine.power else "", clone="", run=remembered,
-        host_key=seen.host_key or machine.host_key, was_locked=machine.was_locked,
+        host_key=seen.host_key or machine.host_key, was_locked=machine.was_locked, hung=machine.hung,
         ssh_open=running and machine.ssh_open, converged=machine.converged, health=machine.health,
     )  # fmt: skip
 

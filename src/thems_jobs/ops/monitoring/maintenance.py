@@ -47,8 +47,11 @@ class MaintenanceWindow:
         return replace(job, perform=perform)
 
     def _announce(self, machines: Sequence[Machine]) -> None:
-        """Add VMs to the window. Wait for Zabbix to confirm if any of them is serving, and therefore monitored."""
-        new = [machine for machine in machines if machine.name not in self._names]
+        """Add VMs to the window. Wait for Zabbix to confirm if any of them is serving, and therefore monitored.
+
+        A hung VM is not added: its outage is not planned, so its alerts must arrive.
+        """
+        new = [m for m in machines if m.name not in self._names and not m.hung and not m.run.reset]
         if not new:
             return
         self._confirmed.clear()

@@ -29,6 +29,11 @@ from thems_jobs.core.schema.platform import Platform
 NOT_RUNNING = "it is stopped or unreachable by SSH, so its data cannot be read"
 WAITING = "its database is running, but is not a member: while it is starting or waiting for others, it cannot be read"
 STOP_IT = "It gives up starting after half a minute. If it is still running then, stop it: sudo thems-galera leave"
+NO_QUORUM = "its database is running without quorum"
+AWAIT_QUORUM = (
+    "If other members are only cut off, fix the network: it regains quorum by itself. If they are down, stop its "
+    "database, so that its last transaction can be read: sudo thems-galera leave"
+)
 
 
 @dataclass(frozen=True)
@@ -148,7 +153,7 @@ def _find_position(facts: Facts, machine: Machine, bootstrapped: bool) -> Positi
     That no longer matters once the cluster is bootstrapped (`bootstrapped`).
     """
     if members.member_status(facts, machine.name) is not None:
-        return "its database is running without quorum"
+        return NO_QUORUM
     state = facts.get(DatabaseFacts).member_states.get(machine.name, Unknown(NOT_RUNNING))
     if isinstance(state, Unknown):
         return state.reason
@@ -165,11 +170,12 @@ def _find_position(facts: Facts, machine: Machine, bootstrapped: bool) -> Positi
 
 
 def _check_readable(seen: RecoveryState) -> list[Refusal]:
+    remedies = {WAITING: STOP_IT, NO_QUORUM: AWAIT_QUORUM}
     return [
         Refusal(
             "recovery-unreadable", name, reason.rstrip("."),
             "uuid and seqno of every database node: this one may have the newest orders",
-            STOP_IT if reason == WAITING else "Bring the VM back up, and run the same command again.",
+            remedies.get(reason, "Bring the VM back up, and run the same command again."),
         )
         for name, reason in seen.unread.items()
     ]  # fmt: skip

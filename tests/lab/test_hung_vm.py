@@ -1,0 +1,51 @@
+"""A frozen VM is healed by the scheduled `scale --expire`."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.lab.shop import Shop, Vm
+from tests.support.waiting import eventually
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
+
+BOOT_S = 120  # `timeouts.boot_s` of the lab: a younger VM may still be booting
+
+
+@pytest.fixture
+def victim(shop: Shop) -> Iterator[Vm]:
+    """A web server that has had time to boot. Standby VMs that a failed test leaves are removed."""
+    vm = shop.tier("web")[-1]
+    status = f"/nodes/{vm.node}/qemu/{vm.vmid}/status/current"
+    eventually(lambda: shop.client.call("GET", status)["uptime"] > BOOT_S, f"{vm.name} has just started", 2 * BOOT_S)
+    yield vm
+    shop.start("warm-pool", "--yes").wait()
+
+
+def test_the_standby_vm_replaces_a_frozen_web_server(shop: Shop, victim: Vm) -> None:
+    platform = shop.with_ready(web=1)
+    shop.run("warm-pool", "--yes", platform=platform)
+    shop.fault(do="freeze", vm=victim.vmid, frozen=True)
+    eventually(
+        lambda: all(shop.table(vm)["servers"][victim.name]["state"] != "up" for vm in shop.tier("balancer")),
+        "the load balancers do not notice", 60,
+    )  # fmt: skip
+    run = shop.run("scale", "--expire", "--yes", platform=platform)
+    action, standby = run.steps[0]
+    assert action == "wake", run
+    assert "clone" not in dict(run.steps)
+    assert run.steps.index(("serve", standby)) < run.steps.index(("stop", victim.name))
+    assert shop.vm(victim.name) is None
+    shop.expect_settled(web=2)
+
+
+def test_a_web_server_that_only_the_control_node_cannot_reach_is_left_alone(shop: Shop, victim: Vm) -> None:
+    path = f"/nodes/{victim.node}/qemu/{victim.vmid}"
+    rules = "table inet test { chain input { type filter hook input priority -9; tcp dport 22 drop; }; }"
+    shop.client.run_in_guest(path, ["nft", rules])
+    try:
+        run = shop.start("scale", "--expire", "--dry-run").wait()
+    finally:
+        shop.client.run_in_guest(path, ["nft", "delete table inet test"])
+    assert "it is unreachable" in run.output, run
+    assert "hangs" not in run.output
