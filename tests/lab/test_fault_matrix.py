@@ -31,7 +31,7 @@ HEAL_S, ALERT_S = 150, 240  # how long to wait for each, from the fault
 DISK_S = 30  # a full disk stays for at least this long: it matters only at the next write that needs space
 RECOVER_S, CLEAR_S = 60, 300
 RECENT_S = 900  # an older problem was not caused by an earlier cell
-OF_THE_SHOP = "Customers cannot"  # the start of the alerts that name no VM
+OF_THE_SHOP = ("Customers cannot", "Customers see errors")  # the start of the alerts that name no VM
 HIGH = 4  # Zabbix's severity
 
 
@@ -121,7 +121,7 @@ def find_alert(shop: WatchedShop, vm: Vm, since: float) -> tuple[float, str] | N
     """Return (Unix time, first line) of the first new, ringing alert about this VM or the shop; None if none came."""
     for message in shop.messages:
         for alert in message.text.split("\n\n") if message.rings and message.at > since else ():
-            if alert[:1] in GRAVE and "STILL" not in alert and (vm.name in alert or OF_THE_SHOP in alert):
+            if alert[:1] in GRAVE and "STILL" not in alert and any(text in alert for text in (vm.name, *OF_THE_SHOP)):
                 return message.at, alert.split("\nWhat to do")[0][1:].strip().replace("\n", " ")
     return None
 

@@ -96,7 +96,7 @@ def test_an_enabled_feature_is_saved_in_the_platform_file(tmp_path: Path, http: 
     (tmp_path / "authority").mkdir()
     for name in ("authority/account.key", "authority/ca.pem", "store-key", "store-ca.pem", "store-ca.key"):
         (tmp_path / name).write_text("secret")
-    for what in ("pages", "https", "store"):
+    for what in ("pages", "https", "store", "seaweedfs"):
         assert suggestions.enable_feature(path, what)
         assert not suggestions.enable_feature(path, what)
     platform = read_platform(path, {})
