@@ -31,6 +31,16 @@ class FileHypervisor(FakeHypervisor):
         self._remove_file(vmid)
         super().shutdown(vmid)
 
+    def freeze(self, vmid: int, frozen: bool) -> None:
+        """Freeze or resume the guest. A frozen one does not respond, so its file is hidden."""
+        super().freeze(vmid, frozen)
+        for cidr in self.get_spec(vmid).addresses:
+            note = self.notes / cidr.partition("/")[0]
+            hidden = note.with_name(f".{note.name}.frozen")
+            source, target = (note, hidden) if frozen else (hidden, note)
+            if source.exists():
+                source.rename(target)
+
     def _remove_file(self, vmid: int) -> None:
         for cidr in self.get_spec(vmid).addresses if self.is_running(vmid) else ():
             (self.notes / cidr.partition("/")[0]).unlink(missing_ok=True)
