@@ -17,7 +17,7 @@ from thems_jobs.core.schema.platform import Platform
 COLUMNS, WIDTH, HEIGHT, PROBLEMS_HEIGHT = 3, 24, 4, 3  # in grid cells; a dashboard is 72 wide
 INTEGER, STRING = 0, 1  # field types
 BARS, OPEN_PROBLEMS, BY_SEVERITY = 3, 3, 1  # values of fields
-BLUE, GREEN, ORANGE, RED, PURPLE = "1E88E5", "2E9E5B", "FB8C00", "E53935", "8E24AA"
+BLUE, GREEN, ORANGE, RED, PURPLE = "0D5CAB", "1B7A3E", "D95700", "C62828", "6A1B9A"  # dark: more VMs get lighter shades
 STORAGE_COLORS = {"database": BLUE, "store": GREEN, "monitor": PURPLE, "web": ORANGE}  # the roles that store data
 
 
