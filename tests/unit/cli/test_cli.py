@@ -414,6 +414,11 @@ def test_an_old_command_runs_the_new_one_with_a_warning(run: Run, old: str, new:
     code, out, err = run(*old.split(), "--help")
     assert (code, err) == (0, f"Warning: `{old}` is deprecated; use `{new}`.\n")
     assert out.startswith(f"Usage: thems-jobs {new} ")
+    *command, last = old.split()
+    if last.startswith("--"):  # a flag that became a command, wherever it stands
+        assert last not in find_options(command)
+        assert renamed.translate_arguments([*command, "--platform", "p", last])[0] == [new, "--platform", "p"]
+        return
     with pytest.raises(KeyError):
         find_options(old.split())
 
