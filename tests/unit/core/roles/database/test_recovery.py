@@ -228,3 +228,10 @@ def test_at_the_end_the_conditions_decide() -> None:
     slow = replace(cluster_in(facts).members["shop-db-3"], receive_queue=50.0)  # type: ignore[type-var]
     facts = seeing(facts, cluster=replace(cluster_in(facts), members={**cluster_in(facts).members, "shop-db-3": slow}))
     assert refusals(facts) == {("galera-lagging", "shop-db-3")}
+
+
+def test_a_running_node_without_quorum_is_not_advised_to_be_started() -> None:
+    facts = with_member(crashed(stopped(9), stopped(8), stopped(7)), "shop-db-3", status="non-Primary", ready=False)
+    (refusal,) = recovery.plan(PLATFORM, facts, "").refusals
+    assert "fix the network" in refusal.remedy
+    assert "thems-galera leave" in refusal.remedy
