@@ -39,9 +39,9 @@ def key(shop: LoopbackShop) -> tuple[str, str]:
 @pytest.mark.nightly
 def test_the_synthetic_check_notices_a_read_only_database(shop: LoopbackShop) -> None:
     def check_after(statement: str) -> str:
-        statements = f"DELETE FROM shop.wp_options WHERE option_name = 'thems_shop_check'; {statement}"
+        unthrottle = "DELETE FROM shop.wp_options WHERE option_name = 'thems_shop_check'"
         client = ["mariadb", "--no-defaults", "--user=root", f"--socket={shop.home}/database/socket"]
-        subprocess.run(client, input=statements, text=True, check=True)
+        subprocess.run(client, input=f"{unthrottle}; {statement}", text=True, check=True)
         return check_shop({"url": shop.address, "vip": "127.0.0.1", "port": shop.port, "tls": False, "timeout_s": 60})
 
     shop.php("wp_insert_post(['post_type' => 'product', 'post_status' => 'publish', 'post_title' => 'Hat']);")
