@@ -58,6 +58,16 @@ def test_all_services_of_a_vm_are_restarted_after_a_freeze(shop: Shop, tier: str
     eventually(lambda: {*list_states(shop).values()} == {"up"}, "a web server stays down", within_s=90)
 
 
+def test_a_crash_is_reported_and_a_planned_restart_is_not(shop: Shop) -> None:
+    victim = shop.tier("web")[0]
+    forget_reports(shop, victim)
+    healer_age = "ps -o etimes= -p $(systemctl show --value --property MainPID thems-heal)"
+    eventually(lambda: int(run(shop, victim, healer_age)) > 80, "thems-heal does not run", within_s=120)
+    run(shop, victim, "systemctl restart rsyslog; systemctl kill --signal KILL apache2")
+    eventually(lambda: "apache2.service exited" in read_reports(shop, victim), "no report", within_s=30)
+    assert "rsyslog" not in read_reports(shop, victim)
+
+
 def test_overload_restarts_nothing_and_leaves_a_web_server_in_rotation(shop: Shop) -> None:
     for vm in shop.tier("web"):
         forget_reports(shop, vm)
