@@ -153,7 +153,6 @@ tiers:
   #store   memory_mib: 1024
   #store   disk_gib: 4
   #store   vmids: 1400-1419
-  #seaweedfs   network: {bridge: vmbr0, addresses: 10.77.5.11-10.77.5.16, prefix: 16, gateway: 10.77.0.1}
+  #store   network: {bridge: vmbr0, addresses: 10.77.5.11-10.77.5.16, prefix: 16, gateway: 10.77.0.1}
   #seaweedfs   health: {port: 8333, path: /healthz}
-  #minio   network: {bridge: vmbr0, addresses: 10.77.5.11-10.77.5.14, prefix: 16, gateway: 10.77.0.1}
   #minio   health: {port: 8404, path: /healthz}

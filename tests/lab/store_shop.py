@@ -76,7 +76,6 @@ def platform_with_minio(shop: Shop) -> Path:
     document = yaml.safe_load(path.read_text())
     tier, cluster = document["tiers"]["store"], document["store"]["cluster"]
     tier |= {"minimum": 4, "baseline": 4, "health": {"port": 8404, "path": "/healthz"}}
-    tier["network"]["addresses"] = "10.77.5.11-10.77.5.14"
     cluster |= {"flavour": "minio", "metadata_backup_folder": ""}
     document["store"]["buckets"]["uploads"]["path"] = "/wp-content/uploads/"
     document["binaries"] = {"minio": {"file": str(binary), "sha256": hashlib.sha256(binary.read_bytes()).hexdigest()}}

@@ -106,7 +106,7 @@ def validate(platform: Platform) -> list[ConfigError]:
     hours = platform.rollback_retention_hours
     expect(0 <= hours <= 168, "rollback_retention_hours", hours, "a number of hours from 0 (keep none) to 168 (a week)")
     for name, tier in platform.tiers.items():
-        found += _validate_tier(platform, f"tiers.{name}", name, tier)
+        found += _validate_tier(f"tiers.{name}", name, tier)
     found += [error for rules in RULES.values() for error in rules.validate(platform)]
     found += binaries.validate(platform)
     found += edges.validate(platform) + _validate_no_overlaps(platform) + _validate_shared_templates(platform)
@@ -117,7 +117,7 @@ def validate(platform: Platform) -> list[ConfigError]:
     return found
 
 
-def _validate_tier(platform: Platform, path: str, name: str, tier: Tier) -> list[ConfigError]:
+def _validate_tier(path: str, name: str, tier: Tier) -> list[ConfigError]:
     found: list[ConfigError] = []
 
     def expect(ok: bool, key: str, value: object, expected: str) -> None:
@@ -142,7 +142,6 @@ def _validate_tier(platform: Platform, path: str, name: str, tier: Tier) -> list
     expect(tier.template.max_age_days >= 1, ".template.max_age_days", tier.template.max_age_days, "at least 1 day")
     expect(tier.template.keep_templates >= 1, ".template.keep_templates", tier.template.keep_templates, "at least 1")
     needed = tier.maximum + 1  # a replacement coexists with the VM that it replaces
-    is_fixed = RULES[tier.role].has_fixed_members(platform)  # then its role checks the IP addresses
     try:
         vmids = get_vmid_range(tier)
         expected = f"FIRST-LAST from 100 up with at least {needed} VMIDs"
@@ -151,8 +150,7 @@ def _validate_tier(platform: Platform, path: str, name: str, tier: Tier) -> list
         expect(False, ".vmids", tier.vmids, "FIRST-LAST, for example 1100-1199")
     try:
         expected = f"at least {needed} IP addresses (one above the maximum, for replacements)"
-        is_enough = len(list_addresses(tier.network)) >= needed or is_fixed
-        expect(is_enough, ".network.addresses", tier.network.addresses, expected)
+        expect(len(list_addresses(tier.network)) >= needed, ".network.addresses", tier.network.addresses, expected)
     except ValueError:
         expect(False, ".network.addresses", tier.network.addresses, "FIRST-LAST, for example 10.0.1.11-10.0.1.60")
     expect(8 <= tier.network.prefix <= 30, ".network.prefix", tier.network.prefix, "a prefix length from 8 to 30")

@@ -28,7 +28,7 @@ from thems_jobs.jobs import provision
 from thems_jobs.output.status import render_status
 
 TIER = Tier("store", Template("store", 904, "shared"), 4, 4, 4, 1, 512, 4, "1500-1509",
-            Network("vmbr0", "10.77.5.11-10.77.5.14", 16), Health(8404))  # fmt: skip
+            Network("vmbr0", "10.77.5.11-10.77.5.15", 16), Health(8404))  # fmt: skip
 NAMES = [f"shop-store-{number}" for number in range(1, 5)]
 
 
@@ -165,6 +165,11 @@ def test_the_plan_says_what_the_loss_of_a_proxmox_node_costs() -> None:
     assert not plan(sound_facts(PLATFORM)).notes
 
 
+def test_no_fifth_node_is_created_while_another_host_has_a_nodes_address() -> None:
+    facts = replace(sound_facts(PLATFORM), taken_addresses={"10.77.5.12": "another host responds there"})
+    assert list_refused(plan(facts)) == {("ip-range-exhausted", "tier store")}
+
+
 def test_the_flavour_of_a_running_cluster_cannot_change() -> None:
     facts = outdate(make_facts(flavour="seaweedfs"))
     assert list_refused(plan(facts)) == {("store-flavour-differs", NAMES[0])}
@@ -173,7 +178,7 @@ def test_the_flavour_of_a_running_cluster_cannot_change() -> None:
 def test_what_minio_cannot_do_is_a_usage_error() -> None:
     known = {*validate(PLATFORM)}  # the sample's tiers share a template
     assert all(error.path.endswith(".template.name") for error in known)
-    wrong = make_minio_platform(maximum=5, network=Network("vmbr0", "10.77.5.11-10.77.5.16", 16), health=Health(9000))
+    wrong = make_minio_platform(maximum=5, network=Network("vmbr0", "10.77.5.11-10.77.5.14", 16), health=Health(9000))
     assert {error.path for error in {*validate(replace(wrong, binaries=BinariesConfig()))} - known} == {
         "tiers.store.maximum", "tiers.store.network.addresses", "tiers.store.health.port", "binaries.minio",
     }  # fmt: skip

@@ -13,6 +13,7 @@ from thems_jobs.core.schema.store import Store, StoreCluster
 JOBS_USER = "thems"  # the S3 account of thems-jobs itself
 S3_PROXY_PORT = 8333  # the same as SeaweedFS' S3 port
 MINIO_PORT = 9000
+MINIO_NODES = 4  # at the tier's first IP addresses; template builds use its last
 MINIO_TLS_NAME = "thems-store"  # in the certificate of every MinIO node
 
 
@@ -64,8 +65,9 @@ def list_endpoints(platform: Platform) -> tuple[str, ...]:
     store, cluster = platform.store, get_store_cluster(platform)
     if cluster:
         tier = platform.tiers[cluster.tier]
-        scheme, port = ("https", MINIO_PORT) if is_minio(platform) else ("http", tier.health.port)
-        return tuple(f"{scheme}://{address}:{port}" for address in list_addresses(tier.network))
+        if is_minio(platform):
+            return tuple(f"https://{address}:{MINIO_PORT}" for address in list_addresses(tier.network)[:MINIO_NODES])
+        return tuple(f"http://{address}:{tier.health.port}" for address in list_addresses(tier.network))
     return (store.endpoint,) if store else ()
 
 

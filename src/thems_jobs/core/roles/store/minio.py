@@ -9,10 +9,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from thems_jobs.core.config_digest import get_applied_digest, set_trusted_cas
-from thems_jobs.core.facts import Facts, Machine, Phase
+from thems_jobs.core.facts import Facts, Machine, Phase, parse_machine_number
 from thems_jobs.core.machines.identity import format_machine_name, group_by_tier
 from thems_jobs.core.plan import Action, Change, Dependency, PlanFragment, Refusal, Step, merge_fragments
 from thems_jobs.core.roles.store import (
+    MINIO_NODES,
     MINIO_PORT,
     StoreFacts,
     StoreNode,
@@ -24,9 +25,9 @@ from thems_jobs.core.roles.store import (
     refuse_node_down,
 )
 from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, Opening, RoleRules, Source, TierUsage
-from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, list_addresses
+from thems_jobs.core.schema.platform import ConfigError, Platform, Tier
 
-NODES, WRITE_QUORUM = 4, 3
+WRITE_QUORUM = 3
 STOPPING = (Action.DRAIN, Action.LEAVE, Action.DESTROY)
 AFTER_RESTART = (Action.JOIN, Action.AWAIT_SYNC, Action.CHECK, Action.SERVE)
 RESTART_NOTE = (
@@ -85,6 +86,13 @@ def plan_additions(
         return PlanFragment()
     stopping = sorted({step.target for step in own if step.action in STOPPING})
     gate = [refusal for name in stopping for refusal in check_can_stop(platform, facts, name)]
+    gate += [
+        Refusal(
+            "ip-range-exhausted", f"tier {cluster.tier}", f"{step.target} would be created: a lower address is taken",
+            f"the tier's first {MINIO_NODES} IP addresses, by which MinIO knows its nodes", "Find out what uses it.",
+        )
+        for step in own if step.action is Action.CLONE and parse_machine_number(step.target) > MINIO_NODES
+    ]  # fmt: skip
     restart = _plan_restart(platform, facts, own, by_tier.get(platform.balancing.balancer_tier, []))
     notes = _describe_shared_nodes(facts.list_machines(cluster.tier), own)
     return merge_fragments([restart, PlanFragment(refusals=tuple(gate), notes=notes)])
@@ -97,7 +105,7 @@ def check_can_stop(platform: Platform, facts: Facts, name: str) -> list[Refusal]
     serves itself must also wait for a heal: without it, some objects would be left with no redundancy.
     """
     machine = facts.machines[name]
-    others = [key for n in range(NODES) if (key := format_machine_name(platform, machine.tier, n + 1)) != name]
+    others = [key for n in range(MINIO_NODES) if (key := format_machine_name(platform, machine.tier, n + 1)) != name]
     serving = {vm.name for vm in facts.list_machines(machine.tier) if vm.phase is Phase.SERVING}
     if down := [other for other in others if other not in list_ready_nodes(facts)]:
         return [refuse_node_down(facts, other) for other in down]
@@ -139,11 +147,11 @@ def _describe_shared_nodes(machines: Sequence[Machine], steps: Sequence[Step]) -
     placed = {machine.name: machine.node for machine in machines if machine.node}
     placed |= {step.target: step.node for step in steps if step.action is Action.CLONE}
     return tuple(
-        f"{node} has {count} of the {NODES} MinIO VMs. While it is down, "
+        f"{node} has {count} of the {MINIO_NODES} MinIO VMs. While it is down, "
         + ("media can be read, but" if count == 2 else "only cached media is served, and")
         + " uploads, releases and backups to object storage fail. Four Proxmox nodes avoid that."
         for node, count in sorted(Counter(placed.values()).items())
-        if count > NODES - WRITE_QUORUM
+        if count > MINIO_NODES - WRITE_QUORUM
     )
 
 
@@ -186,12 +194,9 @@ def validate(platform: Platform) -> list[ConfigError]:
     if cluster is None or cluster.tier not in platform.tiers:
         return found
     tier, path = platform.tiers[cluster.tier], f"tiers.{cluster.tier}"
-    fixed = f"{NODES}, because MinIO cannot grow or shrink by one node"
+    fixed = f"{MINIO_NODES}, because MinIO cannot grow or shrink by one node"
     sizes = {"minimum": tier.minimum, "baseline": tier.baseline, "maximum": tier.maximum}
-    found += [ConfigError(f"{path}.{key}", repr(size), fixed) for key, size in sizes.items() if size != NODES]
-    if _count_addresses(tier) not in (None, NODES):
-        expected = f"exactly {NODES} IP addresses, because MinIO knows its nodes by them"
-        found.append(ConfigError(f"{path}.network.addresses", repr(tier.network.addresses), expected))
+    found += [ConfigError(f"{path}.{key}", repr(size), fixed) for key, size in sizes.items() if size != MINIO_NODES]
     if tier.health.port == MINIO_PORT:
         found.append(ConfigError(f"{path}.health.port", repr(MINIO_PORT), "another port than S3's, such as 8404"))
     if platform.binaries.minio is None:
@@ -202,13 +207,6 @@ def validate(platform: Platform) -> list[ConfigError]:
             ConfigError("store.cluster.metadata_backup_folder", repr(cluster.metadata_backup_folder), expected)
         )
     return found
-
-
-def _count_addresses(tier: Tier) -> int | None:
-    try:
-        return len(list_addresses(tier.network))
-    except ValueError:  # reported with the tier
-        return None
 
 
 def list_openings(_platform: Platform, tier: Tier) -> list[Opening]:

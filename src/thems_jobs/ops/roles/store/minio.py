@@ -9,7 +9,7 @@ from thems_jobs.clients.s3.minio_users import ensure_users
 from thems_jobs.core.binaries import MINIO, select_source
 from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.plan import Action, Step
-from thems_jobs.core.roles.store import MINIO_PORT, MINIO_TLS_NAME, get_store_cluster
+from thems_jobs.core.roles.store import MINIO_NODES, MINIO_PORT, MINIO_TLS_NAME, get_store_cluster
 from thems_jobs.core.roles.store.minio import check_can_stop
 from thems_jobs.core.schema.platform import Platform, list_addresses
 from thems_jobs.errors import Transient
@@ -24,7 +24,7 @@ def build_variables(platform: Platform, tier: str) -> dict[str, Any]:
     return {
         "thems_role": "minio",
         "minio_version": select_source(platform, MINIO).pin,
-        "minio_nodes": list(list_addresses(platform.tiers[tier].network)),
+        "minio_nodes": list(list_addresses(platform.tiers[tier].network)[:MINIO_NODES]),
         "minio_port": MINIO_PORT,
         "minio_health_port": platform.tiers[tier].health.port,
         "minio_tls_name": MINIO_TLS_NAME,
