@@ -171,7 +171,7 @@ def test_the_agent_reports_each_disk_and_service(site: Site, disk: Path) -> None
         (disk / "big").unlink()
         (heal / "apache2.service").unlink()
         down.write_text("mariadb.service\n")
-        for title in (f"Disk {disk} is full", "apache2.service hung", "cron.service is down"):
+        for title in (f"Disk {disk} is full", "apache2.service hung or crashed", "cron.service is down"):
             site.watch.reads(f"✅ Resolved: {title} (shop-db-1)", 90)
         down.write_text("?\n")
         time.sleep(40)
@@ -179,5 +179,5 @@ def test_the_agent_reports_each_disk_and_service(site: Site, disk: Path) -> None
         assert "shop-php@a.service hung" in " ".join(site.list_names())
         down.write_text("\n")
         (heal / "shop-php@a.service").unlink()
-        for title in ("shop-php@a.service hung", "mariadb.service is down"):
+        for title in ("shop-php@a.service hung or crashed", "mariadb.service is down"):
             site.watch.reads(f"✅ Resolved: {title} (shop-db-1)", 90)

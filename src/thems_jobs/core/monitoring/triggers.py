@@ -100,7 +100,7 @@ def build_discovery_rules(template: str) -> list[Json]:
     )  # fmt: skip
     text = '{{ITEM.VALUE}.regsub("^[^ ]* *(.*)", "\\1")}'
     restarted = build_trigger(
-        f"{healed} says", Kind("{#UNIT} hung", Severity.HIGH, "vm-unhealthy"), f"length(last({healed}))>0",
+        f"{healed} says", Kind("{#UNIT} hung or crashed", Severity.HIGH, "vm-unhealthy"), f"length(last({healed}))>0",
         f"Customers may have seen errors: on {{HOST.HOST}}, {text}", READ_LOG,
     )  # fmt: skip
     return [

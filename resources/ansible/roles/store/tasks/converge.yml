@@ -45,7 +45,7 @@
   vars:
     base_services:
       - {unit: store@etcd.service, on_demand: true, probe: "http://127.0.0.1:2379/version"}
-      - {unit: store@master.service, on_demand: true, probe: "http://{{ store_address }}:9333"}
+      - {unit: store@master.service, on_demand: true, exits: true, probe: "http://{{ store_address }}:9333"}
       - {unit: store@volume.service, on_demand: true, probe: "http://{{ store_address }}:8080/status"}
       - {unit: store@filer.service, on_demand: true, probe: "http://{{ store_address }}:8888"}
       - {unit: store@s3.service, on_demand: true, probe: "http://{{ store_address }}:8333/healthz"}
