@@ -108,7 +108,7 @@ def shopping(shop: Shop) -> Iterator[Customers]:
     ca_file = acme_server.get_root_certificate_path(layout)
     profiles = [
         load_generator.LoadProfile(VISITORS, f"{layout.shop}{path}", PAUSE_S, shoppers.TIMEOUT_S, ca_file)
-        for path in ("/", "/cart/")
+        for path in ("/", "/cart/?uncached")  # the empty cart is cached, unless its URL has a query
     ]
 
     def run_inside(work: Callable[[], object]) -> None:

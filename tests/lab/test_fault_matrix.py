@@ -28,6 +28,7 @@ from thems_jobs.lab.layout import LabLayout
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000)]
 
 HEAL_S, ALERT_S = 150, 240  # how long to wait for each, from the fault
+REPORT_S = 75  # how long to wait for an alert if no request has failed
 DISK_S = 30  # a full disk stays for at least this long: it matters only at the next write that needs space
 RECOVER_S, CLEAR_S = 60, 300
 RECENT_S = 900  # an older problem was not caused by an earlier cell
@@ -172,8 +173,8 @@ def measure(shop: WatchedShop, cell: Cell, vm: Vm, units: list[str]) -> tuple[Re
             least = outage.began_at + (DISK_S if cell.fault == DISK_FULL else 0)
             holds_within(lambda: outage.find_healed_at() and time.time() > least, HEAL_S)
             healed_at, (failed, requests) = outage.find_healed_at(), outage.count()
-            if failed:
-                holds_within(lambda: find_alert(shop, vm, outage.began_at), outage.began_at + ALERT_S - time.time())
+            due_at = outage.began_at + (ALERT_S if failed else REPORT_S)
+            holds_within(lambda: find_alert(shop, vm, outage.began_at), due_at - time.time())
             alert_at, alert = find_alert(shop, vm, outage.began_at) or (None, "")
     healed_s, alert_s = (at and at - outage.began_at for at in (healed_at, alert_at))
     return Result(failed, requests, healed_s, alert_s, alert), customers.describe_failures()
