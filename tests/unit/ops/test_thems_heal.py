@@ -2,6 +2,7 @@
 
 import runpy
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -66,6 +67,20 @@ def test_a_service_that_is_stopped_is_left_alone() -> None:
     assert not patient.is_hung()
 
 
+def test_a_service_of_which_only_crashes_are_reported_never_counts_as_hung() -> None:
+    patient = Patient(Settings(crashes_only=True))
+    assert watch(patient, [FROZEN] * 60) == {}
+    assert not patient.is_hung()
+
+
+def test_a_setting_of_a_newer_version_is_ignored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "a.service").write_text('{"hung_s": 7, "newer": true}')
+    monkeypatch.setitem(HEAL["load_services"].__globals__, "PROBES", tmp_path)
+    services: dict[str, Any] = {}
+    HEAL["load_services"](services)
+    assert services["a.service"].patient.settings == Settings(hung_s=7)
+
+
 def test_restarts_are_limited_to_three_an_hour() -> None:
     actions = watch(Patient(Settings("cpu:", hung_s=10)), [SILENT] * 3620)
     assert {second: action for second, action in actions.items() if action != "report"} == {
@@ -86,6 +101,7 @@ def test_every_service_has_a_probe_of_a_known_kind() -> None:
         "ssh.service", "rsyslog.service",  # idle for hours, and a probe would fill the log: only a freeze is noticed
         "thems-heal.service",  # systemd's watchdog
         "thems-zabbix-accounts.service",  # runs once
+        "{{ database_parts.unit }}.service",  # clustercheck fences it
     }  # fmt: skip
     kinds = {one["probe"].partition(":")[0] for one in services if "probe" in one}
     assert kinds == {*HEAL["GREETINGS"], "http", "https", "run", "stat", "cpu"}

@@ -14,6 +14,7 @@
 #   restart_s   seconds without an answer until it is restarted (hung_s + 5)
 #   reloads     true: after a freeze, a reload replaces its workers, so that its ports stay open
 #   exits       true: it exits in order to be restarted, so that is no crash
+#   crashes_only  true: its crashes are reported, but something else deals with a hang
 #   live_link   probe the socket only while this link points to it
 - name: Configure automatic restart of services
   ansible.builtin.command:

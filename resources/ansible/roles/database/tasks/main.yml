@@ -91,6 +91,9 @@
         probe: http://127.0.0.1:{{ database_check_port }}/
         hung_s: 10
       - unit: thems-buffer-pool-dump.timer
+      - unit: "{{ database_parts.unit }}.service"
+        on_demand: true
+        crashes_only: true
     base_seal_commands: |
       systemctl stop {{ database_parts.unit }}.service
       cd /var/lib/mysql
