@@ -5,7 +5,7 @@ import io
 import secrets
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -169,7 +169,15 @@ def test_each_node_is_killed_and_replaced(cluster: Cluster, objects: Objects) ->
 
 def test_a_replacement_that_is_killed_at_every_step_finishes(cluster: Cluster, objects: Objects) -> None:
     command = ("provision", "--replace", "shop-store-3", "--yes")
-    steps = kill_in_turn(lambda kill: cluster.shop.start(*command, platform=cluster.platform, on_step=kill))
+
+    def start(kill: Callable[[Run], None]) -> Run:
+        def kill_unless_done(run: Run) -> None:  # once the new VM serves, the command would replace it again
+            if run.steps[-1][0] not in ("check", "serve", "clear-reservations"):
+                kill(run)
+
+        return cluster.shop.start(*command, platform=cluster.platform, on_step=kill_unless_done)
+
+    steps = kill_in_turn(start)
     assert {"leave", "destroy", "clone", "join"} <= {action for action, _ in steps}
     cluster.await_heal()
     cluster.expect_all_shards(objects)
