@@ -11,6 +11,6 @@ minio_tls_name: ""
 minio_users: {}
 minio_buckets: {}
 # Paths on the control node: the storage CA, and the root user's secret key.
-store_secrets: {}
+store_secrets: {} # noqa: var-naming[no-role-prefix] (shared with the role store)
 # Identifies the binary, the secret key and the CA. All running nodes must have the same.
 minio_generation: ""
