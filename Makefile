@@ -50,7 +50,7 @@ test-fast: venv-dev ## unit tests, within a minute: no network, no root
 	$(PYTEST) -q -n 2 --dist worksteal tests/unit
 
 test-integration: venv-dev ## clients, jobs and roles against real servers; reports in a real browser
-	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --durations=15 tests/integration
+	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --durations=15 -m 'not nightly' tests/integration
 
 test-python313: venv-dev ## the tests of the Python clients again, on Python 3.13 as on Debian 13
 	@sh resources/bootstrap/python313.sh; case $$? in \

@@ -162,7 +162,8 @@ def test_down_leaves_nothing_of_a_lab_with_vms(layout: LabLayout, tmp_path: Path
     theirs, older = namespaces(pids), all_processes()
     assert len(theirs) > 10
     down = run_lab("down", "--dir", layout.directory)
-    assert (down.returncode, down.stderr) == (0, "")
+    assert down.returncode == 0, down.stderr
+    assert "powering off the VMs" in down.stderr
     assert_nothing_is_left(layout, pids, theirs, older, before)
     again = run_lab("down", "--dir", layout.directory)
     assert again.returncode == 0

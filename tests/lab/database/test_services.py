@@ -11,7 +11,7 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
-EVERYWHERE = {"ssh.service", "rsyslog.service", "thems-room.timer"}
+EVERYWHERE = {"ssh.service", "rsyslog.service", "thems-heal.service", "thems-room.timer"}
 SERVICES = {
     "balancer": {"haproxy.service", "keepalived.service"},
     "web": {
