@@ -40,7 +40,7 @@ def measure_photo_s(shop: Shop, objects: Objects) -> tuple[float, float]:
 
 
 def measure_stalls_s(shop: Shop, objects: Objects, flavour: str) -> dict[str, float]:
-    """Return the longest write stall by event. Each event hits every node in turn, so also SeaweedFS' leader."""
+    """Return the longest write stall by event. Each hits every SeaweedFS node in turn, so also its leader."""
 
     def kill(vm: Vm) -> None:
         shop.ssh(vm, "sudo systemctl kill --signal KILL", "minio" if flavour == "minio" else "'store@*'")
@@ -59,7 +59,8 @@ def measure_stalls_s(shop: Shop, objects: Objects, flavour: str) -> dict[str, fl
         return objects.measure_stall_s(began)
 
     events = {"restarted": lambda vm: shop.ssh(vm, RESTART[flavour]), "killed": kill, "unplugged": unplug}
-    return {name: max(measure(event, vm) for vm in shop.tier("store")) for name, event in events.items()}
+    vms = shop.tier("store")[1:2] if flavour == "minio" else shop.tier("store")  # MinIO has no leader
+    return {name: max(measure(event, vm) for vm in vms) for name, event in events.items()}
 
 
 @pytest.mark.parametrize("flavour", ["minio", "seaweedfs"])
