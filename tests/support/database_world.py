@@ -167,8 +167,8 @@ class World(Machines):
         if command.startswith("ip -json"):
             held = ["10.1.1.1", address, *([VIP] if address == self.holder else [])]
             return 0, json.dumps([{"addr_info": [{"local": each} for each in held]}])
-        if command == "sudo systemctl restart keepalived":
-            if address == self.holder:
+        if f" switchover {VIP} " in command:  # the scripts of clients/haproxy/vip.py, with no open sessions
+            if address == self.holder and "systemctl restart keepalived" in command:
                 self.hand_over(address)
             return 0, ""
         return super().answer(argv, stdin)

@@ -123,7 +123,7 @@ SERVICES: list[tuple[str, object, Callable[[Service], object]]] = [
         {"result": [{"host": "a", "vendor_version": "1"}]},
         lambda s: connect_zabbix(s).fetch_template_versions(["a"]),
     ),
-    ("history.push", {"result": {"data": [{"itemid": "1"}]}}, lambda s: connect_zabbix(s).push("a", {"key": "1"})),
+    ("history.push", {"result": {"data": [{"itemid": "1"}]}}, lambda s: connect_zabbix(s).push("a", [("key", "1")])),
     (
         "maintenance.get",
         {"result": [{"maintenanceid": "1", "active_till": "9"}]},
