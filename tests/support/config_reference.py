@@ -84,7 +84,7 @@ def _format_type(key: Schema, definitions: Schema) -> str:
         return f"list of {_format_type(shape['items'], definitions)}"
     if "additionalProperties" in shape:
         return f"map of {_format_type(shape['additionalProperties'], definitions)}"
-    return str(shape["type"])
+    return "values" if isinstance(shape["type"], list) else str(shape["type"])
 
 
 def _format_default(value: object) -> str:

@@ -10,6 +10,7 @@ from typing import Any, Literal, get_args, get_type_hints
 from pydantic import TypeAdapter
 
 from thems_jobs.config.events_file import Entry
+from thems_jobs.config.site_file import SHORTHANDS
 from thems_jobs.core.roles.balancer import DEFAULT_RATE_LIMITS
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop.manifest import Manifest
@@ -68,3 +69,8 @@ def _allow_shorthand(keys: dict[str, Any]) -> None:
     keys["core"] = {**component, "default": "*", "description": keys["core"]["description"]}
     for name in ("plugins", "themes"):
         keys[name] |= {"type": ["object", "null"], "additionalProperties": component}
+    for name in SHORTHANDS:
+        entry = {"anyOf": [keys[name]["additionalProperties"], {"type": "string"}]}
+        keys[name] |= {"type": ["object", "null"], "additionalProperties": entry}
+    value = {"type": ["boolean", "number", "string", "array", "object"]}
+    keys["constants"] |= {"type": ["object", "null"], "additionalProperties": value}

@@ -5,12 +5,21 @@ from pathlib import Path
 from typing import Any
 
 from thems_jobs.config.old_keys import translate_old_keys
-from thems_jobs.config.yaml_loader import KeyPath, build_config_error, parse_as, read_document, read_text
+from thems_jobs.config.yaml_loader import (
+    Document,
+    KeyPath,
+    build_config_error,
+    format_key_path,
+    parse_as,
+    read_document,
+    read_text,
+)
 from thems_jobs.core.shop import lockfile
 from thems_jobs.core.shop.lockfile import Lock
 from thems_jobs.core.shop.manifest import CORE, Manifest, validate
 
 LOCK_LIMIT = 4 << 20  # bytes; an entry has about 300
+SHORTHANDS = {"mu_plugins": "path", "drop_ins": "path", "root_files": "path", "redirects": "to"}  # of a plain value
 
 
 def read_manifest(path: Path) -> Manifest:
@@ -20,18 +29,32 @@ def read_manifest(path: Path) -> Manifest:
         document = replace(document, data={key: _expand_shorthand(key, value) for key, value in document.data.items()})
     site = parse_as(document, Manifest)
     if found := validate(site):
-        places: list[KeyPath] = [tuple(error.path.split(".")) for error in found]
-        raise document.build_error([document.format_error(*pair) for pair in zip(found, places, strict=True)])
+        raise document.build_error([document.format_error(one, _find_place(document, one.path)) for one in found])
     return site
 
 
+def _find_place(document: Document, path: str) -> KeyPath:
+    """Return the deepest key of the file on a dotted path. Keys may contain dots themselves."""
+    places = [place for place in document.lines if f"{path}.".startswith(f"{format_key_path(place)}.")]
+    return max(places, key=len, default=())
+
+
 def check_folders(path: Path) -> None:
-    """Load a site manifest. Raise UsageError if it is invalid, or if a component's `folder` does not exist."""
+    """Load a site manifest. Raise UsageError if it is invalid, or if a local file or directory does not exist."""
+    site = read_manifest(path)
     missing = [
         f"{'core' if key == CORE else key.replace('/', '.')}.folder: found {part.folder!r}, expected a directory, "
         f"relative to the manifest. There is none at {path.parent / part.folder}."
-        for key, part in read_manifest(path).components.items()
-        if part.folder and not (path.parent / part.folder).is_dir()
+        for key, part in site.components.items()
+        if part.folder and not (path.parent / part.folder).exists()
+    ]
+    local = {
+        f"{key}.{name}": one.path for key, files in site.files.items() for name, one in files.items() if not one.plugin
+    }
+    missing += [
+        f"{key}: found {name!r}, expected a path relative to the manifest. There is nothing at {path.parent / name}."
+        for key, name in (local | {"translations": site.translations}).items()
+        if not (path.parent / name).exists()
     ]
     if missing:
         raise build_config_error(path, missing)
@@ -39,6 +62,10 @@ def check_folders(path: Path) -> None:
 
 def _expand_shorthand(key: str, value: Any) -> Any:
     """Expand the components under a top-level key: `woocommerce: 10.*` is a version, and no value is any version."""
+    if key in SHORTHANDS and isinstance(value, dict):
+        return {name: {SHORTHANDS[key]: one} if isinstance(one, str) else one for name, one in value.items()}
+    if key in (*SHORTHANDS, "constants") and value is None:
+        return {}
     if key == "core":
         return _expand_component(value)
     if key in ("plugins", "themes"):

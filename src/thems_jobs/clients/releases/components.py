@@ -17,6 +17,9 @@ Content = Mapping[str, bytes]  # by path within the component
 SIZE_LIMIT = 1 << 30  # bytes, unpacked; WooCommerce has 120 MB
 FILES_LIMIT = 100_000
 HEADERS = 8192  # bytes that WordPress' get_file_data() searches for headers
+HEADER_NAMES = (
+    "Plugin Name", "Theme Name", "Template", "Version", "Requires at least", "Requires PHP", "Requires Plugins",
+)  # fmt: skip
 EXCLUDED_NAMES = {".git", ".svn", "node_modules", ".DS_Store"}
 CORE_VERSIONS = {"version": "wp_version", "php": "required_php_version"}
 
@@ -24,8 +27,11 @@ CORE_VERSIONS = {"version": "wp_version", "php": "required_php_version"}
 def read_folder(folder: Path, keep_stray: bool = False) -> Content:
     """Return a directory's files, without editor backups and the like; `keep_stray` is for a fresh git checkout.
 
-    Raise UsageError if the directory is missing or contains symlinks, which would break once deployed.
+    A PHP file counts as a directory with only that file. Raise UsageError if the directory is missing or contains
+    symlinks, which would break once deployed.
     """
+    if folder.suffix == ".php" and folder.is_file() and not folder.is_symlink():
+        return {folder.name: folder.read_bytes()}
     if not folder.is_dir():
         raise UsageError("config-invalid", str(folder), ["there is no such folder."], "Nothing was changed.")
     content = dict[str, bytes]()
@@ -114,11 +120,12 @@ def find_main_file(key: str, content: Content) -> str:
     if key.startswith("themes/"):
         return "style.css" if parse_headers(content.get("style.css", b"")).get("Theme Name") else ""
     named = [name for name in content if "/" not in name and name.endswith(".php")]
-    return next((name for name in sorted(named) if parse_headers(content[name]).get("Plugin Name")), "")
+    named.sort(key=lambda name: (name != f"{key.partition('/')[2]}.php", name))
+    return next((name for name in named if parse_headers(content[name]).get("Plugin Name")), "")
 
 
 def parse_headers(data: bytes) -> dict[str, str]:
     """Parse a file's plugin or theme headers like WordPress' get_file_data()."""
-    text = data[:HEADERS].decode(errors="replace")
-    found = re.findall(r"^[ \t/*#@]*([A-Z][A-Za-z ]+):(.*)$", text, re.MULTILINE)
-    return {name: re.sub(r"\s*(?:\*/|\?>).*", "", value).strip() for name, value in reversed(found)}
+    text = data[:HEADERS].decode(errors="replace").replace("\r", "\n")
+    found = {name: re.search(rf"(?im)^(?:[ \t]*<\?php)?[ \t/*#@]*{name}:(.*)$", text) for name in HEADER_NAMES}
+    return {name: re.sub(r"\s*(?:\*/|\?>).*", "", match[1]).strip() for name, match in found.items() if match}

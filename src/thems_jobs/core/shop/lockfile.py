@@ -12,7 +12,7 @@ from thems_jobs.core.shop.versions import sort_key
 
 BLOCKED_KEY, PHP, BEFORE = "left out", "php", "before"
 ROLLED_BACK_REASON = "its release was taken back"  # stored in lock files and compared: do not reword
-FILE = re.compile(r"wp-content/(plugins|themes)/([a-z0-9-]+)/")
+FILE = re.compile(r"wp-content/(plugins|themes)/([A-Za-z0-9_.+-]+)/")
 BUNDLED_KEY = "thems-jobs"  # the files that this package adds to every release
 LANGUAGES = "languages/"  # prefixes a plugin's or theme's key to name its translation
 

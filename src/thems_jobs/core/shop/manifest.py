@@ -1,18 +1,22 @@
 """The model and validation of the site manifest. The docstring below a field is the only description of its key."""
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass, field
+from typing import Any
 
 from thems_jobs.core.schema.local_file import STRICT
 from thems_jobs.core.schema.platform import ConfigError
+from thems_jobs.core.shop import extras
+from thems_jobs.core.shop.extras import Redirect, Source
 from thems_jobs.core.shop.versions import is_constraint
 from thems_jobs.core.times import HOURS_OF_A_DAY
 
 CORE = "wordpress"
 PAGE = re.compile(r"/[^\s\\\"']*")
 MAX_RELEASE_AGE_H = 720
-SLUG = re.compile(r"[a-z0-9][a-z0-9-]{0,99}")
-LANGUAGE = re.compile(r"|[a-z]{2,3}(_[A-Z]{2})?(_[a-z]+)?")
+SLUG = re.compile(r"(?!.*\.\.)[A-Za-z0-9_][A-Za-z0-9_.+-]{0,99}")
+LANGUAGE = re.compile(r"[a-z]{2,3}(_[A-Z]{2})?(_[a-z0-9]+)?")
 URL = re.compile(r"(https|ssh|file)://[^:]*(:\d+/.*)?")
 URL_FORM = "a repository URL, https://… or ssh://…, without a password"
 CONSTRAINTS = "a version constraint, such as *, 10.2.1, 10.2.* or '>=10.2, <11'"
@@ -25,7 +29,8 @@ class Component:
     version: str = "*"
     """Version constraint, such as `*` (the latest), `10.2.1`, `10.2.*` or `>=10.2, <11`."""
     folder: str = ""
-    """Source directory, relative to the manifest. Set at most one of `folder`, `git` and `zip`."""
+    """Source directory, or the PHP file of a single-file plugin, relative to the manifest. Set at most one of
+    `folder`, `git` and `zip`."""
     git: str = ""
     """`https://` or `ssh://` URL of a git repository whose tags are the versions."""
     zip: str = ""
@@ -51,6 +56,25 @@ class Manifest:
     """Themes by slug, with the same keys as `core`. A child theme needs its parent here, too."""
     language: str = ""
     """WordPress locale of a new shop, such as `pl_PL`. If omitted, American English."""
+    languages: tuple[str, ...] = ()
+    """Further locales, such as `de_DE_formal`. Their language packs are installed like those of `language`."""
+    translations: str = ""
+    """Directory with your own or vendors' translation files, relative to the manifest and laid out like
+    `wp-content/languages`. Its files replace those of language packs."""
+    constants: dict[str, Any] = field(default_factory=dict)
+    """`wp-config.php` constants by name: true, false, a number, text or a list. A secret is `{file: PATH}`, with an
+    absolute path on the control node."""
+    mu_plugins: dict[str, Source] = field(default_factory=dict)
+    """Must-use plugins, by name in `wp-content/mu-plugins`. Here and in `drop_ins` and `root_files`, a plain value is
+    short for `path`."""
+    drop_ins: dict[str, Source] = field(default_factory=dict)
+    """Drop-ins by name, such as `object-cache.php`."""
+    root_files: dict[str, Source] = field(default_factory=dict)
+    """Files and directories by path in the web root, such as `ads.txt` or `.well-known/security.txt`."""
+    redirects: dict[str, Redirect] = field(default_factory=dict)
+    """Redirects by URL path. `/old/*` also matches everything below `/old`. A plain value is short for `to`."""
+    packages: tuple[str, ...] = ()
+    """Debian packages for the web servers, such as `ghostscript` or `php-redis`."""
     smoke_test_pages: tuple[str, ...] = ("/",)
     """URL paths that each web server must render before it activates a new release."""
     min_release_age_hours: float = 0.0
@@ -67,15 +91,25 @@ class Manifest:
         plugins = {f"plugins/{slug}": part for slug, part in self.plugins.items()}
         return {CORE: self.core, **plugins, **{f"themes/{slug}": part for slug, part in self.themes.items()}}
 
+    @property
+    def locales(self) -> tuple[str, ...]:
+        """The locales that need language packs."""
+        return tuple(one for one in dict.fromkeys((self.language, *self.languages)) if one not in ("", "en_US"))
+
+    @property
+    def files(self) -> dict[str, dict[str, Source]]:
+        """The sources by destination, for each of the keys `mu_plugins`, `drop_ins` and `root_files`."""
+        return {"mu_plugins": self.mu_plugins, "drop_ins": self.drop_ins, "root_files": self.root_files}
+
 
 def validate(site: Manifest) -> list[ConfigError]:
     """Return all validation errors of a manifest; [] if it is valid."""
-    found = list[ConfigError]()
+    found = [*_validate_extras(site)]
     if site.theme not in site.themes:
         found.append(
             ConfigError("theme", repr(site.theme), f"one of the themes below: {', '.join(site.themes) or 'none'}")
         )
-    if not LANGUAGE.fullmatch(site.language):
+    if site.language and not LANGUAGE.fullmatch(site.language):
         found.append(ConfigError("language", repr(site.language), "a WordPress locale, such as pl_PL"))
     invalid = [page for page in site.smoke_test_pages if not PAGE.fullmatch(page)]
     found += [ConfigError("smoke_test_pages", repr(page), "URL paths, such as /cart/") for page in invalid]
@@ -87,7 +121,7 @@ def validate(site: Manifest) -> list[ConfigError]:
     for key, part in site.components.items():
         path = "core" if key == CORE else key.replace("/", ".")
         if key != CORE and not SLUG.fullmatch(key.partition("/")[2]):
-            found.append(ConfigError(path, repr(key), "a slug: lower-case letters, digits and dashes"))
+            found.append(ConfigError(path, repr(key), "a slug: letters, digits and the signs _ . + -"))
         if not is_constraint(part.version):
             found.append(ConfigError(f"{path}.version", repr(part.version), CONSTRAINTS))
         if len([source for source in (part.folder, part.git, part.zip) if source]) > 1:
@@ -100,3 +134,18 @@ def validate(site: Manifest) -> list[ConfigError]:
         if part.zip and not part.zip.startswith("https://"):
             found.append(ConfigError(f"{path}.zip", repr(part.zip), "an https:// URL"))
     return found
+
+
+def _validate_extras(site: Manifest) -> Iterator[ConfigError]:
+    for locale in [one for one in site.languages if not LANGUAGE.fullmatch(one)]:
+        yield ConfigError("languages", repr(locale), "WordPress locales, such as pl_PL or de_DE_formal")
+    for package in [one for one in site.packages if not extras.PACKAGE.fullmatch(one)]:
+        yield ConfigError("packages", repr(package), "names of Debian packages, without versions")
+    if site.translations and not extras.is_inside(site.translations):
+        yield ConfigError("translations", repr(site.translations), "a relative path without ..")
+    if site.mu_plugins and not any(name.endswith(".php") for name in site.mu_plugins):
+        yield ConfigError("mu_plugins", "no name that ends in .php", "one: WordPress loads no directory by itself")
+    yield from extras.validate_constants(site.constants)
+    yield from extras.validate_redirects(site.redirects)
+    for key, files in site.files.items():
+        yield from extras.validate_files(key, files, site.plugins)
