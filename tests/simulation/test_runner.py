@@ -141,3 +141,15 @@ def test_a_gate_that_starts_closed_is_checked_again_after_undraining() -> None:
     assert [step.key for step in outcome.steps if step.outcome == "ok"] == [given_back.key]
     outcome, _ = run_plans(first, Plan((BALANCER,), (closed,)), {})
     assert outcome.exit is ExitCode.HALTED, "something was changed"
+
+
+def test_the_warning_of_a_step_ends_the_run_with_warnings() -> None:
+    done = list[Step]()
+
+    def perform(steps: Sequence[Step]) -> Mapping[str, StepResult]:
+        done.extend(steps)
+        return {BALANCER.key: StepResult(warnings=("No order was placed.",))}
+
+    outcome = run_job(lambda _facts: Plan(() if done else (BALANCER,)), perform)
+    assert (outcome.exit, outcome.warnings) == (ExitCode.DEGRADED, ("No order was placed.",))
+    assert outcome.message.endswith("No order was placed.")

@@ -129,6 +129,14 @@ class BrowserSession:
             page.close()
         return capture
 
+    def list_cookies(self) -> list[str]:
+        """Return the names of the visitor's cookies, including those that scripts have set."""
+        return [cookie["name"] for cookie in self.context.cookies()]
+
+    def clear_cookies(self) -> None:
+        """Become a new visitor."""
+        self.context.clear_cookies()
+
     def compute_diff_ratio(self, one: PageCapture, other: PageCapture) -> float:
         """Return the fraction of pixels (0 to 1) that differ visibly between two pages, ignoring dynamic content."""
         if not (one.picture and other.picture):

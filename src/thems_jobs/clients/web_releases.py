@@ -9,6 +9,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 from thems_jobs.core.shop.backlog import QueuedEmails, StuckPayments
 from thems_jobs.core.shop.deploy import InstalledReleases
+from thems_jobs.core.shop.inspection import Inspection, RefusedWrite, explain_uncached
 from thems_jobs.errors import StepFailed, Transient, expect, parsing_response
 
 if TYPE_CHECKING:
@@ -68,6 +69,13 @@ class WebReleases:
         """
         with self._calling(name, address, ["attempt", release], json.dumps(site), MIGRATE_S) as result:
             return {**result, "locked_s": float(result["locked_s"])}
+
+    def inspect_staging(self, name: str, address: str) -> Inspection:
+        """Return where the release on staging could not write so far, and which of its pages cannot be cached."""
+        with self._calling(name, address, ["inspect"], "", INSTALL_S) as result:
+            writes = (RefusedWrite(*(expect(part, str) for part in write)) for write in expect(result["writes"], list))
+            pages = expect(result["pages"], dict)
+            return Inspection(frozenset(writes), {page: explain_uncached(*reply) for page, reply in pages.items()})
 
     def migrate(self, name: str, address: str, release: str, site: Mapping[str, Any]) -> Mapping[str, Any]:
         """Run a release's database migrations. `site` has the title, language and initial administrator."""

@@ -33,6 +33,7 @@ class StepResult:
     """The result of one step: an error, or what was learned about its VM (see `Machine.updated`).
 
     `record` is the platform's record if the step wrote it. `message` and `screenshots` are shown even on success.
+    `warnings` are repeated at the end of the run, which is then "done with warnings".
     """
 
     error: ThemsError | None = None
@@ -40,6 +41,7 @@ class StepResult:
     record: Record | None = None
     message: str = ""
     screenshots: tuple[ScreenshotPair, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -21,6 +21,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.shop import ShopConfig
 from thems_jobs.core.shop import deploy
 from thems_jobs.core.shop.deploy import ReleaseFacts
+from thems_jobs.core.shop.known_plugins import warn_known_plugins
 from thems_jobs.core.shop.lockfile import (
     ROLLED_BACK_REASON,
     Lock,
@@ -45,7 +46,8 @@ from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
 from thems_jobs.ops.roles.web import observe_modified_files, observe_releases, restore_cron_events
 from thems_jobs.ops.shop.build_release import ReleaseBuilder
-from thems_jobs.ops.shop.error_watch import watch_fatal_errors
+from thems_jobs.ops.shop.error_watch import Switches, watch_fatal_errors
+from thems_jobs.ops.shop.known_plugins import read_known_plugins
 from thems_jobs.ops.shop.repository import SiteFiles
 from thems_jobs.ops.shop.staging import StagingEnvironment, is_release_broken, run_staging_test
 
@@ -73,6 +75,7 @@ class Parameters:
     accept_visual_changes: bool = False  # the operator has reviewed the screenshots
     skip_staging: bool = False  # deploy without the staging test
     warnings: tuple[str, ...] = ()  # about vulnerabilities
+    conflicts: tuple[str, ...] = ()  # warnings about known plugins; scheduled runs show them only when they deploy
     builder: ReleaseBuilder | None = None  # built this release; builds others for bisection
     unfixed: tuple[str, ...] = ()  # rolled-back changes that this release still contains
 
@@ -113,6 +116,7 @@ def prepare(platform: Platform, delivered: ReleaseState, force: bool, on_progres
     return Parameters(
         site, new, describe_changes(old, new) if new.release != old.release else (), force, tuple(builder.waiting),
         warnings=warnings, builder=builder, unfixed=unfixed_changes(undone, new),
+        conflicts=warn_known_plugins(site, read_known_plugins()),
     )  # fmt: skip
 
 
@@ -187,6 +191,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     notes = (*((f"New: {summary}",) if summary and remaining.steps else ()), *parameters.waiting)
     warnings = (
         *parameters.warnings,
+        *(parameters.conflicts if parameters.changed or not parameters.scheduled else ()),
         *remaining.warnings,
         *deploy.warn_modified_files(facts),
         *deploy.warn_slow_machines(facts),
@@ -204,18 +209,22 @@ def _rolled_back_refusal(release: str, unfixed: Sequence[str]) -> Refusal:
 
 
 def perform_steps(
-    parameters: Parameters, platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
-) -> Mapping[str, StepResult]:
+    parameters: Parameters, switches: Switches, platform: Platform, clients: Clients, steps: Sequence[Step],
+    facts: Facts,
+) -> Mapping[str, StepResult]:  # fmt: skip
     """Perform a batch of steps, including this job's own: staging test, migration and error watch.
 
     If a new component version makes the release fail, that version is blocked.
     """
     done: Mapping[str, StepResult]
-    own = {Action.TEST_RELEASE: _test_release, Action.PUBLISH: _publish, Action.WATCH_ERRORS: _watch_errors}.get(
-        steps[0].action
-    )
-    if own is None:
-        done = perform(platform, clients, steps, facts)
+    performers: dict[Action, Callable[..., StepResult]] = {
+        Action.TEST_RELEASE: _test_release,
+        Action.PUBLISH: _publish,
+        Action.WATCH_ERRORS: partial(_watch_errors, switches),
+    }
+    if (own := performers.get(steps[0].action)) is None:
+        with switches.track([step.target for step in steps if step.action is Action.ACTIVATE_RELEASE]):
+            done = perform(platform, clients, steps, facts)
     else:
         try:
             done = {step.key: own(platform, parameters, clients, facts, step) for step in steps}
@@ -285,20 +294,24 @@ def _publish(platform: Platform, parameters: Parameters, clients: Clients, facts
     return StepResult(record=record, message=where if result["installed"] else "")
 
 
-def _watch_errors(platform: Platform, parameters: Parameters, clients: Clients, facts: Facts, step: Step) -> StepResult:
+def _watch_errors(
+    switches: Switches, platform: Platform, parameters: Parameters, clients: Clients, facts: Facts, step: Step
+) -> StepResult:
     """Watch for new fatal errors under live traffic, and roll back if there are any."""
     machines = {
         machine.name: machine.address for machine in deploy.list_machines_with_release(platform, facts, step.note)
     }
+    is_resumed = parameters.old.release == parameters.lock.release  # the lock file is written before the watch
+    old = roll_back_lock(parameters.old, "") if is_resumed else parameters.old
 
     def is_new(error: str) -> bool:
-        return bool(component_in_error(parameters.old, parameters.lock, error))
+        return bool(component_in_error(old, parameters.lock, error))
 
     def is_run_queued() -> bool:
         return parameters.scheduled and isinstance(record := clients.read_record(), Record) and bool(record.asks)
 
     since = facts.known_record.delivered.since
-    error = watch_fatal_errors(clients, machines, since, is_new, is_run_queued)
+    error = watch_fatal_errors(clients, machines, since, is_new, is_run_queued, switches)
     if error is None:
         return StepResult()
     if not error:
@@ -367,7 +380,7 @@ def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
         clients,
         partial(observe_job, parameters),
         partial(plan, platform, parameters),
-        partial(perform_steps, parameters),
+        partial(perform_steps, parameters, Switches(clients.clock)),
     )
 
 

@@ -73,8 +73,9 @@ def build_finished_result(run: Run, plan: Plan) -> RunResult:
         message = f"Yielded to {other.holder} ({other.work}). Everything serves; the next run does the rest."
         return RunResult(ExitCode.OK, message, (), False)
     text = _describe_tier_sizes(run.before, run.facts) or "everything is as declared"
-    exit_code = ExitCode.DEGRADED if plan.warnings else ExitCode.OK
-    return RunResult(exit_code, " ".join([f"Done: {text}.", *filter(None, [plan.later]), *plan.warnings]), (), False)
+    warnings = (*plan.warnings, *run.warnings)
+    exit_code = ExitCode.DEGRADED if warnings else ExitCode.OK
+    return RunResult(exit_code, " ".join([f"Done: {text}.", *filter(None, [plan.later]), *warnings]), (), False)
 
 
 def _describe_tier_sizes(before: Facts | None, after: Facts | None) -> str:
@@ -178,7 +179,7 @@ def build_outcome(run: Run, started_at: float, plan: Plan, after: Facts | None, 
         measured=run.measured,
         steps=tuple(run.ended),
         refusals=ending.refusals,
-        warnings=plan.warnings,
+        warnings=(*plan.warnings, *run.warnings),
         before=build_machine_rows(before) if before else (),
         after=build_machine_rows(after) if after else (),
         served=count_served(before, after) if before and after else None,

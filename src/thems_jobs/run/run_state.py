@@ -60,6 +60,7 @@ class Run:
     successes: Counter[tuple[str, str]] = field(default_factory=Counter)  # by step key and note
     not_before: dict[str, float] = field(default_factory=dict)
     failed: dict[str, ThemsError] = field(default_factory=dict)
+    warnings: list[str] = field(default_factory=list)  # of the steps that have ended
     closed_since: float = 0.0
     yielding_to: Lease | None = None  # the run that this one yields to
     plan: Plan = field(default_factory=Plan)  # the plan that was shown and approved
@@ -136,6 +137,7 @@ class Run:
             for step in self.calls.pop(call):
                 done = call.result().get(step.key) or StepResult()
                 self.end(step, done.error, message=done.message, screenshots=done.screenshots)
+                self.warnings += [warning for warning in done.warnings if warning not in self.warnings]
                 results.append((step, done))
         return results
 

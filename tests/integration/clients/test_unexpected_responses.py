@@ -197,6 +197,11 @@ SCRIPTS: list[tuple[str, object, Callable[[Ssh], object]]] = [
     ("thems-release mails", {"waiting": 1, "since": 1, "why": ""}, lambda s: WebReleases(s).fetch_mail_queue(*VM)),
     ("thems-release payments", {"orders": 1, "since": 1}, lambda s: WebReleases(s).fetch_stuck_payments(*VM)),
     ("thems-release attempt", {"locked_s": 1}, lambda s: WebReleases(s).serve_staging(*VM, "a", {})["locked_s"] + 1),
+    (
+        "thems-release inspect",
+        {"writes": [["plugins/a", "a", "file"]], "pages": {"/": [200, [["Vary", "*"]]]}},
+        lambda s: WebReleases(s).inspect_staging(*VM),
+    ),
     ("thems-release migrate", {"php": "8.4"}, lambda s: WebReleases(s).migrate(*VM, "a", {})["php"]),
     ("thems-galera show", STANDING, lambda s: GaleraMachines(s).fetch_state(*VM)),
     ("thems-galera prove", {"bad": [], "tables": 3}, lambda s: GaleraMachines(s).verify_backup(*VM, NO_FILE)),

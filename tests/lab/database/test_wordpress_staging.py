@@ -12,7 +12,7 @@ import yaml
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.wordpress_shop import Browser, releases, shopping
 from thems_jobs.config.site_file import get_lock_path, read_lock
-from thems_jobs.ops.shop.staging import PAYMENT, UNPAID
+from thems_jobs.ops.shop.staging import PAYMENT
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1500)]
 
@@ -57,7 +57,7 @@ def test_the_version_that_breaks_the_shop_is_blocked_and_the_other_is_deployed(
         run = shop.do("wordpress-update", "--yes")
     tried = [page["page"] for step in run.report["steps"] for page in step["screenshots"]]
     assert tried[-1] == PAYMENT, "the staging test paid no order"
-    assert UNPAID not in run.said
+    assert not run.report["warnings"]
     assert {key: read_lock(get_lock_path(path)).parts[f"plugins/{key}"].version for key in ("hats", "bags")} == {
         "hats": "1.0", "bags": "2.0"
     }  # fmt: skip

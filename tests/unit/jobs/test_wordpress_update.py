@@ -61,3 +61,12 @@ def test_during_an_event_the_hourly_update_begins_nothing_but_finishes_what_it_b
     assert plan(PLATFORM, replace(HOURLY, scheduled=False), facts).steps, "a manual run proceeds"
     begun = replace(facts, record=Record(delivered=ReleaseState(NEW, OLD), claims=(claim,)))
     assert {step.action for step in plan(PLATFORM, HOURLY, begun).steps} == {"activate-release"}
+
+
+def test_the_hourly_run_warns_about_known_plugins_only_when_it_deploys() -> None:
+    held = dict.fromkeys(("shop-web-1", "shop-web-2"), InstalledReleases(NEW, frozenset({NEW})))
+    facts = seeing(sound_facts(PLATFORM, web=2), installed=held, record=Record(delivered=ReleaseState(NEW, OLD)))
+    hourly = replace(HOURLY, conflicts=("hats conflicts",))
+    assert not plan(PLATFORM, hourly, facts).warnings
+    for run in (replace(hourly, changed=("hats 2",)), replace(hourly, scheduled=False)):
+        assert plan(PLATFORM, run, facts).warnings == ("hats conflicts",)

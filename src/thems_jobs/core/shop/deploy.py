@@ -15,8 +15,8 @@ from thems_jobs.core.shop.lockfile import summarize_changes
 
 DATABASE = "database"  # target of the migration step
 VISITORS = "visitors"  # target of the step that watches live traffic for fatal errors
-ERROR_WATCH_S = 30.0  # how long a new release is watched; fatal errors in that time roll it back
-WATCH_WITHIN_S = 300.0  # a run resumed later than this after the deployment skips the error watch
+ERROR_WATCH_S = 30.0  # after the last activation; fatal errors until then roll a new release back
+WATCH_WITHIN_S = 300.0  # a run resumed later than this after the deployment skips the watch, if all have switched
 INSTALL_SLOT = "release"  # concurrency slot for uploading and unpacking archives
 INSTALLS_AT_ONCE = 4
 STEPS = (Action.UNPACK_RELEASE, Action.ACTIVATE_RELEASE)  # required on every web server
@@ -136,7 +136,9 @@ def add_error_watch(facts: Facts, release: str, rest: Plan) -> Plan:
     """
     delivered = facts.known_record.delivered
     comes = bool(delivered.release) and any(step.action is Action.PUBLISH for step in rest.steps)
-    came = delivered.release == release and bool(delivered.since) and facts.at < delivered.since + WATCH_WITHIN_S
+    is_switching = any(step.action is Action.ACTIVATE_RELEASE for step in rest.steps)
+    is_recent = is_switching or facts.at < delivered.since + WATCH_WITHIN_S
+    came = delivered.release == release and bool(delivered.since) and is_recent
     if not (comes or came) or rest.refusals:
         return rest
     # Independent of the activation steps: if one fails, the other web servers still serve the new release.

@@ -16,17 +16,26 @@ from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.web import STAGING_PORT
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop import deploy
+from thems_jobs.core.shop.inspection import Inspection, warn_bypass_cookies, warn_refused_writes, warn_uncached
 from thems_jobs.core.shop.manifest import Manifest
 from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.ops.clients import Clients, require_database_clients
+from thems_jobs.ops.edges import load_cache_lists
 from thems_jobs.ops.perform import guard_by_lease
 from thems_jobs.ops.roles.web import deploy_release
+from thems_jobs.ops.shop.known_plugins import read_known_plugins
 
 MAX_DIFF_RATIO = 0.1  # of a page's pixels; WooCommerce updates without design changes altered up to 6 %
 CHECKOUT = "an order"  # label of the test order among the captured pages
 PAYMENT, PAYU = "a payment through PayU", "thems-payu"  # tested if the site manifest lists the plugin
 NO_BROWSER = "Chromium is not installed on the control node: pages were requested, without screenshots or a test order."
-UNPAID = "The PayU test payment failed on staging, also with the current release."
+UNTESTED = (
+    "The staging test could not complete {}, with the current release either ({}). The checkout is untested: "
+    "see the screenshots in the report, and place an order yourself."
+)
+OLD_TEMPLATE = (
+    "Refused writes and the page cache were not checked. That needs a new template: thems-jobs template build"
+)
 NOTICED_S = 1.0  # longer migration locks are reported
 LOCKS = "The database migrations block all orders for {:.0f} s."
 
@@ -45,6 +54,8 @@ class StagingEnvironment:
     about: Mapping[str, Any]
     database: Mapping[str, str] = field(default_factory=dict)
     before: Pages = field(default_factory=dict)  # captured with the current release
+    can_inspect: bool = False  # templates of earlier versions cannot
+    bypass_cookies: tuple[str, ...] = ()  # that the last visitor had before the test order
 
     def start_database(self) -> None:
         """Start a staging database from the latest backup, replacing any previous one."""
@@ -62,7 +73,14 @@ class StagingEnvironment:
         """Serve a release with the staging database. Raise StepFailed if it does not work."""
         deploy_release(self.clients, self.facts, self.web, release)
         site = {**self.about, "database": self.database}
-        return self.clients.releases.serve_staging(self.web.name, self.web.address, release, site)
+        result = self.clients.releases.serve_staging(self.web.name, self.web.address, release, site)
+        self.can_inspect = bool(result.get("can_inspect"))
+        return result
+
+    def inspect(self) -> Inspection:
+        """Return the refused writes and uncached pages of the release that is being served."""
+        releases = self.clients.releases
+        return releases.inspect_staging(self.web.name, self.web.address) if self.can_inspect else Inspection()
 
     @contextmanager
     def open_browser(self) -> Iterator[BrowserSession | None]:
@@ -84,7 +102,9 @@ class StagingEnvironment:
         """Capture the smoke test pages, optionally `twice`, and place a test order. Return {} without a browser."""
         if session is None:
             return {}
+        session.clear_cookies()
         pages = {page: session.capture(page, twice) for page in self.site.smoke_test_pages}
+        self.bypass_cookies = tuple(filter(is_bypass_cookie, session.list_cookies()))
         pages[CHECKOUT] = session.place_order()
         return {**pages, PAYMENT: session.place_order(by_payu=True)} if PAYU in self.site.plugins else pages
 
@@ -107,7 +127,8 @@ class StagingEnvironment:
 def run_staging_test(staging: StagingEnvironment, current: str, new: str, accept_visual_changes: bool) -> StepResult:
     """Test the current and the new release on the same data. If the new one passes, store that in the record.
 
-    Faults that the current release has too, such as a failed order in a shop without products, are ignored.
+    Faults that the current release has too do not stop it. Refused writes, uncached pages and a failed order are
+    warnings.
     """
     staging.start_database()
     with staging.open_browser() as session:
@@ -119,6 +140,7 @@ def run_staging_test(staging: StagingEnvironment, current: str, new: str, accept
                 "Find the cause first. To verify the backup: thems-jobs restore-test", "staging-baseline-failed",
             ) from error  # fmt: skip
         staging.before = staging.capture_pages(session, twice=True)  # twice, to detect dynamic content
+        old, cookies = staging.inspect(), staging.bypass_cookies
         try:
             locks_s = float(staging.serve(new)["locked_s"])
         except StepFailed as error:
@@ -127,15 +149,40 @@ def run_staging_test(staging: StagingEnvironment, current: str, new: str, accept
         screenshots = staging.compare(session, after)
     if rejection := _find_rejection(staging, after, () if accept_visual_changes else screenshots):
         return StepResult(rejection, screenshots=screenshots)
+    warnings = (*warn_failed_orders(after), *_warn_inspected(staging, old, cookies))
     change = guard_by_lease(
         staging.facts, lambda r: replace(r, delivered=deploy.mark_tested(r.delivered, new, locks_s))
     )
     words = [NO_BROWSER] if session is None else []
     words += [LOCKS.format(locks_s)] if locks_s > NOTICED_S else []
-    words += [UNPAID] if any(browser.NO_ORDER in fault for fault in after.get(PAYMENT, PageCapture(b"")).faults) else []
-    return StepResult(
-        record=staging.clients.proxmox.change_record(change), message=" ".join(words), screenshots=screenshots
-    )
+    words += [] if staging.can_inspect else [OLD_TEMPLATE]
+    record = staging.clients.proxmox.change_record(change)
+    return StepResult(record=record, message=" ".join(words), screenshots=screenshots, warnings=warnings)
+
+
+def warn_failed_orders(pages: Pages) -> list[str]:
+    """Return a warning for each test order that could not be placed."""
+    return [
+        UNTESTED.format(page, fault.removeprefix(f"{browser.NO_ORDER}: "))
+        for page, capture in pages.items() for fault in capture.faults if fault.startswith(browser.NO_ORDER)
+    ]  # fmt: skip
+
+
+def is_bypass_cookie(name: str) -> bool:
+    """Return whether requests with this cookie bypass the page cache."""
+    lists = load_cache_lists()
+    ignored, bypass = (tuple(lists[f"edge_cache_{kind}_cookies"]) for kind in ("ignored", "bypass"))
+    return name.lower().startswith(bypass) and not name.lower().startswith(ignored)
+
+
+def _warn_inspected(staging: StagingEnvironment, old: Inspection, old_cookies: Sequence[str]) -> list[str]:
+    """Inspect the new release, and return the warnings about its writes and about the page cache."""
+    new = staging.inspect()
+    harmless = {f"plugins/{slug}": plugin.harmless_writes for slug, plugin in read_known_plugins().plugins.items()}
+    warnings = warn_refused_writes(old, new, harmless)
+    if staging.platform.balancing.page_cache_ttl_s:
+        warnings += warn_uncached(old, new) or warn_bypass_cookies(old_cookies, staging.bypass_cookies)
+    return warnings
 
 
 def is_release_broken(staging: StagingEnvironment, release: str) -> bool:

@@ -112,3 +112,10 @@ def test_the_record_keeps_which_release_the_platform_has() -> None:
     record = Record(delivered=ReleaseState(NEW, OLD, "c" * 64))
     assert read(write(record, "shop"), "shop").delivered == record.delivered
     assert "delivered" not in write(replace(record, delivered=ReleaseState()), "shop")
+
+
+def test_a_run_that_resumes_much_later_watches_the_servers_that_it_still_switches() -> None:
+    facts = with_releases()
+    facts = replace(facts, record=Record(delivered=ReleaseState(NEW, OLD, since=facts.at - 600)))
+    plan = deploy.add_error_watch(facts, NEW, deploy.plan(PLATFORM, facts, NEW, "new"))
+    assert plan.steps[-1].action is Action.WATCH_ERRORS

@@ -69,6 +69,8 @@
       mode: "0755"
     - src: thems-uploads
       mode: "0755"
+    - src: staging-writes.php
+      mode: "0644"
     - src: wordpress.php
       mode: "0644"
   loop_control:

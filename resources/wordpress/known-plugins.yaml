@@ -1,0 +1,56 @@
+# What is known about third-party plugins. `wordpress-update` warns from this file, and `make generate` writes the
+# tables of docs/reference/plugin-compatibility.md from it.
+#
+# The keys of a plugin, by its slug in lower case:
+#   name
+#   version, tried, result   what was run, and what was seen. Omit them for a plugin that was not run.
+#   conflict                 one of the kinds below
+#   needs, otherwise         a part of the site manifest, and what happens without it
+#   harmless_writes          refused writes that the staging test does not report
+
+conflicts:
+  backup:
+    reason: It writes archives on one web server, within a request's time limit, and cannot restore read-only code.
+    instead: Use `thems-jobs backup` and `thems-jobs store-replicate`.
+  page cache:
+    reason: It keeps pages on each web server separately, so a purge misses the others, and it must edit wp-config.php.
+    instead: Set `balancing.page_cache_ttl_s` in the platform file.
+  object cache:
+    reason: It needs a cache server that all web servers share, and the platform has none.
+    instead: Remove it, or run your own server and list the plugin's object-cache.php under `drop_ins`.
+  code editor:
+    reason: It installs or edits code on a web server, where code is read-only.
+    instead: Change the site manifest, and run `thems-jobs wordpress-update`.
+  staging:
+    reason: It copies WordPress into a subdirectory, where PHP does not run.
+    instead: Every update has a staging test. For a permanent staging site, provision a second platform.
+
+plugins:
+  all-in-one-wp-migration: {name: All-in-One WP Migration, conflict: backup}
+  backuply: {name: Backuply, conflict: backup}
+  backup-backup: {name: Backup Migration, conflict: backup}
+  backupbuddy: {name: Solid Backups, conflict: backup}
+  backwpup: {name: BackWPup, conflict: backup}
+  duplicator: {name: Duplicator, conflict: backup}
+  duplicator-pro: {name: Duplicator Pro, conflict: backup}
+  updraftplus: {name: UpdraftPlus, conflict: backup}
+  wpvivid-backuprestore: {name: WPvivid, conflict: backup}
+  breeze: {name: Breeze, conflict: page cache}
+  cache-enabler: {name: Cache Enabler, conflict: page cache}
+  comet-cache: {name: Comet Cache, conflict: page cache}
+  flying-press: {name: FlyingPress, conflict: page cache}
+  hummingbird-performance: {name: Hummingbird, conflict: page cache}
+  litespeed-cache: {name: LiteSpeed Cache, conflict: page cache}
+  sg-cachepress: {name: Speed Optimizer, conflict: page cache}
+  speedycache: {name: SpeedyCache, conflict: page cache}
+  w3-total-cache: {name: W3 Total Cache, conflict: page cache}
+  wp-fastest-cache: {name: WP Fastest Cache, conflict: page cache}
+  wp-optimize: {name: WP-Optimize, conflict: page cache}
+  wp-rocket: {name: WP Rocket, conflict: page cache}
+  wp-super-cache: {name: WP Super Cache, conflict: page cache}
+  object-cache-pro: {name: Object Cache Pro, conflict: object cache}
+  redis-cache: {name: Redis Object Cache, conflict: object cache}
+  wp-redis: {name: WP Redis, conflict: object cache}
+  wp-file-manager: {name: File Manager, conflict: code editor}
+  wp-rollback: {name: WP Rollback, conflict: code editor}
+  wp-staging: {name: WP Staging, conflict: staging}

@@ -1,0 +1,18 @@
+"""Warnings of the staging test that come from the browser."""
+
+from thems_jobs.clients.browser import NO_ORDER, PageCapture
+from thems_jobs.core.shop.inspection import warn_bypass_cookies
+from thems_jobs.ops.shop.staging import CHECKOUT, PAYMENT, is_bypass_cookie, warn_failed_orders
+
+
+def test_an_order_that_was_not_placed_is_a_warning_that_says_where_it_stopped() -> None:
+    stopped = PageCapture(b"", frozenset({f"{NO_ORDER}: at /cart/, Timeout"}))
+    (warning,) = warn_failed_orders({CHECKOUT: stopped, PAYMENT: PageCapture(b"", frozenset({"/a.png returns 404"}))})
+    assert "could not complete an order" in warning
+    assert "at /cart/, Timeout" in warning
+
+
+def test_a_new_cookie_that_bypasses_the_page_cache_is_a_warning() -> None:
+    cookies = [*filter(is_bypass_cookie, ["PHPSESSID", "wp_visits", "wp_consent_marketing", "_ga"])]
+    assert "the cookie PHPSESSID, and" in warn_bypass_cookies(["wp_visits"], cookies)[0]
+    assert not warn_bypass_cookies(cookies, cookies)
