@@ -32,4 +32,5 @@ if ($wpdb->last_error) {
 }
 $last = $hours ? (int) end($hours)->last : 0;
 echo json_encode(['hours' => array_map(static fn($row) => [(int) $row->hour, (int) $row->orders], $hours), 'last' => $last,
+    'reopened' => max(0, -(int) get_option('thems_maintenance')),  // see maintenance.php
     'late' => (int) ($late->actions ?? 0), 'late_since' => (int) ($late->since ?? 0)]);

@@ -14,7 +14,7 @@ from typing import Annotated, Any, NoReturn
 
 import typer
 
-from thems_jobs.cli import binaries, database, jenkins, logs, machines, offline, reports, shop, status, store
+from thems_jobs.cli import binaries, chores, database, jenkins, logs, machines, offline, reports, shop, status, store
 from thems_jobs.cli.errors import ABORTED, OK, print_error, report_crash, show_warnings, warn_renamed
 from thems_jobs.cli.notify import notify_error
 from thems_jobs.core.renamed import translate_arguments
@@ -26,7 +26,8 @@ THREADS_END_S = 3.0  # time to wait for abandoned threads; Jenkins kills the pro
 SECTIONS = {
     "Set up": ("validate", "doctor", "fetch-binaries", "template build", "jobs-sync plan|apply"),
     "Capacity": ("provision", "scale", "warm-pool"),
-    "Updates": ("wordpress-update", "wordpress-rollback", "os-upgrade", "os-rollback", "certificate", "purge"),
+    "Updates": ("wordpress-update", "wordpress-rollback", "os-upgrade", "os-rollback", "certificate"),
+    "Daily tasks": ("wp COMMAND", "ssh NAME", "db shell|dump", "maintenance on|off", "purge"),
     "Backup and recovery": ("backup", "restore", "restore-test", "store-replicate", "galera-health", "galera-recover"),
     "Observe": (
         "status", "dashboard", "logs", "daily-report", "node-check", "zabbix-sync", "alert", "explain REFERENCE",
@@ -113,9 +114,10 @@ def lab_placeholder() -> None:
     """Run a local test platform."""
 
 
-for module in (machines, shop, store, database, status, logs, reports, offline, binaries):
+for module in (machines, shop, chores, store, database, status, logs, reports, offline, binaries):
     app.add_typer(module.app)
 app.add_typer(machines.template, name="template")
+app.add_typer(chores.database, name="db")
 app.add_typer(jenkins.app, name="jobs-sync")
 
 

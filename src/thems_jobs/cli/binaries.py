@@ -12,15 +12,23 @@ app = typer.Typer(rich_markup_mode=None)
 @app.command("fetch-binaries", epilog="Example: thems-jobs fetch-binaries")
 @add_shared_options("platform_file")
 def fetch_binaries(invocation: Invocation) -> None:
-    """Download or build SeaweedFS, MinIO and VictoriaLogs.
+    """Download or build the upstream binaries.
 
-    Fetches those that the platform needs and that are not cached yet. Reads no secrets and changes no VM.
+    Fetches SeaweedFS, MinIO, VictoriaLogs and WP-CLI, if needed and not cached. Reads no secrets and changes no VM.
     """
     from thems_jobs.clients.binaries import Binaries
+    from thems_jobs.core.binaries import WP_CLI, select_source
+    from thems_jobs.errors import ThemsError
     from thems_jobs.ops.binaries import list_binaries
 
-    needed = list_binaries(execute.load_platform(invocation))
+    platform = execute.load_platform(invocation)
+    needed = list_binaries(platform)
     for binary in needed:
         print(f"✓ {binary.name}: {Binaries().fetch(binary)}", flush=True)
-    if not needed:
+    if platform.shop:
+        try:
+            print(f"✓ {WP_CLI.name}: {Binaries().fetch(select_source(platform, WP_CLI))}")
+        except ThemsError as error:
+            print(f"! {error} Only thems-jobs wp needs it.")
+    elif not needed:
         print("This platform has no binaries to fetch.")

@@ -4,13 +4,14 @@ import json
 import socket
 import sys
 import threading
+import time
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from thems_jobs.cli import errors, execute
+from thems_jobs.cli import audit, errors, execute
 from thems_jobs.cli.options import add_shared_options
 from thems_jobs.errors import parsing_response
 from thems_jobs.run.invocation import Invocation
@@ -18,9 +19,11 @@ from thems_jobs.run.invocation import Invocation
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from thems_jobs.core.logs import Line
+    from thems_jobs.core.logs import Line, LogQuery
+    from thems_jobs.core.schema.platform import Platform
 
 UI_PORT = 9428
+FOLLOW_POLL_S, FOLLOW_OVERLAP_S = 2.0, 60.0  # without a log server; the overlap allows for clock differences
 NO_ZABBIX = "The platform file has no `zabbix`, so monitoring is off: see docs/how-to/monitoring.md."
 
 app = typer.Typer(rich_markup_mode=None)
@@ -38,13 +41,16 @@ def logs(
     limit: Annotated[int, typer.Option("--limit", min=1, help="Show at most this many of the newest entries.")] = 200,
     web_ui: Annotated[bool, typer.Option("--web-ui", help="Forward the VictoriaLogs web UI to localhost.")] = False,
 ) -> None:
-    """Search the logs of all VMs."""
+    """Search the logs of all VMs.
+
+    Without a log server, shows the web servers' PHP errors, or with `--machine jobs` this user's audit log.
+    """
     from thems_jobs.core.logs import LogQuery, build_filter, deduplicate
     from thems_jobs.core.times import TimeParseError, parse_duration
     from thems_jobs.ops.monitoring.logs import open_logs
 
     platform = execute.load_platform(invocation)
-    if platform.logs is None:
+    if platform.logs is None and web_ui:
         execute.raise_usage_errors(
             [f"{invocation.platform_file}: it has no `logs`, so there is no log server. See docs/how-to/logs.md."]
         )
@@ -52,6 +58,10 @@ def logs(
         seconds = parse_duration(since)
     except TimeParseError as error:
         execute.raise_usage_errors([f"--since: {error}."])
+    if platform.logs is None:
+        query = LogQuery(" ".join(text or ()), tuple(machine or ()), time.time() - seconds, errors)
+        _show_without_server(platform, invocation, query, limit, follow)
+        return
     listener = _open_listener() if web_ui else None  # before entering the VMs' network namespace
     with execute.connect(platform) as (clients, clock):
         server = open_logs(platform, clients)
@@ -67,6 +77,36 @@ def logs(
         for line in server.follow(build_filter(replace(query, since=None))):
             with parsing_response("VictoriaLogs", "the live tail"):
                 _print_lines([line], platform.time_zone, invocation.as_json)
+
+
+def _show_without_server(
+    platform: "Platform", invocation: Invocation, query: "LogQuery", limit: int, follow: bool
+) -> None:
+    """Print the web servers' merged error logs, or the control node's audit log. Exit with 5 if a VM's are missing."""
+    from thems_jobs.core.logs import deduplicate, is_match
+    from thems_jobs.core.outcome import ExitCode
+    from thems_jobs.ops.chores.php_errors import fetch_php_errors, select_web_servers
+
+    if query.machines == ("jobs",):
+        entries = deduplicate(line for line in audit.read_audit_log(platform) if is_match(line, query))
+        _print_lines(entries[-limit:], platform.time_zone, invocation.as_json)
+        return
+    with audit.audited(platform, invocation, ["logs"]) as task:
+        machines, shown = select_web_servers(platform, task.clients, query.machines), set[str]()
+        while True:
+            lines, warnings = fetch_php_errors(task.clients, machines, query, limit)
+            new = [line for line in deduplicate(lines)[-limit:] if str(line) not in shown]
+            _print_lines(new, platform.time_zone, invocation.as_json)
+            sys.stderr.writelines(f"{warning}\n" for warning in warnings if warning not in shown)
+            if not follow:
+                break
+            shown |= {*map(str, lines), *warnings}
+            query = replace(query, since=max(query.since or 0, time.time() - FOLLOW_OVERLAP_S))
+            task.clients.clock.wait([], FOLLOW_POLL_S)
+        task.code = ExitCode.DEGRADED if warnings else ExitCode.OK
+        task.message = f"{len(new)} entries in the web servers' error logs."
+        print(f"{task.message} All other logs need a log server: docs/how-to/logs.md", file=sys.stderr)
+    raise typer.Exit(task.code)
 
 
 @app.command(epilog="Example: thems-jobs dashboard")
@@ -98,7 +138,6 @@ def dashboard(invocation: Invocation) -> None:
 def zabbix_sync(invocation: Invocation) -> None:
     """Sync hosts and status to Zabbix."""
     import os
-    import time
 
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.errors import ThemsError

@@ -4,13 +4,17 @@ import json
 import sys
 from dataclasses import asdict, replace
 from functools import partial
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from thems_jobs.cli import errors, execute
+from thems_jobs.cli.audit import audited
 from thems_jobs.cli.options import Scheduled, add_shared_options
 from thems_jobs.run.invocation import Invocation
+
+if TYPE_CHECKING:
+    from thems_jobs.core.schema.platform import Platform
 
 app = typer.Typer(rich_markup_mode=None)
 
@@ -77,10 +81,15 @@ def certificate(invocation: Invocation, scheduled: Scheduled = False) -> None:
 
 
 @app.command(epilog="Example: thems-jobs purge /wp-content/uploads/2026/12/hat.jpg")
-@add_shared_options("platform_file", "plan", "yes", "as_json")
+@add_shared_options("platform_file", "plan", "yes", "as_json", "report_dir", "started_by", "parameters")
 def purge(
     invocation: Invocation,
-    paths: Annotated[list[str], typer.Argument(metavar="PATH...", help="URLs or paths of pages or media files.")],
+    paths: Annotated[
+        list[str] | None, typer.Argument(metavar="PATH...", help="URLs or paths of pages or media files.")
+    ] = None,
+    everything: Annotated[
+        bool, typer.Option("--all", help="Empty the page and media caches, also on edges. Deletes no media.")
+    ] = False,
 ) -> None:
     """Purge cached pages or delete media.
 
@@ -90,18 +99,39 @@ def purge(
     from thems_jobs.output import purge as output
 
     platform = execute.load_platform(invocation)
-    parameters = job.read(platform, paths)
+    if bool(paths) == everything:
+        execute.raise_usage_errors([f"purge: found {'both' if paths else 'neither'}, expected either PATH or --all."])
+    parameters = job.read(platform, paths or [])
+    if everything:
+        _purge_all(platform, invocation)
     console = errors.create_console(sys.stderr if invocation.as_json else sys.stdout)
-    with execute.connect(platform) as (clients, _):
-        found = job.find_versions(platform, parameters)
+    with audited(platform, invocation) as task:
+        found, task.message = job.find_versions(platform, parameters), "Nothing was changed."
         console.print(output.render_targets(found.wanted, found.versions), soft_wrap=True)
         if invocation.plan_only:
             return
         if not invocation.yes and not (sys.stdin.isatty() and typer.confirm("Delete permanently?", err=True)):
             print("Nothing was changed. To skip the confirmation, use --yes.", file=sys.stderr)
-            raise typer.Exit(errors.REFUSED)
-        results = job.purge(platform, clients, found)
+            task.code = errors.REFUSED
+            raise typer.Exit(task.code)
+        results = job.purge(platform, task.clients, found)
+        task.code = output.choose_exit_code(results)
+        task.message = "Some of it is still served." if task.code else "Purged."
     if invocation.as_json:
         print(json.dumps([asdict(result) for result in results], indent=2))
     console.print(output.render_results(results), soft_wrap=True)
-    raise typer.Exit(output.choose_exit_code(results))
+    raise typer.Exit(task.code)
+
+
+def _purge_all(platform: "Platform", invocation: Invocation) -> None:
+    """Empty all caches, and exit. It needs no confirmation, because nothing is lost."""
+    from thems_jobs.core.outcome import ExitCode
+    from thems_jobs.jobs.purge import clear_caches
+
+    with audited(platform, invocation, reports=True) as task:
+        if invocation.plan_only:
+            task.message = "It would empty the caches of all load balancers and edges. Nothing was changed."
+        elif problems := clear_caches(platform, task.clients, media=True):
+            task.code, task.message = ExitCode.HALTED, f"Not all caches were emptied. {' '.join(problems)}"
+        else:
+            task.message = "The page and media caches were emptied. Browsers keep their own copies."

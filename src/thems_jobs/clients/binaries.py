@@ -121,7 +121,8 @@ class Binaries:
             _check_sha256(binary, source, release)
             _unpack(binary, release, target)
         target.chmod(0o755)
-        _check_version(binary, target)
+        if binary.version_argument:
+            _check_version(binary, target)
         with target.open("rb") as file:
             os.fsync(file.fileno())  # the cache is trusted, even after a power failure
         return target

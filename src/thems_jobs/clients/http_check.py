@@ -35,6 +35,7 @@ class _Response:
     body: str
     seconds: float
     redirect_url: str = ""  # absolute redirect URL
+    header_names: tuple[str, ...] = ()
 
 
 class WebCheck:
@@ -61,7 +62,7 @@ class WebCheck:
 
         def request(_: int) -> float:
             response = _get(name, address, port, "/", WARM_TIMEOUT_S, site)
-            if response.status >= 500:
+            if response.status >= 500 and "X-Maintenance" not in response.header_names:
                 detail = f"returned {response.status}: {_excerpt(response.body)}"
                 raise Transient(name, f"http://{address}:{port}/ {detail}")
             return response.seconds
@@ -124,4 +125,5 @@ def _get(
     finally:
         connection.close()
     location = response.headers.get("Location", "")
-    return _Response(response.status, body, time.monotonic() - started, location if "://" in location else "")
+    names = tuple(name.title() for name in response.headers)
+    return _Response(response.status, body, time.monotonic() - started, location if "://" in location else "", names)

@@ -13,7 +13,10 @@ TIMEOUT_S = 120.0  # the program's own timeouts are shorter
 
 
 def check_shop(settings: Mapping[str, Any]) -> str:
-    """Return "cannot browse: REASON", "cannot buy: REASON", or "". Raise StepFailed if the check itself fails."""
+    """Return "cannot browse: REASON", "cannot buy: REASON", "maintenance since UNIX_TIME", or "".
+
+    Raise StepFailed if the check itself fails.
+    """
     program = find_resource("ansible", "roles", "shop_check", "files", "thems-shop-check")
     command = [sys.executable, "-I", str(program), "once", "/dev/stdin"]
     try:

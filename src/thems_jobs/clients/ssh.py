@@ -1,6 +1,7 @@
 """Remote commands over OpenSSH. Only explicitly added host keys, such as those from the guest agent, are trusted."""
 
 import json
+import os
 import shlex
 import socket
 import subprocess
@@ -209,6 +210,15 @@ class Ssh:
         """
         arguments = self._arguments(address, command)
         return subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+
+    def attach(self, address: str, command: Sequence[str]) -> int:
+        """Run a command, or a login shell if it is empty, with this process' standard streams. Return its exit code.
+
+        It gets a terminal only if input and output are one, because a terminal alters data. 255 may be ssh's own code.
+        """
+        program, *rest = self._arguments(address, command)
+        terminal = "-t" if os.isatty(0) and os.isatty(1) else "-T"
+        return subprocess.run([program, terminal, *(rest if command else rest[:-2])], check=False).returncode
 
     def forward(self, address: str, port: int, connection: socket.socket) -> None:
         """Forward a connection to a port on the host's loopback interface. Block until it closes."""

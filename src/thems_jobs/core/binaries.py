@@ -27,7 +27,7 @@ class Binary:
     module: GoModule | None = None  # None: it is never built
     package: str = ""
     tags: str = ""
-    version_argument: str = "-version"
+    version_argument: str = "-version"  # "": the control node cannot run it
     marker: str = ""  # text that its version output must contain
     marker_meaning: str = ""  # for errors
     other_names: tuple[str, ...] = ()  # that it may have in an archive
@@ -60,11 +60,16 @@ WEED = Binary(
 MINIO = Binary("minio", version_argument="--version", other_names=("silo",))
 VICTORIA_LOGS = Binary("victoria-logs", _VICTORIALOGS, "./app/victoria-logs", other_names=("victoria-logs-prod",))
 VLAGENT = Binary("vlagent", _VICTORIALOGS, "./app/vlagent", other_names=("vlagent-prod",))
+_WP_CLI = BinarySource(
+    "4c6a93cecae7f499ca481fa7a6d6d4299c8b93214e5e5308e26770dbfd3631df",
+    "https://github.com/wp-cli/wp-cli/releases/download/v2.10.0/wp-cli-2.10.0.phar",
+)
+WP_CLI = Binary("wp-cli", version_argument="", source=_WP_CLI)
 
 
 def select_source(platform: Platform, binary: Binary) -> Binary:
     """Return the binary with the source that the platform file names for it, if any."""
-    return replace(binary, source=getattr(platform.binaries, binary.key))
+    return replace(binary, source=getattr(platform.binaries, binary.key) or binary.source)
 
 
 def validate(platform: Platform) -> list[ConfigError]:

@@ -14,7 +14,7 @@ ERROR_LEVELS = ("err", "crit", "alert", "emerg")
 ERROR_LEVEL_FILTER = f"level:in({','.join(ERROR_LEVELS)})"  # entries logged as errors
 SHOP_CHECK = "thems-shop-check"  # the synthetic check's User-Agent, and its identifier in the journal
 # The synthetic check logs its failures itself, but not those before the first deployment.
-ERRORS = f'({ERROR_LEVEL_FILTER} or status:>=500 !agent:="{SHOP_CHECK}")'
+ERRORS = f'({ERROR_LEVEL_FILTER} or status:>=500 !agent:="{SHOP_CHECK}" !maintenance:=1)'
 # Drops requests that were shipped twice. It needs memory for each request, so use it on hours, not on days.
 DISTINCT_REQUESTS = '| format "<ip> <path> <agent> <ajax>" as id | hash(id) as id | uniq by (_time, id, ms, server)'
 BY_TIMER = "Started by timer"  # Jenkins' build cause for scheduled runs
@@ -47,6 +47,13 @@ def build_filter(wanted: LogQuery) -> str:
     filters += [ERRORS] if wanted.errors else []
     filters += [f"i({_quoted(word)})" for word in wanted.text.split()] or [f"!{QUIET}:=yes"]
     return " ".join(filters)
+
+
+def is_match(line: Line, wanted: LogQuery) -> bool:
+    """Return whether an entry that is not on a log server meets the criteria, apart from `machines`."""
+    is_recent = datetime.fromisoformat(line["_time"]).timestamp() >= (wanted.since or 0)
+    has_words = all(word in line["_msg"].lower() for word in wanted.text.lower().split())
+    return is_recent and has_words and (is_error(line) or not wanted.errors)
 
 
 def _quoted(text: str) -> str:

@@ -72,18 +72,34 @@ def find_versions(platform: Platform, wanted: Sequence[PurgeTarget]) -> ObjectVe
 
 def purge(platform: Platform, clients: Clients, found: ObjectVersions) -> list[PurgeResult]:
     """Delete the objects, then purge the caches of all load balancers and edges. Return the results."""
-    tier = platform.balancing.balancer_tier
-    hosts = find_reachable(platform, clients, tier)
-    unreachable = [
-        PurgeResult(vm.name, "", None, "is running but unreachable")
-        for vm in clients.proxmox.fetch_resources().vms
-        if vm.pool == platform.proxmox.pool and not vm.template and vm.status == "running"
-        and find_tier(platform, vm.name) == tier and vm.name not in hosts
-    ]  # fmt: skip
+    hosts, silent = _find_balancers(platform, clients)
+    unreachable = [PurgeResult(name, "", None, "is running but unreachable") for name in silent]
     results = (
         purge_at(platform, clients.balancers, {**hosts, **edges.trust_edges(platform, clients)}, found) + unreachable
     )
     return results if hosts or unreachable else [PurgeResult("the load balancers", "", None, "are not running")]
+
+
+def clear_caches(platform: Platform, clients: Clients, media: bool) -> list[str]:
+    """Empty all page caches, and all media caches if `media`. Return a sentence for each host that may keep entries."""
+    hosts, silent = _find_balancers(platform, clients)
+    failed = dict.fromkeys(silent, "it is running but unreachable.")
+    # The load balancers fill their page caches from each other, and the edges fill theirs from the load balancers.
+    first = clients.balancers.clear_caches(hosts, media)
+    failed |= first | clients.balancers.clear_caches({n: hosts[n] for n in hosts if n not in first}, media=False)
+    failed |= clients.balancers.clear_caches(edges.trust_edges(platform, clients), media)
+    return [f"{name}: {reason.rstrip('.')}." for name, reason in failed.items()]
+
+
+def _find_balancers(platform: Platform, clients: Clients) -> tuple[dict[str, str], list[str]]:
+    """Return {name: IP address} of the reachable load balancers, and the names of the other running ones."""
+    tier = platform.balancing.balancer_tier
+    hosts = find_reachable(platform, clients, tier)
+    return hosts, [
+        vm.name for vm in clients.proxmox.fetch_resources().vms
+        if vm.pool == platform.proxmox.pool and not vm.template and vm.status == "running"
+        and find_tier(platform, vm.name) == tier and vm.name not in hosts
+    ]  # fmt: skip
 
 
 def purge_at(

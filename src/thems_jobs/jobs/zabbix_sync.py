@@ -64,7 +64,19 @@ def collect_extra_status(
         return extra
     outputs = run_on_web_servers(platform, clients, "pulse.php", {"since": int(facts.at - WEEKS * WEEK_S)})
     orders, late_actions = parse_shop_activity(outputs, facts.at, platform.time_zone)
-    return replace(extra, backlog=fetch_backlog(clients, facts), orders=orders, late_actions=late_actions)
+    maintenance_since = _fetch_maintenance_since(platform, clients)
+    return replace(
+        extra, backlog=fetch_backlog(clients, facts), orders=None if maintenance_since else orders,
+        late_actions=late_actions, maintenance_since=maintenance_since,
+    )  # fmt: skip
+
+
+def _fetch_maintenance_since(platform: Platform, clients: Clients) -> float | None:
+    """Return since when maintenance mode is on (Unix time), 0 if it is off, or None if no web server can tell."""
+    for output in run_on_web_servers(platform, clients, "maintenance.php", {"on": None}):
+        with suppress(*SHAPE_ERRORS):  # try the next web server
+            return float(json.loads(output)["since"])
+    return None
 
 
 def _check_scheduled_runs(platform: Platform, clients: Clients, now: float) -> dict[str, str]:
@@ -84,7 +96,8 @@ def parse_shop_activity(outputs: Iterable[str], now: float, zone: str) -> tuple[
             status = json.loads(output)
             hours, last = {int(hour): int(orders) for hour, orders in status["hours"]}, int(status["last"])
             late = int(status["late"]), float(status["late_since"])
-            return order_gap_warning(hours, last, now, zone) if last else None, late  # only an order ends a gap
+            since = max(last, int(status.get("reopened", 0)))  # nobody can order in maintenance mode
+            return order_gap_warning(hours, since, now, zone) if last else None, late  # only an order ends a gap
     return None, None
 
 

@@ -7,6 +7,7 @@ import re
 import socket
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,10 @@ from tests.support.loopback_shop import ADMINISTRATOR, WOOCOMMERCE, LoopbackShop
 from tests.support.ports import free_port
 from tests.support.smtp_relay import Relay, smtp_relay
 from tests.support.uploads_machines import machine_with_uploads, place, store_of_uploads, way_to
+from thems_jobs import resources
 from thems_jobs.clients.shop_check import check_shop
+from thems_jobs.core.monitoring.shop import judge_health
+from thems_jobs.ops.shop.php_scripts import build_php_script
 
 pytestmark = pytest.mark.timeout(600)
 NEEDS_FUSE = pytest.mark.skipif(os.geteuid() != 0 or not Path("/dev/fuse").exists(), reason="needs root and /dev/fuse")
@@ -303,3 +307,45 @@ def test_wp_admin_explains_where_plugins_come_from(shop: LoopbackShop) -> None:
         "/wp-admin/plugins.php", headers={"Cookie": "; ".join(f"{one.name}={one.value}" for one in answer.cookies)}
     )
     assert "are managed in git" in page.text
+
+
+def set_maintenance(shop: LoopbackShop, on: bool | None) -> float:
+    script = resources.find_resource("web", "maintenance.php").read_text()
+    program = build_php_script(script, {"on": on, "release": str(shop.release)})
+    environment = {**os.environ, "THEMS_SITE": str(shop.home / "settings.json")}
+    return float(json.loads(subprocess.check_output(["php"], input=program, text=True, env=environment))["since"])
+
+
+def test_maintenance_mode_stops_customers_but_not_staff_or_notifications(
+    shop: LoopbackShop, key: tuple[str, str]
+) -> None:
+    plugin = shop.release / "wp-content" / "mu-plugins" / "gateway.php"
+    plugin.write_text("""<?php
+        add_action('parse_request', fn() => ($_GET['wc-api'] ?? '') === 'bank' && exit('paid'));
+        add_action('rest_api_init', fn() => register_rest_route('bank/v1', '/notifications/(?P<id>\\d+)', [
+            'methods' => 'POST', 'callback' => fn() => 'paid', 'permission_callback' => '__return_true']));""")
+    ask, settings = partial(shop.ask, visitor="8.8.4.4"), {"vip": "127.0.0.1", "port": shop.port, "tls": False}
+    make_cookie = "echo LOGGED_IN_COOKIE, '=', wp_generate_auth_cookie({}, time() + 600, 'logged_in'), '\n';"
+    users = ("1", "wp_create_user('buyer', 'x')")
+    staff, buyer = ({"Cookie": cookie} for cookie in shop.php("".join(map(make_cookie.format, users))).split())
+    since = set_maintenance(shop, True)
+    try:
+        assert set_maintenance(shop, True) == since > 0
+        page = ask("/never-cached/")
+        assert (page.status_code, page.headers["Retry-After"]) == (503, "300")
+        for path in ("/?s=hat", "/?wc-api=unknown", "/?rest_route=/wp/v2/posts", "/wp-admin/admin-ajax.php?action=x"):
+            assert ask(path).status_code == 503, path
+        for headers in (buyer, {"User-Agent": "thems-jobs"}):
+            assert ask("/?s=hat", headers=headers).status_code == 503, headers
+        assert ask("/?s=hat", headers=staff).status_code == ask("/wp-login.php").status_code == 200
+        assert "wp-login.php" in ask("/wp-admin/").headers["Location"]
+        assert ask("/?rest_route=/wp/v2/users/me", auth=key).status_code == 200
+        assert ask("/?wc-api=bank", "POST").text == "paid"
+        assert ask("/index.php?rest_route=/bank/v1/notifications/1", "POST").json() == "paid"
+        assert shop.ask("/?s=hat", headers={"User-Agent": "thems-jobs"}).status_code == 200, "the smoke test"
+        result = check_shop({**settings, "url": shop.address, "timeout_s": 60})
+        assert judge_health(result, {}).text.startswith("Maintenance mode is on since")
+    finally:
+        assert set_maintenance(shop, False) == 0
+        plugin.unlink()
+    assert ask("/?s=hat").status_code == 200

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 PROGRAM = "/usr/local/sbin/thems-balancer"
 PURGE_PROGRAM = "/usr/local/sbin/thems-memory"
 TIMEOUT_S = 40.0  # the script waits up to 15 s for its lock, and for HAProxy reloads
+CLEAR_TIMEOUT_S = 600.0  # an edge may hold a million files
 EXIT_CONFLICT = 9  # exit code when the backend list has an unexpected generation
 CONCURRENCY = 16
 
@@ -125,6 +126,21 @@ class Balancers:
 
         self._run_on_all(hosts, query)  # the caches fill from each other, so purge all of them before checking
         return self._run_on_all(hosts, query)
+
+    def clear_caches(self, hosts: Mapping[str, str], media: bool) -> dict[str, str]:
+        """Empty the page caches, and the media caches if `media`. Return the reason for each host that failed."""
+        command = ["sudo", PURGE_PROGRAM, "clear-all" if media else "clear-pages"]
+
+        def clear(name: str, address: str) -> str:
+            try:
+                return str(self._ssh.run_json(name, address, command, "", CLEAR_TIMEOUT_S)[1].get("error", ""))
+            except Unreachable as error:
+                return error.detail
+            except StepFailed as error:
+                is_outdated = "exited with 2" in error.detail
+                return "its thems-memory is out of date: thems-jobs provision." if is_outdated else error.detail
+
+        return {name: reason for name, reason in self._run_on_all(hosts, clear).items() if reason}
 
     def switch_over(self, move: Switchover) -> None:
         """Move the VIP away from a load balancer or database proxy; see `clients.haproxy.vip.move_vip`."""

@@ -26,6 +26,7 @@ from thems_jobs.core.times import format_duration, format_time
 Warnings = Mapping[str, str | None]
 
 MAX_BACKUP_AGE_S = 30 * 3600  # backups are nightly; this allows for a late one
+MAX_MAINTENANCE_S = 3600  # after this, maintenance mode may have been forgotten
 VIP_ROLES = ("balancer", "proxy")  # roles whose VMs share a VIP
 CANNOT_BROWSE, CANNOT_BUY = "Customers probably cannot reach the shop", "Customers probably cannot buy"
 # What customers notice when no VM of a role works.
@@ -65,6 +66,7 @@ class ExtraStatus:
     orders: str | None = ""
     late_actions: tuple[int, float] | None = (0, 0.0)  # how many, and since when (Unix time)
     jobs: Mapping[str, str] = field(default_factory=dict)  # see `describe_missed_runs`
+    maintenance_since: float | None = 0.0  # Unix time; 0: maintenance mode is off
 
 
 def list_findings(platform: Platform, facts: Facts, extra: ExtraStatus) -> list[Finding]:
@@ -79,6 +81,7 @@ def list_findings(platform: Platform, facts: Facts, extra: ExtraStatus) -> list[
     down = {one.subject for one in vms if isinstance(one, Problem)}
     return [
         *vms, *_list_silent_vms(platform, facts), *_check_shop(extra, platform.time_zone),
+        *_check_maintenance(extra.maintenance_since, facts.at, platform.time_zone),
         *_check_database(platform, facts, down), *_check_store(facts, down), *_check_certificate(platform, facts),
         *_check_backup(platform, facts), *_check_early_warnings(platform, facts, extra.early_warnings),
         *_convert("holes", extra.vulnerabilities, "Update it: thems-jobs wordpress-update", "The shop can be attacked"),
@@ -134,6 +137,15 @@ def _check_shop(extra: ExtraStatus, zone: str) -> Iterator[Finding]:
         fact = f"{count} overdue, the oldest since {format_time(extra.late_actions[1], zone)}"
         action = "In wp-admin, open WooCommerce, Status, Scheduled Actions"
         yield Problem("actions", "WooCommerce", fact, action, "Customers may get emails late")
+
+
+def _check_maintenance(since: float | None, now: float, zone: str) -> Iterator[Finding]:
+    """Check that maintenance mode has not been left on."""
+    if since is None:
+        yield Unchecked("maintenance")
+    elif since and now - since > MAX_MAINTENANCE_S:
+        fact, action = f"maintenance mode is on since {format_time(since, zone)}", "Run thems-jobs maintenance off"
+        yield Problem("maintenance", "shop", fact, action, "Customers cannot browse or buy")
 
 
 def _check_vips(platform: Platform, facts: Facts) -> Iterator[Finding]:

@@ -8,8 +8,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.times import format_time
 
 INTERVAL_S, TIMEOUT_S = 15, 10  # between two checks; for each of a check's requests
+MAINTENANCE = "maintenance since "  # begins the check's result, before a Unix time
 IS_CHECKED = "{$THEMS.SHOP.CHECKED}"  # host macro: 1 if the platform runs the check
 # Item name and unit, by field of QUERY. Each covers one minute.
 METRICS = {
@@ -24,9 +26,9 @@ METRICS = {
 _OWN = 'agent:="thems-shop-check"'
 # Static files would hide the pages' errors. Client errors, such as a 404, are no page views, but the waiting room is.
 _PAGE = 'app:=request !path:~"[.](css|js|map|png|jpe?g|gif|webp|avif|svg|ico|woff2?|ttf|eot|mp4|webm)$"'
-_CUSTOMER = f"{_PAGE} !{_OWN}"
+_CUSTOMER = f"{_PAGE} !{_OWN} !maintenance:=1"
 _TIMED = f'{_PAGE} status:<400 !path:~"^/wp-admin/|[.]php$"'
-_CHECKOUT = 'method:=POST (ajax:=checkout or path:~"/(checkout|cart)/?$")'
+_CHECKOUT = 'method:=POST !maintenance:=1 (ajax:=checkout or path:~"/(checkout|cart)/?$")'
 _HAS_ORDERS = f'{_OWN} orders:~"^[0-9]"'  # HAProxy logs a missing value as "-"
 _RUN = "app:=thems-jobs steps:>0 command:~"
 # One row with METRICS; none unless the check's own requests have arrived, which proves that the access log is shipped.
@@ -102,8 +104,15 @@ def build_check_settings(platform: Platform) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def judge_health(problem: str, metrics: Mapping[str, float]) -> Health:
+def describe_maintenance(since: float, zone: str) -> str:
+    """Return a sentence, without full stop, on maintenance mode that began at `since` (Unix time)."""
+    return f"Maintenance mode is on since {format_time(since, zone)}: customers get a 503 page"
+
+
+def judge_health(problem: str, metrics: Mapping[str, float], zone: str = "UTC") -> Health:
     """Return the shop's health from the synthetic check's result ("" if it passed) and the metrics by name."""
+    if problem.startswith(MAINTENANCE):
+        return Health(describe_maintenance(float(problem.removeprefix(MAINTENANCE)), zone), "maintenance-mode")
     if problem:
         return Health(f"Customers {problem}", "shop-down")
     for alert in ALERTS:

@@ -21,7 +21,7 @@ class BinarySource:
 
 @dataclass(frozen=True)
 class BinariesConfig:
-    """Sources of the servers that Debian does not package."""
+    """Sources of the programs that Debian does not package."""
 
     weed: BinarySource | None = None
     """SeaweedFS, for `store.cluster`. It must be a `large_disk` build, which has 5-byte offsets."""
@@ -31,4 +31,6 @@ class BinariesConfig:
     """VictoriaLogs, for the log server."""
     vlagent: BinarySource | None = None
     """VictoriaLogs' log shipper, for all VMs of a platform with `logs`."""
+    wp_cli: BinarySource | None = None
+    """WP-CLI's phar, for `thems-jobs wp`. By default, the pinned release is downloaded from its makers."""
     __pydantic_config__ = STRICT

@@ -17,7 +17,8 @@ def observe_shop(platform: Platform, clients: Clients, facts: Facts) -> shop.Hea
     if platform.shop is None or not (facts.known_record.delivered.release or isinstance(facts.record, Unknown)):
         return None
     settings = shop.build_check_settings(platform)
-    return shop.judge_health(check_shop(settings) and check_shop(settings), _fetch_metrics(platform, clients))
+    problem = check_shop(settings) and check_shop(settings)
+    return shop.judge_health(problem, _fetch_metrics(platform, clients), platform.time_zone)
 
 
 def _fetch_metrics(platform: Platform, clients: Clients) -> dict[str, float]:

@@ -1,0 +1,4 @@
+// The job "Maintenance mode". See maintenance.yaml for its parameters.
+@Library('thems-jobs') _
+
+maintenance()

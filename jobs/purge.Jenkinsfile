@@ -1,0 +1,4 @@
+// The job "Purge caches". See purge.yaml.
+@Library('thems-jobs') _
+
+purge()
