@@ -27,6 +27,7 @@ nav:
       - tutorials/object-store.md
       - tutorials/monitoring.md
   - How-to guides:
+      - how-to/daily-tasks.md
       - how-to/scale-for-events.md
       - how-to/scale-the-database.md
       - how-to/warm-pool.md

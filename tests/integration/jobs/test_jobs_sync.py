@@ -27,8 +27,9 @@ from thems_jobs.core.jenkins import job_xml
 pytestmark = pytest.mark.timeout(120)
 JOBS = (
     "backup", "certificate", "daily-report", "event-calendar", "galera-health", "hourly-update", "jobs-sync",
-    "os-rollback", "os-upgrade", "provision", "redeploy-machine", "restore", "restore-test", "return-to-baseline",
-    "scale-for-event", "store-replicate", "warm-pool", "wordpress-rollback", "wordpress-update", "zabbix-sync",
+    "maintenance", "os-rollback", "os-upgrade", "provision", "purge", "redeploy-machine", "restore", "restore-test",
+    "return-to-baseline", "scale-for-event", "store-replicate", "warm-pool", "wordpress-rollback", "wordpress-update",
+    "zabbix-sync",
 )  # fmt: skip
 BEFORE = JOBS.index("provision") + 1  # what is created before that job: the others, and their folder
 Sync = Callable[..., tuple[int, dict[str, Any], str]]

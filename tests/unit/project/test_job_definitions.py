@@ -39,6 +39,8 @@ JOBS = {
     "hourly-update": ([], "H * * * *", "PERFORMANCE_OPTIMIZED"),
     "wordpress-update": (["DRY_RUN", "ACCEPT_VISUAL_CHANGES"], "", "MAX_SURVIVABILITY"),
     "wordpress-rollback": (["DRY_RUN"], "", "MAX_SURVIVABILITY"),
+    "maintenance": (["STATE"], "", "PERFORMANCE_OPTIMIZED"),
+    "purge": ([], "", "PERFORMANCE_OPTIMIZED"),
     "jobs-sync": (["APPLY"], "H H(2-5) * * *", "PERFORMANCE_OPTIMIZED"),
 }  # parameters, trigger, durability
 

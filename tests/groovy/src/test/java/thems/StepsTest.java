@@ -129,6 +129,22 @@ class StepsTest {
     }
 
     @Test
+    void maintenancePassesTheStateOnAndAsksNobody() throws Exception {
+        controller.params.put("STATE", "on");
+        Map<?, ?> given = build("maintenance", Run.ends(0, "Done."));
+        assertEquals("maintenance", agent.arguments.get(0));
+        assertEquals("on", given.get("state"));
+        assertEquals(List.of(), controller.all("input"));
+    }
+
+    @Test
+    void purgeEmptiesAllCaches() throws Exception {
+        Map<?, ?> given = build("purge", Run.ends(0, "Done."));
+        assertEquals("purge", agent.arguments.get(0));
+        assertEquals(true, given.get("all"));
+    }
+
+    @Test
     void theHourlyUpdateAsksNobodyAndGivesWay() throws Exception {
         Map<?, ?> given = build("hourly-update", Run.ends(0, "Nothing to do."));
         assertEquals("wordpress-update", agent.arguments.get(0));

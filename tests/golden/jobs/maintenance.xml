@@ -1,0 +1,69 @@
+<?xml version="1.0" encoding="utf-8"?>
+<flow-definition plugin="workflow-job">
+  <definition class="org.jenkinsci.plugins.workflow.cps.CpsScmFlowDefinition" plugin="workflow-cps">
+    <sandbox>false</sandbox>
+    <scm class="hudson.plugins.git.GitSCM">
+      <configVersion>2</configVersion>
+      <userRemoteConfigs>
+        <hudson.plugins.git.UserRemoteConfig>
+          <name>origin</name>
+          <refspec>+refs/heads/*:refs/remotes/origin/*</refspec>
+          <url>https://git.example.com/shop/thems-jobs.git</url>
+        </hudson.plugins.git.UserRemoteConfig>
+      </userRemoteConfigs>
+      <branches>
+        <hudson.plugins.git.BranchSpec>
+          <name>*/main</name>
+        </hudson.plugins.git.BranchSpec>
+      </branches>
+      <disableSubmodules>false</disableSubmodules>
+      <recursiveSubmodules>false</recursiveSubmodules>
+      <doGenerateSubmoduleConfigurations>false</doGenerateSubmoduleConfigurations>
+      <remotePoll>false</remotePoll>
+      <gitTool>Default</gitTool>
+      <submoduleCfg class="list"/>
+      <reference/>
+      <gitConfigName/>
+      <gitConfigEmail/>
+      <extensions/>
+    </scm>
+    <scriptPath>jobs/maintenance.Jenkinsfile</scriptPath>
+    <lightweight>true</lightweight>
+  </definition>
+  <actions/>
+  <description>Closes the shop for customers, or opens it again, at once. While it is closed, customers see a maintenance page. Staff can log in and work, and payment notifications arrive.
+
+Defined in git: jobs/maintenance.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
+  <keepDependencies>false</keepDependencies>
+  <disabled>false</disabled>
+  <displayName>Maintenance mode</displayName>
+  <properties>
+    <org.jenkinsci.plugins.workflow.job.properties.DisableConcurrentBuildsJobProperty/>
+    <jenkins.model.BuildDiscarderProperty>
+      <strategy class="hudson.tasks.LogRotator">
+        <daysToKeep>180</daysToKeep>
+        <numToKeep>200</numToKeep>
+        <artifactDaysToKeep>60</artifactDaysToKeep>
+        <artifactNumToKeep>100</artifactNumToKeep>
+      </strategy>
+    </jenkins.model.BuildDiscarderProperty>
+    <org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty>
+      <hint>PERFORMANCE_OPTIMIZED</hint>
+    </org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty>
+    <hudson.model.ParametersDefinitionProperty>
+      <parameterDefinitions>
+        <hudson.model.ChoiceParameterDefinition>
+          <name>STATE</name>
+          <description>Choose on to close the shop, and off to open it. With status, nothing is changed.</description>
+          <choices class="java.util.Arrays$ArrayList">
+            <a class="string-array">
+              <string>status</string>
+              <string>on</string>
+              <string>off</string>
+            </a>
+          </choices>
+        </hudson.model.ChoiceParameterDefinition>
+      </parameterDefinitions>
+    </hudson.model.ParametersDefinitionProperty>
+  </properties>
+</flow-definition>
