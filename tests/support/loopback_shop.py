@@ -41,6 +41,7 @@ class LoopbackShop:
     port: int = field(default_factory=free_port)  # of the load balancer
     database_port: int = field(default_factory=free_port)
     more: dict[str, Any] = field(default_factory=dict)  # settings for WordPress
+    balancer: BalancerLab = field(init=False)
 
     @property
     def address(self) -> str:
@@ -91,6 +92,7 @@ class LoopbackShop:
         self.more |= more
         database = {"address": f"127.0.0.1:{self.database_port}", "name": "shop", "user": "shop", "password": "secret"}
         site = {"address": self.address, "key": "k" * 64, "database": database, "mail_relay": "", **self.more}
+        site.setdefault("page_cache", True)
         (self.home / "settings.json").write_text(json.dumps(site))
 
     def make_release(self, theme: str = "") -> None:
@@ -140,15 +142,16 @@ def loopback_shop(home: Path, database: dict[str, str] | None = None, **balancer
 def _front(running: ExitStack, shop: LoopbackShop, web: WebLab, more: dict[str, Any]) -> None:
     """Run the load balancer with its page cache. It trusts X-Forwarded-For from 127.0.0.1."""
     (folder := shop.home / "front").mkdir()
-    ports = {f"balancer_{name}_port": free_port() for name in ("cache", "peers", "web", "cache_for_peers", "for_peers")}
+    names = ("cache", "peers", "web", "cache_for_peers", "for_peers", "downloads", "downloads_web", "downloads_store")
+    ports = {f"balancer_{name}_port": free_port() for name in names}
     given = {
         **ports, "balancer_peers": ["127.0.0.1"], "balancer_cache_host": f"shop.localhost:{shop.port}",
-        "balancer_cache_ttl_s": 60,
+        "balancer_cache_ttl_s": 60, "balancer_downloads": True,
         "balancer_cache_folder": str(folder / "pages"), "balancer_cache_run": str(folder),
         "balancer_rate_limits": LIMITS,
         "balancer_trusted_proxies": ["127.0.0.1"], "balancer_server_maxconn": 8, **more,
     }  # fmt: skip
-    balancer = BalancerLab(folder, **given)
+    balancer = shop.balancer = BalancerLab(folder, **given)
     config = balancer.config.read_text()
     balancer.config.write_text(re.sub(rf":{balancer.port}\b", f":{shop.port}", config))
     nginx = render("balancer", "nginx.conf.j2", {**role_defaults("balancer"), **given})

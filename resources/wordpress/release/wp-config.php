@@ -9,6 +9,8 @@
     define('DB_PASSWORD', $password($file, $site['database']));
     define('WP_HOME', $site['address']);
     define('WP_SITEURL', $site['address']);
+    // Plugins then keep what differs between visitors out of the page, and set their cookies by JavaScript.
+    defined('WP_CACHE') || define('WP_CACHE', $site['page_cache'] ?? false);
     // All web servers share one key, so a login is valid on each of them.
     foreach (['AUTH', 'SECURE_AUTH', 'LOGGED_IN', 'NONCE'] as $use) {
         define("{$use}_KEY", hash_hmac('sha256', "$use key", $site['key']));

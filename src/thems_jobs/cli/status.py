@@ -34,6 +34,7 @@ def status(invocation: Invocation) -> None:
     The first line says whether customers can browse and buy. If they cannot, the exit code is 5.
     """
     from thems_jobs.core.outcome import ExitCode
+    from thems_jobs.core.roles.balancer import list_page_cache_warnings
     from thems_jobs.core.roles.database.proxysql_version import list_proxysql_warnings
     from thems_jobs.core.shop.backlog import EMPTY_BACKLOG
     from thems_jobs.jobs import provision as job
@@ -61,7 +62,7 @@ def status(invocation: Invocation) -> None:
         backlog = fetch_backlog(clients, facts) or EMPTY_BACKLOG
         warnings = list_disk_warnings(platform, clients, facts)
         warnings += find_shipping_problems(platform, clients, facts)
-        warnings += list_store_warnings(platform, facts)
+        warnings += list_store_warnings(platform, facts) + list_page_cache_warnings(facts)
         replica = fetch_sync_marker(platform)
     warnings += list_token_warnings(os.environ, facts.at) + list_proxysql_warnings(facts)
     state = (platform, facts, plan, updates, vulnerabilities, backlog, warnings, replica, health)

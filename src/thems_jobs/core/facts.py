@@ -316,6 +316,8 @@ class BackendList:
     connections: int = 0  # all servers together
     counters: Counters = field(default_factory=Counters)
     rate_limited: Mapping[str, int] = field(default_factory=dict)  # since yesterday, by "login/ADDRESS" or "rush"
+    # Pages of anonymous visitors in the last ten minutes, by "cacheable" and "uncacheable".
+    page_views: Mapping[str, int] = field(default_factory=dict)
 
 
 EXPIRY_UNKNOWN = -1.0

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import trustme
 
+from tests.support.look_alikes import DOWNLOADS, LANGUAGES, run_plugin
 from tests.support.loopback_shop import ADMINISTRATOR, WOOCOMMERCE, LoopbackShop, loopback_shop
 from tests.support.ports import free_port
 from tests.support.smtp_relay import Relay, smtp_relay
@@ -91,6 +92,110 @@ def test_downloads_work_with_the_redirect_download_method(shop: LoopbackShop) ->
     ask = "echo apply_filters('woocommerce_file_download_method', 'redirect', 1, 'https://{}');"
     assert shop.php(ask.format("shop.example/wp-content/uploads/woocommerce_uploads/2026/12/book.pdf")) == "force"
     assert shop.php(ask.format("files.example/book.pdf")) == "redirect"
+
+
+def test_a_multilingual_plugin_knows_of_the_page_cache(shop: LoopbackShop) -> None:
+    with run_plugin(shop, "languages", LANGUAGES):
+        visits = [shop.ask("/hello-world/", headers={"Cookie": cookie}) for cookie in ("", "pll_language=en")]
+    assert [visit.headers.get("X-Cache-Status") for visit in visits] == ["MISS", "HIT"]
+
+
+TOKENS = """
+add_action('init', function () {
+    [, $is_token, $how] = explode('/', "{$_SERVER['REQUEST_URI']}//");
+    if ($is_token !== 'token') return;
+    $how === 'early' && define('DONOTCACHEPAGE', true);
+    echo random_int(0, PHP_INT_MAX), str_repeat(' ', 100000);
+    $how === 'flushed' && wp_ob_end_flush_all();
+    in_array($how, ['late', 'flushed']) && define('DONOTCACHEPAGE', 1);
+    $how === 'false' && define('DONOTCACHEPAGE', false);
+    $how === 'headers' && nocache_headers();
+    $how === 'vary' && header('Vary: Cookie');
+    $how === 'country' && apply_filters('woocommerce_geolocate_ip', false);
+    exit;
+});
+"""
+
+
+def test_a_page_is_cached_unless_a_plugin_objects_even_at_its_end(shop: LoopbackShop) -> None:
+    with run_plugin(shop, "tokens", TOKENS):
+        ways = ("plain", "false", "early", "late", "flushed", "headers", "vary", "country")
+        cached = [how for how in ways if shop.ask(f"/token/{how}/").text == shop.ask(f"/token/{how}/").text]
+    assert cached == ["plain", "false"]
+
+
+# Like WooCommerce's "Geolocate (with page caching support)". The last byte of an IP address is its country.
+LOCATIONS = """
+add_filter('pre_option_woocommerce_default_customer_address', fn() =>
+    str_starts_with($_SERVER['REQUEST_URI'], '/located/') ? 'geolocation_ajax' : 'base');
+add_action('wp_loaded', function () {
+    $country = substr(strrchr($_SERVER['REMOTE_ADDR'], '.'), 1);
+    $hash = str_pad($country, 12, 'a');
+    $is_elsewhere = get_option('woocommerce_default_customer_address') !== 'base' && ($_GET['v'] ?? '') !== $hash;
+    $is_elsewhere && header("Location: /located/?v=$hash", true, 307);
+    exit("prices for $country");
+});
+"""
+
+
+def test_pages_with_a_location_hash_are_cached_for_that_location_only(shop: LoopbackShop) -> None:
+    with run_plugin(shop, "locations", LOCATIONS):
+        for country in ("48", "49"):
+            url = shop.ask("/located/", visitor=f"192.0.2.{country}").headers["Location"]
+            visits = [shop.ask(url, visitor=f"{network}.{country}") for network in ("192.0.2", "198.51.100")]
+            assert [visit.text for visit in visits] == [f"prices for {country}"] * 2
+            assert visits[1].headers["X-Cache-Status"] == "HIT"
+        assert shop.ask("/located/?v=50aaaaaaaaaa", visitor="192.0.2.48").status_code == 307
+        assert shop.ask("/located/?v=50aaaaaaaaaa", visitor="192.0.2.50").text == "prices for 50"
+        unchecked = [shop.ask("/other/?v=48aaaaaaaaaa", visitor=f"192.0.2.{country}").text for country in (48, 49)]
+        assert unchecked == ["prices for 48", "prices for 49"]
+
+
+def use_uploads_on_disk(shop: LoopbackShop) -> tuple[Path, str]:
+    """Return the test's uploads directory, and PHP code that makes WordPress use it."""
+    uploads = shop.home / "srv" / "shared" / "uploads"
+    (uploads / "woocommerce_uploads").mkdir(exist_ok=True)
+    return uploads, f"add_filter('upload_dir', fn($dir) => ['basedir' => '{uploads}'] + $dir, 99);"
+
+
+@pytest.mark.skipif(bool(WOOCOMMERCE), reason="test_downloads.py uses the real WooCommerce")
+def test_the_load_balancer_sends_a_paid_download_and_resumes_it(shop: LoopbackShop) -> None:
+    (uploads, code), book = use_uploads_on_disk(shop), os.urandom(5 << 20)
+    (uploads / "woocommerce_uploads" / "Größe 1+1.zip").write_bytes(book)
+    os.utime(uploads / "woocommerce_uploads" / "Größe 1+1.zip", (1e9, 1e9))  # a new file's ETag is weak
+    url = "/?download_file=woocommerce_uploads/Größe 1%2B1.zip"
+    with run_plugin(shop, "downloads", code + DOWNLOADS):
+        whole = shop.ask(url)
+        rest = shop.ask(url, headers={"Range": "bytes=3000000-", "If-Range": whole.headers["ETag"]})
+        changed = shop.ask(url, headers={"Range": "bytes=3000000-", "If-Range": '"another"'})
+    assert [(one.status_code, one.content) for one in (whole, rest, changed)] == [
+        (200, book), (206, book[3_000_000:]), (200, book)
+    ]  # fmt: skip
+    assert whole.headers["Content-Disposition"] == 'attachment; filename="book.zip"'
+    assert (whole.headers["Content-Type"], whole.headers["Accept-Ranges"]) == ("application/zip", "bytes")
+    assert "public" not in whole.headers["Cache-Control"]
+    assert not [name for name in whole.headers if name.lower().startswith(("x-download", "x-accel"))]
+
+
+@pytest.mark.skipif(bool(WOOCOMMERCE), reason="the plugin stands in for WooCommerce")
+def test_the_load_balancer_sends_only_uploads_and_only_if_wordpress_says_so(shop: LoopbackShop) -> None:
+    uploads, code = use_uploads_on_disk(shop)
+    (uploads / "woocommerce_uploads" / "paid.zip").write_text("paid")
+    (uploads.parent / "outside.zip").write_text("outside")
+    (uploads / "link.zip").symlink_to(uploads.parent / "outside.zip")
+    code += """if (isset($_GET['path'])) {
+        header('X-Accel-Redirect: /thems-download/from-web-server');
+        header('X-Download-Host: localhost');
+        exit(header("X-Download-Path: {$_GET['path']}") ?? '');
+    }"""
+    with run_plugin(shop, "outside", code + DOWNLOADS):
+        assert {shop.ask(f"/?download_file={path}").text for path in ("../outside.zip", "link.zip")} == {"sent by PHP"}
+        paths = ("/woocommerce_uploads/paid.zip", "/../outside.zip", "/link.zip")
+        assert [shop.ask(f"/?download_file=1&path={path}").status_code for path in paths] == [200, 404, 403]
+    for query in ("", "?download_file=1"):
+        direct = shop.ask(f"/thems-download/woocommerce_uploads/paid.zip{query}", headers={"X-Download": "yes"})
+        assert direct.status_code == 403
+    assert shop.ask("/thems-download/from-web-server?download_file=1").status_code == 404
 
 
 def test_php_sessions_are_shared_between_web_servers(shop: LoopbackShop) -> None:

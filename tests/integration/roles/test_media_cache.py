@@ -1,5 +1,6 @@
 """The load balancers' media cache: a real HAProxy with the role's configuration in front of a real S3 server."""
 
+import gzip
 import io
 import shutil
 import socket
@@ -190,10 +191,29 @@ def test_versioned_files_are_cached_long_and_feeds_briefly(pictures: Pictures) -
     for color in (b"red", b"blue"):
         pictures.put("uploads", "elementor/css/post-5.css", "text/css", color)
         answer, content = pictures.ask(f"{style}?ver={color.decode()}")
-        assert (content, answer.headers["Cache-Control"]) == (color, "public, max-age=604800")
+        assert (content, answer.headers["Cache-Control"]) == (color, "public, max-age=2592000")
     assert pictures.ask(f"{style}?ver=red")[1] == b"red", "the stylesheet was not cached"
     pictures.put("uploads", "woo-feed/google/xml/hats.xml", "text/xml", b"<hats/>")
     assert pictures.ask(products)[0].headers["Cache-Control"] == "public, max-age=60"
+
+
+@pytest.mark.parametrize(
+    ("name", "content_type", "max_age_s"),
+    [("a/a.css", "text/css", 60), ("2026/12/a.js", "text/javascript", 60), ("2026/12/a.svg", "image/svg+xml", 604800),
+     ("a/a.json", "application/json", 60)],
+)  # fmt: skip
+def test_text_is_compressed_and_revalidated(pictures: Pictures, name: str, content_type: str, max_age_s: int) -> None:
+    pictures.put("uploads", name, content_type, text := b"a {}\n" * 7000)
+    for _ in ("from the store", "from the cache"):
+        answer, content = pictures.ask(PATH + name, **{"Accept-Encoding": "gzip"})
+        assert (gzip.decompress(content), answer.headers["Vary"]) == (text, "Accept-Encoding")
+        assert answer.headers["Cache-Control"] == f"public, max-age={max_age_s}"
+    assert pictures.ask(PATH + name)[1] == text
+    known = {"Accept-Encoding": "gzip", "If-None-Match": answer.headers["ETag"]}
+    for source in ({}, {"Cache-Control": "no-cache"}):
+        assert pictures.ask(PATH + name, **known, **source)[0].status == 304
+    pictures.shop.put_object("uploads", name, io.BytesIO(b"b {}"), 4, content_type)
+    assert pictures.ask(PATH + name, **known)[0].status == 200
 
 
 def test_the_media_host_serves_only_media(pictures: Pictures) -> None:

@@ -1,5 +1,6 @@
 """The full-page cache with real HAProxy and nginx: cache hits, bypasses, purging and stale content."""
 
+import json
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,9 @@ from tests.support.balancer_lab import log_in_to
 from tests.support.page_cache_lab import NEW_S, SHOP, Front, Web, start
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
+from thems_jobs.clients.haproxy import parse_backend_list
+from thems_jobs.core.facts import Facts, Unknown
+from thems_jobs.core.roles.balancer import BalancerFacts, list_page_cache_warnings
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -70,10 +74,10 @@ def test_tracking_parameters_and_cookies_do_not_bypass_the_cache(fronts: list[Fr
     ):  # fmt: skip
         assert front.ask(f"/bags/?{marks}").headers.get("X-Cache-Status"), marks
         assert "X-Cache-Status" not in front.ask(f"/bags/?{marks}&colour=red").headers
-    for cookie in ("wp_consent_marketing=allow", "wp-settings-1=x; _fbp=fb.1", "wordpress_test_cookie=1"):
+    for cookie in ("wp_consent_marketing=allow", "wp-settings-1=x; _fbp=fb.1", "wp-wpml_current_language=de"):
         assert front.ask("/bags/", Cookie=cookie).headers.get("X-Cache-Status"), cookie
         assert "X-Cache-Status" not in front.ask("/bags/", Cookie=f"{cookie}; wp_woocommerce_session_1=x").headers
-    for cookie in ("woo-share=x", "age_gate=18", "yay_currency_widget=3"):  # these change what WordPress renders
+    for cookie in ("woo-share=x", "age_gate=18", "yay_currency_widget=3", "any_currency=EUR"):  # they change pages
         assert "X-Cache-Status" not in front.ask("/bags/", Cookie=f"_ga=1; {cookie}").headers, cookie
 
 
@@ -102,6 +106,26 @@ def test_uncacheable_pages_work_immediately_after_a_vip_failover(fronts: list[Fr
     for path, status in (("/cart/", 200), ("/private/", 200), ("/moved?gclid=1", 301), ("/home", 302)):
         assert [front.ask(path).status_code for front in fronts] == [status] * 2, path
     assert fronts[1].ask("/moved?gclid=1").headers["Location"] == "/hats/?gclid=1"
+
+
+def test_status_warns_when_almost_no_page_can_be_cached(web: Web, tmp_path: Path) -> None:
+    def list_warnings_after(paths: list[str], **headers: str) -> list[str]:
+        for path in paths:
+            front.ask(path, **headers)
+        view, _ = parse_backend_list("shop-lb-1", json.dumps(front.balancer.show()))
+        return list_page_cache_warnings(Facts(0, Unknown("not needed")).updated(BalancerFacts({"shop-lb-1": view})))
+
+    front, web.takes_s = start(tmp_path, "127.0.0.1", free_port()), 0.0
+    try:
+        front.balancer.put_up({"web-1": (web.address, 100)})
+        eventually(lambda: "X-Cache-Status" in front.ask("/ready/").headers, "nginx does not respond", 20)
+        assert list_warnings_after(["/cart/"] * 5) == [], "an idle shop"
+        assert list_warnings_after(["/hats/"] * 40, Cookie="wordpress_logged_in_1=anna") == []
+        [warning] = list_warnings_after(["/cart/"] * 40)
+        assert "only 1 of 46 pages" in warning
+        assert list_warnings_after([f"/rare/{number}/" for number in range(20)]) == [], "misses are no fault"
+    finally:
+        front.stop()
 
 
 def test_client_headers_cannot_poison_a_cached_page(fronts: list[Front], web: Web) -> None:

@@ -13,7 +13,7 @@ from requests.adapters import HTTPAdapter
 from tests.support.balancer_lab import ANNAS_COOKIE, ANNAS_KEY, BalancerLab, WebMachine
 from tests.support.waiting import eventually
 
-LIMITS = {"password": 3, "login": 5, "xmlrpc": 0, "checkout": 5, "cart": 5, "search": 5, "page": 12}
+LIMITS = {"password": 3, "login": 5, "xmlrpc": 0, "checkout": 5, "cart": 5, "search": 5, "product_query": 7, "page": 12}
 PART = '--x\r\nContent-Disposition: form-data; name="{}"\r\n\r\n1\r\n--x--'
 AT_ONCE = 2  # concurrent requests that the web server accepts
 BROWSER = {"Accept": "text/html,*/*"}
@@ -52,12 +52,13 @@ class _From(HTTPAdapter):
 
 @pytest.fixture(scope="module")
 def balancer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BalancerLab]:
-    """A load balancer with rate limits. 127.0.0.9 is on the allowlist; 127.0.0.8 is a trusted proxy."""
+    """A load balancer with rate limits. 127.0.0.9 is on the allowlist; 127.0.0.8 is a CDN, and 127.0.0.7 an edge."""
     web = WebMachine("web-1")
     balancer = BalancerLab(
         tmp_path_factory.mktemp("balancer"), f"check inter 1s fall 3 rise 2 maxconn {AT_ONCE}",
         balancer_server_maxconn=AT_ONCE, balancer_rate_limits=LIMITS,
-        balancer_rate_limit_allowlist=["127.0.0.9", "10.0.0.0/8"], balancer_trusted_proxies=["127.0.0.8"],
+        balancer_rate_limit_allowlist=["127.0.0.9", "10.0.0.0/8"], balancer_trusted_proxies=["127.0.0.8", "127.0.0.7"],
+        balancer_edges=["127.0.0.7"],
     )  # fmt: skip
     balancer.start()
     balancer.put_up({"web-1": (web.address, 100)})
@@ -91,6 +92,15 @@ def test_password_guessing_is_rate_limited(balancer: BalancerLab) -> None:
         ("/?rest_route=%2Fwc%2Fstore%2Fv1%2Fcart%2Fadd-item", "{}", 5),
         ("/?s=red+hat", None, 5),
         ("/hats/?s=", None, 9),
+        ("/?post_type=product&min_price=3&filter_color=a,b", None, 5),
+        ("/shop/page/2/?orderby=price", None, 5),
+        ("/shop/?filter_gr%C3%B6sse=m", None, 5),
+        ("/shop/?rating_filter=5", None, 5),
+        ("/wp-json/wc/store/v1/products?orderby=price&min_price=3", None, 7),
+        ("/?rest_route=/wc/store/v1/products/collection-data&calculate_price_range=true", None, 7),
+        ("/wp-json/wc/store/v1/products/7?_locale=user", None, 9),
+        ("/product/hat/?attribute_pa_color=red", None, 9),
+        ("/wp-admin/edit.php?orderby=date", None, 9),
         ("/wp-admin/edit.php?s=red", None, 9),
         ("/?wc-ajax=get_refreshed_fragments", "time=1", 9),
         ("/?wc-ajax=update_order_review", "post_data=woocommerce-process-checkout-nonce%3D1", 9),
@@ -187,6 +197,25 @@ def test_forged_staff_credentials_are_rate_limited(balancer: BalancerLab) -> Non
     many = Visitor(balancer)
     guesses = [many.ask("/wp-json/wc/v3/orders", Authorization=f"Basic {number}").status_code for number in range(12)]
     assert guesses[8:] == [429] * 4
+
+
+def test_only_a_trusted_proxy_may_name_a_client_s_address_or_country(balancer: BalancerLab) -> None:
+    def list_passed(address: str, names: set[str]) -> set[str]:
+        seen = Visitor(balancer, address).ask("/headers", None, **dict.fromkeys(names, "claimed")).text
+        return {name for name in names if f"\n{name.lower()}: claimed" in f"\n{seen.lower()}"}
+
+    of_proxies = {
+        "X-Real-IP", "Client-IP", "True-Client-IP", "CF-Connecting-IP", "X-Cluster-Client-IP", "X-Sucuri-ClientIP",
+        "CF-IPCountry", "X-Country-Code", "GeoIP-Country-Code", "CloudFront-Viewer-Country", "CF-Visitor", "X-Host",
+        "X-Url-Scheme", "Front-End-Https", "Remote-Addr", "X-Original-Forwarded-For",
+    }  # fmt: skip
+    never = {"Forwarded", "Forwarded-For", "X-Forwarded", "X-Forwarded-Host", "X-Forwarded-Ssl", "X-Original-URL"}
+    never |= {name.replace("-", "_") for name in of_proxies | never}
+    others = {"X-WP-Nonce", "Cart-Token", "Stripe-Signature", "OpenPayu-Signature", "X-Client-Id", "X-Zip", "api_key"}
+    for address, passed in (("", others), ("127.0.0.7", others), ("127.0.0.8", others | of_proxies)):
+        assert list_passed(address, of_proxies | never | others) == passed, address
+    relayed = {"X-Forwarded-For": "192.0.2.1", "X-Real-IP": "claimed"}
+    assert "x-real-ip: 192.0.2.1" in Visitor(balancer, "127.0.0.8").ask("/headers", None, **relayed).text
 
 
 def test_api_clients_get_the_429_as_json_or_xml(balancer: BalancerLab) -> None:

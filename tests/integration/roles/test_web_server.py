@@ -1,5 +1,6 @@
 """A web server with real Apache and PHP, including the rules that replace WordPress' .htaccess."""
 
+import os
 import re
 from collections.abc import Iterator
 
@@ -94,6 +95,38 @@ def test_htaccess_deny_rules_in_uploads_are_enforced(web: WebLab) -> None:
         (uploads / folder / "passport.jpg").write_text("x")
     asked = {folder: requests.get(f"{web.url}/wp-content/uploads/{folder}/passport.jpg", timeout=9) for folder in rules}
     assert {folder: answer.status_code for folder, answer in asked.items()} == {"forms": 403, "new": 403, "all": 200}
+
+
+@pytest.mark.parametrize(
+    ("path", "max_age_s"),
+    [
+        ("plugins/hats/a.js?ver=3.7.1", 2592000), ("plugins/hats/b.js", 3600), ("plugins/hats/a.svg", 604800),
+        ("uploads/styles/a.css?ver=2", 2592000), ("uploads/styles/b.css", 60), ("uploads/2026/12/a.json", 60),
+        ("uploads/2026/12/a.svg", 604800),
+    ],
+)  # fmt: skip
+def test_static_files_are_compressed_cached_and_revalidated(web: WebLab, path: str, max_age_s: int) -> None:
+    folder = web.home / "srv" / "shared" if path.startswith("uploads") else web.home / "release" / "wp-content"
+    (file := folder / path.partition("?")[0]).parent.mkdir(parents=True, exist_ok=True)
+    file.write_text("a {}\n" * 1000)
+    os.utime(file, (1e9, 1e9))
+    first = requests.get(f"{web.url}/wp-content/{path}", timeout=9)
+    again = requests.get(first.url, headers={"If-None-Match": first.headers["ETag"]}, timeout=9)
+    assert (first.headers["Content-Encoding"], again.status_code) == ("gzip", 304)
+    assert first.headers["Cache-Control"] == again.headers["Cache-Control"] == f"public, max-age={max_age_s}"
+
+
+def test_the_etag_of_a_release_s_file_depends_only_on_its_content(web: WebLab) -> None:
+    def ask(text: str, mtime: float, **headers: str) -> requests.Response:
+        (file := web.home / "release" / "style.css").write_text(text)
+        os.utime(file, (mtime, mtime))
+        return requests.get(f"{web.url}/style.css", headers=headers, timeout=9)
+
+    since = {"If-Modified-Since": "Sun, 01 Jan 2012 00:00:00 GMT"}
+    known = {"If-None-Match": ask("red", 1e9).headers["ETag"], **since}
+    assert ask("red", 1.5e9, **known).status_code == 304
+    assert ask("tan", 1e9, **known).text == ask("tan", 1e9, **since).text == "tan"
+    assert "Cache-Control" not in requests.get(f"{web.url}/made-by-php.css?ver=1", timeout=9).headers
 
 
 def test_long_forms_arrive_intact(web: WebLab) -> None:

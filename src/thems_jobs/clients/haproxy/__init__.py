@@ -184,6 +184,7 @@ def parse_backend_list(name: str, text: str) -> tuple[BackendList, Table]:
             connections=int(front["connections"]),
             counters=Counters(requests=int(front["requests"]), failed=front["5xx"] + front["cut"]),
             rate_limited=view.get("turned_away", {}),
+            page_views=view.get("page_views", {}),
         )
         table = {key: (entry["address"], entry["weight"]) for key, entry in view["list"].items()}
         runs = view["haproxy"] == "running"

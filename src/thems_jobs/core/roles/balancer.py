@@ -16,6 +16,8 @@ HOST = re.compile(r"^\w+://|[:/].*")  # the parts of a URL around its host name
 NO_CERTIFICATE = "No load balancer has a TLS certificate, so HTTPS does not work. Issue one: thems-jobs certificate"
 PEERS_PORT = 8085  # balancer_for_peers_port of the Ansible role
 MAX_PAGE_CACHE_TTL_S = 600  # cached pages may show prices and stock this old
+MIN_PAGE_VIEWS = 30  # in ten minutes; fewer may all be monitors or visits to an empty cart
+MIN_CACHEABLE_SHARE = 0.25
 # Requests per client IP in ten minutes for expensive endpoints and brute-force targets; see `balancing.rate_limits`.
 DEFAULT_RATE_LIMITS = {
     "password_reset": 10,
@@ -24,6 +26,7 @@ DEFAULT_RATE_LIMITS = {
     "checkout": 20,
     "cart": 60,
     "search": 60,
+    "product_query": 300,
     "page": 3000,
 }
 
@@ -148,6 +151,32 @@ def warn_certificate_expiry(
     first = find_first_expiring(held)
     text = format_expiry_warning(first, facts.at, platform.time_zone, remedy) if first else NO_CERTIFICATE
     return PlanFragment(warnings=(text,) if text else ())
+
+
+def check_page_cache(facts: Facts) -> list[Refusal]:
+    """Return a refusal if the page cache may keep almost none of the pages that anonymous visitors open.
+
+    Misses do not count against it: in a quiet shop, most pages expire before their next visitor comes.
+    """
+    counts = [view.page_views for view in facts.get(BalancerFacts).reachable.values()]
+    cacheable, views = sum(one.get("cacheable", 0) for one in counts), sum(sum(one.values()) for one in counts)
+    if views < MIN_PAGE_VIEWS or cacheable >= MIN_CACHEABLE_SHARE * views:
+        return []
+    return [
+        Refusal(
+            "page-cache-bypassed", "page cache",
+            f"only {cacheable} of {views} pages of anonymous visitors could be cached in the last ten minutes",
+            "most of them", "Find the plugin that sets a cookie or forbids caching.",
+        )
+    ]  # fmt: skip
+
+
+def list_page_cache_warnings(facts: Facts) -> list[str]:
+    """Return a warning if the page cache's hit ratio has collapsed."""
+    return [
+        f"The page cache's hit ratio has collapsed: {one.measured}. Runbook: thems-jobs explain {one.reference}"
+        for one in check_page_cache(facts)
+    ]
 
 
 def list_certificate_domains(platform: Platform) -> tuple[str, ...]:

@@ -227,8 +227,8 @@ class Balancing:
     rate_limit_allowlist: tuple[str, ...] = ()
     """CIDR ranges that are exempt from rate limits."""
     trusted_proxies: tuple[str, ...] = ()
-    """CIDR ranges of proxies or CDNs whose `X-Forwarded-For` header is trusted. Rate limiting needs it to see client
-    IPs."""
+    """CIDR ranges of proxies or CDNs whose `X-Forwarded-For` and country headers are trusted. Rate limiting needs it
+    to see client IPs."""
     __pydantic_config__ = STRICT
 
 

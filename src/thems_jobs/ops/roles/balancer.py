@@ -49,6 +49,8 @@ def build_variables(platform: Platform, name: str) -> dict[str, Any]:
         # The web servers are allowlisted, because the shop requests its own pages.
         "balancer_rate_limit_allowlist": [*balancing.rate_limit_allowlist, *summarize_networks(web.network)],
         "balancer_trusted_proxies": [*balancing.trusted_proxies, *(host.address for host in edges.hosts.values())],
+        "balancer_edges": [host.address for host in edges.hosts.values()],
+        "balancer_downloads": platform.shop is not None,
         "balancer_server_maxconn": web.php_workers,
         **_https(platform),
         **_page_cache(platform, tier),

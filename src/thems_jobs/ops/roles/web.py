@@ -107,7 +107,8 @@ def _site(platform: Platform) -> dict[str, Any]:
     } | ({"readers": READERS_ENDPOINT} if settings.read_write_splitting else {})
     site = {"address": shop.url, "database": database, "mail_relay": shop.smtp_relay}
     login = {"mail_login": {"user": shop.smtp_login.user}} if shop.smtp_login else {}
-    return site | login | _uploads(platform, shop)
+    page_cache = {"page_cache": True} if platform.balancing.page_cache_ttl_s else {}
+    return site | login | page_cache | _uploads(platform, shop)
 
 
 def _uploads(platform: Platform, shop: ShopConfig) -> dict[str, Any]:

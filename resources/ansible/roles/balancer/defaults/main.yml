@@ -44,11 +44,9 @@ balancer_cache_bypass_cookies:
   - edd_  # Easy Digital Downloads
   - yith_  # wishlists
   - tinv_  # wishlists
-  - wmc_current_currency  # CURCY: prices in another currency
-  - wcml_client_currency  # WPML: prices in another currency
+  - "[^=;]*currency"  # prices in another currency: CURCY, WPML, YayCurrency and others
   - woo-share  # WooCommerce: preview of a "coming soon" shop
   - age_gate  # Age Gate: age confirmed
-  - yay_currency  # YayCurrency: prices in another currency
   - aelia_cs_selected  # Aelia's switcher: prices in another currency
 # The edges read the cookie and parameter lists from this file. Do not copy them elsewhere.
 # Exceptions to the prefixes above: cookies that only JavaScript or wp-admin reads. As of 2026-12-23.
@@ -57,6 +55,7 @@ balancer_cache_ignored_cookies:
   - wp-settings-  # these three outlive a logout: https://developer.wordpress.org/advanced-administration/wordpress/cookies/
   - wordpress_test_cookie
   - wp_lang
+  - wp-wpml_current_language  # WPML reads it only in AJAX requests; a page's language is in its URL
 # Tracking parameters, which only JavaScript reads and the cache ignores; * is a wildcard. Affiliate parameters (awc,
 # cjevent, ref) are not listed, because plugins read them on the server. Sources as of 2026-12-23: the services' own
 # documentation, https://github.com/mpchadwick/tracking-query-params-registry and
@@ -94,6 +93,13 @@ balancer_web_port: 8083
 balancer_cache_for_peers_port: 8084
 balancer_for_peers_port: 8085
 
+# Whether nginx sends paid downloads, and the local ports for that: its own, and HAProxy's to the web servers and to
+# object storage.
+balancer_downloads: false
+balancer_downloads_port: 8087
+balancer_downloads_web_port: 8088
+balancer_downloads_store_port: 8089
+
 # Public buckets by URL path, all possible object storage nodes, and the size of the media cache in RAM.
 balancer_media: {}
 balancer_store_nodes: []
@@ -126,6 +132,21 @@ balancer_vrrp_address: ""
 
 # Networks whose X-Forwarded-For header is trusted, such as a CDN's.
 balancer_trusted_proxies: []
+# Those of them that are edges. They set X-Forwarded-For, and pass on all other headers as the visitor sent them.
+balancer_edges: []
+# Patterns for the names of request headers that web servers and plugins trust. A dot stands for a dash, and for
+# whatever else PHP would turn into an underscore. These are removed from every request:
+balancer_forwarding_headers:
+  - ^(x.)?forwarded(.for|.host|.proto)?$|^x.forwarded.
+  - ^x.(original|rewrite).ur[li]$
+  - ^proxy$
+  - ^x.download
+# These name a client's IP address, location, scheme or host. Only trusted proxies may send them.
+balancer_client_headers:
+  - (^|[\W_])((client|real|remote|user|ak)?ip(v[46])?|addr|forwarded)([\W_]|$)
+  - (^|[\W_])(ip)?(country(code)?|continent|city|region|latitude|longitude|geo(ip|location)?|edgescape)([\W_]|$)
+  - (^|[\W_])(https|ssl|scheme|proto)$|^x.((original|real|remote|http).)?host|^remote.host$
+  - ^(cf.(visitor|postal|timezone|metro)|cloudfront.viewer|x.envoy.external|(x.)?coming.from)
 # Requests allowed per client IP in ten minutes, by kind; and the networks that are exempt.
 balancer_rate_limits: {}
 balancer_rate_limit_allowlist: []
@@ -148,7 +169,12 @@ balancer_rate_limit_patterns:
   cart:
     - add-to-cart[="]|wc-ajax=add_to_cart|woocommerce_add_to_cart|cart\W{1,2}add-item|/store(/v1)?/batch[\s\S]*\\u00|thems=add
   search:
-    - ^get (?!/wp-admin/[\w-]+\.php\?)(/search/|[\s\S]*?[?&]\s*(s|search)(\[[^=&?]*\])?=[^&\s])
+    - ^(get|head) (?!/wp-admin/[\w-]+\.php\?)(/search/|[\s\S]*?[?&]\s*(s|search)(\[[^=&?]*\])?=[^&\s])
+    # Filtered and sorted lists: WooCommerce's widgets and blocks, then YITH, HUSKY, WBW and Search & Filter.
+    - ^(get|head) (?!/wp-admin/[\w-]+\.php\?|\S*wc\W{1,2}store\W)[\s\S]*?[?&]\s*((min|max).price|filter[_. ][^=&]+|rating.filter|orderby|categories|tags|brands|yith_wcan|swoof|wpf_\w+|_sf[tm]_[\w-]+)(\[[^=&?]*\])*=[^&\s]
+  # One click on a filter block can send several of these.
+  product_query:
+    - ^(get|head) (?=[\s\S]*?[?&])[\s\S]*?wc\W{1,2}store(\W{1,2}v1)?\W{1,2}products(\W{1,2}collection-data)?/?([?&]|\s*$)
   # Pages for clients with a cart or login cookie, real or forged: they bypass the waiting room. Static files are
   # exempt, by the extensions that the role `web` never passes to WordPress (shop.conf.j2).
   page:

@@ -26,9 +26,9 @@
   ansible.builtin.include_role:
     name: vrrp
 
-- name: Set up the page cache
+- name: Set up nginx for the page cache and paid downloads
   ansible.builtin.include_tasks: page-cache.yml
-  when: balancer_cache_host | length > 0
+  when: balancer_cache_host | length > 0 or balancer_downloads
 
 - name: Create the certificate directory, readable only by the HAProxy master
   ansible.builtin.file:

@@ -1,4 +1,4 @@
-- name: Install nginx for the page cache
+- name: Install nginx
   ansible.builtin.include_role:
     name: base
     tasks_from: packages

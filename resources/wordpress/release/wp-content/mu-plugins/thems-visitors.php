@@ -13,13 +13,6 @@ foreach ($costly as $hook => $kind) {
     add_action($hook, static fn() => headers_sent() || header("X-Costly: $kind"));
 }
 
-// With geolocation, prices depend on the visitor's country, so pages must not be cached.
-add_action('send_headers', static function (): void {
-    if (get_option('woocommerce_default_customer_address') === 'geolocation') {
-        header('Vary: X-Forwarded-For', false);
-    }
-});
-
 // Exempt staff and API clients with valid keys from rate limits. Only the request's own login counts, because
 // plugins also switch the current user.
 (static function (int $came): void {

@@ -57,6 +57,19 @@ final class Store
         }
     }
 
+    /** Return [Host header, URL path with query] with which anybody can GET an object for $valid_s seconds. */
+    public function presign(string $bucket, string $key, int $valid_s): array
+    {
+        $at = gmdate('Ymd\THis\Z');
+        $path = implode('/', array_map('rawurlencode', explode('/', "/$bucket/$key")));
+        $query = http_build_query([
+            'X-Amz-Algorithm' => 'AWS4-HMAC-SHA256', 'X-Amz-Credential' => "$this->user/{$this->scope($at)}",
+            'X-Amz-Date' => $at, 'X-Amz-Expires' => $valid_s, 'X-Amz-SignedHeaders' => 'host',
+        ], '', '&', PHP_QUERY_RFC3986);
+        $signature = $this->sign($at, "GET\n$path\n$query\nhost:$this->host\n\nhost\nUNSIGNED-PAYLOAD");
+        return [$this->host, "$path?$query&X-Amz-Signature=$signature"];
+    }
+
     private function try(string $method, string $path, $body, $into, array $query, array $headers): array
     {
         $into ??= fopen('php://temp', 'w+');
@@ -100,16 +113,25 @@ final class Store
         ksort($headers);
         $names = implode(';', array_keys($headers));
         $lines = array_map(static fn(string $name, string $value) => "$name:$value", array_keys($headers), $headers);
-        $request = implode("\n", [$method, $path, $query, ...$lines, '', $names, $hash]);
-        $scope = substr($at, 0, 8) . "/$this->region/s3/aws4_request";
+        $signature = $this->sign($at, implode("\n", [$method, $path, $query, ...$lines, '', $names, $hash]));
+        return [
+            ...$lines, 'Expect:',
+            "Authorization: AWS4-HMAC-SHA256 Credential=$this->user/{$this->scope($at)},SignedHeaders=$names,Signature=$signature",
+        ];
+    }
+
+    private function scope(string $at): string
+    {
+        return substr($at, 0, 8) . "/$this->region/s3/aws4_request";
+    }
+
+    private function sign(string $at, string $request): string
+    {
+        $scope = $this->scope($at);
         $key = "AWS4$this->secret";
         foreach (explode('/', $scope) as $part) {
             $key = hash_hmac('sha256', $part, $key, true);
         }
-        $signature = hash_hmac('sha256', "AWS4-HMAC-SHA256\n$at\n$scope\n" . hash('sha256', $request), $key);
-        return [
-            ...$lines, 'Expect:',
-            "Authorization: AWS4-HMAC-SHA256 Credential=$this->user/$scope,SignedHeaders=$names,Signature=$signature",
-        ];
+        return hash_hmac('sha256', "AWS4-HMAC-SHA256\n$at\n$scope\n" . hash('sha256', $request), $key);
     }
 }
