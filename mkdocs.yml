@@ -39,6 +39,7 @@ nav:
       - how-to/payu.md
       - how-to/tls.md
       - how-to/page-cache.md
+      - how-to/downloads.md
       - how-to/rate-limiting.md
       - how-to/edge-caches.md
       - how-to/backup-and-restore.md

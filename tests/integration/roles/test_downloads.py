@@ -35,7 +35,7 @@ echo wp_make_link_relative(current(wc_get_order($order->get_id())->get_downloada
 """
 COUNTS = """
 global $wpdb;
-$counted = $wpdb->get_var("SELECT SUM(download_count) FROM {$wpdb->prefix}woocommerce_downloadable_product_permissions");
+$counted = $wpdb->get_var("SELECT SUM(download_count) FROM wp_woocommerce_downloadable_product_permissions");
 echo json_encode([(int) $counted, as_has_scheduled_action('track_partial_download')]);
 """
 

@@ -128,6 +128,15 @@ def test_a_changed_stylesheet_is_served_under_its_new_version(pictures: Pictures
         assert pictures.edge.ask(f"{PATH}elementor/css/post-5.css?ver={color}")[1] == color
 
 
+def test_text_is_compressed_and_revalidated_at_the_edge(pictures: Pictures) -> None:
+    pictures.put("2026/12/logo.svg", b"<svg/>" * 1000, "image/svg+xml")
+    url, gzip = f"{PATH}2026/12/logo.svg", {"Accept-Encoding": "gzip"}
+    answer, _ = pictures.edge.ask(url, **gzip)
+    assert answer.headers["Content-Encoding"] == "gzip"
+    assert pictures.edge.ask(url, **gzip, **{"If-None-Match": answer.headers["ETag"]})[0].status == 304
+    assert pictures.edge.ask(url)[1] == "<svg/>" * 1000
+
+
 def test_purged_media_is_removed_from_the_edge(
     pictures: Pictures, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
