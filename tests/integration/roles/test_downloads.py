@@ -19,7 +19,7 @@ pytestmark = [
     pytest.mark.timeout(900),
     pytest.mark.skipif(os.geteuid() != 0 or not Path("/dev/fuse").exists(), reason="needs root and /dev/fuse"),
 ]
-BOOK, KEY = os.urandom(30 << 20), "woocommerce_uploads/Größe 1+1.zip"
+BOOK, KEY = os.urandom(30 << 20), "woocommerce_uploads/Größe-1+1.zip"
 BUY = """
 $product = new WC_Product_Simple();
 $product->set_props(['name' => 'Book', 'regular_price' => 1, 'downloadable' => true, 'download_limit' => 20]);

@@ -95,8 +95,9 @@ def test_downloads_work_with_the_redirect_download_method(shop: LoopbackShop) ->
 
 
 def test_a_multilingual_plugin_knows_of_the_page_cache(shop: LoopbackShop) -> None:
+    shop.php("wp_insert_post(['post_type' => 'page', 'post_status' => 'publish', 'post_title' => 'Languages']);")
     with run_plugin(shop, "languages", LANGUAGES):
-        visits = [shop.ask("/hello-world/", headers={"Cookie": cookie}) for cookie in ("", "pll_language=en")]
+        visits = [shop.ask("/languages/", headers={"Cookie": cookie}) for cookie in ("", "pll_language=en")]
     assert [visit.headers.get("X-Cache-Status") for visit in visits] == ["MISS", "HIT"]
 
 

@@ -33,6 +33,19 @@ def test_a_release_is_unpacked_once_and_served_after_activation(machine: WebMach
     assert (machine.shop / "current" / "index.php").read_bytes() == PAGE
 
 
+def test_a_stylesheet_s_mtime_depends_only_on_its_content(machine: WebMachine) -> None:
+    """Themes put it into the URL."""
+    releases = [
+        machine.archives.build([("index.php", PAGE + page), ("style.css", style)])
+        for page, style in ((b"", b"red"), (b" ", b"red"), (b"", b"tan"))
+    ]
+    mtimes = []
+    for release in releases:
+        machine.install(release)
+        mtimes.append((machine.shop / "releases" / release / "style.css").stat().st_mtime)
+    assert mtimes[0] == mtimes[1] != mtimes[2]
+
+
 # The class is declared after its first use, as in many plugins.
 INDEX = b"""<?php
 if ($_SERVER['REQUEST_URI'] === '/cart/') { require __DIR__ . '/cart.php'; }
