@@ -59,7 +59,20 @@
   args:
     creates: /srv/shop/shared/store
 
-- name: Install thems-release and thems-uploads
+- name: Install thems-uploads
+  ansible.builtin.copy:
+    src: thems-uploads
+    dest: /usr/local/sbin/thems-uploads
+    mode: "0755"
+  notify: Restart thems-uploads if it is running
+
+- name: Install sendmail for PHP's mail()
+  ansible.builtin.copy:
+    src: sendmail
+    dest: /usr/sbin/sendmail
+    mode: "0755"
+
+- name: Install thems-release and its helpers
   ansible.builtin.copy:
     src: "{{ item.src }}"
     dest: /usr/local/sbin/{{ item.src }}
@@ -67,7 +80,7 @@
   loop:
     - src: thems-release
       mode: "0755"
-    - src: thems-uploads
+    - src: thems-mounts
       mode: "0755"
     - src: staging-writes.php
       mode: "0644"
@@ -162,6 +175,7 @@
     src: thems-uploads.service.j2
     dest: /etc/systemd/system/thems-uploads.service
     mode: "0644"
+  notify: Restart thems-uploads if it is running
 
 - name: Allow other users to access the FUSE mount
   ansible.builtin.lineinfile:

@@ -16,21 +16,16 @@ add_action('init', static function (): void {
     }
 });
 
-// WordPress reuses an existing $phpmailer. If a plugin has set its own, leave email to that plugin.
+// WordPress reuses an existing $phpmailer. If a plugin has set its own, its mail() reaches the queue through sendmail.
 add_filter('pre_wp_mail', static function (mixed $done): mixed {
     global $phpmailer;
     if ($done === null && relay() && !$phpmailer) {
         require_once __DIR__ . '/thems-mails/kept.php';
-        $phpmailer = mailer();
+        $phpmailer = new Mailer(true);
+        $phpmailer::$validator = static fn(string $address): bool => (bool) is_email($address);
     }
     return $done;
 }, PHP_INT_MAX);
-
-add_action('phpmailer_init', static function (object $mailer): void {
-    if ($mailer instanceof Mailer) {
-        $mailer->isSMTP();
-    }
-}, 0);
 
 /** Return the SMTP relay as HOST:PORT, or "" if none is configured. */
 function relay(): string

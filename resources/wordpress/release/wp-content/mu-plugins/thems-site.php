@@ -13,10 +13,14 @@ Description: Activates the plugins and theme named in the site manifest (site.ya
 })(json_decode((string) file_get_contents(ABSPATH . '.release.json'), true, 16, JSON_THROW_ON_ERROR));
 
 // Galera replicates only InnoDB, so override any other storage engine that a plugin requests.
-add_filter('query', static fn(mixed $query): mixed =>
-    preg_match('~^(\s|/\*.*?\*/|(--|#)[^\n]*\n)*(CREATE(\s+OR\s+REPLACE)?|ALTER)\s+TABLE\b~is', (string) $query) ? preg_replace(
-        ['/\bENGINE\s*=?\s*([\'"`]?)(?!InnoDB\b)\w+\1/i', '/\bROW_FORMAT\s*=?\s*(FIXED|PAGE)\b/i'], ['ENGINE=InnoDB', ''], $query
-    ) : $query);
+add_filter('query', static function (mixed $query): mixed {
+    $start = '~^(?:\s++|/\*.*?\*/|(?:--|#)[^\n]*+)*+(?:CREATE(?:\s+OR\s+REPLACE)?|ALTER(?:\s+ONLINE)?(?:\s+IGNORE)?)\s+TABLE\b~is';
+    if (!is_string($query) || !preg_match($start, $query)) {
+        return $query;
+    }
+    require_once __DIR__ . '/thems-site/engines.php';
+    return Thems\Site\force_innodb($query);
+});
 
 // thems-jobs runs WooCommerce's database migrations, after testing them on a staging database.
 add_filter('woocommerce_enable_auto_update_db', '__return_false');
@@ -34,7 +38,5 @@ if (json_decode((string) file_get_contents(getenv('THEMS_SITE') ?: '/etc/thems-s
     require __DIR__ . '/thems-trial/payu.php';
 }
 
-add_filter('plugin_action_links', static function (array $links): array {
-    unset($links['activate'], $links['deactivate']);
-    return $links;
-});
+add_filter('plugin_action_links', static fn(mixed $links): mixed =>
+    is_array($links) ? array_diff_key($links, ['activate' => 0, 'deactivate' => 0]) : $links);

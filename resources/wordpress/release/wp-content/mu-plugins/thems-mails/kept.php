@@ -30,6 +30,30 @@ final class Mailer extends PHPMailer
     private array $reached = [];
     private bool $answered = false;
 
+    /** Use the relay unless a plugin has chosen a transport. Plugins never see, or inherit, the relay's login. */
+    public function send(): bool
+    {
+        if ($this->Mailer !== 'mail') {
+            return parent::send();
+        }
+        $before = $this->configure(relay_settings());
+        try {
+            return parent::send();
+        } finally {
+            $this->smtpClose();
+            $this->configure($before);
+        }
+    }
+
+    /** Set properties by name, and return their previous values. */
+    public function configure(array $settings): array
+    {
+        foreach ($settings as $name => $value) {
+            [$settings[$name], $this->$name] = [$this->$name, $value];
+        }
+        return $settings;
+    }
+
     /** Send the message that preSend() built. On failure, queue it so that the request can continue. */
     public function postSend(): bool
     {
@@ -50,10 +74,10 @@ final class Mailer extends PHPMailer
         return !$to || Kept::keep($this->Sender ?: $this->From, $to, $this->getSentMIMEMessage(), $why) ?: throw new Exception($why);
     }
 
-    /** Whether the platform's relay is used; false if a plugin has configured another transport. */
+    /** Whether the platform's relay is used; false if a plugin has configured its own transport. */
     private function isOurs(): bool
     {
-        return $this->Mailer === 'smtp' && "$this->Host:$this->Port" === relay();
+        return $this->Mailer === 'smtp' && $this->smtp instanceof Connection;
     }
 
     /**
@@ -89,21 +113,17 @@ final class Mailer extends PHPMailer
     }
 }
 
-function mailer(): Mailer
+/** Return PHPMailer's properties for the relay. */
+function relay_settings(): array
 {
-    $mailer = new Mailer(true);
-    $mailer::$validator = static fn(string $address): bool => (bool) is_email($address);
-    [$mailer->Host, $mailer->Port] = explode(':', relay());
-    $mailer->SMTPSecure = $mailer->Port === '465' ? PHPMailer::ENCRYPTION_SMTPS : '';
-    if ($login = settings()['mail_login'] ?? null) {
-        $mailer->SMTPAuth = true;
-        $mailer->SMTPSecure = $mailer->SMTPSecure ?: PHPMailer::ENCRYPTION_STARTTLS;
-        [$mailer->Username, $mailer->Password] = [$login['user'], $login['password']];
-    }
-    $mailer->Timeout = TIMEOUT_S;
-    $mailer->setSMTPInstance(new Connection());
-    $mailer->isSMTP();
-    return $mailer;
+    [$host, $port] = explode(':', relay());
+    $login = settings()['mail_login'] ?? null;
+    return [
+        'Mailer' => 'smtp', 'Host' => $host, 'Port' => (int) $port, 'Timeout' => TIMEOUT_S, 'smtp' => new Connection(),
+        'SMTPSecure' => $port === '465' ? PHPMailer::ENCRYPTION_SMTPS : ($login ? PHPMailer::ENCRYPTION_STARTTLS : ''),
+        'SMTPAutoTLS' => true, 'SMTPOptions' => [],
+        'SMTPAuth' => (bool) $login, 'Username' => $login['user'] ?? '', 'Password' => $login['password'] ?? '',
+    ];
 }
 
 /** The email queue. Each message is an option named thems_mail_WHEN_ID, where WHEN is the Unix time of the next try. */
@@ -121,6 +141,14 @@ final class Kept
         $name = sprintf('thems_mail_%d_%s', time() + PAUSE_S, bin2hex(random_bytes(8)));
         $value = json_encode(['at' => time(), 'why' => $why, 'from' => $from, 'to' => $to, 'mail' => base64_encode(gzcompress($mail))]);
         return $value && $wpdb->insert($wpdb->options, ['option_name' => $name, 'option_value' => $value, 'autoload' => 'no']) === 1;
+    }
+
+    /** Send a complete message, or else queue it. Return false if that fails, too. */
+    public static function submit(string $from, array $to, string $text): bool
+    {
+        $mail = ['from' => $from, 'to' => $to, 'mail' => base64_encode(gzcompress($text, 1))];
+        $why = self::trouble() ?: self::deliver($mail);
+        return $why === '' || self::keep($from, $mail['to'], $text, $why);
     }
 
     /** Retry up to 100 messages that are due. */
@@ -153,9 +181,10 @@ final class Kept
     /** Send a message and remove the accepted recipients from it. Return the error, or "" if none are left. */
     private static function deliver(array &$mail): string
     {
-        $mailer = mailer();
+        $mailer = new Mailer(true);
+        $mailer->configure(relay_settings());
         try {
-            $mailer->smtpConnect();
+            $mailer->smtpConnect() || throw new Exception('the SMTP relay does not answer');
             $smtp = $mailer->getSMTPInstance();
             $taken = $smtp->mail($mail['from']) ? array_filter($mail['to'], static fn(string $one): bool => $smtp->recipient($one)) : [];
             $why = self::lastError($smtp);
@@ -167,6 +196,7 @@ final class Kept
             $smtp->quit();
             return $mail['to'] ? ($why ?: 'the SMTP relay rejected it') : '';
         } catch (Exception $error) {
+            set_transient('thems_mail_trouble', $error->getMessage(), PAUSE_S);
             return $error->getMessage();
         }
     }
