@@ -20,6 +20,7 @@ class Relay:
 
     def __init__(self) -> None:
         self.mails, self.refuses = list[tuple[Message, list[str], bool]](), set[str]()
+        self.senders = list[str | None]()
 
     async def handle_RCPT(self, _: SMTP, __: Session, envelope: Envelope, address: str, ___: list[str]) -> str:  # noqa: N802 - aiosmtpd's
         if address in self.refuses:
@@ -29,6 +30,7 @@ class Relay:
 
     async def handle_DATA(self, _: SMTP, session: Session, envelope: Envelope) -> str:  # noqa: N802
         content = envelope.content if isinstance(envelope.content, bytes) else b""
+        self.senders.append(envelope.mail_from)
         self.mails.append((message_from_bytes(content), envelope.rcpt_tos, session.ssl is not None))
         return "250 OK"
 

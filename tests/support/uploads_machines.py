@@ -65,10 +65,13 @@ class Machine:
 
 
 @contextmanager
-def machine_with_uploads(home: Path, endpoint: str, newer_secret: str = "", **more: str) -> Iterator[Machine]:
+def machine_with_uploads(
+    home: Path, endpoint: str, newer_secret: str = "", folder: Path | None = None, **more: str
+) -> Iterator[Machine]:
     """Run the FUSE mount, with `more` settings. `newer_secret` is a rotated secret that the store does not have yet."""
-    folder, settings = home / "uploads", home / "uploads.json"
-    folder.mkdir(parents=True)
+    folder, settings = folder or home / "uploads", home / "uploads.json"
+    for directory in (home, folder):
+        directory.mkdir(parents=True, exist_ok=True)
     secret = home / "uploads.secret"
     if newer_secret:
         secret.write_text(newer_secret)

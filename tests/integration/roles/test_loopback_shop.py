@@ -4,6 +4,7 @@ import base64
 import json
 import os
 import re
+import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -13,6 +14,7 @@ from pathlib import Path
 import pytest
 import trustme
 
+from tests.support.balancer_lab import ROLES
 from tests.support.look_alikes import DOWNLOADS, LANGUAGES, run_plugin
 from tests.support.loopback_shop import ADMINISTRATOR, WOOCOMMERCE, LoopbackShop, loopback_shop
 from tests.support.ports import free_port
@@ -277,6 +279,63 @@ def test_the_smtp_password_is_only_sent_to_a_trusted_relay(
     shop.configure(mail_relay="", mail_login=None)
 
 
+SENDMAIL = ROLES / "web" / "files" / "sendmail"
+HEAD = 'To: "Doe, Ann (x@y.example)" <ann@example.com>,\r\n bob@example.com (Bob)\r\nBcc: eve@example.com\r\n'
+SMTP = "EHLO a\r\nMAIL FROM:<a@example.com>\r\nRCPT TO:<b@example.com>\r\nDATA\r\nSubject: a\r\n\r\n..\r\n.\r\nQUIT\r\n"
+
+
+def run_sendmail(shop: LoopbackShop, arguments: str, message: str) -> int:
+    place = {**os.environ, "THEMS_SITE": str(shop.home / "settings.json"), "THEMS_SHOP": str(shop.home / "srv")}
+    return subprocess.run([SENDMAIL, *arguments.split()], input=message.encode(), env=place, check=False).returncode
+
+
+def test_sendmail_finds_the_sender_and_the_recipients(shop: LoopbackShop) -> None:
+    port, relay, three = free_port(), Relay(), ["ann@example.com", "bob@example.com", "eve@example.com"]
+    shop.configure(mail_relay=f"127.0.0.1:{port}")
+    shop.php("delete_transient('thems_mail_trouble');")
+    with smtp_relay(port, relay):
+        for arguments, message, sender, recipients, body in (
+            ("-t -i", f"{HEAD}\r\n.\r\nEnd", "wordpress@shop.localhost", three, ".\r\nEnd"),
+            ("-oi -fback@example.com -t", f"From: a@example.com\n{HEAD}\nHat", "back@example.com", three, "Hat"),
+            ("-f back@example.com -- c@example.com", f"{HEAD}\nHat\n.\nNo", "back@example.com", ["c@example.com"], "Hat"),
+            ("-ti", "From: A <a@example.com>\nCc: Us: c@żółw.example;\n\nTo: d@example.com", "a@example.com",
+             ["c@xn--w-uga1v8h.example"], "To: d@example.com"),
+            ("-bs", SMTP, "a@example.com", ["b@example.com"], "."),
+        ):  # fmt: skip
+            assert run_sendmail(shop, arguments, message) == 0, arguments
+            mail, people, _ = relay.mails.pop()
+            assert (relay.senders.pop(), people, str(mail.get_payload()).strip()) == (sender, recipients, body)
+            assert {"From", "Date", "Message-ID", "Bcc"} - {*mail.keys()} == {"Bcc"}
+        assert run_sendmail(shop, "-t root", "Subject: nobody\n\n") == 64
+        shop.configure(trial=True)
+        assert run_sendmail(shop, "-t", HEAD) == 0
+        shop.configure(trial=False, database={"address": "127.0.0.1:1", "name": "", "user": "", "password": ""})
+        code = run_sendmail(shop, "-t", HEAD)
+        del shop.more["database"]
+        shop.configure(mail_relay="")
+        assert (code, run_sendmail(shop, "-t", HEAD), relay.mails) == (75, 69, [])
+
+
+def test_mail_and_a_plugin_s_own_phpmailer_use_the_queue(shop: LoopbackShop, monkeypatch: pytest.MonkeyPatch) -> None:
+    (shop.home / "sendmail.ini").write_text(f'sendmail_path = "{SENDMAIL} -t -i"')
+    monkeypatch.setenv("PHP_INI_SCAN_DIR", f":{shop.home}")
+    monkeypatch.setenv("THEMS_SHOP", str(shop.home / "srv"))
+    shop.configure(mail_relay=f"127.0.0.1:{free_port()}", mail_login={"user": "shop", "password": "secret"})
+    sent = shop.php("""
+        add_filter('wp_mail_from', fn() => 'shop@example.com');
+        $sent = [wp_mail('ann@example.com', 'Ours', 'x'), $phpmailer->Password];
+        $phpmailer = new PHPMailer\\PHPMailer\\PHPMailer(true);
+        array_push($sent, wp_mail('bob@example.com', 'Own', 'x', 'Bcc: eve@example.com'), mail('c@example.com', 'Plain', 'x'));
+        $queue = "FROM wp_options WHERE option_name LIKE 'thems_mail_1%'";
+        $queued = array_map(fn($one) => json_decode($one)->to, $wpdb->get_col("SELECT option_value $queue ORDER BY option_id"));
+        $wpdb->query("DELETE $queue");
+        echo json_encode([$sent, array_slice($queued, -3)]);
+    """)
+    shop.configure(mail_relay="", mail_login=None)
+    queued = [["ann@example.com"], ["bob@example.com", "eve@example.com"], ["c@example.com"]]
+    assert json.loads(sent) == [[True, "", True, True], queued]
+
+
 PICTURE = base64.b64decode(
     "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg=="
 )
@@ -313,9 +372,48 @@ def test_a_photo_with_ten_sizes_is_sent_once_and_never_read_back(shop: LoopbackS
         asked.clear()
         original, sizes = json.loads(shop.php(PHOTO))
     shop.configure(uploads=None)
-    assert sizes >= 10
+    assert (original, sizes >= 10) == ("hat.jpg", True)
     assert len(asked) <= 17, asked
     assert [one for one in asked if one.startswith("GET") and one.endswith(original)] == []
+
+
+@NEEDS_FUSE
+def test_uploads_keep_their_names_unless_taken(shop: LoopbackShop, tmp_path: Path) -> None:
+    name = "wp_unique_filename(wp_upload_dir()['path'], %s)"
+    with (
+        store_of_uploads(tmp_path / "s3") as store,
+        machine_with_uploads(tmp_path / "web", f"http://{store}") as machine,
+    ):
+        shop.configure(uploads={**place(f"http://{store}"), "folder": str(machine.folder)})
+        (tmp_path / "other.php").write_text(
+            f"<?php require '{shop.release}/wp-load.php'; echo {name % '$argv[1]'};"
+        )  # a request that chooses a name while the first has not yet written its file
+        names = {
+            "hat-1001.jpg": "hat-1001.jpg", "cap.jpg": "cap-2.jpg", "cap.png": "cap.png",
+            "coat.jpg": "coat-1.jpg", "coat-3.jpg": "coat-3.jpg", "LICENSE": "LICENSE",
+        }  # fmt: skip
+        chosen, same, others, own, left = json.loads(shop.php(f"""
+            foreach (['cap.jpg', 'cap-1-150x150.jpg', 'coat-scaled.jpg'] as $old) {{
+                file_put_contents(wp_upload_dir()['path'] . "/$old", 'x');
+            }}
+            $chosen = array_map(fn($one) => {name % "$one"}, {[*names]});
+            echo json_encode([
+                $chosen, {name % "'hat-1001.jpg'"}, `php {tmp_path}/other.php hat-1001.jpg`,
+                wp_unique_filename(wp_upload_dir()['path'], 'cap.jpg', fn() => 'cap.jpg'), wp_unique_filename('/', 'a.jpg'),
+            ]);
+        """))  # fmt: skip
+        assert shop.php(f"echo {name % repr('hat-1001.jpg')};") == "hat-1001.jpg", "the reservation has ended"
+    shop.configure(uploads=None)
+    assert chosen == [*names.values()]
+    assert (same, others, own, left) == ("hat-1001.jpg", "hat-1001-1.jpg", "cap.jpg", "a.jpg")
+
+
+def test_the_uploads_directory_is_in_wp_content_if_the_web_server_has_it(shop: LoopbackShop) -> None:
+    uploads = shop.release / "wp-content" / "uploads"
+    uploads.mkdir()
+    found = shop.php("echo wp_get_upload_dir()['basedir'];")
+    shutil.rmtree(uploads)
+    assert found == str(uploads)
 
 
 @NEEDS_FUSE
@@ -375,6 +473,34 @@ def test_all_tables_use_innodb_so_that_galera_replicates_them(shop: LoopbackShop
     shop.php("mysqli_query($wpdb->dbh, 'CREATE TABLE wp_coats (id INT PRIMARY KEY) ENGINE=MyISAM');")  # as if imported
     shop.run("plugins")
     assert shop.php(engine % "wp_coats") == "InnoDB"
+
+
+# «» marks what becomes InnoDB, and {} what becomes DYNAMIC.
+STATEMENTS = (
+    "CREATE TABLE t (id int primary key, engine varchar(20), `row_format` fixed, row_format2 int)",
+    "CREATE TABLE t (engine enum('ENGINE=MyISAM') COMMENT 'engine csv', KEY engine (engine)) ENGINE=«MyISAM»",
+    "CREATE TABLE engine (id int, CHECK (engine = 'v8')) COMMENT 'it\\'s ENGINE=Aria' engine «memory» # ENGINE=CSV",
+    "CREATE TABLE t (id int) /*!50100 ENGINE = «`Aria`» */, ROW_FORMAT={FIXED}, CHARSET=utf8mb4",
+    "CREATE TABLE t (id int) ENGINE=«MyISAM» AS SELECT engine memory FROM cars WHERE engine = 'v8'",
+    "CREATE TABLE t (id int) ENGINE=«Aria» PARTITION BY HASH (id) (PARTITION a ENGINE=«Aria»)",
+    "CREATE TABLE t (id int) ENGINE=innodb ROW_FORMAT=COMPRESSED",
+    "CREATE TEMPORARY TABLE t (id int) ENGINE=MEMORY",
+    "ALTER TABLE t ADD engine varchar(9), ADD row_format fixed AFTER engine, CHANGE engine memory int, DROP engine",
+    "ALTER TABLE t RENAME COLUMN engine TO motor, ADD INDEX engine USING BTREE (motor)",
+    "ALTER IGNORE TABLE t ENGINE «MyISAM»",
+    "INSERT INTO notes VALUES ('CREATE TABLE t (id int) ENGINE=MyISAM')",
+    "UPDATE cars SET engine = 'v8'",
+)
+
+
+def test_only_the_table_options_are_rewritten(shop: LoopbackShop) -> None:
+    given = base64.b64encode(json.dumps([re.sub("[«»{}]", "", one) for one in STATEMENTS]).encode()).decode()
+    code = (
+        f"echo json_encode(array_map(fn($one) => apply_filters('query', $one), json_decode(base64_decode('{given}'))));"
+    )
+    assert json.loads(shop.php(code)) == [
+        re.sub("«.*?»", "InnoDB", one).replace("{FIXED}", "DYNAMIC") for one in STATEMENTS
+    ]
 
 
 def test_a_new_theme_takes_over_menus_and_widgets(shop: LoopbackShop) -> None:

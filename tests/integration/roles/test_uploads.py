@@ -159,7 +159,9 @@ def test_only_files_that_pages_need_go_to_the_public_bucket(machines: tuple[Mach
     shown = ["2026/12/hat.svg", "logo.svg", "list.pdf", "elementor/css/post-5.css", "fonts/a.woff2"]
     shown += ["woo-feed/google/xml/hats.xml", "wppfm-feeds/hats.csv"]
     kept = ["woocommerce_uploads/2026/book.png", "wc-product-export.csv", "invoices/1.pdf", "wpforms/cache/x.json"]
-    kept += ["feedback/ann.csv"]
+    kept += ["feedback/ann.csv", "breastfeeding/orders.csv", "woo-feed/logs/run.txt", "debug.log", "shop.sql.gz"]
+    kept += ["1234/contract.pdf", "woocommerce_transient_files/receipt.png"]
+    shown += ["catalog/hat.jpg", "blogs/hat.jpg", "logo.sql.png", "2026/12/talk.key"]
     machines[0].php(
         f"""
         foreach ({shown + kept} as $name) {{
@@ -234,6 +236,35 @@ def test_php_only_executes_files_that_root_owns(machines: tuple[Machine, Machine
         }}
         return [...$ran, include "$folder/copied/page.php"];
     """) == [False, False, False, 42]
+
+
+def test_php_executes_archives_that_root_owns(machines: tuple[Machine, Machine], tmp_path: Path) -> None:
+    code = """
+        $archive = new Phar('%s/lib.phar');
+        $archive['a.php'] = '<?php return require __DIR__ . "/src/b.php";';
+        $archive['src/b.php'] = '<?php return 42;';
+        $archive->setStub('<?php Phar::mapPhar("lib"); return require "phar://lib/a.php"; __HALT_COMPILER();');
+        file_put_contents('%s/plain.php', '<?php return 42;');
+        return copy('%s/lib.phar', UPLOADS . '/lib.phar');
+    """
+    machines[0].php(code.replace("%s", str(tmp_path)), "-dphar.readonly=0")
+    paths = {
+        f"phar://{tmp_path}/lib.phar/a.php": 42, f"{tmp_path}/lib.phar": 42, f"file://{tmp_path}/plain.php": 42,
+        f"phar://{machines[0].folder}/lib.phar/src/b.php": False, f"file://{machines[0].folder}/lib.phar": False,
+    }  # fmt: skip
+    assert {path: machines[0].php(f"return @include '{path}';") for path in paths} == paths
+
+
+def test_a_protected_directory_stays_private_when_it_is_renamed(
+    machines: tuple[Machine, Machine], endpoint: str
+) -> None:
+    machines[0].php("""
+        mkdir($folder = UPLOADS . '/scans');
+        foreach (['.htaccess', '#1.jpg', 'z.jpg'] as $name) file_put_contents("$folder/$name", 'Deny from all');
+        return rename($folder, "$folder-old");
+    """)
+    assert list(login(endpoint, "thems").list_objects("uploads", "scans", recursive=True, include_version=True)) == []
+    assert machines[1].php("return count(scandir(UPLOADS . '/scans-old'));") == 5
 
 
 def test_a_public_file_in_the_private_bucket_is_found_and_published(

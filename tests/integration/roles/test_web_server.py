@@ -129,6 +129,25 @@ def test_the_etag_of_a_release_s_file_depends_only_on_its_content(web: WebLab) -
     assert "Cache-Control" not in requests.get(f"{web.url}/made-by-php.css?ver=1", timeout=9).headers
 
 
+def test_writable_directories_serve_only_static_assets(web: WebLab) -> None:
+    release = web.home / "release"
+    statuses = {
+        "cache/min/a.css": 200, "cache/a.woff2": 200, "cache/a.php": 403, "cache/backup.zip": 403,
+        "cache/page.html": 403, "cache/config": 403, "cache/closed/passport.jpg": 403, "cache/open/a.log": 403,
+        "plugins/hats/var/tmp/a.json": 403, "plugins/hats/var/a.json": 200, "cache-notes/a.txt": 200,
+    }  # fmt: skip
+    files = {f"wp-content/{name}": PAGE for name in statuses} | {
+        ".writable/cache": "", ".writable/plugins/hats/var/tmp": "",
+        "wp-content/cache/closed/.htaccess": "Require all denied",
+        "wp-content/cache/open/.htaccess": "Require all granted\nSatisfy Any\nAllow from all",
+    }  # fmt: skip
+    for name, text in files.items():
+        (release / name).parent.mkdir(parents=True, exist_ok=True)
+        (release / name).write_text(text)
+    statuses |= {"cache/a.php/a.css": 403, "/cache//backup.zip": 403, "cache/missing.css": 404}
+    assert {name: requests.get(f"{web.url}/wp-content/{name}", timeout=9).status_code for name in statuses} == statuses
+
+
 def test_long_forms_arrive_intact(web: WebLab) -> None:
     """A large menu or a product with many variations is one form of thousands of fields."""
     form = {f"menu-item-{number}": "1" for number in range(5000)}

@@ -7,7 +7,7 @@ from typing import Any
 
 from thems_jobs.core.schema.local_file import STRICT
 from thems_jobs.core.schema.platform import ConfigError
-from thems_jobs.core.shop import extras
+from thems_jobs.core.shop import directories, extras
 from thems_jobs.core.shop.extras import Redirect, Source
 from thems_jobs.core.shop.versions import is_constraint
 from thems_jobs.core.times import HOURS_OF_A_DAY
@@ -75,6 +75,11 @@ class Manifest:
     """Redirects by URL path. `/old/*` also matches everything below `/old`. A plain value is short for `to`."""
     packages: tuple[str, ...] = ()
     """Debian packages for the web servers, such as `ghostscript` or `php-redis`."""
+    writable_directories: dict[str, str] = field(default_factory=dict)
+    """Directories that plugins may write to, by path in `wp-content`. `shared`: in object storage, the same on all web
+    servers. `local`: on each VM's disk, and lost with it."""
+    public_upload_directories: tuple[str, ...] = ()
+    """Directories in `wp-content/uploads` whose documents anyone may download, such as `guides`."""
     smoke_test_pages: tuple[str, ...] = ("/",)
     """URL paths that each web server must render before it activates a new release."""
     min_release_age_hours: float = 0.0
@@ -145,6 +150,8 @@ def _validate_extras(site: Manifest) -> Iterator[ConfigError]:
         yield ConfigError("translations", repr(site.translations), "a relative path without ..")
     if site.mu_plugins and not any(name.endswith(".php") for name in site.mu_plugins):
         yield ConfigError("mu_plugins", "no name that ends in .php", "one: WordPress loads no directory by itself")
+    yield from directories.validate_writable(site.writable_directories)
+    yield from directories.validate_public(site.public_upload_directories)
     yield from extras.validate_constants(site.constants)
     yield from extras.validate_redirects(site.redirects)
     for key, files in site.files.items():
