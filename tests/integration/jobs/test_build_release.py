@@ -249,6 +249,18 @@ def test_a_change_to_an_in_house_plugin_is_a_new_release(site: Site) -> None:
     assert new.release != old.release
 
 
+def test_a_writable_directory_is_a_new_release_unless_it_hides_code(site: Site) -> None:
+    (data := site.home / "ours" / "data").mkdir()
+    (data / "index.php").write_text("<?php // Silence is golden.")
+    before = site.lock().release
+    site.path.write_text(f"{LIST}writable_directories: {{plugins/our-checkout/data: local}}")
+    assert (release := site.lock().release) != before
+    assert json.loads(site.files(release)[MANIFEST])["writable_directories"] == {"plugins/our-checkout/data": "local"}
+    (data / "rates.php").write_text("<?php")
+    with pytest.raises(Refused, match=r"would hide wp-content/plugins/our-checkout/data/rates\.php"):
+        site.lock()
+
+
 def test_insecure_versions_are_not_taken(site: Site, org: WordPressServer) -> None:
     org.insecure.add("6.9")
     assert site.lock().parts["wordpress"].version == "6.8.1"

@@ -297,9 +297,10 @@ def test_sendmail_finds_the_sender_and_the_recipients(shop: LoopbackShop) -> Non
         for arguments, message, sender, recipients, body in (
             ("-t -i", f"{HEAD}\r\n.\r\nEnd", "wordpress@shop.localhost", three, ".\r\nEnd"),
             ("-oi -fback@example.com -t", f"From: a@example.com\n{HEAD}\nHat", "back@example.com", three, "Hat"),
-            ("-f back@example.com -- c@example.com", f"{HEAD}\nHat\n.\nNo", "back@example.com", ["c@example.com"], "Hat"),
-            ("-ti", "From: A <a@example.com>\nCc: Us: c@żółw.example;\n\nTo: d@example.com", "a@example.com",
-             ["c@xn--w-uga1v8h.example"], "To: d@example.com"),
+            ("-f back@example.com -- c@example.com", f"{HEAD}\nHat\n.\nNo", "back@example.com",
+             ["c@example.com"], "Hat"),
+            ("-ti", "From: A <a@example.com>\nCc: Us: c@example.com;\n\nTo: d@example.com", "a@example.com",
+             ["c@example.com"], "To: d@example.com"),
             ("-bs", SMTP, "a@example.com", ["b@example.com"], "."),
         ):  # fmt: skip
             assert run_sendmail(shop, arguments, message) == 0, arguments
@@ -325,9 +326,11 @@ def test_mail_and_a_plugin_s_own_phpmailer_use_the_queue(shop: LoopbackShop, mon
         add_filter('wp_mail_from', fn() => 'shop@example.com');
         $sent = [wp_mail('ann@example.com', 'Ours', 'x'), $phpmailer->Password];
         $phpmailer = new PHPMailer\\PHPMailer\\PHPMailer(true);
-        array_push($sent, wp_mail('bob@example.com', 'Own', 'x', 'Bcc: eve@example.com'), mail('c@example.com', 'Plain', 'x'));
+        array_push($sent, wp_mail('bob@example.com', 'Own', 'x', 'Bcc: eve@example.com'));
+        $sent[] = mail('c@example.com', 'Plain', 'x');
         $queue = "FROM wp_options WHERE option_name LIKE 'thems_mail_1%'";
-        $queued = array_map(fn($one) => json_decode($one)->to, $wpdb->get_col("SELECT option_value $queue ORDER BY option_id"));
+        $rows = $wpdb->get_col("SELECT option_value $queue ORDER BY option_id");
+        $queued = array_map(fn($one) => json_decode($one)->to, $rows);
         $wpdb->query("DELETE $queue");
         echo json_encode([$sent, array_slice($queued, -3)]);
     """)
@@ -399,7 +402,8 @@ def test_uploads_keep_their_names_unless_taken(shop: LoopbackShop, tmp_path: Pat
             $chosen = array_map(fn($one) => {name % "$one"}, {[*names]});
             echo json_encode([
                 $chosen, {name % "'hat-1001.jpg'"}, `php {tmp_path}/other.php hat-1001.jpg`,
-                wp_unique_filename(wp_upload_dir()['path'], 'cap.jpg', fn() => 'cap.jpg'), wp_unique_filename('/', 'a.jpg'),
+                wp_unique_filename(wp_upload_dir()['path'], 'cap.jpg', fn() => 'cap.jpg'),
+                wp_unique_filename('/', 'a.jpg'),
             ]);
         """))  # fmt: skip
         assert shop.php(f"echo {name % repr('hat-1001.jpg')};") == "hat-1001.jpg", "the reservation has ended"

@@ -17,7 +17,7 @@ from thems_jobs.clients.wordpress_org import WordPressOrg
 from thems_jobs.config.site_file import read_lock, write_lock
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.plan import Refusal
-from thems_jobs.core.shop import lockfile
+from thems_jobs.core.shop import directories, lockfile
 from thems_jobs.core.shop.lockfile import BUNDLED_KEY, LANGUAGES, Lock, Locked
 from thems_jobs.core.shop.manifest import CORE, Component, Manifest
 from thems_jobs.core.shop.versions import allows, is_prerelease, select_allowed, sort_key
@@ -73,7 +73,7 @@ class ReleaseBuilder:
         packs = {key: part for key, part in self.old.parts.items() if key.startswith(LANGUAGES)}
         self.contents[OUR_SOURCE] = read_folder(resources.find_resource("wordpress", "release"))
         listed = (self.site.theme, [*self.site.plugins], self.site.smoke_test_pages, self.site.language)
-        manifest = compute_checksum({MANIFEST: repr(listed).encode()})
+        manifest = compute_checksum({MANIFEST: repr((listed, self._list_directories())).encode()})
         checksum = compute_checksum({"all": (compute_checksum(self.contents[OUR_SOURCE]) + manifest).encode()})
         parts[BUNDLED_KEY] = Locked(__version__, OUR_SOURCE, checksum)
         new = replace(self.old, parts=parts | packs)
@@ -275,6 +275,7 @@ class ReleaseBuilder:
                 scope = self._download(key, part.source)
                 _raise_refusals(lockfile.check_checksums(Lock({key: part}), Lock({key: scope})))
         of = {key: self.contents[part.source] for key, part in parts.items()}
+        self._check_writable(of)
         for name, data in sorted(of[CORE].items()):
             if not name.startswith(("wp-content/plugins/", "wp-content/themes/")) and name != "wp-config.php":
                 yield name, data
@@ -283,7 +284,7 @@ class ReleaseBuilder:
             for name, data in sorted(of[key].items()):
                 yield f"wp-content/{folder}/{name}", data
         yield from sorted(of[BUNDLED_KEY].items())
-        yield MANIFEST, json.dumps(self._manifest(of), sort_keys=True).encode()
+        yield MANIFEST, json.dumps(self._manifest(of) | self._list_directories(), sort_keys=True).encode()
 
     def _manifest(self, of: Mapping[str, Content]) -> dict[str, object]:
         """Return the content of .release.json: the active plugins and theme, and the smoke test pages."""
@@ -293,6 +294,21 @@ class ReleaseBuilder:
         template = theme.get("Template") or self.site.theme
         pages = self.site.smoke_test_pages or ("/",)
         return {"plugins": plugins, "stylesheet": self.site.theme, "template": template, "pages": pages}
+
+    def _list_directories(self) -> dict[str, object]:
+        """Return the keys of .release.json that thems-mounts reads."""
+        return {
+            "writable_directories": dict(sorted(self.site.writable_directories.items())),
+            "public_upload_directories": sorted(self.site.public_upload_directories),
+        }
+
+    def _check_writable(self, of: Mapping[str, Content]) -> None:
+        """Raise Refused if a writable directory would hide files of a component."""
+        for key in [key for key in self.site.components if key in of and self.site.writable_directories]:
+            for path in [name if key == CORE else f"wp-content/{key}/{name}" for name in of[key]]:
+                if hiding := directories.find_covering(self.site.writable_directories, path):
+                    detail = f"writable_directories.{hiding} would hide {path}. Name a directory without such files."
+                    raise Refused("version-conflict", "the site manifest", detail)
 
 
 def _name(key: str) -> str:

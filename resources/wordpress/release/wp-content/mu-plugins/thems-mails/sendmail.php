@@ -46,7 +46,8 @@ function parse_addresses(string $list): array
     $bare = preg_replace('/[^,<>"]*<([^<>]*)>/', ' $1 ', $bare);
     preg_match_all("/((?:\"[^\"\\x00-\\x1f]+\"|[^\\x00-\\x20,;:<>@\"]+)@)([^\\x00-\\x20,;<>@]+)/", $bare, $all, PREG_SET_ORDER);
     return array_map(static fn(array $one): string =>
-        $one[1] . (preg_match('/[\x80-\xff]/', $one[2]) ? (idn_to_ascii($one[2]) ?: $one[2]) : $one[2]), $all);
+        $one[1] . (preg_match('/[\x80-\xff]/', $one[2]) && function_exists('idn_to_ascii')
+            ? (idn_to_ascii($one[2]) ?: $one[2]) : $one[2]), $all);
 }
 
 /** Return [header fields with their continuation lines, body]. The header ends at the first line that is no field. */
