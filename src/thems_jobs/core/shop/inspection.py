@@ -5,7 +5,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 # The responses that HAProxy keeps out of the page cache: `mark_uncacheable` in the load balancer role.
-UNCACHEABLE = {"cache-control": "private|no-cache|no-store", "vary": r"accept-language|referer|x-forwarded-for|\*"}
+UNCACHEABLE = {
+    "cache-control": "private|no-cache|no-store",
+    "vary": r"accept-language|cookie|country|referer|x-forwarded-for|\*",
+}
 # What to do about a refused write, by path. The first match counts.
 REMEDIES = {
     r"(.*/)?\.htaccess": "Apache ignores that file here; for redirects, use `redirects` in the site manifest",
