@@ -1,5 +1,6 @@
 """The staging test: a release runs on a temporary web server, with a temporary database from the latest backup."""
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -171,8 +172,8 @@ def warn_failed_orders(pages: Pages) -> list[str]:
 def is_bypass_cookie(name: str) -> bool:
     """Return whether requests with this cookie bypass the page cache."""
     lists = load_cache_lists()
-    ignored, bypass = (tuple(lists[f"edge_cache_{kind}_cookies"]) for kind in ("ignored", "bypass"))
-    return name.lower().startswith(bypass) and not name.lower().startswith(ignored)
+    ignored, bypass = ("|".join(lists[f"edge_cache_{kind}_cookies"]) for kind in ("ignored", "bypass"))
+    return bool(re.match(f"(?!{ignored})({bypass})", name, re.IGNORECASE))
 
 
 def _warn_inspected(staging: StagingEnvironment, old: Inspection, old_cookies: Sequence[str]) -> list[str]:

@@ -32,7 +32,8 @@ balancer_cache_ttl_s: 10
 balancer_cache_mib: 256
 balancer_cache_folder: /var/cache/nginx/pages
 balancer_cache_run: /run/nginx
-# Prefixes of cookies that bypass the page cache. Sources: WordPress, WooCommerce and the plugins named.
+# Prefixes (regular expressions) of cookies that bypass the page cache.
+# Sources: WordPress, WooCommerce and the plugins named.
 balancer_cache_bypass_cookies:
   - wordpress_
   - wp-
