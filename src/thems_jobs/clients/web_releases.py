@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
 
 PROGRAM = "/usr/local/sbin/thems-release"
-INSTALL_S = 300.0
+INSTALL_S = 900.0  # a release with many plugins has 37,000 files
 MIGRATE_S = 1800.0  # altering a large table can take this long
 SWITCH_S = 120.0  # the first pages of a new release take seconds each
 UNEXPECTED = 9  # exit code when the server is not in the expected state

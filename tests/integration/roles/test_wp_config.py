@@ -38,3 +38,20 @@ def test_the_old_password_is_used_until_the_proxy_accepts_the_new_one(tmp_path: 
         assert page(tmp_path) == "new", "the password is still probed after the switch"
     finally:
         wires.close()
+
+
+def test_wordfence_gets_the_credentials_that_it_cannot_find_in_the_text_of_wp_config(tmp_path: Path) -> None:
+    plugin = CONFIG.parent / "wp-content" / "mu-plugins" / "thems-wordfence.php"
+    (tmp_path / "wp-settings.php").write_text(
+        f"<?php define('WP_PLUGIN_DIR', __DIR__); define('WFWAF_DB_NAME', 'own'); require '{plugin}';"
+        "echo json_encode(get_defined_constants(true)['user']);"
+    )
+    database = {"address": "db:3306", "name": "shop", "user": "shop", "password": "secret", "ca_file": "/ca.pem"}
+    (tmp_path / "settings.json").write_text(json.dumps({"address": "http://a", "key": "long", "database": database}))
+    assert "WFWAF_DB_PASSWORD" not in json.loads(page(tmp_path))
+    (tmp_path / "wordfence").mkdir()
+    found = {name[6:]: value for name, value in json.loads(page(tmp_path)).items() if name.startswith("WFWAF_")}
+    assert found == {
+        "STORAGE_ENGINE": "mysqli", "DB_HOST": "db:3306", "DB_NAME": "own", "DB_USER": "shop", "DB_PASSWORD": "secret",
+        "MYSQL_CLIENT_FLAGS": 2048, "DB_SSL_CA_CERTIFICATE": "/ca.pem",
+    }  # fmt: skip
