@@ -194,7 +194,9 @@ def log_in_to(balancers: Sequence[Remembers], bin_folder: Path) -> Balancers:
     """Return a client for load balancers and edges. A fake ssh selects each one's cache by its IP address."""
     script = bin_folder / "ssh"
     folders = "".join(f" *@{balancer.address}) folder={balancer.folder};;" for balancer in balancers)
-    program = f'{sys.executable} {ROLES / "base" / "files" / "thems-memory"} --settings "$folder/memory.json" forget'
+    program = (
+        f'{sys.executable} {ROLES / "base" / "files" / "thems-memory"} --settings "$folder/memory.json" "${{word##* }}"'
+    )
     script.write_text(f'#!/bin/sh\nfor word; do case "$word" in{folders} esac; done\nexec {program}\n')
     script.chmod(0o755)
     (bin_folder / "key").touch()

@@ -21,6 +21,7 @@ class Web:
 
     def __init__(self) -> None:
         self.asked, self.status, self.takes_s, self.headers = 0, 200, 0.05, dict[str, str]()
+        self.is_in_maintenance = False  # then responses are uncacheable, like the 503 page of maintenance mode
         web = self
 
         class Page(BaseHTTPRequestHandler):
@@ -55,7 +56,7 @@ class Web:
                     self.send_header("Vary", "Accept-Encoding, Accept-Language")
                 if "/cart/" in self.path:
                     self.send_header("Set-Cookie", f"thems_cart={web.asked}")
-                if "/private/" in self.path:
+                if "/private/" in self.path or web.is_in_maintenance:
                     self.send_header("Cache-Control", "no-cache, max-age=0")
                 self.end_headers()
                 self.wfile.write(text.encode())

@@ -70,7 +70,8 @@ def audited(
             task.code, task.message = ExitCode.REFUSED, str(error).removeprefix(": ")
             raise
         except BaseException as error:
-            task.code = ExitCode.CRASHED if isinstance(error, Exception) else ExitCode.ABORTED
+            is_bug = isinstance(error, Exception) and not isinstance(error, BrokenPipeError | typer.Abort)
+            task.code = ExitCode.CRASHED if is_bug else ExitCode.ABORTED
             task.message = f"Ended early by {type(error).__name__}."
             raise
         finally:

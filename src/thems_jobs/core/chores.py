@@ -24,7 +24,7 @@ OTHER_SITE = re.compile(r"--(path|ssh|http)(=|$)")
 # Commands whose third word is a subcommand, or names a user, option or plugin. It is never a value.
 NAMING = ("user", "option", "post", "plugin", "theme", "cron", "wc", "transient", "language", "action-scheduler")
 FREE_TEXT = ("eval", "eval-file", "search-replace")  # their second word is a value
-WORD = re.compile(r"[\w.-]{1,40}")
+COMMAND, WORD = re.compile(r"[a-z][a-z_-]{0,30}"), re.compile(r"[\w.-]{1,40}")
 HIDDEN = "…"
 
 
@@ -49,14 +49,15 @@ def check_wp_command(arguments: Sequence[str]) -> list[str]:
 def redact_wp_command(arguments: Sequence[str]) -> list[str]:
     """Return a WP-CLI command with its subcommands and flag names, but without values: any of them may be a secret."""
     first = next(iter(list_wp_words(arguments)), "")
-    left, shown = 3 if first in NAMING else 1 if first in FREE_TEXT else 2, []
+    # What each positional argument must look like to be shown.
+    forms = [COMMAND, COMMAND, WORD][: 3 if first in NAMING else 1 if first in FREE_TEXT else 2]
+    shown = []
     for word in arguments:
         if word.startswith("--"):
             name, equals, _ = word.partition("=")
             shown.append(name + (equals and f"={HIDDEN}") if WORD.fullmatch(name) else HIDDEN)
         else:
-            shown.append(word if left > 0 and WORD.fullmatch(word) else HIDDEN)
-            left -= 1
+            shown.append(word if forms and forms.pop(0).fullmatch(word) else HIDDEN)
     return shown
 
 

@@ -227,6 +227,31 @@ def test_a_purged_page_is_removed_from_every_edge(
     assert [statuses[name] for name in ("us", "br")] == [{"/skóra/": [500]}] * 2
 
 
+@pytest.mark.nightly
+def test_the_maintenance_page_replaces_cached_pages(edges: list[Edge], web: Web) -> None:
+    """Even if no cache was emptied. After any other 503, the stale page is served."""
+    assert edges[0].ask("/closed/")[0].status == 200
+    web.status, web.is_in_maintenance = 503, True
+    try:
+        eventually(lambda: edges[0].ask("/closed/")[0].status == 503, "the cached page is still served", 30)
+    finally:
+        web.status, web.is_in_maintenance = 200, False
+    assert edges[0].ask("/closed/")[0].status == 200
+
+
+def test_all_caches_are_emptied(
+    edges: list[Edge], home: Front, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    edge, paths = edges[0], ("/emptied/", "/wp-includes/emptied.css")
+    before = [edge.ask(path)[1] for path in paths]
+    hosts = {"shop-lb-1": home.balancer.address, "us": edge.address}
+    assert log_in_to([home.balancer, edge], tmp_path).clear_caches(hosts, media=True) == {}
+    after = [edge.ask(path) for path in paths]
+    assert [response.getheader("X-Edge-Cache-Status") for response, _ in after] == ["MISS", "MISS"]
+    assert not {text for _, text in after} & {*before}
+
+
 def test_a_renewed_certificate_goes_from_the_balancers_to_all_edges(
     edges: list[Edge], authority: trustme.CA, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

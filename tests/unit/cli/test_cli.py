@@ -860,3 +860,16 @@ def test_a_terminal_shows_the_plan_and_prompts_for_approval(platform_file: Path,
     else:
         assert text.strip().splitlines()[-1].startswith("Not approved" if code == 4 else "Aborted")
         assert ("--expect-plan" in text) is (code == 4)
+
+
+def test_a_refused_command_is_audited_without_its_values(
+    run: Run, platform_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setenv("THEMS_PLATFORM", str(platform_file))
+    assert run("wp", "--started-by", "ann", "--quiet", "config", "set", "KEY", "secret")[0] == 2
+    code, output, _ = run("logs", "--machine", "jobs")
+    assert code == 0
+    assert re.fullmatch(r".* thems-jobs wp --quiet config set … … \(by ann\) ended .* refused: .*\n", output)
+    assert "secret" not in (tmp_path / "thems-jobs" / "audit-shop.jsonl").read_text()
+    assert "expected either PATH or --all" in run("purge")[2]

@@ -205,3 +205,10 @@ def test_each_kind_has_an_item_and_each_object_its_own_uuid() -> None:
     ids = list_uuids(export)
     assert len({*ids}) == len(ids)
     assert all(len(one) == 32 and one[12] == "4" and one[16] in "89ab" for one in ids), "Zabbix requires version 4"
+
+
+def test_only_a_long_maintenance_is_a_problem() -> None:
+    assert not wrong(SOUND, ExtraStatus(maintenance_since=SOUND.at - 600))
+    assert list(wrong(SOUND, ExtraStatus(maintenance_since=SOUND.at - 7200))) == ["maintenance: shop"]
+    assert not is_resolved("maintenance: shop", SOUND, ExtraStatus(maintenance_since=None))
+    assert is_resolved("maintenance: shop", SOUND)
