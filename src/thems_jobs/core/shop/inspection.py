@@ -4,6 +4,8 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from thems_jobs.core.shop.directories import validate_writable
+
 # The responses that HAProxy keeps out of the page cache: `mark_uncacheable` in the load balancer role.
 UNCACHEABLE = {
     "cache-control": "private|no-cache|no-store",
@@ -20,7 +22,6 @@ REMEDIES = {
     r"wp-content/.*\.php": "Generated PHP never runs here; turn this feature off",
     r"[^/]*": "If the web root needs a file, list it under `root_files` in the site manifest",
 }
-UNWRITABLE = re.compile(r"(?!wp-content/).*|wp-content/((plugins|themes)(/[^/]+)?)")  # directories that hold code
 UNCACHED = (
     "The page cache cannot keep {}: with the new release, the response {}. "
     "PHP then builds the page for every visitor. Find the plugin that does it, and turn that feature off."
@@ -99,17 +100,17 @@ def _find_special_remedy(write: RefusedWrite) -> str:
 
 
 def _suggest_directory(write: RefusedWrite) -> str:
-    """Return the directory that must be writable for this write, or "" if none can be."""
+    """Return the directory in wp-content that must be writable for this write, or "" if none can be."""
     is_file = write.kind == "file" or (write.kind == "check" and "." in write.path.rpartition("/")[2])
-    directory = write.path.rpartition("/")[0] if is_file else write.path
-    if UNWRITABLE.fullmatch(directory) or _find_special_remedy(write):
+    top, *parts = (write.path.rpartition("/")[0] if is_file else write.path).split("/")
+    if top != "wp-content" or not parts or _find_special_remedy(write):
         return ""
-    parts = directory.split("/")
-    return "/".join(parts[: 4 if parts[1] in ("plugins", "themes") else 2])
+    directory = "/".join(parts[: 3 if parts[0] in ("plugins", "themes") else 1])
+    return "" if any(validate_writable({directory: "shared"})) else directory
 
 
 def _find_remedy(write: RefusedWrite) -> str:
     if directory := _suggest_directory(write):
-        return f"Add {directory} to `writable_directories` in the site manifest"
+        return f"Add `{directory}: shared` to `writable_directories` in the site manifest"
     other = "If it needs to, set it to use uploads, or a directory from `writable_directories` in the site manifest"
     return _find_special_remedy(write) or other

@@ -15,9 +15,9 @@ def warn(path: str, kind: str, is_new: bool = True, harmless: str = "-") -> list
 @pytest.mark.parametrize(
     ("path", "kind", "remedy"),
     [
-        ("wp-content/hats", "directory", "Add wp-content/hats to `writable_directories`"),
-        ("wp-content/cache/hats/a.css", "file", "Add wp-content/cache to `writable_directories`"),
-        ("wp-content/plugins/hats/logs/a.log", "check", "Add wp-content/plugins/hats/logs to `writable_directories`"),
+        ("wp-content/hats", "directory", "Add `hats: shared` to `writable_directories`"),
+        ("wp-content/cache/hats/a.css", "file", "Add `cache: shared` to `writable_directories`"),
+        ("wp-content/plugins/hats/logs/a.log", "check", "Add `plugins/hats/logs: shared`"),
         ("wp-content/plugins/hats/a.log", "file", "set it to use uploads"),
         ("wp-content/hats.log", "file", "set it to use uploads"),
         ("wp-content", "check", "set it to use uploads"),
