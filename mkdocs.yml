@@ -34,6 +34,7 @@ nav:
       - how-to/replace-a-vm.md
       - how-to/rebooting-a-node.md
       - how-to/deploy-wordpress.md
+      - how-to/site-manifest.md
       - how-to/plugins.md
       - how-to/email.md
       - how-to/payu.md

@@ -28,3 +28,11 @@ plugins:
 theme: storefront
 themes:
   storefront: "*"
+
+# See docs/how-to/site-manifest.md.
+# constants: {WP_MEMORY_LIMIT: 256M, WPMS_SMTP_PASS: {file: /etc/thems-jobs/smtp-password}}
+# mu_plugins: {tweaks.php: mu-plugins/tweaks.php}
+# root_files: {ads.txt: root/ads.txt}
+# redirects: {/about-us/: /about/, /blog/*: /news/*}
+# languages: [de_DE, cs_CZ]
+# packages: [ghostscript]

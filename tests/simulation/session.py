@@ -229,7 +229,7 @@ class SshOfRun:
                 vm.releases = (given[0], *others)
             if what == "switch":
                 vm.releases = (*others, given[0])
-            return 0, {"current": (vm.releases or ("",))[-1], "kept": list(vm.releases)}
+            return 0, {"current": (vm.releases or ("",))[-1], "kept": list(vm.releases), "needs_secrets": False}
 
         return self._session.read(answer) if what == "show" else self._session.write(answer)
 

@@ -128,7 +128,7 @@ def loopback_shop(home: Path, database: dict[str, str] | None = None, **balancer
     shop = LoopbackShop(home)
     with ExitStack() as running:
         if database is None:
-            running.enter_context(_database(home / "database", shop.database_port))
+            running.enter_context(run_database(home / "database", shop.database_port))
         shop.configure(**({"database": database} if database else {}))
         shop.make_release()
         assert "error" not in (told := shop.run("schema") | shop.run("plugins")), told
@@ -166,7 +166,7 @@ def _front(running: ExitStack, shop: LoopbackShop, web: WebLab, more: dict[str, 
 
 
 @contextmanager
-def _database(folder: Path, port: int) -> Iterator[None]:
+def run_database(folder: Path, port: int) -> Iterator[None]:
     where = [f"--datadir={folder}", f"--tmpdir={folder}", *(["--user=root"] if os.geteuid() == 0 else [])]
     subprocess.run(
         ["mariadb-install-db", "--no-defaults", *INSTALL_OPTIONS, *where],

@@ -1,6 +1,8 @@
 <?php
 // This file is identical on every web server and platform. Site settings and secrets are in a file that only PHP can
 // read, written by the Ansible role `web`.
+require_once __DIR__ . '/wp-content/mu-plugins/thems-site/manifest.php';
+
 (static function (string $file, callable $password): void {
     $site = json_decode((string) file_get_contents($file), true, 16, JSON_THROW_ON_ERROR);
     define('DB_HOST', $site['database']['address']);

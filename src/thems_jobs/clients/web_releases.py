@@ -50,13 +50,19 @@ class WebReleases:
         with self._calling(name, address, ["payments"]) as result:
             return StuckPayments(int(result["orders"]), float(result["since"]))
 
-    def install(self, name: str, address: str, release: str, archive: IO[bytes], known: bool) -> InstalledReleases:
-        """Unpack a release on a web server without affecting traffic.
+    def install(self, name: str, address: str, release: str, archive: IO[bytes], known: bool) -> bool | None:
+        """Unpack a release and install its Debian packages without affecting traffic. Return whether it needs secrets.
 
-        Unless it is `known` to work, lint it and raise StepFailed on a PHP syntax error.
+        None comes from a web server that predates both. Unless the release is `known` to work, lint it and raise
+        StepFailed on a PHP syntax error.
         """
         with self._calling(name, address, ["install", release, *_known_flag(known)], archive, INSTALL_S) as result:
-            return _parse_installed(result)
+            _parse_installed(result)
+            return expect(result["needs_secrets"], bool) if "needs_secrets" in result else None
+
+    def store_secrets(self, name: str, address: str, release: str, values: Mapping[str, str]) -> None:
+        """Give a web server the secret constants of a release that it has unpacked."""
+        self._run(name, address, ["secrets", release], json.dumps(values))
 
     def start_export(self, address: str, release: str) -> subprocess.Popen[bytes]:
         """Start writing a release's archive to standard output."""
@@ -82,9 +88,10 @@ class WebReleases:
         with self._calling(name, address, ["migrate", release], json.dumps(site), MIGRATE_S) as result:
             return {**result, "php": expect(result["php"], str)}
 
-    def restore_cron_events(self, name: str, address: str, release: str, undone: str) -> None:
-        """After a rollback to `release`, reschedule the WP-Cron events that the release `undone` removed."""
-        self._run(name, address, ["go-back", release, "--from", undone])
+    def run_rollback_hooks(self, name: str, address: str, release: str, undone: str) -> list[str]:
+        """Run the plugins' hooks and restore WP-Cron events for a rollback from `undone`. Return the warnings."""
+        with self._calling(name, address, ["go-back", release, "--from", undone], "", SWITCH_S) as result:
+            return [*map(str, expect(result.get("warnings", []), list))]
 
     def activate(self, name: str, address: str, release: str, known: bool) -> InstalledReleases:
         """Switch a web server's traffic to a release. Unless it is `known` to work, smoke-test it first."""

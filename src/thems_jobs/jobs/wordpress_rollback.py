@@ -13,7 +13,7 @@ from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
-from thems_jobs.ops.roles.web import restore_cron_events
+from thems_jobs.ops.roles.web import run_rollback_hooks
 
 OBSERVED_ROLES = ("balancer", "web")  # a rollback is urgent: do not wait for other tiers
 
@@ -36,7 +36,7 @@ def plan(platform: Platform, facts: Facts) -> Plan:
 def perform_steps(
     platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
 ) -> Mapping[str, StepResult]:
-    """Perform a batch of steps. The publish step stores the rollback target in the record and restores WP-Cron."""
+    """Perform a batch of steps. The publish step stores the rollback target in the record and runs the hooks."""
     if steps[0].action is not Action.PUBLISH:
         return perform(platform, clients, steps, facts)
     release, undone = steps[0].note, facts.known_record.delivered.release
@@ -46,7 +46,7 @@ def perform_steps(
     except ThemsError as error:
         return {steps[0].key: StepResult(error)}
     return {
-        steps[0].key: StepResult(record=record, message=restore_cron_events(platform, clients, facts, release, undone))
+        steps[0].key: StepResult(record=record, message=run_rollback_hooks(platform, clients, facts, release, undone))
     }
 
 

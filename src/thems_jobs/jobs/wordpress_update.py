@@ -44,7 +44,7 @@ from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.connect import open_archives
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
-from thems_jobs.ops.roles.web import observe_modified_files, observe_releases, restore_cron_events
+from thems_jobs.ops.roles.web import observe_modified_files, observe_releases, run_rollback_hooks
 from thems_jobs.ops.shop.build_release import ReleaseBuilder
 from thems_jobs.ops.shop.error_watch import Switches, watch_fatal_errors
 from thems_jobs.ops.shop.known_plugins import read_known_plugins
@@ -105,7 +105,9 @@ def prepare(platform: Platform, delivered: ReleaseState, force: bool, on_progres
         old, undone = _before_update(last, delivered, force)
         missing = not shop.release_bucket and not archives.is_cached(old.release)
         vulnerabilities, stale = _find_vulnerabilities(shop, [*site.components])
-        builder = ReleaseBuilder(site, path.parent, archives, WordPressOrg(), old, on_progress, vulnerabilities)
+        builder = ReleaseBuilder(
+            site, path.parent, archives, WordPressOrg(), old, on_progress, vulnerabilities, shop.key_file
+        )
         new = builder.resolve(force or missing)
     still_vulnerable = vulnerable_components(new.parts, vulnerabilities).values()
     warnings = (
@@ -291,7 +293,8 @@ def _publish(platform: Platform, parameters: Parameters, clients: Clients, facts
     record = clients.proxmox.change_record(change)
     admin = shop.administrator
     where = f"log in at {shop.url}/wp-admin/ as {admin.name}; the password is in {admin.password_file}"
-    return StepResult(record=record, message=where if result["installed"] else "")
+    words = [*result.get("warnings", ()), *([where] if result["installed"] else [])]
+    return StepResult(record=record, message=" ".join(words))
 
 
 def _watch_errors(
@@ -332,7 +335,7 @@ def _roll_back(platform: Platform, clients: Clients, facts: Facts) -> Record:
     for machine in deploy.list_machines_with_release(platform, facts, undone.before):
         step = Step(Action.ACTIVATE_RELEASE, machine.name, note=undone.before)
         perform(platform, clients, [step], replace(facts, record=record))
-    restore_cron_events(platform, clients, facts, undone.before, undone.release)
+    run_rollback_hooks(platform, clients, facts, undone.before, undone.release)
     return record
 
 

@@ -75,9 +75,9 @@ class Site:
         """Resolve versions as wordpress-update does, and write the lock file as after a successful deployment."""
         old = read_lock(get_lock_path(self.path))
         client = WordPressOrg(self._org.url, self._org.url, pause_s=0.01)
-        builder = ReleaseBuilder(
-            read_manifest(self.path), self.home, self.archives, client, old, vulnerabilities=self.vulnerabilities
-        )
+        (key := self.home / "shop-key").write_text("k" * 64)
+        builder = ReleaseBuilder(read_manifest(self.path), self.home, self.archives, client, old, key_file=str(key))
+        builder.vulnerabilities = self.vulnerabilities
         new, self.waiting, self.builder = builder.resolve(force), builder.waiting, builder
         write_lock(get_lock_path(self.path), new)
         return new

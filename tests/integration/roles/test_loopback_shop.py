@@ -226,6 +226,29 @@ def test_redirects_are_the_same_with_and_without_the_page_cache(shop: LoopbackSh
             assert answer.headers.get("Location") == plain.headers.get("Location"), path
 
 
+def test_the_manifests_redirects_keep_the_query_string_and_stay_on_their_host(shop: LoopbackShop) -> None:
+    redirects = {
+        "/stare/żółte": ["/new/?a=1#top", 302],
+        "/stare/*": ["/*", 301],
+        "/ads.php": ["https://a.example", 308],
+    }
+    (file := shop.release / ".redirects.json").write_text(json.dumps(redirects))
+    try:
+        for path, status, location in (
+            ("/stare/żółte/?b=2", 302, f"{shop.address}/new/?a=1&b=2#top"),
+            ("/stare/a b/c/?utm_source=mail", 301, f"{shop.address}/a%20b/c/?utm_source=mail"),
+            ("/stare/a b/c/", 301, f"{shop.address}/a%20b/c/"),
+            ("/stare//hats", 301, f"{shop.address}/hats"),
+            ("/stare", 301, f"{shop.address}/"),
+            ("/ads.php", 308, "https://a.example"),
+            ("/starej/", 404, None),
+        ):
+            response = shop.ask(path)
+            assert (response.status_code, response.headers.get("Location")) == (status, location), path
+    finally:
+        file.unlink()
+
+
 def test_email_is_sent_over_tls_or_queued(shop: LoopbackShop) -> None:
     port, relay = free_port(), Relay()
     shop.configure(mail_relay=f"127.0.0.1:{port}")

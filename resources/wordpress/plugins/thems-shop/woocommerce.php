@@ -3,7 +3,8 @@
 
 namespace Thems\Shop;
 
-register_activation_hook(MAIN, static function (): void {
+function set_up(): void
+{
     update_option('woocommerce_coming_soon', 'no');
     update_option('woocommerce_currency', 'EUR');
     update_option('woocommerce_cod_settings', ['enabled' => 'yes', 'title' => 'Cash on delivery']);
@@ -19,6 +20,22 @@ register_activation_hook(MAIN, static function (): void {
             $product->save();
         }
     }
+}
+
+register_activation_hook(MAIN, set_up(...));
+
+// If WooCommerce comes later, it takes over the pages of the minimal shop.
+add_action('admin_init', static function (): void {
+    [$shop, $cart] = [get_page_by_path('shop'), get_page_by_path('cart')];
+    if ($shop?->post_content !== '[thems_shop]') {
+        return;
+    }
+    set_up();
+    if ($cart?->post_content === '[thems_cart]') {
+        wp_delete_post($cart->ID, true);
+        wp_update_post(['ID' => wc_get_page_id('cart'), 'post_name' => 'cart']);
+    }
+    wp_update_post(['ID' => $shop->ID, 'post_content' => '']);
 });
 
 // Without this declaration, WooCommerce keeps orders in its legacy tables instead of HPOS.

@@ -5,15 +5,18 @@ from __future__ import annotations
 import gzip
 import hashlib
 import io
+import json
 import re
 import tarfile
 import tempfile
 import time
+import zlib
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, Any
 
-from thems_jobs.errors import ThemsError
+from thems_jobs.errors import StepFailed, ThemsError
 
 if TYPE_CHECKING:
     from thems_jobs.clients import Readable
@@ -21,9 +24,7 @@ if TYPE_CHECKING:
 
 COMPRESSION = 6  # gzip level; higher levels take three times as long and save 2 %
 COMPONENT_PATH = re.compile(r"wp-content/((?:plugins|themes)/[^/]+)/")
-TRANSLATION = re.compile(
-    r"wp-content/languages/((?:plugins|themes)/)?((.+?)-[a-z]{2,3}(?:_[A-Z]{2})?(?:_[a-z]+)?[-.][^/]*|[^/]+)$"
-)
+LANGUAGES, SETTINGS = "wp-content/languages/", ".release.json"
 RETAINED = 5  # archives in the local cache
 RETAINED_IN_BUCKET = 20  # in addition to those that the platform's record refers to
 NEW, NEW_S = ".new-", 86400.0  # prefix of temporary files, and the age at which they are deleted
@@ -94,7 +95,10 @@ class Archives:
         return self._path(release).open("rb") if self.is_cached(release) else None
 
     def read_components(self, release: str) -> dict[str, dict[str, bytes]]:
-        """Return {component key: {path: content}} for a release; {} if its archive is unavailable."""
+        """Return {component key: {path: content}} for a release; {} if its archive is unavailable.
+
+        The key "languages" has all translations. The files that the site manifest adds belong to no component.
+        """
         found = dict[str, dict[str, bytes]]()
         archive = self.open(release) if release else None
         if archive:
@@ -103,7 +107,11 @@ class Archives:
                     key, name = _split_component_path(entry.name)
                     if file := files.extractfile(entry):
                         found.setdefault(key, {})[name] = file.read()
-        return found
+        added = tuple(
+            f"{path}/" for path in json.loads(found.get("thems-jobs", {}).get(SETTINGS, b"{}")).get("added", ())
+        )
+        core = {name: data for name, data in found.get("wordpress", {}).items() if not f"{name}/".startswith(added)}
+        return found | {"wordpress": core} if core else found
 
     def cache_archive(self, release: str, content: Readable) -> IO[bytes]:
         """Save a release's archive in the local cache and return it as an open file."""
@@ -115,13 +123,25 @@ class Archives:
         return self._path(release).open("rb")
 
 
+def read_release_settings(release: str, archive: IO[bytes]) -> dict[str, Any]:
+    """Return a release's .release.json. Raise StepFailed unless the archive has the release's checksum."""
+    with suppress(OSError, EOFError, zlib.error), gzip.GzipFile(fileobj=archive) as content:
+        if hashlib.file_digest(content, "sha256").hexdigest() == release:
+            content.seek(0)
+            with tarfile.open(fileobj=content, mode="r|") as files:
+                file = next((files.extractfile(entry) for entry in files if entry.name == SETTINGS), None)
+                return dict(json.load(file)) if file else {}
+    remedy = "Rebuild it: thems-jobs wordpress-update --force"
+    raise StepFailed(f"release {release[:12]}", "its archive has another checksum.", remedy, "checksum-mismatch")
+
+
 def _split_component_path(path: str) -> tuple[str, str]:
     """Split a path in a release into (component key, path within the component)."""
     if match := COMPONENT_PATH.match(path):
         return match[1], path[match.end() :]
-    if match := TRANSLATION.match(path):
-        return (f"languages/{match[1]}{match[3]}" if match[1] else "languages/wordpress"), match[2]
-    is_bundled = path.startswith("wp-content/mu-plugins/") or path in ("wp-config.php", ".release.json")
+    if path.startswith(LANGUAGES):
+        return "languages", path.removeprefix(LANGUAGES)
+    is_bundled = path.startswith("wp-content/mu-plugins/") or path in ("wp-config.php", "wp-content/db.php", SETTINGS)
     return "thems-jobs" if is_bundled else "wordpress", path
 
 

@@ -14,7 +14,9 @@ BLOCKED_KEY, PHP, BEFORE = "left out", "php", "before"
 ROLLED_BACK_REASON = "its release was taken back"  # stored in lock files and compared: do not reword
 FILE = re.compile(r"wp-content/(plugins|themes)/([A-Za-z0-9_.+-]+)/")
 BUNDLED_KEY = "thems-jobs"  # the files that this package adds to every release
-LANGUAGES = "languages/"  # prefixes a plugin's or theme's key to name its translation
+LANGUAGES = "languages/"  # prefixes a plugin's or theme's key to name its translation; @LOCALE follows for `languages`
+SITE = "site/"  # prefixes a key of the site manifest and a name: site/constants/WP_DEBUG
+ADDED_FILE = re.compile(r"wp-content/(?:mu-plugins/([\w.@+~-]+)|([a-z-]+\.php))")  # a must-use plugin or a drop-in
 
 
 @dataclass(frozen=True)
@@ -126,7 +128,10 @@ def unfixed_changes(undone: Lock, new: Lock) -> tuple[str, ...]:
 
 def component_in_error(old: Lock, new: Lock, error: str) -> str:
     """Return the key of the first changed component whose file a PHP error names, or ""."""
-    named_there = (f"{kind}/{slug}" for kind, slug in FILE.findall(error))
+    named_there = [f"{kind}/{slug}" for kind, slug in FILE.findall(error)]
+    named_there += [
+        SITE + (f"mu_plugins/{mu}" if mu else f"drop_ins/{other}") for mu, other in ADDED_FILE.findall(error)
+    ]
     return next((key for key in named_there if key in new.parts and new.parts[key] != old.parts.get(key)), "")
 
 
@@ -173,8 +178,12 @@ def describe_changes(old: Lock, new: Lock) -> tuple[str, ...]:
     for key in sorted({*old.parts, *new.parts}):
         before, after, name = old.parts.get(key), new.parts.get(key), key.rpartition("/")[2]
         if key.startswith(LANGUAGES):
-            name += "'s translation"
-        if before and after and before.version != after.version:
+            name, _, locale = name.partition("@")
+            name += f"'s {locale} translation" if locale else "'s translation"
+        if key.startswith(SITE):
+            state = "new" if not before else "changed" if after else "removed"
+            changes += [f"{key.removeprefix(SITE).replace('/', ' ', 1)} ({state})"] if before != after else []
+        elif before and after and before.version != after.version:
             changes.append(f"{name} {before.version} → {after.version}")
         elif before and after and before.sha256 != after.sha256:
             changes.append(f"{name} {after.version} (changed)")

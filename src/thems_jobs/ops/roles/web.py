@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 
 from thems_jobs.clients.certificates import fetch_shop_ca
 from thems_jobs.clients.haproxy_stats import fetch_response_stats
+from thems_jobs.clients.releases.archives import read_release_settings
 from thems_jobs.config.platform_file import SECRET_LIMIT
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.canary import CanaryResult, count_synthetic_requests, evaluate_canary
@@ -37,6 +38,7 @@ from thems_jobs.errors import StepFailed, ThemsError
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.monitoring.logs import fetch_page_latencies
+from thems_jobs.ops.shop.additions import read_secret
 
 READERS_ENDPOINT = "127.0.0.1:3307"  # each web server's own HAProxy, which balances reads over the database nodes
 DATABASE_CA_FILE = "/etc/thems-site/database-ca.pem"
@@ -237,11 +239,21 @@ def unpack_release(_platform: Platform, clients: Clients, facts: Facts, step: St
     return {}
 
 
-def deploy_release(clients: Clients, facts: Facts, machine: Machine, release: str) -> None:
-    """Upload and unpack a release on a web server without activating it."""
+def deploy_release(clients: Clients, facts: Facts, machine: Machine, release: str, is_staging: bool = False) -> None:
+    """Upload and unpack a release on a web server without activating it. Staging gets no secret constants."""
     known = release == facts.known_record.delivered.release
     with open_release_archive(clients, facts, release) as archive:
-        clients.releases.install(machine.name, machine.address, release, archive, known)
+        needs_secrets = clients.releases.install(machine.name, machine.address, release, archive, known)
+    if needs_secrets is False or (needs_secrets and is_staging):
+        return
+    with open_release_archive(clients, facts, release) as archive:
+        settings = read_release_settings(release, archive)  # never let a VM choose which files are read
+    if needs_secrets:
+        values = {name: read_secret(secret["file"]) for name, secret in settings.get("secrets", {}).items()}
+        clients.releases.store_secrets(machine.name, machine.address, release, values)
+    elif settings.keys() & {"secrets", "packages"}:
+        detail = "its thems-release is too old for secret constants and packages."
+        raise StepFailed(machine.name, detail, f"Replace it: thems-jobs provision --replace {machine.name}")
 
 
 def open_release_archive(clients: Clients, facts: Facts, release: str) -> IO[bytes]:
@@ -271,13 +283,13 @@ def activate_release(_platform: Platform, clients: Clients, facts: Facts, step: 
     return {"warm": False}
 
 
-def restore_cron_events(platform: Platform, clients: Clients, facts: Facts, release: str, undone: str) -> str:
-    """Restore the WP-Cron events that a rolled-back release removed. Return a warning if that fails, or ""."""
+def run_rollback_hooks(platform: Platform, clients: Clients, facts: Facts, release: str, undone: str) -> str:
+    """Run the plugins' hooks and restore the WP-Cron events for a rollback to `release`. Return warnings, or ""."""
     for machine in list_machines_with_release(platform, facts, release)[:1]:
         try:
-            clients.releases.restore_cron_events(machine.name, machine.address, release, undone)
+            return " ".join(clients.releases.run_rollback_hooks(machine.name, machine.address, release, undone))
         except ThemsError as error:
-            return f"Some WP-Cron events may be missing: {error.detail}"
+            return f"Plugins' hooks may not have run, and WP-Cron events may be missing: {error.detail}"
     return ""
 
 

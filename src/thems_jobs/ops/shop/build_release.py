@@ -1,6 +1,7 @@
 """Release builds: resolve the site manifest's versions, download new components, and pack them into one archive."""
 
 import json
+import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -18,12 +19,13 @@ from thems_jobs.config.site_file import read_lock, write_lock
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.plan import Refusal
 from thems_jobs.core.shop import directories, lockfile
-from thems_jobs.core.shop.lockfile import BUNDLED_KEY, LANGUAGES, Lock, Locked
+from thems_jobs.core.shop.lockfile import BUNDLED_KEY, LANGUAGES, SITE, Lock, Locked
 from thems_jobs.core.shop.manifest import CORE, Component, Manifest
 from thems_jobs.core.shop.versions import allows, is_prerelease, select_allowed, sort_key
 from thems_jobs.core.shop.vulnerabilities import Vulnerability
 from thems_jobs.core.times import format_duration
 from thems_jobs.errors import Refused, ThemsError, Unreachable
+from thems_jobs.ops.shop.additions import Additions
 
 OUR_SOURCE = "this package"
 LAST_BUILD_FILE = "made.json"
@@ -43,6 +45,7 @@ class ReleaseBuilder:
     old: Lock
     on_progress: Callable[[str], None] = lambda _: None
     vulnerabilities: Sequence[Vulnerability] = ()  # of the manifest's components
+    key_file: str = ""  # the shop's key; needed only for secret constants
     contents: dict[str, Content] = field(default_factory=dict)  # by source: files already read
     taken: dict[str, Locked] = field(default_factory=dict)  # by source: metadata from the component's headers
     dates: dict[str, float] = field(default_factory=dict)  # by source: publication time (Unix time)
@@ -58,6 +61,11 @@ class ReleaseBuilder:
         return read_lock(self.archives.folder / LAST_BUILD_FILE)
 
     @cached_property
+    def additions(self) -> Additions:
+        """What the manifest adds to its components."""
+        return Additions(self.site, self.home, self.key_file)
+
+    @cached_property
     def current_components(self) -> Mapping[str, Content]:
         """The files of the deployed release by component, if its archive is available."""
         return self.archives.read_components(self.old.release)
@@ -69,7 +77,15 @@ class ReleaseBuilder:
         Unreachable if there is no deployed version to fall back on, or if requirements conflict.
         """
         self.force = force
-        parts = self._parts()
+        new = self._resolve_release(force)
+        self.warnings += [
+            f"WordPress has no translation for {locale}: wordpress.org is unreachable or has no such language pack"
+            for locale in self._list_missing_languages(new.parts)
+        ]
+        return new
+
+    def _resolve_release(self, force: bool) -> Lock:
+        parts = self.additions.describe() | self._parts()
         packs = {key: part for key, part in self.old.parts.items() if key.startswith(LANGUAGES)}
         self.contents[OUR_SOURCE] = read_folder(resources.find_resource("wordpress", "release"))
         listed = (self.site.theme, [*self.site.plugins], self.site.smoke_test_pages, self.site.language)
@@ -78,10 +94,14 @@ class ReleaseBuilder:
         parts[BUNDLED_KEY] = Locked(__version__, OUR_SOURCE, checksum)
         new = replace(self.old, parts=parts | packs)
         _raise_refusals([*lockfile.check_checksums(self.old, new), *lockfile.check_requirements(parts)])
-        if new == self.old and not force:
-            return new
-        made = self.last_build
-        if not force and self.archives.is_cached(made.release) and _without_translations(made.parts) == parts:
+        made = self.old if new == self.old else self.last_build
+        is_built = new == self.old or (
+            self.archives.is_cached(made.release) and _without_translations(made.parts) == parts
+        )
+        late_packs = (
+            self._translation(CORE, parts[CORE].version, one) for one in self._list_missing_languages(made.parts)
+        )
+        if is_built and not force and not any(late_packs):
             return replace(new, parts=made.parts, release=made.release)
         parts |= self._translations(parts)
         self.on_progress("Building the release")
@@ -138,32 +158,51 @@ class ReleaseBuilder:
 
     def build_release(self, parts: Mapping[str, Locked]) -> str:
         """Build a release from these components and return its ID."""
-        return self.archives.build(self._files(parts))
+        listed = {key: part for key, part in parts.items() if not key.startswith(SITE)}
+        return self.archives.build(dict(self._files(listed)).items())  # of two files with one path, the later wins
 
     def _translations(self, parts: Mapping[str, Locked]) -> dict[str, Locked]:
-        """Return the language packs for the site's language. They change over time, so they are downloaded again."""
-        found = dict[str, Locked]()
-        if self.site.language in ("", "en_US"):
-            return found
-        for key, chosen in parts.items():
-            part = self.site.components.get(key)
-            if part and not (part.folder or part.git or part.zip) and (pack := self._translation(key, chosen.version)):
-                found[LANGUAGES + key] = pack
-        return found
+        """Return the language packs of all components. They change over time, so they are downloaded again."""
+        wanted = [(key, locale) for key in parts if key in self.site.components for locale in self.site.locales]
+        packs = {self._name_pack(key, one): self._translation(key, parts[key].version, one) for key, one in wanted}
+        return {name: pack for name, pack in packs.items() if pack}
 
-    def _translation(self, key: str, version: str) -> Locked | None:
+    def _name_pack(self, key: str, locale: str) -> str:
+        return LANGUAGES + key + ("" if locale == self.site.language else f"@{locale}")
+
+    def _translation(self, key: str, version: str, locale: str) -> Locked | None:
         """Return a component's language pack, or the deployed one if this version has none yet."""
-        path, language = self._download_of(key), self.site.language
+        path, name = self._download_of(key), self._name_pack(key, locale)
         with suppress(Unreachable):
-            if found := self.org.download_language(key, version, language, path):
+            if found := self.org.download_language(key, version, locale, path):
                 self.contents[found[0]] = read_zip(path, key, flat=True)
                 return Locked(version, *found)
-        had, content = self.old.parts.get(LANGUAGES + key), self.current_components.get(LANGUAGES + key, {})
-        if not any(language in name for name in content):
+        had, content = self.old.parts.get(name), self._read_deployed_pack(name)
+        was_local = f"{SITE}translations" in self.old.parts or self.site.components[key].folder
+        had_pack = any(one.partition("@")[0] == LANGUAGES + key for one in self.old.parts)
+        if not content or (was_local and not had_pack):
             return None
-        had = had or Locked(self.old.parts[key].version, f"{key} of the release before", compute_checksum(content))
+        had = had or Locked(version, f"{name} of the release before", compute_checksum(content))
         self.contents[had.source] = content
         return had
+
+    def _read_deployed_pack(self, name: str) -> Content:
+        """Return the files that the deployed release has of the language pack with this key."""
+        key, _, locale = name.removeprefix(LANGUAGES).partition("@")
+        start = r"([^/]+-)?" if key == CORE else re.escape(f"{key}-")
+        pattern, files = (
+            re.compile(rf"{start}{locale or self.site.language}[-.][^/]+"),
+            self.current_components.get("languages", {}),
+        )
+        return {_name(path): data for path, data in files.items() if pattern.fullmatch(path)}
+
+    def _list_missing_languages(self, parts: Mapping[str, Locked]) -> list[str]:
+        """Return the locales for which WordPress core has neither a language pack nor a local translation."""
+        folders = [self.site.translations, self.site.core.folder and f"{self.site.core.folder}/wp-content/languages"]
+        return [
+            locale for locale in self.site.locales if self._name_pack(CORE, locale) not in parts
+            and not any(folder and (self.home / folder / f"{locale}.mo").exists() for folder in folders)
+        ]  # fmt: skip
 
     def _download_of(self, key: str) -> Path:
         path = self.archives.folder / "downloads" / f"{key.replace('/', '-')}.zip"
@@ -271,6 +310,8 @@ class ReleaseBuilder:
             may_stay = self.old.parts.get(key) == part and (not self.force or key in self.unavailable)
             if part.source not in self.contents and may_stay and key in self.current_components:
                 self.contents[part.source] = self.current_components[key]
+            if part.source not in self.contents and key.startswith(LANGUAGES):
+                self.contents[part.source] = self._read_deployed_pack(key)
             if part.source not in self.contents:
                 scope = self._download(key, part.source)
                 _raise_refusals(lockfile.check_checksums(Lock({key: part}), Lock({key: scope})))
@@ -283,8 +324,10 @@ class ReleaseBuilder:
             folder = key.rpartition("/")[0] if key.startswith(LANGUAGES) else key
             for name, data in sorted(of[key].items()):
                 yield f"wp-content/{folder}/{name}", data
+        yield from self.additions.list_files(of)
         yield from sorted(of[BUNDLED_KEY].items())
-        yield MANIFEST, json.dumps(self._manifest(of) | self._list_directories(), sort_keys=True).encode()
+        settings = self._manifest(of) | self._list_directories() | self.additions.build_settings()
+        yield MANIFEST, json.dumps(settings, sort_keys=True).encode()
 
     def _manifest(self, of: Mapping[str, Content]) -> dict[str, object]:
         """Return the content of .release.json: the active plugins and theme, and the smoke test pages."""

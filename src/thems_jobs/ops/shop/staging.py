@@ -72,7 +72,7 @@ class StagingEnvironment:
 
     def serve(self, release: str) -> Mapping[str, Any]:
         """Serve a release with the staging database. Raise StepFailed if it does not work."""
-        deploy_release(self.clients, self.facts, self.web, release)
+        deploy_release(self.clients, self.facts, self.web, release, is_staging=True)
         site = {**self.about, "database": self.database}
         result = self.clients.releases.serve_staging(self.web.name, self.web.address, release, site)
         self.can_inspect = bool(result.get("can_inspect"))

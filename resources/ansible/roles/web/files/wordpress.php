@@ -2,9 +2,10 @@
 // Runs a task in one release, for thems-release: php wordpress.php DIR schema|plugins|events|mails|payments|go-back
 //
 // `schema` installs or migrates the tables and verifies them; it reads title, language and administrator from stdin.
-// `plugins` runs the activation hooks of new plugins. `events` runs WP-Cron if this web server holds the cron lock.
+// `plugins` runs the deactivation, activation and upgrade hooks (lifecycle.php), each in an `admin-request`.
+// `events` runs WP-Cron if this web server holds the cron lock.
 // `mails` reports the email queue, and `payments` the orders with a stuck PayU payment.
-// `go-back RELEASE` restores the WP-Cron events that were scheduled before RELEASE was deployed.
+// `go-back RELEASE` runs those hooks for a rollback of RELEASE, and restores the WP-Cron events from before it.
 // Prints one line of JSON, with the key "error" on failure.
 
 const CRON_LOCK_S = 150;  // the cron lock expires when its holder has not renewed it for this long
@@ -130,28 +131,6 @@ function convert_tables(): void
     }
 }
 
-/** Migrate menus and widgets to a new theme, as a manual switch does. `$before` is the live release's theme. */
-function switch_to_theme(string $before): void
-{
-    $new = get_option('stylesheet');
-    $old = get_option('thems_theme') ?: $before;
-    if ($old && $old !== $new) {
-        $GLOBALS['sidebars_widgets'] = get_option('sidebars_widgets', []);
-        $as_before = static fn(): string => $old;  // the site manifest already names the new theme
-        add_filter('pre_option_stylesheet', $as_before, PHP_INT_MAX);
-        switch_theme($new);
-        remove_filter('pre_option_stylesheet', $as_before, PHP_INT_MAX);
-        check_theme_switched();
-    }
-    update_option('thems_theme', $new);
-}
-
-/** Return the theme of a release, or "" if it has none. */
-function theme_of(string $folder): string
-{
-    return json_decode((string) @file_get_contents("$folder/.release.json"), true)['stylesheet'] ?? '';
-}
-
 /** Return the seconds spent on DDL statements, each of which blocks all writes in a Galera cluster. */
 function locked_s(): float
 {
@@ -180,27 +159,11 @@ function administrator(array $person): void
     }
 }
 
-/** Run the activation hooks of plugins that are new in the site manifest, then the remaining migrations. */
-function plugins(string $folder): array
+/** Run the hooks and migrations that lead from the release `$from` to `$folder`. See Lifecycle::run(). */
+function plugins(array $site, string $folder, string $from, bool $is_strict = true): array
 {
-    define('WP_ADMIN', true);
-    require "$folder/wp-load.php";
-    require_once ABSPATH . 'wp-admin/includes/admin.php';
-    wp_set_current_user(get_users(['role' => 'administrator', 'number' => 1, 'fields' => 'ID'])[0]);
-    $known = (array) get_option('thems_known_plugins', []);
-    $new = array_values(array_diff(get_option('active_plugins'), $known));
-    foreach ($new as $plugin) {
-        do_action('activate_plugin', $plugin, false);
-        do_action("activate_$plugin", false);
-        do_action('activated_plugin', $plugin, false);
-        $known[] = $plugin;
-        update_option('thems_known_plugins', $known, false);
-    }
-    update_woocommerce();
-    convert_tables();
-    switch_to_theme(theme_of(dirname($folder, 2) . '/current'));
-    flush_rewrite_rules(false);
-    return ['new' => $new, 'locked_s' => locked_s()];
+    require __DIR__ . '/lifecycle.php';
+    return (new Lifecycle($site, $folder, realpath($from) ?: $from, $is_strict))->run();
 }
 
 /** Run WooCommerce's database migrations now. It would otherwise run them after the release is live. */
@@ -255,9 +218,10 @@ function keep_scheduled(array $site, string $release): void
     }
 }
 
-/** Restore the WP-Cron events that were removed since `$release`, which is being rolled back. */
-function go_back(string $folder, string $release): array
+/** Run the hooks for a rollback of `$release`, and restore the WP-Cron events that were removed since. */
+function go_back(array $site, string $folder, string $release): array
 {
+    $hooks = plugins($site, $folder, dirname($folder) . "/$release", false);
     require "$folder/wp-load.php";
     $now = _get_cron_array();
     $there = array_merge_recursive(...array_values(array_filter($now, 'is_array')));
@@ -275,9 +239,8 @@ function go_back(string $folder, string $release): array
     }
     ksort($now);
     _set_cron_array($now);
-    switch_to_theme(theme_of(dirname($folder) . "/$release"));
     delete_option(scheduled_before($release));  // a redeployment needs a fresh snapshot
-    return ['scheduled' => $added];
+    return ['scheduled' => $added] + $hooks;
 }
 
 /** Return the email queue: its length, the Unix time of the oldest entry, and an error message. */
@@ -317,15 +280,19 @@ function events(string $folder, array $site): array
     return $GLOBALS['expected'];
 }
 
-define('SAVEQUERIES', in_array($argv[2], ['schema', 'plugins'], true));  // records query durations for locked_s()
+define('SAVEQUERIES', in_array($argv[2], ['schema', 'admin-request'], true));  // records query durations for locked_s()
 $site = visit_front_page();
 if ($argv[2] === 'schema') {
     keep_scheduled($site, basename($folder));
 }
+if ($argv[2] === 'admin-request') {
+    $finished = true;  // it reports by itself, and never returns
+    require __DIR__ . '/admin-request.php';
+}
 finish(match ($argv[2]) {
-    'go-back' => go_back($folder, $argv[3]),
+    'go-back' => go_back($site, $folder, $argv[3]),
     'schema' => schema($folder, json_decode(stream_get_contents(STDIN), true, 16, JSON_THROW_ON_ERROR)),
-    'plugins' => plugins($folder),
+    'plugins' => plugins($site, $folder, dirname($folder, 2) . (($site['trial'] ?? false) ? '/trial' : '/current')),
     'events' => events($folder, $site),
     'mails' => mails($site),
     'payments' => payments($site),

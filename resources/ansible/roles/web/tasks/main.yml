@@ -86,6 +86,10 @@
       mode: "0644"
     - src: wordpress.php
       mode: "0644"
+    - src: lifecycle.php
+      mode: "0644"
+    - src: admin-request.php
+      mode: "0644"
   loop_control:
     label: "{{ item.src }}"
 

@@ -12,6 +12,16 @@ Description: Activates the plugins and theme named in the site manifest (site.ya
     add_filter('pre_option_stylesheet', static fn() => $release['stylesheet']);
 })(json_decode((string) file_get_contents(ABSPATH . '.release.json'), true, 16, JSON_THROW_ON_ERROR));
 
+// A removed plugin is deactivated shortly before the switch. Until then, it must not schedule its events again.
+add_filter('pre_schedule_event', static function (mixed $result, object $event): mixed {
+    global $wpdb;
+    $retired = $wpdb->get_var("SELECT option_value FROM $wpdb->options WHERE option_name = 'thems_retired_events'");
+    foreach (array_intersect_key(maybe_unserialize($retired) ?: [], array_flip(get_option('active_plugins'))) as $one) {
+        $result = $one['until'] > time() && in_array($event->hook, $one['hooks'], true) ? false : $result;
+    }
+    return $result;
+}, 10, 2);
+
 // Galera replicates only InnoDB, so override any other storage engine that a plugin requests.
 add_filter('query', static function (mixed $query): mixed {
     $start = '~^(?:\s++|/\*.*?\*/|(?:--|#)[^\n]*+)*+(?:CREATE(?:\s+OR\s+REPLACE)?|ALTER(?:\s+ONLINE)?(?:\s+IGNORE)?)\s+TABLE\b~is';

@@ -1,0 +1,47 @@
+<?php
+// The site manifest's redirects and constants. wp-config.php loads this file first, before WordPress and its database.
+
+namespace Thems\Manifest;
+
+function read(string $file): array
+{
+    return json_decode((string) file_get_contents($file), true, 64, JSON_THROW_ON_ERROR);
+}
+
+/** Return [location, status] for a request, or null. An exact redirect wins, then the longest prefix. */
+function find_redirect(array $redirects, string $request): ?array
+{
+    [$path, $query] = [...explode('?', $request, 2), ''];
+    $path = rawurldecode($path);
+    [$found, $rest] = [$redirects[rtrim($path, '/')] ?? null, []];
+    for ($parts = explode('/', $path); !$found && $parts; array_unshift($rest, array_pop($parts))) {
+        if ($found = $redirects[implode('/', $parts) . '/*'] ?? null) {
+            break;
+        }
+    }
+    if (!$found) {
+        return null;
+    }
+    [$to, $fragment] = [...explode('#', $found[0], 2), ''];
+    $to = str_replace('*', ltrim(implode('/', array_map('rawurlencode', $rest)), '/'), $to);
+    $to .= $query === '' ? '' : (str_contains($to, '?') ? '&' : '?') . $query;
+    return [$to . ($fragment === '' ? '' : "#$fragment"), $found[1]];
+}
+
+(static function (string $release, string $settings): void {
+    if (($_SERVER['SCRIPT_NAME'] ?? '') === '/index.php' && PHP_SAPI !== 'cli' && is_file("$release/.redirects.json")
+        && $found = find_redirect(read("$release/.redirects.json"), $_SERVER['REQUEST_URI'])) {
+        header('X-Redirect-By: site manifest');
+        header('Location: ' . ($found[0][0] === '/' ? read($settings)['address'] : '') . $found[0], true, $found[1]);
+        exit;
+    }
+    $manifest = is_file("$release/.release.json") ? read("$release/.release.json") : [];
+    $secrets = array_map(static fn(array $secret): string => $secret['fingerprint'], $manifest['secrets'] ?? []);
+    // Staging runs untested code, so there the fingerprints stand in for the secrets. thems-release writes the file.
+    if ($secrets && !(read($settings)['trial'] ?? false)) {
+        $secrets = read(dirname($settings) . '/constants/' . basename($release) . '.json');
+    }
+    foreach ($secrets + ($manifest['constants'] ?? []) as $name => $value) {
+        defined($name) || define($name, $value);
+    }
+})(dirname(__DIR__, 3), getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json');
