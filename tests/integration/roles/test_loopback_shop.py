@@ -95,7 +95,8 @@ def test_plugins_write_files_without_an_ftp_password(shop: LoopbackShop) -> None
 def test_downloads_work_with_the_redirect_download_method(shop: LoopbackShop) -> None:
     """Purchased files have no public URL, unless they are on another host."""
     ask = "echo apply_filters('woocommerce_file_download_method', 'redirect', 1, 'https://{}');"
-    assert shop.php(ask.format("shop.example/wp-content/uploads/woocommerce_uploads/2026/12/book.pdf")) == "force"
+    assert shop.php(ask.format("shop.localhost/wp-content/uploads/woocommerce_uploads/2026/12/book.pdf")) == "force"
+    assert shop.php(ask.format("files.example/woocommerce_uploads/book.pdf")) == "redirect"
     assert shop.php(ask.format("files.example/book.pdf")) == "redirect"
 
 
@@ -202,6 +203,17 @@ def test_the_load_balancer_sends_only_uploads_and_only_if_wordpress_says_so(shop
         direct = shop.ask(f"/thems-download/woocommerce_uploads/paid.zip{query}", headers={"X-Download": "yes"})
         assert direct.status_code == 403
     assert shop.ask("/thems-download/from-web-server?download_file=1").status_code == 404
+
+
+def test_a_must_use_plugin_can_skip_plugins_for_a_request(shop: LoopbackShop) -> None:
+    plugin = shop.release / "wp-content" / "mu-plugins" / "zz-skip.php"
+    plugin.write_text(
+        "<?php add_filter('option_active_plugins', fn() => ['a']); exit(get_option('active_plugins')[0]);"
+    )
+    try:
+        assert shop.ask("/wp-login.php").text == "a"
+    finally:
+        plugin.unlink()
 
 
 def test_php_sessions_are_shared_between_web_servers(shop: LoopbackShop) -> None:

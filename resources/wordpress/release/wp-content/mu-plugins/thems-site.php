@@ -7,9 +7,11 @@ Description: Activates the plugins and theme named in the site manifest (site.ya
 // The release defines them, not the database. So a rollback also restores the set of active plugins, and a plugin
 // is not deactivated when its files are briefly missing.
 (static function (array $release): void {
-    add_filter('pre_option_active_plugins', static fn() => $release['plugins']);
-    add_filter('pre_option_template', static fn() => $release['template']);
-    add_filter('pre_option_stylesheet', static fn() => $release['stylesheet']);
+    foreach (['active_plugins' => 'plugins', 'template' => 'template', 'stylesheet' => 'stylesheet'] as $option => $key) {
+        // Plugins may still filter the option, to skip a plugin on some pages. Deployments need the whole list.
+        add_filter("pre_option_$option", static fn(): mixed =>
+            PHP_SAPI === 'cli' ? $release[$key] : apply_filters("option_$option", $release[$key], $option));
+    }
 })(json_decode((string) file_get_contents(ABSPATH . '.release.json'), true, 16, JSON_THROW_ON_ERROR));
 
 // A removed plugin is deactivated shortly before the switch. Until then, it must not schedule its events again.

@@ -8,8 +8,11 @@ Description: Writes media and other uploads directly to object storage, so that 
 defined('WC_LOG_HANDLER') || define('WC_LOG_HANDLER', 'WC_Log_Handler_DB');
 
 // Paid downloads have no public URL, so PHP serves them even if WooCommerce is set to "Redirect only".
-add_filter('woocommerce_file_download_method', static fn(string $how, mixed $product = 0, mixed $file = ''): string =>
-    $how === 'redirect' && str_contains((string) $file, '/woocommerce_uploads/') ? 'force' : $how, PHP_INT_MAX, 3);
+add_filter('woocommerce_file_download_method', static function (mixed $how, mixed $product = 0, mixed $file = ''): mixed {
+    $host = static fn(string $url): string => strtolower((string) parse_url($url, PHP_URL_HOST));
+    $is_ours = in_array($host((string) $file), ['', $host(home_url()), $host(wp_get_upload_dir()['baseurl'])], true);
+    return $how === 'redirect' && $is_ours && str_contains((string) $file, '/woocommerce_uploads/') ? 'force' : $how;
+}, PHP_INT_MAX, 3);
 
 // Names stay as they are unless taken. A plugin's own naming, and directories outside uploads, are left alone.
 (static function (Closure $is_upload): void {

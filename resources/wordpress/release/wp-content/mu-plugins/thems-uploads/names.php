@@ -51,7 +51,9 @@ final class Names
         }
         $insert = "INSERT IGNORE INTO $wpdb->options (option_name, option_value, autoload) VALUES ('$option', UNIX_TIMESTAMP(), 'no')";
         $abandon = "DELETE FROM $wpdb->options WHERE option_name = '$option' AND option_value < UNIX_TIMESTAMP() - " . self::ABANDONED_S;
-        if ($wpdb->query($insert) === 0 && !($wpdb->query($abandon) && $wpdb->query($insert))) {
+        $inserted = $wpdb->query($insert);
+        $inserted = $inserted === false ? $wpdb->query($insert) : $inserted;  // concurrent requests can deadlock
+        if ($inserted === 0 && !($wpdb->query($abandon) && $wpdb->query($insert))) {
             return false;
         }
         self::$reserved || register_shutdown_function(self::release(...));
