@@ -26,9 +26,11 @@ class Server:
     machine: WebMachine
     endpoint: str
 
-    def mount_store(self) -> AbstractContextManager[Machine]:
+    def mount_store(self, deletes: str = "") -> AbstractContextManager[Machine]:
         home = self.machine.home / "daemon"
-        return machine_with_uploads(home, f"http://{self.endpoint}", folder=self.machine.shop / "shared" / "store")
+        return machine_with_uploads(
+            home, f"http://{self.endpoint}", folder=self.machine.shop / "shared" / "store", deletes=deletes
+        )
 
     def deploy(self, number: int, switch: bool = True, **keys: object) -> Path:
         """Install a release with these keys of the site manifest, and return its wp-content."""
@@ -109,6 +111,15 @@ def test_the_mounts_return_after_a_restart_of_the_daemon_or_the_vm(server: Serve
         content = server.deploy(11)
     server.run("mount")
     assert list((content / "uploads").iterdir()) == [], "without the daemon, only root's empty mount point is left"
+
+
+def test_root_cannot_delete_uploads_along_with_a_release(server: Server) -> None:
+    with server.mount_store(deletes="owner") as store:
+        content = server.deploy(15, switch=False)
+        (content / "uploads" / "scarf.jpg").write_text("scarf")
+        subprocess.run(["rm", "-rf", content.parent], check=False, capture_output=True)
+        assert (store.folder / "scarf.jpg").read_text() == "scarf"
+        subprocess.run(["rm", "scarf.jpg"], cwd=store.folder, user="nobody", check=True)
 
 
 def test_a_new_vm_knows_the_paths_of_releases_that_it_never_had(server: Server) -> None:

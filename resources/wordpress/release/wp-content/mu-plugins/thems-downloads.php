@@ -17,10 +17,16 @@ const VALID_S = 86400;  // the longest download; the signed URL never leaves the
 function find_upload(string $url): string
 {
     ['remote_file' => $is_remote, 'file_path' => $path] = WC_Download_Handler::parse_file_path($url);
-    $uploads = realpath(wp_get_upload_dir()['basedir']) . '/';
     $path = $is_remote ? '' : (string) realpath((string) $path);
-    return $uploads !== '/' && str_starts_with($path, $uploads) && is_file($path) && filesize($path)
-        ? substr($path, strlen($uploads)) : '';
+    // A stored path may lead through another mount of the uploads, so compare device and inode.
+    $identify = static fn(string $folder): array => array_slice(@stat($folder) ?: [$folder], 0, 2);
+    $uploads = $identify(wp_get_upload_dir()['basedir']);
+    for ($folder = dirname($path); strlen($folder) > 1; $folder = dirname($folder)) {
+        if ($identify($folder) === $uploads) {
+            return is_file($path) && filesize($path) ? substr($path, strlen($folder) + 1) : '';
+        }
+    }
+    return '';
 }
 
 /** Return where nginx gets an upload: [its location in downloads.conf.j2, Host header, URL path], or null. */
