@@ -150,6 +150,10 @@ def _discover_disks(template: str) -> Json:
     )
     return {
         "uuid": make_uuid(f"{template} disks"), "name": "Disks", "key": "vfs.fs.discovery", **AGENT, "delay": "1m",
-        "filter": {"conditions": [{"macro": "{#FSTYPE}", "value": FILE_SYSTEMS, "formulaid": "A"}]},
+        "filter": {"evaltype": "AND", "conditions": [
+            {"macro": "{#FSTYPE}", "value": FILE_SYSTEMS, "formulaid": "A"},
+            # The releases' bind mounts would repeat the alerts of the disk that they are on.
+            {"macro": "{#FSNAME}", "value": "^/srv/shop/releases/", "operator": "NOT_MATCHES_REGEX", "formulaid": "B"},
+        ]},
         "lifetime": "1h", "enabled_lifetime_type": "DISABLE_NEVER", "item_prototypes": [item],
     }  # fmt: skip
