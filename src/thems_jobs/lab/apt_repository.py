@@ -17,7 +17,7 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 SUITES = {"stable": "Debian", "stable-security": "Debian-Security"}  # suite: Label in its Release file
-BACKPORTS = "stable-backports"  # unmodified Debian packages, added by `lab zabbix`
+BACKPORTS = "stable-backports"  # unmodified Debian packages, added by `lab zabbix` and `lab packages`
 UPDATE_PACKAGE = "lab-news"  # an empty package on every lab VM, so that there is something to update
 
 
@@ -95,11 +95,13 @@ class AptRepository:
 
 
 def publish_backports(folder: Path, packages: Iterable[Path]) -> None:
-    """Replace the backports index of the repository in `folder` with these .deb files."""
+    """Add these .deb files to the backports of the repository in `folder`."""
     target = folder / "pool" / "backports"
     target.mkdir(exist_ok=True)
     # apt requests files by URL, where %3a would be decoded to a colon.
-    files = [Path(shutil.copy(package, target / package.name.replace("%3a", "-"))) for package in packages]
+    for package in packages:
+        shutil.copy(package, target / package.name.replace("%3a", "-"))
+    files = sorted(target.glob("*.deb"))
     _write_lists(folder, BACKPORTS, "Debian Backports", [_stanza(folder, file) for file in files])
 
 

@@ -5,7 +5,6 @@ import secrets
 from pathlib import Path
 
 from thems_jobs.lab import telegram, zabbix_packages
-from thems_jobs.lab.apt_repository import publish_backports
 from thems_jobs.lab.layout import LabLayout
 from thems_jobs.lab.secrets import make_certificate
 
@@ -54,8 +53,7 @@ def enable_zabbix(layout: LabLayout, cache: Path) -> bool:
     """
     text = layout.platform.read_text()
     if "\nzabbix:" not in text:
-        root = Path((layout.images / "debian" / "lower").read_text().splitlines()[-1])  # the VMs' root filesystem
-        publish_backports(layout.apt_repository, zabbix_packages.fetch(root, cache / f"zabbix-{root.name}"))
+        zabbix_packages.publish(layout, cache)
         layout.zabbix_key.write_text(secrets.token_hex(32))
         layout.zabbix_key.chmod(0o600)
     elif WITHOUT_CHAT not in text:

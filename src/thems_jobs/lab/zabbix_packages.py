@@ -5,12 +5,20 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from thems_jobs.lab.apt_repository import publish_backports
 from thems_jobs.lab.errors import LabError
+from thems_jobs.lab.layout import LabLayout
 from thems_jobs.lab.template import SUITES, list_debian_sources
 
 PACKAGES = ("zabbix-server-mysql", "zabbix-frontend-php", "zabbix-agent2", "locales")
 # The same pinning as in the Ansible role zabbix_agent: only Zabbix comes from backports.
 PREFERENCES = "Package: zabbix-*\nPin: release a=*-backports\nPin-Priority: 500\n"
+
+
+def publish(layout: LabLayout, cache: Path, label: str = "zabbix", packages: Sequence[str] = PACKAGES) -> None:
+    """Offer Debian packages in the lab's APT repository. `label` names their directory in `cache`."""
+    root = Path((layout.images / "debian" / "lower").read_text().splitlines()[-1])  # the VMs' root filesystem
+    publish_backports(layout.apt_repository, fetch(root, cache / f"{label}-{root.name}", packages))
 
 
 def fetch(root: Path, folder: Path, packages: Sequence[str] = PACKAGES) -> list[Path]:

@@ -1,4 +1,4 @@
-"""The `thems-jobs lab` commands for logs, alerts and scheduled jobs."""
+"""The `thems-jobs lab` commands for logs, alerts, Debian packages and scheduled jobs."""
 
 import signal
 import threading
@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from thems_jobs.lab import monitor, schedule, telegram
+from thems_jobs.lab import monitor, schedule, telegram, zabbix_packages
 from thems_jobs.lab.cli.common import DEGRADED, REFUSED, DirOption, exit_on_error, find_running_lab, require_running_lab
 from thems_jobs.lab.layout import DEFAULT_DIRECTORY
 
@@ -46,6 +46,21 @@ def enable_zabbix(
         changed = monitor.enable_zabbix(layout, folder)
     print(f"{layout.platform} {'now enables Zabbix' if changed else 'already enables Zabbix'}.")
     print("Next: thems-jobs template build --yes && thems-jobs provision")
+
+
+@monitoring.command("packages")
+def offer_packages(
+    names: Annotated[list[str], typer.Argument(metavar="NAME...", help="Debian packages.")],
+    directory: DirOption = DEFAULT_DIRECTORY,
+) -> None:
+    """Offer Debian packages to the lab's VMs, which cannot reach Debian, for `packages` in the site manifest.
+
+    Example: thems-jobs lab packages ghostscript
+    """
+    with exit_on_error(REFUSED):
+        layout, _ = find_running_lab(directory)
+        zabbix_packages.publish(layout, layout.cache.absolute(), "packages", names)
+    print(f"The lab's APT repository now has {', '.join(names)}.")
 
 
 @monitoring.command("telegram")
