@@ -323,20 +323,20 @@ def _watch_errors(
     if parameters.force:  # the operator insists on this release
         remedy, record = "To roll back: thems-jobs wordpress-rollback", None
     else:
-        remedy, record = "Rolling back to the previous release. Fix the cause.", _roll_back(platform, clients, facts)
+        record, warnings = _roll_back(platform, clients, facts)
+        remedy = f"Rolling back to the previous release. Fix the cause. {warnings}".strip()
     return StepResult(StepFailed(step.target, f"fatal errors: {error}.", remedy, "release-failed"), record=record)
 
 
-def _roll_back(platform: Platform, clients: Clients, facts: Facts) -> Record:
-    """Activate the previous release and return the record. The next plan retries servers where this fails."""
+def _roll_back(platform: Platform, clients: Clients, facts: Facts) -> tuple[Record, str]:
+    """Activate the previous release; return the record and the hooks' warnings. The next plan retries failures."""
     undone = facts.known_record.delivered
     change = guard_by_lease(facts, lambda r: replace(r, delivered=deploy.mark_published(r.delivered, undone.before)))
     record = clients.proxmox.change_record(change)
     for machine in deploy.list_machines_with_release(platform, facts, undone.before):
         step = Step(Action.ACTIVATE_RELEASE, machine.name, note=undone.before)
         perform(platform, clients, [step], replace(facts, record=record))
-    run_rollback_hooks(platform, clients, facts, undone.before, undone.release)
-    return record
+    return record, run_rollback_hooks(platform, clients, facts, undone.before, undone.release)
 
 
 def _write_lockfile(shop: ShopConfig, parameters: Parameters, php: str) -> None:

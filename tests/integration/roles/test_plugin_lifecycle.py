@@ -150,6 +150,7 @@ def test_plugins_that_need_a_later_one_or_redirect_every_page_are_activated(rele
     releases.run(releases.make())
 
 
+@pytest.mark.nightly
 def test_the_old_theme_cleans_up_and_the_new_one_sets_up(releases: Releases) -> None:
     red, blue = releases.current.resolve(), releases.make("blue")
     assert releases.run(blue)[1] == ["red left for blue", "blue entered"]
