@@ -101,6 +101,14 @@ def test_load_balancers_and_web_servers_agree_on_the_host(tmp_path, endpoint, se
     assert uploads["endpoint"] == f"http://{platform.balancing.vip}:{found['balancer_uploads_port']}"
 
 
+@pytest.mark.parametrize(("memory_mib", "cache_mib"), [(256, 32), (1024, 256)])
+def test_two_media_caches_fit_into_the_ram_during_a_reload(tmp_path, memory_mib, cache_mib):
+    platform = load(tmp_path, with_external_store(ENDPOINT))
+    name = platform.balancing.balancer_tier
+    platform = replace(platform, tiers={**platform.tiers, name: replace(platform.tiers[name], memory_mib=memory_mib)})
+    assert balancer.build_variables(platform, name)["balancer_media_cache_mib"] == cache_mib
+
+
 def test_load_balancers_get_no_private_key_from_the_ca_file(tmp_path):
     authority = trustme.CA()
     (tmp_path / "ca.pem").write_bytes(authority.private_key_pem.bytes() + authority.cert_pem.bytes())

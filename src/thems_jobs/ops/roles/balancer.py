@@ -32,6 +32,7 @@ from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import vrrp
 
 LARGEST_CACHE_MIB = 4095  # the limit of HAProxy's `total-max-size`
+RESERVED_MIB = 192  # for the system and for Ansible, which reloads HAProxy
 CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")  # never a key in the same file
 
 
@@ -111,9 +112,14 @@ def _media_cache(platform: Platform, tier: Tier) -> dict[str, Any]:
     return {
         "balancer_media": served,
         "balancer_media_host": urlsplit(uploads.url).netloc if uploads else "",
-        "balancer_media_cache_mib": min(tier.memory_mib // 4, LARGEST_CACHE_MIB),
+        "balancer_media_cache_mib": _size_media_cache_mib(tier.memory_mib),
         **(_store_servers(platform) if served else {}),
     }
+
+
+def _size_media_cache_mib(memory_mib: int) -> int:
+    """Return a quarter of the RAM, or less on a small VM: during a reload, the old and the new cache both exist."""
+    return max(8, min(memory_mib // 4, (memory_mib - RESERVED_MIB) // 2, LARGEST_CACHE_MIB))
 
 
 def _store_servers(platform: Platform) -> dict[str, Any]:
