@@ -187,7 +187,7 @@ def build_report_queries(span: TimeRange, web: str = "") -> dict[str, str]:
     return build_traffic_queries(span) | _build_load_queries(span, web) | {
         "total": f"{requests} | stats {REQUESTS} requests, {REQUESTS} if (robot:=1) by_bots, "
         f"{REQUESTS} if {BRUTE_FORCE_FILTER} guesses, "
-        f"count_uniq(ip, agent) if ({HUMAN_FILTER} status:>=500) unlucky, "
+        f"count_uniq(ip, agent) if ({HUMAN_FILTER} status:>=500 !maintenance:=1) unlucky, "
         f"count_uniq(ip, agent) if ({HUMAN_FILTER} status:=429 method:=GET) waited",
         "wanted": f"{views} | stats by (path) count_uniq(ip, agent) people "
         f"| sort by (people desc, path) | limit {MAX_PAGE_TITLES}",
@@ -200,7 +200,7 @@ def build_report_queries(span: TimeRange, web: str = "") -> dict[str, str]:
         "failed_checks": f'{during} {{app="{SHOP_CHECK}"}} {ERROR_LEVEL_FILTER} '
         '| extract_regexp "^customers cannot (?P<what>browse|buy)" from _msg | filter what:* '
         "| stats by (_time:1m, what) min(_time) first, max(_time) last",
-        "failed_pages": f"{requests} !{STATIC_FILES_FILTER} | stats by (_time:1m) {REQUESTS} requests, "
+        "failed_pages": f"{requests} !{STATIC_FILES_FILTER} !maintenance:=1 | stats by (_time:1m) {REQUESTS} requests, "
         f"{REQUESTS} if (status:>=500) failed, min(_time) if (status:>=500) first, max(_time) if (status:>=500) last "
         f"| filter failed:>={MIN_FAILED_PAGES} | math failed / requests as share | filter share:>={MIN_FAILED_SHARE}",
         "busy": f'{during} {{app="thems-busy"}} | extract "<percent> % busy" from _msg '
