@@ -19,6 +19,7 @@ from thems_jobs.core.shop.lockfile import Lock
 from thems_jobs.core.shop.manifest import CORE, Manifest, validate
 
 LOCK_LIMIT = 4 << 20  # bytes; an entry has about 300
+SECRET_LIMIT = 64 << 10  # bytes; a service account's key has 3 KiB
 SHORTHANDS = {"mu_plugins": "path", "drop_ins": "path", "root_files": "path", "redirects": "to"}  # of a plain value
 
 
@@ -77,6 +78,13 @@ def _expand_shorthand(key: str, value: Any) -> Any:
 
 def _expand_component(value: Any) -> Any:
     return value if isinstance(value, dict) else {} if value is None else {"version": str(value)}
+
+
+def read_secret(path: str) -> str:
+    """Return the value of a secret constant, without its final line break. Raise UsageError if there is none."""
+    if value := read_text(Path(path), "secret constant's file", SECRET_LIMIT).rstrip("\r\n"):
+        return value
+    raise build_config_error(Path(path), ["the secret constant's file is empty."])
 
 
 def get_lock_path(site: Path) -> Path:

@@ -5,7 +5,6 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
-from urllib.parse import unquote
 
 from thems_jobs.core.schema.local_file import STRICT
 from thems_jobs.core.schema.platform import ConfigError
@@ -127,7 +126,8 @@ def _check_unreserved(path: str) -> str:
 
 def normalize_redirect(source: str) -> str:
     """Return a URL path as redirects compare it: decoded, and without a final slash."""
-    return unquote(source).rstrip("/")
+    decoded = re.sub(rb"%([0-9A-Fa-f]{2})", lambda code: bytes([int(code[1], 16)]), source.encode(errors="replace"))
+    return decoded.decode(errors="replace").rstrip("/")
 
 
 def validate_redirects(redirects: Mapping[str, Redirect]) -> Iterator[ConfigError]:

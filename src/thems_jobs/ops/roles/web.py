@@ -11,6 +11,7 @@ from thems_jobs.clients.certificates import fetch_shop_ca
 from thems_jobs.clients.haproxy_stats import fetch_response_stats
 from thems_jobs.clients.releases.archives import read_release_settings
 from thems_jobs.config.platform_file import SECRET_LIMIT
+from thems_jobs.config.site_file import read_secret
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.canary import CanaryResult, count_synthetic_requests, evaluate_canary
 from thems_jobs.core.config_digest import set_trusted_cas
@@ -38,7 +39,6 @@ from thems_jobs.errors import StepFailed, ThemsError
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.monitoring.logs import fetch_page_latencies
-from thems_jobs.ops.shop.additions import read_secret
 
 READERS_ENDPOINT = "127.0.0.1:3307"  # each web server's own HAProxy, which balances reads over the database nodes
 DATABASE_CA_FILE = "/etc/thems-site/database-ca.pem"

@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from thems_jobs.clients.releases import Content, read_folder
 from thems_jobs.clients.releases.components import compute_checksum
+from thems_jobs.config.site_file import read_secret
 from thems_jobs.config.yaml_loader import build_config_error, read_text
 from thems_jobs.core.shop.extras import Source, list_secret_files, normalize_redirect
 from thems_jobs.core.shop.lockfile import SITE, Locked
@@ -20,15 +21,7 @@ from thems_jobs.errors import UsageError
 FOLDERS = {"mu_plugins": "wp-content/mu-plugins/", "drop_ins": "wp-content/", "root_files": ""}
 TRANSLATIONS = "wp-content/languages"
 REDIRECTS = ".redirects.json"
-SECRET_LIMIT = 64 << 10  # bytes; a service account's key has 3 KiB
 URL_SIGNS = "%/:?#[]@!$&'()*+,;="  # RFC 3986: these keep their meaning in a Location header
-
-
-def read_secret(path: str) -> str:
-    """Return the value of a secret constant, without its final line break. Raise UsageError if there is none."""
-    if value := read_text(Path(path), "secret constant's file", SECRET_LIMIT).rstrip("\r\n"):
-        return value
-    raise build_config_error(Path(path), ["the secret constant's file is empty."])
 
 
 @dataclass
