@@ -216,7 +216,8 @@ def list_remarks(day: Day, platform: Platform) -> list[str]:
         )
     if traffic.requests:
         unlucky = humanize.format_count(traffic.unlucky, "visitor") if traffic.unlucky else "No visitor"
-        sentences.append(f"{unlucky} saw an error. Half of all pages loaded within {format_seconds(traffic.half_ms)}.")
+        median = format_seconds(max(traffic.half_ms, 100))  # the page cache takes less, which would show as "0.0 s"
+        sentences.append(f"{unlucky} saw an error. Half of all pages loaded within {median}.")
     if traffic.waited:
         waited = humanize.format_count(traffic.waited, "visitor")
         sentences.append(f"{waited} had to wait because the shop was overloaded or they sent too many requests.")

@@ -13,6 +13,7 @@ from tests.support.alerts_world import PROGRAM
 from tests.support.ports import free_port
 from thems_jobs import resources
 from thems_jobs.core.monitoring.problems import UNNOTICED
+from thems_jobs.core.monitoring.triggers import MAYBE_NOTICED
 
 NOTIFIER = runpy.run_path(str(PROGRAM))
 SAY = resources.find_resource("ansible", "roles/zabbix_agent/files/say.sh")
@@ -49,10 +50,15 @@ def test_during_an_outage_no_alert_says_that_customers_notice_nothing() -> None:
     assert "🔴 During the outage: / is full." in text
 
 
+def test_the_alerts_of_one_vm_agree_on_what_customers_notice() -> None:
+    text = compose(make_event(f"{UNNOTICED}: / is full", OURS), make_event(f"{MAYBE_NOTICED}: PHP hung", OURS))
+    assert text.startswith("🔴 Customers may have seen errors:\n• / is full\n• PHP hung\n")
+
+
 def test_only_the_stock_triggers_of_the_platform_get_default_advice() -> None:
-    name, url = "Linux: Active checks are not available", "https://docs.example/{name}/"
+    name, url = "MySQL: Service is down", "https://docs.example/{name}/"
     assert compose(make_event(name, {"thems-jobs": "shop", "scope": "availability"}), runbook_url=url).startswith(
-        "🔴 Customers probably notice nothing yet: shop-db-1 has stopped reporting to Zabbix.\n"
+        "🔴 Customers probably notice nothing yet: the database on shop-db-1 does not respond.\n"
         "What to do: Run thems-jobs status\nRunbook: https://docs.example/vm-unhealthy/\n"
     )
     assert "What to do" not in compose(make_event(name, {"scope": "availability"}), runbook_url=url)

@@ -181,3 +181,4 @@ def test_the_agent_reports_each_disk_and_service(site: Site, disk: Path) -> None
         (heal / "shop-php@a.service").unlink()
         for title in ("shop-php@a.service hung or crashed", "mariadb.service is down"):
             site.watch.reads(f"✅ Resolved: {title} (shop-db-1)", 90)
+    site.watch.reads("shop-db-1 has stopped reporting to Zabbix", 150)

@@ -24,7 +24,6 @@ GROUP = "Templates/thems-jobs"
 MACHINE, BALANCER, PLATFORM = "thems-jobs machine", "thems-jobs balancer", "thems-jobs platform"
 WEB, DATABASE = "thems-jobs web machine", "thems-jobs database machine"
 HAPROXY_PORT = "{$HAPROXY.STATS.PORT}"  # set per host
-AGENT_TIMEOUT_MACROS = {"{$AGENT.NODATA_TIMEOUT}": "5m"}
 
 
 @dataclass(frozen=True)
@@ -68,6 +67,7 @@ MUTED_TRIGGERS = (
     "PHP-FPM: Process is not running", "PHP-FPM: Service is down",
     # Replaced by triggers that are faster and name the VM.
     "Linux: FS [{#FSNAME}]: Space is low", "Linux: FS [{#FSNAME}]: Space is critically low",
+    "Linux: Zabbix agent is not available", "Linux: Active checks are not available",
     # These fire on any WordPress database, or after every start.
     "MySQL: Buffer pool utilization is too low",
     "MySQL: Number of internal temporary tables created per second is high",
@@ -91,10 +91,9 @@ def build_export(there: Collection[str] = STOCK_TEMPLATES, runbook_url: str = ""
 
     def of(name: str, kind: StockTemplates) -> dict[str, Any]:
         linked = [one for one in (LINUX, *kind.templates) if one in there]
-        macros = {**AGENT_TIMEOUT_MACROS, **kind.macros}
         galera = shop_items.build_galera_items(name) if name == DATABASE and kind.templates[0] in there else []
         items = [*build_vm_items(name), shop_items.build_disk_item(name), *galera]
-        return _template(name, macros, linked, items, build_discovery_rules(name))
+        return _template(name, kind.macros, linked, items, build_discovery_rules(name))
 
     platform_items = build_platform_items(PLATFORM) + shop_items.build_items(PLATFORM)
     templates = [

@@ -17,6 +17,8 @@ AGENT = {"type": "ZABBIX_ACTIVE", "delay": "15s"}
 TRAPPER = {"type": "TRAP", "delay": "0"}
 TEXT = {"history": "7d", "trends": "0", "value_type": "TEXT"}
 VALUE = '{{ITEM.VALUE}.regsub("(.*)", "\\1")}'  # without regsub, Zabbix truncates to 20 characters
+SILENT = "1m"  # four values in a row; Zabbix evaluates nodata() every 30 s
+MAYBE_NOTICED = "Customers may have seen errors"
 READ_LOG = "Read its log: thems-jobs logs --machine {HOST.HOST} --errors"
 FILE_SYSTEMS = "^(ext[234]|xfs|btrfs|zfs|f2fs|overlay)$"  # lab VMs have an overlay
 FULL_PERCENT, LOW_PERCENT, HYSTERESIS_PERCENT = round(100 * MIN_FREE_RATIO), 15, 2  # of free space
@@ -81,12 +83,19 @@ def build_vm_items(template: str) -> list[Json]:
         f'count(/{template}/thems.health,#8,"regexp",".")=8',
         f"{UNNOTICED}: {{HOST.HOST}} fails its health check ({VALUE})", READ_LOG,
     )  # fmt: skip
+    # A VM that is frozen, cut off or without power cannot report that itself.
+    silent = build_trigger(
+        f"{template} is silent", Kind("No data from the VM", Severity.HIGH, "vm-unhealthy"),
+        f"nodata(/{template}/thems.heal,{SILENT})=1",
+        f"{MAYBE_NOTICED}: {{HOST.HOST}} has stopped reporting to Zabbix",
+        "See whether it still serves: thems-jobs status",
+    )  # fmt: skip
     # "?": systemd did not respond.
     known = [{"type": "NOT_MATCHES_REGEX", "parameters": ["^[?]"], "error_handler": "DISCARD_VALUE"}]
     return [
         _build_item(template, "thems.down", "Check: Service down", **AGENT, preprocessing=known),
         _build_item(template, "thems.health", "Check: Health check failing", **AGENT, triggers=[failing]),
-        _build_item(template, "thems.heal", "Check: Service restarted", **AGENT),
+        _build_item(template, "thems.heal", "Check: Service restarted", **AGENT, triggers=[silent]),
     ]
 
 
@@ -101,7 +110,7 @@ def build_discovery_rules(template: str) -> list[Json]:
     text = '{{ITEM.VALUE}.regsub("^[^ ]* *(.*)", "\\1")}'
     restarted = build_trigger(
         f"{healed} says", Kind("{#UNIT} hung or crashed", Severity.HIGH, "vm-unhealthy"), f"length(last({healed}))>0",
-        f"Customers may have seen errors: on {{HOST.HOST}}, {text}", READ_LOG,
+        f"{MAYBE_NOTICED}: on {{HOST.HOST}}, {text}", READ_LOG,
     )  # fmt: skip
     return [
         _discover_units(template, "thems.down", DOWN_LINES, stopped),
