@@ -24,7 +24,7 @@ SERVICES = {
     "db": ("mariadb", "mysql", "clustercheck"),
     "monitor": ("victoria-logs", "haproxy", "mariadb", "zabbix-server", "thems-alerts"),
 }
-VISITORS, BUYERS, PAUSE_S = 2, 2, 0.5  # visitors of each page
+VISITORS, BUYERS, PAUSE_S = 2, 2, 1.5  # visitors of each page; more would overload WooCommerce on two cores
 HEADER = (
     "| VM | service | fault | failed or hung requests | healed after | alert after | alert |\n"
     "| --- | --- | --- | --- | --- | --- | --- |\n"
