@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from fnmatch import fnmatch
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -118,11 +119,12 @@ def await_cleared_alerts(shop: WatchedShop, vm: Vm) -> None:
     eventually(is_clear, f"Zabbix still has problems of {vm.name} or the shop", CLEAR_S)
 
 
-def find_alert(shop: WatchedShop, vm: Vm, since: float) -> tuple[float, str] | None:
-    """Return (Unix time, first line) of the first new, ringing alert about this VM or the shop; None if none came."""
+def find_alert(shop: WatchedShop, vm: Vm, since: float, must_ring: bool) -> tuple[float, str] | None:
+    """Return (Unix time, first line) of the first new alert about this VM or the shop; None if none came."""
     for message in shop.messages:
-        for alert in message.text.split("\n\n") if message.rings and message.at > since else ():
-            if alert[:1] in GRAVE and "STILL" not in alert and any(text in alert for text in (vm.name, *OF_THE_SHOP)):
+        for alert in message.text.split("\n\n") if message.at > since else ():
+            counts = (message.rings and alert[:1] in GRAVE) or (not must_ring and "restarted" in alert)
+            if counts and "STILL" not in alert and any(text in alert for text in (vm.name, *OF_THE_SHOP)):
                 return message.at, alert.split("\nWhat to do")[0][1:].strip().replace("\n", " ")
     return None
 
@@ -174,8 +176,9 @@ def measure(shop: WatchedShop, cell: Cell, vm: Vm, units: list[str]) -> tuple[Re
             holds_within(lambda: outage.find_healed_at() and time.time() > least, HEAL_S)
             healed_at, (failed, requests) = outage.find_healed_at(), outage.count()
             due_at = outage.began_at + (ALERT_S if failed else REPORT_S)
-            holds_within(lambda: find_alert(shop, vm, outage.began_at), due_at - time.time())
-            alert_at, alert = find_alert(shop, vm, outage.began_at) or (None, "")
+            find = partial(find_alert, shop, vm, outage.began_at, must_ring=failed > 0)
+            holds_within(find, due_at - time.time())
+            alert_at, alert = find() or (None, "")
     healed_s, alert_s = (at and at - outage.began_at for at in (healed_at, alert_at))
     return Result(failed, requests, healed_s, alert_s, alert), customers.describe_failures()
 

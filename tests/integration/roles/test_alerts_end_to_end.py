@@ -160,14 +160,17 @@ def test_the_agent_reports_each_disk_and_service(site: Site, disk: Path) -> None
         began = time.time()
         (disk / "big").write_bytes(bytes(2**20))
         down.write_text("mariadb.service cron.service\n")
-        for unit in ("shop-php@a.service", "apache2.service"):
+        for unit in ("shop-php@a.service", "apache2.service", "rsyslog.service"):
             (heal / unit).write_text(f'{unit} hung and was "restarted" at 03:12.\n')
         site.watch.reads(f"the disk {disk} on shop-db-1 is full", 120)
         print(f"The full disk was in the chat after {time.time() - began:.0f} s")
         site.watch.reads('on shop-db-1, shop-php@a.service hung and was "restarted" at 03:12', 60)
+        site.watch.reads("on shop-db-1, rsyslog.service hung", 60)
         site.watch.reads("cron.service on shop-db-1 is down", 120)
         site.watch.reads("shop-db-1 fails its health check (HTTP 404)", 120)
         site.watch.reads("the database on shop-db-1 does not respond", 120)  # a stock trigger
+        quiet = site.server.ask("problem.get", search={"name": "rsyslog"}, output=["name", "severity"])
+        assert [(one["name"].partition(":")[0], one["severity"]) for one in quiet] == [(triggers.UNNOTICED, "2")]
         (disk / "big").unlink()
         (heal / "apache2.service").unlink()
         down.write_text("mariadb.service\n")

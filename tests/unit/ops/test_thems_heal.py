@@ -1,5 +1,6 @@
 """The decisions of thems-heal, and the probes that the roles give it."""
 
+import re
 import runpy
 from collections.abc import Iterator
 from pathlib import Path
@@ -93,6 +94,14 @@ def list_services(tree: Any) -> Iterator[dict[str, Any]]:
         yield from tree.get("base_services", [])
     for branch in tree.values() if isinstance(tree, dict) else tree if isinstance(tree, list) else ():
         yield from list_services(branch)
+
+
+def test_a_service_that_our_own_tools_kill_is_not_reported_as_crashed() -> None:
+    services = [one for file in ROLES.glob("*/tasks/*.yml") for one in list_services(yaml.safe_load(file.read_text()))]
+    scripts = "".join(file.read_text() for file in ROLES.glob("*/files/*.sh"))
+    killed = set(re.findall(r"--signal=KILL (\S+)", scripts))
+    assert killed
+    assert killed <= {one["unit"] for one in services if one.get("exits")}
 
 
 def test_every_service_has_a_probe_of_a_known_kind() -> None:

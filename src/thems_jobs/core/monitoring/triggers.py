@@ -22,6 +22,10 @@ MAYBE_NOTICED = "Customers may have seen errors"
 READ_LOG = "Read its log: thems-jobs logs --machine {HOST.HOST} --errors"
 FILE_SYSTEMS = "^(ext[234]|xfs|btrfs|zfs|f2fs|overlay)$"  # lab VMs have an overlay
 FULL_PERCENT, LOW_PERCENT, HYSTERESIS_PERCENT = round(100 * MIN_FREE_RATIO), 15, 2  # of free space
+# Services that no customer's request passes. A restart of one of them wakes nobody.
+BACKGROUND_UNITS = (
+    "^(ssh|rsyslog|victoria-logs|zabbix-[a-z0-9]+|thems-(alerts|busy|heal|logs|ship|shop-check|watch|zabbix-[a-z]+))[.]"
+)
 # JavaScript that turns a check's output into lines that begin with a unit.
 DOWN_LINES, HEAL_LINES = "value.split(' ')", "value.split('\\n')"
 
@@ -110,18 +114,24 @@ def build_discovery_rules(template: str) -> list[Json]:
     text = '{{ITEM.VALUE}.regsub("^[^ ]* *(.*)", "\\1")}'
     restarted = build_trigger(
         f"{healed} says", Kind("{#UNIT} hung or crashed", Severity.HIGH, "vm-unhealthy"), f"length(last({healed}))>0",
-        f"{MAYBE_NOTICED}: on {{HOST.HOST}}, {text}", READ_LOG,
+        f"{{#EFFECT}}: on {{HOST.HOST}}, {text}", READ_LOG,
     )  # fmt: skip
+    background = {
+        "name": "Background services", "step": "1",
+        "filter": {"conditions": [{"macro": "{#UNIT}", "value": BACKGROUND_UNITS, "formulaid": "A"}]},
+        "operations": [{"operationobject": "TRIGGER_PROTOTYPE", "operator": "REGEXP", "severity": "WARNING"}],
+    }  # fmt: skip
     return [
         _discover_units(template, "thems.down", DOWN_LINES, stopped),
-        _discover_units(template, "thems.heal", HEAL_LINES, restarted),
+        _discover_units(template, "thems.heal", HEAL_LINES, restarted) | {"overrides": [background]},
         _discover_disks(template),
     ]
 
 
 def _discover_units(template: str, key: str, lines: str, trigger: Json) -> Json:
     """Return a rule that adds an item for each unit that the check `key` names. Its value is the unit's line, or ""."""
-    units = "map(function (line) { return {'{#UNIT}': line.split(' ')[0]}; })"
+    effect = f"/{BACKGROUND_UNITS}/.test(line) ? '{UNNOTICED}' : '{MAYBE_NOTICED}'"
+    units = f"map(function (line) {{ return {{'{{#UNIT}}': line.split(' ')[0], '{{#EFFECT}}': {effect}}}; }})"
     own = "filter(function (line) { return line.split(' ')[0] === '{#UNIT}'; })"
     dependent = {"type": "DEPENDENT", "delay": "0", "master_item": {"key": key}}
     item = _build_item(

@@ -89,6 +89,7 @@
         hung_s: 900  # thems-busy logs every ten minutes
       - unit: thems-ship.service
         probe: http://127.0.0.1:9429/health
+        exits: true  # thems-send-again kills it
         hung_s: 60
       - unit: thems-busy.service
         probe: "cpu:"
