@@ -116,6 +116,7 @@ def await_cleared_alerts(shop: WatchedShop, vm: Vm) -> None:
         assert not [p["name"] for p in found if p["objectid"] in own or p["name"].startswith(OF_THE_SHOP)]
         return True
 
+    run_in_vm(shop, vm, "rm -f /run/thems-heal/*")  # also those of a fault on another VM
     eventually(is_clear, f"Zabbix still has problems of {vm.name} or the shop", CLEAR_S)
 
 
