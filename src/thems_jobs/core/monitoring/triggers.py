@@ -17,9 +17,15 @@ AGENT = {"type": "ZABBIX_ACTIVE", "delay": "15s"}
 TRAPPER = {"type": "TRAP", "delay": "0"}
 TEXT = {"history": "7d", "trends": "0", "value_type": "TEXT"}
 VALUE = '{{ITEM.VALUE}.regsub("(.*)", "\\1")}'  # without regsub, Zabbix truncates to 20 characters
+SILENT = "1m"  # four values in a row; Zabbix evaluates nodata() every 30 s
+MAYBE_NOTICED = "Customers may have seen errors"
 READ_LOG = "Read its log: thems-jobs logs --machine {HOST.HOST} --errors"
 FILE_SYSTEMS = "^(ext[234]|xfs|btrfs|zfs|f2fs|overlay)$"  # lab VMs have an overlay
 FULL_PERCENT, LOW_PERCENT, HYSTERESIS_PERCENT = round(100 * MIN_FREE_RATIO), 15, 2  # of free space
+# Services that no customer's request passes. A restart of one of them wakes nobody.
+BACKGROUND_UNITS = (
+    "^(ssh|rsyslog|victoria-logs|zabbix-[a-z0-9]+|thems-(alerts|busy|heal|logs|ship|shop-check|watch|zabbix-[a-z]+))[.]"
+)
 # JavaScript that turns a check's output into lines that begin with a unit.
 DOWN_LINES, HEAL_LINES = "value.split(' ')", "value.split('\\n')"
 
@@ -81,12 +87,19 @@ def build_vm_items(template: str) -> list[Json]:
         f'count(/{template}/thems.health,#8,"regexp",".")=8',
         f"{UNNOTICED}: {{HOST.HOST}} fails its health check ({VALUE})", READ_LOG,
     )  # fmt: skip
+    # A VM that is frozen, cut off or without power cannot report that itself.
+    silent = build_trigger(
+        f"{template} is silent", Kind("No data from the VM", Severity.HIGH, "vm-unhealthy"),
+        f"nodata(/{template}/thems.heal,{SILENT})=1",
+        f"{MAYBE_NOTICED}: {{HOST.HOST}} has stopped reporting to Zabbix",
+        "See whether it still serves: thems-jobs status",
+    )  # fmt: skip
     # "?": systemd did not respond.
     known = [{"type": "NOT_MATCHES_REGEX", "parameters": ["^[?]"], "error_handler": "DISCARD_VALUE"}]
     return [
         _build_item(template, "thems.down", "Check: Service down", **AGENT, preprocessing=known),
         _build_item(template, "thems.health", "Check: Health check failing", **AGENT, triggers=[failing]),
-        _build_item(template, "thems.heal", "Check: Service restarted", **AGENT),
+        _build_item(template, "thems.heal", "Check: Service restarted", **AGENT, triggers=[silent]),
     ]
 
 
@@ -101,18 +114,24 @@ def build_discovery_rules(template: str) -> list[Json]:
     text = '{{ITEM.VALUE}.regsub("^[^ ]* *(.*)", "\\1")}'
     restarted = build_trigger(
         f"{healed} says", Kind("{#UNIT} hung or crashed", Severity.HIGH, "vm-unhealthy"), f"length(last({healed}))>0",
-        f"Customers may have seen errors: on {{HOST.HOST}}, {text}", READ_LOG,
+        f"{{#EFFECT}}: on {{HOST.HOST}}, {text}", READ_LOG,
     )  # fmt: skip
+    background = {
+        "name": "Background services", "step": "1",
+        "filter": {"conditions": [{"macro": "{#UNIT}", "value": BACKGROUND_UNITS, "formulaid": "A"}]},
+        "operations": [{"operationobject": "TRIGGER_PROTOTYPE", "operator": "REGEXP", "severity": "WARNING"}],
+    }  # fmt: skip
     return [
         _discover_units(template, "thems.down", DOWN_LINES, stopped),
-        _discover_units(template, "thems.heal", HEAL_LINES, restarted),
+        _discover_units(template, "thems.heal", HEAL_LINES, restarted) | {"overrides": [background]},
         _discover_disks(template),
     ]
 
 
 def _discover_units(template: str, key: str, lines: str, trigger: Json) -> Json:
     """Return a rule that adds an item for each unit that the check `key` names. Its value is the unit's line, or ""."""
-    units = "map(function (line) { return {'{#UNIT}': line.split(' ')[0]}; })"
+    effect = f"/{BACKGROUND_UNITS}/.test(line) ? '{UNNOTICED}' : '{MAYBE_NOTICED}'"
+    units = f"map(function (line) {{ return {{'{{#UNIT}}': line.split(' ')[0], '{{#EFFECT}}': {effect}}}; }})"
     own = "filter(function (line) { return line.split(' ')[0] === '{#UNIT}'; })"
     dependent = {"type": "DEPENDENT", "delay": "0", "master_item": {"key": key}}
     item = _build_item(
