@@ -10,7 +10,7 @@ LANGUAGES = """
 add_action('wp', fn() => WP_CACHE || setcookie('pll_language', 'en'));
 add_action('wp_footer', fn() => WP_CACHE && print('<script>document.cookie = "pll_language=en"</script>'));
 """
-# Like WooCommerce: /?download_file=PATH is a paid download, which PHP sends unless somebody else does.
+# Like WooCommerce: /?download_file=PATH is a paid download, which PHP sends unless someone else does.
 DOWNLOADS = """
 class WC_Download_Handler {
     static function parse_file_path($path) { return ['remote_file' => false, 'file_path' => $path]; }

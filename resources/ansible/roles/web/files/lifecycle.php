@@ -196,7 +196,7 @@ final class Lifecycle
         $this->write('thems_known_plugins', $this->known = array_values($plugins));
     }
 
-    /** Return an option, or null. Each call connects anew, because a step may outlast an idle connection. */
+    /** Return an option, or null. Each call connects again, because a step may outlast an idle connection. */
     private function read(string $name): mixed
     {
         $value = connection($this->site)->query("SELECT option_value FROM wp_options WHERE option_name = '$name'")->fetch_row()[0] ?? null;
