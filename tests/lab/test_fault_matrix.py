@@ -9,7 +9,7 @@ Zabbix and a shop, and to add their rows to a table:
 import os
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from fnmatch import fnmatch
 from functools import partial
 from pathlib import Path
@@ -170,12 +170,15 @@ def broken(shop: WatchedShop, cell: Cell, vm: Vm, units: list[str]) -> Iterator[
 
 def measure(shop: WatchedShop, cell: Cell, vm: Vm, units: list[str]) -> tuple[Result, str]:
     """Inject the fault under buyers. Return the result, and how the requests failed."""
-    with shopping(shop) as customers:
+    with ExitStack() as traffic:
+        customers = traffic.enter_context(shopping(shop))
         outage = Outage(customers, lambda: False)
         with broken(shop, cell, vm, units) as outage.is_repaired:
             least = outage.began_at + (DISK_S if cell.fault == DISK_FULL else 0)
             holds_within(lambda: outage.find_healed_at() and time.time() > least, HEAL_S)
             healed_at, (failed, requests) = outage.find_healed_at(), outage.count()
+            if healed_at:
+                traffic.close()
             due_at = outage.began_at + (ALERT_S if failed else REPORT_S)
             find = partial(find_alert, shop, vm, outage.began_at, must_ring=failed > 0)
             holds_within(find, due_at - time.time())
