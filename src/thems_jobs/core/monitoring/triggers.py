@@ -114,7 +114,7 @@ def build_discovery_rules(template: str) -> list[Json]:
     text = '{{ITEM.VALUE}.regsub("^[^ ]* *(.*)", "\\1")}'
     restarted = build_trigger(
         f"{healed} says", Kind("{#UNIT} hung or crashed", Severity.HIGH, "vm-unhealthy"), f"length(last({healed}))>0",
-        f"{{#EFFECT}}: on {{HOST.HOST}}, {text}", READ_LOG,
+        f"Customers {{#EFFECT}}: on {{HOST.HOST}}, {text}", READ_LOG,
     )  # fmt: skip
     background = {
         "name": "Background services", "step": "1",
@@ -130,7 +130,8 @@ def build_discovery_rules(template: str) -> list[Json]:
 
 def _discover_units(template: str, key: str, lines: str, trigger: Json) -> Json:
     """Return a rule that adds an item for each unit that the check `key` names. Its value is the unit's line, or ""."""
-    effect = f"/{BACKGROUND_UNITS}/.test(line) ? '{UNNOTICED}' : '{MAYBE_NOTICED}'"
+    unnoticed, noticed = (text.removeprefix("Customers ") for text in (UNNOTICED, MAYBE_NOTICED))
+    effect = f"/{BACKGROUND_UNITS}/.test(line) ? '{unnoticed}' : '{noticed}'"
     units = f"map(function (line) {{ return {{'{{#UNIT}}': line.split(' ')[0], '{{#EFFECT}}': {effect}}}; }})"
     own = "filter(function (line) { return line.split(' ')[0] === '{#UNIT}'; })"
     dependent = {"type": "DEPENDENT", "delay": "0", "master_item": {"key": key}}
