@@ -21,11 +21,70 @@ conflicts:
   code editor:
     reason: It installs or edits code on a web server, where code is read-only.
     instead: Change the site manifest, and run `thems-jobs wordpress-update`.
+  rewrite rules:
+    reason: It serves its files through rewrite rules in .htaccess, which Apache ignores here.
+    instead: Upload images as WebP or AVIF, or use a plugin that converts them in the media library.
+  translation editor:
+    reason: It saves translation files on a web server, where the release is read-only.
+    instead: Translate elsewhere, and put the files into the directory that `translations` names in the site manifest.
   staging:
     reason: It copies WordPress into a subdirectory, where PHP does not run.
     instead: Every update has a staging test. For a permanent staging site, provision a second platform.
 
 plugins:
+  code-snippets:
+    name: Code Snippets
+    version: "3.9.6"
+    tried: a PHP snippet (one server)
+    result: Works.
+  loco-translate:
+    name: Loco Translate
+    version: "2.8.4"
+    tried: creating a translation file (one server)
+    result: It refuses to save.
+    conflict: translation editor
+  query-monitor:
+    name: Query Monitor
+    version: "3.16.4"
+    tried: its toolbar and query count (one server)
+    result: Works.
+  redirection:
+    name: Redirection
+    version: "5.8.1"
+    tried: a 301 redirect (one server)
+    result: Works.
+  woo-multi-currency:
+    name: CURCY
+    version: "2.2.14"
+    tried: prices in a second currency (one server)
+    result: Works.
+  woo-product-feed-pro:
+    name: Product Feed PRO
+    version: "13.5.6"
+    tried: writing a feed and a category list (one server)
+    result: Works.
+  woocommerce-gateway-stripe:
+    name: WooCommerce Stripe Gateway
+    version: "10.8.3"
+    tried: a signed webhook; no payment (one server)
+    result: The order is paid.
+  wordfence:
+    name: Wordfence
+    version: "8.2.2"
+    tried: the firewall's storage; no rules, no scan (one server)
+    result: It stores its state in the database.
+  wordpress-importer:
+    name: WordPress Importer
+    version: "0.9.5"
+    tried: uploading and importing a post (one server)
+    result: Works.
+  wordpress-seo:
+    name: Yoast SEO
+    version: "28.3"
+    tried: sitemaps, structured data (one server)
+    result: Works.
+
+  # Not run.
   all-in-one-wp-migration: {name: All-in-One WP Migration, conflict: backup}
   backuply: {name: Backuply, conflict: backup}
   backup-backup: {name: Backup Migration, conflict: backup}
