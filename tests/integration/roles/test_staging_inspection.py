@@ -96,3 +96,15 @@ def test_hidden_write_errors_and_uncached_pages_are_reported(tmp_path: Path, mon
     ]
     reasons = {page: explain_uncached(*response) for page, response in found["pages"].items()}
     assert reasons == {"/": "", "/hat/": "sets the cookie seen"}
+
+
+def test_the_processes_that_run_activation_hooks_record_writes_too(tmp_path: Path) -> None:
+    shutil.copy(ROLE / "files" / "lifecycle.php", tmp_path)
+    report = "json_encode([(new ReflectionFunction('is_writable'))->getFileName()])"
+    (tmp_path / "wordpress.php").write_text(f"<?php fread(STDIN, 99); file_put_contents('php://fd/3', {report});")
+    (tmp_path / "main.php").write_text(
+        "<?php require __DIR__ . '/lifecycle.php';"
+        "echo (new ReflectionMethod('Lifecycle', 'spawn'))->invoke(null, ['folder' => '.'])[0];"
+    )
+    done = subprocess.run(["php", *RELEASE.RECORD_WRITES, tmp_path / "main.php"], capture_output=True, check=True)
+    assert done.stdout.endswith(b"/staging-writes.php")

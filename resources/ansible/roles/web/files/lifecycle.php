@@ -160,6 +160,9 @@ final class Lifecycle
     private static function spawn(array $job): array
     {
         $guard = extension_loaded('installed_only') ? ['-dextension=installed_only'] : [];
+        foreach (['auto_prepend_file', 'disable_functions'] as $setting) {  // on staging, they record refused writes
+            $guard[] = "-d$setting=" . ini_get($setting);
+        }
         $files = [['pipe', 'r'], ['file', '/dev/null', 'w'], STDERR, $report = tmpfile()];
         $process = proc_open([PHP_BINARY, ...$guard, __DIR__ . '/wordpress.php', $job['folder'], 'admin-request'], $files, $pipes);
         fwrite($pipes[0], json_encode($job));
