@@ -32,17 +32,32 @@ conflicts:
     instead: Every update has a staging test. For a permanent staging site, provision a second platform.
 
 plugins:
+  advanced-custom-fields:
+    name: Advanced Custom Fields
+    version: "6.8.0"
+    tried: an image field, saved on one server and read on the other
+    result: Works.
   code-snippets:
     name: Code Snippets
     version: "3.9.6"
     tried: a PHP snippet (one server)
     result: Works.
+  contact-form-7:
+    name: Contact Form 7
+    version: "6.1.6"
+    tried: a form with an attachment, beside WP Mail SMTP, on an overloaded lab
+    result: '**Failed twice, with an error message; the cause is unknown.**'
   loco-translate:
     name: Loco Translate
     version: "2.8.4"
     tried: creating a translation file (one server)
     result: It refuses to save.
     conflict: translation editor
+  polylang:
+    name: Polylang
+    version: "3.8.5"
+    tried: pages in two languages (one server)
+    result: Works. Page cache hits were not measured in this run.
   query-monitor:
     name: Query Monitor
     version: "3.16.4"
@@ -83,6 +98,11 @@ plugins:
     version: "28.3"
     tried: sitemaps, structured data (one server)
     result: Works.
+  wp-mail-smtp:
+    name: WP Mail SMTP
+    version: "4.7.1"
+    tried: an email with its default mailer, from PHP's command line
+    result: The email reaches the relay.
 
   # Not run.
   all-in-one-wp-migration: {name: All-in-One WP Migration, conflict: backup}
