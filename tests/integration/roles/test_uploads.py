@@ -131,6 +131,17 @@ def test_touch_updates_the_mtime_on_all_web_servers(machines: tuple[Machine, Mac
     assert (result[0] > before, result[1]) == (True, "x")
 
 
+def test_a_directory_is_as_old_as_its_newest_file(machines: tuple[Machine, Machine]) -> None:
+    """After each request, Contact Form 7 deletes the directories of attachments that are over a minute old."""
+    began = int(time.time())
+    machines[0].php("mkdir(UPLOADS . '/sent/1', 0777, true); mkdir(UPLOADS . '/sent/2');")
+    written = machines[0].php("touch(UPLOADS . '/sent/2/a.txt'); return filemtime(UPLOADS . '/sent/2/a.txt');")
+    for machine in machines:
+        times = machine.php("return array_map('filemtime', [UPLOADS, ...glob(UPLOADS . '/sent/*')]);")
+        assert (len(times), min(times) >= began - 1) == (3, True)
+    assert times[2] == pytest.approx(written, abs=1)
+
+
 def test_a_large_file_arrives_intact(machines: tuple[Machine, Machine], tmp_path: Path) -> None:
     picture = tmp_path / "large.zip"
     picture.write_bytes(bytes(range(256)) * 40_000)
