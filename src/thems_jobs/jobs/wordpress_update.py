@@ -190,7 +190,8 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     remaining = deploy.add_error_watch(facts, release, remaining)
     if not parameters.skip_staging:
         remaining = staging.prepend_staging_test(platform, facts, release, remaining)
-    notes = (*((f"New: {summary}",) if summary and remaining.steps else ()), *parameters.waiting)
+    changes = (f"Changes: {', '.join(parameters.changed)}",) if summary and remaining.steps else ()
+    notes = (*changes, *parameters.waiting)
     warnings = (
         *parameters.warnings,
         *(parameters.conflicts if parameters.changed or not parameters.scheduled else ()),

@@ -69,7 +69,7 @@ def render_plan(plan: Plan, measured: Mapping[str, float], refusals: Sequence[Re
     parts += [make_text(note) for note in plan.notes]
     changed = {change.machine for change in plan.changes}
     parts += [
-        make_text(f"{step.action} {step.target}")
+        make_text(f"{step.action} {step.target}: {step.action.about.doing}")
         for step in plan.steps
         if step.target not in changed and step.target != "record" and step.action is not Action.CLAIM
     ]

@@ -70,3 +70,11 @@ def test_the_hourly_run_warns_about_known_plugins_only_when_it_deploys() -> None
     assert not plan(PLATFORM, hourly, facts).warnings
     for run in (replace(hourly, changed=("hats 2",)), replace(hourly, scheduled=False)):
         assert plan(PLATFORM, run, facts).warnings == ("hats conflicts",)
+
+
+def test_the_plan_names_every_change() -> None:
+    held = dict.fromkeys(("shop-web-1", "shop-web-2"), InstalledReleases(OLD, frozenset({OLD})))
+    facts = seeing(sound_facts(PLATFORM, web=2), installed=held, record=Record(delivered=ReleaseState(OLD)))
+    changed = (*(f"hats-{number} 1 (new)" for number in range(6)), "woocommerce 11 (removed)")
+    (note,) = plan(PLATFORM, replace(HOURLY, changed=changed), facts).notes
+    assert all(change in note for change in changed)
