@@ -355,6 +355,18 @@ def test_sendmail_finds_the_sender_and_the_recipients(shop: LoopbackShop) -> Non
         assert (code, run_sendmail(shop, "-t", HEAD), relay.mails) == (75, 69, [])
 
 
+def test_staging_runs_without_the_object_cache_drop_in(shop: LoopbackShop) -> None:
+    drop_in = shop.release / "wp-content" / "object-cache.php"
+    drop_in.write_text("<?php exit('no cache server');")
+    try:
+        live = shop.php("echo 'loaded';")
+        shop.configure(trial=True)
+        assert (live, shop.php("echo 'loaded';")) == ("no cache server", "loaded")
+    finally:
+        shop.configure(trial=False)
+        drop_in.unlink()
+
+
 def test_mail_and_a_plugin_s_own_phpmailer_use_the_queue(shop: LoopbackShop, monkeypatch: pytest.MonkeyPatch) -> None:
     (shop.home / "sendmail.ini").write_text(f'sendmail_path = "{SENDMAIL} -t -i"')
     monkeypatch.setenv("PHP_INI_SCAN_DIR", f":{shop.home}")

@@ -37,8 +37,14 @@ function find_redirect(array $redirects, string $request): ?array
     }
     $manifest = is_file("$release/.release.json") ? read("$release/.release.json") : [];
     $secrets = array_map(static fn(array $secret): string => $secret['fingerprint'], $manifest['secrets'] ?? []);
+    $is_staging = static fn(): bool => (bool) (read($settings)['trial'] ?? false);
+    // Staging cannot reach a cache server, and must not share the live shop's.
+    if (is_file("$release/wp-content/object-cache.php") && $is_staging()) {
+        require_once "$release/wp-includes/plugin.php";
+        add_filter('enable_loading_object_cache_dropin', static fn(): bool => false);
+    }
     // Staging runs untested code, so there the fingerprints stand in for the secrets. thems-release writes the file.
-    if ($secrets && !(read($settings)['trial'] ?? false)) {
+    if ($secrets && !$is_staging()) {
         $secrets = read(dirname($settings) . '/constants/' . basename($release) . '.json');
     }
     foreach ($secrets + ($manifest['constants'] ?? []) as $name => $value) {
