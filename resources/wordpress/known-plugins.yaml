@@ -47,6 +47,21 @@ plugins:
     version: "6.1.6"
     tried: a form with an attachment, beside WP Mail SMTP, on an overloaded lab
     result: '**Failed twice, with an error message; the cause is unknown.**'
+  cookie-notice:
+    name: Cookie Notice
+    version: "3.1.8"
+    tried: accepting the banner in a browser; scripts that need consent (one server)
+    result: The banner works. **Cached pages omit the scripts, even after consent.** Load them by JavaScript instead.
+  elementor:
+    name: Elementor
+    version: "4.2.3"
+    tried: a page saved through its PHP API; not the editor (one server)
+    result: Works. The page has its CSS.
+  limit-login-attempts-reloaded:
+    name: Limit Login Attempts Reloaded
+    version: "3.2.3"
+    tried: four wrong passwords, through the load balancer (one server)
+    result: Works. Only that client's IP address is locked out.
   loco-translate:
     name: Loco Translate
     version: "2.8.4"
@@ -68,11 +83,44 @@ plugins:
     version: "5.8.1"
     tried: a 301 redirect (one server)
     result: Works.
+  redis-cache:
+    name: Redis Object Cache
+    version: "2.7.0"
+    tried: its drop-in, with php-redis and a Redis server (one server)
+    result: Works with a Redis server of your own. While that is down, PHP answers 500.
+    conflict: object cache
+  regenerate-thumbnails:
+    name: Regenerate Thumbnails
+    version: "3.1.6"
+    tried: a new image size (one server)
+    result: Works.
+  seo-by-rank-math:
+    name: Rank Math SEO
+    version: "1.0.272"
+    tried: sitemaps, its tags in a page (one server)
+    result: Works.
+  translatepress-multilingual:
+    name: TranslatePress
+    version: "3.2.3"
+    tried: a page in a second language (one server)
+    result: Works. The translated page comes from the page cache.
+  webp-converter-for-media:
+    name: Converter for Media
+    version: "6.5.3"
+    tried: converting an upload, with its default settings (one server)
+    result: It converts only if `uploads-webpc` is writable, and browsers still get the JPEG.
+    conflict: rewrite rules
   woo-multi-currency:
     name: CURCY
     version: "2.2.14"
     tried: prices in a second currency (one server)
     result: Works.
+  woo-order-export-lite:
+    name: Advanced Order Export
+    version: "4.0.7"
+    tried: an Excel export through its PHP API (one server)
+    result: >-
+      Works. With several web servers, use "Export [w/o progressbar]": its code keeps a local file between requests.
   woo-product-feed-pro:
     name: Product Feed PRO
     version: "13.5.6"
@@ -86,8 +134,8 @@ plugins:
   wordfence:
     name: Wordfence
     version: "8.2.2"
-    tried: the firewall's storage; no rules, no scan (one server)
-    result: It stores its state in the database.
+    tried: the firewall's storage, blocking an IP address and a user agent; no vendor rules, no scan (one server)
+    result: Blocked visitors get a 503. It stores its state in the database.
   wordpress-importer:
     name: WordPress Importer
     version: "0.9.5"
@@ -103,6 +151,22 @@ plugins:
     version: "4.7.1"
     tried: an email with its default mailer, from PHP's command line
     result: The email reaches the relay.
+  wp-super-cache:
+    name: WP Super Cache
+    version: "3.1.0"
+    tried: activation and its settings page (one server)
+    result: It cannot write its configuration, and caches nothing.
+    conflict: page cache
+  wpforms-lite:
+    name: WPForms Lite
+    version: "2.0.0.2"
+    tried: submitting a form (one server)
+    result: Works. The notification reaches sendmail.
+  yith-woocommerce-wishlist:
+    name: YITH WooCommerce Wishlist
+    version: "4.13.0"
+    tried: a guest's wishlist (one server)
+    result: Works. Other visitors do not see it.
 
   # Not run.
   all-in-one-wp-migration: {name: All-in-One WP Migration, conflict: backup}
@@ -126,9 +190,7 @@ plugins:
   wp-fastest-cache: {name: WP Fastest Cache, conflict: page cache}
   wp-optimize: {name: WP-Optimize, conflict: page cache}
   wp-rocket: {name: WP Rocket, conflict: page cache}
-  wp-super-cache: {name: WP Super Cache, conflict: page cache}
   object-cache-pro: {name: Object Cache Pro, conflict: object cache}
-  redis-cache: {name: Redis Object Cache, conflict: object cache}
   wp-redis: {name: WP Redis, conflict: object cache}
   wp-file-manager: {name: File Manager, conflict: code editor}
   wp-rollback: {name: WP Rollback, conflict: code editor}
