@@ -47,7 +47,7 @@ generate: venv-dev ## regenerate the reference pages and JSON Schemas in docs/re
 	.venv/bin/python -m tests.support.generated_docs
 
 test-fast: venv-dev ## unit tests, within a minute: no network, no root
-	$(PYTEST) -q -n 2 --dist worksteal tests/unit
+	$(PYTEST) -q -n 2 --dist worksteal --durations=15 tests/unit
 
 test-integration: venv-dev ## clients, jobs and roles against real servers; reports in a real browser
 	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --durations=15 -m 'not nightly' tests/integration
@@ -75,8 +75,8 @@ test-groovy: packages-dev ## the Jenkins steps under Jenkins' own engine, and th
 golden: venv-dev ## update the golden XML of Jenkins' jobs, once you have checked the differences
 	GOLDEN=write $(PYTEST) -q tests/unit/project/test_job_definitions.py
 
-test-simulation: venv-dev ## planner and runner in a simulated world with faults and kills (six minutes)
-	$(PYTEST) -q -n 2 tests/simulation
+test-simulation: venv-dev ## planner and runner in a simulated world with faults and kills (five minutes)
+	$(PYTEST) -q -n 2 --durations=15 tests/simulation
 
 test-lab: venv-dev ## tests on lab VMs (root)
 	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=15 -m 'not nightly and not every_step' tests/lab; \

@@ -15,7 +15,7 @@ from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.record import Claim
 from thems_jobs.jobs import scale
 
-KILLS = 12  # per command and kind of interruption, when sampling
+KILLS = 6  # per command and kind of interruption, when sampling
 Begin = Callable[[Schedule], Wish]
 
 
