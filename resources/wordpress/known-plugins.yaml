@@ -45,8 +45,8 @@ plugins:
   contact-form-7:
     name: Contact Form 7
     version: "6.1.6"
-    tried: a form with an attachment, beside WP Mail SMTP, on an overloaded lab
-    result: '**Failed twice, with an error message; the cause is unknown.**'
+    tried: a form with an attachment, four times during other requests, beside WP Mail SMTP
+    result: Each email has its attachment.
   cookie-notice:
     name: Cookie Notice
     version: "3.1.8"
