@@ -37,6 +37,11 @@ plugins:
     version: "6.8.0"
     tried: an image field, saved on one server and read on the other
     result: Works.
+  autoptimize:
+    name: Autoptimize
+    version: "3.1.15"
+    tried: aggregated CSS, with `cache` as a shared writable directory
+    result: Works.
   code-snippets:
     name: Code Snippets
     version: "3.9.6"
@@ -71,8 +76,8 @@ plugins:
   polylang:
     name: Polylang
     version: "3.8.5"
-    tried: pages in two languages (one server)
-    result: Works. Page cache hits were not measured in this run.
+    tried: pages in two languages, with and without its cookie
+    result: Works, and pages come from the page cache.
   query-monitor:
     name: Query Monitor
     version: "3.16.4"
