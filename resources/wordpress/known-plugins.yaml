@@ -136,6 +136,11 @@ plugins:
     version: "10.8.3"
     tried: a signed webhook; no payment (one server)
     result: The order is paid.
+  woocommerce-pdf-invoices-packing-slips:
+    name: PDF Invoices & Packing Slips
+    version: "5.15.0"
+    tried: an order in a browser
+    result: The invoice is attached to both emails.
   wordfence:
     name: Wordfence
     version: "8.2.2"
