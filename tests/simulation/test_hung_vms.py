@@ -103,6 +103,16 @@ def test_vms_that_only_the_control_node_cannot_reach_are_left_alone(tiers: tuple
     assert not targets(run(schedule, provision(schedule)), "reset", "wake", "clone", "drain", "stop")
 
 
+def test_a_vm_is_replaced_if_the_load_balancers_notice_its_hang_only_during_the_run() -> None:
+    schedule = begin(standby=1)
+    standby, hung = schedule.ready()[0], machines(schedule.world, "web")[0]
+    schedule.world.hidden = {hung.address}
+    schedule.monitor.expect_less()
+    schedule.clock.later(8, lambda: schedule.world.hang(hung))
+    outcome = done(schedule, expire(schedule))
+    assert (targets(outcome, "wake"), targets(outcome, "destroy")) == ([standby.name], [hung.name])
+
+
 def test_a_booting_vm_gets_its_time() -> None:
     schedule = begin(standby=1)
     vm = hang(schedule, "web")

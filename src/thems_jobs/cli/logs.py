@@ -71,6 +71,9 @@ def logs(
         with parsing_response("VictoriaLogs", "the log query"):
             lines = deduplicate(server.find(build_filter(query), limit))
             _print_lines(lines, platform.time_zone, invocation.as_json)
+            for name in () if lines else query.machines:
+                if not server.find(build_filter(LogQuery("", (name,), None)), 1):
+                    print(f"The log server has no entries at all from {name!r}. Check the name.", file=sys.stderr)
         if not follow:
             print(f"{len(lines)} entries. To browse more: thems-jobs logs --web-ui", file=sys.stderr)
             return

@@ -401,7 +401,8 @@ def list_changes(day: Day, zone: str) -> list[tuple[str, str, str]]:
 
 
 def _about(change: LoggedRun) -> str:
-    return COMMAND_LABELS.get(change.command, change.command)
+    label = COMMAND_LABELS.get(change.command, change.command)
+    return label if change.outcome in ("ok", "degraded") else f"Not finished: {label[:1].lower()}{label[1:]}"
 
 
 def build_context(day: Day, earlier: Earlier, platform: Platform, details: str = "") -> dict[str, Any]:

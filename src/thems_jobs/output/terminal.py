@@ -235,7 +235,7 @@ def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType
         parts += [make_text(warning, "yellow") for warning in outcome.warnings if warning not in outcome.message]
     if outcome.steps and outcome.served:
         failed = outcome.served.failed
-        served = humanize.format_count(outcome.served.requests - failed, "request")
+        served = humanize.format_count(max(0, outcome.served.requests - failed), "request")  # some began earlier
         parts.append(Text(f"{served} served meanwhile, {failed:,} failed.", "bold red" if failed else ""))
     if outcome.lines:
         parts += [Text("Log entries during the run:"), *(make_text(f"  {line}", "dim") for line in outcome.lines)]

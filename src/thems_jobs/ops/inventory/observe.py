@@ -31,7 +31,7 @@ from thems_jobs.core.schema.platform import Platform, list_addresses
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.certificates import add_certificate_expiries, fetch_certificate_expiries
-from thems_jobs.ops.inventory.hung import mark_hung_vms
+from thems_jobs.ops.inventory.hung import list_undecided_vms, mark_hung_vms
 from thems_jobs.ops.inventory.ownership import (
     CLONE_LOST,
     FAILED_CLONE,
@@ -76,10 +76,11 @@ def observe(
     facts = _follow_starts(platform, clients, facts, scope)
     facts = _follow_locks(clients, facts, scope)
     if {template.name for known in facts.templates.values() for template in known} & scope.touched:  # new verdict
-        facts = replace(
-            facts, **collect_template_facts(platform, clients.proxmox.fetch_resources(), clients.proxmox, promoted)
-        )
-    return _observe_roles(platform, clients, facts, scope, roles)
+        resources = clients.proxmox.fetch_resources()
+        facts = replace(facts, **collect_template_facts(platform, resources, clients.proxmox, promoted))
+    undecided = list_undecided_vms(facts, scope) if roles is None else frozenset()
+    facts = _observe_roles(platform, clients, facts, replace(scope, touched=scope.touched | undecided), roles)
+    return mark_hung_vms(platform, clients, facts, undecided) if undecided else facts
 
 
 # Full refresh
