@@ -26,12 +26,8 @@ def test_the_standby_vm_replaces_a_frozen_web_server(shop: Shop, victim: Vm) -> 
     platform = shop.with_ready(web=1)
     shop.run("warm-pool", "--yes", platform=platform)
     shop.fault(do="freeze", vm=victim.vmid, frozen=True)
-    eventually(
-        lambda: all(shop.table(vm)["servers"][victim.name]["state"] != "up" for vm in shop.tier("balancer")),
-        "the load balancers do not notice", 60,
-    )  # fmt: skip
-    run = shop.run("scale", "--expire", "--yes", platform=platform)
-    action, standby = run.steps[0]
+    run = shop.run("scale", "--expire", "--yes", platform=platform)  # before the load balancers have noticed
+    action, standby = next(step for step in run.steps if step[0] != "await-boot")
     assert action == "wake", run
     assert "clone" not in dict(run.steps)
     assert run.steps.index(("serve", standby)) < run.steps.index(("stop", victim.name))

@@ -99,7 +99,10 @@ class WebReleases:
             with self._calling(name, address, ["switch", release, *_known_flag(known)], "", SWITCH_S) as result:
                 return _parse_installed(result)
         except StepFailed as error:
-            error.remedy = "It still serves the previous release. To roll back all: thems-jobs wordpress-rollback"
+            error.remedy = (
+                "It was not switched. Check the database with thems-jobs status. If a new release is at fault: "
+                "thems-jobs wordpress-rollback"
+            )
             raise
 
     @contextmanager

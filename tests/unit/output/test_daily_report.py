@@ -104,7 +104,7 @@ def test_an_owner_reads_names_and_only_what_matters(tmp_path: Path) -> None:
     assert (orders.compared, turnover.compared) == (("50 % fewer than on Monday",), ("75 % less than on Monday",))
     assert shown["used"] == "At the peak, at 0:00, 3 of 6 web servers would have been enough."
     assert [change[1:] for change in shown["changes"]] == [
-        ("Servers scaled for an event", "web 2 → 6 serving."), ("restore-test", "Halted: no room"),
+        ("Servers scaled for an event", "web 2 → 6 serving."), ("Not finished: restore-test", "Halted: no room"),
     ]  # fmt: skip
 
 
