@@ -172,6 +172,7 @@ balancer_rate_limit_patterns:
   search:
     - ^(get|head) (?!/wp-admin/[\w-]+\.php\?)(/search/|[\s\S]*?[?&]\s*(s|search)(\[[^=&?]*\])?=[^&\s])
     # Filtered and sorted lists: WooCommerce's widgets and blocks, then YITH, HUSKY, WBW and Search & Filter.
+    # yamllint disable-line rule:line-length
     - ^(get|head) (?!/wp-admin/[\w-]+\.php\?|\S*wc\W{1,2}store\W)[\s\S]*?[?&]\s*((min|max).price|filter[_. ][^=&]+|rating.filter|orderby|categories|tags|brands|yith_wcan|swoof|wpf_\w+|_sf[tm]_[\w-]+)(\[[^=&?]*\])*=[^&\s]
   # One click on a filter block can send several of these.
   product_query:
