@@ -129,7 +129,7 @@ plugins:
   woo-product-feed-pro:
     name: Product Feed PRO
     version: "13.5.6"
-    tried: writing a feed and a category list (one server)
+    tried: writing a feed and a category list; not fetching the feed (one server)
     result: Works.
   woocommerce-gateway-stripe:
     name: WooCommerce Stripe Gateway
