@@ -36,7 +36,7 @@ def test_search_text_is_escaped() -> None:
     asked = build_filter(LogQuery('he expected "x" | delete', ("shop-web-1",), 0.0, errors=True))
     assert asked == (
         '_time:>=1970-01-01T00:00:00.000Z {machine in ("shop-web-1")} '
-        '(level:in(err,crit,alert,emerg) or status:>=500 !agent:="thems-shop-check") '
+        '(level:in(err,crit,alert,emerg) or status:>=500 !agent:="thems-shop-check" !maintenance:=1) '
         r'i("he") i("expected") i("\"x\"") i("|") i("delete")'
     )
 
