@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
 EVERYWHERE = {"ssh.service", "rsyslog.service", "thems-heal.service", "thems-room.timer"}
 SERVICES = {
-    "balancer": {"haproxy.service", "keepalived.service"},
+    "balancer": {"haproxy.service", "keepalived.service", "nginx.service"},
     "web": {
         "apache2.service",
         "php-fpm.service",
