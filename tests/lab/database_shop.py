@@ -33,9 +33,10 @@ class DatabaseShop(Shop):
 
     def forget_shop(self) -> None:
         """Uninstall the shop: restore the placeholder, drop WordPress' tables, and clear the recorded release."""
-        others = "find /srv/shop/releases -mindepth 1 -maxdepth 1 ! -name placeholder -exec rm -rf {} +"
+        # Only thems-mounts may delete a release, because the uploads are mounted in it.
+        others = "ls /srv/shop/releases | grep -E '^[0-9a-f]{64}$' | xargs -r -n 1 sudo thems-mounts remove"
         for vm in self.tier("web"):
-            self.ssh(vm, f"sudo ln -sfn releases/placeholder /srv/shop/current && sudo {others}")
+            self.ssh(vm, f"sudo ln -sfn releases/placeholder /srv/shop/current && {others}")
         with connect(self.layout) as connection, connection.cursor() as cursor:
             cursor.execute("SHOW TABLES LIKE 'wp\\_%'")
             for (table,) in cursor.fetchall():

@@ -66,10 +66,10 @@ class Machine:
 
 @contextmanager
 def machine_with_uploads(
-    home: Path, endpoint: str, newer_secret: str = "", folder: Path | None = None, **more: str
+    home: Path, endpoint: str, newer_secret: str = "", mount_point: Path | None = None, **more: str
 ) -> Iterator[Machine]:
     """Run the FUSE mount, with `more` settings. `newer_secret` is a rotated secret that the store does not have yet."""
-    folder, settings = folder or home / "uploads", home / "uploads.json"
+    folder, settings = mount_point or home / "uploads", home / "uploads.json"
     for directory in (home, folder):
         directory.mkdir(parents=True, exist_ok=True)
     secret = home / "uploads.secret"

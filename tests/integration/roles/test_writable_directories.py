@@ -29,7 +29,7 @@ class Server:
     def mount_store(self, deletes: str = "") -> AbstractContextManager[Machine]:
         home = self.machine.home / "daemon"
         return machine_with_uploads(
-            home, f"http://{self.endpoint}", folder=self.machine.shop / "shared" / "store", deletes=deletes
+            home, f"http://{self.endpoint}", mount_point=self.machine.shop / "shared" / "store", deletes=deletes
         )
 
     def deploy(self, number: int, switch: bool = True, **keys: object) -> Path:

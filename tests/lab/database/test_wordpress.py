@@ -77,7 +77,7 @@ def test_an_update_is_tested_on_staging_and_rolled_back_while_customers_order(sh
         run = shop.do("wordpress-update", "--yes")
         (new,) = releases(shop)
         assert new != before
-        shop.do("wordpress-rollback", "--yes")
+        assert "hooks" not in shop.do("wordpress-rollback", "--yes").said
         assert releases(shop) == {before}
     assert {vm.name for vm in shop.vms()} == machines, "the temporary VMs were not removed"
     front, order = next(step["screenshots"] for step in run.report["steps"] if step["action"] == "test-release")

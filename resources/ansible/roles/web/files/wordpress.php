@@ -226,8 +226,8 @@ function go_back(array $site, string $folder, string $release): array
     $now = _get_cron_array();
     $there = array_merge_recursive(...array_values(array_filter($now, 'is_array')));
     $added = [];
-    foreach (array_filter((array) get_option(scheduled_before($release), []), 'is_array') as $at => $hooks) {
-        foreach ($hooks as $hook => $events) {
+    foreach (array_filter((array) get_option(scheduled_before($release), []), 'is_array') as $at => $due) {
+        foreach ($due as $hook => $events) {
             foreach (array_diff_key($events, $there[$hook] ?? []) as $key => $event) {
                 if ($event['schedule'] === false && $at <= time()) {
                     continue;  // a one-time event that has already run
