@@ -45,9 +45,8 @@ def perform_steps(
         record = clients.proxmox.change_record(change)
     except ThemsError as error:
         return {steps[0].key: StepResult(error)}
-    return {
-        steps[0].key: StepResult(record=record, message=run_rollback_hooks(platform, clients, facts, release, undone))
-    }
+    warnings = run_rollback_hooks(platform, clients, facts, release, undone)
+    return {steps[0].key: StepResult(record=record, warnings=warnings)}
 
 
 def job(platform: Platform, clients: Clients) -> Job:

@@ -188,8 +188,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     summary = summarize_changes(parameters.changed)
     remaining = deploy.plan(platform, facts, release, summary or "it has an older release")
     remaining = deploy.add_error_watch(facts, release, remaining)
-    if not parameters.skip_staging:
-        remaining = staging.prepend_staging_test(platform, facts, release, remaining)
+    remaining = staging.prepend_staging_test(platform, facts, release, remaining, parameters.skip_staging)
     changes = (f"Changes: {', '.join(parameters.changed)}",) if summary and remaining.steps else ()
     notes = (*changes, *parameters.waiting)
     warnings = (
@@ -294,8 +293,8 @@ def _publish(platform: Platform, parameters: Parameters, clients: Clients, facts
     record = clients.proxmox.change_record(change)
     admin = shop.administrator
     where = f"log in at {shop.url}/wp-admin/ as {admin.name}; the password is in {admin.password_file}"
-    words = [*result.get("warnings", ()), *([where] if result["installed"] else [])]
-    return StepResult(record=record, message=" ".join(words))
+    warnings = tuple(result.get("warnings", ()))
+    return StepResult(record=record, message=where if result["installed"] else "", warnings=warnings)
 
 
 def _watch_errors(
@@ -325,11 +324,11 @@ def _watch_errors(
         remedy, record = "To roll back: thems-jobs wordpress-rollback", None
     else:
         record, warnings = _roll_back(platform, clients, facts)
-        remedy = f"Rolling back to the previous release. Fix the cause. {warnings}".strip()
+        remedy = f"Rolling back to the previous release. Fix the cause. {' '.join(warnings)}".strip()
     return StepResult(StepFailed(step.target, f"fatal errors: {error}.", remedy, "release-failed"), record=record)
 
 
-def _roll_back(platform: Platform, clients: Clients, facts: Facts) -> tuple[Record, str]:
+def _roll_back(platform: Platform, clients: Clients, facts: Facts) -> tuple[Record, tuple[str, ...]]:
     """Activate the previous release; return the record and the hooks' warnings. The next plan retries failures."""
     undone = facts.known_record.delivered
     change = guard_by_lease(facts, lambda r: replace(r, delivered=deploy.mark_published(r.delivered, undone.before)))

@@ -16,23 +16,42 @@ from thems_jobs.output.terminal import make_text
 
 RECORD_ACTIONS = (Action.CLAIM, Action.DROP_CLAIM, Action.RESERVE_VMID, Action.CLEAR_RESERVATIONS)
 DURATION_WIDTH, TEXT_WIDTH, BAR_WIDTH = 10, 34, 16  # characters: longest duration, longest `ActionInfo.doing`, bar
+REMINDER_S = 30.0  # a log names the steps that are still running this often
 LATE_S = 5.0  # a step is shown as late after twice the expected time plus this
 
 
 class LineProgress:
-    """Progress for logs: one line per finished step, and one when waiting for another run."""
+    """Progress for logs: a line per finished step, one when waiting for another run, and reminders of long steps."""
 
-    def __init__(self, print_line: Callable[[str], None]) -> None:
-        self._print_line = print_line
+    def __init__(self, print_line: Callable[[str], None], reminder_s: float = REMINDER_S) -> None:
+        self._print_line, self._reminder_s = print_line, reminder_s
+        self._running: dict[str, StepRun] = {}
+        self._closed = threading.Event()
 
     def __enter__(self) -> "LineProgress":
+        threading.Thread(target=self._remind, daemon=True).start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Nothing to do: every line has been printed already."""
+        self._closed.set()
+
+    def _remind(self) -> None:
+        """Name the steps that ran during a whole interval, until the progress is closed."""
+        earlier: dict[str, StepRun] = {}
+        while not self._closed.wait(self._reminder_s):
+            now, running = time.time(), dict(self._running)
+            if long := [run for key, run in running.items() if key in earlier]:
+                steps = (f"{run.target} {run.action} ({humanize.format_seconds(now - run.started_at)})" for run in long)
+                line = f"{humanize.format_utc(now)[11:19]} still running: {', '.join(steps)}"
+                self._print_line(humanize.strip_control_chars(line))
+            earlier = running
 
     def on_step(self, run: StepRun) -> None:
         """Print a step that has finished, or the start of a wait for another run."""
+        if run.ended_at is None:
+            self._running[run.key] = run
+        else:
+            self._running.pop(run.key, None)
         if run.action == Action.AWAIT_TURN and run.ended_at is None:
             at = humanize.format_utc(run.started_at)[11:19]
             self._print_line(humanize.strip_control_chars(f"{at} waiting for {run.target}: {run.detail}"))

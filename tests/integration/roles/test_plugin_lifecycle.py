@@ -27,6 +27,7 @@ register_activation_hook(__FILE__, function () {
 });
 register_deactivation_hook(__FILE__, function () { wp_clear_scheduled_hook('brush'); note('hats off'); });
 add_action('init', fn() => wp_next_scheduled('brush') || wp_schedule_event(time() + 3600, 'daily', 'brush'));
+add_action('init', fn() => wp_doing_cron() && note("cron {$GLOBALS['hats']}"));
 add_action('activated_plugin', function () { wp_safe_redirect(admin_url()); exit; });
 add_action('activated_plugin', fn($plugin) => note("activated $plugin"), 20);
 add_action('upgrader_process_complete', fn($by, $what) => note(get_class($by) . " {$what['plugins'][0]}"), 10, 2);
@@ -106,7 +107,7 @@ def test_each_hook_runs_once_although_plugins_print_redirect_and_exit(releases: 
 
     assert releases.is_scheduled("brush")
     assert releases.run(without := releases.make())[1] == ["hats off"]
-    releases.run(second, "events")  # a request that the old release serves before the switch
+    assert releases.run(second, "events")[1] == ["cron global outside wp-admin"]  # the old release still serves
     assert not releases.is_scheduled("brush")
 
     assert releases.run(second, "go-back", without.name)[1] == ["hats on", "activated js_composer/main.php"]

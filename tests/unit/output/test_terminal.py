@@ -9,6 +9,7 @@ import pytest
 from rich.console import Console
 
 from tests.support import sample_outcomes
+from tests.support.waiting import eventually
 from thems_jobs.core import humanize
 from thems_jobs.core.outcome import Outcome
 from thems_jobs.core.plan import Action, Plan
@@ -122,6 +123,17 @@ def test_a_log_has_one_line_for_each_step_that_ended() -> None:
     assert "\x1b" not in failed
     progress.on_step(replace(runs[0], message="writes were interrupted for at most 0.4 s"))
     assert lines[-1].endswith(" ok, 1.2 s (expected 1.0 s): writes were interrupted for at most 0.4 s")
+
+
+def test_a_log_names_a_long_step_while_it_runs() -> None:
+    lines: list[str] = []
+    done, long = sample_outcomes.halted().steps[:2]
+    with LineProgress(lines.append, reminder_s=0.01) as progress:
+        progress.on_step(done)
+        progress.on_step(replace(long, ended_at=None, outcome="running"))
+        eventually(lambda: len(lines) > 1, "a reminder", 30)
+    assert f" still running: {long.target} {long.action} (" in lines[1]
+    assert done.action not in lines[1]
 
 
 def test_live_progress_has_one_line_per_vm_and_fits_the_screen() -> None:

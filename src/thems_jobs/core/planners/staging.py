@@ -17,15 +17,16 @@ STAGING_REASON = "to test the new release on staging"
 NO_BACKUP_WARNING = "The new release is not tested on staging: that needs a backup, and backups are not configured."
 
 
-def prepend_staging_test(platform: Platform, facts: Facts, release: str, rest: Plan) -> Plan:
+def prepend_staging_test(platform: Platform, facts: Facts, release: str, rest: Plan, skip: bool = False) -> Plan:
     """Return the deployment plan `rest` preceded by the release's staging test, if it still needs one.
 
-    The first release and the previous release are not tested. Temporary VMs left by an earlier test are always removed.
+    The first release and the previous release are not tested, nor any with `skip`. Temporary VMs left by an earlier
+    test are always removed.
     """
     delivered, settings = facts.known_record.delivered, get_cluster_config(platform)
     if settings is None:
         return rest
-    over = not delivered.release or release in (delivered.release, delivered.before, delivered.tried)
+    over = skip or not delivered.release or release in (delivered.release, delivered.before, delivered.tried)
     if settings.backup is None:
         return rest if over else replace(rest, warnings=(*rest.warnings, NO_BACKUP_WARNING))
     work = None if over else Step(Action.TEST_RELEASE, "", note=release)

@@ -283,14 +283,16 @@ def activate_release(_platform: Platform, clients: Clients, facts: Facts, step: 
     return {"warm": False}
 
 
-def run_rollback_hooks(platform: Platform, clients: Clients, facts: Facts, release: str, undone: str) -> str:
-    """Run the plugins' hooks and restore the WP-Cron events for a rollback to `release`. Return warnings, or ""."""
+def run_rollback_hooks(
+    platform: Platform, clients: Clients, facts: Facts, release: str, undone: str
+) -> tuple[str, ...]:
+    """Run the plugins' hooks and restore the WP-Cron events for a rollback to `release`. Return the warnings."""
     for machine in list_machines_with_release(platform, facts, release)[:1]:
         try:
-            return " ".join(clients.releases.run_rollback_hooks(machine.name, machine.address, release, undone))
+            return tuple(clients.releases.run_rollback_hooks(machine.name, machine.address, release, undone))
         except ThemsError as error:
-            return f"Plugins' hooks may not have run, and WP-Cron events may be missing: {error.detail}"
-    return ""
+            return (f"Plugins' hooks may not have run, and WP-Cron events may be missing: {error.detail}",)
+    return ()
 
 
 def warm(platform: Platform, clients: Clients, _facts: Facts, machine: Machine) -> None:

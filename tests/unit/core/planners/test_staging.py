@@ -94,6 +94,20 @@ def test_leftover_staging_vms_are_removed_by_the_next_install() -> None:
     assert facts.machines.keys() == with_shop().machines.keys()
 
 
+def test_skipping_the_test_removes_the_staging_vms_of_an_aborted_one() -> None:
+    facts = with_shop()
+    while (first := find_ready_steps(plan := planned(facts), frozenset())[0]).action is not Action.TEST_RELEASE:
+        facts = predict.predict_step(PLATFORM, facts, plan, first)
+
+    def remaining(now: Facts) -> Plan:
+        return staging.prepend_staging_test(PLATFORM, now, NEW, deploy.plan(PLATFORM, now, NEW, "new"), skip=True)
+
+    facts, done = follow(PLATFORM, facts, remaining, random.Random(0))
+    assert "publish database" in done
+    assert not [key for key in done if key.startswith(Action.TEST_RELEASE)]
+    assert facts.machines.keys() == with_shop().machines.keys()
+
+
 def test_the_next_staging_test_reuses_a_staging_database_that_is_still_running() -> None:
     """It responds like a member, with the accounts of the cluster that was backed up."""
     facts = with_shop()

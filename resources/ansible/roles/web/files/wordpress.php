@@ -218,11 +218,9 @@ function keep_scheduled(array $site, string $release): void
     }
 }
 
-/** Run the hooks for a rollback of `$release`, and restore the WP-Cron events that were removed since. */
-function go_back(array $site, string $folder, string $release): array
+/** Restore the WP-Cron events that were removed since `$release` was deployed. Return their hooks. */
+function restore_events(string $release): array
 {
-    $hooks = plugins($site, $folder, dirname($folder) . "/$release", false);
-    require "$folder/wp-load.php";
     $now = _get_cron_array();
     $there = array_merge_recursive(...array_values(array_filter($now, 'is_array')));
     $added = [];
@@ -240,7 +238,7 @@ function go_back(array $site, string $folder, string $release): array
     ksort($now);
     _set_cron_array($now);
     delete_option(scheduled_before($release));  // a redeployment needs a fresh snapshot
-    return ['scheduled' => $added] + $hooks;
+    return $added;
 }
 
 /** Return the email queue: its length, the Unix time of the oldest entry, and an error message. */
@@ -260,8 +258,8 @@ function payments(array $site): array
     return $found ? json_decode($found[0], true) : ['orders' => 0, 'since' => 0];
 }
 
-/** Run due WP-Cron events if this web server gets the cron lock. The holder renews it on each run. */
-function events(string $folder, array $site): array
+/** Return whether this web server gets the cron lock. The holder renews it on each run. */
+function acquire_cron_lock(array $site): bool
 {
     $database = connection($site);
     $mine = $database->real_escape_string(gethostname());
@@ -271,13 +269,7 @@ function events(string $folder, array $site): array
         "UPDATE wp_options SET option_value = '$mine $now' WHERE option_name = 'thems_events' AND "
         . "(option_value LIKE '$mine %' OR SUBSTRING_INDEX(option_value, ' ', -1) + 0 < $now - " . CRON_LOCK_S . ')'
     );
-    if ($database->affected_rows !== 1) {
-        return ['ours' => false];
-    }
-    $database->close();
-    $GLOBALS['expected'] = ['ours' => true];  // wp-cron.php ends with die()
-    require "$folder/wp-cron.php";
-    return $GLOBALS['expected'];
+    return $database->affected_rows === 1;
 }
 
 define('SAVEQUERIES', in_array($argv[2], ['schema', 'admin-request'], true));  // records query durations for locked_s()
@@ -289,11 +281,21 @@ if ($argv[2] === 'admin-request') {
     $finished = true;  // it reports by itself, and never returns
     require __DIR__ . '/admin-request.php';
 }
+// Plugins load at the top level: they expect the variables of their main files to be global.
+if ($argv[2] === 'events' && acquire_cron_lock($site)) {
+    $expected = ['ours' => true];  // wp-cron.php ends with die()
+    require "$folder/wp-cron.php";
+    finish($expected);
+}
+if ($argv[2] === 'go-back') {
+    $thems_hooks = plugins($site, $folder, dirname($folder) . "/$argv[3]", false);
+    require "$folder/wp-load.php";
+    finish(['scheduled' => restore_events($argv[3])] + $thems_hooks);
+}
 finish(match ($argv[2]) {
-    'go-back' => go_back($site, $folder, $argv[3]),
     'schema' => schema($folder, json_decode(stream_get_contents(STDIN), true, 16, JSON_THROW_ON_ERROR)),
     'plugins' => plugins($site, $folder, dirname($folder, 2) . (($site['trial'] ?? false) ? '/trial' : '/current')),
-    'events' => events($folder, $site),
+    'events' => ['ours' => false],
     'mails' => mails($site),
     'payments' => payments($site),
 });
