@@ -27,7 +27,7 @@ template = typer.Typer(help="Build VM templates.", no_args_is_help=True, rich_ma
 @add_shared_options()
 def provision(
     invocation: Invocation,
-    tiers: Annotated[list[str] | None, typer.Argument(help="The tiers to provision. [default: all]")] = None,
+    tiers: Annotated[list[str] | None, typer.Argument(help="The tiers. [default: all, or those of --replace]")] = None,
     replace: Annotated[
         list[str] | None, typer.Option(metavar="NAME", help="Replace this VM without losing capacity.")
     ] = None,

@@ -73,7 +73,7 @@ def render_plan(plan: Plan, measured: Mapping[str, float], refusals: Sequence[Re
         for step in plan.steps
         if step.target not in changed and step.target != "record" and step.action is not Action.CLAIM
     ]
-    parts += [make_text(warning, "yellow") for warning in plan.warnings]
+    parts += [_render_warning(warning) for warning in plan.warnings]
     if plan.checks and (not plan.steps or any(check.ok is False for check in plan.checks)):  # else the gates show it
         parts.append(render_conditions(plan.checks))
     if plan.steps or refusals:
@@ -100,7 +100,7 @@ def render_jobs(plan: Plan, differences: Mapping[str, str]) -> RenderableType:
         parts.append(table)
     if differences:
         parts.append(render_differences(differences))
-    parts += [make_text(warning, "yellow") for warning in plan.warnings]
+    parts += [_render_warning(warning) for warning in plan.warnings]
     if plan.refusals:
         parts.append(render_refusals(plan.refusals))
     if plan.steps:
@@ -232,7 +232,7 @@ def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType
     if outcome.refusals and not plan_shown:
         parts += [render_refusals(outcome.refusals), Text()]
     if not plan_shown:
-        parts += [make_text(warning, "yellow") for warning in outcome.warnings if warning not in outcome.message]
+        parts += [_render_warning(warning) for warning in outcome.warnings if warning not in outcome.message]
     if outcome.steps and outcome.served:
         failed = outcome.served.failed
         served = humanize.format_count(max(0, outcome.served.requests - failed), "request")  # some began earlier
@@ -244,6 +244,10 @@ def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType
     took = f" ({humanize.format_seconds(outcome.ended_at - outcome.started_at)})" if outcome.steps else ""
     parts.append(make_text(outcome.message + took, EXIT_STYLES.get(outcome.exit, "bold red")))
     return Group(*parts)
+
+
+def _render_warning(warning: str) -> Text:
+    return make_text(f"Warning: {warning}", "yellow")
 
 
 def render_validation_errors(subject: str, errors: Sequence[str], remedy: str = "") -> RenderableType:

@@ -23,6 +23,8 @@ $hats = 'global';
 register_activation_hook(__FILE__, function () {
     check_admin_referer('activate-plugin_' . $_REQUEST['plugin']);
     echo 'Welcome';
+    add_filter('got_rewrite', fn() => note('writes .htaccess'));
+    flush_rewrite_rules();
     note('hats on');
 });
 register_deactivation_hook(__FILE__, function () { wp_clear_scheduled_hook('brush'); note('hats off'); });

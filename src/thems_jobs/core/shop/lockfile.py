@@ -14,6 +14,7 @@ BLOCKED_KEY, PHP, BEFORE = "left out", "php", "before"
 ROLLED_BACK_REASON = "its release was taken back"  # stored in lock files and compared: do not reword
 FILE = re.compile(r"wp-content/(plugins|themes)/([A-Za-z0-9_.+-]+)/")
 BUNDLED_KEY = "thems-jobs"  # the files that this package adds to every release
+BUNDLED_NAME = "release settings"  # its checksum also covers the list of plugins, the theme and the directories
 LANGUAGES = "languages/"  # prefixes a plugin's or theme's key to name its translation; @LOCALE follows for `languages`
 SITE = "site/"  # prefixes a key of the site manifest and a name: site/constants/WP_DEBUG
 ADDED_FILE = re.compile(r"wp-content/(?:mu-plugins/([\w.@+~-]+)|([a-z-]+\.php))")  # a must-use plugin or a drop-in
@@ -186,7 +187,7 @@ def describe_changes(old: Lock, new: Lock) -> tuple[str, ...]:
         elif before and after and before.version != after.version:
             changes.append(f"{name} {before.version} → {after.version}")
         elif before and after and before.sha256 != after.sha256:
-            changes.append(f"{name} {after.version} (changed)")
+            changes.append(f"{BUNDLED_NAME if key == BUNDLED_KEY else f'{name} {after.version}'} (changed)")
         elif not before and after:
             changes.append(f"{name} {after.version} (new)")
         elif before and not after:

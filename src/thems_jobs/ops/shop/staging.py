@@ -148,9 +148,11 @@ def run_staging_test(staging: StagingEnvironment, current: str, new: str, accept
             return StepResult(error)
         after = staging.capture_pages(session)
         screenshots = staging.compare(session, after)
-    if rejection := _find_rejection(staging, after, () if accept_visual_changes else screenshots):
-        return StepResult(rejection, screenshots=screenshots)
+    if failure := _find_failure(staging, after):
+        return StepResult(failure, screenshots=screenshots)
     warnings = (*warn_failed_orders(after), *_warn_inspected(staging, old, cookies))
+    if not accept_visual_changes and (regression := find_visual_regression(staging.before, screenshots)):
+        return StepResult(regression, screenshots=screenshots, warnings=warnings)
     change = guard_by_lease(
         staging.facts, lambda r: replace(r, delivered=deploy.mark_tested(r.delivered, new, locks_s))
     )
@@ -197,19 +199,29 @@ def is_release_broken(staging: StagingEnvironment, release: str) -> bool:
         return bool(_new_faults(staging.before, staging.capture_pages(session)))
 
 
-def _find_rejection(
-    staging: StagingEnvironment, after: Pages, screenshots: Sequence[ScreenshotPair]
-) -> ThemsError | None:
-    """Return the error for new faults or a visual regression, or None if the release may be deployed."""
+def _find_failure(staging: StagingEnvironment, after: Pages) -> ThemsError | None:
+    """Return the error for faults that only the new release has, or None."""
     if faults := _new_faults(staging.before, after):
         remedy = "The live shop is unchanged. Fix the cause, or remove the component from the site manifest."
         return StepFailed(staging.web.name, f"with the new release, {'; '.join(faults[:3])}.", remedy, "release-failed")
-    worst = max(screenshots, key=lambda one: one.differs_ratio, default=None)
+    return None
+
+
+def find_visual_regression(before: Pages, screenshots: Sequence[ScreenshotPair]) -> ThemsError | None:
+    """Return the error for the page that differs most, if it is over the limit, or None.
+
+    A page or an order that failed with the current release is no baseline: an update that repairs it must pass.
+    """
+    sound = [
+        one for one in screenshots
+        if not any(fault.startswith((browser.NO_ORDER, f"{one.page} returns")) for fault in before[one.page].faults)
+    ]  # fmt: skip
+    worst = max(sound, key=lambda one: one.differs_ratio, default=None)
     if worst is None or worst.differs_ratio <= MAX_DIFF_RATIO:
         return None
     return StepFailed(
-        f"page {worst.page}", f"{100 * worst.differs_ratio:.0f} % of its pixels differ with the new release.",
-        "Compare the screenshots in the report. To accept them: thems-jobs wordpress-update --accept-visual-changes",
+        f"the screenshot of {worst.page}", f"{worst.differs_ratio * 100:.0f} % of its pixels differ.",
+        "Compare the screenshots in the report. If they are right, add --accept-visual-changes.",
         "visual-regression",
     )  # fmt: skip
 

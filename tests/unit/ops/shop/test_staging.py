@@ -1,8 +1,17 @@
 """Warnings of the staging test that come from the browser."""
 
 from thems_jobs.clients.browser import NO_ORDER, PageCapture
+from thems_jobs.core.outcome import ScreenshotPair
 from thems_jobs.core.shop.inspection import warn_bypass_cookies
-from thems_jobs.ops.shop.staging import CHECKOUT, PAYMENT, is_bypass_cookie, warn_failed_orders
+from thems_jobs.ops.shop.staging import CHECKOUT, PAYMENT, find_visual_regression, is_bypass_cookie, warn_failed_orders
+
+
+def test_a_page_or_an_order_that_the_update_repairs_is_no_visual_regression() -> None:
+    faults = {PAYMENT: f"{NO_ORDER}: at /checkout/, Timeout", "/hats/": "/hats/ returns 500", "/": "/a.png returns 404"}
+    before = {page: PageCapture(b"", frozenset({fault})) for page, fault in faults.items()}
+    changed = [ScreenshotPair(page, "", "", 0.5) for page in before]
+    assert find_visual_regression(before, changed[:2]) is None
+    assert "the screenshot of /: 50 % of its pixels differ" in str(find_visual_regression(before, changed))
 
 
 def test_an_order_that_was_not_placed_is_a_warning_that_says_where_it_stopped() -> None:

@@ -34,6 +34,9 @@ add_filter('query', static function (mixed $query): mixed {
     return Thems\Site\force_innodb($query);
 });
 
+// Apache ignores .htaccess. Otherwise, every plugin that flushes the rewrite rules would try to write it.
+add_filter('flush_rewrite_rules_hard', '__return_false');
+
 // thems-jobs runs WooCommerce's database migrations, after testing them on a staging database.
 add_filter('woocommerce_enable_auto_update_db', '__return_false');
 
