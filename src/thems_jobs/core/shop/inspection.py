@@ -13,7 +13,7 @@ UNCACHEABLE = {
 }
 # What to do about a refused write, by path. The first match counts.
 REMEDIES = {
-    r"(.*/)?\.htaccess": "Apache ignores that file here; for redirects, use `redirects` in the site manifest",
+    r"\.htaccess": "Apache ignores that file here; for redirects, use `redirects` in the site manifest",
     r"(.*/)?(\.user\.ini|php\.ini|web\.config|nginx\.conf)": "That file has no effect here; turn this feature off",
     r"wp-config\.php": "Set its constants under `constants` in the site manifest",
     r"wp-content/mu-plugins(/.*)?": "List its file under `mu_plugins` in the site manifest",
@@ -79,15 +79,20 @@ def warn_bypass_cookies(before: Collection[str], after: Collection[str]) -> list
 
 
 def warn_refused_writes(before: Inspection, after: Inspection, harmless: Mapping[str, Collection[str]]) -> list[str]:
-    """Return a warning for each component and remedy. `harmless` has the paths to ignore, by component.
+    """Return a warning for each component and remedy. `harmless` has the paths to ignore, by component; `*` is any.
 
+    Writes below a directory that is reported are left out.
     A failed write that a writable directory would cure is reported every time, anything else only when it is new.
     """
     paths = dict[tuple[str, str], list[str]]()
+    curable = list[str]()  # the reported paths that a writable directory cures; they sort before their contents
     for write in sorted(after.writes):
-        is_lasting = write.kind != "check" and bool(_suggest_directory(write))
-        if write.path not in harmless.get(write.component, ()) and (is_lasting or write not in before.writes):
+        is_curable = bool(_suggest_directory(write))
+        is_due = (is_curable and write.kind != "check") or write not in before.writes
+        is_harmless = not {write.path, "*"}.isdisjoint(harmless.get(write.component, ()))
+        if is_due and not is_harmless and not f"{write.component}:{write.path}".startswith(tuple(curable)):
             paths.setdefault((write.component, _find_remedy(write)), []).append(write.path or "the web root")
+            curable += [f"{write.component}:{write.path}/"] if is_curable else []
     return [
         f"{component.partition('/')[2]} cannot write to {', '.join([*dict.fromkeys(found)][:MAX_PATHS])}. {remedy}."
         for (component, remedy), found in paths.items()

@@ -181,7 +181,8 @@ def is_bypass_cookie(name: str) -> bool:
 def _warn_inspected(staging: StagingEnvironment, old: Inspection, old_cookies: Sequence[str]) -> list[str]:
     """Inspect the new release, and return the warnings about its writes and about the page cache."""
     new = staging.inspect()
-    harmless = {f"plugins/{slug}": plugin.harmless_writes for slug, plugin in read_known_plugins().plugins.items()}
+    known = read_known_plugins().plugins  # a plugin that conflicts has its own warning: to remove it
+    harmless = {f"plugins/{slug}": ("*",) if one.conflict else one.harmless_writes for slug, one in known.items()}
     warnings = warn_refused_writes(old, new, harmless)
     if staging.platform.balancing.page_cache_ttl_s:
         warnings += warn_uncached(old, new) or warn_bypass_cookies(old_cookies, staging.bypass_cookies)

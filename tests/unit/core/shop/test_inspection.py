@@ -28,6 +28,7 @@ def warn(path: str, kind: str, is_new: bool = True, harmless: str = "-") -> list
         ("wp-config.php", "check", "`constants`"),
         ("ads.txt", "file", "`root_files`"),
         (".htaccess", "file", "`redirects`"),
+        ("wp-content/hats/.htaccess", "file", "Add `hats: shared`"),
     ],
 )
 def test_a_refused_write_names_the_plugin_the_path_and_the_key(path: str, kind: str, remedy: str) -> None:
@@ -41,6 +42,14 @@ def test_only_a_failed_write_with_a_cure_is_repeated_at_every_update() -> None:
     assert not warn("wp-content/hats", "check", is_new=False)
     assert not warn(".htaccess", "file", is_new=False)
     assert not warn("wp-content/hats", "directory", harmless="wp-content/hats")
+    assert not warn("wp-content/hats", "directory", harmless="*")
+
+
+def test_a_directory_is_reported_once_and_without_its_files() -> None:
+    files = (RefusedWrite("plugins/hats", f"wp-content/hats/{name}", "file") for name in ("a.1.tmp", "web.config"))
+    after = Inspection(frozenset({RefusedWrite("plugins/hats", "wp-content/hats", "directory"), *files}))
+    (warning,) = inspection.warn_refused_writes(Inspection(), after, {})
+    assert warning.startswith("hats cannot write to wp-content/hats. Add")
 
 
 def test_a_response_is_judged_as_the_load_balancer_does() -> None:
