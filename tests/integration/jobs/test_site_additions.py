@@ -52,6 +52,9 @@ def test_additions_show_in_the_plan_and_leave_nothing_behind(site: Site) -> None
     changed = site.lock()
     assert "root_files ads.txt (changed)" in describe_changes(added, changed)
     assert component_in_error(added, changed, "in wp-content/mu-plugins/tweaks.php:3") == "site/mu_plugins/tweaks.php"
+    site.path.write_text(LIST + "writable_directories: {cache/css: shared}\npublic_upload_directories: [guides]\n")
+    named = {"writable_directories cache/css (new)", "public_upload_directories guides (new)"}
+    assert named <= {*describe_changes(plain, site.lock())}
     site.path.write_text(LIST)
     assert site.lock().release == plain.release, "core is reused from the deployed release, without the additions"
 

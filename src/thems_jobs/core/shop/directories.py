@@ -7,7 +7,7 @@ from thems_jobs.core.schema.platform import ConfigError
 
 KINDS = ("shared", "local")
 PATH = re.compile(r"\w[\w.-]{0,59}(/\w[\w.-]{0,59}){0,3}", re.ASCII)  # Apache looks four levels deep (shop.conf.j2)
-PATH_FORM = "a path in {} of at most four names, from letters, digits and the signs _ . -"
+PATH_FORM = "a path relative to {}, of at most four names from letters, digits and the signs _ . -"
 # Everything in these belongs to the release.
 READ_ONLY = re.compile(r"mu-plugins(/.*)?|languages|(plugins|themes)(/[^/]+)?|[^/]+\.php")
 # thems-uploads keeps these private, too.

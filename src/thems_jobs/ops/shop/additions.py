@@ -63,6 +63,8 @@ class Additions:
         site, found = self.site, dict[str, Any]()
         found |= {f"constants/{name}": self._secrets.get(name, value) for name, value in site.constants.items()}
         found |= {f"packages/{name}": "" for name in site.packages} | {f"languages/{one}": "" for one in site.languages}
+        found |= {f"writable_directories/{path}": kind for path, kind in site.writable_directories.items()}
+        found |= {f"public_upload_directories/{path}": "" for path in site.public_upload_directories}
         found |= {"redirects": self._build_redirects()} if site.redirects else {}
         found |= {"translations": compute_checksum(self._local[site.translations])} if site.translations else {}
         for key, files in site.files.items():
