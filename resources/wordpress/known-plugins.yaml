@@ -60,8 +60,8 @@ plugins:
   elementor:
     name: Elementor
     version: "4.2.3"
-    tried: a page saved through its PHP API; not the editor (one server)
-    result: Works. The page has its CSS.
+    tried: changing a heading in the editor
+    result: Works. The page has the new text and CSS.
   limit-login-attempts-reloaded:
     name: Limit Login Attempts Reloaded
     version: "3.2.3"
@@ -86,7 +86,7 @@ plugins:
   redirection:
     name: Redirection
     version: "5.8.1"
-    tried: a 301 redirect (one server)
+    tried: a 301 redirect
     result: Works.
   redis-cache:
     name: Redis Object Cache
@@ -109,6 +109,12 @@ plugins:
     version: "3.2.3"
     tried: a page in a second language (one server)
     result: Works. The translated page comes from the page cache.
+  updraftplus:
+    name: UpdraftPlus
+    version: "1.26.4"
+    tried: its backup page, without a writable directory
+    result: '"Backup Now" is disabled.'
+    conflict: backup
   webp-converter-for-media:
     name: Converter for Media
     version: "6.5.3"
@@ -118,8 +124,8 @@ plugins:
   woo-multi-currency:
     name: CURCY
     version: "2.2.14"
-    tried: prices in a second currency (one server)
-    result: Works.
+    tried: prices in a second currency
+    result: Works. Its cookie bypasses the page cache.
   woo-order-export-lite:
     name: Advanced Order Export
     version: "4.0.7"
@@ -129,7 +135,7 @@ plugins:
   woo-product-feed-pro:
     name: Product Feed PRO
     version: "13.5.6"
-    tried: writing a feed and a category list; not fetching the feed (one server)
+    tried: a feed made by WP-Cron and fetched; the category list
     result: Works.
   woocommerce-gateway-stripe:
     name: WooCommerce Stripe Gateway
@@ -154,12 +160,12 @@ plugins:
   wordpress-seo:
     name: Yoast SEO
     version: "28.3"
-    tried: sitemaps, structured data (one server)
+    tried: sitemaps, structured data
     result: Works.
   wp-mail-smtp:
     name: WP Mail SMTP
     version: "4.7.1"
-    tried: an email with its default mailer, from PHP's command line
+    tried: an email with its default mailer
     result: The email reaches the relay.
   wp-super-cache:
     name: WP Super Cache
@@ -186,7 +192,6 @@ plugins:
   backwpup: {name: BackWPup, conflict: backup}
   duplicator: {name: Duplicator, conflict: backup}
   duplicator-pro: {name: Duplicator Pro, conflict: backup}
-  updraftplus: {name: UpdraftPlus, conflict: backup}
   wpvivid-backuprestore: {name: WPvivid, conflict: backup}
   breeze: {name: Breeze, conflict: page cache}
   cache-enabler: {name: Cache Enabler, conflict: page cache}

@@ -40,3 +40,23 @@ def test_a_payment_through_payu_is_tested(shop: Shop, trial: Path, monkeypatch: 
     trial.write_text(trial.read_text() + BROKEN)
     monkeypatch.setattr(browser, "STEP_MS", 5_000.0)
     assert faults(), "a plugin that breaks payments must be detected"
+
+
+VARIABLE = """$all = wc_get_products(['limit' => -1, 'status' => ['publish', 'draft'], 'type' => 'simple']);
+foreach ($all as $one) { $one->set_status($given ? 'draft' : 'publish'); $one->save(); }
+if (!$given) { return wc_get_products(['type' => 'variable'])[0]->delete(true); }
+$size = new WC_Product_Attribute(); $size->set_name('size'); $size->set_options(['S', 'M']); $size->set_variation(true);
+$dress = new WC_Product_Variable(); $dress->set_props(['name' => 'Dress', 'attributes' => [$size]]);
+$medium = new WC_Product_Variation();
+$medium->set_props(['parent_id' => $dress->save(), 'attributes' => ['size' => 'M'], 'regular_price' => 9]);
+$medium->save();"""
+
+
+@pytest.mark.woocommerce
+def test_the_test_order_buys_a_variation_if_the_shop_has_nothing_else(shop: Shop) -> None:
+    shop.ask(VARIABLE, True)
+    try:
+        with browser.open_browser(shop.url, shop.machines[1], shop.machines[1]) as visitor:
+            assert not [fault for fault in visitor.place_order().faults if browser.NO_ORDER in fault]
+    finally:
+        shop.ask(VARIABLE, False)

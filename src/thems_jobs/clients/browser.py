@@ -14,7 +14,7 @@ from urllib.parse import urljoin, urlsplit
 from thems_jobs.errors import StepFailed
 
 if TYPE_CHECKING:
-    from playwright.sync_api import BrowserContext, Page, Route
+    from playwright.sync_api import BrowserContext, Page, Request, Route
 
 PROGRAMS = ("chromium", "google-chrome")
 PAGE_MS = 60_000.0  # the first pages of a new release take seconds each
@@ -24,7 +24,7 @@ UPLOADS = "/wp-content/uploads/"
 REFUSED = "net::ERR_CONNECTION_REFUSED"
 SCREENSHOT_OPTIONS = {"type": "jpeg", "quality": 70, "full_page": True, "animations": "disabled"}
 # Selectors for WooCommerce's classic and block pages. Button labels are not used: they depend on the language.
-TO_CART = ".add_to_cart_button"
+TO_CART, TO_VARIATIONS = ".add_to_cart_button:not(.product_type_variable)", "a.product_type_variable"
 TO_CHECKOUT = "a.checkout-button, a.wc-block-cart__submit-button, a.added_to_cart, a.wc-forward"
 CHECKOUT = "form.checkout, .wp-block-woocommerce-checkout, .thems-order"
 BY_PAYU = "input[value=thems_payu]"
@@ -105,11 +105,10 @@ class BrowserSession:
         If checkout fails, a fault that starts with NO_ORDER says where.
         """
         self.faults.clear()
-        page = self._open("/")
+        page, failure = self._open("/"), "no product could be added to the cart"
         try:
-            if not page.locator(TO_CART).count():
-                page.goto(urljoin(self.site, "/?post_type=product"))
-            page.locator(TO_CART).first.click()
+            self._add_to_cart(page)
+            failure = "the checkout form did not appear"
             for _ in range(PAGES_BETWEEN):
                 page.locator(f"{CHECKOUT}, {TO_CHECKOUT}").first.wait_for(state="attached")
                 if not page.locator(CHECKOUT).count():
@@ -119,15 +118,30 @@ class BrowserSession:
                 for entry in page.locator(f'input[autocomplete~="{use}"]:visible').all():
                     entry.fill(value)
             if by_payu:
+                failure = "PayU was not offered"
                 page.locator(BY_PAYU).first.check()
+            failure = "the order was not confirmed"
             page.locator(TO_ORDER).first.click()
             page.wait_for_url(ORDERED)
-        except _errors() as error:
-            self.faults.add(f"{NO_ORDER}: at {urlsplit(page.url).path}, {_first_line(error)}")
+        except _errors():
+            self.faults.add(f"{NO_ORDER}: at {urlsplit(page.url).path}, {failure}")
         finally:
             capture = self._capture_page(page)
             page.close()
         return capture
+
+    def _add_to_cart(self, page: Page) -> None:
+        """Add a product, or the first variation of one. Await the response: block themes update the page first."""
+        if not page.locator(f"{TO_CART}, {TO_VARIATIONS}").count():
+            page.goto(urljoin(self.site, "/?post_type=product"))
+        button = page.locator(TO_CART).first
+        if not button.count() and page.locator(TO_VARIATIONS).count():
+            page.goto(urljoin(page.url, page.locator(TO_VARIATIONS).first.get_attribute("href") or ""))
+            for attribute in page.locator(".variations select").all():
+                attribute.select_option(index=1)
+            button = page.locator(".single_add_to_cart_button:not(.disabled)").first
+        with page.expect_response(lambda reply: _is_adding(reply.request)):
+            button.click()
 
     def list_cookies(self) -> list[str]:
         """Return the names of the visitor's cookies, including those that scripts have set."""
@@ -232,6 +246,12 @@ def open_browser(site: str, machine: str, balancers: str, pictures: str = "") ->
             yield BrowserSession(context, site)
         finally:
             browser.close()
+
+
+def _is_adding(request: Request) -> bool:
+    """Return whether a request adds to the cart: by a link, a form, AJAX or the Store API."""
+    sent = request.url.encode() + (request.post_data_buffer or b"")
+    return "add-to-cart=" in request.url or (request.method == "POST" and b"add" in sent)
 
 
 def _errors() -> type[Exception]:

@@ -75,7 +75,7 @@ def build_finished_result(run: Run, plan: Plan) -> RunResult:
     text = _describe_tier_sizes(run.before, run.facts) or "everything is as declared"
     warnings = (*plan.warnings, *run.warnings)
     exit_code = ExitCode.DEGRADED if warnings else ExitCode.OK
-    summary = [f"There are {len(warnings)} warnings."] if len(warnings) > 1 else warnings  # they are listed before it
+    summary = [f"There are {len(warnings)} warnings."] if len(warnings) > 1 else [f"Warning: {one}" for one in warnings]
     return RunResult(exit_code, " ".join([f"Done: {text}.", *filter(None, [plan.later]), *summary]), (), False)
 
 

@@ -197,14 +197,16 @@ def is_release_broken(staging: StagingEnvironment, release: str) -> bool:
             staging.serve(release)
         except StepFailed:
             return True
-        return bool(_new_faults(staging.before, staging.capture_pages(session)))
+        return bool(list_new_faults(staging.before, staging.capture_pages(session)))
 
 
 def _find_failure(staging: StagingEnvironment, after: Pages) -> ThemsError | None:
     """Return the error for faults that only the new release has, or None."""
-    if faults := _new_faults(staging.before, after):
-        remedy = "The live shop is unchanged. Fix the cause, or remove the component from the site manifest."
-        return StepFailed(staging.web.name, f"with the new release, {'; '.join(faults[:3])}.", remedy, "release-failed")
+    if faults := list_new_faults(staging.before, after):
+        remedy = "The live shop is unchanged. See the report's screenshots. Fix the cause, or undo the change."
+        return StepFailed(
+            staging.web.name, f"with the new release, {'; '.join(faults[:3]).rstrip('.')}.", remedy, "release-failed"
+        )
     return None
 
 
@@ -227,6 +229,10 @@ def find_visual_regression(before: Pages, screenshots: Sequence[ScreenshotPair])
     )  # fmt: skip
 
 
-def _new_faults(before: Pages, after: Pages) -> list[str]:
-    found = [fault for page in after for fault in sorted(after[page].faults - before[page].faults)]
+def list_new_faults(before: Pages, after: Pages) -> list[str]:
+    """Return the faults that only the new release has. An order that fails with both is not one, wherever it stops."""
+    found = [
+        fault for page in after for fault in sorted(after[page].faults - before[page].faults)
+        if not (fault.startswith(browser.NO_ORDER) and warn_failed_orders({page: before[page]}))
+    ]  # fmt: skip
     return [*dict.fromkeys(found)]

@@ -3,7 +3,14 @@
 from thems_jobs.clients.browser import NO_ORDER, PageCapture
 from thems_jobs.core.outcome import ScreenshotPair
 from thems_jobs.core.shop.inspection import warn_bypass_cookies
-from thems_jobs.ops.shop.staging import CHECKOUT, PAYMENT, find_visual_regression, is_bypass_cookie, warn_failed_orders
+from thems_jobs.ops.shop.staging import (
+    CHECKOUT,
+    PAYMENT,
+    find_visual_regression,
+    is_bypass_cookie,
+    list_new_faults,
+    warn_failed_orders,
+)
 
 
 def test_a_page_or_an_order_that_the_update_repairs_is_no_visual_regression() -> None:
@@ -19,6 +26,9 @@ def test_an_order_that_was_not_placed_is_a_warning_that_says_where_it_stopped() 
     (warning,) = warn_failed_orders({CHECKOUT: stopped, PAYMENT: PageCapture(b"", frozenset({"/a.png returns 404"}))})
     assert "could not complete an order" in warning
     assert "at /cart/, Timeout" in warning
+    elsewhere = PageCapture(b"", frozenset({f"{NO_ORDER}: at /checkout/, Timeout"}))
+    assert not list_new_faults({CHECKOUT: elsewhere}, {CHECKOUT: stopped})
+    assert list_new_faults({CHECKOUT: PageCapture(b"", frozenset())}, {CHECKOUT: stopped})
 
 
 def test_a_new_cookie_that_bypasses_the_page_cache_is_a_warning() -> None:
