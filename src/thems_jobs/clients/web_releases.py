@@ -91,7 +91,7 @@ class WebReleases:
     def run_rollback_hooks(self, name: str, address: str, release: str, undone: str) -> list[str]:
         """Run the plugins' hooks and restore WP-Cron events for a rollback from `undone`. Return the warnings."""
         with self._calling(name, address, ["go-back", release, "--from", undone], "", SWITCH_S) as result:
-            return [*map(str, expect(result.get("warnings", []), list))]
+            return [str(one).replace("ssh NAME", f"ssh {name}") for one in expect(result.get("warnings", []), list)]
 
     def activate(self, name: str, address: str, release: str, known: bool) -> InstalledReleases:
         """Switch a web server's traffic to a release. Unless it is `known` to work, smoke-test it first."""

@@ -115,7 +115,7 @@ final class AdminRequest
             return;
         }
         if (!preg_grep('/^after_switch_theme /', $job['skip'])) {
-            $GLOBALS['sidebars_widgets'] = get_option('sidebars_widgets', []);
+            $GLOBALS['sidebars_widgets'] = array_diff_key(get_option('sidebars_widgets', []), ['array_version' => 0]);
             $as_before = static fn(): string => $job['old'];  // the release already names the new theme
             add_filter('pre_option_stylesheet', $as_before, PHP_INT_MAX);
             add_action('switch_theme', static fn() => remove_filter('pre_option_stylesheet', $as_before, PHP_INT_MAX), PHP_INT_MIN);
