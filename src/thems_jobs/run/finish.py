@@ -17,6 +17,7 @@ log = logging.getLogger(__name__)
 STOP_S = 10.0  # for steps that are still running
 RELEASE_TIMEOUT_S = 2.0  # for releasing the lease in the platform's record
 POLL_S = 0.2  # how often to check whether something has ended
+NEEDS_ANOTHER_COMMAND = ("visual-regression",)  # the same command would halt again; the remedy names the option
 
 
 @dataclass(frozen=True)
@@ -67,7 +68,8 @@ def build_finished_result(run: Run, plan: Plan) -> RunResult:
     refusals = (*plan.refusals, *(_as_refusal(error) for error in run.failed.values()))
     if run.failed or plan.refusals or plan.steps:
         first = next(iter(run.failed.values()), None) or (plan.refusals[0] if plan.refusals else "")
-        return RunResult(ExitCode.HALTED, f"Halted: {first}", refusals)
+        again = not any(one.reference in NEEDS_ANOTHER_COMMAND for one in refusals)
+        return RunResult(ExitCode.HALTED, f"Halted: {first}", refusals, again)
     if run.yielding_to:
         other = run.yielding_to
         message = f"Yielded to {other.holder} ({other.work}). Everything serves; the next run does the rest."

@@ -230,9 +230,13 @@ def find_visual_regression(before: Pages, screenshots: Sequence[ScreenshotPair])
 
 
 def list_new_faults(before: Pages, after: Pages) -> list[str]:
-    """Return the faults that only the new release has. An order that fails with both is not one, wherever it stops."""
+    """Return the faults that only the new release has. An order that fails with both is not one, wherever it stops.
+
+    Nor is a missing upload: uploads come from the live shop, and are no part of a release.
+    """
     found = [
         fault for page in after for fault in sorted(after[page].faults - before[page].faults)
-        if not (fault.startswith(browser.NO_ORDER) and warn_failed_orders({page: before[page]}))
+        if not fault.startswith(browser.UPLOADS)
+        and not (fault.startswith(browser.NO_ORDER) and warn_failed_orders({page: before[page]}))
     ]  # fmt: skip
     return [*dict.fromkeys(found)]

@@ -21,6 +21,11 @@ def test_a_page_or_an_order_that_the_update_repairs_is_no_visual_regression() ->
     assert "the screenshot of /: 50 % of its pixels differ" in str(find_visual_regression(before, changed))
 
 
+def test_a_missing_upload_is_not_the_fault_of_a_release() -> None:
+    missing = PageCapture(b"", frozenset({"/wp-content/uploads/a.webp returns 404", "/a.css returns 404"}))
+    assert list_new_faults({"/": PageCapture(b"", frozenset())}, {"/": missing}) == ["/a.css returns 404"]
+
+
 def test_an_order_that_was_not_placed_is_a_warning_that_says_where_it_stopped() -> None:
     stopped = PageCapture(b"", frozenset({f"{NO_ORDER}: at /cart/, Timeout"}))
     (warning,) = warn_failed_orders({CHECKOUT: stopped, PAYMENT: PageCapture(b"", frozenset({"/a.png returns 404"}))})
