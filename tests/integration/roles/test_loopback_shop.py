@@ -169,6 +169,7 @@ def use_uploads_on_disk(shop: LoopbackShop) -> tuple[Path, str]:
 def test_the_load_balancer_sends_a_paid_download_and_resumes_it(shop: LoopbackShop) -> None:
     (uploads, code), book = use_uploads_on_disk(shop), os.urandom(5 << 20)
     (uploads / "woocommerce_uploads" / "Größe 1+1.zip").write_bytes(book)
+    (uploads / "woocommerce_uploads" / ".htaccess").write_text("deny from all")  # as WooCommerce writes it
     os.utime(uploads / "woocommerce_uploads" / "Größe 1+1.zip", (1e9, 1e9))  # a new file's ETag is weak
     url = "/?download_file=woocommerce_uploads/Größe 1%2B1.zip"
     with run_plugin(shop, "downloads", code + DOWNLOADS):
