@@ -167,8 +167,12 @@ package: venv-dev ## the wheel, with all resources, and the PayU plugin for any 
 	.venv/bin/python -m zipfile -c dist/thems-payu.zip resources/wordpress/plugins/thems-payu
 	@ls dist
 
+pot: ## regenerate the PayU plugin's template for translators (needs gettext)
+	cd resources/wordpress/plugins/thems-payu && xgettext --from-code=UTF-8 --no-wrap --no-location --foreign-user \
+		--package-name=thems-payu --add-comments=translators -k__ -kesc_html__ -o languages/thems-payu.pot */class-*.php
+
 clean: ## take the lab down and remove all build output
 	-.venv/bin/thems-jobs lab down --purge
 	rm -rf .venv .cache .reports dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-.PHONY: help demo test check docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-nightly test-year year-of-events year-of-secrets test-kill test-percona test-proxysql test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package clean
+.PHONY: help demo test check docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-nightly test-year year-of-events year-of-secrets test-kill test-percona test-proxysql test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package pot clean

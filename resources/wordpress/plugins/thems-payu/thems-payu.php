@@ -1,8 +1,8 @@
 <?php
 /**
  * Plugin Name:          PayU payments by Thems
- * Description:          Accepts payments through PayU. An order is marked as paid once, when its full amount has arrived.
- * Version:              1.0.0
+ * Description:          BLIK, cards, bank transfers, wallets and pay later through PayU. Orders are reconciled with PayU's payments and refunds.
+ * Version:              2.0.0
  * Requires at least:    6.1
  * Requires PHP:         7.4
  * License:              GPL-2.0-or-later
@@ -19,7 +19,7 @@ namespace Thems\PayU;
 
 defined( 'ABSPATH' ) || exit;
 
-const VERSION = '1.0.0';
+const VERSION = '2.0.0';
 const MAIN    = __FILE__;
 
 // Autoloader: class Point_Of_Sale is in class-point-of-sale.php.

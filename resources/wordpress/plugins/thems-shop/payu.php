@@ -3,7 +3,7 @@
 
 namespace Thems\Shop;
 
-use Thems\PayU\{Checkout, Failure, Orders, Payment, Problems, Refund, Return_Page, Settings};
+use Thems\PayU\{Checkout, Failure, Orders, Payment, Payments, Problems, Refund, Return_Page, Settings};
 
 function takes_payu(): bool
 {
@@ -20,7 +20,7 @@ function pay(int $order): ?string
         return Checkout::start($order, $amount, 'EUR', [
             'description' => get_bloginfo('name') . ": $order", 'customerIp' => $_SERVER['REMOTE_ADDR'],
             'buyer' => ['email' => $found->email, 'language' => substr(get_locale(), 0, 2)],
-            'products' => [['name' => "$order", 'unitPrice' => $found->cents, 'quantity' => '1']],
+            'products' => [['name' => "$order", 'unitPrice' => "$found->cents", 'quantity' => '1']],
         ]);
     } catch (Failure $failure) {
         if ($failure->reason !== Failure::BUSY) {  // BUSY means a double click: the order is already being paid
@@ -33,15 +33,15 @@ function pay(int $order): ?string
 /** The plugin's own table records the payments, so the shop only has to notify the buyer. */
 final class PayuOrders implements Orders
 {
-    public function paid(Payment $payment): string
+    public function paid(Payment $payment): void
     {
         global $wpdb;
         $email = $wpdb->get_var($wpdb->prepare('SELECT email FROM ' . table('orders') . ' WHERE id = %d', $payment->order_id));
-        if (!$email) {
-            return Problems::GONE;
+        if ($email) {
+            wp_mail($email, "Order $payment->order_id is paid", "We have received {$payment->amount()}. Thank you!");
+        } else {
+            Payments::change($payment, ['problem' => Problems::GONE, 'problem_units' => $payment->units]);
         }
-        wp_mail($email, "Order $payment->order_id is paid", "We have received {$payment->amount()}. Thank you!");
-        return '';
     }
 
     public function authorised(Payment $payment): void
@@ -53,12 +53,11 @@ final class PayuOrders implements Orders
         take_back($payment->order_id);
     }
 
-    public function refunded(Payment $payment, Refund $refund): string
+    public function refunded(Payment $payment, Refund $refund): void
     {
-        return '';
     }
 
-    public function hold(Payment $payment, string $problem): void
+    public function balance(int $order_id): void
     {
     }
 

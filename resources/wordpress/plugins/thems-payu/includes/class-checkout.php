@@ -20,7 +20,7 @@ final class Checkout {
 	 * @param int    $order_id The shop's order ID.
 	 * @param string $amount   The total, such as 19.99.
 	 * @param string $currency ISO 4217 code.
-	 * @param array  $details  `description`, `customerIp`, `buyer` and `products` in PayU's format.
+	 * @param array  $details  Fields of PayU's order request: at least `description`, `customerIp` and `products`.
 	 * @throws Failure If PayU is unreachable, or no point of sale accepts this currency.
 	 */
 	public static function start( int $order_id, string $amount, string $currency, array $details ): string {
@@ -28,7 +28,7 @@ final class Checkout {
 		if ( null === $pos ) {
 			throw new Failure( Failure::UNAUTHORISED, "There is no point of sale for $currency." );
 		}
-		$units = Money::units( $amount, $currency );
+		$units = Money::to_units( $amount, $currency );
 		return Lock::hold(
 			$order_id,
 			static function () use ( $order_id, $pos, $units, $details ): string {
@@ -37,20 +37,21 @@ final class Checkout {
 						return Plugin::orders()->page_after( $former );
 					}
 				}
-				return self::create( Payments::add( $order_id, $pos, $units ), $pos, $details );
+				return self::create( Payments::add( $order_id, $pos, $units, (int) ( $details['validityTime'] ?? DAY_IN_SECONDS ) ), $pos, $details );
 			}
 		);
 	}
 
 	/**
-	 * Cancel an earlier attempt. Return false if it has been paid, possibly just now.
+	 * Cancel an earlier attempt. Return false if it has been paid or authorised, possibly just now.
 	 *
 	 * @param Payment $former The attempt.
 	 * @throws Failure If PayU cannot be reached.
 	 */
 	private static function cancel_attempt( Payment $former ): bool {
-		if ( $former->is_settled || '' === $former->payu_id ) {
-			return Payment::COMPLETED !== $former->status;
+		// Without its keys, it cannot be cancelled. If it is paid all the same, the order is flagged.
+		if ( ! $former->is_open() || null === Settings::for_payment( $former ) ) {
+			return $former->get_kept() <= 0;
 		}
 		try {
 			Client::of( $former )->cancel( $former->payu_id );
@@ -60,7 +61,7 @@ final class Checkout {
 			if ( Failure::REFUSED !== $failure->reason ) {
 				throw $failure;
 			}
-			return Payment::COMPLETED !== Settlement::ask( $former )->status;
+			return ! in_array( Settlement::ask( $former )->status, array( Payment::HELD, Payment::COMPLETED ), true );
 		}
 	}
 

@@ -37,11 +37,10 @@ final class Client {
 	 * Create a client for a point of sale.
 	 *
 	 * @param Point_Of_Sale $pos The point of sale.
-	 * @param string        $url The API's base URL; by default, that of the configured mode.
 	 */
-	public function __construct( Point_Of_Sale $pos, string $url = '' ) {
+	public function __construct( Point_Of_Sale $pos ) {
 		$this->pos = $pos;
-		$this->url = '' === $url ? Settings::url() : $url;
+		$this->url = Settings::url( $pos->mode );
 	}
 
 	/**
@@ -51,7 +50,7 @@ final class Client {
 	 * @throws Failure If the point of sale is no longer configured.
 	 */
 	public static function of( Payment $payment ): self {
-		$pos = Settings::point_of_sale( $payment->pos_id );
+		$pos = Settings::for_payment( $payment );
 		if ( null === $pos ) {
 			throw new Failure( Failure::UNAUTHORISED, "The point of sale $payment->pos_id is no longer configured." );
 		}
@@ -80,7 +79,7 @@ final class Client {
 	 * @param string $id PayU's order ID.
 	 * @throws Failure If PayU does not know the order or does not respond.
 	 */
-	public function order( string $id ): array {
+	public function fetch_order( string $id ): array {
 		$answer = $this->ask( 'GET', 'orders/' . rawurlencode( $id ) );
 		if ( ! is_array( $answer['orders'][0] ?? null ) ) {
 			throw new Failure( Failure::REFUSED, "PayU's response does not contain order $id." );
@@ -89,12 +88,17 @@ final class Client {
 	}
 
 	/**
-	 * Capture an authorised payment.
+	 * Capture an authorised payment. PayU allows partial captures only by agreement, and only for cards.
 	 *
-	 * @param string $id PayU's order ID.
+	 * @param Payment $payment The payment.
+	 * @param int     $units   The amount in hundredths.
 	 */
-	public function capture( string $id ): void {
-		$this->ask( 'POST', 'orders/' . rawurlencode( $id ) . '/captures' );
+	public function capture( Payment $payment, int $units ): void {
+		$part = array(
+			'amount'       => (string) $units,
+			'currencyCode' => $payment->currency,
+		);
+		$this->ask( 'POST', 'orders/' . rawurlencode( $payment->payu_id ) . '/captures', $units < $payment->units ? $part : null );
 	}
 
 	/**
@@ -107,36 +111,45 @@ final class Client {
 	}
 
 	/**
-	 * Request a refund and return PayU's `refund` object. A notification reports the final status later.
+	 * Request a refund and return it as PayU reports it. The same request again returns the same refund.
 	 *
-	 * @param string $id          PayU's order ID.
-	 * @param int    $units       The amount in minor units. Always sent: without it, PayU refunds everything.
-	 * @param string $description The reason, shown to the buyer.
-	 * @param string $reference   The idempotency key (`extRefundId`). PayU rejects duplicates.
+	 * @param string $id     PayU's order ID.
+	 * @param Refund $refund The amount, reason and idempotency key. Without an amount, PayU would refund everything.
 	 */
-	public function refund( string $id, int $units, string $description, string $reference ): array {
-		$refund = array(
-			'description' => $description,
-			'amount'      => (string) $units,
-			'extRefundId' => $reference,
-		);
-		$answer = $this->ask( 'POST', 'orders/' . rawurlencode( $id ) . '/refunds', array( 'refund' => $refund ) );
-		return (array) ( $answer['refund'] ?? array() );
+	public function refund( string $id, Refund $refund ): Refund {
+		$sent   = array_intersect_key( $refund->to_array(), array_flip( array( 'description', 'amount', 'extRefundId' ) ) );
+		$answer = $this->ask( 'POST', 'orders/' . rawurlencode( $id ) . '/refunds', array( 'refund' => $sent ) );
+		return new Refund( (array) ( $answer['refund'] ?? array() ) + $sent + array( 'status' => Refund::PENDING ) );
 	}
 
 	/**
-	 * Return the names of the payment methods enabled for this point of sale.
+	 * Return all refunds of an order, also those from PayU's panel.
 	 *
-	 * @return string[]
+	 * @param string $id PayU's order ID.
+	 * @return Refund[]
+	 * @throws Failure If PayU does not respond.
 	 */
-	public function ways_to_pay(): array {
-		$found = array();
-		foreach ( (array) ( $this->ask( 'GET', 'paymethods' )['payByLinks'] ?? array() ) as $way ) {
-			if ( 'ENABLED' === ( $way['status'] ?? '' ) ) {
-				$found[] = (string) ( $way['name'] ?? $way['value'] ?? '' );
+	public function fetch_refunds( string $id ): array {
+		try {
+			$answer = $this->ask( 'GET', 'orders/' . rawurlencode( $id ) . '/refunds' );
+		} catch ( Failure $failure ) {
+			if ( 404 !== $failure->getCode() ) {
+				throw $failure;
 			}
+			return array();
 		}
-		return $found;
+		// The API reference shows a bare list. One under `refunds` is accepted, too.
+		return array_map( static fn( $one ) => new Refund( (array) $one ), array_values( (array) ( $answer['refunds'] ?? $answer ) ) );
+	}
+
+	/**
+	 * Return PayU's `payByLinks`: the payment methods of this point of sale.
+	 *
+	 * @param string $language ISO 639-1 code, for their names.
+	 * @return array[]
+	 */
+	public function fetch_methods( string $language ): array {
+		return array_filter( (array) ( $this->ask( 'GET', "paymethods?lang=$language" )['payByLinks'] ?? array() ), 'is_array' );
 	}
 
 	/**
@@ -222,7 +235,7 @@ final class Client {
 	 *
 	 * @param array|\WP_Error $answer From WordPress' HTTP client.
 	 * @param string          $what   The request's name, for error messages.
-	 * @throws Failure On a transport error or an HTTP status of 400 or above.
+	 * @throws Failure On a transport error, an HTTP status of 400 or above, or a body that is not JSON.
 	 */
 	private static function read( $answer, string $what ): array {
 		if ( is_wp_error( $answer ) ) {
@@ -230,15 +243,27 @@ final class Client {
 		}
 		$status = (int) wp_remote_retrieve_response_code( $answer );
 		$found  = json_decode( wp_remote_retrieve_body( $answer ), true );
-		$found  = is_array( $found ) ? $found : array();
-		if ( $status < 400 ) {
+		if ( $status < 400 && is_array( $found ) ) {
 			return $found;
 		}
-		$word   = (string) ( $found['status']['statusCode'] ?? $found['error'] ?? '' );
-		$reason = $status >= 500 || 408 === $status || 429 === $status ? Failure::UNREACHABLE : Failure::REFUSED;
+		$reason = $status < 400 || $status >= 500 || 408 === $status || 429 === $status ? Failure::UNREACHABLE : Failure::REFUSED;
 		if ( 401 === $status || 403 === $status ) {
 			$reason = Failure::UNAUTHORISED;
 		}
-		throw new Failure( $reason, "PayU returned $status $word ($what).", $word );
+		throw new Failure( $reason, 'PayU returned ' . trim( "$status " . self::describe_error( $found ) ) . " ($what).", $status );
+	}
+
+	/**
+	 * Return PayU's error codes and text, without markup or email addresses.
+	 *
+	 * @param mixed $body The decoded response.
+	 */
+	private static function describe_error( $body ): string {
+		if ( ! is_array( $body ) ) {
+			return 'without JSON';
+		}
+		$fields = array_flip( array( 'statusCode', 'codeLiteral', 'statusDesc', 'error', 'error_description' ) );
+		$words  = array_filter( array_intersect_key( (array) ( $body['status'] ?? array() ) + $body, $fields ), 'is_string' );
+		return mb_substr( preg_replace( '/\S+@\S+/', '…', sanitize_text_field( implode( ', ', array_filter( $words ) ) ) ), 0, 300 );
 	}
 }

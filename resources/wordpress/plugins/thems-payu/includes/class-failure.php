@@ -10,7 +10,7 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * A failed operation. The message is for logs; `reason` selects the user-facing text and the next step.
+ * A failed operation. The message is for logs and staff; `reason` selects the user-facing text and the next step.
  */
 final class Failure extends \RuntimeException {
 
@@ -29,22 +29,14 @@ final class Failure extends \RuntimeException {
 	public $reason;
 
 	/**
-	 * PayU's error code, such as ERROR_ORDER_NOT_UNIQUE; empty if none.
-	 *
-	 * @var string
-	 */
-	public $word;
-
-	/**
 	 * Create the exception.
 	 *
 	 * @param string $reason  One of the constants above.
-	 * @param string $message The log message, without personal data.
-	 * @param string $word    PayU's error code, if any.
+	 * @param string $message The message, without personal data.
+	 * @param int    $status  PayU's HTTP status, if any: the exception's code.
 	 */
-	public function __construct( string $reason, string $message, string $word = '' ) {
-		parent::__construct( $message );
+	public function __construct( string $reason, string $message, int $status = 0 ) {
+		parent::__construct( $message, $status );
 		$this->reason = $reason;
-		$this->word   = $word;
 	}
 }

@@ -88,9 +88,11 @@ final class Notifications {
 	 * @param \WP_REST_Request $request The request.
 	 */
 	public static function hear( \WP_REST_Request $request ): \WP_REST_Response {
-		$pos    = Settings::point_of_sale( (string) $request->get_url_params()['pos_id'] );
 		$header = (string) ( $request->get_header( 'OpenPayu-Signature' ) ?? $request->get_header( 'X-OpenPayU-Signature' ) );
-		if ( null === $pos || ! Signature::is_valid( $header, $request->get_body(), $pos->second_key ) ) {
+		$signed = static fn( Point_Of_Sale $pos ): bool => (string) $request->get_url_params()['pos_id'] === $pos->id
+			&& Signature::is_valid( $header, $request->get_body(), $pos->second_key );
+		$pos    = current( array_filter( Settings::points_of_sale(), $signed ) );
+		if ( false === $pos ) {
 			Log::write( 'warning', 'A notification was rejected: its signature does not match the second key of a point of sale.' );
 			return self::answer( 403, 'signature' );
 		}
@@ -113,20 +115,18 @@ final class Notifications {
 	 */
 	private static function hear_order( Point_Of_Sale $pos, array $order ): \WP_REST_Response {
 		$report  = new Report( $order );
-		$payment = Payments::find( 'reference', is_string( $order['extOrderId'] ?? null ) ? $order['extOrderId'] : '' );
-		if ( null === $payment || $payment->pos_id !== $pos->id ) {
-			return self::answer( 404, 'unknown order' );
-		}
-		$follows = Settlement::learn( $payment, $report );
+		$payment = self::find_payment( $pos, 'reference', $order['extOrderId'] ?? null );
+		$follows = null === $payment ? Report::ANOTHER : Settlement::learn( $payment, $report );
 		if ( Report::ANOTHER === $follows ) {
 			return self::answer( 404, 'unknown order' );
 		}
 		if ( Report::MISMATCH === $follows ) {
 			Log::write( 'warning', "A notification for payment $payment->reference has a different amount or currency than was sent to PayU." );
-			// Query PayU. If it confirms the mismatch, the order needs manual review.
-			if ( ! $payment->is_settled && '' === Settlement::ask( $payment )->problem ) {
+			if ( Report::MISMATCH === $report->follows( Settlement::ask( $payment ) ) ) { // PayU does not confirm it.
 				return self::answer( 422, 'amount' );
 			}
+		} elseif ( Payment::HELD === $report->status && Payment::CANCELED === $payment->status ) {
+			Settlement::ask( $payment ); // It is late, or the authorisation has outlived the cancellation.
 		}
 		Payments::change( $payment, array( 'notified_at' => time() ) );
 		return self::answer( 200, $follows );
@@ -140,24 +140,30 @@ final class Notifications {
 	 */
 	private static function hear_refund( Point_Of_Sale $pos, array $body ): \WP_REST_Response {
 		$refund  = new Refund( (array) $body['refund'] );
-		$payment = Payments::find( 'payu_id', is_string( $body['orderId'] ?? null ) ? $body['orderId'] : '' );
-		if ( null === $payment || $payment->pos_id !== $pos->id ) {
+		$payment = self::find_payment( $pos, 'payu_id', $body['orderId'] ?? null );
+		if ( null === $payment ) {
 			return self::answer( 404, 'unknown order' );
 		}
-		if ( '' === $refund->id || $refund->units < 1 || $refund->units > $payment->units || $refund->currency !== $payment->currency ) {
+		if ( Payment::COMPLETED !== $payment->status ) {
+			$payment = Settlement::ask( $payment ); // The payment's own notification is late.
+		}
+		if ( Payment::COMPLETED !== $payment->status || ! $refund->is_valid_for( $payment ) ) {
 			return self::answer( 422, 'amount' );
 		}
-		Lock::hold(
-			$payment->order_id,
-			static function () use ( $payment, $refund ): void {
-				$problem = Plugin::orders()->refunded( $payment, $refund );
-				if ( '' !== $problem ) {
-					Payments::change( $payment, array( 'problem' => $problem ) );
-				}
-			}
-		);
-		Log::write( 'info', "Refund $refund->id of payment $payment->reference: $refund->status." );
+		Settlement::learn_refunds( $payment, array( $refund ) );
 		return self::answer( 200, 'refund' );
+	}
+
+	/**
+	 * Return the payment that a notification names, or null if this point of sale has no such payment.
+	 *
+	 * @param Point_Of_Sale $pos    The point of sale that signed it.
+	 * @param string        $column As for Payments::find().
+	 * @param mixed         $value  The notification's field.
+	 */
+	private static function find_payment( Point_Of_Sale $pos, string $column, $value ): ?Payment {
+		$payment = is_string( $value ) ? Payments::find( $column, $value ) : null;
+		return null !== $payment && $payment->pos_id === $pos->id && in_array( $payment->mode, array( '', $pos->mode ), true ) ? $payment : null;
 	}
 
 	/**

@@ -21,6 +21,11 @@ final class Payment {
 	public const CANCELED  = 'CANCELED';
 
 	/**
+	 * How long a capture that PayU has accepted counts as done, before the order's status confirms it.
+	 */
+	private const CAPTURE_GRACE_S = 600;
+
+	/**
 	 * The row ID.
 	 *
 	 * @var int
@@ -56,7 +61,14 @@ final class Payment {
 	public $pos_id;
 
 	/**
-	 * The amount in minor units.
+	 * `live` or `sandbox`.
+	 *
+	 * @var string
+	 */
+	public $mode;
+
+	/**
+	 * The amount in hundredths.
 	 *
 	 * @var int
 	 */
@@ -77,6 +89,34 @@ final class Payment {
 	public $status;
 
 	/**
+	 * The amount of our capture request in hundredths; 0 if there was none. PayU's order does not show it.
+	 *
+	 * @var int
+	 */
+	public $capture_units;
+
+	/**
+	 * When PayU accepted our capture request, as Unix time; 0 if it has not.
+	 *
+	 * @var int
+	 */
+	public $captured_at;
+
+	/**
+	 * Whether a partial capture request got no response, so that the captured amount is a guess.
+	 *
+	 * @var bool
+	 */
+	public $is_unsure;
+
+	/**
+	 * The refunds at PayU, and at most one that PayU has not confirmed.
+	 *
+	 * @var Refund[]
+	 */
+	public $refunds;
+
+	/**
 	 * Whether a final status has been applied to the order.
 	 *
 	 * @var bool
@@ -91,11 +131,46 @@ final class Payment {
 	public $problem;
 
 	/**
+	 * The amount that the problem is about, in hundredths.
+	 *
+	 * @var int
+	 */
+	public $problem_units;
+
+	/**
+	 * The problem and its amount that staff have dismissed, such as `refund 5000`; otherwise empty.
+	 *
+	 * @var string
+	 */
+	public $dismissed;
+
+	/**
+	 * Why the latest request to PayU failed; empty if it succeeded.
+	 *
+	 * @var string
+	 */
+	public $error;
+
+	/**
 	 * The creation time, as Unix time.
 	 *
 	 * @var int
 	 */
 	public $created_at;
+
+	/**
+	 * Until when the buyer can start to pay, as Unix time; 0 if unknown.
+	 *
+	 * @var int
+	 */
+	public $valid_until;
+
+	/**
+	 * When reconciliation is due, as Unix time.
+	 *
+	 * @var int
+	 */
+	public $ask_at;
 
 	/**
 	 * When PayU was last queried, as Unix time; 0 if never.
@@ -110,24 +185,66 @@ final class Payment {
 	 * @param object $row From the table.
 	 */
 	public function __construct( object $row ) {
-		$this->id         = (int) $row->id;
-		$this->order_id   = (int) $row->order_id;
-		$this->reference  = (string) $row->reference;
-		$this->payu_id    = (string) $row->payu_id;
-		$this->pos_id     = (string) $row->pos_id;
-		$this->units      = (int) $row->units;
-		$this->currency   = (string) $row->currency;
-		$this->status     = (string) $row->status;
-		$this->is_settled = (bool) $row->settled;
-		$this->problem    = (string) $row->problem;
-		$this->created_at = (int) $row->created_at;
-		$this->asked_at   = (int) $row->asked_at;
+		foreach ( array( 'id', 'order_id', 'units', 'capture_units', 'captured_at', 'problem_units', 'created_at', 'valid_until', 'ask_at', 'asked_at' ) as $number ) {
+			$this->$number = (int) ( $row->$number ?? 0 );
+		}
+		foreach ( array( 'reference', 'payu_id', 'pos_id', 'mode', 'currency', 'status', 'problem', 'dismissed', 'error' ) as $text ) {
+			$this->$text = (string) ( $row->$text ?? '' );
+		}
+		$this->is_settled = ! empty( $row->settled );
+		$this->is_unsure  = ! empty( $row->unsure );
+		$this->refunds    = array_map( static fn( array $one ) => new Refund( $one ), (array) json_decode( $row->refunds ?? '', true ) );
 	}
 
 	/**
 	 * Return the amount for display, such as 19.99 EUR.
 	 */
 	public function amount(): string {
-		return Money::amount( $this->units, $this->currency ) . " $this->currency";
+		return Money::format( $this->units, $this->currency );
+	}
+
+	/**
+	 * Whether PayU has captured money.
+	 */
+	public function is_captured(): bool {
+		return self::COMPLETED === $this->status || ( self::HELD === $this->status && $this->captured_at > time() - self::CAPTURE_GRACE_S );
+	}
+
+	/**
+	 * Whether the buyer can still pay, or PayU holds money that is neither captured nor voided.
+	 */
+	public function is_open(): bool {
+		return '' !== $this->payu_id && self::CANCELED !== $this->status && ! $this->is_captured();
+	}
+
+	/**
+	 * Whether this is a sandbox payment.
+	 */
+	public function is_test(): bool {
+		return 'sandbox' === $this->mode;
+	}
+
+	/**
+	 * Return what PayU has captured, in hundredths.
+	 */
+	public function get_captured(): int {
+		return $this->is_captured() ? min( $this->units, $this->capture_units > 0 ? $this->capture_units : $this->units ) : 0;
+	}
+
+	/**
+	 * Return what PayU has captured and is not paying back, in hundredths.
+	 */
+	public function get_kept(): int {
+		return $this->get_captured() - array_sum( array_column( $this->list_refunds( Refund::PENDING, Refund::FINALIZED ), 'units' ) );
+	}
+
+	/**
+	 * Return the refunds that have one of these statuses.
+	 *
+	 * @param string ...$statuses Constants of Refund.
+	 * @return Refund[]
+	 */
+	public function list_refunds( string ...$statuses ): array {
+		return array_values( array_filter( $this->refunds, static fn( Refund $one ): bool => in_array( $one->status, $statuses, true ) ) );
 	}
 }

@@ -16,12 +16,17 @@ defined( 'ABSPATH' ) || exit;
  */
 final class Payments {
 
-	private const SCHEMA = '1';
+	private const SCHEMA = '2';
+
+	/**
+	 * The `ask_at` of a payment that needs no more reconciliation.
+	 */
+	public const NEVER = 2147483647;
 
 	/**
 	 * When an open payment counts as stuck. PayU gives buyers a day, and banks may take another.
 	 */
-	private const HANGS_AFTER_S = 2 * DAY_IN_SECONDS;
+	public const STUCK_AFTER_S = 2 * 86400;
 
 	/**
 	 * Return the table's name.
@@ -44,12 +49,21 @@ final class Payments {
 			reference varchar(64) NOT NULL,
 			payu_id varchar(64) NOT NULL DEFAULT '',
 			pos_id varchar(32) NOT NULL,
+			mode varchar(8) NOT NULL DEFAULT '',
 			units bigint(20) unsigned NOT NULL,
 			currency char(3) NOT NULL,
 			status varchar(32) NOT NULL DEFAULT 'NEW',
+			capture_units bigint(20) unsigned NOT NULL DEFAULT 0,
+			captured_at bigint(20) unsigned NOT NULL DEFAULT 0,
+			unsure tinyint(1) NOT NULL DEFAULT 0,
+			refunds text,
 			settled tinyint(1) NOT NULL DEFAULT 0,
 			problem varchar(32) NOT NULL DEFAULT '',
+			problem_units bigint(20) unsigned NOT NULL DEFAULT 0,
+			dismissed varchar(64) NOT NULL DEFAULT '',
+			error text,
 			created_at bigint(20) unsigned NOT NULL,
+			valid_until bigint(20) unsigned NOT NULL DEFAULT 0,
 			notified_at bigint(20) unsigned NOT NULL DEFAULT 0,
 			asked_at bigint(20) unsigned NOT NULL DEFAULT 0,
 			ask_at bigint(20) unsigned NOT NULL DEFAULT 0,
@@ -61,7 +75,24 @@ final class Payments {
 			KEY problem (problem)
 			) ENGINE=InnoDB {$wpdb->get_charset_collate()};"
 		);
+		if ( '1' === get_option( 'thems_payu_schema' ) ) {
+			self::migrate_version_1();
+		}
 		update_option( 'thems_payu_schema', self::SCHEMA );
+	}
+
+	/**
+	 * Give the keys and payments of version 1 a mode. Its last 30 days and its open problems are reconciled again.
+	 */
+	private static function migrate_version_1(): void {
+		global $wpdb;
+		update_option( Settings::OPTION, array( 'points_of_sale' => Settings::list_rows() ) + Settings::all() );
+		// phpcs:disable WordPress.DB.PreparedSQL -- The table's name is a constant.
+		$table = self::table();
+		$wpdb->query( $wpdb->prepare( "UPDATE $table SET ask_at = %d WHERE settled = 1 AND problem = '' AND created_at < %d", self::NEVER, time() - MONTH_IN_SECONDS ) );
+		$wpdb->query( "UPDATE $table SET problem_units = units WHERE problem <> ''" );
+		$wpdb->query( $wpdb->prepare( "UPDATE $table SET mode = %s WHERE mode = ''", Settings::mode() ) );
+		// phpcs:enable
 	}
 
 	/**
@@ -78,22 +109,25 @@ final class Payments {
 	 *
 	 * @param int           $order_id The shop's order ID.
 	 * @param Point_Of_Sale $pos      The point of sale.
-	 * @param int           $units    The amount in minor units.
+	 * @param int           $units    The amount in hundredths.
+	 * @param int           $valid_s  How long the buyer has to pay.
 	 * @throws Failure If the insert fails.
 	 */
-	public static function add( int $order_id, Point_Of_Sale $pos, int $units ): Payment {
+	public static function add( int $order_id, Point_Of_Sale $pos, int $units, int $valid_s ): Payment {
 		global $wpdb;
 		$reference = $order_id . '-' . bin2hex( random_bytes( 8 ) );
 		$wpdb->insert(
 			self::table(),
 			array(
-				'order_id'   => $order_id,
-				'reference'  => $reference,
-				'pos_id'     => $pos->id,
-				'units'      => $units,
-				'currency'   => $pos->currency,
-				'created_at' => time(),
-				'ask_at'     => time() + Reconciliation::FIRST_AFTER_S,
+				'order_id'    => $order_id,
+				'reference'   => $reference,
+				'pos_id'      => $pos->id,
+				'mode'        => $pos->mode,
+				'units'       => $units,
+				'currency'    => $pos->currency,
+				'created_at'  => time(),
+				'valid_until' => time() + $valid_s,
+				'ask_at'      => time() + Reconciliation::FIRST_AFTER_S,
 			)
 		);
 		$made = self::find( 'reference', $reference );
@@ -129,13 +163,13 @@ final class Payments {
 	}
 
 	/**
-	 * Return the open payments that are due for a status query.
+	 * Return the payments that are due for reconciliation, the open ones first.
 	 *
 	 * @param int $most The maximum number of rows.
 	 * @return Payment[]
 	 */
-	public static function to_ask_about( int $most ): array {
-		return self::read( 'WHERE settled = 0 AND ask_at <= %d ORDER BY ask_at LIMIT %d', time(), $most );
+	public static function list_due( int $most ): array {
+		return self::read( 'WHERE settled IN (0, 1) AND ask_at <= %d ORDER BY settled, ask_at LIMIT %d', time(), $most );
 	}
 
 	/**
@@ -155,8 +189,8 @@ final class Payments {
 		global $wpdb;
 		$found = $wpdb->get_row(
 			$wpdb->prepare(
-				'SELECT COUNT(DISTINCT order_id) AS orders, MIN(created_at) AS since FROM ' . self::table() . " WHERE problem <> '' OR (settled = 0 AND created_at < %d)", // phpcs:ignore WordPress.DB.PreparedSQL.NotPrepared
-				time() - self::HANGS_AFTER_S
+				'SELECT COUNT(DISTINCT order_id) AS orders, MIN(created_at) AS since FROM ' . self::table() . " WHERE problem <> '' OR (settled = 0 AND dismissed = '' AND created_at < %d)", // phpcs:ignore WordPress.DB.PreparedSQL.NotPrepared
+				time() - self::STUCK_AFTER_S
 			)
 		);
 		if ( null !== $found ) {
@@ -188,13 +222,34 @@ final class Payments {
 	 *
 	 * @param Payment $payment The payment; its properties are not changed.
 	 * @param array   $values  The new values by column.
+	 * @param array   $only_if Values that the row must still have, by column.
 	 * @throws Failure If the update fails.
 	 */
-	public static function change( Payment $payment, array $values ): void {
+	public static function change( Payment $payment, array $values, array $only_if = array() ): void {
 		global $wpdb;
-		if ( false === $wpdb->update( self::table(), $values, array( 'id' => $payment->id ) ) ) {
+		if ( false === $wpdb->update( self::table(), $values, array( 'id' => $payment->id ) + $only_if ) ) {
 			throw new Failure( Failure::DATABASE, "Payment $payment->reference could not be updated." );
 		}
+	}
+
+	/**
+	 * Make a payment due for reconciliation. The value is random, so that a reconciliation in progress notices it.
+	 *
+	 * @param Payment $payment The payment.
+	 */
+	public static function mark_due( Payment $payment ): void {
+		self::change( $payment, array( 'ask_at' => random_int( 1, 1000000 ) ) );
+	}
+
+	/**
+	 * Store a payment's refunds.
+	 *
+	 * @param Payment  $payment The payment.
+	 * @param Refund[] $refunds All its refunds.
+	 */
+	public static function store_refunds( Payment $payment, array $refunds ): void {
+		$rows = array_map( static fn( Refund $one ): array => $one->to_array(), array_values( $refunds ) );
+		self::change( $payment, array( 'refunds' => wp_json_encode( $rows ) ) );
 	}
 
 	/**

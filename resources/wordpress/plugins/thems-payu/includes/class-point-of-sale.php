@@ -15,6 +15,13 @@ defined( 'ABSPATH' ) || exit;
 final class Point_Of_Sale {
 
 	/**
+	 * `live` or `sandbox`.
+	 *
+	 * @var string
+	 */
+	public $mode;
+
+	/**
 	 * ISO 4217 code.
 	 *
 	 * @var string
@@ -55,6 +62,7 @@ final class Point_Of_Sale {
 	 * @param array $row Keyed by the property names above.
 	 */
 	public function __construct( array $row ) {
+		$this->mode          = (string) ( $row['mode'] ?? '' );
 		$this->currency      = (string) ( $row['currency'] ?? '' );
 		$this->id            = (string) ( $row['id'] ?? '' );
 		$this->second_key    = (string) ( $row['second_key'] ?? '' );

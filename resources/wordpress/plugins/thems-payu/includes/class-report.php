@@ -44,18 +44,18 @@ final class Report {
 	private $pos_id;
 
 	/**
-	 * The amount in minor units; -1 if missing or invalid.
+	 * The amount in hundredths; -1 if missing or invalid.
 	 *
 	 * @var int
 	 */
-	private $units;
+	public $units;
 
 	/**
 	 * ISO 4217 code.
 	 *
 	 * @var string
 	 */
-	private $currency;
+	public $currency;
 
 	/**
 	 * PayU's order status, such as COMPLETED.
@@ -75,9 +75,10 @@ final class Report {
 		$this->payu_id   = $text( 'orderId' );
 		$this->reference = $text( 'extOrderId' );
 		$this->pos_id    = $text( 'merchantPosId' );
-		$this->units     = preg_match( '/^\d{1,15}$/', $text( 'totalAmount' ) ) ? (int) $text( 'totalAmount' ) : -1;
+		$this->units     = Money::parse_units( $order['totalAmount'] ?? null );
 		$this->currency  = $text( 'currencyCode' );
-		$this->status    = $text( 'status' );
+		// On older points of sale, a voided order can be REJECTED: PayU still holds the money, until it is voided again.
+		$this->status = 'REJECTED' === $text( 'status' ) ? Payment::HELD : $text( 'status' );
 	}
 
 	/**

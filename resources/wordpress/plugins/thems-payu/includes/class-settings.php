@@ -24,14 +24,14 @@ final class Settings {
 	/**
 	 * Return the base URL of PayU's API.
 	 *
-	 * @param string $mode `live` or `sandbox`; by default, the configured mode.
+	 * @param string $mode `live` or `sandbox`.
 	 */
-	public static function url( string $mode = '' ): string {
+	public static function url( string $mode ): string {
 		// For tests against a fake PayU. It is a constant, so setting it requires access to the shop's code.
 		if ( defined( 'THEMS_PAYU_URL' ) ) {
 			return THEMS_PAYU_URL;
 		}
-		return self::HOSTS[ '' === $mode ? self::mode() : $mode ];
+		return self::HOSTS[ 'live' === $mode ? 'live' : 'sandbox' ];
 	}
 
 	/**
@@ -42,14 +42,14 @@ final class Settings {
 	}
 
 	/**
-	 * Return all points of sale with complete credentials.
+	 * Return the points of sale of both modes that have complete credentials.
 	 *
 	 * @return Point_Of_Sale[]
 	 */
 	public static function points_of_sale(): array {
 		$found = array();
-		foreach ( (array) ( self::all()['points_of_sale'] ?? array() ) as $row ) {
-			$pos = new Point_Of_Sale( (array) $row );
+		foreach ( self::list_rows() as $row ) {
+			$pos = new Point_Of_Sale( $row );
 			if ( $pos->is_complete() ) {
 				$found[] = $pos;
 			}
@@ -58,13 +58,13 @@ final class Settings {
 	}
 
 	/**
-	 * Return the point of sale for a currency, or null.
+	 * Return the point of sale that takes new payments in a currency, or null.
 	 *
 	 * @param string $currency ISO 4217 code.
 	 */
 	public static function for_currency( string $currency ): ?Point_Of_Sale {
 		foreach ( self::points_of_sale() as $pos ) {
-			if ( $pos->currency === $currency ) {
+			if ( $pos->currency === $currency && self::mode() === $pos->mode && Money::is_supported( $currency ) ) {
 				return $pos;
 			}
 		}
@@ -72,23 +72,33 @@ final class Settings {
 	}
 
 	/**
-	 * Return the point of sale with this POS ID, or null.
+	 * Return a payment's point of sale, or null if it is no longer configured.
 	 *
-	 * @param string $id The POS ID.
+	 * @param Payment $payment The payment.
 	 */
-	public static function point_of_sale( string $id ): ?Point_Of_Sale {
+	public static function for_payment( Payment $payment ): ?Point_Of_Sale {
 		foreach ( self::points_of_sale() as $pos ) {
-			if ( $pos->id === $id ) {
+			if ( $pos->id === $payment->pos_id && in_array( $payment->mode, array( '', $pos->mode ), true ) ) {
 				return $pos;
 			}
 		}
 		return null;
+	}
+
+	/**
+	 * Return the stored rows of the points of sale. Those of version 1 have no mode, and get the configured one.
+	 *
+	 * @return array[]
+	 */
+	public static function list_rows(): array {
+		$rows = array_values( (array) ( self::all()['points_of_sale'] ?? array() ) );
+		return array_map( static fn( $row ): array => (array) $row + array( 'mode' => self::mode() ), $rows );
 	}
 
 	/**
 	 * Return the stored option.
 	 */
-	private static function all(): array {
+	public static function all(): array {
 		return (array) get_option( self::OPTION, array() );
 	}
 }

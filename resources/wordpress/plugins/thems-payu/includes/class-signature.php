@@ -16,15 +16,15 @@ defined( 'ABSPATH' ) || exit;
 final class Signature {
 
 	/**
-	 * The hash algorithms that PayU uses. Any other is rejected.
+	 * The hash algorithms that PayU uses, with or without a hyphen. Any other is rejected.
 	 */
 	private const ALGORITHMS = array(
-		'MD5'     => 'md5',
-		'SHA-1'   => 'sha1',
-		'SHA'     => 'sha256',
-		'SHA-256' => 'sha256',
-		'SHA-384' => 'sha384',
-		'SHA-512' => 'sha512',
+		'MD5'    => 'md5',
+		'SHA1'   => 'sha1',
+		'SHA'    => 'sha256',
+		'SHA256' => 'sha256',
+		'SHA384' => 'sha384',
+		'SHA512' => 'sha512',
 	);
 
 	/**
@@ -40,7 +40,7 @@ final class Signature {
 			$parts                       = explode( '=', trim( $field ), 2 );
 			$fields[ trim( $parts[0] ) ] = trim( $parts[1] ?? '' );
 		}
-		$algorithm = self::ALGORITHMS[ strtoupper( $fields['algorithm'] ?? 'MD5' ) ] ?? null;
+		$algorithm = self::ALGORITHMS[ strtoupper( str_replace( '-', '', $fields['algorithm'] ?? 'MD5' ) ) ] ?? null;
 		if ( null === $algorithm || '' === $key ) {
 			return false;
 		}

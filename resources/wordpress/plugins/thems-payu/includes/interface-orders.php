@@ -18,9 +18,8 @@ interface Orders {
 	 * Mark the order as paid. Must be idempotent.
 	 *
 	 * @param Payment $payment The completed payment.
-	 * @return string Empty, or a constant of Problems if the payment needs manual review.
 	 */
-	public function paid( Payment $payment ): string;
+	public function paid( Payment $payment ): void;
 
 	/**
 	 * Record that PayU holds the money until the shop captures it.
@@ -37,21 +36,19 @@ interface Orders {
 	public function not_paid( Payment $payment ): void;
 
 	/**
-	 * Record the outcome of a refund.
+	 * Record that PayU has finalised or cancelled a refund.
 	 *
 	 * @param Payment $payment The refunded payment.
 	 * @param Refund  $refund  The refund as reported by PayU.
-	 * @return string Empty, or a constant of Problems.
 	 */
-	public function refunded( Payment $payment, Refund $refund ): string;
+	public function refunded( Payment $payment, Refund $refund ): void;
 
 	/**
-	 * Flag the order for manual review, and prevent it from being shipped or cancelled.
+	 * Make an order and its payments agree, or flag the difference. It follows every change on either side.
 	 *
-	 * @param Payment $payment The payment.
-	 * @param string  $problem A constant of Problems.
+	 * @param int $order_id The shop's order ID.
 	 */
-	public function hold( Payment $payment, string $problem ): void;
+	public function balance( int $order_id ): void;
 
 	/**
 	 * Return the URL to show the buyer after PayU's page.

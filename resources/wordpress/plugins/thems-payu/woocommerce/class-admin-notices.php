@@ -10,7 +10,7 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Shows payments that need manual review, and warns when notifications are not arriving.
+ * Shows payments that need manual review, and warns about the sandbox and when notifications are not arriving.
  */
 final class Admin_Notices {
 
@@ -30,6 +30,13 @@ final class Admin_Notices {
 	public static function show(): void {
 		if ( ! current_user_can( 'edit_shop_orders' ) ) {
 			return;
+		}
+		if ( 'live' !== Settings::mode() && 'yes' === ( Settings::all()['enabled'] ?? '' ) ) {
+			printf(
+				'<div class="notice notice-warning"><p><a href="%s">%s</a></p></div>',
+				esc_url( Gateway::settings_url() ),
+				esc_html__( 'PayU is in sandbox mode: anyone can order without paying. Do not ship orders that are marked [TEST].', 'thems-payu' )
+			);
 		}
 		try {
 			foreach ( Payments::with_problems() as $payment ) {
@@ -52,23 +59,43 @@ final class Admin_Notices {
 	 * @param Payment $payment The payment.
 	 */
 	private static function show_problem( Payment $payment ): void {
-		$order = wc_get_order( $payment->order_id );
-		$name  = $order instanceof \WC_Order ? $order->get_order_number() : (string) $payment->order_id;
-		$done  = wp_nonce_url( admin_url( 'admin-post.php?action=' . self::ACTION . "&payment=$payment->id" ), self::ACTION . $payment->id );
+		$order   = wc_get_order( $payment->order_id );
+		$name    = $order instanceof \WC_Order ? $order->get_order_number() : (string) $payment->order_id;
+		$buttons = self::render_button( $payment, 'done', __( 'Done', 'thems-payu' ) );
+		if ( in_array( $payment->problem, Problems::REFUNDABLE, true ) ) {
+			/* translators: %s: an amount with its currency. */
+			$buttons = self::render_button( $payment, 'pay-back', sprintf( __( 'Pay %s back', 'thems-payu' ), Money::format( $payment->problem_units, $payment->currency ) ) ) . $buttons;
+		}
 		printf(
-			'<div class="notice notice-error"><p><strong><a href="%s">%s</a></strong> %s (PayU: %s) <a class="button" href="%s">%s</a></p></div>',
+			'<div class="notice notice-error"><p><strong><a href="%s">%s</a></strong> %s %s</p><p>%s</p></div>',
 			esc_url( $order instanceof \WC_Order ? $order->get_edit_order_url() : '' ),
 			/* translators: %s: the order's number. */
-			esc_html( sprintf( __( 'Order %s:', 'thems-payu' ), $name ) ),
-			esc_html( Problems::in_words( $payment->problem, $payment ) ),
-			esc_html( $payment->payu_id ),
-			esc_url( $done ),
-			esc_html__( 'Done', 'thems-payu' )
+			esc_html( ( $payment->is_test() ? '[TEST] ' : '' ) . sprintf( __( 'Order %s:', 'thems-payu' ), $name ) ),
+			esc_html( Problems::describe( $payment ) ),
+			esc_html( '' === $payment->payu_id ? '' : "(PayU: $payment->payu_id)" ),
+			$buttons // phpcs:ignore WordPress.Security.EscapeOutput -- render_button() escapes.
 		);
 	}
 
 	/**
-	 * Mark a payment's problem as resolved. Handles the "Done" button.
+	 * Return the HTML of a button. It is valid only for the problem and the amount that the notice shows.
+	 *
+	 * @param Payment $payment The flagged payment.
+	 * @param string  $choice  `done` or `pay-back`.
+	 * @param string  $label   Its text.
+	 */
+	private static function render_button( Payment $payment, string $choice, string $label ): string {
+		$query = 'action=' . self::ACTION . "&payment=$payment->id&choice=$choice&problem=$payment->problem&units=$payment->problem_units";
+		return sprintf(
+			'<a class="button" href="%s"%s>%s</a> ',
+			esc_url( wp_nonce_url( admin_url( "admin-post.php?$query" ), self::ACTION . $payment->id ) ),
+			'done' === $choice ? '' : ' onclick="return confirm(this.textContent + \'?\')"',
+			esc_html( $label )
+		);
+	}
+
+	/**
+	 * Handle a notice's buttons.
 	 */
 	public static function finish(): void {
 		$id = absint( $_GET['payment'] ?? 0 );
@@ -77,11 +104,35 @@ final class Admin_Notices {
 			wp_die( esc_html__( 'Only users who manage orders can do this.', 'thems-payu' ), '', array( 'response' => 403 ) );
 		}
 		$payment = Payments::find( 'id', $id );
-		if ( null !== $payment ) {
-			Payments::change( $payment, array( 'problem' => '' ) );
-			Log::write( 'info', "Payment $payment->reference was marked as resolved by user " . get_current_user_id() . '.' );
+		$units   = absint( $_GET['units'] ?? 0 );
+		$result  = true;
+		if ( null !== $payment && 'pay-back' === sanitize_key( $_GET['choice'] ?? '' ) ) {
+			$result = Refunds::pay_back( $payment, $units );
+			Log::write( 'info', 'User ' . get_current_user_id() . " asked to pay back $units hundredths of payment $payment->reference." );
+		} elseif ( null !== $payment && sanitize_key( $_GET['problem'] ?? '' ) === $payment->problem && $units === $payment->problem_units ) {
+			self::dismiss( $payment );
+		}
+		if ( is_wp_error( $result ) ) {
+			wp_die( esc_html( $result->get_error_message() ), '', array( 'back_link' => true ) );
 		}
 		wp_safe_redirect( wp_get_referer() ? wp_get_referer() : admin_url() );
 		exit;
+	}
+
+	/**
+	 * Hide a payment's problem until it changes, and note who did that.
+	 *
+	 * @param Payment $payment The flagged payment.
+	 */
+	private static function dismiss( Payment $payment ): void {
+		Payments::change(
+			$payment,
+			array(
+				'problem'   => '',
+				'dismissed' => "$payment->problem $payment->problem_units",
+			)
+		);
+		/* translators: 1: a user's name, 2: the text of a notice. */
+		Woo_Orders::add_note( $payment, sprintf( __( '%1$s marked this as done: %2$s', 'thems-payu' ), wp_get_current_user()->display_name, Problems::describe( $payment ) ) );
 	}
 }

@@ -1,6 +1,6 @@
 <?php
 /**
- * The payment method in the checkout block.
+ * The payment methods in the checkout block.
  *
  * @package Thems\PayU
  */
@@ -31,7 +31,7 @@ final class Block_Payment extends AbstractPaymentMethodType {
 	}
 
 	/**
-	 * Whether the block offers this payment method.
+	 * Whether the block offers PayU.
 	 */
 	public function is_active(): bool {
 		return 'yes' === $this->get_setting( 'enabled' ) && null !== Settings::for_currency( get_woocommerce_currency() );
@@ -57,11 +57,7 @@ final class Block_Payment extends AbstractPaymentMethodType {
 	 * Return the data that block.js reads.
 	 */
 	public function get_payment_method_data(): array {
-		$gateway = WC()->payment_gateways()->payment_gateways()[ Gateway::ID ];
-		return array(
-			'title'       => $gateway->get_title(),
-			'description' => $gateway->get_description(),
-			'supports'    => $gateway->supports,
-		);
+		$gateways = array_filter( WC()->payment_gateways()->payment_gateways(), static fn( $one ): bool => $one instanceof Method_Gateway && 'yes' === $one->enabled );
+		return array( 'choices' => array_map( static fn( Method_Gateway $one ): array => $one->describe_choice(), array_values( $gateways ) ) );
 	}
 }

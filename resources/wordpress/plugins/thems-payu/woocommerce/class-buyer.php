@@ -1,6 +1,6 @@
 <?php
 /**
- * Buyer data for PayU, and messages for the buyer.
+ * Pages and messages for the buyer.
  *
  * @package Thems\PayU
  */
@@ -10,132 +10,121 @@ namespace Thems\PayU;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Builds PayU's order details from a WooCommerce order, and chooses the pages and messages that the buyer sees.
+ * Chooses the pages and messages that the buyer sees, in the language of the checkout page.
  */
 final class Buyer {
 
 	/**
-	 * The languages that PayU's payment page supports.
+	 * The name of the checkout's form field, and with an underscore of the order's meta key.
 	 */
-	private const LANGUAGES = array( 'bg', 'cs', 'da', 'de', 'el', 'en', 'es', 'et', 'fi', 'fr', 'hr', 'hu', 'it', 'lt', 'lv', 'pl', 'pt', 'ro', 'ru', 'sk', 'sl', 'sr', 'sv', 'tr', 'uk' );
+	public const LOCALE = 'thems_payu_locale';
 
-	private const LONGEST_NAME = 255;
+	private const NOTICE = 'thems-payu-notice';
 
 	/**
-	 * Return the `description`, `customerIp`, `buyer` and `products` fields of PayU's order request.
-	 *
-	 * @param \WC_Order $order The order.
+	 * Register the hooks.
 	 */
-	public static function details( \WC_Order $order ): array {
-		$language = substr( determine_locale(), 0, 2 );
-		$buyer    = array(
-			'email'     => $order->get_billing_email(),
-			'phone'     => $order->get_billing_phone(),
-			'firstName' => $order->get_billing_first_name(),
-			'lastName'  => $order->get_billing_last_name(),
-			'language'  => in_array( $language, self::LANGUAGES, true ) ? $language : 'en',
-		);
-		$address  = $order->get_customer_ip_address();
-		return array(
-			/* translators: 1: the order's number, 2: the shop's name. */
-			'description' => self::short( sprintf( __( 'Order %1$s, %2$s', 'thems-payu' ), $order->get_order_number(), wp_specialchars_decode( get_bloginfo( 'name' ), ENT_QUOTES ) ) ),
-			'customerIp'  => filter_var( $address, FILTER_VALIDATE_IP ) ? $address : '127.0.0.1',
-			'buyer'       => array_filter( $buyer, 'strlen' ),
-			'products'    => self::products( $order ),
-		);
+	public static function start(): void {
+		add_filter( 'woocommerce_thankyou_order_received_text', array( self::class, 'thanks' ), 10, 2 );
+		add_filter( 'the_content', array( self::class, 'add_notice' ), 20 );
 	}
 
 	/**
-	 * Return the line items for PayU's page. They add up to the order total.
-	 *
-	 * Each has quantity 1 and the line total as its price, because rounded unit prices would not add up.
-	 *
-	 * @param \WC_Order $order The order.
+	 * Return the locale of the page on which the buyer ordered. Requests to the Store API have the shop's default one.
 	 */
-	private static function products( \WC_Order $order ): array {
-		$rest  = Money::units( $order->get_total(), $order->get_currency() );
-		$lines = array();
-		foreach ( $order->get_items() as $item ) {
-			$price   = (int) round( (float) $order->get_line_total( $item, true, false ) * 10 ** Money::decimals( $order->get_currency() ) );
-			$rest   -= $price;
-			$lines[] = self::line( $item->get_quantity() . ' × ' . $item->get_name(), $price );
+	public static function find_locale(): string {
+		// phpcs:ignore WordPress.Security.NonceVerification -- WooCommerce has verified the checkout.
+		$asked = sanitize_text_field( wp_unslash( $_POST[ self::LOCALE ] ?? $_COOKIE['pll_language'] ?? $_COOKIE['wp-wpml_current_language'] ?? '' ) );
+		if ( ! preg_match( '/^[a-z]{2,3}(_\w{1,20})?$/D', $asked ) ) {
+			return determine_locale();
 		}
-		if ( $rest < 0 || array() === $lines ) {
-			/* translators: %s: the order's number. */
-			return array( self::line( sprintf( __( 'Order %s', 'thems-payu' ), $order->get_order_number() ), Money::units( $order->get_total(), $order->get_currency() ) ) );
-		}
-		if ( $rest > 0 ) {
-			$lines[] = self::line( __( 'Delivery and other costs', 'thems-payu' ), $rest );
-		}
-		return $lines;
+		$installed = preg_grep( "/^$asked(_|$)/", array_merge( array( determine_locale() ), get_available_languages(), array( 'en_US' ) ) );
+		return current( array_merge( $installed, array( $asked ) ) );
 	}
 
 	/**
-	 * Return one line item.
+	 * Run a callback in a locale, if WordPress has it, and return its result.
 	 *
-	 * @param string $name  The display name.
-	 * @param int    $units The price in minor units.
+	 * @param string   $locale   Such as ro_RO.
+	 * @param callable $callback It translates texts.
+	 * @return mixed
 	 */
-	private static function line( string $name, int $units ): array {
-		return array(
-			'name'      => self::short( $name ),
-			'unitPrice' => (string) $units,
-			'quantity'  => '1',
-		);
-	}
-
-	/**
-	 * Strip tags and truncate a text to PayU's length limit.
-	 *
-	 * @param string $text Any text.
-	 */
-	private static function short( string $text ): string {
-		return mb_substr( wp_strip_all_tags( $text ), 0, self::LONGEST_NAME );
+	public static function translate( string $locale, callable $callback ) {
+		$is_switched = switch_to_locale( $locale );
+		try {
+			return $callback();
+		} finally {
+			if ( $is_switched ) {
+				restore_previous_locale();
+			}
+		}
 	}
 
 	/**
 	 * Return the URL to show after PayU's page. The thank-you page empties the cart, so unpaid buyers must not get it.
 	 *
+	 * The notice is named in the URL, because the bank's app may open it in a browser without the buyer's session.
+	 *
 	 * @param Payment        $payment The payment in its current state.
 	 * @param \WC_Order|null $order   Its order, or null if deleted.
 	 */
 	public static function page_after( Payment $payment, ?\WC_Order $order ): string {
-		if ( null === $order ) {
-			return wc_get_page_permalink( 'shop' );
+		$locale = null === $order ? '' : $order->get_meta( '_' . self::LOCALE );
+		if ( null === $order || $order->has_status( 'cancelled' ) ) {
+			$has_paid = array_filter( Payments::of_order( $payment->order_id ), static fn( Payment $one ): bool => $one->get_kept() > 0 );
+			return add_query_arg( self::NOTICE, ( $has_paid ? 'late' : 'expired' ) . "-$locale", wc_get_cart_url() );
 		}
 		if ( $order->needs_payment() && Return_Page::has_left( $payment ) ) {
-			wc_add_notice( __( 'You have not paid yet: PayU did not receive your payment. You can try again here, or choose another payment method.', 'thems-payu' ), 'error' );
-			return $order->get_checkout_payment_url();
+			return add_query_arg( self::NOTICE, "unpaid-$locale", $order->get_checkout_payment_url() );
 		}
 		return $order->get_checkout_order_received_url();
 	}
 
 	/**
-	 * Replace the thank-you text while the payment is unconfirmed.
+	 * Put the notice that the URL names before the content of the cart or the checkout page.
+	 *
+	 * @param string $content The page's content.
+	 * @return string
+	 */
+	public static function add_notice( $content ) {
+		// phpcs:ignore WordPress.Security.NonceVerification -- It only selects a fixed text.
+		$asked = explode( '-', sanitize_text_field( wp_unslash( $_GET[ self::NOTICE ] ?? '' ) ) . '-' );
+		if ( '' === $asked[0] || ! in_array( get_the_ID(), array( wc_get_page_id( 'cart' ), wc_get_page_id( 'checkout' ) ), true ) ) {
+			return $content;
+		}
+		$text = self::translate( $asked[1], static fn(): string => self::describe( $asked[0] ) );
+		return ( '' === $text ? '' : wc_print_notice( esc_html( $text ), 'error', array(), true ) ) . $content;
+	}
+
+	/**
+	 * Replace the thank-you text unless the order is paid.
 	 *
 	 * @param string          $text  WooCommerce's default text.
 	 * @param \WC_Order|false $order The order, or false if the visitor may not view it.
 	 */
 	public static function thanks( $text, $order ): string {
-		if ( ! $order instanceof \WC_Order || Gateway::ID !== $order->get_payment_method() || ! $order->has_status( 'pending' ) ) {
+		if ( ! $order instanceof \WC_Order || ! Method_Gateway::is_ours( $order ) || ! $order->has_status( array( 'pending', 'cancelled' ) ) ) {
 			return (string) $text;
 		}
-		return esc_html__( 'Thank you. We have your order and are waiting for PayU to confirm your payment. You will get an email as soon as it arrives.', 'thems-payu' );
+		$closed = '' === $order->get_transaction_id() ? 'expired' : 'late';
+		return esc_html( self::translate( $order->get_meta( '_' . self::LOCALE ), static fn(): string => self::describe( $order->has_status( 'pending' ) ? 'waiting' : $closed ) ) );
 	}
 
 	/**
-	 * Return the message for a buyer whose payment could not be started.
+	 * Return the message for a situation; empty for an unknown one.
 	 *
-	 * @param Failure $failure The cause.
+	 * @param string $situation `unpaid`, `waiting`, `expired`, `late`, or the reason of a Failure to start a payment.
 	 */
-	public static function sorry( Failure $failure ): string {
-		switch ( $failure->reason ) {
-			case Failure::BUSY:
-				return __( 'Your order is being updated. Please try again in a moment.', 'thems-payu' );
-			case Failure::UNREACHABLE:
-				return __( 'PayU cannot be reached at the moment. Nothing was paid, and your cart is unchanged. Please try again in a few minutes, or choose another payment method.', 'thems-payu' );
-			default:
-				return __( 'This order cannot be paid through PayU. Nothing was paid, and your cart is unchanged. Please choose another payment method.', 'thems-payu' );
-		}
+	public static function describe( string $situation ): string {
+		$texts = array(
+			'unpaid'             => __( 'You have not paid yet: PayU did not receive your payment. You can try again here, or choose another payment method.', 'thems-payu' ),
+			'waiting'            => __( 'Thank you. We have your order and are waiting for PayU to confirm your payment. You will get an email as soon as it arrives.', 'thems-payu' ),
+			'expired'            => __( 'Your order has expired or was cancelled, and we have not received a payment. You are welcome to order again.', 'thems-payu' ),
+			'late'               => __( 'We have received your payment, but your order was cancelled. Please do not pay again: we will ship it or return your money.', 'thems-payu' ),
+			Failure::BUSY        => __( 'Your order is being updated. Please try again in a moment.', 'thems-payu' ),
+			Failure::UNREACHABLE => __( 'PayU cannot be reached at the moment. Nothing was paid, and your cart is unchanged. Please try again in a few minutes, or choose another payment method.', 'thems-payu' ),
+			Failure::REFUSED     => __( 'This order cannot be paid through PayU. Nothing was paid, and your cart is unchanged. Please choose another payment method.', 'thems-payu' ),
+		);
+		return $texts[ $situation ] ?? '';
 	}
 }

@@ -16,40 +16,35 @@ defined( 'ABSPATH' ) || exit;
 final class Woo_Orders implements Orders {
 
 	/**
-	 * Meta keys of a WooCommerce refund: PayU's refund ID, and its final status.
+	 * The statuses in which an order waits for its money.
 	 */
-	public const REFUND_ID    = '_thems_payu_refund';
-	private const REFUND_DONE = '_thems_payu_refund_status';
+	public const UNPAID = array( 'pending', 'failed', 'on-hold', 'checkout-draft' );
 
 	/**
-	 * Mark the order as paid. Return an empty string, or a constant of Problems.
+	 * Link the payment to its order, and mark the order as paid if it waits for the money and the amount is enough.
 	 *
 	 * @param Payment $payment The completed payment.
 	 * @throws Failure If the order could not be marked as paid, so that PayU resends the notification.
 	 */
-	public function paid( Payment $payment ): string {
-		$order = self::order( $payment );
-		if ( null === $order ) {
-			return Problems::GONE;
+	public function paid( Payment $payment ): void {
+		$order = self::load( $payment->order_id );
+		if ( null === $order || ! self::link( $order, $payment ) ) {
+			return;
 		}
-		if ( $order->get_transaction_id() === $payment->payu_id && $order->get_date_paid() ) {
-			// The order proceeded while PayU held the money, or a request died before it reduced the stock.
+		if ( $order->is_paid() ) {
+			// The order went ahead before the money arrived, or a request died before it reduced the stock.
 			wc_maybe_reduce_stock_levels( $order->get_id() );
-			return '';
+		} elseif ( ! $order->has_status( self::UNPAID ) || $order->get_date_paid() ) {
+			return;
+		} elseif ( ! self::read_ledger( $payment->order_id )->is_covered() ) {
+			$order->update_status( 'on-hold' ); // So that it is neither shipped nor cancelled as unpaid.
+		} else {
+			$order->payment_complete( $order->get_transaction_id() );
+			// The return value is unreliable, so reload the order and verify.
+			if ( ! self::read_state( self::load( $payment->order_id ) )->has_date_paid ) {
+				throw new Failure( Failure::DATABASE, "Order $payment->order_id could not be marked as paid." );
+			}
 		}
-		$problem = self::find_problem( $order, $payment );
-		if ( '' !== $problem ) {
-			$this->hold( $payment, $problem );
-			return $problem;
-		}
-		$order->payment_complete( $payment->payu_id );
-		// The return value is unreliable, so reload the order and verify.
-		wp_cache_flush_runtime();
-		$order = self::order( $payment );
-		if ( null === $order || $order->get_transaction_id() !== $payment->payu_id || ! $order->get_date_paid() ) {
-			throw new Failure( Failure::DATABASE, "Order $payment->order_id could not be marked as paid." );
-		}
-		return '';
 	}
 
 	/**
@@ -58,12 +53,12 @@ final class Woo_Orders implements Orders {
 	 * @param Payment $payment The authorised payment.
 	 */
 	public function authorised( Payment $payment ): void {
-		$order = self::order( $payment );
+		$order = self::load( $payment->order_id );
 		if ( null !== $order && $order->needs_payment() ) {
 			/* translators: %s: an amount with its currency. */
-			$note = __( 'PayU holds %s for this order. To collect it, set the order to "Processing" or "Completed"; to release it, cancel the order.', 'thems-payu' );
-			$order->set_transaction_id( $payment->payu_id );
-			$order->update_status( 'on-hold', sprintf( $note, $payment->amount() ) );
+			$note = __( 'PayU holds %s for this order. To capture it, set the order to "Processing" or "Completed"; to void it, cancel the order.', 'thems-payu' );
+			self::adopt( $order, $payment );
+			$order->update_status( 'on-hold', sprintf( $note, $payment->amount() ) . " (PayU: $payment->payu_id)" );
 		}
 	}
 
@@ -73,48 +68,31 @@ final class Woo_Orders implements Orders {
 	 * @param Payment $payment The cancelled payment.
 	 */
 	public function not_paid( Payment $payment ): void {
-		$order = self::order( $payment );
-		if ( null !== $order && Gateway::ID === $order->get_payment_method() && $order->has_status( array( 'pending', 'on-hold' ) ) ) {
+		$order = self::load( $payment->order_id );
+		if ( null !== $order && Method_Gateway::is_ours( $order ) && $order->has_status( array( 'pending', 'on-hold' ) ) ) {
 			$order->update_status( 'failed', __( 'The payment at PayU was cancelled or has expired. The buyer can pay again.', 'thems-payu' ) );
 		}
 	}
 
 	/**
-	 * Record the outcome of a refund. Return an empty string, or a constant of Problems.
+	 * Add an order note about the end of a refund.
 	 *
 	 * @param Payment $payment The refunded payment.
 	 * @param Refund  $refund  The refund as reported by PayU.
 	 */
-	public function refunded( Payment $payment, Refund $refund ): string {
-		$order = self::order( $payment );
-		if ( null === $order || $order->get_transaction_id() !== $payment->payu_id ) {
-			return $payment->problem; // The order was deleted, or this payment was never applied to it.
-		}
-		foreach ( $order->get_refunds() as $known ) {
-			if ( $known->get_meta( self::REFUND_ID ) === $refund->id ) {
-				return self::end_refund( $order, $known, $payment, $refund );
-			}
-		}
-		return 'FINALIZED' === $refund->status ? self::add_refund( $order, $payment, $refund ) : $payment->problem;
+	public function refunded( Payment $payment, Refund $refund ): void {
+		/* translators: %s: an amount with its currency. */
+		$note = Refund::FINALIZED === $refund->status ? __( 'PayU has refunded %s.', 'thems-payu' ) : __( 'PayU could not refund %s.', 'thems-payu' );
+		self::add_note( $payment, sprintf( $note, Money::format( $refund->units, $payment->currency ) ) );
 	}
 
 	/**
-	 * Put an order on hold for manual review. A paid or cancelled order only gets a note.
+	 * Make an order and its payments agree, or flag the difference.
 	 *
-	 * @param Payment $payment The payment.
-	 * @param string  $problem A constant of Problems.
+	 * @param int $order_id The order.
 	 */
-	public function hold( Payment $payment, string $problem ): void {
-		$order = self::order( $payment );
-		if ( null === $order ) {
-			return;
-		}
-		$words = Problems::in_words( $problem, $payment ) . " (PayU: $payment->payu_id)";
-		if ( $order->has_status( array( 'pending', 'failed', 'checkout-draft' ) ) ) {
-			$order->update_status( 'on-hold', $words );
-		} else {
-			$order->add_order_note( $words );
-		}
+	public function balance( int $order_id ): void {
+		Books::balance( $order_id );
 	}
 
 	/**
@@ -123,93 +101,116 @@ final class Woo_Orders implements Orders {
 	 * @param Payment $payment The payment.
 	 */
 	public function page_after( Payment $payment ): string {
-		return Buyer::page_after( $payment, self::order( $payment ) );
+		return Buyer::page_after( $payment, self::load( $payment->order_id ) );
 	}
 
 	/**
-	 * Return the order, or null if it was deleted or trashed.
+	 * Add a note to a payment's order, if it still exists.
 	 *
-	 * @param Payment $payment One of its payments.
+	 * @param Payment $payment The payment.
+	 * @param string  $note    Plain text.
+	 */
+	public static function add_note( Payment $payment, string $note ): void {
+		$order = self::load( $payment->order_id );
+		if ( null !== $order ) {
+			$order->add_order_note( esc_html( $note ) . ( '' === $payment->payu_id ? '' : " (PayU: $payment->payu_id)" ) );
+		}
+	}
+
+	/**
+	 * Return the order as it is in the database now, or null if it was deleted or trashed.
+	 *
+	 * @param int $order_id The order.
 	 * @throws Failure If the database query fails.
 	 */
-	private static function order( Payment $payment ): ?\WC_Order {
+	public static function load( int $order_id ): ?\WC_Order {
 		global $wpdb;
+		wp_cache_flush_runtime();
 		$wpdb->last_error = '';
-		$order            = wc_get_order( $payment->order_id );
+		$order            = wc_get_order( $order_id );
 		if ( '' !== $wpdb->last_error ) {
-			throw new Failure( Failure::DATABASE, "Order $payment->order_id could not be read." );
+			throw new Failure( Failure::DATABASE, "Order $order_id could not be read." );
 		}
 		return $order instanceof \WC_Order && ! $order->has_status( 'trash' ) ? $order : null;
 	}
 
 	/**
-	 * Return the problem that prevents this payment from completing the order, or an empty string.
+	 * Return the ledger of an order as it is in the database now.
 	 *
-	 * @param \WC_Order $order   The current order.
-	 * @param Payment   $payment The payment as it was sent to PayU.
+	 * @param int $order_id The order.
 	 */
-	private static function find_problem( \WC_Order $order, Payment $payment ): string {
-		if ( $order->get_date_paid() || $order->has_status( 'refunded' ) ) {
-			return Problems::TWICE;
-		}
-		if ( $order->has_status( 'cancelled' ) ) {
-			return Problems::CANCELED;
-		}
-		// The shop's number of decimals may have been reduced since the payment started.
-		$paid = round( (float) Money::amount( $payment->units, $payment->currency ), wc_get_price_decimals() );
-		return $order->get_currency() !== $payment->currency || $paid < round( (float) $order->get_total(), wc_get_price_decimals() )
-			? Problems::TOTAL : '';
+	public static function read_ledger( int $order_id ): Ledger {
+		return new Ledger( self::read_state( self::load( $order_id ) ), Payments::of_order( $order_id ) );
 	}
 
 	/**
-	 * Record the final status of a refund that the order already has.
+	 * Return what an order shows.
 	 *
-	 * @param \WC_Order        $order   The order.
-	 * @param \WC_Order_Refund $known   The refund in the shop.
-	 * @param Payment          $payment The payment.
-	 * @param Refund           $refund  The refund as reported by PayU.
+	 * @param \WC_Order|null $order The order, or null if it is gone.
 	 */
-	private static function end_refund( \WC_Order $order, \WC_Order_Refund $known, Payment $payment, Refund $refund ): string {
-		if ( 'PENDING' === $refund->status || $known->get_meta( self::REFUND_DONE ) ) {
-			return $payment->problem;
+	private static function read_state( ?\WC_Order $order ): Order_State {
+		$state = new Order_State();
+		if ( null === $order ) {
+			return $state;
 		}
-		$known->update_meta_data( self::REFUND_DONE, $refund->status );
-		$known->save();
-		$amount = Money::amount( $refund->units, $refund->currency ) . " $refund->currency";
-		if ( 'FINALIZED' === $refund->status ) {
-			/* translators: %s: an amount with its currency. */
-			$order->add_order_note( sprintf( __( 'PayU has refunded %s.', 'thems-payu' ), $amount ) );
-			return $payment->problem;
+		if ( $order->has_status( array( 'cancelled', 'failed', 'refunded' ) ) ) {
+			$state->stage = Order_State::CLOSED;
+		} elseif ( $order->has_status( array( 'pending', 'checkout-draft' ) ) ) {
+			$state->stage = Order_State::PENDING;
+		} else {
+			$state->stage = $order->is_paid() ? Order_State::PAID : Order_State::WAITING;
 		}
-		/* translators: %s: an amount with its currency. */
-		$order->add_order_note( sprintf( __( 'PayU could not refund %s, although the order shows this refund. Refund it in PayU\'s panel, or delete the refund here.', 'thems-payu' ), $amount ) );
-		return Problems::REFUND;
+		$state->is_ours       = Method_Gateway::is_ours( $order ) || null !== self::find_linked( $order );
+		$state->has_date_paid = null !== $order->get_date_paid();
+		$state->total         = Money::round_to_units( $order->get_total() );
+		$state->refunded      = Money::round_to_units( $order->get_total_refunded() );
+		$state->currency      = $order->get_currency();
+		// WooCommerce rounds a stored total to the number of decimals that the shop has now.
+		$state->tolerance = intdiv( 10 ** max( 0, 2 - wc_get_price_decimals() ), 2 );
+		return $state;
 	}
 
 	/**
-	 * Add a refund that was issued in PayU's panel to the order.
+	 * Make a payment the order's transaction, unless it has one. Return false if the order was paid another way.
 	 *
 	 * @param \WC_Order $order   The order.
-	 * @param Payment   $payment The payment.
-	 * @param Refund    $refund  The refund as reported by PayU.
+	 * @param Payment   $payment The completed payment.
 	 */
-	private static function add_refund( \WC_Order $order, Payment $payment, Refund $refund ): string {
-		$made = wc_create_refund(
-			array(
-				'order_id'       => $order->get_id(),
-				'amount'         => Money::amount( $refund->units, $refund->currency ),
-				'reason'         => '' === $refund->reason ? __( 'Refund from PayU\'s panel', 'thems-payu' ) : sanitize_text_field( $refund->reason ),
-				'refund_payment' => false,
-				'restock_items'  => false,
-			)
-		);
-		if ( is_wp_error( $made ) ) {
-			$order->add_order_note( Problems::in_words( Problems::REFUND_UNKNOWN, $payment ) );
-			return Problems::REFUND_UNKNOWN;
+	private static function link( \WC_Order $order, Payment $payment ): bool {
+		if ( null !== self::find_linked( $order ) ) {
+			return true;
 		}
-		$made->update_meta_data( self::REFUND_ID, $refund->id );
-		$made->update_meta_data( self::REFUND_DONE, $refund->status );
-		$made->save();
-		return $payment->problem;
+		if ( ! Method_Gateway::is_ours( $order ) && ( $order->is_paid() || $order->get_date_paid() ) ) {
+			return false;
+		}
+		self::adopt( $order, $payment );
+		$order->set_transaction_id( $payment->payu_id );
+		$order->set_date_paid( $order->is_paid() ? $order->get_date_paid() ?? time() : null );
+		$order->save();
+		return true;
+	}
+
+	/**
+	 * Make PayU the order's payment method. The buyer may have chosen another one after the payment started.
+	 *
+	 * @param \WC_Order $order   The order, which is not saved.
+	 * @param Payment   $payment The payment.
+	 */
+	private static function adopt( \WC_Order $order, Payment $payment ): void {
+		if ( ! Method_Gateway::is_ours( $order ) ) {
+			$order->set_payment_method( Gateway::ID );
+			$order->set_payment_method_title( 'PayU' );
+		}
+		Sandbox::mark( $order, $payment->is_test() );
+	}
+
+	/**
+	 * Return the captured payment that is the order's transaction, or null.
+	 *
+	 * @param \WC_Order $order The order.
+	 */
+	private static function find_linked( \WC_Order $order ): ?Payment {
+		$payment = Payments::find( 'payu_id', $order->get_transaction_id() );
+		return null !== $payment && $payment->order_id === $order->get_id() && $payment->is_captured() ? $payment : null;
 	}
 }

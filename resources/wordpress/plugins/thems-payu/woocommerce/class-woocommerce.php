@@ -12,7 +12,7 @@ use Automattic\WooCommerce\Utilities\FeaturesUtil;
 defined( 'ABSPATH' ) || exit;
 
 /**
- * Registers the gateway and its hooks with WooCommerce.
+ * Registers the gateways and their hooks with WooCommerce.
  */
 final class WooCommerce {
 
@@ -29,11 +29,14 @@ final class WooCommerce {
 	 * Register the WooCommerce-specific hooks.
 	 */
 	public static function start(): void {
-		add_filter( 'woocommerce_payment_gateways', static fn( array $known ): array => array_merge( $known, array( Gateway::class ) ) );
+		add_filter( 'woocommerce_payment_gateways', array( self::class, 'add_gateways' ) );
 		add_action( 'woocommerce_blocks_payment_method_type_registration', static fn( $registry ) => $registry->register( new Block_Payment() ) );
-		add_filter( 'woocommerce_thankyou_order_received_text', array( Buyer::class, 'thanks' ), 10, 2 );
+		add_action( 'wp_enqueue_scripts', array( self::class, 'enqueue_assets' ) );
 		add_action( 'init', static fn() => load_plugin_textdomain( 'thems-payu', false, dirname( plugin_basename( MAIN ) ) . '/languages' ) );
+		Buyer::start();
 		Order_Watch::start();
+		Reservation::start();
+		Sandbox::start();
 		if ( is_admin() ) {
 			Admin_Notices::start();
 			add_filter(
@@ -43,6 +46,25 @@ final class WooCommerce {
 					$links
 				)
 			);
+		}
+	}
+
+	/**
+	 * Add a gateway for each kind of method, and the main one.
+	 *
+	 * @param array $known Gateways, or the names of their classes.
+	 */
+	public static function add_gateways( array $known ): array {
+		return array_merge( $known, array_map( static fn( string $kind ) => new Method_Gateway( $kind ), Method_Gateway::KINDS ), array( Gateway::class ) );
+	}
+
+	/**
+	 * Load the checkout's styles. In the classic checkout, they hide Apple Pay from browsers that do not have it.
+	 */
+	public static function enqueue_assets(): void {
+		if ( is_checkout() || has_block( 'woocommerce/checkout' ) ) {
+			wp_enqueue_style( 'thems-payu', plugins_url( 'woocommerce/checkout.css', MAIN ), array(), VERSION );
+			wp_add_inline_script( 'wc-checkout', 'document.documentElement.classList.toggle("thems-payu-no-apple-pay", !window.ApplePaySession);' );
 		}
 	}
 }

@@ -12,7 +12,7 @@ define('THEMS_PAYU_URL', PAYU);
 function settings(): array
 {
     $pos = ['currency' => get_option('woocommerce_currency', 'EUR'), 'id' => '1', 'second_key' => KEY, 'client_secret' => KEY];
-    return ['enabled' => 'yes', 'title' => 'PayU', 'points_of_sale' => [$pos]];
+    return ['enabled' => 'yes', 'title' => 'PayU', 'mode' => 'live', 'points_of_sale' => [$pos]];
 }
 
 function answer(string $method, string $path, array $order): array
