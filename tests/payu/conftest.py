@@ -18,26 +18,33 @@ def _payu() -> Iterator[PayU]:
 
 @pytest.fixture(scope="session")
 def shop(_payu: PayU, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    """A shop that takes payments through PayU in four currencies."""
+    """A shop that takes payments through PayU in three currencies."""
     with shops.shop(tmp_path_factory.mktemp("shop"), _payu) as made:
         yield made
 
 
 @pytest.fixture
 def payu(_payu: PayU) -> Iterator[PayU]:
-    """The fake PayU, with no injected faults and no recorded requests."""
-    _payu.faults.clear()
-    _payu.asked.clear()
-    _payu.answers.clear()
+    """The fake PayU, with no injected faults and no recorded requests. Every request must obey the field rules."""
+    for recorded in (_payu.faults, _payu.aimed, _payu.asked, _payu.answers, _payu.violations, _payu.unsent):
+        recorded.clear()
     _payu.notifies, _payu.is_down = True, False
     yield _payu
     while _payu.notifiers:
         _payu.notifiers.pop().join()
+    assert not _payu.violations
 
 
 @pytest.fixture
 def buyer(shop: Shop) -> Buyer:
     return Buyer(shop)
+
+
+@pytest.fixture
+def in_zloty(shop: Shop) -> Iterator[None]:
+    shop.ask_quickly("update_option('woocommerce_currency', 'PLN');")
+    yield
+    shop.ask_quickly("update_option('woocommerce_currency', 'EUR');")
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

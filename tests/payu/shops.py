@@ -7,11 +7,12 @@ Without them, the tests use the lab's small shop plugin on Debian's WordPress.
 import json
 import os
 import re
+import secrets
 import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -50,11 +51,18 @@ foreach ($given as $plugin) {
     if (is_wp_error($error)) { throw new Exception($error->get_error_message()); }
 }"""
 ALL = 'global $wpdb; return $wpdb->get_results("SELECT * FROM {$wpdb->prefix}thems_payu_payments ORDER BY id");'
-ALL_DUE = """global $wpdb; $wpdb->query("UPDATE {$wpdb->prefix}thems_payu_payments SET ask_at = 0");
+# Time passes for the newest order only, so that a test does not pay for the orders of all earlier ones.
+RECONCILE = """global $wpdb; $newest = (int) $wpdb->get_var('SELECT MAX(order_id) FROM wp_thems_payu_payments');
+$never = Thems\\PayU\\Payments::NEVER;
+$wpdb->query("UPDATE wp_thems_payu_payments SET ask_at = IF(order_id = $newest AND ask_at < $never, 0, $never)");
 do_action('thems_payu_reconcile');"""
+CONFIGURE = """$name = 'woocommerce_thems_payu_settings'; update_option($name, $given + get_option($name, []));
+Thems\\PayU\\Methods::refresh(0);"""
+# Runs a test's code in a web server, where OPcache makes it several times faster than on the command line.
+RUNNER = """<?php $asked = json_decode(file_get_contents('php://input'), true); require 'wp-load.php';
+echo "\\n=>" . json_encode((static fn($given) => eval($asked['code']))($asked['given']));"""
 
-SETTINGS = """foreach ($given['settings'] as $name => $value) { update_option($name, $value); }
-flush_rewrite_rules();
+SETTINGS = """flush_rewrite_rules();
 if (function_exists('WC') && $given['hpos']) {  // new shops enable HPOS on the first wp-admin request
     update_option('woocommerce_custom_orders_table_enabled', 'yes');
 }
@@ -79,6 +87,7 @@ class Shop:
     home: Path
     machines: tuple[str, ...]
     writer: Writer
+    runner: str = field(default_factory=lambda: f"{secrets.token_hex(16)}.php")  # RUNNER's file: not to be guessed
 
     @property
     def url(self) -> str:
@@ -118,6 +127,17 @@ class Shop:
         """Run PHP with WordPress loaded."""
         return self.php(f"require 'wp-load.php'; {code}", given)
 
+    def ask_quickly(self, code: str, given: Any = None) -> Any:
+        """Like `ask`, but in a web server."""
+        text = requests.post(f"{self.url}/{self.runner}", json={"code": code, "given": given}, timeout=120).text
+        if "\n=>" not in text:
+            raise AssertionError(f"PHP failed:\n{text[-500:]}\n{self.logs[-2000:]}")
+        return json.loads(text.rpartition("\n=>")[2])
+
+    def configure(self, **settings: Any) -> None:
+        """Change settings of the main gateway, and fetch the payment methods."""
+        self.ask(CONFIGURE, settings)
+
     def administrator(self) -> requests.Session:
         """Log the administrator in."""
         session = requests.Session()
@@ -126,8 +146,8 @@ class Shop:
         return session
 
     def reconcile(self) -> None:
-        """Run the five-minute reconciliation as if all open payments were due."""
-        self.ask(ALL_DUE)
+        """Run the five-minute reconciliation at a time when the newest order's payments are due, if they ever are."""
+        self.ask_quickly(RECONCILE)
 
     def payments(self) -> list[dict[str, str]]:
         """Return the rows of the plugin's payments table."""
@@ -167,17 +187,23 @@ def _answers(url: str) -> bool:
         return False
 
 
+def describe_keys(payu: PayU) -> list[dict[str, str]]:
+    """Return the shop's settings for the fake's points of sale. IDs that start with 9 are in the sandbox."""
+    names = ("currency", "id", "second_key", "client_secret")
+    return [
+        {"mode": "sandbox" if pos.id.startswith("9") else "live", **{name: getattr(pos, name) for name in names}}
+        for pos in payu.points_of_sale.values()
+    ]
+
+
 def take_payments(shop: Shop, payu: PayU) -> None:
-    """Give the shop a point of sale for each of four currencies."""
+    """Give the shop a live point of sale for each of three currencies, and one in the sandbox."""
     payu.open("300746", "EUR")
     payu.open("300747", "HUF", algorithm="SHA-256")
-    payu.open("300748", "JPY", algorithm="SHA-512")
-    payu.open("300749", "PLN", collects=False)
-    names = ("currency", "id", "second_key", "client_secret")
-    rows = [{name: getattr(pos, name) for name in names} for pos in payu.points_of_sale.values()]
-    settings = {"enabled": "yes", "title": "PayU", "description": "By card", "points_of_sale": rows}
-    hpos = os.environ.get("HPOS") != "no"
-    shop.ask(SETTINGS, {"settings": {"woocommerce_thems_payu_settings": settings}, "hpos": hpos})
+    payu.open("300749", "PLN", collects=False, algorithm="SHA-512")
+    payu.open("900746", "EUR")
+    shop.ask(SETTINGS, {"hpos": os.environ.get("HPOS") != "no"})
+    shop.configure(enabled="yes", mode="live", title="PayU", description="By card", points_of_sale=describe_keys(payu))
 
 
 @contextmanager
@@ -198,6 +224,7 @@ def shop(home: Path, payu: PayU) -> Iterator[Shop]:
         made = Shop(home, machines, Writer(home / "db.sock", first))
         config = CONFIG.format(socket=made.writer.path, url=made.url, payu=payu.url, log=home / "php.log")
         (site / "wp-config.php").write_text(config)
+        (site / made.runner).write_text(RUNNER)
         made.php(INSTALL)
         for plugin in active:  # one process each, as with manual activation
             made.php(ACTIVATE, [plugin])

@@ -1,4 +1,4 @@
-"""A shopper in a real browser cancels at PayU, returns to the shop and then pays."""
+"""Shoppers in a real browser."""
 
 import re
 import shutil
@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Page, sync_playwright
 
+from tests.payu.buyers import product_id
 from tests.payu.fake_payu import PayU
 from tests.payu.orders import state
 from tests.payu.shops import WOOCOMMERCE, Shop
@@ -27,6 +28,12 @@ def page() -> Iterator[Page]:
         browser.close()
 
 
+def fill_in(page: Page) -> None:
+    for use, value in PERSON.items():
+        for entry in page.locator(f'input[autocomplete~="{use}"]:visible').all():
+            entry.fill(value)
+
+
 def go_to_payu(page: Page, shop: Shop) -> None:
     """Add a product to the cart and order it."""
     page.goto(shop.url, wait_until="commit")
@@ -37,9 +44,7 @@ def go_to_payu(page: Page, shop: Shop) -> None:
         page.locator(WAY).wait_for()
         page.get_by_label("Country/Region").first.select_option("DE")
     page.locator('input[autocomplete~="email"]').first.wait_for()
-    for use, value in PERSON.items():
-        for entry in page.locator(f'input[autocomplete~="{use}"]:visible').all():
-            entry.fill(value)
+    fill_in(page)
     if WOOCOMMERCE:
         page.locator(WAY).check()
         page.locator(".wc-block-components-checkout-place-order-button").click()
@@ -64,3 +69,20 @@ def test_a_shopper_can_pay_after_cancelling(shop: Shop, payu: PayU, page: Page) 
     page.get_by_role("button", name="Pay").click()
     page.get_by_text("Thank you").first.wait_for()
     assert state(shop, order) == before.paid()
+
+
+@pytest.mark.woocommerce
+@pytest.mark.usefixtures("in_zloty")
+@pytest.mark.parametrize("checkout", ["checkout", "classic"])
+def test_a_shopper_chooses_a_bank(shop: Shop, payu: PayU, page: Page, checkout: str) -> None:
+    page.goto(f"{shop.url}/?add-to-cart={product_id(shop.url, 'bag')}", wait_until="commit")
+    page.goto(f"{shop.url}/{checkout}/", wait_until="commit")
+    page.get_by_text("Online bank transfer").first.wait_for()
+    page.locator('select[id*="country"]').first.select_option("DE", force=True)
+    fill_in(page)
+    page.get_by_text("Online bank transfer").first.click()
+    page.get_by_label("PKO BP").check()
+    assert not page.get_by_text("Apple Pay").first.is_visible(), "Chromium does not have it"
+    page.locator("#place_order, .wc-block-components-checkout-place-order-button").click()
+    page.wait_for_url(re.compile("/pay/"))
+    assert payu.newest()["payMethods"]["payMethod"]["value"] == "p"

@@ -12,7 +12,7 @@ from tests.payu.buyers import Buyer, payu_order
 from tests.payu.databases import member
 from tests.payu.fake_payu import PayU
 from tests.payu.orders import make_order, number, state
-from tests.payu.shops import Shop
+from tests.payu.shops import Shop, describe_keys
 from tests.support.waiting import eventually
 
 
@@ -167,6 +167,26 @@ def test_reconciliation_makes_up_for_a_lost_notification(shop: Shop, payu: PayU)
     assert state(shop, payu.orders[mine]) == before, "PayU was down"
     payu.faults.append("expired")
     shop.reconcile()
+    assert state(shop, payu.orders[mine]) == before.paid()
+
+
+VERSION_1 = """global $wpdb; $settings = get_option('woocommerce_thems_payu_settings');
+$settings['points_of_sale'] = [array_diff_key($settings['points_of_sale'][0], ['mode' => 0])];
+update_option('woocommerce_thems_payu_settings', $settings); update_option('thems_payu_schema', '1');
+$wpdb->query('ALTER TABLE wp_thems_payu_payments DROP ' . implode(', DROP ', $given));"""
+NEW_COLUMNS = "mode capture_units captured_at unsure refunds problem_units dismissed error valid_until"
+
+
+def test_a_payment_of_version_1_is_completed_after_the_upgrade_and_a_change_of_mode(shop: Shop, payu: PayU) -> None:
+    mine = make_order(shop, payu)
+    before = state(shop, payu.orders[mine])
+    shop.ask(VERSION_1, NEW_COLUMNS.split())
+    shop.configure(mode="sandbox")
+    payu.notifies = False
+    payu.pay(mine)
+    shop.reconcile()
+    assert shop.ask("return Thems\\PayU\\Settings::points_of_sale()[0]->mode;") == "live"
+    shop.configure(mode="live", points_of_sale=describe_keys(payu))
     assert state(shop, payu.orders[mine]) == before.paid()
 
 

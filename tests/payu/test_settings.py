@@ -7,14 +7,14 @@ import pytest
 import requests
 
 from tests.payu.fake_payu import PayU
-from tests.payu.orders import make_order
-from tests.payu.shops import Shop, found
+from tests.payu.orders import make_order, number
+from tests.payu.shops import Shop, describe_keys, found
 
 pytestmark = pytest.mark.woocommerce
 PAGE = "/wp-admin/admin.php?page=wc-settings&tab=checkout&section=thems_payu"
 FORM = "woocommerce_thems_payu"
-FIELD = rf'<input type="(?:text|password)" name="({FORM}_points_of_sale[^"]+)" value="([^"]*)"'
-STORED = """return array_map(fn($row) => [$row['id'], $row['second_key'], $row['client_secret']],
+FIELD = rf'name="({FORM}_points_of_sale[^"]+)".*? value="([^"]*)"(?: placeholder| selected)'
+STORED = """return array_map(fn($row) => [$row['mode'], $row['id'], $row['second_key'], $row['client_secret']],
     get_option('woocommerce_thems_payu_settings')['points_of_sale']);"""
 UNPAID = ("You have not paid yet: PayU did not receive your payment. "
           "You can try again here, or choose another payment method.")  # fmt: skip
@@ -47,12 +47,27 @@ def test_the_settings_page_does_not_reveal_secrets(shop: Shop, payu: PayU, owner
     before = shop.ask(STORED)
     form = {name: html.unescape(value) for name, value in re.findall(FIELD, page)}
     form |= {"_wpnonce": found(r'name="_wpnonce" value="(\w+)"', page), "save": "Save changes", f"{FORM}_enabled": "1",
-             f"{FORM}_title": "PayU", f"{FORM}_description": "By card", f"{FORM}_mode": "sandbox"}  # fmt: skip
+             f"{FORM}_title": "PayU", f"{FORM}_description": "By card", f"{FORM}_mode": "live",
+             f"{FORM}_offers_page": "1"}  # fmt: skip
     owner.post(shop.url + PAGE, form, timeout=120)
     assert shop.ask(STORED) == before, "empty fields must keep the stored values"
-    another = {f"{FORM}_points_of_sale[4][{name}]": value for name, value in (("currency", "EUR"), ("id", "7"))}
-    text = owner.post(shop.url + PAGE, {**form, **another}, timeout=120).text
-    assert "The point of sale 7 was not saved" in html.unescape(text)
+    for currency, reason in {"EUR": "It needs", "LEI": '"LEI" is not a currency', "JPY": "JPY is not offered"}.items():
+        row = {"currency": currency, "id": "7", "second_key": "a", "client_secret": "b"}
+        another = {f"{FORM}_points_of_sale[4][{name}]": value for name, value in row.items()}
+        text = owner.post(shop.url + PAGE, {**form, **another}, timeout=120).text
+        assert f"The point of sale 7 was not saved. {reason}" in html.unescape(text)
+    assert shop.ask(STORED) == before
+
+
+def test_the_rest_api_neither_reveals_nor_loses_the_keys(shop: Shop, payu: PayU) -> None:
+    before = shop.ask(STORED)
+    responses = shop.ask("""wp_set_current_user(1);
+        $change = new WP_REST_Request('PUT', '/wc/v3/payment_gateways/thems_payu'); $change['title'] = 'PayU';
+        $others = ['/wc/v2/payment_gateways', '/wc/v3/payment_gateways', '/wc/v3/payment_gateways/thems_payu'];
+        $requests = [$change, ...array_map(fn($path) => new WP_REST_Request('GET', $path), $others)];
+        return array_map(fn($request) => json_encode(rest_do_request($request)->get_data()), $requests);""")
+    pos = payu.points_of_sale["300746"]
+    assert all("offers_page" in text and pos.second_key not in text for text in responses)
     assert shop.ask(STORED) == before
 
 
@@ -62,8 +77,22 @@ def test_the_connection_test_explains_its_result(shop: Shop, payu: PayU, owner: 
         return read(owner, html.unescape(address))
 
     text = press()
-    assert "PayU accepts the point of sale 300746 (EUR). Buyers can pay by: BLIK, Card." in text
+    assert "300746 (EUR, Live). Its payment methods: Card, Apple Pay, Google Pay." in text
     assert "Notifications can arrive at" in text
+    assert "Not checked: the second key" in text
+    assert payu.newest()["status"] == "CANCELED"
+    euro, forint, zloty, _ = describe_keys(payu)
+    wrong = [
+        {**euro, "id": "999999", "client_id": "300746"},
+        {**forint, "currency": "PLN"},
+        {**zloty, "currency": "LEI"},
+    ]
+    shop.configure(points_of_sale=wrong)
+    red = "".join(re.findall("inline notice-error.*?</div>", press()))
+    shop.configure(points_of_sale=describe_keys(payu))
+    assert "refuses orders for the point of sale 999999" in red
+    assert "refuses orders for the point of sale 300747" in red
+    assert '"LEI" is not a currency' in red
     pos = payu.points_of_sale["300746"]
     pos.client_secret, right = "changed", pos.client_secret
     payu.tokens.clear()
@@ -84,6 +113,26 @@ def test_the_owner_is_warned_when_notifications_do_not_arrive(shop: Shop, payu: 
     assert words in read(owner, f"{shop.url}/wp-admin/")
     assert payu.notify(mine) == 200
     assert words not in read(owner, f"{shop.url}/wp-admin/")
+
+
+def test_sandbox_orders_are_marked_and_closed_when_the_shop_goes_live(
+    shop: Shop, payu: PayU, owner: requests.Session
+) -> None:
+    shop.configure(mode="sandbox")
+    paid, left = (payu.orders[make_order(shop, payu)] for _ in range(2))
+    payu.pay(paid["orderId"])
+    assert paid["merchantPosId"] == "900746"
+    assert "Subject: [TEST] " in shop.mails
+    orders = read(owner, f"{shop.url}/wp-admin/admin.php?page=wc-orders&s=")
+    assert "PayU is in sandbox mode" in orders
+    assert f"#{number(paid)} [TEST] Ada" in orders + read(owner, f"{shop.url}/wp-admin/edit.php?post_type=shop_order")
+    shop.configure(mode="live", points_of_sale=describe_keys(payu)[:-1])
+    shop.reconcile()
+    shop.configure(points_of_sale=describe_keys(payu))
+    assert (shop.payments()[-1]["status"], shop.payments()[-1]["problem"]) == ("CANCELED", "")
+    shop.ask("WC()->payment_gateways()->payment_gateways()['thems_payu']->process_payment($given);", number(left))
+    assert payu.newest()["merchantPosId"] == "300746"
+    assert "TEST" not in shop.ask("return wc_get_order($given)->get_payment_method_title();", number(left))
 
 
 def test_messages_for_buyers_are_translated(shop: Shop) -> None:

@@ -16,13 +16,12 @@ from thems_jobs import resources
 from thems_jobs.ops.shop.php_scripts import build_php_script
 
 pytestmark = pytest.mark.woocommerce
-# All these orders are overdue for payment. PayU cannot be queried about the last one.
+# All these orders are overdue for payment.
 OLD = """global $wpdb;
 foreach ($given as $id) {
     $wpdb->update("{$wpdb->prefix}wc_orders", ['date_updated_gmt' => '2026-01-01'], ['id' => $id]);
     $wpdb->update($wpdb->posts, ['post_modified' => '2026-01-01', 'post_modified_gmt' => '2026-01-01'], ['ID' => $id]);
 }
-$wpdb->update('wp_thems_payu_payments', ['pos_id' => 'gone'], ['order_id' => end($given)]);
 wp_cache_flush();
 wc_cancel_unpaid_orders();"""
 
@@ -51,7 +50,6 @@ def test_money_for_a_cancelled_order_is_found_and_shown(shop: Shop, payu: PayU) 
     payu.is_down = True
     become(shop, order, "cancelled")
     payu.is_down = False
-    assert "may still pay 59.00 EUR" in notes(shop, order)
     before = state(shop, order)
     payu.pay(mine)
     assert payu.answers == [200]
@@ -59,10 +57,19 @@ def test_money_for_a_cancelled_order_is_found_and_shown(shop: Shop, payu: PayU) 
     assert problems(shop, order) == ["canceled"]
     staff = shop.administrator()
     seen = staff.get(f"{shop.url}/wp-admin/", timeout=120).text
-    assert "59.00 EUR arrived after the order had been cancelled" in seen
-    done = f'href="([^"]*payment={shop.payments()[-1]["id"]}&[^"]*)"'
+    assert "The buyer has paid 59.00 EUR, but the order is cancelled" in seen
+    done = f'href="([^"]*payment={shop.payments()[-1]["id"]}&[^"]*done[^"]*)"'
     staff.get(html.unescape(found(done, seen)), timeout=120)
+    shop.reconcile()
     assert problems(shop, order) == []
+    assert "admin marked this as done" in notes(shop, order)
+    payu.refund_in_panel(mine, 900)
+    assert shop.ask(REFUNDED, number(order)) == [9, 1, "cancelled"]
+    seen = staff.get(f"{shop.url}/wp-admin/", timeout=120).text
+    pay_back = html.unescape(found(done.replace("done", "pay-back"), seen))
+    assert [staff.get(pay_back, timeout=120).status_code for _ in range(2)] == [200, 500], "a double click"
+    assert payu.count_paid_back(mine) == 5900
+    assert (shop.ask(REFUNDED, number(order)), problems(shop, order)) == ([59, 2, "refunded"], [])
 
 
 def test_a_cancelled_order_cannot_be_paid_any_more(shop: Shop, payu: PayU) -> None:
@@ -76,6 +83,7 @@ def test_payu_is_queried_before_an_unpaid_order_is_cancelled(shop: Shop, payu: P
     paid, paying, left, unknown = (payu.orders[make_order(shop, payu)] for _ in range(4))
     payu.notifies = False
     paid["status"], paying["status"] = "COMPLETED", "PENDING"
+    payu.aimed += [(f"GET .*/{unknown['orderId']}", "broken")]
     shop.ask(OLD, [number(order) for order in (paid, paying, left, unknown)])
     found = [status(shop, order) for order in (paid, paying, left, unknown)]
     assert found == ["processing", "pending", "cancelled", "pending"]
@@ -91,8 +99,12 @@ def test_an_order_that_changed_after_the_buyer_went_to_pay(shop: Shop, payu: Pay
     payu.pay(less["orderId"])
     assert status(shop, more) == "on-hold"
     assert problems(shop, more) == ["total"]
-    assert "has paid 59.00 EUR" in notes(shop, more)
-    assert status(shop, less) == "processing"
+    assert "has paid 1.00 EUR less than the order total" in notes(shop, more)
+    assert (status(shop, less), problems(shop, less)) == ("processing", ["overpaid"])
+    shop.ask(change, [number(more), 59])
+    payu.refund_in_panel(less["orderId"], 900)
+    assert (status(shop, more), problems(shop, more), problems(shop, less)) == ("processing", [], [])
+    assert shop.ask(REFUNDED, number(less))[0] == 0, "the order never showed that money"
 
 
 def test_a_different_amount_confirmed_by_payu_puts_the_order_on_hold(shop: Shop, payu: PayU) -> None:
@@ -101,7 +113,7 @@ def test_a_different_amount_confirmed_by_payu_puts_the_order_on_hold(shop: Shop,
     payu.pay(order["orderId"])
     assert payu.answers == [200]
     assert status(shop, order) == "on-hold"
-    assert problems(shop, order) == ["amount"]
+    assert problems(shop, order) == ["total"]
 
 
 def test_a_double_payment_is_detected(shop: Shop, payu: PayU) -> None:
@@ -120,6 +132,9 @@ def test_a_double_payment_is_detected(shop: Shop, payu: PayU) -> None:
     assert state(shop, payu.orders[second]) == before
     assert problems(shop, payu.orders[first]) == ["twice"]
     assert "order-received" in shop.ask(again, order_id), "a paid order cannot be paid again"
+    shop.ask("Thems\\PayU\\Refunds::pay_back(Thems\\PayU\\Payments::of_order($given)[0], 5900);", order_id)
+    assert (payu.count_paid_back(first), payu.count_paid_back(second)) == (5900, 0)
+    assert (shop.ask(REFUNDED, order_id), problems(shop, payu.orders[first])) == ([0, 0, "processing"], [])
 
 
 def test_a_payment_that_expires_can_be_made_again(shop: Shop, payu: PayU) -> None:
@@ -162,7 +177,7 @@ def test_notifications_arrive_if_a_plugin_restricts_the_rest_api(shop: Shop, pay
     assert payu.answers == [200]
 
 
-AMOUNTS = [("HUF", "12990", 1299000), ("JPY", "5900", 5900), ("EUR", "12345.67", 1234567)]
+AMOUNTS = [("HUF", "12990", 1299000), ("EUR", "12345.67", 1234567)]
 
 
 @pytest.mark.parametrize(("currency", "total", "units"), AMOUNTS)
@@ -195,7 +210,9 @@ def test_refunds_from_the_shop_reach_payu(shop: Shop, payu: PayU) -> None:
     for amount in ("0", "1.005", "59.01", "-1"):
         assert shop.ask(REFUND, [order_id, amount]) != "done", amount
     payu.faults.append("broken")
-    assert "PayU did not respond" in shop.ask(REFUND, [order_id, "9"])
+    assert "Nothing was refunded. PayU returned 503" in shop.ask(REFUND, [order_id, "9"])
+    payu.aimed.append(("POST .*/refunds", "refused"))
+    assert "NO_BALANCE, Lack of funds in account" in shop.ask(REFUND, [order_id, "9"])
     assert mine not in payu.refunds
     assert shop.ask(REFUNDED, order_id) == [0, 0, "processing"]
     assert shop.ask(REFUND, [order_id, "9"]) == "done"
@@ -207,6 +224,33 @@ def test_refunds_from_the_shop_reach_payu(shop: Shop, payu: PayU) -> None:
     assert [refund["amount"] for refund in payu.refunds[mine]] == ["900", "5000"]
     assert shop.ask(REFUNDED, order_id) == [59, 2, "refunded"]
     assert payu.end_refund(mine, payu.refunds[mine][1], "CANCELED") == 200
+    assert problems(shop, order) == ["refund"]
+    payu.refund_in_panel(mine, 5000)
+    assert (shop.ask(REFUNDED, order_id), problems(shop, order)) == ([59, 2, "refunded"], [])
+
+
+@pytest.mark.parametrize("fault", ["late", "lost", "broken"])
+def test_a_refund_without_a_response_is_paid_once(shop: Shop, payu: PayU, fault: str) -> None:
+    order = paid_order(shop, payu)
+    payu.aimed += [("POST .*/refunds", fault)] * 2
+    assert shop.ask(REFUND, [number(order), "30"]) == "done"
+    shop.reconcile()
+    assert (payu.count_paid_back(order["orderId"]), shop.ask(REFUNDED, number(order))[0]) == (3000, 30)
+    assert problems(shop, order) == []
+
+
+def test_refunds_whose_notifications_are_lost_are_reconciled(shop: Shop, payu: PayU) -> None:
+    order = paid_order(shop, payu)
+    payu.notifies = False
+    refund = payu.refund_in_panel(order["orderId"], 1000)
+    assert "did not show yet" in shop.ask(REFUND, [number(order), "10"])
+    payu.refund_in_panel(order["orderId"], 2000)
+    shop.ask("wc_create_refund(['order_id' => $given, 'amount' => 20]);", number(order))  # entered manually
+    payu.refund_in_panel(order["orderId"], 500)
+    shop.reconcile()
+    assert (shop.ask(REFUNDED, number(order))[0], problems(shop, order)) == (35, [])
+    payu.end_refund(order["orderId"], refund, "CANCELED")
+    shop.reconcile()
     assert problems(shop, order) == ["refund"]
 
 
@@ -230,7 +274,7 @@ def test_refunds_from_payus_panel_appear_once(shop: Shop, payu: PayU) -> None:
     assert shop.ask(REFUNDED, number(order)) == [59, 2, "refunded"]
 
 
-# --- delayed capture -------- -----------------------------------------------------------------------------------------
+# --- delayed capture --------------------------------------------------------------------------------------------------
 
 
 def test_a_held_payment_is_captured_when_the_order_is_processed(shop: Shop, payu: PayU) -> None:
@@ -243,6 +287,37 @@ def test_a_held_payment_is_captured_when_the_order_is_processed(shop: Shop, payu
     assert payu.notify(order["orderId"]) == 200
     assert problems(shop, order) == []
     assert shop.ask("return wc_get_order($given)->get_transaction_id();", number(order)) == order["orderId"]
+
+
+@pytest.mark.parametrize(("total", "captured", "problem"), [(40, 4000, []), (80, 5900, ["total"])])
+def test_no_more_than_the_edited_total_is_captured(
+    shop: Shop, payu: PayU, total: int, captured: int, problem: list[str]
+) -> None:
+    order = paid_order(shop, payu, currency="PLN")
+    payu.aimed.append(("POST .*/captures", "late"))
+    edit = "$order = wc_get_order($given[0]); $order->update_status('completed'); $order->set_total($given[1]);"
+    shop.ask(edit + "$order->save();", [number(order), total])
+    assert (payu.captured[order["orderId"]], problems(shop, order)) == (captured, problem)
+
+
+def test_a_failed_capture_is_flagged_and_retried(shop: Shop, payu: PayU) -> None:
+    expires, order = (paid_order(shop, payu, currency="PLN") for _ in range(2))
+    payu.is_down = True
+    become(shop, order, "completed")
+    become(shop, expires, "completed")
+    payu.is_down = False
+    assert problems(shop, order) == ["capture"]
+    assert "PayU returned 503" in notes(shop, order)
+    shop.reconcile()
+    assert (order["status"], problems(shop, order)) == ("COMPLETED", [])
+    payu.become(expires["orderId"], "CANCELED")
+    assert problems(shop, expires) == ["unpaid"]
+
+
+def test_an_order_that_staff_mark_as_paid_through_payu_is_flagged(shop: Shop) -> None:
+    order_id = shop.ask("""$order = wc_create_order(); $order->set_payment_method('thems_payu'); $order->set_total(5);
+        $order->update_status('processing'); return $order->get_id();""")
+    assert problems(shop, {"extOrderId": str(order_id)}) == ["unpaid"]
 
 
 def test_a_held_payment_is_released_when_the_order_is_cancelled(shop: Shop, payu: PayU) -> None:
@@ -284,6 +359,7 @@ def test_the_daily_report_has_revenue_sales_and_stuck_payments(shop: Shop, payu:
         }
         return run_web_script(shop, "sales.php", asked)
 
+    shop.reconcile()
     before, mine = sales(), make_order(shop, payu, number=2)
     payu.pay(mine)
     make_order(shop, payu)  # left unpaid
@@ -297,6 +373,5 @@ def test_the_daily_report_has_revenue_sales_and_stuck_payments(shop: Shop, payu:
     assert {"title": "Silk scarf, emerald", "sold": after["pages"][page]["sold"]} in after["best"]
     shop.ask("wc_create_refund(['order_id' => $given, 'amount' => 59]);", number(payu.orders[mine]))
     assert sales()["spans"][0]["turnover"] == before["spans"][0]["turnover"] + 59
-    shop.ask("$GLOBALS['wpdb']->query(\"UPDATE wp_thems_payu_payments SET problem = 'x' ORDER BY id DESC LIMIT 1\");")
     shop.reconcile()
-    assert sales()["hanging"] == before["hanging"] + 1
+    assert sales()["hanging"] == before["hanging"] + 1, "PayU has not paid that refund"

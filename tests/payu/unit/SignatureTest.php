@@ -15,7 +15,8 @@ final class SignatureTest extends TestCase
 
     public static function algorithms(): array
     {
-        return [['MD5', 'md5'], ['SHA-1', 'sha1'], ['SHA-256', 'sha256'], ['SHA-384', 'sha384'], ['SHA-512', 'sha512']];
+        return [['MD5', 'md5'], ['SHA-1', 'sha1'], ['SHA-256', 'sha256'], ['SHA-384', 'sha384'], ['SHA-512', 'sha512'],
+            ['SHA1', 'sha1'], ['SHA256', 'sha256'], ['SHA512', 'sha512']];
     }
 
     /** @dataProvider algorithms */

@@ -29,6 +29,12 @@ final class TranslationsTest extends TestCase
         }
     }
 
+    public function test_the_template_has_every_text(): void
+    {
+        preg_match_all('/^msgid "(.+)"$/m', file_get_contents(self::PLUGIN . '/languages/thems-payu.pot'), $found);
+        $this->assertEqualsCanonicalizing(self::texts(), array_map('stripslashes', $found[1]), 'run: make pot');
+    }
+
     public static function languages(): array
     {
         $files = glob(self::PLUGIN . '/languages/*.l10n.php');
