@@ -49,9 +49,10 @@ def test_the_settings_page_does_not_reveal_secrets(shop: Shop, payu: PayU, owner
     form |= {"_wpnonce": found(r'name="_wpnonce" value="(\w+)"', page), "save": "Save changes", f"{FORM}_enabled": "1",
              f"{FORM}_title": "PayU", f"{FORM}_description": "By card", f"{FORM}_mode": "live",
              f"{FORM}_offers_page": "1"}  # fmt: skip
-    owner.post(shop.url + PAGE, form, timeout=120)
+    after_test = html.unescape(found(r'href="([^"]*thems-payu-test=[^"]*)"', page))
+    assert "Your settings have been saved" in owner.post(after_test, form, timeout=120).text
     assert shop.ask(STORED) == before, "empty fields must keep the stored values"
-    for currency, reason in {"EUR": "It needs", "LEI": '"LEI" is not a currency', "JPY": "JPY is not offered"}.items():
+    for currency, reason in {"EUR": "Another one", "LEI": '"LEI" is not a currency', "JPY": "JPY is not offered"}.items():
         row = {"currency": currency, "id": "7", "second_key": "a", "client_secret": "b"}
         another = {f"{FORM}_points_of_sale[4][{name}]": value for name, value in row.items()}
         text = owner.post(shop.url + PAGE, {**form, **another}, timeout=120).text
@@ -73,7 +74,7 @@ def test_the_rest_api_neither_reveals_nor_loses_the_keys(shop: Shop, payu: PayU)
 
 def test_the_connection_test_explains_its_result(shop: Shop, payu: PayU, owner: requests.Session) -> None:
     def press() -> str:
-        address = found(r'href="([^"]*thems-payu-test=1[^"]*)"', owner.get(shop.url + PAGE, timeout=120).text)
+        address = found(r'href="([^"]*thems-payu-test=[^"]*)"', owner.get(shop.url + PAGE, timeout=120).text)
         return read(owner, html.unescape(address))
 
     text = press()

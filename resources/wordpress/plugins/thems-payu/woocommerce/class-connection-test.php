@@ -20,7 +20,7 @@ final class Connection_Test {
 	 * Return the HTML of the button that starts the test.
 	 */
 	public static function button(): string {
-		$address = wp_nonce_url( add_query_arg( self::ACTION, '1', Gateway::settings_url() ), self::ACTION );
+		$address = wp_nonce_url( Gateway::settings_url(), self::ACTION, self::ACTION );
 		return '<a class="button" href="' . esc_url( $address ) . '">' . esc_html__( 'Test the connection', 'thems-payu' ) . '</a> '
 			. esc_html__( 'Save your changes first.', 'thems-payu' );
 	}
@@ -29,10 +29,11 @@ final class Connection_Test {
 	 * Run the test and show its results, if the button was pressed.
 	 */
 	public static function show(): void {
-		if ( ! isset( $_GET[ self::ACTION ] ) || ! current_user_can( 'manage_woocommerce' ) ) {
+		// The form posts to the URL of the test, so a save after it looks like another test.
+		if ( ! isset( $_GET[ self::ACTION ] ) || isset( $_POST['save'] ) || ! current_user_can( 'manage_woocommerce' ) ) {
 			return;
 		}
-		check_admin_referer( self::ACTION );
+		check_admin_referer( self::ACTION, self::ACTION );
 		foreach ( self::run() as list( $level, $message ) ) {
 			printf( '<div class="notice inline notice-%s"><p>%s</p></div>', esc_attr( $level ), esc_html( $message ) );
 		}

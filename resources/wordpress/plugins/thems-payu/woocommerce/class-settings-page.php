@@ -128,7 +128,7 @@ final class Settings_Page {
 	 */
 	public static function read_points_of_sale( array $sent ): array {
 		$rows = array();
-		foreach ( $sent as $fields ) {
+		foreach ( $sent as $number => $fields ) {
 			$row = array( 'mode' => 'live' === ( $fields['mode'] ?? Settings::mode() ) ? 'live' : 'sandbox' );
 			foreach ( array( 'currency', 'id', 'second_key', 'client_id', 'client_secret' ) as $column ) {
 				$row[ $column ] = preg_replace( '/[^\w.-]/', '', (string) ( $fields[ $column ] ?? '' ) );
@@ -136,15 +136,16 @@ final class Settings_Page {
 			if ( '' === $row['id'] ) {
 				continue;
 			}
-			$same_id = wp_list_filter( Settings::list_rows(), array( 'id' => $row['id'] ) );
-			$stored  = current( wp_list_filter( $same_id, array( 'mode' => $row['mode'] ) ) + $same_id );
+			$stored = Settings::list_rows()[ $number ] ?? array();
 			foreach ( self::SECRETS as $secret ) {
 				$row[ $secret ] = '' === $row[ $secret ] ? $stored[ $secret ] ?? '' : $row[ $secret ];
 			}
 			$row['currency'] = strtoupper( $row['currency'] );
 			$mistake         = self::check_currency( $row['currency'] );
-			if ( ! ( new Point_Of_Sale( $row ) )->is_complete() || isset( $rows[ $row['mode'] . $row['currency'] ] ) ) {
-				$mistake = __( 'It needs a second key, a client_secret, and a currency that no other one has in this mode.', 'thems-payu' );
+			if ( isset( $rows[ $row['mode'] . $row['currency'] ] ) ) {
+				$mistake = __( 'Another one has the same currency and mode.', 'thems-payu' );
+			} elseif ( '' === $row['second_key'] || '' === $row['client_secret'] ) {
+				$mistake = __( 'It needs a second key and a client_secret.', 'thems-payu' );
 			}
 			if ( '' !== $mistake ) {
 				/* translators: 1: a POS ID, 2: the reason. */
