@@ -228,7 +228,6 @@ def shop(home: Path, payu: PayU) -> Iterator[Shop]:
         made.php(INSTALL)
         for plugin in active:  # one process each, as with manual activation
             made.php(ACTIVATE, [plugin])
-        made.ask("update_option('active_plugins', $given);", active)  # in manifest order, as in a release
         with made.serving():
             take_payments(made, payu)
             yield made

@@ -21,4 +21,5 @@ const PRODUCTS = [
 ];
 const STOCK = 100000;
 
-require __DIR__ . (class_exists('WooCommerce') ? '/woocommerce.php' : '/shop.php');
+// WordPress loads plugins in alphabetical order, so WooCommerce may come later.
+require __DIR__ . (in_array('woocommerce/woocommerce.php', get_option('active_plugins', []), true) ? '/woocommerce.php' : '/shop.php');
