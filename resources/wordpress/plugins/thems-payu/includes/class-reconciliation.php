@@ -107,6 +107,8 @@ final class Reconciliation {
 	private static function reconcile( Payment $payment ): bool {
 		$is_reachable = true;
 		try {
+			// If another plugin's fatal error ends this run, the next one starts with the other payments.
+			Payments::change( $payment, array( 'ask_at' => time() + self::FIRST_AFTER_S ) );
 			try {
 				self::poll( Payments::find( 'id', $payment->id ) );
 			} catch ( Failure $failure ) {

@@ -55,6 +55,8 @@ final class WooCommerce {
 	 * @param array $known Gateways, or the names of their classes.
 	 */
 	public static function add_gateways( array $known ): array {
+		// One query instead of seven. WooCommerce 10.6 requires a WordPress that has this function.
+		wp_prime_option_caches( array_map( static fn( string $kind ): string => 'woocommerce_' . Gateway::ID . "_{$kind}_settings", Method_Gateway::KINDS ) );
 		return array_merge( $known, array_map( static fn( string $kind ) => new Method_Gateway( $kind ), Method_Gateway::KINDS ), array( Gateway::class ) );
 	}
 
