@@ -28,7 +28,7 @@ START = """if ($order->needs_payment()) { $order->set_payment_method('thems_payu
 REFUND = """$asked = ['order_id' => $order->get_id(), 'amount' => $value[0], 'refund_payment' => $value[1]];
 return !is_wp_error(wc_create_refund($asked));"""
 PAY_BACK = """foreach (Thems\\PayU\\Payments::of_order($given) as $one) { if ($one->problem) {
-    return Thems\\PayU\\Refunds::pay_back($one, $one->problem_units) === true ? $one->problem_units : 0; } }"""
+    Thems\\PayU\\Refunds::pay_back($one, $one->problem_units); return $one->problem_units; } }"""
 CONFIGURE = "$name = 'woocommerce_thems_payu_settings'; update_option($name, $given + get_option($name));"
 SHOWN = """global $wpdb; $order = wc_get_order($given); $order = $order && !$order->has_status('trash') ? $order : null;
 $flags = $wpdb->get_col("SELECT problem FROM wp_thems_payu_payments WHERE problem <> '' AND order_id = $given");

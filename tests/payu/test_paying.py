@@ -174,7 +174,7 @@ VERSION_1 = """global $wpdb; $settings = get_option('woocommerce_thems_payu_sett
 $settings['points_of_sale'] = [array_diff_key($settings['points_of_sale'][0], ['mode' => 0])];
 update_option('woocommerce_thems_payu_settings', $settings); update_option('thems_payu_schema', '1');
 $wpdb->query('ALTER TABLE wp_thems_payu_payments DROP ' . implode(', DROP ', $given));"""
-NEW_COLUMNS = "mode capture_units captured_at unsure refunds problem_units dismissed error valid_until"
+NEW_COLUMNS = "mode capture_units captured_at unsure refunds paid_outside problem_units dismissed error valid_until"
 
 
 def test_a_payment_of_version_1_is_completed_after_the_upgrade_and_a_change_of_mode(shop: Shop, payu: PayU) -> None:

@@ -52,7 +52,11 @@ def test_the_settings_page_does_not_reveal_secrets(shop: Shop, payu: PayU, owner
     after_test = html.unescape(found(r'href="([^"]*thems-payu-test=[^"]*)"', page))
     assert "Your settings have been saved" in owner.post(after_test, form, timeout=120).text
     assert shop.ask(STORED) == before, "empty fields must keep the stored values"
-    for currency, reason in {"EUR": "Another one", "LEI": '"LEI" is not a currency', "JPY": "JPY is not offered"}.items():
+    for currency, reason in {
+        "EUR": "Another one",
+        "LEI": '"LEI" is not a currency',
+        "JPY": "JPY is not offered",
+    }.items():
         row = {"currency": currency, "id": "7", "second_key": "a", "client_secret": "b"}
         another = {f"{FORM}_points_of_sale[4][{name}]": value for name, value in row.items()}
         text = owner.post(shop.url + PAGE, {**form, **another}, timeout=120).text
@@ -65,7 +69,8 @@ def test_the_rest_api_neither_reveals_nor_loses_the_keys(shop: Shop, payu: PayU)
     responses = shop.ask("""wp_set_current_user(1);
         $change = new WP_REST_Request('PUT', '/wc/v3/payment_gateways/thems_payu'); $change['title'] = 'PayU';
         $others = ['/wc/v2/payment_gateways', '/wc/v3/payment_gateways', '/wc/v3/payment_gateways/thems_payu'];
-        $requests = [$change, ...array_map(fn($path) => new WP_REST_Request('GET', $path), $others)];
+        $option = new WP_REST_Request('GET', '/wc-admin/options'); $option['options'] = 'woocommerce_thems_payu_settings';
+        $requests = [$change, $option, ...array_map(fn($path) => new WP_REST_Request('GET', $path), $others)];
         return array_map(fn($request) => json_encode(rest_do_request($request)->get_data()), $requests);""")
     pos = payu.points_of_sale["300746"]
     assert all("offers_page" in text and pos.second_key not in text for text in responses)
@@ -134,6 +139,13 @@ def test_sandbox_orders_are_marked_and_closed_when_the_shop_goes_live(
     shop.ask("WC()->payment_gateways()->payment_gateways()['thems_payu']->process_payment($given);", number(left))
     assert payu.newest()["merchantPosId"] == "300746"
     assert "TEST" not in shop.ask("return wc_get_order($given)->get_payment_method_title();", number(left))
+
+
+def test_removing_a_point_of_sale_with_payments_is_a_notice(shop: Shop, payu: PayU, owner: requests.Session) -> None:
+    payu.pay(make_order(shop, payu))
+    for keys, is_shown in ((describe_keys(payu)[1:], True), (describe_keys(payu), False)):
+        shop.configure(points_of_sale=keys)
+        assert ("300746 is no longer in the settings" in read(owner, f"{shop.url}/wp-admin/")) is is_shown
 
 
 def test_messages_for_buyers_are_translated(shop: Shop) -> None:

@@ -137,6 +137,19 @@ def test_a_double_payment_is_detected(shop: Shop, payu: PayU) -> None:
     assert (shop.ask(REFUNDED, order_id), problems(shop, payu.orders[first])) == ([0, 0, "processing"], [])
 
 
+def test_two_payments_of_a_cancelled_order_are_paid_back_after_a_failure(shop: Shop, payu: PayU) -> None:
+    first = payu.orders[make_order(shop, payu)]
+    shop.ask("(new Thems\\PayU\\Gateway())->process_payment($given);", number(first))
+    both = [payu.newest()["orderId"], first["orderId"]]
+    for one in both:
+        payu.pay(one)
+    become(shop, first, "cancelled")
+    pay_back = "return Thems\\PayU\\Refunds::pay_back(Thems\\PayU\\Payments::of_order($given)[0], 11800) === true;"
+    payu.aimed.append(("POST .*/refunds", "broken"))
+    assert [shop.ask(pay_back, number(first)) for _ in range(2)] == [False, True]
+    assert ([*map(payu.count_paid_back, both)], problems(shop, first)) == ([5900, 5900], [])
+
+
 def test_a_payment_that_expires_can_be_made_again(shop: Shop, payu: PayU) -> None:
     order = payu.orders[make_order(shop, payu)]
     payu.become(order["orderId"], "CANCELED")

@@ -20,7 +20,7 @@ final class LedgerTest extends TestCase
     {
         [$paid, $held, $new] = [self::payment('COMPLETED'), self::payment(self::HELD), self::payment('NEW')];
         $back = fn(int $units, string $status = 'FINALIZED') => self::payment('COMPLETED', [$status => $units]);
-        $partly = ['capture_units' => 60];
+        [$partly, $cash] = [['capture_units' => 60], ['paid_outside' => 30] + $paid];
         return [
             'paid' => [[], [$paid], ''],
             'the shop has no decimals now' => [['total' => 120, 'tolerance' => 50], [$paid], ''],
@@ -47,6 +47,10 @@ final class LedgerTest extends TestCase
             'refunded in the panel' => [[], [$back(50)], 'book 50, refund-unknown 50'],
             'refunded in the panel and entered' => [['refunded' => 50], [$back(50, 'PENDING')], ''],
             'PayU cancelled the refund' => [['refunded' => 50], [$back(50, 'CANCELED')], 'refund 50'],
+            'refunded in cash' => [['refunded' => 30], [$cash], ''],
+            'refunded in cash, then cancelled' => [['refunded' => 30, 'stage' => 'closed'], [$cash], 'canceled 70'],
+            'refunded in cash, then raised' => [['refunded' => 30, 'total' => 150], [$cash], 'total 50'],
+            'refunded in cash, then more' => [['refunded' => 40], [$cash], 'refund 10'],
             'the refund is unconfirmed' => [['refunded' => 50], [$back(50, 'UNCONFIRMED')], 'refund 50'],
         ];
     }

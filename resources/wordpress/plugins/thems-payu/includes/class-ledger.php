@@ -118,6 +118,13 @@ final class Ledger {
 	}
 
 	/**
+	 * Return how much of the order's refunds PayU has not paid, in hundredths.
+	 */
+	public function get_unpaid_refunds(): int {
+		return max( 0, $this->order->refunded - $this->paid_back );
+	}
+
+	/**
 	 * Return a payment's problem: a constant of Problems, and its amount in hundredths. Null if there is none.
 	 *
 	 * A difference between the order and its payments belongs to the newest captured payment, or else to the newest one.
@@ -131,12 +138,11 @@ final class Ledger {
 		if ( $this->awaits_capture( $payment ) ) {
 			return array( Problems::CAPTURE, $payment->units );
 		}
-		$is_unsure = $payment->is_unsure && $payment->is_captured();
-		$has_it    = ( $this->captured[0] ?? $this->payments[0] )->id === $payment->id;
+		$has_it = ( $this->captured[0] ?? $this->payments[0] )->id === $payment->id;
 		if ( $has_it && ! array_filter( $this->payments, array( $this, 'awaits_capture' ) ) && $this->find_difference() ) {
 			return $this->find_difference();
 		}
-		if ( $is_unsure ) {
+		if ( $payment->is_unsure && $payment->is_captured() ) {
 			return array( Problems::CAPTURE_UNKNOWN, $payment->get_captured() );
 		}
 		return $payment->is_open() && $payment->created_at < time() - Payments::STUCK_AFTER_S ? array( Problems::STUCK, $payment->units ) : null;
@@ -146,31 +152,33 @@ final class Ledger {
 	 * Return how the order differs from its payments, as find_problem() does.
 	 */
 	private function find_difference(): ?array {
-		$order = $this->order;
-		if ( $this->kept > 0 ) {
-			$unpaid_refunds = $order->refunded - $this->paid_back;
+		$order   = $this->order;
+		$outside = min( $this->get_unpaid_refunds(), array_sum( array_column( $this->captured, 'paid_outside' ) ) );
+		$kept    = max( 0, $this->kept - $outside );
+		if ( $kept > 0 ) {
+			$unpaid_refunds = $this->get_unpaid_refunds() - $outside;
 			if ( Order_State::GONE === $order->stage ) {
-				return array( Problems::GONE, $this->kept );
+				return array( Problems::GONE, $kept );
 			} elseif ( ! $this->has_one_currency() ) {
-				return array( Problems::AMOUNT, $this->kept );
+				return array( Problems::AMOUNT, $kept );
 			} elseif ( ! $order->is_ours ) {
-				return array( Problems::TWICE, $this->kept );
+				return array( Problems::TWICE, $kept );
 			} elseif ( $unpaid_refunds > $order->tolerance ) {
-				return array( Problems::REFUND, min( $this->kept, $unpaid_refunds ) );
+				return array( Problems::REFUND, min( $kept, $unpaid_refunds ) );
 			} elseif ( in_array( $order->stage, array( Order_State::CLOSED, Order_State::PENDING ), true ) ) {
-				return array( Problems::CANCELED, $this->kept );
+				return array( Problems::CANCELED, $kept );
 			}
 		}
 		if ( $this->get_unbooked() > 0 ) {
 			return array( Problems::REFUND_UNKNOWN, $this->get_unbooked() );
 		}
 		$looks_paid = Order_State::PAID === $order->stage || ( Order_State::WAITING === $order->stage && $order->has_date_paid );
-		$surplus    = $this->kept - ( $order->total - $order->refunded );
-		if ( ! $order->is_ours || ( ! $looks_paid && $this->kept <= 0 ) || abs( $surplus ) <= $order->tolerance ) {
+		$surplus    = $kept - ( $order->total - $order->refunded );
+		if ( ! $order->is_ours || ( ! $looks_paid && $kept <= 0 ) || abs( $surplus ) <= $order->tolerance ) {
 			return null;
 		}
 		if ( $surplus < 0 ) {
-			return array( $this->kept > 0 ? Problems::TOTAL : Problems::UNPAID, -$surplus );
+			return array( $kept > 0 ? Problems::TOTAL : Problems::UNPAID, -$surplus );
 		}
 		return array( count( $this->captured ) > 1 ? Problems::TWICE : Problems::OVERPAID, $surplus );
 	}

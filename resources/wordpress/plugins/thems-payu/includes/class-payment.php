@@ -117,6 +117,13 @@ final class Payment {
 	public $refunds;
 
 	/**
+	 * How much of the order's refunds staff have paid another way, in hundredths.
+	 *
+	 * @var int
+	 */
+	public $paid_outside;
+
+	/**
 	 * Whether a final status has been applied to the order.
 	 *
 	 * @var bool
@@ -185,7 +192,7 @@ final class Payment {
 	 * @param object $row From the table.
 	 */
 	public function __construct( object $row ) {
-		foreach ( array( 'id', 'order_id', 'units', 'capture_units', 'captured_at', 'problem_units', 'created_at', 'valid_until', 'ask_at', 'asked_at' ) as $number ) {
+		foreach ( array( 'id', 'order_id', 'units', 'capture_units', 'captured_at', 'paid_outside', 'problem_units', 'created_at', 'valid_until', 'ask_at', 'asked_at' ) as $number ) {
 			$this->$number = (int) ( $row->$number ?? 0 );
 		}
 		foreach ( array( 'reference', 'payu_id', 'pos_id', 'mode', 'currency', 'status', 'problem', 'dismissed', 'error' ) as $text ) {

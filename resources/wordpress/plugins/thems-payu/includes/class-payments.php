@@ -57,6 +57,7 @@ final class Payments {
 			captured_at bigint(20) unsigned NOT NULL DEFAULT 0,
 			unsure tinyint(1) NOT NULL DEFAULT 0,
 			refunds text,
+			paid_outside bigint(20) unsigned NOT NULL DEFAULT 0,
 			settled tinyint(1) NOT NULL DEFAULT 0,
 			problem varchar(32) NOT NULL DEFAULT '',
 			problem_units bigint(20) unsigned NOT NULL DEFAULT 0,
@@ -215,6 +216,15 @@ final class Payments {
 			)
 		);
 		return array() !== $latest && 0 === array_sum( $latest );
+	}
+
+	/**
+	 * Whether a live point of sale has completed payments whose refunds are still polled.
+	 *
+	 * @param string $pos_id The POS ID.
+	 */
+	public static function has_recent( string $pos_id ): bool {
+		return array() !== self::read( "WHERE pos_id = %s AND mode = 'live' AND status = 'COMPLETED' AND ask_at < %d LIMIT 1", $pos_id, self::NEVER );
 	}
 
 	/**

@@ -17,9 +17,15 @@ final class Admin_Notices {
 	private const ACTION = 'thems_payu_done';
 
 	/**
-	 * Register the admin hooks.
+	 * The option with the IDs of removed points of sale that still had payments.
+	 */
+	private const REMOVED = 'thems_payu_removed';
+
+	/**
+	 * Register the hooks.
 	 */
 	public static function start(): void {
+		add_action( 'update_option_' . Settings::OPTION, array( self::class, 'remember_removed' ) );
 		add_action( 'admin_notices', array( self::class, 'show' ) );
 		add_action( 'admin_post_' . self::ACTION, array( self::class, 'finish' ) );
 	}
@@ -38,6 +44,7 @@ final class Admin_Notices {
 				esc_html__( 'PayU is in sandbox mode: anyone can order without paying. Do not ship orders that are marked [TEST].', 'thems-payu' )
 			);
 		}
+		self::show_removed();
 		try {
 			foreach ( Payments::with_problems() as $payment ) {
 				self::show_problem( $payment );
@@ -50,6 +57,33 @@ final class Admin_Notices {
 			}
 		} catch ( Failure $failure ) {
 			Log::write( 'warning', $failure->getMessage() );
+		}
+	}
+
+	/**
+	 * Remember the points of sale that a change of the settings has removed, if they have recent payments.
+	 *
+	 * @param mixed $old The settings before the change.
+	 */
+	public static function remember_removed( $old ): void {
+		$before  = array_merge( array_column( (array) ( $old['points_of_sale'] ?? array() ), 'id' ), get_option( self::REMOVED, array() ) );
+		$removed = array_diff( array_unique( $before ), array_column( Settings::points_of_sale(), 'id' ) );
+		update_option( self::REMOVED, array_values( array_filter( $removed, array( Payments::class, 'has_recent' ) ) ) );
+	}
+
+	/**
+	 * Show one notice for all payments of removed points of sale.
+	 */
+	private static function show_removed(): void {
+		$removed = implode( ', ', get_option( self::REMOVED, array() ) );
+		if ( '' !== $removed ) {
+			printf(
+				'<div class="notice notice-error"><p>%s</p><p><a class="button" href="%s">%s</a></p></div>',
+				/* translators: %s: a POS ID. */
+				esc_html( sprintf( __( 'The PayU point of sale %s is no longer in the settings. Its orders cannot be refunded here, and do not show refunds from PayU\'s panel. Add it again.', 'thems-payu' ), $removed ) ),
+				esc_url( wp_nonce_url( admin_url( 'admin-post.php?action=' . self::ACTION ), self::ACTION . '0' ) ),
+				esc_html__( 'Done', 'thems-payu' )
+			);
 		}
 	}
 
@@ -106,7 +140,9 @@ final class Admin_Notices {
 		$payment = Payments::find( 'id', $id );
 		$units   = absint( $_GET['units'] ?? 0 );
 		$result  = true;
-		if ( null !== $payment && 'pay-back' === sanitize_key( $_GET['choice'] ?? '' ) ) {
+		if ( 0 === $id ) {
+			update_option( self::REMOVED, array() );
+		} elseif ( null !== $payment && 'pay-back' === sanitize_key( $_GET['choice'] ?? '' ) ) {
 			$result = Refunds::pay_back( $payment, $units );
 			Log::write( 'info', 'User ' . get_current_user_id() . " asked to pay back $units hundredths of payment $payment->reference." );
 		} elseif ( null !== $payment && sanitize_key( $_GET['problem'] ?? '' ) === $payment->problem && $units === $payment->problem_units ) {
@@ -120,7 +156,7 @@ final class Admin_Notices {
 	}
 
 	/**
-	 * Hide a payment's problem until it changes, and note who did that.
+	 * Hide a payment's problem until it changes, and note who did that. A refund then counts as paid another way.
 	 *
 	 * @param Payment $payment The flagged payment.
 	 */
@@ -128,8 +164,10 @@ final class Admin_Notices {
 		Payments::change(
 			$payment,
 			array(
-				'problem'   => '',
-				'dismissed' => "$payment->problem $payment->problem_units",
+				'problem'      => '',
+				'dismissed'    => Problems::REFUND === $payment->problem ? '' : "$payment->problem $payment->problem_units",
+				'paid_outside' => $payment->paid_outside + ( Problems::REFUND === $payment->problem ? $payment->problem_units : 0 ),
+				'unsure'       => (int) ( $payment->is_unsure && Problems::CAPTURE_UNKNOWN !== $payment->problem ),
 			)
 		);
 		/* translators: 1: a user's name, 2: the text of a notice. */

@@ -33,6 +33,9 @@ final class Books {
 		$ledger = self::update_order( $order_id, $ledger ) ? Woo_Orders::read_ledger( $order_id ) : $ledger;
 		foreach ( $ledger->payments as $payment ) {
 			self::flag( $payment, self::find_problem( $ledger, $payment ) );
+			if ( $payment->paid_outside > $ledger->get_unpaid_refunds() ) { // That refund was deleted, or PayU has paid it.
+				Payments::change( $payment, array( 'paid_outside' => $ledger->get_unpaid_refunds() ) );
+			}
 		}
 	}
 
@@ -210,8 +213,9 @@ final class Books {
 		if ( Sandbox::is_over( $payment ) && $payment->is_captured() ) {
 			return null; // The test orders from before the shop went live.
 		}
+		$found     = $ledger->find_problem( $payment );
 		$is_orphan = $payment->is_open() && null === Settings::for_payment( $payment );
-		return $is_orphan ? array( Problems::KEYS, $payment->units ) : $ledger->find_problem( $payment );
+		return $is_orphan && Problems::STUCK === ( $found[0] ?? Problems::STUCK ) ? array( Problems::KEYS, $payment->units ) : $found;
 	}
 
 	/**

@@ -53,7 +53,13 @@ final class Refunds {
 				if ( ! in_array( $problem, Problems::REFUNDABLE, true ) || $owed !== $units ) {
 					throw new \RangeException( __( 'The amount has changed in the meantime. Nothing was refunded.', 'thems-payu' ) );
 				}
-				self::start( self::sort_linked_last( $ledger, $payment->order_id ), $units, '' );
+				foreach ( self::sort_linked_last( $ledger, $payment->order_id ) as $one ) {
+					$part   = min( $units, $one->get_kept() );
+					$units -= $part;
+					if ( $part > 0 && ! self::start( array( $one ), $part, '' ) ) {
+						throw new \RangeException( __( 'PayU did not confirm the refund. Go back and reload the page. If the notice is still there, try again: PayU pays only once.', 'thems-payu' ) );
+					}
+				}
 			}
 		);
 	}
@@ -117,7 +123,7 @@ final class Refunds {
 	}
 
 	/**
-	 * Store a new refund and send it. Return normally if PayU has accepted it, or if that is not known.
+	 * Store a new refund and send it. Return true if PayU has accepted it, and false if that is not known.
 	 *
 	 * @param Payment[] $captured The order's captured payments. The first that has enough left is refunded.
 	 * @param int       $units    The amount in hundredths.
@@ -125,7 +131,7 @@ final class Refunds {
 	 * @throws \RangeException If no payment can be refunded now.
 	 * @throws Failure If PayU refuses.
 	 */
-	private static function start( array $captured, int $units, string $reason ): void {
+	private static function start( array $captured, int $units, string $reason ): bool {
 		if ( array() === $captured ) {
 			throw new \RangeException( __( 'PayU has captured nothing for this order. To take less of an authorised payment, edit the order; to take nothing, cancel it.', 'thems-payu' ) );
 		}
@@ -149,11 +155,13 @@ final class Refunds {
 		Payments::store_refunds( $payment, array_merge( $payment->refunds, array( $refund ) ) );
 		try {
 			self::send( $payment, $refund );
+			return true;
 		} catch ( Failure $failure ) {
 			if ( Failure::UNREACHABLE !== $failure->reason ) {
 				throw $failure;
 			}
 			Log::write( 'warning', "A refund of payment $payment->reference is unconfirmed: " . $failure->getMessage() );
+			return false;
 		}
 	}
 

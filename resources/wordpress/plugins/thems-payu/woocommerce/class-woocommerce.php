@@ -33,12 +33,13 @@ final class WooCommerce {
 		add_action( 'woocommerce_blocks_payment_method_type_registration', static fn( $registry ) => $registry->register( new Block_Payment() ) );
 		add_action( 'wp_enqueue_scripts', array( self::class, 'enqueue_assets' ) );
 		add_action( 'init', static fn() => load_plugin_textdomain( 'thems-payu', false, dirname( plugin_basename( MAIN ) ) . '/languages' ) );
+		add_filter( 'rest_request_after_callbacks', array( self::class, 'hide_keys' ) );
+		Admin_Notices::start();
 		Buyer::start();
 		Order_Watch::start();
 		Reservation::start();
 		Sandbox::start();
 		if ( is_admin() ) {
-			Admin_Notices::start();
 			add_filter(
 				'plugin_action_links_' . plugin_basename( MAIN ),
 				static fn( array $links ): array => array_merge(
@@ -58,6 +59,21 @@ final class WooCommerce {
 		// One query instead of seven. WooCommerce 10.6 requires a WordPress that has this function.
 		wp_prime_option_caches( array_map( static fn( string $kind ): string => 'woocommerce_' . Gateway::ID . "_{$kind}_settings", Method_Gateway::KINDS ) );
 		return array_merge( $known, array_map( static fn( string $kind ) => new Method_Gateway( $kind ), Method_Gateway::KINDS ), array( Gateway::class ) );
+	}
+
+	/**
+	 * Remove the keys from a response of `/wc-admin/options`, which gives administrators any option by its name.
+	 *
+	 * @param mixed $response The result of any REST route.
+	 * @return mixed
+	 */
+	public static function hide_keys( $response ) {
+		$data = $response instanceof \WP_REST_Response ? $response->get_data() : $response;
+		if ( ! is_array( $data ) || ! is_array( $data[ Settings::OPTION ] ?? null ) ) {
+			return $response;
+		}
+		unset( $data[ Settings::OPTION ]['points_of_sale'] );
+		return $data;
 	}
 
 	/**
