@@ -69,7 +69,8 @@ def test_the_rest_api_neither_reveals_nor_loses_the_keys(shop: Shop, payu: PayU)
     responses = shop.ask("""wp_set_current_user(1);
         $change = new WP_REST_Request('PUT', '/wc/v3/payment_gateways/thems_payu'); $change['title'] = 'PayU';
         $others = ['/wc/v2/payment_gateways', '/wc/v3/payment_gateways', '/wc/v3/payment_gateways/thems_payu'];
-        $option = new WP_REST_Request('GET', '/wc-admin/options'); $option['options'] = 'woocommerce_thems_payu_settings';
+        $option = new WP_REST_Request('GET', '/wc-admin/options');
+        $option['options'] = 'woocommerce_thems_payu_settings';
         $requests = [$change, $option, ...array_map(fn($path) => new WP_REST_Request('GET', $path), $others)];
         return array_map(fn($request) => json_encode(rest_do_request($request)->get_data()), $requests);""")
     pos = payu.points_of_sale["300746"]

@@ -145,7 +145,7 @@ def test_two_payments_of_a_cancelled_order_are_paid_back_after_a_failure(shop: S
         payu.pay(one)
     become(shop, first, "cancelled")
     pay_back = "return Thems\\PayU\\Refunds::pay_back(Thems\\PayU\\Payments::of_order($given)[0], 11800) === true;"
-    payu.aimed.append(("POST .*/refunds", "broken"))
+    payu.aimed += [("POST .*/refunds", "broken"), ("POST .*/refunds", "refused")]
     assert [shop.ask(pay_back, number(first)) for _ in range(2)] == [False, True]
     assert ([*map(payu.count_paid_back, both)], problems(shop, first)) == ([5900, 5900], [])
 

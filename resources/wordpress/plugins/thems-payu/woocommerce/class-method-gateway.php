@@ -293,7 +293,8 @@ class Method_Gateway extends \WC_Payment_Gateway {
 	private function allows_shipping( ?\WC_Order $order ): bool {
 		$allowed = array_filter( (array) $this->get_option( 'shipping_methods' ) );
 		$source  = $order ?? ( WC()->cart && WC()->cart->needs_shipping() ? WC()->cart : null );
-		foreach ( array() === $allowed || null === $source ? array() : array_filter( $source->get_shipping_methods() ) as $rate ) {
+		// A cart's methods are null until its shipping is calculated. The checkout asks again after that.
+		foreach ( array() === $allowed || null === $source ? array() : array_filter( (array) $source->get_shipping_methods() ) as $rate ) {
 			if ( ! array_intersect( array( $rate->get_method_id(), $rate->get_method_id() . ':' . $rate->get_instance_id() ), $allowed ) ) {
 				return false;
 			}
