@@ -50,7 +50,8 @@ def test_methods_follow_the_amount_and_the_settings_without_calling_payu(shop: S
     free, pickup = shop.ask_quickly(SHIPPING, True)
     limit = "update_option('woocommerce_thems_payu_blik_settings', $given);"
     shop.ask_quickly(limit, {"enabled": "yes", "shipping_methods": [f"local_pickup:{pickup}"]})
-    before_totals = "WC()->cart->add_to_cart(wc_get_product_id_by_sku('hat')); WC()->cart = new WC_Cart();"
+    before_totals = """WC()->cart->add_to_cart(wc_get_product_id_by_sku('hat')); $items = WC()->cart->get_cart();
+        WC()->cart = new WC_Cart(); WC()->cart->set_cart_contents($items);"""
     assert shop.ask_quickly(f"{before_totals} return (new Thems\\PayU\\Method_Gateway('blik'))->is_available();")
     for rate, is_offered in ((f"free_shipping:{free}", False), (f"local_pickup:{pickup}", True)):
         call(buyer, "cart/update-customer", {"shipping_address": {"country": "DE"}})
