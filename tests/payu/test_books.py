@@ -1,8 +1,10 @@
 """A stateful property test: after any sequence of events, an order agrees with PayU's money or is flagged.
 
-The oracle reads only what WooCommerce shows and what the fake PayU has done. THEMS_EXAMPLES sets the number of orders.
+The oracle reads only what WooCommerce shows and what the fake PayU has done. THEMS_EXAMPLES sets the number of orders,
+and THEMS_SEED the first seed.
 """
 
+import os
 import random
 import re
 from collections import Counter
@@ -210,7 +212,7 @@ def test_the_books_match_or_the_order_is_flagged(shop: Shop, payu: PayU) -> None
     plugin, seen = shop.home / "site" / "wp-content" / "mu-plugins" / "shipped.php", Counter[str]()
     plugin.parent.mkdir(exist_ok=True)
     plugin.write_text(CUSTOM_STATUS)
-    first, failures = random.randrange(10**9) if WHOLE else 0, []
+    first, failures = int(os.environ.get("THEMS_SEED") or (random.randrange(10**9) if WHOLE else 0)), []
     for seed in range(first, first + count_examples(40)):
         history = History(shop, payu, seed)
         try:

@@ -333,6 +333,14 @@ def test_an_order_that_staff_mark_as_paid_through_payu_is_flagged(shop: Shop) ->
     assert problems(shop, {"extOrderId": str(order_id)}) == ["unpaid"]
 
 
+def test_an_old_cancellation_does_not_hide_a_late_authorisation(shop: Shop, payu: PayU) -> None:
+    order = payu.orders[make_order(shop, payu, currency="PLN")]
+    payu.become(order["orderId"], "CANCELED")
+    payu.pay(order["orderId"])
+    assert payu.notify(order["orderId"], status="CANCELED") == 200
+    assert status(shop, order) == "on-hold"
+
+
 def test_a_held_payment_is_released_when_the_order_is_cancelled(shop: Shop, payu: PayU) -> None:
     order = paid_order(shop, payu, currency="PLN")
     become(shop, order, "cancelled")

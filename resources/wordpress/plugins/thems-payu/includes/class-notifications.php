@@ -116,17 +116,20 @@ final class Notifications {
 	private static function hear_order( Point_Of_Sale $pos, array $order ): \WP_REST_Response {
 		$report  = new Report( $order );
 		$payment = self::find_payment( $pos, 'reference', $order['extOrderId'] ?? null );
-		$follows = null === $payment ? Report::ANOTHER : Settlement::learn( $payment, $report );
-		if ( Report::ANOTHER === $follows ) {
+		if ( null === $payment || Report::ANOTHER === $report->follows( $payment ) ) {
 			return self::answer( 404, 'unknown order' );
 		}
+		// An authorisation can outlive a cancellation, and notifications are not in order. So PayU decides between the two.
+		if ( ! array_diff( array( Payment::HELD, Payment::CANCELED ), array( $payment->status, $report->status ) ) ) {
+			Settlement::ask( $payment );
+			return self::answer( 200, 'asked' );
+		}
+		$follows = Settlement::learn( $payment, $report );
 		if ( Report::MISMATCH === $follows ) {
 			Log::write( 'warning', "A notification for payment $payment->reference has a different amount or currency than was sent to PayU." );
 			if ( Report::MISMATCH === $report->follows( Settlement::ask( $payment ) ) ) { // PayU does not confirm it.
 				return self::answer( 422, 'amount' );
 			}
-		} elseif ( Payment::HELD === $report->status && Payment::CANCELED === $payment->status ) {
-			Settlement::ask( $payment ); // It is late, or the authorisation has outlived the cancellation.
 		}
 		Payments::change( $payment, array( 'notified_at' => time() ) );
 		return self::answer( 200, $follows );
