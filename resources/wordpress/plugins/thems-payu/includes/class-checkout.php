@@ -61,7 +61,7 @@ final class Checkout {
 			if ( Failure::REFUSED !== $failure->reason ) {
 				throw $failure;
 			}
-			return ! in_array( Settlement::ask( $former )->status, array( Payment::HELD, Payment::COMPLETED ), true );
+			return ! in_array( Settlement::ask( $former )->status, Payment::FUNDED, true );
 		}
 	}
 

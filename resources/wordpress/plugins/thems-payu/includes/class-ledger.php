@@ -138,9 +138,10 @@ final class Ledger {
 		if ( $this->awaits_capture( $payment ) ) {
 			return array( Problems::CAPTURE, $payment->units );
 		}
-		$has_it = ( $this->captured[0] ?? $this->payments[0] )->id === $payment->id;
-		if ( $has_it && ! array_filter( $this->payments, array( $this, 'awaits_capture' ) ) && $this->find_difference() ) {
-			return $this->find_difference();
+		$has_it     = ( $this->captured[0] ?? $this->payments[0] )->id === $payment->id;
+		$difference = $has_it && ! array_filter( $this->payments, array( $this, 'awaits_capture' ) ) ? $this->find_difference() : null;
+		if ( null !== $difference ) {
+			return $difference;
 		}
 		if ( $payment->is_unsure && $payment->is_captured() ) {
 			return array( Problems::CAPTURE_UNKNOWN, $payment->get_captured() );

@@ -166,7 +166,7 @@ final class Notifications {
 	 */
 	private static function find_payment( Point_Of_Sale $pos, string $column, $value ): ?Payment {
 		$payment = is_string( $value ) ? Payments::find( $column, $value ) : null;
-		return null !== $payment && $payment->pos_id === $pos->id && in_array( $payment->mode, array( '', $pos->mode ), true ) ? $payment : null;
+		return null !== $payment && $payment->is_at( $pos ) ? $payment : null;
 	}
 
 	/**

@@ -21,6 +21,11 @@ final class Payment {
 	public const CANCELED  = 'CANCELED';
 
 	/**
+	 * The statuses in which the buyer has paid, whether or not the money is captured.
+	 */
+	public const FUNDED = array( self::HELD, self::COMPLETED );
+
+	/**
 	 * How long a capture that PayU has accepted counts as done, before the order's status confirms it.
 	 */
 	private const CAPTURE_GRACE_S = 600;
@@ -222,6 +227,15 @@ final class Payment {
 	 */
 	public function is_open(): bool {
 		return '' !== $this->payu_id && self::CANCELED !== $this->status && ! $this->is_captured();
+	}
+
+	/**
+	 * Whether this payment was made at a point of sale. One of version 1 that is not migrated yet has no mode.
+	 *
+	 * @param Point_Of_Sale $pos The point of sale.
+	 */
+	public function is_at( Point_Of_Sale $pos ): bool {
+		return $pos->id === $this->pos_id && in_array( $this->mode, array( '', $pos->mode ), true );
 	}
 
 	/**

@@ -78,7 +78,7 @@ final class Return_Page {
 	 */
 	public static function has_left( Payment $payment ): bool {
 		$has_error = isset( $_GET['error'] ); // phpcs:ignore WordPress.Security.NonceVerification -- The URL's key was verified.
-		return Payment::CANCELED === $payment->status || ( $has_error && ! in_array( $payment->status, array( Payment::HELD, Payment::COMPLETED ), true ) );
+		return Payment::CANCELED === $payment->status || ( $has_error && ! in_array( $payment->status, Payment::FUNDED, true ) );
 	}
 
 	/**

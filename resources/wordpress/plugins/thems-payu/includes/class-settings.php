@@ -78,7 +78,7 @@ final class Settings {
 	 */
 	public static function for_payment( Payment $payment ): ?Point_Of_Sale {
 		foreach ( self::points_of_sale() as $pos ) {
-			if ( $pos->id === $payment->pos_id && in_array( $payment->mode, array( '', $pos->mode ), true ) ) {
+			if ( $payment->is_at( $pos ) ) {
 				return $pos;
 			}
 		}

@@ -60,7 +60,7 @@ final class Settlement {
 		$report  = new Report( Client::of( $payment )->fetch_order( $payment->payu_id ) );
 		$follows = $report->follows( $payment );
 		$changes = array( 'asked_at' => time() );
-		if ( Report::MISMATCH === $follows && $report->units > 0 && in_array( $report->status, array( Payment::HELD, Payment::COMPLETED ), true ) ) {
+		if ( Report::MISMATCH === $follows && $report->units > 0 && in_array( $report->status, Payment::FUNDED, true ) ) {
 			$changes['units']    = $report->units;
 			$changes['currency'] = $report->currency;
 		}

@@ -74,7 +74,7 @@ final class Reservation {
 	 */
 	public static function remove_paid_items( $cart ): void {
 		$orders   = (array) WC()->session->get( self::SESSION_KEY );
-		$has_paid = static fn( Payment $one ): bool => in_array( $one->status, array( Payment::HELD, Payment::COMPLETED ), true );
+		$has_paid = static fn( Payment $one ): bool => in_array( $one->status, Payment::FUNDED, true );
 		try {
 			$paid = array_filter( $orders, static fn( int $id ): bool => (bool) array_filter( Payments::of_order( $id ), $has_paid ), ARRAY_FILTER_USE_KEY );
 		} catch ( Failure $failure ) {
