@@ -158,6 +158,8 @@ def _validate_tier(path: str, name: str, tier: Tier) -> list[ConfigError]:
     expect(vlan is None or 1 <= vlan <= 4094, ".network.vlan", vlan, "a VLAN tag from 1 to 4094")
     gateway = tier.network.gateway
     expect(gateway is None or is_address(gateway), ".network.gateway", gateway, "an IPv4 address")
+    dns = tier.network.dns
+    expect(len(dns) <= 3 and all(map(is_address, dns)), ".network.dns", list(dns), "at most three IPv4 addresses")
     return found
 
 

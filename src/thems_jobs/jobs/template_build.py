@@ -35,7 +35,7 @@ from thems_jobs.core.machines.template import plan_builds
 from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.record import Record
 from thems_jobs.core.roles.registry import RULES
-from thems_jobs.core.schema.platform import Platform, Tier, build_hardware_options
+from thems_jobs.core.schema.platform import Platform, Tier, build_address_options, build_hardware_options
 from thems_jobs.errors import IdentityMismatch, StepFailed, ThemsError, Transient
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
 from thems_jobs.ops.binaries import provide_binaries
@@ -290,7 +290,6 @@ def _verify_identity(clients: Clients, machine: Machine) -> tuple[VmConfig, Imag
 def _create(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     machine = facts.machines[step.target]
     tier, storage = platform.tiers[machine.tier], platform.tiers[machine.tier].template.storage
-    gateway = f",gw={tier.network.gateway}" if tier.network.gateway else ""
     options: dict[str, str | int] = {
         "ostype": "l26",
         **build_hardware_options(tier),
@@ -300,7 +299,7 @@ def _create(platform: Platform, clients: Clients, facts: Facts, step: Step) -> M
         "ide2": f"{storage}:cloudinit",
         "boot": "order=scsi0",
         "serial0": "socket",  # cloud images use it as their console, and some do not boot without it
-        "ipconfig0": f"ip={machine.address}/{tier.network.prefix}{gateway}",
+        **build_address_options(tier.network, machine.address),
         "ciuser": platform.ssh.user,
         "sshkeys": clients.ssh.public_key,
         "ciupgrade": 1,
@@ -413,9 +412,10 @@ def _stamp(clients: Clients, machine: Machine, stage: TemplateStage, **changes: 
     """Store the build stage in the VM's description and return the new stamp."""
     config, stamp = _verify_identity(clients, machine)
     stamp = replace(stamp, making=stage, **changes)
+    inherited = sorted({"ipconfig0", "nameserver"} & config.options.keys())  # a clone must not start with these
     clients.proxmox.configure(
         machine.node, machine.vmid, config.digest, {"description": write_image_stamp(stamp)},
-        delete=["ipconfig0"] if stage is TemplateStage.SEALED else (),  # a clone must not start with this address
+        delete=inherited if stage is TemplateStage.SEALED else (),
     )  # fmt: skip
     return stamp
 

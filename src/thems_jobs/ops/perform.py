@@ -23,7 +23,7 @@ from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.record import Intent, Record
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import FULL_WEIGHT
-from thems_jobs.core.schema.platform import Platform, build_hardware_options
+from thems_jobs.core.schema.platform import Platform, build_address_options, build_hardware_options
 from thems_jobs.errors import IdentityMismatch, LeaseLost, StepFailed, ThemsError, Transient, Unreachable
 from thems_jobs.ops import packages
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
@@ -141,12 +141,11 @@ def _configure(platform: Platform, clients: Clients, facts: Facts, step: Step) -
     """
     machine = facts.machines[step.target]
     tier, stamp = platform.tiers[machine.tier], machine.stamp
-    gateway = f",gw={tier.network.gateway}" if tier.network.gateway else ""
     options: dict[str, str | int] = {
         **build_hardware_options(tier),
         "agent": "enabled=1",
         "onboot": 1,
-        "ipconfig0": f"ip={machine.address}/{tier.network.prefix}{gateway}",
+        **build_address_options(tier.network, machine.address),
         "ciuser": platform.ssh.user,
         "ciupgrade": 0,  # packages come from the template, not from the first boot
         "sshkeys": quote(clients.ssh.public_key, safe=""),

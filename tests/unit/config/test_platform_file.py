@@ -10,7 +10,7 @@ from tests.support.platform_files import whole_example, with_proxysql, without_d
 from thems_jobs import resources
 from thems_jobs.config.events_file import read_events
 from thems_jobs.config.platform_file import check_files, read_platform
-from thems_jobs.core.schema.platform import Platform, build_hardware_options
+from thems_jobs.core.schema.platform import Platform, build_address_options, build_hardware_options
 from thems_jobs.core.times import parse_date_time
 from thems_jobs.core.validation import validate
 from thems_jobs.errors import UsageError
@@ -64,6 +64,10 @@ def test_paths_are_relative_to_the_file_and_bound_secrets_win(tmp_path: Path) ->
         (
             changed("bridge: vmbr0", "bridge: vmbr0, vlan: 4095"),
             r"network\.vlan: found 4095, expected a VLAN tag from 1",
+        ),
+        (
+            changed("bridge: vmbr0", "bridge: vmbr0, dns: [ns.example.com]"),
+            r"network\.dns: found .*ns\.example\.com.*, expected at most three IPv4 addresses",
         ),
         (
             changed("bridge: vmbr0", "bridge: vmbr0, zone: My-Zone"),
@@ -423,6 +427,13 @@ def test_a_vm_gets_its_cpu_type_and_vlan() -> None:
         "host",
         "virtio,bridge=vmbr0,tag=120",
     )
+
+
+def test_a_vm_gets_dns_servers_only_if_its_network_names_them() -> None:
+    network = read_platform(resources.find_resource("platforms", "example.yaml"), {}).tiers["web"].network
+    assert build_address_options(network, "192.0.2.101") == {"ipconfig0": "ip=192.0.2.101/24,gw=192.0.2.1"}
+    named = replace(network, dns=("192.0.2.2", "192.0.2.3"))
+    assert build_address_options(named, "192.0.2.101")["nameserver"] == "192.0.2.2 192.0.2.3"
 
 
 def test_the_example_has_an_object_store_that_can_be_used(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from dataclasses import asdict
 from thems_jobs.core.facts import ImageStamp, Promotion, Storage, TemplateImage, TemplateStage
 from thems_jobs.core.schema.platform import Platform, Tier, get_vmid_range, list_addresses
 
-COPIES = 2  # of each template, including the first
+COPIES = 2  # of each template on shared storage, including the first
 REBUILD_AGE_RATIO = 0.5  # share of a template's allowed age after which `template build` builds a new one
 DAY_S = 86400.0
 
@@ -94,6 +94,12 @@ def select_newest_builds(built_at: Iterable[float], count: int) -> list[float]:
 def is_shared(tier: Tier, storages: Iterable[Storage]) -> bool:
     """Return whether the tier's storage is shared between the nodes."""
     return any(storage.shared for storage in storages if storage.name == tier.template.storage)
+
+
+def count_template_nodes(platform: Platform, tier: Tier, storages: Iterable[Storage]) -> int:
+    """Return how many nodes should have the tier's template: two if its storage is shared, otherwise all."""
+    nodes = len(platform.proxmox.nodes)
+    return min(COPIES, nodes) if is_shared(tier, storages) else nodes
 
 
 def needs_rebuild(stamp: ImageStamp, tier: Tier, roles: str, since: float) -> bool:

@@ -106,6 +106,9 @@ class Network:
     """Prefix length of the subnet, 8 to 30."""
     gateway: str | None = None
     """IPv4 address of the default gateway."""
+    dns: tuple[str, ...] = ()
+    """IPv4 addresses of the DNS servers, at most three. If omitted, a VM uses those of its Proxmox node. A change
+    applies to new VMs."""
     vlan: int | None = None
     """VLAN tag, 1 to 4094. If omitted, traffic is untagged."""
     zone: str | None = None
@@ -392,6 +395,13 @@ def get_vmid_range(tier: Tier) -> range:
     if vmids.stop > 1_000_000_000 or vmids.stop - vmids.start > RANGE_LIMIT:
         raise ValueError(f"{tier.vmids!r} has more than {RANGE_LIMIT} VMIDs, or VMIDs above 999999999")
     return vmids
+
+
+def build_address_options(network: Network, address: str) -> dict[str, str | int]:
+    """Return a VM's IP address, gateway and DNS servers as Proxmox's cloud-init options; see qm.conf(5)."""
+    gateway = f",gw={network.gateway}" if network.gateway else ""
+    dns = {"nameserver": " ".join(network.dns)} if network.dns else {}
+    return {"ipconfig0": f"ip={address}/{network.prefix}{gateway}", **dns}
 
 
 def build_hardware_options(tier: Tier) -> dict[str, str | int]:
