@@ -256,6 +256,7 @@ class Storage:
     active: bool
     free_mib: int
     content: frozenset[str] = frozenset()  # kinds of volumes that it may hold, such as images and import
+    kind: str = ""  # its type, such as rbd or lvm; "" if unknown
 
 
 def format_build(template: str, built_at: float) -> str:

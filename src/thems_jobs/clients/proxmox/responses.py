@@ -199,6 +199,7 @@ def parse_storage(row: Mapping[str, Any]) -> Storage:
         active=row.get("status") == "available",
         free_mib=max(0, free_bytes) >> 20,
         content=frozenset(str(row.get("content", "")).split(",")),
+        kind=str(row.get("plugintype", "")),
     )
 
 

@@ -1,0 +1,171 @@
+"""The total size of a platform's baseline, and whether the cluster has room for it."""
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+from thems_jobs.core.facts import Node, Storage
+from thems_jobs.core.humanize import format_count, format_mib
+from thems_jobs.core.machines.capacity import NodeCapacity, place
+from thems_jobs.core.machines.image import count_template_nodes
+from thems_jobs.core.schema.platform import Platform, Tier
+
+THICK_STORAGES = ("lvm", "iscsi", "iscsidirect")  # types that allocate a disk in full; see pvesm(1), "Storage Types"
+
+Homes = Mapping[str, Sequence[str]]  # by tier: one node name for each VM or template
+
+
+@dataclass(frozen=True)
+class Totals:
+    """The size of all tiers at their baselines. `disk_gib` is for the VMs, `template_disk_gib` for their templates."""
+
+    vms: int
+    cores: int
+    memory_mib: int
+    disk_gib: int
+    template_disk_gib: int
+
+
+@dataclass(frozen=True)
+class Shortfall:
+    """Something of which the cluster has too little. `is_warning`: thin storage, which fills only as data arrives."""
+
+    resource: Literal["nodes", "memory", "cores", "disk"]
+    sentence: str  # with both numbers
+    remedy: str
+    is_warning: bool = False
+
+
+def compute_totals(platform: Platform, storages: Collection[Storage] = ()) -> Totals:
+    """Return the size of the baseline. Without `storages`, templates count as on local storage, which needs most."""
+    tiers = platform.tiers.values()
+    templates = {tier.template.name: tier.disk_gib * count_template_nodes(platform, tier, storages) for tier in tiers}
+    return Totals(
+        vms=sum(tier.baseline for tier in tiers),
+        cores=sum(tier.baseline * tier.cores for tier in tiers),
+        memory_mib=sum(tier.baseline * tier.memory_mib for tier in tiers),
+        disk_gib=sum(tier.baseline * tier.disk_gib for tier in tiers),
+        template_disk_gib=sum(templates.values()),
+    )
+
+
+def check_totals(
+    platform: Platform,
+    nodes: Mapping[str, Node],
+    storages: Collection[Storage],
+    vms: Homes | None = None,
+    templates: Homes | None = None,
+) -> list[Shortfall]:
+    """Return what the cluster lacks for the baseline and its templates; [] if they fit.
+
+    `nodes` and `storages` are those of `Proxmox.fetch_resources`. Only the platform's online nodes count. `vms` and
+    `templates` say what exists already: it is part of the nodes' usage, and needs no more room.
+    """
+    vms, templates = vms or {}, templates or {}
+    usable = {name: nodes[name] for name in platform.proxmox.nodes if name in nodes and nodes[name].online}
+    hosts = {
+        name: sorted({s.node for s in storages if s.name == tier.template.storage and s.active} & {*usable})
+        for name, tier in platform.tiers.items()
+    }
+    missing = {name: max(0, tier.baseline - len(vms.get(name, ()))) for name, tier in platform.tiers.items()}
+    if too_few := list(dict.fromkeys(_check_nodes(platform, hosts, missing, vms))):
+        return too_few
+    placed, crowded = _place_baseline(platform, usable, hosts, missing, vms)
+    found = list(_check_sums(platform, usable, missing)) or crowded
+    return found + list(_check_disks(platform, storages, hosts, placed, templates))
+
+
+def _check_nodes(platform: Platform, hosts: Homes, missing: Mapping[str, int], vms: Homes) -> Iterator[Shortfall]:
+    """Check that each tier has a node with its storage, and with strict-spread one for each VM."""
+    for name, tier in platform.tiers.items():
+        nodes = sorted({*hosts[name], *vms.get(name, ())})
+        if missing[name] and not hosts[name]:
+            sentence = f"Storage {tier.template.storage} is not active on any of the platform's online nodes."
+            yield Shortfall("nodes", sentence, "Activate it, or choose another storage.")
+        elif missing[name] and tier.placement == "strict-spread" and len(nodes) < tier.baseline:
+            yield Shortfall(
+                "nodes", f"Tier {name} needs {tier.baseline} nodes, one for each VM, but has only {', '.join(nodes)}.",
+                f"Add a node to proxmox.nodes, or set tiers.{name}.placement to spread and accept the risk.",
+            )  # fmt: skip
+
+
+def _compute_free(platform: Platform, nodes: Mapping[str, Node]) -> tuple[dict[str, int], dict[str, int]]:
+    """Return the memory (MiB) and the cores that new VMs may take, each by node."""
+    reserve_mib, ratio = platform.proxmox.memory_reserve_mib, platform.proxmox.cpu_overcommit_ratio
+    return (
+        {name: max(0, node.memory_mib - node.memory_used_mib - reserve_mib) for name, node in nodes.items()},
+        {name: max(0, int(node.cores * ratio) - node.cores_used) for name, node in nodes.items()},
+    )
+
+
+def _check_sums(platform: Platform, nodes: Mapping[str, Node], missing: Mapping[str, int]) -> Iterator[Shortfall]:
+    """Check the missing VMs' memory and cores against those of all nodes together."""
+    free_mib, free_cores = (sum(free.values()) for free in _compute_free(platform, nodes))
+    memory_mib = sum(count * platform.tiers[name].memory_mib for name, count in missing.items())
+    cores = sum(count * platform.tiers[name].cores for name, count in missing.items())
+    subject, where = format_count(sum(missing.values()), "new VM needs", "new VMs need"), ", ".join(nodes)
+    if memory_mib > free_mib:
+        sentence = f"{subject} {format_mib(memory_mib)} of memory, but only {format_mib(free_mib)} is free on {where}."
+        yield Shortfall("memory", sentence, "Choose smaller VMs, or free memory: stopped VMs count too.")
+    if cores > free_cores:
+        sentence = f"{subject} {cores} cores, but only {free_cores} can still be allocated on {where}."
+        yield Shortfall("cores", sentence, "Choose smaller VMs, or raise proxmox.cpu_overcommit_ratio.")
+
+
+def _place_baseline(
+    platform: Platform, nodes: Mapping[str, Node], hosts: Homes, missing: Mapping[str, int], vms: Homes
+) -> tuple[Homes, list[Shortfall]]:
+    """Place the missing VMs as a run would. Return their nodes, and a shortfall for each tier that does not fit.
+
+    VMs without room are spread over the nodes anyway, so that their disks count.
+    """
+    (memory_mib, cores), placed, crowded = _compute_free(platform, nodes), dict[str, list[str]](), []
+    for name, tier in platform.tiers.items():
+        count = Counter(vms.get(name, ()))
+        free = [NodeCapacity(node, memory_mib[node], cores[node], count[node]) for node in hosts[name]]
+        placed[name] = place(tier, missing[name], free)
+        for node in placed[name]:
+            memory_mib[node] -= tier.memory_mib
+            cores[node] -= tier.cores
+        if len(placed[name]) < missing[name]:
+            crowded.append(_describe_crowding(name, tier, missing[name], len(placed[name]), free))
+        while len(placed[name]) < missing[name]:
+            placed[name].append(min(hosts[name], key=(count + Counter(placed[name])).__getitem__))
+    return placed, crowded
+
+
+def _describe_crowding(name: str, tier: Tier, wanted: int, placed: int, free: Sequence[NodeCapacity]) -> Shortfall:
+    apart = ", each on another node" if tier.placement == "strict-spread" else ""
+    left = ", ".join(f"{one.node} has {format_mib(one.memory_mib)} and {one.cores:.0f} cores" for one in free)
+    return Shortfall(
+        "cores" if any(one.cores < tier.cores for one in free) else "memory",
+        f"Tier {name} needs {format_count(wanted, 'new VM')} with {format_mib(tier.memory_mib)} of memory and "
+        f"{format_count(tier.cores, 'core')}{apart}, but there is room for {placed}: {left} left.",
+        "Choose smaller VMs, or move other VMs away from the fullest node.",
+    )
+
+
+def _check_disks(
+    platform: Platform, storages: Collection[Storage], hosts: Homes, placed: Homes, templates: Homes
+) -> Iterator[Shortfall]:
+    """Check the full size of the new disks against each storage: once if it is shared, otherwise on each node."""
+    needed_gib = Counter[tuple[str, str]]()  # by storage and node
+    for name, tier in platform.tiers.items():
+        needed_gib.update({(tier.template.storage, n): k * tier.disk_gib for n, k in Counter(placed[name]).items()})
+    for name, tier in {tier.template.name: (name, tier) for name, tier in platform.tiers.items()}.values():
+        homes = {*templates.get(name, ())}
+        lacking = max(0, count_template_nodes(platform, tier, storages) - len(homes))
+        for node in [node for node in hosts[name] if node not in homes][:lacking]:
+            needed_gib[tier.template.storage, node] += tier.disk_gib
+    for name in sorted({name for name, _ in needed_gib}):
+        seen = [s for s in storages if s.name == name and s.active and s.node in platform.proxmox.nodes]
+        sizes = {f" on {s.node}": (needed_gib[name, s.node], s.free_mib // 1024) for s in sorted(seen, key=str)}
+        if any(s.shared for s in seen):
+            sizes = {"": (sum(needed for needed, _ in sizes.values()), min(free for _, free in sizes.values()))}
+        if short := [f"{gib} GiB{at}, where {free} GiB is free" for at, (gib, free) in sizes.items() if gib > free]:
+            thin = all(s.kind not in THICK_STORAGES for s in seen)
+            yield Shortfall(
+                "disk", f"On storage {name}, the new VMs and templates {'can grow to' if thin else 'need'} "
+                f"{'; '.join(short)}.", "Choose smaller disks, free some space or enlarge the storage.", thin,
+            )  # fmt: skip
