@@ -14,6 +14,7 @@ from thems_jobs.core.schema.binaries import BinariesConfig
 from thems_jobs.core.schema.database import Database
 from thems_jobs.core.schema.edges import Edges
 from thems_jobs.core.schema.firewall import FirewallConfig
+from thems_jobs.core.schema.jenkins import JenkinsConfig
 from thems_jobs.core.schema.local_file import STRICT, LocalFile
 from thems_jobs.core.schema.notifications import NotificationConfig
 from thems_jobs.core.schema.shop import ShopConfig
@@ -331,6 +332,8 @@ class Platform:
     here is built from its pinned Go module."""
     firewall: FirewallConfig = field(default_factory=FirewallConfig)
     """Who may reach SSH, and extra open ports. Every VM rejects all but the [listed ports](ports.md)."""
+    jenkins: JenkinsConfig = field(default_factory=JenkinsConfig)
+    """The Jenkins controller, for `jobs-sync`."""
     timeouts: Timeouts = field(default_factory=Timeouts)
     """Timeouts, each at most a week. When one expires, the run halts and names the VM. It is safe to run it again."""
     time_zone: str = "UTC"
