@@ -11,8 +11,8 @@ from tests.support.platform_files import fields, whole_example, with_proxysql
 from thems_jobs.config.platform_file import MMDB_MARKER, check_files, read_platform
 from thems_jobs.errors import UsageError
 
-# The first is created by the first update; the second is binary.
-SPECIAL = {"shop.administrator.password_file", "edges.dns.geoip_file"}
+# Only jobs-sync needs the first; the second is created by the first update; the third is binary.
+SPECIAL = {"jenkins.token_file", "shop.administrator.password_file", "edges.dns.geoip_file"}
 
 
 def test_no_file_lacks_its_mark() -> None:

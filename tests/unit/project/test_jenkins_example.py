@@ -52,7 +52,7 @@ def test_who_presses_or_approves_can_change_no_job_and_read_no_secret() -> None:
     assert {*roles["press"]["permissions"]} < {*roles["approve"]["permissions"]}
     assert {*roles["approve"]["permissions"]} == {"Job/Read", "Job/Build", "Job/Cancel"}
     variables = {each["key"]: each["value"] for each in JENKINS["globalNodeProperties"][0]["envVars"]["env"]}
-    assert variables["THEMS_APPROVERS"], "if it is empty, whoever may press may approve"
+    assert variables["THEMS_APPROVERS"], "if it is empty, all who may press may approve"
     assert [node["permanent"]["labelString"] for node in JENKINS["nodes"]] == [
         "thems-jobs",
         variables["THEMS_SCHEDULED_AGENT"],

@@ -85,7 +85,7 @@ def test_a_module_imports_only_what_its_layer_may(path: Path) -> None:
         assert not others - {"thems_jobs.clients"}, "a client never uses another"
         assert not layers & {"jobs", "ops", "run", "output"}
     if mine == "config":
-        assert layers <= {"config", "core", "errors"}
+        assert layers <= {"config", "core", "errors", "resources"}
     if mine in ("run", "output"):
         assert not layers & {"clients", "jobs", "ops"}
     if mine == "run":
