@@ -3,7 +3,7 @@
 import json
 import random
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from io import BytesIO
 from typing import IO, Any, TypeVar
@@ -15,7 +15,7 @@ from thems_jobs.clients.certificates import EXPIRY_SCRIPT
 from thems_jobs.clients.haproxy.vip import Switchover
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig
 from thems_jobs.clients.ssh import CommandResult
-from thems_jobs.core.facts import BackendList, TemplateImage, Unknown
+from thems_jobs.core.facts import BackendList, Storage, TemplateImage, Unknown
 from thems_jobs.core.machines.packages import Packages, TemplatePackages, UpgradeResult
 from thems_jobs.core.record import Record
 from thems_jobs.core.roles.database.facts import Backup, Member, MemberState, PasswordState, Proxy
@@ -110,6 +110,10 @@ class ProxmoxOfRun:
 
     def fetch_resources(self, cut: Collection[str] = ()) -> Resources:
         return self._session.read(lambda: self._cluster.fetch_resources(cut))
+
+    def fetch_storage(self, storage: Storage) -> Storage:
+        """Report that the storage of a node without statistics works."""
+        return replace(storage, active=True)
 
     def fetch_token(self) -> None:
         """Report no expiry."""

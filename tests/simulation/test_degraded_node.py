@@ -47,3 +47,15 @@ def test_scaling_counts_the_vms_on_a_degraded_node(half: NodeDegradation, node: 
     assert after is not None
     assert after.exit is ExitCode.OK
     assert len([vm for vm in schedule.ours() if vm.converged == "web"]) == 5
+
+
+def test_an_event_scales_while_no_node_sends_statistics() -> None:
+    schedule = schedule_of_three_nodes()
+    schedule.world.half.update(dict.fromkeys(schedule.platform.proxmox.nodes, NodeDegradation.GREY))
+    outcome = schedule.run(
+        scale_wish(schedule.platform, scale.Parameters({"web": 5}, schedule.clock.now() + 10**6, "show"))
+    )
+    assert outcome is not None
+    assert outcome.exit is ExitCode.DEGRADED, (outcome.message, outcome.refusals)
+    assert "no statistics from pve1, pve2, pve3" in outcome.message
+    assert sum(schedule.world.web_serves(vm) for vm in schedule.ours() if vm.converged == "web") == 5

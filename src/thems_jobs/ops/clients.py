@@ -1,7 +1,7 @@
 """The clients for all external systems that jobs use."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -25,8 +25,10 @@ from thems_jobs.core.plan import Plan, Step
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused
+from thems_jobs.ops.inventory.storages import list_unreported, query_unreported
 
 HOST_KEY = "/etc/ssh/ssh_host_ed25519_key.pub"
+NO_ROOM = ("node-capacity", "storage-full")  # references of the refusals that an unreported storage can cause
 
 
 @dataclass(frozen=True)
@@ -102,8 +104,20 @@ def build_job(
     plan: Callable[[Facts], Plan],
     perform: Callable[[Platform, Clients, Sequence[Step], Facts], Mapping[str, StepResult]],
 ) -> Job:
-    """Build a job for the runner, binding the platform and clients to its `observe` and `perform` functions."""
-    observe_job, perform_steps = partial(observe, platform, clients), partial(perform, platform, clients)
+    """Build a job for the runner, binding the platform and clients to its `observe` and `perform` functions.
+
+    Nodes without statistics are asked for their storages only if the plan would otherwise be refused for lack of room.
+    """
+
+    def observe_job(previous: Facts | None, scope: RefreshScope) -> Facts:
+        facts = observe(platform, clients, previous, scope)
+        if list_unreported(platform, facts.nodes, facts.storages) and any(
+            refusal.reference in NO_ROOM for refusal in plan(facts).refusals
+        ):
+            return replace(facts, storages=query_unreported(platform, clients.proxmox, facts.nodes, facts.storages))
+        return facts
+
+    perform_steps = partial(perform, platform, clients)
     return Job(name, platform, observe_job, plan, perform_steps, clients.proxmox.change_record, clients.cancel)
 
 

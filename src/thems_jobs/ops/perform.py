@@ -117,8 +117,8 @@ def _clear_reservations(platform: Platform, clients: Clients, facts: Facts, step
 
 def _clone(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     machine = facts.machines[step.target]
-    templates = sorted(facts.templates[machine.tier], key=lambda template: template.node != step.node)
-    template = templates[0]  # the one on the same node if possible
+    unhealthy = {node.name for node in facts.nodes.values() if node.problem}  # their storage may hang
+    template = min(facts.templates[machine.tier], key=lambda one: (one.node != step.node, one.node in unhealthy))
     stamp = Stamp(
         platform.name, machine.name, machine.vmid, machine.tier, Phase.BUILDING, image=template.build, since=facts.at
     )

@@ -44,6 +44,10 @@ USES: dict[str, tuple[str, Callable[[Proxmox], object]]] = {
     "is_quorate": ("GET cluster/status", Proxmox.is_quorate),
     "fetch_ha_state": ("GET cluster/ha/resources", lambda p: p.fetch_ha_state(RECORD)),
     "fetch_resources": ("GET cluster/resources", Proxmox.fetch_resources),
+    "fetch_storage": (
+        "GET nodes/*/storage/*/status",
+        lambda p: p.fetch_storage(Storage(name="ceph-vm", node="pve1", shared=True, active=False, free_mib=0)),
+    ),
     "fetch_storage_history": (
         "GET nodes/*/storage/*/rrddata?timeframe",
         lambda p: p.fetch_storage_history(Storage(name="ceph-vm", node="pve1", shared=True, active=True, free_mib=0)),
@@ -142,6 +146,17 @@ def test_the_client_reads_the_right_values(replay: Replay, base: Path) -> None:
     ]
     assert {task.user for task in proxmox.list_tasks()} == {"root@pam", "thems@pve!jobs"}
     assert proxmox.read_record()[0].seconds["await-clone"] == 9.5
+
+
+def test_a_node_without_statistics_is_asked_for_its_size_and_its_storage(replay: Replay, base: Path) -> None:
+    storage = {"type": "storage", "storage": "ceph-vm", "node": "pve1", "status": "unknown", "shared": 1}
+    replay.override("GET cluster/resources", {"data": [{"type": "node", "node": "pve1", "status": "unknown"}, storage]})
+    proxmox = connect(base, replay.url)
+    resources = proxmox.fetch_resources()
+    assert (resources.nodes["pve1"].cores, resources.nodes["pve1"].memory_mib) == (2, 25273536512 >> 20)
+    found = proxmox.fetch_storage(resources.storages[0])
+    assert found is not None
+    assert (found.active, found.free_mib // 1024) == (True, 54)
 
 
 # Each call has a recorded response

@@ -25,13 +25,20 @@ def of(lab: Lab, *nodes: str) -> list[str]:
 
 @pytest.mark.parametrize("lost", ["statistics", "storage"])
 def test_a_node_without_statistics_is_queried_directly(cluster: Lab, lost: str) -> None:
+    healthy = connect(cluster).fetch_resources()
     cluster.fault("half-node", node="pve2", lost=lost)
     seen = connect(cluster).fetch_resources()
     node, vm = seen.nodes["pve2"], next(vm for vm in seen.vms if vm.vmid == VM)
     assert (node.online, node.is_reachable, node.degradation) == (True, True, NodeDegradation.GREY)
     assert (vm.name, vm.status, vm.memory_mib, vm.cores) == ("shop-web-1", "stopped", 2048, 2)
     assert node.memory_used_mib == 2048
-    assert [s.active for s in seen.storages if s.name == "shared" and s.node == "pve2"] == [False], "a clone may hang"
+    assert (node.cores, node.memory_mib) == (healthy.nodes["pve2"].cores, healthy.nodes["pve2"].memory_mib)
+    (before,), (storage,) = ([s for s in r.storages if (s.name, s.node) == ("shared", "pve2")] for r in (healthy, seen))
+    assert not storage.active, "a clone may hang"
+    proxmox = connect(cluster, *of(cluster, "pve1", "pve2"))
+    for _ in range(3):
+        assert proxmox.fetch_storage(storage) == (before if lost == "statistics" else None)
+    assert proxmox.request_count == (3 if lost == "statistics" else 1), "each would block a worker of the node"
 
 
 def test_a_node_that_hangs_is_distinguished_from_a_healthy_one(cluster: Lab) -> None:

@@ -100,6 +100,22 @@ def test_vms_on_a_degraded_node_still_count_as_serving(shop: Running) -> None:
         shop.control("half-node", node="pve2", lost=lost, back=True)
 
 
+@pytest.mark.nightly
+def test_an_event_is_scaled_for_while_no_node_sends_statistics(shop: Running) -> None:
+    """pvestatd is stopped on pve1. On pve2, the platform's own storage hangs."""
+    event = ("--event", "grey", "--until", "2099-01-01T00:00Z")
+    shop.control("half-node", node="pve1", lost="statistics")
+    shop.control("half-node", node="pve2", lost="storage")
+    report = shop.run("scale", "--tier", "web=4", *event, code=5)
+    assert "no statistics from pve1, pve2" in json.dumps(report["warnings"])
+    assert [change["node"] for change in report["plan"]["changes"] if change["kind"] == "create"] == ["pve1", "pve1"]
+    assert shop.ask("status")["tiers"]["web"]["serving"] == 4
+    shop.run("scale", "--end", "grey", code=5)
+    assert shop.ask("status")["tiers"]["web"]["serving"] == 2
+    shop.control("half-node", node="pve1", lost="statistics", back=True)
+    shop.control("half-node", node="pve2", lost="storage", back=True)
+
+
 def test_a_node_is_rebooted_as_the_command_says(shop: Running) -> None:
     """The minimum is two web servers, and each node has one."""
     before = shop.about("pve2", code=4)

@@ -27,6 +27,7 @@ SYSTEM = "Proxmox API"
 RECORD_ATTEMPTS = 8
 RECORD_PAUSE = wait_random_exponential(multiplier=0.3, max=5)
 NODE_S = 3.0  # for a node to list its VMs, which normally takes milliseconds
+STORAGE_S = 5.0  # for a node to report one storage
 UNREACHABLE_CACHE_S = 30.0  # before an unresponsive node is queried again
 
 _GONE = re.compile(r"Configuration file '[^']*' does not exist|unable to find configuration file for VM")
@@ -62,6 +63,7 @@ class Proxmox:
         self._record_lock = threading.Lock()
         self._record_node, self._record_home_online = "", True
         self._timed_out_at = dict[str, float]()  # monotonic time of the last timeout, by node
+        self._hung_storages = set[tuple[str, str]]()  # node and name
 
     @property
     def request_count(self) -> int:
@@ -122,7 +124,8 @@ class Proxmox:
         """Return every VM, node and storage that the token may see, in one request.
 
         After five minutes without statistics from a node, Proxmox drops the details of its VMs, even if they run.
-        Such nodes are queried directly, as are offline nodes in `cut`, which may only be partitioned.
+        Such nodes are queried directly, as are offline nodes in `cut`, which may only be partitioned. Their
+        storages are not: they are inactive here; see `fetch_storage`.
         """
         with self._reading("cluster/resources") as rows:
             return self._parse_resources(expect(rows, list), cut)
@@ -136,13 +139,36 @@ class Proxmox:
         record = [vm for vm in vms if vm.vmid == self._settings.record_vmid and vm.pool == self._settings.pool]
         self._record_node = record[0].node if record else ""
         counted = [vm for vm in vms if not vm.template and vm.vmid != self._settings.record_vmid]
+        sizes = {node: self._fetch_node_size(node) for node in direct if nodes[node] == "unknown"}
         seen = {
-            r["node"]: responses.parse_node(r, counted, answers=r["node"] in direct)
+            r["node"]: responses.parse_node({**r, **sizes.get(r["node"], {})}, counted, answers=r["node"] in direct)
             for r in rows
             if r["type"] == "node"
         }
         self._record_home_online = self._record_node in seen and seen[self._record_node].online
         return Resources(vms, seen, tuple(responses.parse_storage(row) for row in rows if row["type"] == "storage"))
+
+    def _fetch_node_size(self, node: str) -> Mapping[str, int]:
+        """Query a node directly for the fields that its row in cluster/resources lacks; {} if it does not respond."""
+        path = f"nodes/{node}/status"
+        row = self._connection.try_read(path, NODE_S)
+        with parsing_response(SYSTEM, f"GET {path}"):
+            return {} if row is None else responses.parse_node_size(row)
+
+    def fetch_storage(self, storage: Storage) -> Storage | None:
+        """Return a storage as its node sees it now, or None if the node does not say within STORAGE_S.
+
+        A hung storage blocks one of the node's API workers, so it gets one request, and none after that. The node's
+        list of all storages is never used: it waits for each of them.
+        """
+        key = storage.node, storage.name
+        path = f"nodes/{storage.node}/storage/{storage.name}/status"
+        row = None if key in self._hung_storages else self._connection.try_read(path, STORAGE_S, once=True)
+        if row is None:
+            self._hung_storages.add(key)
+            return None
+        with parsing_response(SYSTEM, f"GET {path}"):
+            return responses.parse_storage_status(storage, row)
 
     def fetch_storage_history(self, storage: Storage) -> tuple[DiskSample, ...]:
         """Return a storage's usage over the last month from the node's RRD data, without accessing the storage."""

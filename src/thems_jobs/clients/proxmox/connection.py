@@ -8,7 +8,7 @@ import re
 import ssl
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import Any
@@ -88,16 +88,20 @@ class Connection:
         except Transient as error:
             raise Unreachable(error.subject, error.detail, error.remedy) from error
 
-    def try_read(self, path: str, within_s: float) -> Any | None:
-        """Return the first endpoint's response within `within_s`, without retries; None on error or timeout."""
-        found = self._first(path, within_s)
+    def try_read(self, path: str, within_s: float, *, once: bool = False) -> Any | None:
+        """Return the first endpoint's response within `within_s`, without retries; None on error or timeout.
+
+        With `once`, only the endpoint that responded last is asked.
+        """
+        found = self._first(path, within_s, among=[self._preferred] if once else ())
         return None if found is None or isinstance(found[1], Exception) else found[1]
 
     def _first(
-        self, path: str, within_s: float, wanted: Callable[[Any], bool] = lambda _response: True
+        self, path: str, within_s: float, wanted: Callable[[Any], bool] = lambda _: True, among: Sequence[int] = ()
     ) -> tuple[int, Any] | None:
-        """Query all endpoints in parallel. Return (endpoint index, response) for the first `wanted` response,
-        else for any other response or Proxmox error; None on timeout."""
+        """Query all endpoints, or those `among`, in parallel. Return (endpoint index, response) for the first `wanted`
+        response, else for any other response or Proxmox error; None on timeout."""
+        among = among or range(len(self._apis))
         responses: SimpleQueue[tuple[int, Any]] = SimpleQueue()
 
         def query(index: int) -> None:
@@ -106,10 +110,10 @@ class Connection:
             except (ThemsError, _NotSentError, _LostError) as error:
                 responses.put((index, error))
 
-        for index in range(len(self._apis)):  # daemon threads, so that a hung endpoint does not delay exit
+        for index in among:  # daemon threads, so that a hung endpoint does not delay exit
             threading.Thread(target=query, args=(index,), daemon=True).start()
         other, end = None, time.monotonic() + within_s
-        for _ in self._apis:
+        for _ in among:
             try:
                 index, response = responses.get(timeout=max(0.0, end - time.monotonic()))
             except Empty:

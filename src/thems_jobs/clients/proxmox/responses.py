@@ -174,13 +174,14 @@ def parse_node(row: Mapping[str, Any], vms: Iterable[VmRow], *, answers: bool) -
     """
     state = row.get("status")
     own_vms = [vm for vm in vms if vm.node == row["node"]]
+    has_unsized = state == "unknown" and any(vm.kind == "lxc" for vm in own_vms)  # only VMs are queried directly
     return Node(
         name=expect(row["node"], str),
         online=state == "online" or (state == "unknown" and answers),
         cores=int(row.get("maxcpu", 0)),
         cores_used=sum(vm.cores for vm in own_vms),
         memory_mib=int(row.get("maxmem", 0)) >> 20,
-        memory_used_mib=sum(vm.memory_mib for vm in own_vms),
+        memory_used_mib=max(sum(vm.memory_mib for vm in own_vms), int(row.get("mem", 0)) >> 20 if has_unsized else 0),
         up_s=int(row.get("uptime", 0)),
         degradation={
             ("unknown", True): NodeDegradation.GREY,
@@ -188,6 +189,23 @@ def parse_node(row: Mapping[str, Any], vms: Iterable[VmRow], *, answers: bool) -
             ("offline", True): NodeDegradation.CUT,
         }.get((str(state), answers)),
     )
+
+
+def parse_node_size(row: Mapping[str, Any]) -> dict[str, int]:
+    """Parse nodes/NODE/status into the fields of a node's row in cluster/resources."""
+    memory, cores = row["memory"], row["cpuinfo"]["cpus"]
+    return {
+        "maxcpu": int(cores),
+        "maxmem": int(memory["total"]),
+        "mem": int(memory["used"]),
+        "uptime": int(row["uptime"]),
+    }
+
+
+def parse_storage_status(storage: Storage, row: Mapping[str, Any]) -> Storage:
+    """Return the storage with the state and free space from nodes/NODE/storage/NAME/status."""
+    active = bool(int(row["active"]) and int(row.get("enabled", 1)))
+    return replace(storage, active=active, free_mib=int(row["avail"]) >> 20 if active else 0)
 
 
 def parse_storage(row: Mapping[str, Any]) -> Storage:

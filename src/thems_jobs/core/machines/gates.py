@@ -3,7 +3,7 @@
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
-from thems_jobs.core.facts import Facts, Machine, Node, Unknown, UnmanagedVm
+from thems_jobs.core.facts import Facts, Machine, Node, NodeDegradation, Unknown, UnmanagedVm
 from thems_jobs.core.machines.capacity import get_clone_storage, get_free_storage_mib, is_serving
 from thems_jobs.core.machines.identity import (
     choose_vmids,
@@ -158,6 +158,14 @@ def refuse_offline(subject: str, why: str, *, runs: bool = False) -> Refusal:
     if runs:
         remedy = "Leave it alone, as it may be serving. Find out what is wrong with its node, then run this again."
     return Refusal("node-offline", subject, why, "its node online", remedy)
+
+
+def describe_missing_statistics(platform: Platform, facts: Facts) -> list[str]:
+    """Return one warning that names the platform's nodes without statistics, or [] if there are none."""
+    grey = [name for name, node in sorted(facts.nodes.items()) if node.degradation is NodeDegradation.GREY]
+    names = ", ".join(name for name in grey if name in platform.proxmox.nodes)
+    advice = "A storage may hang: see thems-jobs explain node-offline."
+    return [f"Proxmox has no statistics from {names}, so thems-jobs asks there directly. {advice}"] if names else []
 
 
 def refuse_unhealthy_node(node: Node) -> Refusal:

@@ -96,6 +96,7 @@ def plan_tiers(
         warnings=(
             *_describe_orphans(facts),
             *describe_unreachable_vms(facts, refusals),
+            *gates.describe_missing_statistics(platform, facts),
             *gates.describe_storage_mismatches(platform, facts, steps),
             *expiry_warnings(platform, facts),
             *added.warnings,
