@@ -3,9 +3,7 @@
 import json
 import os
 import sys
-import time
 from collections.abc import Callable
-from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -77,26 +75,18 @@ def status(invocation: Invocation) -> None:
 @add_shared_options("platform_file", "as_json")
 def doctor(invocation: Invocation) -> None:
     """Check access, privileges and prerequisites."""
-    from thems_jobs.jobs.alert import check_telegram
+    from thems_jobs.core.checks import has_passed
     from thems_jobs.jobs.doctor import run_checks
-    from thems_jobs.jobs.jobs_sync import list_token_warnings
-    from thems_jobs.ops.checks import Check
-    from thems_jobs.ops.edge_checks import check_edges
     from thems_jobs.output import terminal
 
     platform = execute.load_platform(invocation)
     with execute.connect(platform) as (clients, _):
-        checks = (
-            run_checks(platform, Path(), clients.proxmox) + check_telegram(platform) + check_edges(platform, clients)
-        )
-    for text in list_token_warnings(os.environ, time.time()):
-        message, _, remedy = text.partition(". ")
-        checks += (Check("Jenkins token", False, message, "valid for two more weeks", remedy, needed=False),)
+        checks = run_checks(platform, Path(), clients.proxmox, clients)
     if invocation.as_json:
-        print(json.dumps([asdict(check) for check in checks], indent=2))
+        print(json.dumps(terminal.build_checks_json(checks), indent=2))
     else:
         errors.create_console(sys.stdout).print(terminal.render_checks(checks))
-    raise typer.Exit(errors.OK if all(check.ok or not check.needed for check in checks) else errors.REFUSED)
+    raise typer.Exit(errors.OK if has_passed(checks) else errors.REFUSED)
 
 
 @app.command()

@@ -8,6 +8,7 @@ import logging
 import os
 import shutil
 import signal
+import struct
 import subprocess
 import tarfile
 import tempfile
@@ -30,6 +31,8 @@ BUILD_TIMEOUT_S = 7200.0  # SeaweedFS takes 10 CPU minutes
 PROGRESS_S = 30.0  # between progress messages
 POLL_S = 0.5
 MIB = 1 << 20
+# From elf(5): the start of a 64-bit little-endian file, and its e_machine, e_shoff, e_shentsize and e_shnum.
+ELF_MAGIC, ELF_HEADER, X86_64 = b"\x7fELF\x02\x01", struct.Struct("<18xH20xQ10xHH2x"), 62
 
 log = logging.getLogger(__name__)
 
@@ -83,6 +86,23 @@ class Binaries:
                 return f"not cached; {source.file} has the right checksum"
             with _request(source.url):
                 return f"not cached; {source.url} responds"
+
+    def find_defect(self, binary: Binary) -> str:
+        """Return a sentence if the cached binary, or else the one in a local release, cannot run on the VMs; or ""."""
+        path, release = (
+            self.get_path(binary),
+            Path(binary.source.file) if binary.source and binary.source.file else None,
+        )
+        with _translating_errors(binary):
+            if path.is_file():
+                return describe_defect(path, str(path))
+            if release is None:
+                return ""
+            if not tarfile.is_tarfile(release):
+                return describe_defect(release, str(release))
+            with tempfile.TemporaryDirectory() as scratch:
+                _unpack(binary, release, Path(scratch, binary.name))
+                return describe_defect(Path(scratch, binary.name), f"{binary.name} in {release}")
 
     def cancel(self) -> None:
         """Stop downloads and builds."""
@@ -179,6 +199,18 @@ class Binaries:
             reason = json.loads(output).get("Error", "") if output else _get_last_line(messages.read_text())
             raise BinaryUnavailable(binary, f"Go failed: {' '.join(reason.split())} (log: {messages}).")
         return output
+
+
+def describe_defect(path: Path, name: str) -> str:
+    """Return a sentence about `name` unless the file is a whole Linux executable for x86-64; or "". Raise OSError."""
+    with path.open("rb") as file:
+        header = file.read(ELF_HEADER.size)
+    if len(header) < ELF_HEADER.size or not header.startswith(ELF_MAGIC):
+        return f"{name} is {'not a 64-bit Linux executable' if header else 'an empty file'}."
+    machine, sections_at, section_size, sections = ELF_HEADER.unpack(header)
+    if machine != X86_64:
+        return f"{name} is for another architecture than the VMs' x86-64."
+    return f"{name} is truncated." if path.stat().st_size < sections_at + section_size * sections else ""
 
 
 @contextmanager

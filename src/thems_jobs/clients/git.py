@@ -6,10 +6,12 @@ import shlex
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Literal
 
 from thems_jobs.errors import StepFailed, Unreachable
 
 TIMEOUT_S = 300
+QUERY_S = 20  # for a question about one local file
 PUSH_ATTEMPTS = 5  # a concurrent push may win the race
 PUSH_REJECTED = re.compile(r"fetch first|non-fast-forward|cannot lock ref|stale info|failed to update ref")
 STALE_LOCK = ".lock': File exists"  # left by a killed git process
@@ -85,3 +87,29 @@ class Repository:
             )  # fmt: skip
         except (subprocess.TimeoutExpired, FileNotFoundError) as error:
             raise Unreachable(self.url, f"git timed out or is not installed: {error}.") from error
+
+
+def find_file_state(path: Path) -> Literal["tracked", "untracked", "ignored", ""]:
+    """Return what git does with a file; "" if it is in no checkout. Raise Unreachable if git cannot say."""
+    path = path.resolve()
+    if not any(os.path.exists(folder / ".git") for folder in path.parents):  # noqa: PTH110 - never raises
+        return ""
+    if _ask_about(path, "--literal-pathspecs", "ls-files", "--error-unmatch"):
+        return "tracked"
+    return "ignored" if _ask_about(path, "check-ignore") else "untracked"
+
+
+def _ask_about(path: Path, *command: str) -> bool:
+    """Run a git command that exits with 0 for yes and 1 for no, in the file's own checkout."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
+    try:
+        done = subprocess.run(
+            ["git", *command, "--", f"./{path.name}"], cwd=path.parent, env=environment, capture_output=True,
+            errors="replace", check=False, stdin=subprocess.DEVNULL, timeout=QUERY_S,
+        )  # fmt: skip
+    except (subprocess.TimeoutExpired, OSError) as error:
+        raise Unreachable(str(path), f"git timed out or is not installed: {error}.", "apt install git") from error
+    if done.returncode > 1:
+        reason = done.stderr.strip().partition("\n")[0]
+        raise Unreachable(str(path), f"git cannot read its checkout ({reason}).", "Run doctor as the checkout's owner.")
+    return done.returncode == 0

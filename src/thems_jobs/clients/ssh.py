@@ -64,12 +64,12 @@ class Ssh:
 
         It is always derived from the private key, because a key that Jenkins binds to a file has no .pub beside it.
         """
-        return _derive_public_key(self.key_file)
+        return derive_public_key(self.key_file)
 
     @property
     def old_public_key(self) -> str:
         """The previous public key, or "" if there is none."""
-        return _derive_public_key(self._old_key_file) if self._old_key_file else ""
+        return derive_public_key(self._old_key_file) if self._old_key_file else ""
 
     @property
     def options(self) -> tuple[str, ...]:
@@ -249,7 +249,8 @@ class Ssh:
         subprocess.run(arguments, capture_output=True, timeout=CONNECT_TIMEOUT_S, check=False)
 
 
-def _derive_public_key(key_file: Path) -> str:
+def derive_public_key(key_file: Path) -> str:
+    """Return the public key of a private key. Raise UsageError if it is invalid or has a passphrase."""
     command = ["ssh-keygen", "-y", "-P", "", "-f", str(key_file)]
     printed = subprocess.run(command, capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
     if printed.returncode or not printed.stdout.strip():

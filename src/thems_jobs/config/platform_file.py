@@ -93,6 +93,16 @@ def _walk_required_files(section: object) -> Iterator[tuple[Path, str]]:
             yield from _walk_required_files(value)
 
 
+def walk_secret_files(section: object) -> Iterator[tuple[Path, str]]:
+    """Yield (path, label) for each secret of a section and its subsections: the files that Jenkins binds."""
+    for name, mark in get_path_fields(section).items():
+        if mark.variable and mark.used(section) and (path := getattr(section, name)):
+            yield Path(path), mark.label
+    for value in vars(section).values():
+        if is_dataclass(value):
+            yield from walk_secret_files(value)
+
+
 def read_ca_expiries(section: object, path: str = "") -> dict[str, float]:
     """Return the earliest expiry (Unix time) in each `ca_file` of a platform, by dotted key. Skip unreadable files."""
     expiries = dict[str, float]()

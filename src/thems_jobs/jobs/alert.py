@@ -7,12 +7,12 @@ from typing import TypeVar
 
 from thems_jobs.clients.telegram import check
 from thems_jobs.config.yaml_loader import read_text
+from thems_jobs.core.checks import Check, Result, describe_error
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.monitoring.problems import TEST, Problem, format_opening, format_resolution
 from thems_jobs.core.roles.monitor import list_watchdog_endpoints
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import SHAPE_ERRORS, StepFailed, ThemsError, Unreachable, expect
-from thems_jobs.ops.checks import Check
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.monitoring.logs import find_reachable
 from thems_jobs.ops.monitoring.zabbix import open_zabbix
@@ -110,5 +110,6 @@ def check_telegram(platform: Platform) -> tuple[Check, ...]:
     try:
         summary = check(telegram.url, telegram.chat, read_text(Path(telegram.token_file), "token").strip())
     except ThemsError as error:
-        return (Check("Telegram", False, f"{error.subject}: {error.detail}", required, error.remedy, needed=False),)
-    return (Check("Telegram", True, summary, required),)
+        otherwise = Result.FAILED if error.reference == "token-refused" else Result.UNKNOWN
+        return (Check("Telegram", False, describe_error(error), required, error.remedy, False, otherwise),)
+    return (Check("Telegram", True, f"{summary}.", required),)

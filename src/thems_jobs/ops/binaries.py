@@ -1,14 +1,18 @@
 """The upstream binaries of a platform's tiers: for Ansible, and for `doctor`."""
 
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Any
 
-from thems_jobs.clients.binaries import Binaries
+from thems_jobs.clients.binaries import Binaries, describe_defect
+from thems_jobs.config.platform_file import LOG_BINARIES
 from thems_jobs.core.binaries import Binary
+from thems_jobs.core.checks import Check
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
-from thems_jobs.ops.checks import Check
 from thems_jobs.ops.roles.registry import get_effects
+
+EXECUTABLE = "a Linux executable for x86-64"
 
 Hosts = Mapping[str, tuple[str, str]]  # IP address and SSH host key, by VM name
 Converge = Callable[[Hosts, Mapping[str, Any], bool], dict[str, str]]  # Ansible.converge
@@ -57,11 +61,26 @@ def converge_with_binaries(
 
 
 def check_binaries(platform: Platform) -> list[Check]:
-    """Check that each binary is cached, or that its source is there. Download and build nothing."""
-    found, required = [], "a cached binary, an upstream release or Go"
-    for binary in [] if platform.reach.simulated else list_binaries(platform):
-        try:
-            found.append(Check(f"binary {binary.name}", True, Binaries().probe(binary), required))
-        except ThemsError as error:
-            found.append(Check(f"binary {binary.name}", False, error.detail, required, error.remedy))
-    return found
+    """Check that each binary is an executable for the VMs, or that its source is there. Download and build nothing."""
+    folder = platform.logs.binaries_folder if platform.logs else ""
+    found = [_check_file(Path(folder, name)) for name in LOG_BINARIES if folder]
+    return found + [_check_cached(binary) for binary in ([] if platform.reach.simulated else list_binaries(platform))]
+
+
+def _check_file(path: Path) -> Check:
+    try:
+        defect = describe_defect(path, str(path))
+    except OSError as error:
+        defect = f"{path}: {error.strerror}."
+    remedy = "Replace it, or remove logs.binaries_folder: see docs/how-to/binaries.md."
+    return Check(f"binary {path.name}", not defect, defect or f"{path} is an executable.", EXECUTABLE, remedy)
+
+
+def _check_cached(binary: Binary) -> Check:
+    name, cache = f"binary {binary.name}", Binaries()
+    try:
+        state, defect = cache.probe(binary), cache.find_defect(binary)
+    except ThemsError as error:
+        return Check(name, False, error.detail, "a cached binary, an upstream release or Go", error.remedy)
+    remedy = f"Check binaries.{binary.key} in the platform file, and delete {cache.get_path(binary)} if it exists."
+    return Check(name, not defect, defect or f"It is {state}.", EXECUTABLE, remedy)

@@ -1,7 +1,7 @@
 """Rich renderables for the terminal; only `cli` prints them. Control characters are stripped from external text."""
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from rich import box
 from rich.columns import Columns
@@ -11,18 +11,21 @@ from rich.table import Table
 from rich.text import Text
 
 from thems_jobs.core import humanize
+from thems_jobs.core.checks import RUN_UP, Check, Result, has_passed
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Condition, Plan, Refusal
 from thems_jobs.core.planners.gate_registry import CONDITIONS, GateState, list_gate_states
 from thems_jobs.core.runs import forecast
 
-if TYPE_CHECKING:
-    from thems_jobs.ops.checks import Check
-
 EXIT_STYLES = {
     ExitCode.OK: "bold green", ExitCode.CHANGES: "bold yellow", ExitCode.REFUSED: "bold yellow",
     ExitCode.DEGRADED: "bold yellow", ExitCode.ABORTED: "bold yellow",
 }  # fmt: skip
+CHECK_SIGNS = {
+    Result.OK: ("✓", "green"), Result.FAILED: ("✗", "red"), Result.WARNING: ("!", "yellow"),
+    Result.NEXT_STEP: ("→", "cyan"), Result.UNKNOWN: ("?", "yellow"),
+}  # fmt: skip
+CHECK_NAME_WIDTH = 44
 WIDE = 5  # with more subject columns than this, only failures show details
 CHANGE_STYLES = {
     "create": "green",
@@ -256,27 +259,44 @@ def render_validation_errors(subject: str, errors: Sequence[str], remedy: str = 
     return Group(*(Text.assemble(("✗ ", "bold red"), line) for line in lines), *([make_text(remedy)] if remedy else []))
 
 
-def render_checks(checks: "Sequence[Check]") -> RenderableType:
+def render_checks(checks: Sequence[Check]) -> RenderableType:
     """Render the checks of `doctor`, with a remedy for each failure and the result last."""
     table = Table.grid(padding=(0, 2))
-    table.add_column(no_wrap=True)
+    table.add_column(overflow="fold", max_width=CHECK_NAME_WIDTH)
     table.add_column(overflow="fold")
     for check in checks:
-        sign = ("✓ ", "green") if check.ok else ("✗ ", "bold red") if check.needed else ("! ", "yellow")
-        table.add_row(
-            Text.assemble(sign, make_text(check.name)),
-            make_text(check.measured, "" if check.ok else "red" if check.needed else "yellow"),
-        )
-        if not check.ok:
+        sign, colour = CHECK_SIGNS[check.result]
+        name = Text.assemble((f"{sign} ", f"bold {colour}"), make_text(check.name))
+        table.add_row(name, make_text(check.measured, "" if check.ok else colour))
+        if check.result in (Result.FAILED, Result.WARNING):
             wanted = "required: " if check.needed else "recommended: "
             table.add_row("", Text.assemble((wanted, "dim"), make_text(check.required)))
+        if not check.ok and check.remedy not in ("", RUN_UP):
             table.add_row("", Text.assemble(("to do: ", "dim"), make_text(check.remedy, "bold")))
-    failed, advice = (sum(not check.ok for check in checks if check.needed is needed) for needed in (True, False))
-    last = Text(f"All {humanize.format_count(len(checks), 'check')} passed.", "bold green")
-    if failed:
-        last = Text(f"{failed} of {humanize.format_count(len(checks), 'check')} failed.", "bold yellow")
-    elif advice:
-        last = Text(
-            f"All required checks passed; {humanize.format_count(advice, 'recommendation')} above.", "bold green"
-        )
-    return Group(table, Text(), last)
+    return Group(table, Text(), Text(_summarize_checks(checks), "bold green" if has_passed(checks) else "bold yellow"))
+
+
+def _summarize_checks(checks: Sequence[Check]) -> str:
+    """Return the last line of `doctor`. It names the next step only if nothing is in the way."""
+    checks = [check for check in checks if check.required]  # the others say what was skipped
+    count, total = Counter(check.result for check in checks), humanize.format_count(len(checks), "check")
+    unknown = (
+        f"{humanize.format_count(count[Result.UNKNOWN], 'check')} could not be made." if count[Result.UNKNOWN] else ""
+    )
+    if count[Result.OK] == len(checks):
+        return f"All {total} passed."
+    if not has_passed(checks):
+        failed = f"{count[Result.FAILED]} of {total} failed." if count[Result.FAILED] else ""
+        return f"{failed} {unknown}".strip()
+    warnings = f", with {humanize.format_count(count[Result.WARNING], 'warning')}" if count[Result.WARNING] else ""
+    next_step = "Next step: thems-jobs up" if count[Result.NEXT_STEP] else ""
+    return " ".join(filter(None, (f"All required checks passed{warnings}.", unknown, next_step)))
+
+
+def build_checks_json(checks: Sequence[Check]) -> list[dict[str, object]]:
+    """Return the checks of `doctor` for --json."""
+    return [
+        {"name": check.name, "result": check.result, "ok": check.ok, "needed": check.needed,
+         "measured": check.measured, "required": check.required, "remedy": "" if check.ok else check.remedy}
+        for check in checks
+    ]  # fmt: skip

@@ -329,7 +329,7 @@ def test_doctor_only_warns_if_it_cannot_read_the_expiry(replay: Replay, base: Pa
 def test_doctor_only_warns_about_an_impossible_expiry(replay: Replay, base: Path) -> None:
     override_expiry(replay, 1e18)
     _, report = run_command(replay, base, "doctor")
-    assert [(one["measured"], one["needed"]) for one in report if one["name"] == "token expiry"] == [("unknown", False)]
+    assert [(one["result"], one["needed"]) for one in report if one["name"] == "token expiry"] == [("unknown", False)]
 
 
 def test_doctor_does_not_blame_the_token_for_damaged_resources(replay: Replay, base: Path) -> None:

@@ -92,9 +92,9 @@ def test_doctor_checks_the_object_store(tmp_path: Path) -> None:
 
     with s3_server(tmp_path) as server:
         endpoint = f"http://{server}"
-        assert checks(endpoint) == [(False, False, f"{endpoint} has no bucket 'uploads'")]
+        assert checks(endpoint) == [(False, False, f"{endpoint} has no bucket 'uploads' yet.")]
         login(server, "thems").make_bucket("uploads")
-        assert checks(endpoint) == [(True, True, f"{endpoint} supports the required features")]
+        assert checks(endpoint) == [(True, True, f"{endpoint} supports the required features.")]
         ((ok, needed, measured),) = checks(endpoint, key="wrong")
         assert (ok, needed) == (False, True)
         assert "uploads" in measured

@@ -12,7 +12,7 @@ from thems_jobs import resources
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.shop import SmtpLogin
-from thems_jobs.jobs.doctor import check_mail
+from thems_jobs.jobs.doctor.services import check_mail
 
 pytestmark = pytest.mark.python313
 
@@ -31,7 +31,7 @@ def test_doctor_checks_the_smtp_relay(tmp_path: Path, monkeypatch: pytest.Monkey
     platform = replace(platform, shop=replace(shop, smtp_relay=f"localhost:{port}"))
     assert "refused" in run_check(platform)
     with smtp_relay(port, relay):
-        assert run_check(platform) == f"ok: localhost:{port} is reachable, encrypted"
+        assert run_check(platform) == f"ok: localhost:{port} is reachable, encrypted."
     password, login = tmp_path / "password", SmtpLogin("shop", str(tmp_path / "password"))
     platform = replace(platform, shop=replace(shop, smtp_relay=f"localhost:{port}", smtp_login=login))
     password.write_text("secret\n")
@@ -39,7 +39,7 @@ def test_doctor_checks_the_smtp_relay(tmp_path: Path, monkeypatch: pytest.Monkey
         assert "CERTIFICATE_VERIFY_FAILED" in run_check(platform)
         authority.cert_pem.write_to_path(str(tmp_path / "ca.pem"))
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
-        assert run_check(platform) == f"ok: localhost:{port} is reachable, encrypted, login shop accepted"
+        assert run_check(platform) == f"ok: localhost:{port} is reachable, encrypted, login shop accepted."
         password.write_text("of last year")
         assert "wrong: " in run_check(platform)
         assert "of last year" not in run_check(platform)

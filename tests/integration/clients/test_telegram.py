@@ -28,8 +28,8 @@ def test_a_bot_that_may_write_is_named(telegram: Telegram) -> None:
 @pytest.mark.parametrize(
     ("token", "chat", "status", "message"),
     [
-        ("123456:AAF-wrong", CHAT, "administrator", "rejects the bot token"),
-        ("AAF-wrong", CHAT, "administrator", "bot token is malformed"),
+        ("123456:AAF-wrong", CHAT, "administrator", "it rejects the bot token"),
+        ("AAF-wrong", CHAT, "administrator", "the bot token is malformed"),
         (TOKEN, -7, "administrator", "does not let the bot write to chat -7"),
         (TOKEN, CHAT, "kicked", "bot was kicked from the group chat"),
     ],
@@ -46,5 +46,7 @@ def test_errors_are_explained_without_secrets(
 
 def test_a_telegram_outage_is_reported(telegram: Telegram) -> None:
     telegram.away = 502
-    with pytest.raises(Unreachable, match="returned HTTP 502"):
+    with pytest.raises(Unreachable, match="Telegram: it returned HTTP 502"):
         check(telegram.url, CHAT, TOKEN)
+    with pytest.raises(Unreachable, match=r"Telegram: it does not respond .*\. Check the control node's route"):
+        check("http://127.0.0.1:1", CHAT, TOKEN)

@@ -1,10 +1,12 @@
 """doctor against the lab's API. The documented privileges are sufficient and necessary for a VM's lifecycle."""
 
 import socket
+import subprocess
 import threading
 import time
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -16,16 +18,19 @@ from thems_jobs import resources
 from thems_jobs.clients import ssh
 from thems_jobs.clients.proxmox import Proxmox
 from thems_jobs.config import platform_file
+from thems_jobs.core.checks import Check, Result, has_passed
 from thems_jobs.core.facts import TemplateImage
 from thems_jobs.core.machines import privileges as role
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused, StepFailed, ThemsError, Unreachable
-from thems_jobs.jobs.doctor import check_template, run_checks
+from thems_jobs.jobs.doctor import run_checks
+from thems_jobs.jobs.doctor.cluster import View
+from thems_jobs.jobs.doctor.machines import find_templates
 from thems_jobs.lab import operator_setup
-from thems_jobs.ops.checks import Check
 
 USER = "doctor@pve"
 STRANGER = 150
+STOPPED = {"other checks": Result.UNKNOWN}
 MISSING = [(grant, privilege) for grant in role.ROLE for privilege in grant.privileges]
 
 
@@ -46,6 +51,16 @@ class Site:
     def wrong(self) -> dict[str, Check]:
         return {name: check for name, check in self.checks().items() if not check.ok}
 
+    def results(self) -> dict[str, Result]:
+        """Return what is neither in order nor a next step. Every finding must be a sentence."""
+        checks = self.checks()
+        assert [check.measured for check in checks.values() if not check.measured.endswith((".", "?"))] == []
+        return {name: c.result for name, c in checks.items() if c.result not in (Result.OK, Result.NEXT_STEP)}
+
+    def with_tiers(self, **changes: Any) -> "Site":
+        tiers = {name: replace(tier, **changes) for name, tier in self.platform.tiers.items()}
+        return replace(self, platform=replace(self.platform, tiers=tiers))
+
     def set_role(self, grant: role.Grant, privileges: set[str]) -> None:
         self.lab.root.access.roles(grant.role).put(privs=",".join(sorted(privileges)))
 
@@ -58,9 +73,8 @@ def site(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     (base / "platform.yaml").write_text(without_database())
     platform = platform_file.read_platform(base / "platform.yaml", {})
     (base / "ca.pem").write_bytes((lab.directory / "ca.pem").read_bytes())
-    for name in ("token", "ssh_key", "ssh_key.pub"):
-        (base / name).write_text("a secret")
-        (base / name).chmod(0o600)
+    (base / "token").touch(mode=0o600)
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", base / "ssh_key"], check=True)
     tiers = {
         # 127.0.0.0/8 is local, so the tests control what responds there
         name: replace(tier, network=replace(tier.network, addresses=f"127.77.{number}.11-127.77.{number}.30"))
@@ -137,23 +151,65 @@ def live(site: Site, number: int) -> None:
         raise Refused("privilege-missing", "unmanaged VM", "it cannot be seen.")
 
 
-def test_a_site_made_as_documented_lacks_only_its_templates(site: Site) -> None:
-    wrong = site.wrong()
-    assert set(wrong) == {"template shop-balancer", "template shop-web"}
-    assert wrong["template shop-web"].remedy == "thems-jobs template build web"
-    assert site.checks()["image of shop-web"].ok
+def test_a_site_made_as_documented_passes_with_next_steps(site: Site) -> None:
+    checks = site.checks()
+    steps = {name: check.result for name, check in checks.items() if not check.ok}
+    assert steps == dict.fromkeys(("template shop-balancer", "template shop-web", "VMs"), Result.NEXT_STEP)
+    assert has_passed(checks.values())
+    assert checks["image local:import/debian.qcow2"].ok
+
+
+def test_a_template_that_is_missing_beside_vms_is_a_failure(site: Site) -> None:
+    machine = {"name": "shop-web-1", "pool": site.platform.proxmox.pool, "memory": 16, "tags": "thems;tier-web"}
+    assert site.lab.ended(site.lab.root.nodes("pve1").qemu.post(vmid=1100, **machine)) == "OK"
+    eventually(lambda: site.results() == {"template shop-web": Result.FAILED}, "it is still a next step", 15)
+
+
+def test_each_cause_is_reported_without_its_consequences(site: Site) -> None:
+    lab = site.lab
+    lab.fault("quorum", lost=True)
+    assert site.results() == {"quorum": Result.FAILED, **STOPPED}
+    lab.fault("quorum", lost=False)
+    lab.fault("node", node="pve2", offline=True)
+    assert site.results() == {"node pve2": Result.FAILED, **STOPPED}
+    lab.fault("node", node="pve2", offline=False)
+    site.set_role(role.AUDIT, {"VM.Audit"})
+    assert site.results() == {"privileges /": Result.FAILED, **STOPPED}
+    down = replace(site.platform.proxmox, endpoints=("https://127.0.0.1:1",))
+    alone = replace(site, platform=replace(site.platform, proxmox=down))
+    assert alone.results() == {"endpoint https://127.0.0.1:1": Result.FAILED, **STOPPED}
+    (site.base / "ssh_key").unlink()
+    assert site.results() == {"secret ssh_key": Result.FAILED, **STOPPED}
+
+
+def test_a_record_on_an_offline_node_is_unknown_and_not_missing(site: Site) -> None:
+    site.lab.fault("node", node="pve1", offline=True)
+    assert site.results() == {"node pve1": Result.FAILED, "record 8000": Result.UNKNOWN, **STOPPED}
+
+
+def test_nodes_without_statistics_are_warnings_and_a_hung_storage_is_unknown(site: Site) -> None:
+    grey = {"node pve1": Result.WARNING, "node pve2": Result.WARNING}
+    for node in ("pve1", "pve2"):
+        site.lab.fault("half-node", node=node, lost="statistics")
+    assert site.results() == grey
+    site.lab.fault("half-node", node="pve2", lost="storage")
+    assert site.results() == {**grey, "storage shared": Result.UNKNOWN, **STOPPED}
+
+
+def test_too_little_memory_fails_and_too_little_thin_storage_warns(site: Site) -> None:
+    found = site.with_tiers(memory_mib=1 << 20, disk_gib=1 << 20).results()
+    assert found == {"capacity: memory": Result.FAILED, "capacity: disk": Result.WARNING}
 
 
 def test_one_command_fixes_a_token_with_privilege_separation(site: Site) -> None:
     """It is the default of `pveum user token add`, and granting more to the user changes nothing."""
     token, command = site.lab.root.access.users(USER).token("jobs"), f"pveum user token modify {USER} jobs --privsep 0"
     token.put(privsep=1)
-    before = {name: check for name, check in site.wrong().items() if "privilege" in name or name == "token"}
-    assert set(before) == {"privileges"}
+    before = site.wrong()
+    assert set(before) == {"privileges", *STOPPED}
     assert before["privileges"].remedy.startswith(command)
     site.lab.root.access.acl.put(path="/", roles=role.AUDIT.role, tokens=f"{USER}!jobs")  # a partial manual fix
-    before = {name: check for name, check in site.wrong().items() if "privilege" in name or name == "token"}
-    assert {name: check.remedy for name, check in before.items()} == {"token": command}
+    assert {name: check.remedy for name, check in site.wrong().items()} == {"token": command, "other checks": ""}
     token.put(privsep=0)  # what the command does
     assert not {"privileges", "token"} & site.wrong().keys()
 
@@ -186,15 +242,16 @@ def test_a_network_that_a_node_lacks_is_named_and_a_vnet_has_its_zone(site: Site
         tiers = {name: replace(t, network=replace(t.network, **changes)) for name, t in site.platform.tiers.items()}  # type: ignore[arg-type]
         return replace(site, platform=replace(site.platform, tiers=tiers))
 
-    assert with_network(bridge="vmbr7").wrong()["network vmbr7"].measured == "not on pve1, pve2"
-    assert "network.zone" in with_network(bridge="shopnet").wrong()["network shopnet"].remedy
+    site.lab.root.access.acl.put(path="/sdn/zones/localnetwork/vmbr7", roles=role.BRIDGES.role, users=USER)
+    assert with_network(bridge="vmbr7").wrong()["network vmbr7"].measured == "It is not on pve1, pve2."
+    assert "network.zone" in with_network(bridge="shopnet").wrong()["privileges /sdn/zones/localnetwork/shopnet"].remedy
     vnet = with_network(bridge="shopnet", zone="shops")
     wrong = vnet.wrong()
-    assert "network shopnet" not in wrong
     assert "pveum acl modify /sdn/zones/shops/shopnet" in wrong["privileges /sdn/zones/shops/shopnet"].remedy
     with pytest.raises(Refused, match=r"/sdn/zones/shops/shopnet, SDN\.Use"):
         live(vnet, 0)
     site.lab.root.access.acl.put(path="/sdn/zones/shops/shopnet", roles=role.BRIDGES.role, users=USER)
+    assert vnet.checks()["network shopnet"].ok
     live(vnet, 1)
 
 
@@ -204,8 +261,7 @@ def test_a_template_is_found_before_the_vm_list_shows_it(site: Site) -> None:
     assert site.lab.ended(made) == "OK"
     lagging = site.connect().fetch_resources()
     assert site.lab.ended(qemu(template.vmid).template.post()) == "OK"
-    (check,) = check_template(site.platform, "web", lagging, site.connect())
-    assert check.measured == f"VM {template.vmid} on pve1"
+    assert [vm.vmid for vm in find_templates(View(site.platform, site.connect(), lagging), "web")] == [template.vmid]
 
 
 def test_a_failed_clone_is_reported_with_a_cleanup_command_and_not_as_unmanaged(site: Site) -> None:
@@ -243,7 +299,7 @@ def test_doctor_finds_every_missing_privilege(site: Site) -> None:
         for privilege in grant.privileges:
             site.set_role(grant, set(grant.privileges) - {privilege})
             found = site.wrong()[f"privileges {path}"]
-            assert found.measured == f"missing: {privilege}"
+            assert found.measured == f"{USER} lacks {privilege}."
             assert privilege in found.remedy
         site.set_role(grant, set(grant.privileges))
     assert not [name for name in site.wrong() if name.startswith("privileges")]
@@ -253,13 +309,14 @@ def test_missing_cluster_prerequisites_are_reported_with_remedies(site: Site) ->
     record = site.platform.proxmox.record_vmid
     assert site.lab.ended(site.lab.root.nodes("pve1").qemu(record).delete(purge=1)) == "OK"
     assert site.lab.ended(site.lab.root.nodes("pve1").qemu.post(vmid=1100, name="mine", memory=16)) == "OK"
-    proxmox = replace(site.platform.proxmox, nodes=("pve1", "pve7"))
-    site = replace(site, platform=replace(site.platform, proxmox=proxmox))
     eventually(lambda: "1100 (mine" in site.wrong()["unmanaged VMs"].measured, "the VM's name is missing", 5)
     wrong = site.wrong()
     assert wrong[f"record {record}"].remedy.endswith(role.format_record_command(site.platform))
-    assert wrong["node pve7"].measured == "unknown; the cluster has pve1, pve2"
-    assert wrong["storage shared"].measured == "not active on pve7"
+    assert f"record {record} under HA" not in wrong
+    proxmox = replace(site.platform.proxmox, nodes=("pve1", "pve7"))
+    wrong = replace(site, platform=replace(site.platform, proxmox=proxmox)).wrong()
+    assert wrong["node pve7"].measured == "The cluster has no such node, only pve1, pve2."
+    assert "storage shared" not in wrong
 
 
 def test_a_vm_outside_the_address_range_of_its_tier_is_unmanaged(site: Site) -> None:
@@ -278,13 +335,13 @@ def test_an_endpoint_that_is_down_is_found_though_another_responds(site: Site) -
     endpoints = ("https://127.0.0.1:1", *site.platform.proxmox.endpoints)
     site = replace(site, platform=replace(site.platform, proxmox=replace(site.platform.proxmox, endpoints=endpoints)))
     assert "refused" in site.wrong()["endpoint https://127.0.0.1:1"].measured
-    assert site.checks()["quorum"].ok
+    assert site.results() == {"endpoint https://127.0.0.1:1": Result.WARNING}
 
 
-def test_a_rejected_token_fails_a_check_and_doctor_continues(site: Site) -> None:
+def test_a_rejected_token_is_the_only_failure(site: Site) -> None:
     (site.base / "token").write_text("wrong")
     wrong = site.wrong()
-    assert set(wrong) == {"token"}
+    assert set(wrong) == {"token", *STOPPED}
     assert str(site.base / "token") in wrong["token"].remedy
     (site.base / "ssh_key").chmod(0o644)
     assert "readable by others" in site.wrong()["ssh ssh_key"].measured
@@ -293,7 +350,7 @@ def test_a_rejected_token_fails_a_check_and_doctor_continues(site: Site) -> None
 def test_an_address_that_is_in_use_is_found(site: Site) -> None:
     with socket.create_server(("127.77.1.12", ssh.PORT)) as listening:
         threading.Thread(target=_greet, args=(listening,), daemon=True).start()
-        assert site.wrong()["addresses"].measured == "SSH responds at 127.77.1.12"
+        assert site.wrong()["addresses"].measured == "SSH responds at 127.77.1.12."
 
 
 def _greet(listening: socket.socket) -> None:

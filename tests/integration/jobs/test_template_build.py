@@ -156,10 +156,12 @@ def test_a_template_under_construction_is_not_unmanaged(yard: Yard) -> None:
     yard.build()
     with socket.create_server((get_build_address(yard.platform.tiers["web"]), ssh.PORT)) as listening:
         threading.Thread(target=_greet, args=(listening,), daemon=True).start()
-        checks = {check.name: check for check in doctor.run_checks(yard.platform, yard.base, yard.proxmox)}
+        view = doctor.cluster.fetch_view(yard.platform, yard.proxmox)
+        seen = [*doctor.machines.check_unmanaged_vms(view), *doctor.machines.check_templates(view)]
+        checks = {check.name: check for check in (*seen, doctor.machines.check_addresses(view, yard.base))}
     assert checks["addresses"].ok, checks["addresses"]
     assert checks["unmanaged VMs"].ok, checks["unmanaged VMs"]
-    assert checks["image of shop-web"].measured == "local:import/debian.qcow2 is on pve1, pve2"
+    assert checks["image local:import/debian.qcow2"].measured == "It is on pve1, pve2."
 
 
 def _greet(listening: socket.socket) -> None:

@@ -308,7 +308,7 @@ EVERYTHING = {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::
 @pytest.mark.parametrize(
     ("user", "statements", "faults"),
     [
-        ("deleter", [*OWN[:2], OWN[3]], ["it can delete versions in uploads"]),
+        ("deleter", [*OWN[:2], OWN[3]], ["It can delete versions in uploads"]),
         ("owner", [*OWN, EVERYTHING], ["list backups", "suspend versioning in uploads", "change the lifecycle rules"]),
         ("reader", OWN[1:], ["it cannot write, read, list and delete objects in uploads (AccessDenied)"]),
     ],
@@ -335,7 +335,7 @@ def test_doctor_reports_a_handmade_bucket_that_no_policy_protects(external: Exte
     )
     shop = replace(platform.shop, uploads=replace(platform.shop.uploads, private_bucket="handmade"))
     (check,) = check_shop_key(replace(platform, store=store, shop=shop))
-    assert (check.ok, check.measured) == (False, "handmade does not have Object Lock enabled")
+    assert (check.ok, check.measured) == (False, "Bucket handmade has no Object Lock.")
 
 
 def test_versions_expire_after_a_day_where_versioning_cannot_be_suspended(external: External) -> None:

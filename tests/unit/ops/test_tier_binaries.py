@@ -1,6 +1,9 @@
 """Which tiers need which upstream binaries, and when."""
 
+import hashlib
 import shutil
+import struct
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -68,6 +71,43 @@ def test_doctor_names_each_binary_that_cannot_be_had(tmp_path: Path) -> None:
     assert not any(check.ok for check in checks.values())
     assert checks["binary weed"].measured == f"{tmp_path}/gone: No such file or directory."
     assert "binaries.victoria_logs" in checks["binary victoria-logs"].remedy
+
+
+def make_elf(machine: int = 62, size: int = 128) -> bytes:
+    """Return the header of an executable whose section table ends at byte 128."""
+    header = struct.pack("<6s10xHHIQQQIHHHHHH", b"\x7fELF\x02\x01", 2, machine, 1, 0, 0, 64, 0, 64, 0, 0, 64, 1, 0)
+    return header.ljust(size, b"\0")
+
+
+@pytest.mark.parametrize(
+    ("content", "defect"),
+    [
+        (make_elf(), ""),
+        (b"", "is an empty file"),
+        (b"<html>404 Not Found</html>" * 9, "is not a 64-bit Linux executable"),
+        (make_elf(machine=183), "another architecture"),
+        (make_elf(size=100), "is truncated"),
+    ],
+    ids=["whole", "empty", "error page", "arm64", "truncated"],
+)
+def test_doctor_accepts_only_an_executable_for_the_vms(tmp_path: Path, content: bytes, defect: str) -> None:
+    """In a directory, as a release, in an archive, and in the cache."""
+    for name in ("weed", "victoria-logs", "vlagent"):
+        (tmp_path / name).write_bytes(content)
+    with tarfile.open(tmp_path / "weed.tgz", "w:gz") as archive:
+        archive.add(tmp_path / "weed", "weed")
+    found = []
+    for name in ("weed", "weed.tgz"):
+        digest = hashlib.sha256((tmp_path / name).read_bytes()).hexdigest()
+        found += check_binaries(
+            platform := load(tmp_path, f"weed: {{file: {name}, sha256: '{digest}'}}", str(tmp_path))
+        )
+    cached = Binaries().get_path(list_binaries(platform)[0])
+    cached.parent.mkdir(parents=True)
+    cached.write_bytes(content)
+    (tmp_path / "weed.tgz").unlink()
+    found += check_binaries(platform)
+    assert [(check.ok, defect in check.measured) for check in found] == [(not defect, True)] * 9
 
 
 @pytest.mark.parametrize(

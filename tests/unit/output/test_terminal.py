@@ -11,10 +11,10 @@ from rich.console import Console
 from tests.support import sample_outcomes
 from tests.support.waiting import eventually
 from thems_jobs.core import humanize
+from thems_jobs.core.checks import Check, report_next_step, report_unknown
 from thems_jobs.core.outcome import Outcome
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners.gate_registry import list_gate_states
-from thems_jobs.ops.checks import Check
 from thems_jobs.output import terminal
 from thems_jobs.output.progress import TEXT_WIDTH, LineProgress, LiveProgress
 
@@ -107,6 +107,17 @@ def test_doctor_says_what_is_wrong_and_what_to_do() -> None:
     assert "✗ pool shop" in text
     assert "to do: pveum pool add shop" in text
     assert text.strip().splitlines()[-1] == "1 of 2 checks failed."
+
+
+def test_the_last_line_of_doctor_names_the_next_step_only_if_nothing_is_in_the_way() -> None:
+    step, warning = report_next_step("VMs", "None exists.", "VMs"), Check("HA", False, "Off.", "HA", needed=False)
+    unknown = report_unknown("record", "It does not respond.", "a record", "Wait.")
+    for checks, last in (
+        ([step], "All required checks passed. Next step: thems-jobs up"),
+        ([step, warning], "All required checks passed, with 1 warning. Next step: thems-jobs up"),
+        ([step, unknown], "1 check could not be made."),
+    ):
+        assert printed(terminal.render_checks(checks)).strip().splitlines()[-1] == last
 
 
 def test_a_log_has_one_line_for_each_step_that_ended() -> None:

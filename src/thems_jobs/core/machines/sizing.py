@@ -165,7 +165,9 @@ def _check_disks(
             sizes = {"": (sum(needed for needed, _ in sizes.values()), min(free for _, free in sizes.values()))}
         if short := [f"{gib} GiB{at}, where {free} GiB is free" for at, (gib, free) in sizes.items() if gib > free]:
             thin = all(s.kind not in THICK_STORAGES for s in seen)
+            remedy = "Choose smaller disks, free some space or enlarge the storage."
+            remedy += " A run creates disks only if their full size is free at that time." if thin else ""
             yield Shortfall(
                 "disk", f"On storage {name}, the new VMs and templates {'can grow to' if thin else 'need'} "
-                f"{'; '.join(short)}.", "Choose smaller disks, free some space or enlarge the storage.", thin,
+                f"{'; '.join(short)}.", remedy, thin,
             )  # fmt: skip

@@ -7,6 +7,7 @@ from typing import Any
 
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.config.platform_file import list_required_files
+from thems_jobs.core.checks import Check, Result
 from thems_jobs.core.facts import Facts, Machine, Phase, Unknown
 from thems_jobs.core.machines.identity import find_tier, get_address
 from thems_jobs.core.plan import Step
@@ -25,7 +26,6 @@ from thems_jobs.core.roles.database.rejoin import compute_gcache_mib
 from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.platform import Platform, list_addresses
 from thems_jobs.errors import ThemsError, Transient, Unreachable
-from thems_jobs.ops.checks import Check
 from thems_jobs.ops.clients import Clients, DatabaseClients, require_database_clients
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import vrrp
@@ -303,7 +303,9 @@ def check_proxysql_versions(
             except ThemsError:  # the warning says that the version is unknown
                 version = ""
             warning = describe_vulnerabilities(name, version)
-            yield Check(f"ProxySQL {name}", not warning, version or "unknown", f"{MINIMUM} or newer", warning, False)
+            measured = f"It says: {version}." if version else "It does not report its version."
+            otherwise = Result.FAILED if version else Result.UNKNOWN
+            yield Check(f"ProxySQL {name}", not warning, measured, f"{MINIMUM} or newer", warning, False, otherwise)
 
 
 def switch_over(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> None:

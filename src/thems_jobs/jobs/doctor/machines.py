@@ -1,0 +1,169 @@
+"""The checks of the platform's images, templates and VMs, and of the room for them."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from pathlib import Path
+
+from thems_jobs.clients.proxmox import VmRow
+from thems_jobs.clients.ssh import Ssh
+from thems_jobs.core.checks import Check, report_next_step, report_unknown
+from thems_jobs.core.humanize import format_count, format_mib
+from thems_jobs.core.machines.identity import format_destroy_command, get_address, is_declared, resembles_managed_vm
+from thems_jobs.core.machines.image import count_template_nodes, get_build_address, is_shared, list_image_vmids
+from thems_jobs.core.machines.sizing import check_totals, compute_totals
+from thems_jobs.core.machines.template import describe_image_remedy
+from thems_jobs.core.schema.platform import Tier, list_addresses
+from thems_jobs.jobs.doctor.cluster import EXPLAIN_NODE, View
+from thems_jobs.ops.inventory.storages import list_unreported
+from thems_jobs.ops.inventory.templates import find_image_nodes, find_images
+
+
+def check_templates(view: View) -> Iterator[Check]:
+    """Check each image and each template once, then whether what is still missing fits on the cluster."""
+    tiers = view.platform.tiers
+    templates = {name: find_templates(view, name) for name in tiers}
+    for name in {(t.template.image, is_shared(t, view.resources.storages)): n for n, t in tiers.items()}.values():
+        yield from _check_image(view, name)
+    for name in {tier.template.name: name for name, tier in tiers.items()}.values():
+        yield _check_template(view, name, templates[name])
+    yield from _check_capacity(view, {name: [vm.node for vm in vms] for name, vms in templates.items()})
+
+
+def find_templates(view: View, name: str) -> list[VmRow]:
+    """Return a tier's finished templates. The cluster's VM list lags by seconds behind a conversion to a template."""
+    found = find_images(view.platform, name, view.resources, view.proxmox)
+    return [one.row for one in found if one.config.is_template]
+
+
+def _check_image(view: View, name: str) -> Iterator[Check]:
+    """Check that the tier's cloud image is on one node, or on each if the tier's storage is not shared."""
+    platform, resources, tier = view.platform, view.resources, view.platform.tiers[name]
+    if (image := tier.template.image) is None:
+        return
+    there, shared = find_image_nodes(platform, name, resources, view.proxmox), is_shared(tier, resources.storages)
+    title, required = f"image {image}", "the image on one node" if shared else "the image on each node"
+    lacking = [] if shared and there else [node for node in view.online_nodes if node not in there]
+    unreported = list_unreported(platform, resources.nodes, resources.storages)
+    silent = [s.node for s in unreported if s.name == image.partition(":")[0] and s.node in lacking]
+    if silent and (shared or len(silent) == len(lacking)):
+        yield report_unknown(title, f"Its storage does not respond on {', '.join(silent)}.", required, EXPLAIN_NODE)
+    elif lacking:
+        measured = f"It is not on {', '.join(node for node in lacking if node not in silent)}."
+        yield Check(title, False, measured, required, describe_image_remedy(image, resources.storages))
+    else:
+        yield Check(title, True, f"It is on {', '.join(sorted(there))}.", required)
+
+
+def _check_template(view: View, name: str, found: Sequence[VmRow]) -> Check:
+    """Check that the template is on enough nodes. Until the tier has VMs, building it is just the next step."""
+    tier = view.platform.tiers[name]
+    count = count_template_nodes(view.platform, tier, view.resources.storages)
+    title, required = f"template {tier.template.name}", f"a template on {format_count(count, 'node')}"
+    measured = f"It is {', '.join(f'VM {vm.vmid} on {vm.node}' for vm in found)}." if found else "It does not exist."
+    if len({vm.node for vm in found}) >= count:
+        return Check(title, True, measured, required)
+    if tier.template.image is None:
+        remedy = f"Set tiers.{name}.template.image in the platform file, so that thems-jobs can build it."
+        return Check(title, False, measured, required, remedy, needed=not found)
+    if not view.list_vms(name):
+        return report_next_step(
+            title, f"{measured} It needs more copies." if found else "It is not built yet.", required
+        )
+    return Check(title, False, measured, required, f"thems-jobs template build {name}", needed=not found)
+
+
+def _check_capacity(view: View, templates: Mapping[str, Sequence[str]]) -> Iterator[Check]:
+    """Check that the missing VMs and templates fit into the free memory, cores and disk space."""
+    platform, nodes, required = view.platform, dict(view.resources.nodes), "room for the baseline and its templates"
+    if silent := [name for name in view.online_nodes if not nodes[name].memory_mib]:
+        yield report_unknown("capacity", f"The size of {', '.join(silent)} is not reported.", required, EXPLAIN_NODE)
+        return
+    for vm in [vm for vm in view.list_vms(idle=True) if vm.status == "stopped"]:  # runs do not count these either
+        node = nodes[vm.node]
+        used_mib, cores = node.memory_used_mib - vm.memory_mib, node.cores_used - vm.cores
+        nodes[vm.node] = replace(node, memory_used_mib=used_mib, cores_used=cores)
+    vms = {name: [vm.node for vm in view.list_vms(name)] for name in platform.tiers}
+    shortfalls = check_totals(platform, nodes, view.resources.storages, vms, templates)
+    for one in shortfalls:
+        yield Check(f"capacity: {one.resource}", False, one.sentence, required, one.remedy, needed=not one.is_warning)
+    if not shortfalls:
+        total = compute_totals(platform, view.resources.storages)
+        yield Check(
+            "capacity", True,
+            f"The baseline fits: {format_count(total.vms, 'VM')}, {format_count(total.cores, 'core')}, "
+            f"{format_mib(total.memory_mib)} of memory, and {total.disk_gib + total.template_disk_gib} GiB of disk "
+            "with the templates.", required,
+        )  # fmt: skip
+
+
+def check_vms(view: View) -> Iterator[Check]:
+    """Check that each tier has its baseline of VMs. `status` says whether they are healthy."""
+    tiers, required = view.platform.tiers, "the baseline of each tier"
+    missing = {name: count for name, tier in tiers.items() if (count := tier.baseline - len(view.list_vms(name))) > 0}
+    if missing:
+        listed = ", ".join(f"{count} of {tiers[name].baseline} in tier {name}" for name, count in missing.items())
+        yield report_next_step("VMs", f"These have yet to be created: {listed}.", required)
+    else:
+        yield Check("VMs", True, "Each tier has its baseline. For their health, see: thems-jobs status.", required)
+
+
+def check_unmanaged_vms(view: View) -> Iterator[Check]:
+    """Check that no unmanaged VM or container uses the platform's VMIDs or names, and that all its VMs are declared.
+
+    VMs left by failed clones block nothing, but use disk space until root removes them.
+    """
+    unmanaged = [vm for vm in view.resources.vms if _is_unmanaged(view, vm)]
+    half_cloned = [vm for vm in unmanaged if _is_half_cloned(view, vm)]
+    named = ", ".join(
+        f"{vm.vmid} ({vm.name or 'no name'}, pool {vm.pool or 'none'})" for vm in unmanaged if vm not in half_cloned
+    )
+    yield Check(
+        "unmanaged VMs", not named, f"These are in the way: {named}." if named else "None is in the way.",
+        "no unmanaged VM with the platform's VMIDs or names",
+        "Move or rename them, or change the tiers and ranges in the platform file.",
+    )  # fmt: skip
+    may_be_dead = half_cloned if half_cloned and not view.proxmox.is_cloning() else []
+    if dead := [vm for vm in may_be_dead if _is_half_cloned(view, vm)]:
+        measured = f"Clone tasks died and left {', '.join(f'VM {vm.vmid} on {vm.node}' for vm in dead)}."
+        remedy = f"As root, on the node of each: {'; '.join(format_destroy_command(vm.vmid) for vm in dead)}"
+        yield Check("failed clones", False, measured, "none: they cannot resume", remedy, needed=False)
+
+
+def _is_half_cloned(view: View, vm: VmRow) -> bool:
+    config = view.proxmox.fetch_config(vm.node, vm.vmid) if vm.lock == "clone" and vm.kind == "qemu" else None
+    return config is not None and config.is_half_cloned
+
+
+def _is_unmanaged(view: View, vm: VmRow) -> bool:
+    """Return whether a VM looks managed, but is in another pool, is a container, or is not in the platform file."""
+    platform = view.platform
+    undeclared = "thems" in vm.tags and vm.name != "" and not is_declared(platform, vm.name)
+    is_foreign = vm.pool != platform.proxmox.pool or vm.kind != "qemu" or undeclared
+    return is_foreign and resembles_managed_vm(platform, vm.vmid, vm.name, vm.pool, vm.tags)
+
+
+def check_addresses(view: View, base: Path) -> Check:
+    """Check that no other host uses an IP address in the platform's ranges."""
+    platform, tiers = view.platform, view.platform.tiers.values()
+    managed = {get_address(platform, vm.name) for vm in (*view.list_vms(), *view.list_vms(idle=True))}
+    managed |= {get_build_address(tier) for tier in tiers if _is_being_built(view, tier)}
+    free = sorted({address for tier in tiers for address in list_addresses(tier.network)} - managed)
+    ssh = Ssh(platform.ssh.user, base / platform.ssh.key_file, base)
+    with ThreadPoolExecutor(max_workers=64) as pool:
+        responses = pool.map(ssh.is_reachable, free)
+        taken = ", ".join(address for address, response in zip(free, responses, strict=True) if response)
+    ssh.close()
+    return Check(
+        "addresses", not taken,
+        f"SSH responds at {taken}." if taken else f"SSH responds at none of the {len(free)} unused IP addresses.",
+        "no other host in the platform's IP ranges", "Identify the host, or change the ranges in the platform file.",
+    )  # fmt: skip
+
+
+def _is_being_built(view: View, tier: Tier) -> bool:
+    """Return whether a template of the tier is being built."""
+    names = ("", tier.template.name)  # Proxmox lists a new VM without its name at first
+    ids = {*list_image_vmids(tier)}
+    unfinished = [vm for vm in view.resources.vms if vm.pool == view.platform.proxmox.pool and not vm.template]
+    return any(vm.vmid in ids and (vm.name in names or vm.name.startswith(f"{names[1]}-copy")) for vm in unfinished)
