@@ -28,6 +28,7 @@ ARP_EXPIRY_S = 10.0
 ARP_POLL_S = 0.5
 TRIES = 3  # hosts to try before reporting a rejected key
 DENIED = "Permission denied"
+UNVERIFIED = ("ControlPath=none", "StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null")
 PERSIST_S = 60  # an idle connection is closed after this time, even if thems-jobs has exited
 
 
@@ -154,7 +155,21 @@ class Ssh:
         Raise Unreachable if the host does not respond, its host key differs, or `timeout_s` expires.
         Raise UsageError if the private key file is missing.
         """
-        arguments = self._arguments(address, command)
+        return self._execute(address, self._arguments(address, command), command[0], stdin, timeout_s)
+
+    def run_unverified(self, address: str, command: Sequence[str], timeout_s: float = 30.0) -> CommandResult:
+        """Run a command on a host whose key cannot be verified yet. Never pass a secret, and distrust the result.
+
+        The connection is not shared and the key is not remembered, so no other call can come to rely on either.
+        Raise the same errors as `run`.
+        """
+        first = [word for option in UNVERIFIED for word in ("-o", option)]  # ssh uses an option's first value
+        arguments = ["ssh", *first, *self.options, f"{self.user}@{address}", "--", shlex.join(command)]
+        return self._execute(address, arguments, command[0], "", timeout_s)
+
+    def _execute(
+        self, address: str, arguments: Sequence[str], program: str, stdin: str | IO[bytes], timeout_s: float
+    ) -> CommandResult:
         given: dict[str, Any] = {"input": stdin} if isinstance(stdin, str) else {"stdin": stdin}
         try:
             done = subprocess.run(
@@ -162,7 +177,7 @@ class Ssh:
             )
         except subprocess.TimeoutExpired:
             self._drop(address)
-            raise Unreachable(address, f"no response to {command[0]!r} within {timeout_s:g} s.") from None
+            raise Unreachable(address, f"no response to {program!r} within {timeout_s:g} s.") from None
         if done.returncode == 255:  # ssh's own exit code; no remote command uses it
             raise Unreachable(address, f"ssh: {_last_line(done.stderr) or 'connection lost'}.")
         return CommandResult(done.returncode, done.stdout, done.stderr)

@@ -155,6 +155,7 @@ class Machine:
     linked_clones: tuple[str, ...] = ()  # the VMs whose disks depend on it
     disk_gib: int = 0  # only during a template build
     first_boot: str = ""  # during a template build: cloud-init's status, "" when it is done
+    lacks_agent: bool = False  # during a template build: SSH login works, but no guest agent reports the host key
     run: RunMemory = RunMemory()
 
     def updated(self, **values: Any) -> "Machine":

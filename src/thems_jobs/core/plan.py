@@ -135,6 +135,7 @@ class Action(StrEnum):
         "await-upgrade",
         ActionInfo("boot", "upgrading packages", assumed_s=60, runbook="first-boot-timeout"),
     )
+    INSTALL_AGENT = "install-agent", ActionInfo("boot", "installing the guest agent", assumed_s=20)
     BAKE = "bake", ActionInfo("configure", "installing its role", assumed_s=180)
     SEAL = "seal", ActionInfo("configure", "sealing the template", assumed_s=10)
     CONVERT = "convert", ActionInfo("configure", "converting to a template")

@@ -20,10 +20,9 @@ from thems_jobs.core.facts import (
 )
 from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.machines.image import (
-    COPIES,
     choose_image_vmid,
     compute_fresh_since,
-    format_copy_name,
+    count_missing_templates,
     get_build_address,
     is_image,
     is_shared,
@@ -40,6 +39,7 @@ from thems_jobs.errors import IdentityMismatch, StepFailed, ThemsError, Transien
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
 from thems_jobs.ops.binaries import provide_binaries
 from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.guest_agent import install_guest_agent
 from thems_jobs.ops.inventory.ownership import compute_other_usage
 from thems_jobs.ops.inventory.partial_templates import (
     find_partial_templates,
@@ -198,7 +198,10 @@ def _observe_tier(
     newest = select_newest_templates(images, (*Promotion,) if parameters.for_upgrade else (Promotion.DONE,))
     roles = _roles(platform, parameters, tier, clients, newest, since)
     templates = select_current_templates(newest, platform.tiers[tier], roles, since)
-    machines = find_partial_templates(platform, tier, parameters.for_upgrade, clients, images, templates, since, roles)
+    missing = count_missing_templates(platform, platform.tiers[tier], resources.storages, {t.node for t in templates})
+    machines = find_partial_templates(
+        platform, tier, parameters.for_upgrade, clients, images, templates, missing, since, roles
+    )
     begun = any(machine.exists for machine in machines.values())
     if not begun:
         machines |= find_running_build(platform, tier, clients, templates, resources, record)
@@ -209,7 +212,7 @@ def _observe_tier(
         elif not old.locked:
             machines[key] = old.updated(in_use=known.run.in_use) if known else old
     here = is_shared(platform.tiers[tier], resources.storages)
-    needed = not templates or (not here and len(templates) < COPIES)  # a VM will be started from the image
+    needed = not templates or (not here and missing > 0)  # a VM will be started from the image
     # On later observations, only the build VM can have just released the IP address.
     probe = clients.ssh.is_reachable if before else clients.ssh.is_reachable_after_arp
     taken = needed and not begun and probe(address)
@@ -378,6 +381,13 @@ def _start(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
     return _begun(clients, "starting", clients.proxmox.start(machine.node, machine.vmid))
 
 
+def _install_agent(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    machine = facts.machines[step.target]
+    config, _ = _verify_identity(clients, machine)
+    install_guest_agent(clients, machine, config, platform.timeouts.converge_s)
+    return {}
+
+
 def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     """Install everything that the tier's VMs have in common."""
     machine, roles = facts.machines[step.target], facts.configurations[facts.machines[step.target].tier]
@@ -393,7 +403,7 @@ def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
 def _seal(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     """Remove the VM's identity. Stamp it first, because SSH login is impossible afterwards."""
     machine, tier = facts.machines[step.target], platform.tiers[facts.machines[step.target].tier]
-    copied = facts.templates[machine.tier][0].built_at if machine.name == format_copy_name(tier) else 0
+    copied = facts.templates[machine.tier][0].built_at if machine.name != tier.template.name else 0
     built_at = copied or clients.clock.now()  # a copy is as old as the original
     if RULES[tier.role].keeps_data and not copied:
         distribute_package_list(platform, clients, machine, format_build(tier.template.name, built_at))
@@ -461,6 +471,7 @@ _EFFECTS: Mapping[Action, Callable[[Platform, Clients, Facts, Step], Mapping[str
     Action.COPY: _copy,
     Action.RESIZE_DISK: _resize_disk,
     Action.START: _start,
+    Action.INSTALL_AGENT: _install_agent,
     Action.BAKE: _bake,
     Action.SEAL: _seal,
     Action.STOP: _stop,

@@ -5,8 +5,11 @@ disk), `upper` (this disk's changes) and `work` (used by the kernel). A linked c
 full clone copies them, except for the immutable base image. A base image is a directory that contains only `lower`.
 """
 
+import os
 import shutil
+import stat
 import subprocess
+from collections.abc import Iterable
 from pathlib import Path
 
 from thems_jobs.lab.hypervisor import GuestError
@@ -30,6 +33,15 @@ def create_disk(disk: Path, source: Path | None, *, linked: bool) -> None:
     (disk / "work").mkdir()
     # Written last, so that an interrupted copy is not a valid disk.
     (disk / "lower").write_text("".join(f"{layer}\n" for layer in layers))
+
+
+def hide_files(disk: Path, paths: Iterable[str]) -> None:
+    """Remove files of the lower layers from an unused disk, with overlayfs' whiteouts. `paths` are relative."""
+    for path in map(Path, paths):
+        for parent in reversed(path.parents):
+            (disk / "upper" / parent).mkdir(exist_ok=True)
+            (disk / "upper" / parent).chmod(0o755)
+        os.mknod(disk / "upper" / path, stat.S_IFCHR, os.makedev(0, 0))
 
 
 def delete_disk(disk: Path) -> None:

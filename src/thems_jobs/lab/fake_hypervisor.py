@@ -1,5 +1,7 @@
 """The hypervisor of a simulated lab, for hosts that cannot run VMs. Files represent the running VMs."""
 
+import json
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,6 +22,13 @@ class FileHypervisor(FakeHypervisor):
             new = note.with_name(f".{note.name}")  # readers never see a partial file
             new.write_text("{}")
             new.rename(note)
+
+    def ping_agent(self, vmid: int) -> bool:
+        """Return whether the agent responds. The guest's file says if it has been installed since the start."""
+        with suppress(KeyError, IndexError, FileNotFoundError):  # it is off or frozen, or has no IP address
+            if json.loads((self.notes / self.get_spec(vmid).addresses[0].partition("/")[0]).read_text()).get("agent"):
+                self.install_agent(vmid)
+        return super().ping_agent(vmid)
 
     def kill(self, vmid: int) -> None:
         """Power the guest off hard and remove its file."""

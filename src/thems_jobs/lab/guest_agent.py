@@ -4,10 +4,25 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+from thems_jobs.lab.apt_repository import Package
 from thems_jobs.lab.hypervisor import GuestError
+from thems_jobs.lab.template import AGENT_UNIT
 
 NOT_RUNNING = "QEMU guest agent is not running"
 GUEST_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+UNIT = "qemu-guest-agent.service"
+PREINSTALLED = (f"etc/systemd/system/{UNIT}", f"etc/systemd/system/multi-user.target.wants/{UNIT}")
+# For images without the agent. As with Debian's package, the unit cannot be enabled and starts only at the next boot;
+# the drop-in stands for the udev rule.
+PACKAGE = Package(
+    "qemu-guest-agent",
+    "1",
+    {
+        f"/usr/lib/systemd/system/{UNIT}": AGENT_UNIT.partition("[Install]")[0],
+        "/usr/lib/systemd/system/multi-user.target.d/qemu-guest-agent.conf": f"[Unit]\nWants={UNIT}\n",
+    },
+    postinst="systemctl daemon-reload",
+)
 
 
 def is_active(leader: int) -> bool:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Protocol
 
 HOST_KEY_PATH = "/etc/ssh/ssh_host_ed25519_key.pub"
+NO_AGENT = "/no-agent"  # a file on a fake disk that has no guest agent
 
 
 @dataclass(frozen=True)
@@ -41,6 +42,9 @@ class Hypervisor(Protocol):
 
     def delete_disk(self, disk: Path) -> None:
         """Delete the disk if it exists."""
+
+    def remove_agent(self, disk: Path) -> None:
+        """Remove the guest agent from a new disk. It responds again once its package is installed in the guest."""
 
     def start(self, spec: GuestSpec, disk: Path) -> None:
         """Start the guest and wait for its init process. Raise GuestError if it does not start."""
@@ -116,6 +120,14 @@ class FakeHypervisor:
         with self._lock:
             self._files.pop(disk, None)
 
+    def remove_agent(self, disk: Path) -> None:
+        """Mark the disk, and later clones of it, as having no guest agent."""
+        self._files[disk][NO_AGENT] = b""
+
+    def install_agent(self, vmid: int) -> None:
+        """Simulate the installation of the agent's package in a running guest."""
+        self._files[self._guests[vmid].disk].pop(NO_AGENT, None)
+
     def start(self, spec: GuestSpec, disk: Path) -> None:
         """Record the guest as running, and generate a host key if the disk has none."""
         with self._lock:
@@ -147,9 +159,11 @@ class FakeHypervisor:
         return vmid in self._guests
 
     def ping_agent(self, vmid: int) -> bool:
-        """Return whether `boot_delay_s` has passed and the guest is not frozen."""
+        """Return whether `boot_delay_s` has passed, and the guest has an agent and is not frozen."""
         guest = self._guests.get(vmid)
-        return guest is not None and not guest.frozen and time.monotonic() >= guest.ready_at
+        if guest is None or NO_AGENT in self._files.get(guest.disk, {}):
+            return False
+        return not guest.frozen and time.monotonic() >= guest.ready_at
 
     def exec_in_guest(self, vmid: int, argv: list[str], input_data: bytes) -> tuple[int, bytes, bytes]:
         """Simulate true, false, cat (echoes its input), hostname and sh (does nothing). Raise GuestError for others."""

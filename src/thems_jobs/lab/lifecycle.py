@@ -13,7 +13,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from thems_jobs.lab import apt_repository, cgroups, disks, template_cache
+from thems_jobs.lab import apt_repository, cgroups, disks, guest_agent, template_cache
+from thems_jobs.lab.api.settings import DISK_STORAGES
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.layout import (
@@ -54,6 +55,13 @@ class LabOptions:
     platform: Path | None  # platform file to copy into the lab directory
     simulated: bool = False  # run only the API, without VMs
     templates: bool = True  # reuse the templates cached by an earlier lab
+    node_count: int = len(NODES)
+    storage: str = "shared"  # a key of DISK_STORAGES
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """The names of the Proxmox nodes."""
+        return tuple(f"pve{number}" for number in range(1, self.node_count + 1))
 
 
 def start_lab(layout: LabLayout, options: LabOptions, report: Report) -> bool:
@@ -151,7 +159,7 @@ def _build(layout: LabLayout, options: LabOptions, roots: dict[str, Path], repor
     layout.state.mkdir(mode=0o700)
     if options.simulated:
         layout.fake_machines.mkdir()
-    make_certificates(layout, NODES)
+    make_certificates(layout, options.nodes)
     make_ssh_key(layout)
     make_platform_secrets(layout)
     for image, root in roots.items():
@@ -161,15 +169,18 @@ def _build(layout: LabLayout, options: LabOptions, roots: dict[str, Path], repor
         update = apt_repository.publish_update(packages)
         for image, root in roots.items():
             apt_repository.configure_image(packages, update, layout.images / image, root)
-    templates = (
-        template_cache.restore_templates(layout, roots["debian"]) if options.templates and not options.simulated else []
-    )
+        apt_repository.publish_backports(layout.apt_repository, [guest_agent.PACKAGE.build(layout.state)])
+    storage = DISK_STORAGES[options.storage].name
+    cached = options.templates and not options.simulated and storage == "shared" and options.node_count >= len(NODES)
+    templates = template_cache.restore_templates(layout, roots["debian"]) if cached else []
     report("network, API")
     sockets = [_loopback_socket(port) for port in (API_PORT, SHOP_PORT, SHOP_HTTPS_PORT)]
     api, http, https = (each.getsockname()[1] for each in sockets)
     endpoint = f"https://127.0.0.1:{api}"
     if options.platform is not None:
         text = options.platform.read_text().replace(SIMULATED_ENDPOINT, endpoint)
+        text = text.replace("storage: shared,", f"storage: {storage},")
+        text = text.replace(f"[{', '.join(NODES)}]", f"[{', '.join(options.nodes)}]")
         text = text.replace(f"{SHOP_NAME}:{SHOP_PORT}", f"{SHOP_NAME}:{http}")
         layout.platform.write_text(text.replace(f"port: {SHOP_HTTPS_PORT}\n", f"port: {https}\n"))
     if http != SHOP_PORT and not options.simulated:
@@ -177,7 +188,7 @@ def _build(layout: LabLayout, options: LabOptions, roots: dict[str, Path], repor
     _start_supervisor(layout, options, sockets)
     report("pool, role, token, record VM")
     client = RootClient(layout, endpoint)
-    prepare_cluster(client, layout, NODES[0], "pretend" if options.simulated else "shop")
+    prepare_cluster(client, layout, NODES[0], "pretend" if options.simulated else "shop", storage)
     if templates:
         client.call("PUT", "/pools", poolid=POOL, vms=",".join(map(str, templates)))
         report(f"templates restored from the cache: {len(templates)}")
@@ -197,9 +208,9 @@ def _start_supervisor(layout: LabLayout, options: LabOptions, sockets: Sequence[
     ]  # fmt: skip
     command = [*([] if options.simulated else unshare), sys.executable, "-m", "thems_jobs.lab.supervisor"]
     config = {
-        "directory": str(layout.directory), "nodes": NODES, "node_memory_gib": options.node_memory_gib,
+        "directory": str(layout.directory), "nodes": options.nodes, "node_memory_gib": options.node_memory_gib,
         "api_socket": sockets[0].fileno(), "shop_sockets": [each.fileno() for each in sockets[1:]],
-        "ready": ready_writer, "simulated": options.simulated,
+        "ready": ready_writer, "simulated": options.simulated, "storage": options.storage,
     }  # fmt: skip
     with layout.supervisor_log.open("ab") as log:
         process = subprocess.Popen(

@@ -53,6 +53,10 @@ class NspawnHypervisor:
         """Delete the disk if it exists."""
         disks.delete_disk(disk)
 
+    def remove_agent(self, disk: Path) -> None:
+        """Remove the guest agent's unit from a new disk."""
+        disks.hide_files(disk, guest_agent.PREINSTALLED)
+
     def start(self, spec: GuestSpec, disk: Path) -> None:
         """Boot the guest and wait for its init process. Raise GuestError if it does not start."""
         machine = _Machine(spec, disk, self._mounts / str(spec.vmid), leaf=f"vm{spec.vmid}")

@@ -1,6 +1,7 @@
 """Adding a log server and Zabbix to a lab's platform file, with the packages and secrets that they need."""
 
 import json
+import re
 import secrets
 from pathlib import Path
 
@@ -42,7 +43,9 @@ def add_log_server(layout: LabLayout) -> bool:
         return False
     make_certificate("logs CA", layout.logs_ca_key, layout.logs_ca)
     before, tiers = text.split("\ntiers:\n")
-    layout.platform.write_text(f"{before}\n{LOGS}\ntiers:\n{tiers.rstrip()}\n{TIER}")
+    storage = re.search(r"storage: [\w-]+", tiers)
+    tier = TIER.replace("storage: shared", storage[0]) if storage else TIER
+    layout.platform.write_text(f"{before}\n{LOGS}\ntiers:\n{tiers.rstrip()}\n{tier}")
     return True
 
 

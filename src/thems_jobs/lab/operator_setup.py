@@ -29,7 +29,9 @@ GRANTS = {
 }
 
 
-def prepare_cluster(client: RootClient, layout: LabLayout, node: str, platform: str = "shop") -> None:
+def prepare_cluster(
+    client: RootClient, layout: LabLayout, node: str, platform: str = "shop", storage: str = "shared"
+) -> None:
     """Create the pool, roles, user, API token and record VM, and write the token's secret to its file."""
     client.call("POST", "/pools", poolid=POOL, comment="The shop platform")
     for role, privileges in ROLES.items():
@@ -39,7 +41,7 @@ def prepare_cluster(client: RootClient, layout: LabLayout, node: str, platform: 
     with os.fdopen(os.open(layout.token, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
         file.write(token["value"] + "\n")
     for path, role in GRANTS.items():
-        client.call("PUT", "/access/acl", path=path, roles=role, users=USER)
+        client.call("PUT", "/access/acl", path=path.replace("/shared", f"/{storage}"), roles=role, users=USER)
     record: dict[str, str | int] = {
         "vmid": RECORD_VMID,
         "name": f"{platform}-record",

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import threading
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -43,6 +43,7 @@ class SupervisorConfig:
     shop_sockets: list[int]  # and for the shop, by HTTP and HTTPS
     ready: int  # file descriptor: a line is written when everything listens
     simulated: bool = False  # run only the API, without VMs or namespaces
+    storage: str = "shared"  # a key of DISK_STORAGES
 
 
 def main() -> None:
@@ -121,7 +122,13 @@ def _serve_api(
 ) -> None:
     """Serve the API until killed, on the host's loopback and on these sockets inside the lab."""
     from thems_jobs.lab.api import Image, NodeSpec, Settings, create_api_server
+    from thems_jobs.lab.api.settings import DISK_STORAGES, LOCAL
 
+    disks = DISK_STORAGES[config.storage]
+    # An image exists only where it was downloaded. Shared storage needs it on one node, local storage on all.
+    home = config.nodes[0] if disks.shared else None
+    images = {f"{disk.name}.qcow2": Image(disk, IMAGE_MIB, home) for disk in layout.images.iterdir()}
+    images["debian-genericcloud.qcow2"] = images["debian.qcow2"]  # the same, but without a guest agent
     server = create_api_server(
         layout.state,
         hypervisor,
@@ -131,8 +138,8 @@ def _serve_api(
         latencies,
         settings=Settings(
             nodes=tuple(NodeSpec(name, config.node_memory_gib, NODE_CORES) for name in config.nodes),
-            # Images exist on one node only, as after a download to local storage.
-            images={f"{disk.name}.qcow2": Image(disk, IMAGE_MIB, config.nodes[0]) for disk in layout.images.iterdir()},
+            storages=(LOCAL if disks.name == "shared" else replace(LOCAL, content="import,iso,snippets"), disks),
+            images=images,
         ),
     )
     with os.fdopen(config.ready, "w") as ready:

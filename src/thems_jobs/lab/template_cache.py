@@ -34,10 +34,13 @@ def cache_templates(layout: LabLayout, report: Callable[[str], None] = lambda _:
     ids = {int(file.stem) for file in _configs(layout.state) if _is_template(file)}
     if not ids or urlsplit(layout.shop).port not in (SHOP_PORT, SHOP_HTTPS_PORT):
         return
+    volumes = [volume for volume in json.loads((layout.state / "volumes.json").read_text()) if volume["vmid"] in ids]
+    nodes = {file.parent.name for file in _configs(layout.state) if int(file.stem) in ids}
+    if not nodes <= {"pve1", "pve2"} or not all(volume["volid"].startswith("shared:") for volume in volumes):
+        return  # a lab with the default nodes and storage could not use them
     report(f"saving the templates in the cache: {len(ids)}")
     layout.endpoint.unlink()  # so that an interrupted run does not cache incomplete state
     root = Path(images[0].read_text().splitlines()[-1])
-    volumes = [volume for volume in json.loads((layout.state / "volumes.json").read_text()) if volume["vmid"] in ids]
     new = layout.state / "kept"
     new.mkdir()
     (new / "volumes.json").write_text(json.dumps(volumes))

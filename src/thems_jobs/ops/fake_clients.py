@@ -93,6 +93,13 @@ class FakeSsh(Ssh):
             self._states.write(address, list=json.loads(stdin)["servers"])
         return CommandResult(0, json.dumps(self._states.get_balancer_state(address)), "")
 
+    def run_unverified(self, address: str, command: Sequence[str], timeout_s: float = 30.0) -> CommandResult:
+        """Simulate the installation of the guest agent, and otherwise `run`."""
+        if "install-agent" not in command:
+            return self.run(address, command, "", timeout_s)
+        self._states.write(address, agent=True)
+        return CommandResult(0, "", "")
+
 
 class FakeAnsible(Ansible):
     """An Ansible client that only records each VM's role."""

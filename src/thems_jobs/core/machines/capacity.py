@@ -1,12 +1,14 @@
 """Tier sizes, the order in which VMs are removed, and the placement of new VMs on nodes."""
 
 import heapq
+import math
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from thems_jobs.core.facts import SWITCHED_OFF, Facts, Machine, Phase, Storage, parse_machine_number
+from thems_jobs.core.facts import SWITCHED_OFF, Facts, Machine, Phase, parse_machine_number
 from thems_jobs.core.machines.identity import list_unreachable_vms
+from thems_jobs.core.machines.storage import Disk, adjust_free_space
 from thems_jobs.core.plan import Refusal
 from thems_jobs.core.record import Claim, list_active_claims
 from thems_jobs.core.schema.platform import Platform, Tier
@@ -74,6 +76,12 @@ def sort_for_removal(machines: Sequence[Machine], last: Collection[str] = ()) ->
     return order
 
 
+def relax_placement(platform: Platform, tier_name: str) -> Platform:
+    """Return the platform without the tier's strict anti-affinity, to place a VM that will never serve."""
+    tier = replace(platform.tiers[tier_name], placement="spread")
+    return replace(platform, tiers={**platform.tiers, tier_name: tier})
+
+
 def exclude_node(platform: Platform, node: str) -> Platform:
     """Return the platform without `node`, so that new VMs are placed on the other nodes."""
     nodes = tuple(name for name in platform.proxmox.nodes if name != node)
@@ -82,12 +90,16 @@ def exclude_node(platform: Platform, node: str) -> Platform:
 
 @dataclass(frozen=True)
 class NodeCapacity:
-    """The free memory and cores of one node, and how many VMs of the tier it has (`of_tier`)."""
+    """The free memory and cores of one node, and how many VMs of the tier it has (`of_tier`).
+
+    `disk_mib` is the free space for the tier's disks; infinite if the storage is shared, as it then favours no node.
+    """
 
     node: str
     memory_mib: int
     cores: float
     of_tier: int
+    disk_mib: float = math.inf
 
     def fits(self, tier: Tier) -> bool:
         strict = tier.placement == "strict-spread" and self.of_tier > 0
@@ -123,16 +135,38 @@ def compute_free_capacity(
     for node_name, tiers in promised.items():
         memory_mib[node_name] += sum(tier.memory_mib for tier in tiers)
         cores[node_name] += sum(tier.cores for tier in tiers)
+    disk_mib = _compute_local_space(platform, facts, tier_name, promised)
     return [
         NodeCapacity(
             node.name,
             node.memory_mib - node.memory_used_mib - proxmox.memory_reserve_mib - memory_mib[node.name],
             node.cores * proxmox.cpu_overcommit_ratio - node.cores_used - cores[node.name],
             tier_count[node.name],
+            disk_mib.get(node.name, math.inf),
         )
         for node in facts.nodes.values()
         if node.online and node.name in proxmox.nodes and node.name in known
     ]  # fmt: skip
+
+
+def _compute_local_space(
+    platform: Platform, facts: Facts, tier_name: str, promised: Mapping[str, Sequence[Tier]]
+) -> dict[str, int]:
+    """Return by node the MiB left on the tier's storage beside unfinished and promised VMs; {} if it is shared."""
+    name = get_clone_storage(platform, facts, tier_name)
+    local = [storage for storage in facts.storages if storage.name == name and not storage.shared]
+    if not local:
+        return {}
+    coming = [(node, tier) for node, tiers in promised.items() for tier in tiers]
+    unfinished = [m for m in facts.machines.values() if m.clone == "cloning" or m.phase is Phase.BUILDING]
+    coming += [(machine.node, platform.tiers[machine.tier]) for machine in unfinished]
+    disks = [Disk(tier.template.storage, node, tier.disk_gib) for node, tier in coming]
+    return {storage.node: storage.free_mib for storage in adjust_free_space(local, taken=disks)}
+
+
+def get_clone_disk(platform: Platform, facts: Facts, tier_name: str, node: str) -> Disk:
+    """Return the disk of a tier's VM on a node."""
+    return Disk(get_clone_storage(platform, facts, tier_name), node, platform.tiers[tier_name].disk_gib)
 
 
 def get_clone_storage(platform: Platform, facts: Facts, tier_name: str) -> str:
@@ -151,40 +185,84 @@ def _clone_nodes(platform: Platform, facts: Facts, tier_name: str) -> set[str]:
 def place(tier: Tier, count: int, free: Sequence[NodeCapacity]) -> list[str]:
     """Return a node for each of up to `count` new VMs.
 
-    The node with the fewest VMs of the tier comes first, then the one with the most free memory.
+    The node with the fewest VMs of the tier comes first, then the one with the most free memory. A node without space
+    for the disk comes last: removing idle VMs may free some, and otherwise the storage gate refuses.
     """
-    left = [(capacity.of_tier, -capacity.memory_mib, capacity.node, capacity) for capacity in free]
-    heapq.heapify(left)
-    chosen = list[str]()
+    disk_mib = tier.disk_gib * 1024
+
+    def rank(room: NodeCapacity) -> tuple[bool, int, int, str, NodeCapacity]:
+        return room.disk_mib < disk_mib, room.of_tier, -room.memory_mib, room.node, room
+
+    left, chosen = sorted(map(rank, free)), list[str]()
     while left and len(chosen) < count:
-        capacity = heapq.heappop(left)[3]
-        if not capacity.fits(tier):
+        room = heapq.heappop(left)[-1]
+        if not room.fits(tier):
             continue  # it will not fit later either
-        chosen.append(capacity.node)
-        capacity = NodeCapacity(
-            capacity.node, capacity.memory_mib - tier.memory_mib, capacity.cores - tier.cores, capacity.of_tier + 1
-        )
-        heapq.heappush(left, (capacity.of_tier, -capacity.memory_mib, capacity.node, capacity))
+        chosen.append(room.node)
+        memory_mib, cores = room.memory_mib - tier.memory_mib, room.cores - tier.cores
+        after = NodeCapacity(room.node, memory_mib, cores, room.of_tier + 1, room.disk_mib - disk_mib)
+        heapq.heappush(left, rank(after))
     return chosen
 
 
-def get_free_storage_mib(storages: Sequence[Storage], name: str) -> int | None:
-    """Return the named storage's free space (the minimum over all nodes), or None if it is not active anywhere."""
-    free = [storage.free_mib for storage in storages if storage.name == name and storage.active]
-    return min(free) if free else None
+def find_nodes(
+    platform: Platform, facts: Facts, tier_name: str, wanted: int, promised: Mapping[str, Sequence[Tier]],
+    replaced: frozenset[str], freed: Collection[str] = (),
+) -> tuple[list[str], list[Refusal]]:  # fmt: skip
+    """Return a node for each of up to `wanted` clones, and a refusal if some do not fit. See `compute_free_capacity`.
+
+    With strict-spread, a replacement shares a node with the VM that it replaces only if no other node can take it.
+    """
+    if not wanted:
+        return [], []
+    tier = platform.tiers[tier_name]
+    for ignored in (frozenset[str](), replaced) if replaced and tier.placement == "strict-spread" else (replaced,):
+        free = compute_free_capacity(platform, facts, tier_name, promised, ignored, freed=freed)
+        if len(nodes := place(tier, wanted, free)) == wanted:
+            break
+    return nodes, check_capacity(platform, facts, tier_name, wanted, nodes, free)
 
 
-def check_capacity(tier_name: str, tier: Tier, wanted: int, placed: int, facts: Facts) -> list[Refusal]:
-    """Return a refusal if only `placed` of the `wanted` new VMs fit on the nodes."""
-    if placed >= wanted:
+def check_capacity(
+    platform: Platform, facts: Facts, tier_name: str, wanted: int, placed: Sequence[str], free: Sequence[NodeCapacity]
+) -> list[Refusal]:
+    """Return a refusal if fewer than `wanted` new VMs were `placed` on the `free` nodes. It has each node's reason."""
+    if len(placed) >= wanted:
         return []
-    why = "".join(f"; node {name} {node.problem}" for name, node in sorted(facts.nodes.items()) if node.problem)
-    if get_free_storage_mib(facts.storages, tier.template.storage) is None:
-        why += f"; no node has access to storage {tier.template.storage}"
+    tier, rooms = platform.tiers[tier_name], {room.node: room for room in free}
+    nodes = dict[tuple[str, str], list[str]]()
+    for node in platform.proxmox.nodes:
+        nodes.setdefault(_explain_node(platform, facts, tier_name, node, rooms.get(node), placed), []).append(node)
+    why = "".join(f"; node {node} {reason}" for (reason, _), names in nodes.items() for node in names)
+    remedies = dict.fromkeys(remedy for _, remedy in nodes)
     return [
         Refusal(
             "node-capacity", f"tier {tier_name}",
-            f"capacity for {placed} more VMs of {tier.memory_mib} MiB and {tier.cores} cores{why}",
-            f"capacity for {wanted}", "Request fewer VMs, free memory or cores on the nodes, or bring a node back.",
+            f"capacity for {len(placed)} more VMs of {tier.memory_mib} MiB and {tier.cores} cores{why}",
+            f"capacity for {wanted}", f"Request fewer VMs, or {', or '.join(remedies) or 'add a node'}.",
         )
     ]  # fmt: skip
+
+
+def _explain_node(
+    platform: Platform, facts: Facts, tier_name: str, node: str, room: NodeCapacity | None, placed: Sequence[str]
+) -> tuple[str, str]:
+    """Return (why the node takes no further VM of the tier, what to do), both as parts of a sentence."""
+    tier, seen = platform.tiers[tier_name], facts.nodes.get(node)
+    storage = get_clone_storage(platform, facts, tier_name)
+    if seen is None:
+        return "is not in the cluster", "correct proxmox.nodes"
+    if room and tier.placement == "strict-spread" and (room.of_tier or node in placed):
+        remedy = f"add a node, or set tiers.{tier_name}.placement to spread"
+        return "may have only one VM of this tier (strict-spread)", remedy
+    if room:
+        memory_mib = max(0, room.memory_mib - placed.count(node) * tier.memory_mib)
+        cores = max(0.0, room.cores - placed.count(node) * tier.cores)
+        return f"has {memory_mib} MiB and {int(cores)} cores left", "free memory or cores on the nodes"
+    if seen.problem:
+        return seen.problem, "bring a node back"
+    if not any(s.name == storage and s.node == node and s.active for s in facts.storages):
+        return f"has no access to storage {storage}", f"activate storage {storage}"
+    if (image := tier.template.image or "") in facts.image_nodes:  # only known to a template build
+        return f"lacks {image}", "download the image to another node"
+    return f"has no template {tier.template.name}", f"run thems-jobs template build {tier_name}"

@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
 from thems_jobs.core.facts import Facts, Machine, Node, NodeDegradation, Unknown, UnmanagedVm
-from thems_jobs.core.machines.capacity import get_clone_storage, get_free_storage_mib, is_serving
+from thems_jobs.core.machines.capacity import get_clone_disk, get_clone_storage, is_serving
 from thems_jobs.core.machines.identity import (
     choose_vmids,
     find_tier,
@@ -13,6 +13,7 @@ from thems_jobs.core.machines.identity import (
     list_unreachable_vms,
     unnamed_offline_vms,
 )
+from thems_jobs.core.machines.storage import Disk, check_free_space
 from thems_jobs.core.plan import Action, Refusal, Step
 from thems_jobs.core.record import Lease
 from thems_jobs.core.rules import TRAFFIC_ACTIONS, TierUsages, list_all_backends
@@ -41,7 +42,7 @@ def check_gates(
     )
     for name in sorted({find_tier(platform, machine) or "" for machine in made}):
         refusals += check_template(name, platform.tiers[name], facts)
-    return refusals + check_storages(platform, facts, made)
+    return refusals + check_free_space(facts.storages, list_new_disks(platform, facts, steps), "new VM")
 
 
 def check_quorum(facts: Facts) -> list[Refusal]:
@@ -187,25 +188,10 @@ def describe_storage_mismatches(platform: Platform, facts: Facts, steps: Sequenc
     ]
 
 
-def check_storages(platform: Platform, facts: Facts, made: Sequence[str]) -> list[Refusal]:
-    """Check that each template's storage can hold the disks of all new VMs (`made`) at their full size."""
-    wanted: dict[str, list[Tier]] = {}
-    for machine in made:
-        name = find_tier(platform, machine) or ""
-        wanted.setdefault(get_clone_storage(platform, facts, name), []).append(platform.tiers[name])
-    refusals = []
-    for name, tiers in wanted.items():
-        needed_mib = sum(tier.disk_gib for tier in tiers) * 1024
-        free_mib = get_free_storage_mib(facts.storages, name) or 0  # 0: no node has access to it
-        if free_mib < needed_mib:
-            refusals.append(
-                Refusal(
-                    "storage-full", f"storage {name}", f"{free_mib // 1024} GiB free",
-                    f"{needed_mib // 1024} GiB for {len(tiers)} new VMs",
-                    "Free some space or enlarge the storage.",
-                )
-            )  # fmt: skip
-    return refusals
+def list_new_disks(platform: Platform, facts: Facts, steps: Sequence[Step]) -> list[Disk]:
+    """Return the disks of the VMs that these steps clone."""
+    clones = [step for step in steps if step.action is Action.CLONE]
+    return [get_clone_disk(platform, facts, find_tier(platform, step.target) or "", step.node) for step in clones]
 
 
 def check_free_vmids(platform: Platform, facts: Facts, names: Sequence[str]) -> list[Refusal]:

@@ -5,14 +5,15 @@ The first two kinds are stopped. Idle VMs provide no capacity, but occupy names,
 They are destroyed when a new VM needs any of these.
 """
 
-from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from thems_jobs.core.facts import LOGS_STUCK, Facts, Machine, Phase
-from thems_jobs.core.machines.capacity import get_free_storage_mib
-from thems_jobs.core.machines.identity import choose_vmids, find_free_names, find_tier
+from thems_jobs.core.machines.capacity import get_clone_disk
+from thems_jobs.core.machines.gates import list_new_disks
+from thems_jobs.core.machines.identity import choose_vmids, find_free_names
 from thems_jobs.core.machines.lifecycle import RESERVE_KEY, can_retry, is_being_destroyed, plan_removal
+from thems_jobs.core.machines.storage import adjust_free_space, get_free_storage_mib, sum_disks_mib
 from thems_jobs.core.plan import Action, Change, Dependency, PlanFragment, Step, merge_fragments
 from thems_jobs.core.rules import TierUsages, log_server_available
 from thems_jobs.core.schema.platform import Platform
@@ -41,21 +42,13 @@ def exclude_idle_vms(platform: Platform, facts: Facts, names: Collection[str]) -
     gone = [machine for name in names if (machine := facts.machines.get(name)) and machine.idle]
     if not gone:
         return facts
-    freed = _disks_mib(platform, (machine.name for machine in gone))
+    freed = [get_clone_disk(platform, facts, machine.tier, machine.node) for machine in gone]
     return replace(
         facts,
         machines={name: machine for name, machine in facts.machines.items() if machine not in gone},
         taken_vmids=facts.taken_vmids - {machine.vmid for machine in gone},
-        storages=tuple(replace(s, free_mib=s.free_mib + freed[s.name]) for s in facts.storages),
+        storages=adjust_free_space(facts.storages, freed=freed),
     )
-
-
-def _disks_mib(platform: Platform, names: Iterable[str]) -> Counter[str]:
-    """Return the total full size of the named VMs' disks, by storage."""
-    sizes = Counter[str]()
-    for tier in (platform.tiers[find_tier(platform, name) or ""] for name in names):
-        sizes[tier.template.storage] += tier.disk_gib * 1024
-    return sizes
 
 
 def find_blocking_idle_vms(
@@ -106,9 +99,7 @@ def plan_idle_cleanup(platform: Platform, facts: Facts, uses: TierUsages, steps:
     gone = idle_vms_removed_by(facts, steps)
     off = [m for tier in platform.tiers for m in _list_removable(facts, tier) if m.name not in gone]
     clones = [step for step in steps if step.action is Action.CLONE]
-    full = _find_blocking_disks(
-        platform, exclude_idle_vms(platform, facts, gone), off, [step.target for step in clones]
-    )
+    full = _find_blocking_disks(platform, exclude_idle_vms(platform, facts, gone), off, clones)
     over = [m for m in off if m not in full and (is_being_destroyed(m) or _is_expired(platform, facts, uses, m))]
     sent = [m for m in over if m.phase is Phase.SENDING]
     over = [m for m in over if m not in sent]
@@ -137,14 +128,15 @@ def _is_expired(platform: Platform, facts: Facts, uses: TierUsages, machine: Mac
 
 
 def _find_blocking_disks(
-    platform: Platform, facts: Facts, off: Sequence[Machine], made: Sequence[str]
+    platform: Platform, facts: Facts, off: Sequence[Machine], clones: Sequence[Step]
 ) -> list[Machine]:
-    """Return those of the idle VMs in `off` whose disk space the new VMs in `made` need."""
+    """Return those of the idle VMs in `off` whose disk space the `clones` need."""
     full = list[Machine]()
-    for storage, needed_mib in _disks_mib(platform, made).items():
-        missing_mib = needed_mib - (get_free_storage_mib(facts.storages, storage) or 0)
+    for location, needed_mib in sum_disks_mib(facts.storages, list_new_disks(platform, facts, clones)).items():
+        missing_mib = needed_mib - (get_free_storage_mib(facts.storages, *location) or 0)
         for machine in off:
-            mine_mib = _disks_mib(platform, [machine.name])[storage]
+            disk = get_clone_disk(platform, facts, machine.tier, machine.node)
+            mine_mib = sum_disks_mib(facts.storages, [disk])[location]
             if missing_mib > 0 and mine_mib:
                 full.append(machine)
                 missing_mib -= mine_mib

@@ -6,7 +6,7 @@ platform file; later ones have the highest free VMIDs of the tier's range.
 """
 
 import json
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Set
 from dataclasses import asdict
 
 from thems_jobs.core.facts import ImageStamp, Promotion, Storage, TemplateImage, TemplateStage
@@ -63,9 +63,15 @@ def get_build_address(tier: Tier) -> str:
     return list_addresses(tier.network)[-1]
 
 
-def format_copy_name(tier: Tier) -> str:
-    """Return the temporary name of a template's copy while it is being created."""
-    return f"{tier.template.name}-copy"
+def format_copy_name(tier: Tier, number: int = 1) -> str:
+    """Return the temporary name of a template's first, second, … copy while it is being created."""
+    return f"{tier.template.name}-copy{number if number > 1 else ''}"
+
+
+def list_build_names(platform: Platform, tier: Tier, homes: Collection[str]) -> list[str]:
+    """Return the names of the builds that may follow, in order. `homes` are the nodes with a current template."""
+    numbers = range(len(homes), len(homes) + len(platform.proxmox.nodes) + 1)
+    return [format_copy_name(tier, number) if number else tier.template.name for number in numbers]
 
 
 def compute_fresh_since(tier: Tier, now: float) -> float:
@@ -100,6 +106,12 @@ def count_template_nodes(platform: Platform, tier: Tier, storages: Iterable[Stor
     """Return how many nodes should have the tier's template: two if its storage is shared, otherwise all."""
     nodes = len(platform.proxmox.nodes)
     return min(COPIES, nodes) if is_shared(tier, storages) else nodes
+
+
+def count_missing_templates(platform: Platform, tier: Tier, storages: Collection[Storage], homes: Set[str]) -> int:
+    """Return how many more nodes need the tier's template, if those in `homes` have it."""
+    counted = homes if is_shared(tier, storages) else homes & {*platform.proxmox.nodes}
+    return max(0, count_template_nodes(platform, tier, storages) - len(counted))
 
 
 def needs_rebuild(stamp: ImageStamp, tier: Tier, roles: str, since: float) -> bool:

@@ -53,7 +53,7 @@ def is_task_failed(state: str) -> bool:
 def describe_boot_wait(machine: Machine) -> str:
     """Return the reason why a booting VM cannot be configured yet."""
     if machine.ssh_open and not machine.host_key:
-        return "SSH responds, but its guest agent does not (is qemu-guest-agent in its template's image?)"
+        return "SSH responds, but its guest agent does not"
     if machine.phase is Phase.SERVING and machine.running and machine.health == "ok":
         return "it passes its health checks, but the control node cannot reach its SSH port"
     return "it is booting"

@@ -1,26 +1,29 @@
-"""Planning of template builds: the remaining steps until tiers have a current template and a copy of it.
+"""Planning of template builds: the remaining steps until tiers have a current template and its copies.
 
-A template can be cloned only while its node is online, so each gets a copy on a second node: a full clone if the nodes
-share the storage, otherwise a second build. Old templates are removed once nothing depends on them.
+A template can be cloned only while its node is online. On shared storage, it therefore gets a full clone on a second
+node. Local storage needs a template on every node, and Proxmox cannot copy it there, so the build is repeated on each.
+Old templates are removed once nothing depends on them.
 """
 
-from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+import sys
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 
 from thems_jobs.core.facts import Facts, Machine, Storage, TemplateStage
 from thems_jobs.core.machines import gates
-from thems_jobs.core.machines.capacity import check_capacity, compute_free_capacity, get_free_storage_mib, place
+from thems_jobs.core.machines.capacity import NodeCapacity, check_capacity, compute_free_capacity, place
 from thems_jobs.core.machines.image import (
-    COPIES,
-    choose_image_vmid,
+    count_missing_templates,
     format_copy_name,
     get_build_address,
     is_shared,
+    list_build_names,
+    list_image_vmids,
     select_current_templates,
     select_newest_builds,
 )
 from thems_jobs.core.machines.lifecycle import describe_boot_wait
+from thems_jobs.core.machines.storage import Disk, adjust_free_space, check_free_space, get_free_storage_mib
 from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait, add_predecessors, chain
 from thems_jobs.core.schema.platform import Platform, Tier
 
@@ -28,35 +31,49 @@ from thems_jobs.core.schema.platform import Platform, Tier
 def plan_builds(platform: Platform, since: Mapping[str, float], facts: Facts) -> Plan:
     """Plan the template builds of several tiers. `since` maps each tier to the earliest acceptable build time.
 
-    The builds run in parallel. Those that do not fit on the nodes beside the others run after them.
+    The builds run in parallel. Those that do not fit on the nodes beside the others run after them. A storage that is
+    too small gets one refusal, with the total of all templates and their copies.
     """
+    plan = _plan_side_by_side(platform, since, facts)
+    others = [refusal for refusal in plan.refusals if refusal.reference != "storage-full"]
+    if len(others) == len(plan.refusals):
+        return plan
+    roomy = replace(facts, storages=tuple(replace(storage, free_mib=sys.maxsize) for storage in facts.storages))
+    disks = _list_disks(platform, facts, _plan_side_by_side(platform, since, roomy).steps)
+    total = check_free_space(facts.storages, disks, "template")
+    return replace(plan, refusals=(*others, *total), warnings=()) if total else plan
+
+
+def _plan_side_by_side(platform: Platform, since: Mapping[str, float], facts: Facts) -> Plan:
+    """Plan each tier's builds with what those of the earlier tiers leave."""
     parts, left = list[Plan](), facts
     for tier, at in since.items():
         part = plan_build(platform, tier, at, left)
-        if any(refusal.reference == "node-capacity" for refusal in part.refusals):
+        if part.refusals or part.warnings:
             own = {name: machine for name, machine in facts.machines.items() if machine.tier == tier}
-            part = plan_build(platform, tier, at, replace(left, machines=own))
-            others = _last_step_keys(*parts)
-            part = replace(
-                part, steps=tuple(step if step.after else add_predecessors(step, others) for step in part.steps)
-            )
+            alone = plan_build(platform, tier, at, replace(left, machines=own))
+            if len(alone.refusals) < len(part.refusals) or len(alone.steps) > len(part.steps):
+                others = _last_step_keys(*parts)
+                part = replace(alone, steps=tuple(s if s.after else add_predecessors(s, others) for s in alone.steps))
         parts.append(part)
         left = _subtract_capacity(platform, left, part)
     return _merge_plans(parts)
 
 
 def _subtract_capacity(platform: Platform, facts: Facts, part: Plan) -> Facts:
-    """Return the facts with the CPU, memory and storage for one tier's build subtracted."""
+    """Return the facts with the CPU, memory and storage for one tier's builds subtracted."""
     nodes = {step.target: step.node for step in part.steps if step.action is Action.CREATE}
     coming = [facts.machines[step.target] for step in part.steps if step.action is Action.AWAIT_CREATE]
     machines = {m.name: replace(m, exists=True, node=nodes.get(m.name, m.node)) for m in coming}
-    used_mib = Counter[str]()
-    for step in part.steps:
-        if step.action in (Action.CREATE, Action.COPY):
-            tier = platform.tiers[facts.machines[step.target].tier]
-            used_mib[tier.template.storage] += tier.disk_gib * 1024
-    storages = tuple(replace(storage, free_mib=storage.free_mib - used_mib[storage.name]) for storage in facts.storages)
+    storages = adjust_free_space(facts.storages, taken=_list_disks(platform, facts, part.steps))
     return replace(facts, machines={**facts.machines, **machines}, storages=storages)
+
+
+def _list_disks(platform: Platform, facts: Facts, steps: Iterable[Step]) -> list[Disk]:
+    """Return the disks of the templates that these steps create on a known node."""
+    new = [step for step in steps if step.action in (Action.CREATE, Action.COPY) and step.node]
+    tiers = [(platform.tiers[facts.machines[step.target].tier], step.node) for step in new]
+    return [Disk(tier.template.storage, node, tier.disk_gib) for tier, node in tiers]
 
 
 def _merge_plans(parts: Iterable[Plan]) -> Plan:
@@ -71,22 +88,28 @@ def _merge_plans(parts: Iterable[Plan]) -> Plan:
 
 
 def plan_build(platform: Platform, tier_name: str, since: float, facts: Facts) -> Plan:
-    """Plan a template with the current configuration, built at or after `since`, and its copy on a second node."""
+    """Plan a template with the current configuration, built at or after `since`, and its copies on other nodes."""
     tier = platform.tiers[tier_name]
     templates = select_current_templates(
         facts.templates.get(tier_name, ()), tier, facts.configurations.get(tier_name, ""), since
     )
     homes = {template.node for template in templates}
     mine = [machine for machine in facts.machines.values() if machine.tier == tier_name]
-    parts = [_plan_leftover_removal(platform, tier, mine)]
+    parts = [_plan_leftover_removal(platform, tier, mine, homes)]
     if not templates:
-        parts.append(_plan_original(platform, tier_name, facts, _last_step_keys(parts[-1])))
-        homes = {parts[-1].changes[0].node}
-    parts.append(_plan_copy(platform, tier_name, facts, homes, _last_step_keys(parts[-1])))
+        parts.append(_plan_original(platform, tier_name, facts, _last_step_keys(*parts)))
+        homes = {parts[-1].changes[0].node} - {""}
+    original = _list_disks(platform, facts, parts[-1].steps)
+    left = replace(facts, storages=adjust_free_space(facts.storages, taken=original))
+    while homes and count_missing_templates(platform, tier, facts.storages, homes):
+        parts.append(_plan_copy(platform, tier_name, left, homes, _last_step_keys(*parts)))
+        if not parts[-1].changes:
+            break
+        homes.add(parts[-1].changes[0].node)
     parts.append(_plan_pruning(platform, mine, 1 if templates else 0, _last_step_keys(*parts)))
     plan = _merge_plans(parts)
     refusals = gates.check_quorum(facts) + gates.check_record(platform, facts) if plan.steps else []
-    return replace(plan, refusals=(*refusals, *plan.refusals))
+    return replace(plan, refusals=(*refusals, *plan.refusals, *_check_ranges(tier_name, tier, facts, plan.steps)))
 
 
 def _last_step_keys(*parts: Plan) -> frozenset[str]:
@@ -95,9 +118,9 @@ def _last_step_keys(*parts: Plan) -> frozenset[str]:
     return frozenset(step.key for step in steps) - {key for step in steps for key in step.after}
 
 
-def _plan_leftover_removal(platform: Platform, tier: Tier, machines: Iterable[Machine]) -> Plan:
+def _plan_leftover_removal(platform: Platform, tier: Tier, machines: Iterable[Machine], homes: Set[str]) -> Plan:
     """Plan the removal of abandoned, unfinished templates. They may occupy the IP address for the next build."""
-    names = (tier.template.name, format_copy_name(tier))
+    names = list_build_names(platform, tier, homes)
     left = [m for m in machines if m.exists and not m.template and m.name not in names]
     changes = tuple(Change("remove", m.name, m.node, "left over from an earlier build") for m in left)
     return Plan(tuple(step for machine in left for step in _plan_destroy(platform, machine)), changes=changes)
@@ -107,54 +130,66 @@ def _plan_original(platform: Platform, tier_name: str, facts: Facts, after: froz
     """Plan to build a new template, or to finish one, after the steps named in `after`."""
     tier = platform.tiers[tier_name]
     machine = facts.machines[tier.template.name]
-    if _has_begun(machine):
-        node, refusals = machine.node, list[Refusal]()
-    else:
-        nodes = place(tier, 1, compute_free_capacity(platform, facts, tier_name, {}, within=_build_nodes(tier, facts)))
-        node, refusals = nodes[0] if nodes else "", _check_prerequisites(tier_name, tier, facts, len(nodes))
+    node, refusals = (machine.node, []) if _has_begun(machine) else _place_original(platform, tier_name, facts)
     kind, why = ("finish", "an earlier run left it unfinished") if machine.exists else ("create", "a new template")
     steps = _plan_build_steps(platform, machine, tier, node, facts.configurations.get(tier_name, ""), after)
     return Plan(steps, tuple(refusals), (Change(kind, machine.name, node, why),))
 
 
-def _plan_copy(platform: Platform, tier_name: str, facts: Facts, homes: Collection[str], after: frozenset[str]) -> Plan:
-    """Plan a template's copy on a second node, or return a warning why that is not possible."""
+def _place_original(platform: Platform, tier_name: str, facts: Facts) -> tuple[str, list[Refusal]]:
+    """Return the node for a new template ("" if there is none), and refusals if it lacks image, capacity or space."""
     tier = platform.tiers[tier_name]
-    machine, home = facts.machines[format_copy_name(tier)], min(homes)
-    if len(homes) >= COPIES or len(platform.proxmox.nodes) < COPIES or not home:
-        return Plan()
-    node = machine.node if _has_begun(machine) else _copy_node(platform, tier_name, facts, home)
-    if not node:
-        lacks = f"free space on {tier.template.storage}"
-        lacks += "" if is_shared(tier, facts.storages) else f" and {tier.template.image}"
-        alone = f"Template {tier.template.name} is only on {home}, and cannot be cloned while that node is down"
-        return Plan(warnings=(f"{alone}: no other online node has {lacks}. The next build adds the copy.",))
-    if machine.exists or not is_shared(tier, facts.storages):
+    free = _list_rooms(platform, tier_name, facts, _build_nodes(tier, facts))
+    nodes = place(tier, 1, free)
+    refusals = _check_image(tier_name, tier, facts) or check_capacity(platform, facts, tier_name, 1, nodes, free)
+    disks = [Disk(tier.template.storage, node, tier.disk_gib) for node in nodes]
+    return next(iter(nodes), ""), refusals + check_free_space(facts.storages, disks, "template")
+
+
+def _list_rooms(platform: Platform, tier_name: str, facts: Facts, nodes: Collection[str]) -> list[NodeCapacity]:
+    """Return the nodes' capacity for a build. Anti-affinity does not apply, and the declared storage counts."""
+    free = compute_free_capacity(platform, replace(facts, templates={}), tier_name, {}, within=nodes)
+    return [replace(room, of_tier=0) for room in free]
+
+
+def _plan_copy(platform: Platform, tier_name: str, facts: Facts, homes: Set[str], after: frozenset[str]) -> Plan:
+    """Plan a template's next copy on a node outside `homes`, or return a warning why that is not possible."""
+    tier = platform.tiers[tier_name]
+    machine, shared = facts.machines[format_copy_name(tier, len(homes))], is_shared(tier, facts.storages)
+    others = [node for node in platform.proxmox.nodes if node not in homes]
+    rooms = {room.node: room for room in _list_rooms(platform, tier_name, facts, others)}
+    obstacles = {node: _find_obstacle(tier, facts, node, rooms.get(node)) for node in others}
+    able = [rooms[node] for node in others if not obstacles[node]]
+    if not able and not _has_begun(machine):
+        effect = "cannot be cloned while that node is down" if shared else "its VMs cannot be created elsewhere"
+        alone = f"Template {tier.template.name} is only on {', '.join(sorted(homes))}, and {effect}"
+        why = "; ".join(f"{node} {obstacle}" for node, obstacle in obstacles.items())
+        return Plan(warnings=(f"{alone}: {why}. The next build adds the copy.",))
+    node = machine.node if _has_begun(machine) else max(able, key=lambda room: room.memory_mib).node
+    if machine.exists or not shared:
         steps = _plan_build_steps(platform, machine, tier, node, facts.configurations.get(tier_name, ""), after)
     else:
         begin = [] if machine.power == "copying" else [Step(Action.COPY, machine.name, node=node)]
         wait = _wait(Action.AWAIT_COPY, machine.name, "Proxmox is copying it", platform.timeouts.clone_s)
         steps = chain([*begin, wait, *_plan_conversion(platform, machine)], after)
-    return Plan(steps, changes=(Change("create", machine.name, node, f"to be cloned while {home} is down"),))
+    why = f"to be cloned while {min(homes)} is down" if shared else f"storage {tier.template.storage} is not shared"
+    return Plan(steps, changes=(Change("create", machine.name, node, why),))
 
 
-def _copy_node(platform: Platform, tier_name: str, facts: Facts, home: str) -> str:
-    """Return the node for the copy of a template on `home`, or "" if there is none."""
-    tier = platform.tiers[tier_name]
-    if not is_shared(tier, facts.storages):
-        free = compute_free_capacity(platform, facts, tier_name, {}, within=_build_nodes(tier, facts) - {home})
-        return next(iter(place(tier, 1, free)), "")
-    first = facts.machines[tier.template.name]
-    disks = (
-        1 if _has_begun(first) or home in {template.node for template in facts.templates.get(tier_name, ())} else COPIES
-    )
-    if (get_free_storage_mib(facts.storages, tier.template.storage) or 0) < disks * tier.disk_gib * 1024:
-        return ""
-    with_storage = {s.node for s in facts.storages if s.name == tier.template.storage and s.active} - {home}
-    free = compute_free_capacity(
-        platform, facts, tier_name, {}, within=with_storage
-    )  # it never runs, so any node will do
-    return max(free, key=lambda capacity: capacity.memory_mib).node if free else ""
+def _find_obstacle(tier: Tier, facts: Facts, node: str, room: NodeCapacity | None) -> str:
+    """Return why a node cannot get a copy of the template, as the end of a sentence; "" if it can."""
+    storage = tier.template.storage
+    if room is None:
+        return facts.nodes[node].problem if node in facts.nodes else "is not in the cluster"
+    if not any(s.name == storage and s.node == node and s.active for s in facts.storages):
+        return f"has no access to storage {storage}"
+    if (get_free_storage_mib(facts.storages, storage, node) or 0) < tier.disk_gib * 1024:
+        return f"has less than {tier.disk_gib} GiB free on {storage}"
+    if is_shared(tier, facts.storages):
+        return ""  # the copy never runs
+    if node not in _build_nodes(tier, facts):
+        return f"lacks {tier.template.image or 'a cloud image'}"
+    return "" if room.fits(tier) else "has too little memory or too few cores for the build"
 
 
 def _build_nodes(tier: Tier, facts: Facts) -> frozenset[str]:
@@ -178,27 +213,19 @@ def _plan_pruning(platform: Platform, machines: Iterable[Machine], staying: int,
     )
 
 
-def _check_prerequisites(name: str, tier: Tier, facts: Facts, placed: int) -> list[Refusal]:
-    """Check that a build has a cloud image, node capacity, storage, a free VMID and a free IP address."""
-    address, refusals = get_build_address(tier), _check_image(name, tier, facts)
-    if not refusals:
-        refusals = check_capacity(name, tier, 1, placed, facts)
-    free_mib = get_free_storage_mib(facts.storages, tier.template.storage) or 0
-    if free_mib < tier.disk_gib * 1024:
+def _check_ranges(name: str, tier: Tier, facts: Facts, steps: Sequence[Step]) -> list[Refusal]:
+    """Check that each new template has a free VMID, and that the IP address for builds is free."""
+    address, refusals = get_build_address(tier), list[Refusal]()
+    wanted = sum(step.action in (Action.CREATE, Action.COPY) for step in steps)
+    if wanted and (free := len({*list_image_vmids(tier)} - facts.taken_vmids)) < wanted:
         refusals.append(
             Refusal(
-                "storage-full", f"storage {tier.template.storage}", f"{free_mib // 1024} GiB free",
-                f"{tier.disk_gib} GiB for the template", "Free some space or enlarge the storage.",
-            )
-        )  # fmt: skip
-    if choose_image_vmid(tier, facts.taken_vmids) is None:
-        refusals.append(
-            Refusal(
-                "vmid-range-exhausted", f"tier {name}", f"no free VMID in {tier.vmids}", "one for the template",
+                "vmid-range-exhausted", f"tier {name}", f"{free} free VMIDs in {tier.vmids}",
+                f"{wanted}, for the template on each of its nodes",
                 "Remove templates that no VM depends on, or widen the tier's vmids.",
             )
         )  # fmt: skip
-    if address in facts.taken_addresses:
+    if address in facts.taken_addresses and any(step.action is Action.CREATE for step in steps):
         refusals.append(
             Refusal(
                 "ip-range-exhausted", f"tier {name}", f"{address}: {facts.taken_addresses[address]}",
@@ -229,7 +256,7 @@ def describe_image_remedy(image: str, storages: Iterable[Storage]) -> str:
     """Return the fix for a cloud image that no node has. On a fresh Proxmox VE, no storage allows `import` content."""
     name = image.partition(":")[0]
     kinds = {kind for storage in storages if storage.name == name for kind in storage.content}
-    upload = f"Download a cloud image with a guest agent to storage {name}, as {image}."
+    upload = f"Download Debian's cloud image to storage {name}, as {image}."
     if not kinds or "import" in kinds:
         return upload
     return f"Allow images on {name}: pvesm set {name} --content {','.join(sorted({*kinds, 'import'}))}. {upload}"
@@ -283,12 +310,14 @@ def _steps_to_seal(platform: Platform, machine: Machine, roles: str) -> list[Ste
         baked = False  # the roles have changed since
     if not machine.running and machine.power != "starting":
         steps.append(Step(Action.START, name))
-    if not machine.reachable:
+    booted = machine.reachable or machine.lacks_agent
+    if not booted:
         steps.append(_wait(Action.AWAIT_BOOT, name, describe_boot_wait(machine), limits.boot_s))
     if not baked:
-        if not machine.reachable or machine.first_boot:
+        if not booted or machine.first_boot:
             why = machine.first_boot or "cloud-init is upgrading its packages"
             steps.append(_wait(Action.AWAIT_UPGRADE, name, why, limits.converge_s))
+        steps += [Step(Action.INSTALL_AGENT, name)] if machine.lacks_agent else []
         steps.append(Step(Action.BAKE, name))
     return [*steps, Step(Action.SEAL, name)]
 

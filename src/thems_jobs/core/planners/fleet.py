@@ -6,7 +6,7 @@ from dataclasses import replace
 from thems_jobs.core.config_digest import has_old_secrets
 from thems_jobs.core.facts import SERVED, Facts, Machine, Phase, parse_machine_number
 from thems_jobs.core.machines import gates, idle, ordering
-from thems_jobs.core.machines.capacity import check_capacity, compute_free_capacity, is_serving, place, sort_for_removal
+from thems_jobs.core.machines.capacity import find_nodes, is_serving, sort_for_removal
 from thems_jobs.core.machines.expiry import expiry_warnings
 from thems_jobs.core.machines.identity import (
     describe_orphaned_vm,
@@ -428,19 +428,11 @@ def plan_creation(
     """
     besides, unnamed = replaced | list_all_backends(usages), [m for m in uncreated if not _reserved(facts, m.name)]
     wanted = len(uncreated) + count
-    gone = frozenset() if platform.tiers[name].placement == "strict-spread" else replaced
-    nodes = (
-        place(platform.tiers[name], wanted, compute_free_capacity(platform, facts, name, promised, gone))
-        if wanted
-        else []
-    )
-    running = idle.list_running_idle_vms(platform, facts) if len(nodes) < wanted else []
-    canaries = _removable_canaries(facts, usages[name], name) if len(nodes) < wanted else set()
-    if running or canaries:
-        freed = canaries | {machine.name for machine in running}
-        nodes = place(
-            platform.tiers[name], wanted, compute_free_capacity(platform, facts, name, promised, gone, freed=freed)
-        )
+    nodes, refusals = find_nodes(platform, facts, name, wanted, promised, replaced)
+    running = idle.list_running_idle_vms(platform, facts) if refusals else []
+    canaries = _removable_canaries(facts, usages[name], name) if refusals else set()
+    if freed := canaries | {machine.name for machine in running}:
+        nodes, refusals = find_nodes(platform, facts, name, wanted, promised, replaced, freed)
     old = idle.find_blocking_idle_vms(platform, facts, name, count, count + len(unnamed), besides)
     old += [machine for machine in running if machine not in old]
     left = idle.plan_idle_removal(platform, facts, usages, old, "a new VM needs its name, VMID or capacity")
@@ -448,7 +440,6 @@ def plan_creation(
         platform, name, idle.exclude_idle_vms(platform, facts, {m.name for m in old}), count, besides
     )
     new = [Machine(machine_name, name, 0, get_address(platform, machine_name)) for machine_name in names]
-    refusals = check_capacity(name, platform.tiers[name], wanted, len(nodes), facts)
     refusals += gates.check_free_addresses(platform, name, count, len(names))
     steps, changes = list[Step](), list[Change]()
     for machine, node in zip([*uncreated, *new], nodes, strict=False):

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from thems_jobs.core.facts import Facts, Machine, Phase
 from thems_jobs.core.machines import gates, idle
+from thems_jobs.core.machines.capacity import relax_placement
 from thems_jobs.core.machines.lifecycle import UNTIL_CONFIGURED, plan_removal, plan_serving
 from thems_jobs.core.plan import (
     Action,
@@ -98,9 +99,8 @@ def _plan_create(
     if temporary and (temporary.exists or temporary.clone == "cloning"):
         finished = Change("finish", temporary.name, temporary.node, reason)
         return PlanFragment(plan_serving(platform, facts, usages, temporary), changes=(finished,))
-    made = plan_creation(
-        platform, facts, usages, tier, [temporary] if temporary else [], 0 if temporary else 1, frozenset(), promised
-    )
+    reserved, count = ([temporary], 0) if temporary else ([], 1)
+    made = plan_creation(relax_placement(platform, tier), facts, usages, tier, reserved, count, frozenset(), promised)
     return replace(made, changes=tuple(replace(change, why=reason) for change in made.changes))
 
 

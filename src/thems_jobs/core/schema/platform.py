@@ -85,7 +85,7 @@ class Template:
     vmid: int
     """VMID of the template."""
     storage: str
-    """Proxmox storage for its disk. Unless all nodes share it, VMs can only be created on the two with a template."""
+    """Proxmox storage for its disk. If the nodes do not share it, each node gets its own template."""
     image: str | None = None
     """Volume of the Debian cloud image that `template build` starts from, such as `local:import/debian.qcow2`."""
     max_age_days: int = 35
@@ -157,7 +157,8 @@ class Tier:
     health: Health
     """The HTTP health check of each VM."""
     placement: Literal["spread", "strict-spread"] = "spread"
-    """Anti-affinity: `spread` prefers nodes with fewer VMs of the tier; `strict-spread` never puts two on one node."""
+    """Anti-affinity: `spread` prefers nodes with fewer VMs of the tier; `strict-spread` gives each its own node.
+    If all nodes have one, a replacement briefly shares the node of the VM that it replaces."""
     php_workers: int = 0
     """PHP-FPM workers per web server; at least 1 for the role `web`. Each may hold one database connection and needs
     48 MiB with WooCommerce, on top of 470 MiB for the VM itself."""

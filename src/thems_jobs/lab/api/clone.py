@@ -1,5 +1,6 @@
 """Cloning. As in Proxmox, the new VMID is not reserved until the worker starts, so another request can take it."""
 
+import re
 import uuid
 from dataclasses import dataclass
 
@@ -87,7 +88,7 @@ def _check_source(call: Call, request: CloneRequest) -> Vm:
         if request.target != request.node and not cluster.volumes.get_spec(storage).shared:
             raise make_server_error(f"can't clone VM to node '{request.target}' (VM uses local storage)")
         call.require(f"/storage/{request.storage or storage}", "Datastore.AllocateSpace")
-        if not request.full and is_disk(drive) and not vm.is_template:
+        if not request.full and is_disk(drive) and not re.search(r"[:/]base-[^/]*$", drive["file"]):
             raise make_server_error(f"Linked clone feature is not supported for '{drive['file']}' ({option})")
     check_bridges(call, vm.values)
     existing = cluster.configs.find(request.newid)

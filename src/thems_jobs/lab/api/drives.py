@@ -13,6 +13,7 @@ from thems_jobs.lab.hypervisor import GuestError
 
 CLOUDINIT_SIZE = 4 * MIB
 IMPORTABLE = "local:import/"
+WITHOUT_AGENT = "genericcloud"  # in an image's name: like Debian's own cloud image, it has no guest agent
 
 
 def make_volume(
@@ -36,7 +37,7 @@ def make_volume(
         raise AssertionError("a disk has a directory")
     path.parent.mkdir(parents=True, exist_ok=True)
     try:
-        cluster.hypervisor.create_disk(path, source, linked=base is not None)
+        cluster.hypervisor.create_disk(path, source, linked=volume.parent is not None)
     except GuestError as error:
         cluster.volumes.free(volume.volid, cluster.hypervisor.delete_disk)
         raise make_server_error(f"unable to create image: {error}") from error
@@ -92,7 +93,10 @@ def attach(cluster: Cluster, node: str, vmid: int, option: str, text: str, value
 
 def _import(cluster: Cluster, storage: str, node: str, vmid: int, origin: str, suffix: str) -> Volume:
     source, size = _origin(cluster, node, origin)
-    return make_volume(cluster, storage, node, vmid, size=size, suffix=suffix, source=source)
+    volume = make_volume(cluster, storage, node, vmid, size=size, suffix=suffix, source=source)
+    if WITHOUT_AGENT in origin and (path := cluster.volumes.get_path(volume)):
+        cluster.hypervisor.remove_agent(path)
+    return volume
 
 
 def _origin(cluster: Cluster, node: str, origin: str) -> tuple[Path | None, int]:

@@ -42,6 +42,20 @@ class StorageSpec:
     size_gib: int
     content: str
 
+    @property
+    def is_lvm(self) -> bool:
+        """Whether its volumes are logical volumes, whose names have no directory, no suffix and no base."""
+        return self.kind in ("lvm", "lvmthin")
+
+
+LOCAL = StorageSpec("local", "dir", shared=False, size_gib=200, content="images,import,iso,snippets")
+# The storage for VM disks, by `lab up --storage`: NFS; LVM-thin, as after a default installation; thick LVM on a SAN.
+DISK_STORAGES = {
+    "shared": StorageSpec("shared", "nfs", shared=True, size_gib=1000, content="images"),
+    "local": StorageSpec("local-lvm", "lvmthin", shared=False, size_gib=1000, content="images,rootdir"),
+    "lvm": StorageSpec("san", "lvm", shared=True, size_gib=1000, content="images,rootdir"),
+}
+
 
 @dataclass(frozen=True)
 class Image:
@@ -60,10 +74,7 @@ class Settings:
     """Sizes and timeouts. The timeouts default to those of Proxmox VE."""
 
     nodes: tuple[NodeSpec, ...] = (NodeSpec("pve1"), NodeSpec("pve2"))
-    storages: tuple[StorageSpec, ...] = (
-        StorageSpec("local", "dir", shared=False, size_gib=200, content="images,import,iso,snippets"),
-        StorageSpec("shared", "nfs", shared=True, size_gib=1000, content="images"),
-    )
+    storages: tuple[StorageSpec, ...] = (LOCAL, DISK_STORAGES["shared"])
     vnets: dict[str, str] = field(default_factory=dict)  # SDN vnets on all nodes, as name: zone
     images: dict[str, Image] = field(default_factory=dict)  # by name, offered as local:import/NAME
     stats_period_s: float = 10.0  # pvestatd

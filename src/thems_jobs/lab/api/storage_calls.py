@@ -31,6 +31,9 @@ def get_storage_config(call: Call) -> dict[str, Any]:
 
 def _config(spec: StorageSpec) -> dict[str, Any]:
     config = {"storage": spec.name, "type": spec.kind, "content": spec.content, "digest": "0" * 40}
+    if spec.is_lvm:
+        kind = {"thinpool": "data"} if spec.kind == "lvmthin" else {"shared": int(spec.shared)}
+        return {**config, "vgname": "pve", **kind}
     if spec.shared:
         return {**config, "shared": 1, "path": f"/mnt/pve/{spec.name}"}
     return {**config, "path": "/var/lib/vz"}

@@ -42,8 +42,8 @@ class Volume:
 
     @property
     def format(self) -> str:
-        """The image format, from the file name's suffix."""
-        return self.name.rpartition(".")[2]
+        """The image format, from the file name's suffix. A logical volume has none."""
+        return self.name.partition(".")[2] or "raw"
 
     @property
     def is_cloudinit(self) -> bool:
@@ -115,7 +115,7 @@ class Volumes:
             kind = "cloudinit" if cloudinit else f"disk-{self._free_number(storage, node, vmid)}"
             name = f"vm-{vmid}-{kind}.{suffix}"
             parent = f"{base.volid.partition(':')[2]}/" if base else ""
-            volid = f"{storage}:{parent}{vmid}/{name}"
+            volid = f"{storage}:vm-{vmid}-{kind}" if spec.is_lvm else f"{storage}:{parent}{vmid}/{name}"
             if volid in self._volumes:
                 raise make_server_error(f"disk image '/mnt/pve/{storage}/images/{vmid}/{name}' already exists")
             used = 4 * MIB if cloudinit else LINKED_USE if base else size
@@ -126,7 +126,7 @@ class Volumes:
             now = time.time()
             directory = None if cloudinit else f"{where}/{vmid}/{int(now * 1e6):x}"
             owner = None if spec.shared else node
-            parent_id = base.volid if base else None
+            parent_id = base.volid if base and not spec.is_lvm else None  # a thin snapshot outlives its origin
             volume = Volume(volid, vmid, owner, size, used, int(now), directory, blank, parent_id)
             self._save({**self._volumes, volid: volume})
             return volume
@@ -145,11 +145,12 @@ class Volumes:
             self._save({key: other for key, other in self._volumes.items() if key != volid})
 
     def convert_to_base(self, volid: str) -> str:
-        """Rename vm-N-disk-M to base-N-disk-M; return the new volume id."""
+        """Rename vm-N-disk-M to base-N-disk-M; return the new volume id. Thick LVM has no base volumes."""
         with self._lock:
             volume = self._volumes[volid]
-            head, _, name = volid.rpartition("/")
-            base = replace(volume, volid=f"{head}/{name.replace('vm-', 'base-', 1)}")
+            if self.get_spec(volume.storage).kind == "lvm":
+                return volid
+            base = replace(volume, volid=volid.removesuffix(volume.name) + volume.name.replace("vm-", "base-", 1))
             self._save(
                 {
                     base.volid if key == volid else key: base if key == volid else other

@@ -10,7 +10,7 @@ import threading
 import time
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import typer
 from rich.console import Console
@@ -70,7 +70,12 @@ def up(
         Path | None,
         typer.Option(envvar="THEMS_LAB_CACHE", help="Cache of root filesystems and templates [default: DIR/cache]."),
     ] = None,
-    node_memory: Annotated[int, typer.Option(min=1, help="Memory that each of the two nodes reports, in GiB.")] = 16,
+    node_memory: Annotated[int, typer.Option(min=1, help="Memory that each node reports, in GiB.")] = 16,
+    nodes: Annotated[int, typer.Option(min=1, max=9, help="Number of Proxmox nodes.")] = 2,
+    storage: Annotated[
+        Literal["shared", "local", "lvm"],
+        typer.Option(help="Storage for VM disks: NFS, LVM-thin on each node, or shared thick LVM."),
+    ] = "shared",
     previous: Annotated[
         bool,
         typer.Option(
@@ -93,7 +98,9 @@ def up(
     began = time.monotonic()
     images = ("debian", "debian-previous") if previous else ("debian",)
     platform = find_resource("platforms", "simulated.yaml" if simulated else "lab.yaml")
-    options = LabOptions((cache or layout.cache).absolute(), node_memory, images, platform, simulated, templates)
+    options = LabOptions(
+        (cache or layout.cache).absolute(), node_memory, images, platform, simulated, templates, nodes, storage
+    )
     with exit_on_error(REFUSED):
         fresh = start_lab(layout, options, partial(_print_progress, began))
     state = f"is up after {time.monotonic() - began:.1f} s" if fresh else "is already running; nothing was changed"

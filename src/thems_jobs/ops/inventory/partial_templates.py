@@ -7,38 +7,38 @@ from dataclasses import replace
 from thems_jobs.clients.proxmox import Resources, VmConfig
 from thems_jobs.clients.ssh import PROBE_TIMEOUT_S
 from thems_jobs.core.facts import ImageStamp, Machine, Promotion, TemplateImage, TemplateStage, Unknown
-from thems_jobs.core.machines.image import COPIES, format_copy_name, get_build_address, list_image_vmids, needs_rebuild
+from thems_jobs.core.machines.image import get_build_address, list_build_names, list_image_vmids, needs_rebuild
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Unreachable
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.templates import TemplateCandidate
 
+CLOUD_INIT_STATUS = ("cloud-init", "status")
 GIB_IN = {"K": 1024**-2, "M": 1024**-1, "G": 1.0, "T": 1024.0}
 
 
 def find_partial_templates(
     platform: Platform, tier_name: str, for_upgrade: bool, clients: Clients, images: Sequence[TemplateCandidate],
-    templates: Sequence[TemplateImage], since: float, roles: str,
+    templates: Sequence[TemplateImage], missing: int, since: float, roles: str,
 ) -> dict[str, Machine]:  # fmt: skip
     """Return the tier's build VMs by name, with placeholders for builds that have not started.
 
-    A resumable VM is keyed by the template's name, or by the copy's name if a current template exists. Any other is
-    keyed by NAME-VMID.
+    A resumable VM is keyed by the template's name, or by the next copy's name if current `templates` exist and more are
+    `missing`. Any other is keyed by NAME-VMID.
     """
     tier, address = platform.tiers[tier_name], get_build_address(platform.tiers[tier_name])
     nodes = {template.node for template in templates}
-    name, copy = tier.template.name, format_copy_name(tier)
-    machines = {key: Machine(key, tier_name, 0, address) for key in (name, copy)}
-    next_one = copy if templates else name
+    name, names = tier.template.name, list_build_names(platform, tier, nodes)
+    machines = {key: Machine(key, tier_name, 0, address) for key in (name, *names)}
     for found in sorted(images, key=lambda found: found.row.vmid):
         stamp, config = found.stamp, found.config
         if not stamp or stamp.tier != tier_name or config.is_template or config.lock == "clone":
             continue
-        stale = machines[next_one].exists or found.row.node in nodes or len(nodes) >= COPIES
+        stale = not missing or machines[names[0]].exists or found.row.node in nodes
         stale = stale or needs_rebuild(stamp, tier, roles, since)
         stale = stale or (stamp.promotion is Promotion.PENDING) is not for_upgrade
-        key = f"{name}-{found.row.vmid}" if stale else next_one
+        key = f"{name}-{found.row.vmid}" if stale else names[0]
         blank = Machine(key, tier_name, found.row.vmid, address, node=found.row.node)
         machines[key] = observe_partial_template(clients, blank, config, stamp)
     return machines
@@ -55,7 +55,8 @@ def find_running_build(
     """
     tier = platform.tiers[tier_name]
     ids, sources = {*list_image_vmids(tier)}, {template.vmid for template in templates}
-    blank = Machine(format_copy_name(tier) if templates else tier.template.name, tier_name, 0, get_build_address(tier))
+    names = list_build_names(platform, tier, {template.node for template in templates})
+    blank = Machine(names[0], tier_name, 0, get_build_address(tier))
     reserved = set() if isinstance(record, Unknown) else {intent.vmid for intent in record.intents.values()}
     locked = [row for row in resources.vms if row.lock == "clone" and row.vmid in ids - reserved]
     for task in clients.proxmox.list_tasks():
@@ -73,27 +74,44 @@ def observe_partial_template(clients: Clients, machine: Machine, config: VmConfi
     """Return a build VM with its current state, including its host key if available."""
     running = clients.proxmox.is_running(machine.node, machine.vmid)
     ssh_open = running and clients.ssh.is_reachable(machine.address, PROBE_TIMEOUT_S)
-    host_key = clients.read_host_key(machine.node, machine.vmid) if ssh_open else ""
-    first_boot = ""
-    if host_key:
-        clients.ssh.trust_host_keys({machine.address: host_key})
-        first_boot = _first_boot(clients, machine) if stamp and stamp.making is TemplateStage.MADE else ""
-    return replace(
+    is_new = ssh_open and stamp is not None and stamp.making is TemplateStage.MADE
+    seen = replace(
         machine, exists=True, image=stamp, digest=config.digest, locked=config.lock, running=running,
-        ssh_open=ssh_open, host_key=host_key, disk_gib=_disk_gib(config), first_boot=first_boot,
+        ssh_open=ssh_open, host_key="", disk_gib=_disk_gib(config), first_boot="", lacks_agent=False,
     )  # fmt: skip
+    # Asking a missing agent blocks one of the node's API workers for three seconds, so not while cloud-init runs.
+    if is_new and machine.lacks_agent and (still := _observe_without_agent(clients, seen)).first_boot:
+        return still
+    host_key = clients.read_host_key(machine.node, machine.vmid) if ssh_open else ""
+    if not host_key:
+        return _observe_without_agent(clients, seen) if is_new else seen
+    clients.ssh.trust_host_keys({machine.address: host_key})
+    return replace(seen, host_key=host_key, first_boot=_first_boot(clients, machine) if is_new else "")
+
+
+def _observe_without_agent(clients: Clients, machine: Machine) -> Machine:
+    """Return a build VM whose host key is unknown with cloud-init's status; unchanged if SSH login fails."""
+    try:
+        status = clients.ssh.run_unverified(machine.address, CLOUD_INIT_STATUS)
+    except Unreachable:
+        return machine
+    return replace(machine, lacks_agent=True, first_boot=_describe_cloud_init(status.output))
 
 
 def _first_boot(clients: Clients, machine: Machine) -> str:
-    """Return what the VM's first boot is still doing; "" if it has finished or there is no cloud-init.
+    """Return what the VM's first boot is still doing, or why SSH login fails; "" if it has finished."""
+    try:
+        return _describe_cloud_init(clients.ssh.run(machine.address, CLOUD_INIT_STATUS).output)
+    except Unreachable as error:
+        return f"SSH login failed: {error.detail.rstrip('.')}"
+
+
+def _describe_cloud_init(status: str) -> str:
+    """Return what cloud-init is still doing; "" if it has finished or is not installed.
 
     SSH is available long before the end. The last stage is the package upgrade, which blocks other installations.
     """
-    try:
-        result = clients.ssh.run(machine.address, ["cloud-init", "status"])
-    except Unreachable as error:
-        return f"SSH login failed: {error.detail.rstrip('.')}"
-    busy = re.search(r"^status: (running|not run|not started)", result.output, re.MULTILINE)
+    busy = re.search(r"^status: (running|not run|not started)", status, re.MULTILINE)
     return "cloud-init is upgrading its packages" if busy else ""
 
 

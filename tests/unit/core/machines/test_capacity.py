@@ -14,10 +14,10 @@ from thems_jobs.core.machines.capacity import (
     compute_free_capacity,
     compute_target,
     compute_targets,
-    get_free_storage_mib,
     place,
     sort_for_removal,
 )
+from thems_jobs.core.machines.storage import get_free_storage_mib
 from thems_jobs.core.record import Claim, Record
 
 PLATFORM = make_platform()

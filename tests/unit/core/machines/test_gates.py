@@ -71,7 +71,7 @@ def test_one_thing_wrong_is_one_refusal(reference: str, changes: dict[str, Any])
 def test_a_storage_that_no_node_has_is_refused() -> None:
     plan = plan_tiers(PLATFORM, sound_facts(PLATFORM, storages=()), {"web": 6})
     assert [refusal.reference for refusal in plan.refusals] == ["node-capacity"]
-    assert "no node has access to storage shared" in plan.refusals[0].measured
+    assert "node pve1 has no access to storage shared" in plan.refusals[0].measured
 
 
 def test_all_failing_gates_are_reported() -> None:

@@ -148,7 +148,7 @@ def test_without_a_second_node_for_the_copy_the_template_is_built_with_a_warning
     assert {step.target for step in alone.steps} == {NAME}
     assert "is only on pve1" in alone.warnings[0]
     full = tuple(Storage("shared", node, True, True, 12 * 1024) for node in nodes)  # space for one disk of 8 GiB
-    assert "has free space on shared" in plan_build(platform, "web", AT - 1, nothing(storages=full)).warnings[0]
+    assert "pve2 has less than 8 GiB free" in plan_build(platform, "web", AT - 1, nothing(storages=full)).warnings[0]
     single = replace(platform, proxmox=replace(platform.proxmox, nodes=("pve1",)))
     assert plan_build(single, "web", AT - 1, nothing()).warnings == ()
 

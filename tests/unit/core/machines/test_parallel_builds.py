@@ -116,7 +116,7 @@ def test_the_storage_must_have_space_for_all_templates() -> None:
     platform = two_tiers()
     refused = plan_builds(platform, TIERS, nothing(platform, free_mib=10 * 1024)).refusals
     assert [refusal.reference for refusal in refused] == ["storage-full"]
-    assert "GiB for the template" in refused[0].required
+    assert (refused[0].measured, refused[0].required) == ("10 GiB free", "24 GiB for 4 templates")
 
 
 def test_a_gate_that_fails_for_all_templates_is_reported_once() -> None:
