@@ -101,7 +101,7 @@ def plan_build(platform: Platform, tier_name: str, since: float, facts: Facts) -
         homes = {parts[-1].changes[0].node} - {""}
     original = _list_disks(platform, facts, parts[-1].steps)
     left = replace(facts, storages=adjust_free_space(facts.storages, taken=original))
-    while homes and count_missing_templates(platform, tier, facts.storages, homes):
+    for _ in range(count_missing_templates(platform, tier, facts.storages, homes) if homes else 0):
         parts.append(_plan_copy(platform, tier_name, left, homes, _last_step_keys(*parts)))
         if not parts[-1].changes:
             break
