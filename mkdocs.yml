@@ -59,6 +59,7 @@ nav:
       - reference/configuration.md
       - reference/cli.md
       - reference/exit-codes.md
+      - reference/doctor.md
       - reference/environment.md
       - reference/renamed.md
       - reference/ports.md

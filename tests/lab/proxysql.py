@@ -26,6 +26,7 @@ def select_proxysql(layout: LabLayout) -> None:
     """Set `proxy: proxysql` in the lab's platform file, with a new admin password."""
     password = layout.directory / PASSWORD_FILE
     password.touch(mode=0o600)
+    password.touch(mode=0o600)
     password.write_text(f"{secrets.token_urlsafe(24)}\n")
     keys = f"    proxy: proxysql\n    proxysql_password_file: {password}\n"
     text = layout.platform.read_text().replace("    proxy_tier: proxy\n", f"    proxy_tier: proxy\n{keys}")
