@@ -46,6 +46,7 @@ from thems_jobs.ops.inventory.partial_templates import (
     find_running_build,
     observe_partial_template,
 )
+from thems_jobs.ops.inventory.storages import query_unreported
 from thems_jobs.ops.inventory.templates import (
     TAG,
     find_image_nodes,
@@ -149,6 +150,8 @@ def _observe_tiers(
 ) -> Facts:
     """Observe these tiers. Keep the previous facts of the others, which may be in the middle of a step."""
     resources, record = clients.proxmox.fetch_resources(), clients.read_record()
+    storages = query_unreported(platform, clients.proxmox, resources.nodes, resources.storages)
+    resources = replace(resources, storages=storages)
     known = _without_tiers(platform, before, tiers) if before else Facts(clients.clock.now(), record)
     scope = partial(_observe_tier, platform, parameters, clients, resources, record, before)
     parts = [known, *clients.clock.map_parallel(scope, tiers)]

@@ -1,5 +1,6 @@
 """The total size of a platform's baseline, and whether the cluster has room for it."""
 
+import math
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -8,10 +9,11 @@ from typing import Literal
 from thems_jobs.core.facts import Node, Storage
 from thems_jobs.core.humanize import format_count, format_mib
 from thems_jobs.core.machines.capacity import NodeCapacity, place
-from thems_jobs.core.machines.image import count_template_nodes
+from thems_jobs.core.machines.image import count_missing_templates, count_template_nodes
+from thems_jobs.core.machines.storage import Disk, adjust_free_space, get_free_storage_mib, sum_disks_mib
 from thems_jobs.core.schema.platform import Platform, Tier
 
-THICK_STORAGES = ("lvm", "iscsi", "iscsidirect")  # types that allocate a disk in full; see pvesm(1), "Storage Types"
+THICK_STORAGES = ("lvm", "iscsi", "iscsidirect")  # see pvesm(1), "Storage Types"
 
 Homes = Mapping[str, Sequence[str]]  # by tier: one node name for each VM or template
 
@@ -71,9 +73,10 @@ def check_totals(
     missing = {name: max(0, tier.baseline - len(vms.get(name, ()))) for name, tier in platform.tiers.items()}
     if too_few := list(dict.fromkeys(_check_nodes(platform, hosts, missing, vms))):
         return too_few
-    placed, crowded = _place_baseline(platform, usable, hosts, missing, vms)
+    baked = _list_template_disks(platform, storages, hosts, templates)
+    disks, crowded = _place_baseline(platform, usable, adjust_free_space(storages, taken=baked), hosts, vms)
     found = list(_check_sums(platform, usable, missing)) or crowded
-    return found + list(_check_disks(platform, storages, hosts, placed, templates))
+    return found + list(_check_disks(storages, [*baked, *disks]))
 
 
 def _check_nodes(platform: Platform, hosts: Homes, missing: Mapping[str, int], vms: Homes) -> Iterator[Shortfall]:
@@ -113,26 +116,41 @@ def _check_sums(platform: Platform, nodes: Mapping[str, Node], missing: Mapping[
         yield Shortfall("cores", sentence, "Choose smaller VMs, or raise proxmox.cpu_overcommit_ratio.")
 
 
+def _list_template_disks(
+    platform: Platform, storages: Collection[Storage], hosts: Homes, templates: Homes
+) -> list[Disk]:
+    """Return the disks of the missing templates. Tiers may share one."""
+    disks = list[Disk]()
+    for name, tier in {tier.template.name: (name, tier) for name, tier in platform.tiers.items()}.values():
+        homes = {*templates.get(name, ())}
+        free = [node for node in hosts[name] if node not in homes]
+        count = count_missing_templates(platform, tier, storages, homes)
+        disks += [Disk(tier.template.storage, node, tier.disk_gib) for node in free[:count]]
+    return disks
+
+
 def _place_baseline(
-    platform: Platform, nodes: Mapping[str, Node], hosts: Homes, missing: Mapping[str, int], vms: Homes
-) -> tuple[Homes, list[Shortfall]]:
-    """Place the missing VMs as a run would. Return their nodes, and a shortfall for each tier that does not fit.
+    platform: Platform, nodes: Mapping[str, Node], storages: Collection[Storage], hosts: Homes, vms: Homes
+) -> tuple[list[Disk], list[Shortfall]]:
+    """Place the missing VMs as a run would. Return their disks, and a shortfall for each tier that does not fit.
 
     VMs without room are spread over the nodes anyway, so that their disks count.
     """
-    (memory_mib, cores), placed, crowded = _compute_free(platform, nodes), dict[str, list[str]](), []
+    (memory_mib, cores), disks, crowded = _compute_free(platform, nodes), list[Disk](), []
     for name, tier in platform.tiers.items():
-        count = Counter(vms.get(name, ()))
-        free = [NodeCapacity(node, memory_mib[node], cores[node], count[node]) for node in hosts[name]]
-        placed[name] = place(tier, missing[name], free)
-        for node in placed[name]:
+        count, left = Counter(vms.get(name, ())), adjust_free_space(storages, taken=disks)
+        disk_mib = {s.node: s.free_mib for s in left if s.name == tier.template.storage and not s.shared}
+        free = [NodeCapacity(n, memory_mib[n], cores[n], count[n], disk_mib.get(n, math.inf)) for n in hosts[name]]
+        placed = place(tier, wanted := tier.baseline - count.total(), free)
+        for node in placed:
             memory_mib[node] -= tier.memory_mib
             cores[node] -= tier.cores
-        if len(placed[name]) < missing[name]:
-            crowded.append(_describe_crowding(name, tier, missing[name], len(placed[name]), free))
-        while len(placed[name]) < missing[name]:
-            placed[name].append(min(hosts[name], key=(count + Counter(placed[name])).__getitem__))
-    return placed, crowded
+        if len(placed) < wanted:
+            crowded.append(_describe_crowding(name, tier, wanted, len(placed), free))
+        while len(placed) < wanted:
+            placed.append(min(hosts[name], key=(count + Counter(placed)).__getitem__))
+        disks += [Disk(tier.template.storage, node, tier.disk_gib) for node in placed]
+    return disks, crowded
 
 
 def _describe_crowding(name: str, tier: Tier, wanted: int, placed: int, free: Sequence[NodeCapacity]) -> Shortfall:
@@ -146,28 +164,23 @@ def _describe_crowding(name: str, tier: Tier, wanted: int, placed: int, free: Se
     )
 
 
-def _check_disks(
-    platform: Platform, storages: Collection[Storage], hosts: Homes, placed: Homes, templates: Homes
-) -> Iterator[Shortfall]:
+def _check_disks(storages: Collection[Storage], disks: Collection[Disk]) -> Iterator[Shortfall]:
     """Check the full size of the new disks against each storage: once if it is shared, otherwise on each node."""
-    needed_gib = Counter[tuple[str, str]]()  # by storage and node
-    for name, tier in platform.tiers.items():
-        needed_gib.update({(tier.template.storage, n): k * tier.disk_gib for n, k in Counter(placed[name]).items()})
-    for name, tier in {tier.template.name: (name, tier) for name, tier in platform.tiers.items()}.values():
-        homes = {*templates.get(name, ())}
-        lacking = max(0, count_template_nodes(platform, tier, storages) - len(homes))
-        for node in [node for node in hosts[name] if node not in homes][:lacking]:
-            needed_gib[tier.template.storage, node] += tier.disk_gib
-    for name in sorted({name for name, _ in needed_gib}):
-        seen = [s for s in storages if s.name == name and s.active and s.node in platform.proxmox.nodes]
-        sizes = {f" on {s.node}": (needed_gib[name, s.node], s.free_mib // 1024) for s in sorted(seen, key=str)}
-        if any(s.shared for s in seen):
-            sizes = {"": (sum(needed for needed, _ in sizes.values()), min(free for _, free in sizes.values()))}
-        if short := [f"{gib} GiB{at}, where {free} GiB is free" for at, (gib, free) in sizes.items() if gib > free]:
-            thin = all(s.kind not in THICK_STORAGES for s in seen)
-            remedy = "Choose smaller disks, free some space or enlarge the storage."
-            remedy += " A run creates disks only if their full size is free at that time." if thin else ""
-            yield Shortfall(
-                "disk", f"On storage {name}, the new VMs and templates {'can grow to' if thin else 'need'} "
-                f"{'; '.join(short)}.", remedy, thin,
-            )  # fmt: skip
+    short = dict[str, list[str]]()
+    for (name, node), needed_mib in sorted(sum_disks_mib(storages, disks).items()):
+        if needed_mib > (free_mib := get_free_storage_mib(storages, name, node) or 0):
+            at = f" on {node}" if node else ""
+            short.setdefault(name, []).append(f"{needed_mib // 1024} GiB{at}, where {free_mib // 1024} GiB is free")
+    for name, sizes in short.items():
+        thin = not is_thick(storages, name)
+        sentence = (
+            f"On storage {name}, the new VMs and templates {'can grow to' if thin else 'need'} {'; '.join(sizes)}."
+        )
+        remedy = "Choose smaller disks, free some space or enlarge the storage."
+        remedy += " A run creates disks only if their full size is free at that time." if thin else ""
+        yield Shortfall("disk", sentence, remedy, thin)
+
+
+def is_thick(storages: Collection[Storage], name: str) -> bool:
+    """Return whether a storage allocates each disk in full. Such a storage has no linked clones."""
+    return any(storage.kind in THICK_STORAGES for storage in storages if storage.name == name)

@@ -8,6 +8,7 @@ from thems_jobs.core.checks import Check, describe_error, report_unknown, run_gu
 from thems_jobs.core.facts import NodeDegradation
 from thems_jobs.core.machines import privileges
 from thems_jobs.core.machines.identity import find_tier, is_declared, list_all_tags
+from thems_jobs.core.machines.sizing import is_thick
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused
 from thems_jobs.ops.inventory.ownership import IDLE_TAGS
@@ -114,7 +115,8 @@ def _check_storage(view: View, name: str) -> Check:
         remedy = f"pvesm set {name} --content {','.join(sorted({'images', *seen[0].content} - {''}))}"
         return Check(title, False, "It does not allow disk images.", required, remedy)
     kind = "shared" if all(storage.shared for storage in seen) else "local, so each node needs its own templates"
-    return Check(title, True, f"It is active and {kind}.", required)
+    clones = "full clones, which take longer" if is_thick(seen, name) else "linked clones"
+    return Check(title, True, f"It is active and {kind}. New VMs are {clones}.", required)
 
 
 def check_networks(view: View) -> Iterator[Check]:

@@ -10,7 +10,13 @@ from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.checks import Check, report_next_step, report_unknown
 from thems_jobs.core.humanize import format_count, format_mib
 from thems_jobs.core.machines.identity import format_destroy_command, get_address, is_declared, resembles_managed_vm
-from thems_jobs.core.machines.image import count_template_nodes, get_build_address, is_shared, list_image_vmids
+from thems_jobs.core.machines.image import (
+    count_missing_templates,
+    count_template_nodes,
+    get_build_address,
+    is_shared,
+    list_image_vmids,
+)
 from thems_jobs.core.machines.sizing import check_totals, compute_totals
 from thems_jobs.core.machines.template import describe_image_remedy
 from thems_jobs.core.schema.platform import Tier, list_addresses
@@ -61,7 +67,7 @@ def _check_template(view: View, name: str, found: Sequence[VmRow]) -> Check:
     count = count_template_nodes(view.platform, tier, view.resources.storages)
     title, required = f"template {tier.template.name}", f"a template on {format_count(count, 'node')}"
     measured = f"It is {', '.join(f'VM {vm.vmid} on {vm.node}' for vm in found)}." if found else "It does not exist."
-    if len({vm.node for vm in found}) >= count:
+    if not count_missing_templates(view.platform, tier, view.resources.storages, {vm.node for vm in found}):
         return Check(title, True, measured, required)
     if tier.template.image is None:
         remedy = f"Set tiers.{name}.template.image in the platform file, so that thems-jobs can build it."

@@ -65,14 +65,18 @@ def test_shared_storage_counts_once_and_local_storage_on_each_node() -> None:
     assert list_sentences(platform, nodes, make_storages(539, 539, 539, shared=True)) == [
         "On storage shared, the new VMs and templates need 540 GiB, where 539 GiB is free."
     ]
-    assert list_sentences(platform, nodes, make_storages(220, 220, 209)) == [
+    assert list_sentences(make_sized("strict-spread"), nodes, make_storages(220, 220, 209)) == [
         "On storage shared, the new VMs and templates need 210 GiB on pve3, where 209 GiB is free."
     ]
 
 
+def test_a_vm_goes_to_the_local_storage_that_has_room() -> None:
+    assert list_sentences(make_sized(), make_nodes(64, 64, 64), make_storages(999, 999, 110)) == []
+
+
 def test_thin_storage_is_only_a_warning() -> None:
     for kind, is_warning in (("lvm", False), ("lvmthin", True), ("rbd", True)):
-        (found,) = check_totals(make_sized(), make_nodes(64, 64, 64), make_storages(999, 999, 54, kind=kind))
+        (found,) = check_totals(make_sized(), make_nodes(64, 64, 64), make_storages(54, 54, 54, kind=kind))
         assert (found.resource, found.is_warning) == ("disk", is_warning)
 
 
