@@ -34,7 +34,7 @@ def check_store(platform: Platform) -> list[Check]:
         if not Objects(store, bucket, [endpoint]).exists():
             return [report_next_step(name, f"{endpoint} has no bucket {bucket!r} yet.", required)]
     except ThemsError as error:
-        remedy = "See: thems-jobs status." if store.cluster else error.remedy
+        remedy = "thems-jobs status" if store.cluster else error.remedy
         return [report_unknown(name, describe_error(error), required, remedy)]
     broken = {check: seen for check, seen in run_s3_checks(store, endpoint, bucket).items() if seen}
     remedy = "Check the S3 service's documentation for this feature, or use another service."

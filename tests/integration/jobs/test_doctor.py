@@ -173,6 +173,10 @@ def test_each_cause_is_reported_without_its_consequences(site: Site) -> None:
     lab.fault("node", node="pve2", offline=True)
     assert site.results() == {"node pve2": Result.FAILED, **STOPPED}
     lab.fault("node", node="pve2", offline=False)
+    poolless = replace(site, platform=replace(site.platform, proxmox=replace(site.platform.proxmox, pool="gone")))
+    assert "pveum pool add gone" in poolless.wrong()["privileges /pool/gone"].remedy
+    lab.root.access.acl.put(path="/pool/gone", roles=role.MACHINES.role, users=USER)
+    assert poolless.results() == {"pool gone": Result.FAILED, **STOPPED}
     site.set_role(role.AUDIT, {"VM.Audit"})
     assert site.results() == {"privileges /": Result.FAILED, **STOPPED}
     down = replace(site.platform.proxmox, endpoints=("https://127.0.0.1:1",))

@@ -15,7 +15,7 @@ from thems_jobs.ops.inventory.ownership import IDLE_TAGS
 from thems_jobs.ops.inventory.storages import list_unreported, query_unreported
 from thems_jobs.ops.inventory.templates import TAG
 
-EXPLAIN_NODE = "See: thems-jobs explain node-offline"
+EXPLAIN_NODE = "thems-jobs explain node-offline"
 
 
 @dataclass(frozen=True)
@@ -88,7 +88,7 @@ def check_nodes(view: View) -> Iterator[Check]:
             measured = f"It responds, but {node.degradation}"
             yield Check(title, False, measured, "a running pvestatd", EXPLAIN_NODE, needed=False)
         elif node.degradation:
-            remedy = f"Its VMs may still be serving traffic: do not touch them. {EXPLAIN_NODE}"
+            remedy = f"Its VMs may still be serving traffic: do not touch them. See: {EXPLAIN_NODE}"
             yield Check(title, False, f"It {node.problem}.", "an online node", remedy)
         else:
             remedy = "Bring it back online, or remove it from proxmox.nodes."
@@ -151,7 +151,7 @@ def check_record(view: View) -> Iterator[Check]:
     name, required = f"record {vmid}", f"a VM {platform.name}-record without a disk in pool {platform.proxmox.pool}"
     home = next((vm.node for vm in view.resources.vms if vm.vmid == vmid), "")
     if home in view.absent_nodes:
-        measured, remedy = f"It is on {home}, which cannot be asked.", "See: thems-jobs explain record-unreadable"
+        measured, remedy = f"It is on {home}, which cannot be asked.", "thems-jobs explain record-unreadable"
         yield report_unknown(name, measured, required, remedy)
         return
     try:

@@ -126,7 +126,7 @@ def _check_mtls_certificates(platform: Platform, ssh: Ssh, addresses: Iterable[s
         ends = {address: end for address, end in zip(hosts, pool.map(query, hosts), strict=True) if end}
     name, required = "mTLS certificates", "certificates that are renewed before they expire"
     if not ends:
-        return report_unknown(name, "No VM reported one.", required, "See: thems-jobs status.", needed=False)
+        return report_unknown(name, "No VM reported one.", required, "thems-jobs status", needed=False)
     warning = describe_mtls_expiry(ends, time.time(), platform.time_zone)
     measured = f"The first expires on {format_time(min(ends.values()), platform.time_zone)}."
     return Check(name, not warning, measured, required, warning, needed=False)
