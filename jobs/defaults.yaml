@@ -1,5 +1,5 @@
-# Settings shared by all jobs: the only file here that you need to adapt. `jenkins-jobs test jobs` renders the jobs
-# offline; `thems-jobs jobs-sync plan` compares them with a controller.
+# Settings shared by all jobs. Leave them: `thems-jobs jobs-sync` takes them from the platform file and its repository,
+# and writes each Jenkinsfile into its job. Only a fork that has set git-url runs its jobs in the fork instead.
 - defaults:
     name: global
     # The folder in Jenkins that holds the jobs.

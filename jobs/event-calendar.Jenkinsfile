@@ -1,4 +1,4 @@
-// The job "Event calendar". See event-calendar.yaml for its schedule.
+// The job "Event calendar". See event-calendar.yaml.
 @Library('thems-jobs') _
 
 eventCalendar()

@@ -4,16 +4,13 @@
     jenkinsfile: event-calendar.Jenkinsfile
     display-name: Event calendar
     description: >-
-      Scales out ahead of each event in the calendar in git, and back in when it ends. Runs every ten minutes and
-      usually has nothing to do. Red: the calendar is invalid. Yellow: an event in the next two weeks would exceed the
-      free capacity.
-    triggers:
-      - timed: H/10 * * * *
+      Scales out ahead of each event in the calendar in git, and back in when it ends. Red: the calendar is invalid.
+      Yellow: an event in the next two weeks would exceed the free capacity. Routine does this every ten minutes.
     properties:
       - build-discarder:
           days-to-keep: 30
-          num-to-keep: 2000
+          num-to-keep: 200
           artifact-days-to-keep: 30
-          artifact-num-to-keep: 300
+          artifact-num-to-keep: 100
       - durability:
           hint: PERFORMANCE_OPTIMIZED

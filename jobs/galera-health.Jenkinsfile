@@ -1,4 +1,4 @@
-// The job "Galera health". See galera-health.yaml for its schedule.
+// The job "Galera health". See galera-health.yaml.
 @Library('thems-jobs') _
 
 galeraHealth()

@@ -1,4 +1,4 @@
-// The job "Return to baseline". See return-to-baseline.yaml for its schedule.
+// The job "Return to baseline". See return-to-baseline.yaml.
 @Library('thems-jobs') _
 
 returnToBaseline()

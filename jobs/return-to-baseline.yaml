@@ -4,15 +4,12 @@
     jenkinsfile: return-to-baseline.Jenkinsfile
     display-name: Return to baseline
     description: >-
-      Drains and removes the VMs of events that have ended. Runs every ten minutes and usually has nothing to do.
-      Disable it only if those VMs must stay.
-    triggers:
-      - timed: H/10 * * * *
+      Drains and removes the VMs of events that have ended. Routine does this every ten minutes.
     properties:
       - build-discarder:
           days-to-keep: 30
-          num-to-keep: 2000
+          num-to-keep: 200
           artifact-days-to-keep: 30
-          artifact-num-to-keep: 300
+          artifact-num-to-keep: 100
       - durability:
           hint: PERFORMANCE_OPTIMIZED

@@ -1,4 +1,4 @@
-// The job "Replicate object storage". See store-replicate.yaml for its schedule.
+// The job "Replicate object storage". See store-replicate.yaml.
 @Library('thems-jobs') _
 
 storeReplicate()

@@ -4,15 +4,13 @@
     jenkinsfile: store-replicate.Jenkinsfile
     display-name: Replicate object storage
     description: >-
-      Copies new objects to the offsite replica every minute, and compares all objects once a night. Yellow: replication
-      would delete so many objects from the replica that it needs confirmation.
-    triggers:
-      - timed: H/5 * * * *
+      Copies new objects to the offsite replica, and compares all objects once a night. Yellow: replication would delete
+      so many objects from the replica that it needs confirmation. Routine does this every minute.
     properties:
       - build-discarder:
           days-to-keep: 14
-          num-to-keep: 2000
+          num-to-keep: 200
           artifact-days-to-keep: 14
-          artifact-num-to-keep: 300
+          artifact-num-to-keep: 100
       - durability:
           hint: PERFORMANCE_OPTIMIZED

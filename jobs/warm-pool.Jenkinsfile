@@ -1,4 +1,4 @@
-// The job "Refill warm pool". See warm-pool.yaml for its schedule.
+// The job "Refill warm pool". See warm-pool.yaml.
 @Library('thems-jobs') _
 
 warmPool()

@@ -1,4 +1,4 @@
-// The job "Zabbix sync". See zabbix-sync.yaml for its schedule.
+// The job "Zabbix sync". See zabbix-sync.yaml.
 @Library('thems-jobs') _
 
 zabbixSync()

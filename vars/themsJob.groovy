@@ -39,17 +39,18 @@ void notifyApprover(String approver, String question) {
 
 /** Run a job on an agent, with its report in `folder`. Return [code, text, message, digest, question]. */
 Map runOnAgent(Map job, String folder, Map options) {
-    Map end = [code: -1, text: '', message: '', digest: '', question: '']
+    Map end = [code: -1, text: '', message: '', digest: '', question: '', note: '']
     List<String> starters = currentBuild.getBuildCauses().collect { it.get('userName') ?: it.get('shortDescription') }
-    Map all = options + ['report-dir': folder, 'started-by': starters.join(', ')]
+    String label = starters.findAll { it != 'Started by timer' } ? '' : env.THEMS_SCHEDULED_AGENT
     stage(folder == 'plan' ? 'Plan' : 'Run') {
-        node(env.THEMS_AGENT ?: 'thems-jobs') {
+        node(label ?: env.THEMS_AGENT ?: 'thems-jobs') {
             dir('thems-jobs') {
-                checkout(env.THEMS_REPOSITORY ? packageSource() : scm)
+                Map all = options + ['report-dir': "${pwd()}/${folder}", 'started-by': starters.join(', ')]
+                Map ready = job + [variables: fetchSources(end) + "THEMS_REPORT=${all.'report-dir'}"]
                 dir(folder) { deleteDir() }
                 try {
                     timeout(time: job.minutes ?: 180) {
-                        end.code = options.'expect-plan' ? runQueued(job, folder, all) : runCommand(job, all)
+                        end.code = options.'expect-plan' ? runQueued(ready, folder, all) : runCommand(ready, all)
                     }
                 } finally {
                     publishReport(folder, end)
@@ -58,6 +59,34 @@ Map runOnAgent(Map job, String folder, Map options) {
         }
     }
     return end
+}
+
+/** Check out what the command needs, and return the variables for its script. If git is down, add a note to `end`. */
+List fetchSources(Map end) {
+    if (!env.THEMS_PLATFORM_REPOSITORY) { // loaded as a shared library: the package must have the library's version
+        checkout(env.THEMS_REPOSITORY ? gitSource(env.THEMS_REPOSITORY, env.'library.thems-jobs.version') : scm)
+        return ["THEMS_LIBRARY_VERSION=${libraryResource('version.txt').trim()}"]
+    }
+    String platform = fetchSource('platform', env.THEMS_PLATFORM_REPOSITORY, "refs/heads/${env.THEMS_PLATFORM_BRANCH}")
+    String code = env.THEMS_REPOSITORY ? fetchSource('package', env.THEMS_REPOSITORY, env.THEMS_PACKAGE_VERSION) : '-'
+    end.note = platform && code ? '' : 'Git cannot be reached, so the agent uses its last copy.\n'
+    return ["THEMS_FETCHED=${platform} ${code}"]
+}
+
+/** Check out a repository for launch.sh. Return `name`, or '' if that fails. */
+String fetchSource(String name, String url, String version) {
+    String fetched = ''
+    catchError(message: "Cannot fetch the ${name}.", buildResult: 'UNSTABLE', catchInterruptions: false) {
+        dir("fetched-${name}") { checkout(scm: gitSource(url, version), changelog: false, poll: false) }
+        fetched = name
+    }
+    return fetched
+}
+
+/** Return a git repository as an SCM. A server that hangs is given up after a minute. */
+Object gitSource(String url, String version) {
+    Map from = [url: url] + (env.THEMS_REPOSITORY_CREDENTIALS ? [credentialsId: env.THEMS_REPOSITORY_CREDENTIALS] : [:])
+    return scmGit(branches: [[name: version]], userRemoteConfigs: [from], extensions: [cloneOption(timeout: 1)])
 }
 
 /** Run the command and return its exit code. While it waits for the run lock, show the holder on the build page. */
@@ -78,16 +107,15 @@ int runQueued(Map job, String folder, Map options) {
 
 /** Run the job's command with its credentials. Return the exit code. */
 int runCommand(Map job, Map options) {
-    String temp = pwd(tmp: true)
+    String temp = pwd(tmp: true), script = env.THEMS_PLATFORM_REPOSITORY ? 'launch' : 'agent'
     writeFile(file: "${temp}/parameters.json", text: JsonOutput.toJson(options), encoding: 'UTF-8')
-    writeFile(file: "${temp}/agent.sh", text: libraryResource('bootstrap/agent.sh'), encoding: 'UTF-8')
+    writeFile(file: "${temp}/agent.sh", text: libraryResource("bootstrap/${script}.sh"), encoding: 'UTF-8')
     List<String> variables = ["THEMS_PLACE=${temp}", "THEMS_COMMAND=${job.command}", 'COLUMNS=160',
                           "THEMS_SECRETS=${listSecrets(job).join(' ')}", // errors name credentials by id
-                          "THEMS_ASKED_AT_MS=${currentBuild.startTimeInMillis}", // relative times count from here
-                          "THEMS_LIBRARY_VERSION=${libraryResource('version.txt').trim()}"]
+                          "THEMS_ASKED_AT_MS=${currentBuild.startTimeInMillis}"] // relative times count from here
     List pairs = listSecrets(job).collect { it.tokenize('=') }
     withCredentials(pairs.collect { file(variable: it[0], credentialsId: it[1]) }) {
-        withEnv(variables) {
+        withEnv(variables + job.variables) {
             sh(returnStatus: true, label: job.command,
                script: 'exec sh "$THEMS_PLACE/agent.sh" $THEMS_COMMAND --parameters "$THEMS_PLACE/parameters.json"')
         }
@@ -101,22 +129,18 @@ List listSecrets(Map job) {
     return [own.join(' '), all].join(' ').tokenize()
 }
 
-/** Return the SCM to install the package from: THEMS_REPOSITORY, at the library's version. */
-Object packageSource() {
-    Map from = [url: env.THEMS_REPOSITORY, credentialsId: env.THEMS_REPOSITORY_CREDENTIALS ?: '']
-    return scmGit(branches: [[name: env.'library.thems-jobs.version']], userRemoteConfigs: [from])
-}
-
 /** Archive and publish the report in `folder`, and add its texts to `end`. */
 void publishReport(String folder, Map end) {
     catchError(message: 'The report could not be archived.', buildResult: 'UNSTABLE', catchInterruptions: false) {
         if (fileExists("${folder}/message.txt")) {
-            end.putAll(text: readFile("${folder}/plan.txt"), message: readFile("${folder}/message.txt").trim(),
-                        digest: readFile("${folder}/digest.txt").trim(),
-                        question: readFile("${folder}/question.txt").trim())
+            end.putAll(text: end.note + readFile("${folder}/plan.txt"),
+                       digest: readFile("${folder}/digest.txt").trim(),
+                       message: readFile("${folder}/message.txt").trim(),
+                       question: readFile("${folder}/question.txt").trim())
             currentBuild.description = end.text + end.message
         }
-        archiveArtifacts(artifacts: "${folder}/*.*", allowEmptyArchive: true)
+        if (fileExists("${folder}/idle.txt")) { return }
+        archiveArtifacts(artifacts: "${folder}/**", allowEmptyArchive: true)
         junit(testResults: "${folder}/gates.xml", allowEmptyResults: true, skipMarkingBuildUnstable: true)
         publishHTML(target: [reportName: folder, reportDir: folder, reportFiles: 'report.html', keepAll: true,
                              allowMissing: true, alwaysLinkToLastBuild: true])

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs thems-jobs on a Jenkins agent. Dependencies are installed from the lock file, with hashes, once per lock file
-# and agent (460 MB); the package itself once per version (4 MB). Run it in a checkout of thems-jobs, with
-# THEMS_LIBRARY_VERSION set to the version of the shared library.
+# and agent (460 MB); the package itself once per version (4 MB). Run it in a checkout of thems-jobs.
+# THEMS_LIBRARY_VERSION is the version of the shared library, if there is one. The command runs in THEMS_DIRECTORY.
 # Usage: agent.sh COMMAND [OPTION...]
 set -eu
 
@@ -12,7 +12,7 @@ if ! [ -f uv.lock ] || ! [ -f src/thems_jobs/__init__.py ]; then
     exit 2
 fi
 version=$(sed -n 's/^__version__ = "\(.*\)"$/\1/p' src/thems_jobs/__init__.py)
-if [ "$version" != "$THEMS_LIBRARY_VERSION" ]; then
+if [ "$version" != "${THEMS_LIBRARY_VERSION:-$version}" ]; then
     say "refused: the library is $THEMS_LIBRARY_VERSION, the package is $version; the versions must match."
     say "Nothing was changed. Point the library and the pipeline at the same branch or tag, then run the job again."
     exit 4
@@ -24,7 +24,7 @@ done
 # A branch can change without a new version number, so installations are identified by checksum.
 digest() { LC_ALL=C sort -z | xargs -0 sha256sum | sha256sum | cut -c 1-16; }
 needs=$(printf '%s\0' pyproject.toml uv.lock resources/bootstrap/uv.txt | digest)
-files=$(find pyproject.toml uv.lock README.md docs/runbooks jobs resources src -type f ! -name '*.pyc' -print0 | digest)
+files=$(find pyproject.toml uv.lock README.md docs/runbooks jobs resources src vars -type f ! -name '*.pyc' -print0 | digest)
 home=${THEMS_ENVIRONMENTS:-${XDG_CACHE_HOME:-$HOME/.cache}/thems-jobs/environments}
 environment=$home/needs-$needs package=$home/$version-$files
 mkdir -p "$home"
@@ -62,4 +62,5 @@ make() {
 
 make "$environment" make_environment
 make "$package" make_package
-PYTHONPATH=$package exec "$package/bin/thems-jobs" "$@"
+cd "${THEMS_DIRECTORY:-.}"
+PYTHONPATH=$package exec "$package/bin/thems-jobs" "$@" 8>&- # 8 is the lock of launch.sh

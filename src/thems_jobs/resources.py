@@ -50,6 +50,17 @@ def find_jobs_dir() -> Path:
     return _find_directory("resources/jobs", in_checkout="jobs")
 
 
+def find_steps_dir() -> Path:
+    """Return the directory of the Jenkins steps."""
+    return _find_directory("resources/vars", in_checkout="vars")
+
+
+def find_checkout() -> Path | None:
+    """Return the git checkout from which this package runs, or None if it is installed."""
+    root = Path(__file__).parents[2]
+    return root if (root / ".git").exists() and (root / "uv.lock").exists() else None
+
+
 def find_runbooks_dir() -> Path:
     """Return the directory of the runbooks."""
     return _find_directory("resources/runbooks", in_checkout="docs/runbooks")

@@ -26,9 +26,16 @@ VERSIONS = {
     "flow-definition": "workflow-job@1571.vb_423c255d6d9", "definition": "workflow-cps@4331.v9d06ed4658ff",
     "scm": "git@5.7.0", FOLDER: "cloudbees-folder@6.1053.vd62fb_b_f7367b_",
 }  # fmt: skip
-LOST = {  # fields that the current plugin classes no longer have
-    "definition": ("sandbox",),
-    "scm": ("disableSubmodules", "recursiveSubmodules", "remotePoll", "gitConfigName", "gitConfigEmail", "reference"),
+LOST = {  # by class: the fields that it no longer has
+    "org.jenkinsci.plugins.workflow.cps.CpsScmFlowDefinition": ("sandbox",),
+    "hudson.plugins.git.GitSCM": (
+        "disableSubmodules",
+        "recursiveSubmodules",
+        "remotePoll",
+        "gitConfigName",
+        "gitConfigEmail",
+        "reference",
+    ),
 }
 ADDED = {
     "org.jenkinsci.plugins.workflow.job.properties.DisableConcurrentBuildsJobProperty": ("abortPrevious", "false"),
@@ -36,6 +43,7 @@ ADDED = {
 }
 TRACKER = "org.jenkinsci.plugins.pipeline.modeldefinition.actions.DeclarativeJobPropertyTrackerAction"
 PROPERTIES = "org.jenkinsci.plugins.workflow.job.properties."
+STORE = "credentials/store/folder/domain/_/"
 RESTART_S = 1.0
 LOGIN = "<html><body>Authentication required</body>"
 OOPS = "<!DOCTYPE html><html><head><title>Jenkins</title><style>p {}</style></head><body><h2>Oops!</h2><p>{}</p></body>"
@@ -73,7 +81,8 @@ class JenkinsServer:
         self.requests: list[str] = []  # method and path
         self.hidden: set[str] = set()  # items that the user may not see
         self.missing_plugins: set[str] = set()  # XML tags of plugins that are not installed
-        self.denied: set[str] = set()  # permissions that the user lacks: read, create, configure
+        self.denied: set[str] = set()  # permissions that the user lacks: read, create, configure, credentials
+        self.credentials: dict[tuple[str, str], tuple[str, bytes]] = {}  # (folder, id): (description, content)
         self.crumbs_required = False
         self.up_at = 0.0  # time.monotonic() at which startup ends
         self.crumb = secrets.token_hex(16)
@@ -105,7 +114,7 @@ class JenkinsServer:
 
     def _rewrite(self, element: Xml.Element) -> None:
         for child in list(element):
-            if child.tag in LOST.get(element.tag, ()) or child.tag in self.missing_plugins:
+            if child.tag in LOST.get(element.get("class", ""), ()) or child.tag in self.missing_plugins:
                 element.remove(child)
             else:
                 self._rewrite(child)
@@ -246,6 +255,8 @@ class Handler(BaseHTTPRequestHandler):
         if needed in jenkins.denied:
             said = f"{USER} is missing the Job/{str(needed).title()} permission"
             return 403, OOPS.replace("{}", said), page, {"X-You-Are-Authenticated-As": USER}
+        if action.startswith(STORE):
+            return self._of_credentials(name, action.removeprefix(STORE), body)
         if action == "api/json" and query.get("tree") == ["name"]:
             return self._json({"_class": "x", "name": name.split("/")[-1]})
         if action == "api/json":
@@ -258,6 +269,23 @@ class Handler(BaseHTTPRequestHandler):
                 return self._of_config(name, action, query, body)
         except (ValueError, Xml.ParseError) as error:
             return 500, OOPS.replace("{}", f"java.io.IOException: Unable to read {error}"), page, {}
+
+    def _of_credentials(self, folder: str, action: str, body: str) -> tuple[int, str, str, dict[str, str]]:
+        """Respond as the credentials plugin's CredentialsStoreAction does, going by its source; it was not recorded."""
+        stored = self.jenkins.credentials
+        if "credentials" in self.jenkins.denied:  # without Credentials/View, there is no store
+            return 404, OOPS.replace("{}", "Not Found"), "", {}
+        if action == "api/json":
+            own = [{"id": key[1], "description": value[0]} for key, value in stored.items() if key[0] == folder]
+            return self._json({"credentials": own})
+        root = read(body)
+        if root.tag in self.jenkins.missing_plugins:
+            return 500, OOPS.replace("{}", f"CannotResolveClassException: {body[-190:]}"), "", {}
+        key = folder, root.findtext("id", "")
+        if action != (f"credential/{key[1]}/config.xml" if key in stored else "createCredentials"):
+            return 409 if action == "createCredentials" else 404, "", "", {}
+        stored[key] = root.findtext("description", ""), base64.b64decode(root.findtext("secretBytes", ""))
+        return 200, "", "", {}
 
     def _of_config(
         self, name: str, action: str, query: dict[str, list[str]], body: str

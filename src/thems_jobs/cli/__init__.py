@@ -14,7 +14,20 @@ from typing import Annotated, Any, NoReturn
 
 import typer
 
-from thems_jobs.cli import binaries, chores, database, jenkins, logs, machines, offline, reports, shop, status, store
+from thems_jobs.cli import (
+    binaries,
+    chores,
+    database,
+    jenkins,
+    logs,
+    machines,
+    offline,
+    reports,
+    routine,
+    shop,
+    status,
+    store,
+)
 from thems_jobs.cli.errors import ABORTED, OK, print_error, report_crash, show_warnings, warn_renamed
 from thems_jobs.cli.notify import notify_error
 from thems_jobs.core.renamed import translate_arguments
@@ -32,7 +45,7 @@ SECTIONS = {
     "Observe": (
         "status", "dashboard", "logs", "daily-report", "node-check", "zabbix-sync", "alert", "explain REFERENCE",
     ),
-    "Other": ("lab …", "version"),
+    "Other": ("routine", "lab …", "version"),
 }  # fmt: skip
 EXAMPLES = """
 \b
@@ -133,6 +146,9 @@ def main() -> None:
     except SystemExit as request:  # from the command, or from a signal, which may arrive while an error is printed
         code = request.code
     exit_process(code)
+
+
+app.add_typer(routine.create_app(main))
 
 
 def run() -> int:

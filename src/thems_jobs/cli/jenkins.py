@@ -3,7 +3,7 @@
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -12,15 +12,18 @@ import typer
 
 from thems_jobs.cli import errors, execute
 from thems_jobs.cli.options import add_shared_options
+from thems_jobs.errors import UsageError
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
+    from thems_jobs.clients.jenkins import Jenkins
     from thems_jobs.clock import SystemClock
     from thems_jobs.core.outcome import Outcome
+    from thems_jobs.jobs.jobs_sync import Parameters
 
 app = typer.Typer(
-    help="Sync job definitions to Jenkins.\n\nNever deletes a job. Logs in as THEMS_JENKINS_USER with the API token in "
-    "the file THEMS_JENKINS_TOKEN_FILE.",
+    help="Sync job definitions to Jenkins.\n\nAlso uploads the platform's secrets as credentials. Never deletes "
+    "anything. The section `jenkins` of the platform file says where and how to sign in.",
     no_args_is_help=True,
     rich_markup_mode=None,
 )
@@ -69,8 +72,6 @@ def _sync_jobs(
     invocation: Invocation, url: str, ca_file: Path | None, definitions: Path | None, disable_orphans: bool
 ) -> None:
     """Compare the jobs in Jenkins with their definitions and, unless this is a dry run, update them."""
-    from thems_jobs import resources
-    from thems_jobs.clients.job_builder import read_definitions
     from thems_jobs.clock import SystemClock
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.jobs import jobs_sync as job
@@ -79,9 +80,8 @@ def _sync_jobs(
 
     if invocation.report_dir:
         execute.make_report_dir(invocation.report_dir)
-    jenkins = job.open_jenkins(url, ca_file, os.environ)
-    parameters = job.Parameters(read_definitions(definitions or resources.find_jobs_dir()), disable_orphans)
-    execute.raise_usage_errors(job.validate(parameters.definitions))
+    jenkins, parameters = _prepare(invocation.platform_file or Path("platform.yaml"), url, ca_file, definitions)
+    parameters = replace(parameters, disable_orphans=disable_orphans)
     clock = SystemClock()
     screen = Screen(invocation, clock, errors.create_console(sys.stderr), jenkins.url)
     options = job.Options(
@@ -113,6 +113,29 @@ def _sync_jobs(
             _log_outcome(invocation.platform_file, outcome)
         execute.report_outcome(outcome, invocation, plan_shown=invocation.plan_only)
     raise typer.Exit(int(outcome.exit))
+
+
+def _prepare(
+    platform_file: Path, url: str, ca_file: Path | None, directory: Path | None
+) -> "tuple[Jenkins, Parameters]":
+    """Return the client and the platform's job definitions. Raise UsageError. A fork needs no platform file."""
+    from thems_jobs import resources
+    from thems_jobs.clients.job_builder import read_defaults, read_definitions
+    from thems_jobs.config.platform_file import read_platform
+    from thems_jobs.jobs import jobs_sync as job
+    from thems_jobs.jobs.jenkins_setup import build_fork_setup, build_setup
+
+    directory, config = directory or resources.find_jobs_dir(), None
+    if setup := build_fork_setup(read_defaults(directory)):
+        with suppress(UsageError):
+            config = read_platform(platform_file).jenkins
+    else:
+        platform = read_platform(platform_file)
+        config = platform.jenkins
+        setup = build_setup(platform, platform_file, os.environ)
+    jenkins = job.open_jenkins(url, ca_file, os.environ, config)
+    definitions = replace(read_definitions(directory, setup), credentials=job.read_credentials(setup.secrets))
+    return jenkins, job.Parameters(definitions, skipped=config.skip if config else ())
 
 
 def _log_outcome(platform_file: Path | None, outcome: "Outcome") -> None:

@@ -18,6 +18,17 @@ STALE_LOCK = ".lock': File exists"  # left by a killed git process
 AUTHOR = ("-c", "user.name=thems-jobs", "-c", "user.email=thems-jobs@localhost")
 
 
+def query_checkout(directory: Path, *arguments: str) -> str:
+    """Return the output of a git command that reads a local checkout; "" if it fails, as outside a checkout."""
+    try:
+        done = subprocess.run(
+            ["git", *arguments], cwd=directory, capture_output=True, text=True, check=True, timeout=30
+        )
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    return done.stdout.strip()
+
+
 class Repository:
     """A remote repository with a disposable working tree. `key_file` is an SSH key; "" uses the user's default."""
 

@@ -1,9 +1,11 @@
-"""Jenkins API client: reads, creates, updates and disables jobs. The only module that uses python-jenkins.
+"""Jenkins API client: reads and writes jobs and a folder's credentials. The only module that uses python-jenkins.
 
 Reads are retried. A write is sent once; if the response is lost, Transient is raised and the caller checks the result.
 """
 
+import base64
 import html
+import json
 import logging
 import re
 from collections.abc import Callable, Mapping
@@ -11,6 +13,7 @@ from datetime import UTC, date, datetime
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urljoin, urlsplit
+from xml.sax.saxutils import escape
 
 import jenkins
 import requests
@@ -47,6 +50,9 @@ TOKEN = re.compile(
     r'token-creation"[^>]*>[^<]*?(?P<day>\d{4}-\d\d-\d\d)',
     re.DOTALL,
 )
+
+CREDENTIALS = "job/{}/credentials/store/folder/domain/_/"  # a folder's store, without a domain
+FILE_CREDENTIAL = "org.jenkinsci.plugins.plaincredentials.impl.FileCredentialsImpl"
 
 T = TypeVar("T")
 
@@ -138,6 +144,36 @@ class Jenkins:
     def disable(self, name: str) -> None:
         """Disable a job. Its build history is kept."""
         self._write(name, self._api.disable_job, name)
+
+    def list_credentials(self, folder: str) -> dict[str, str]:
+        """Return the descriptions of a folder's credentials, by id. Raise Refused if the user may not see them."""
+        url = f"{self.url}{CREDENTIALS.format(folder)}api/json?tree=credentials[id,description]"
+        try:
+            text = self._read(folder, self._api.jenkins_open, requests.Request("GET", url))
+        except _MissingError as error:  # Jenkins hides the store
+            raise Refused(
+                "jenkins-permission-missing", folder, f"{self._user} cannot see the folder's credentials.",
+                "Give that user Credentials/View, Credentials/Create and Credentials/Update on the folder.",
+            ) from error  # fmt: skip
+        with parsing_response(self.url, f"GET the credentials of {folder}"):
+            found = expect(json.loads(text)["credentials"], list)
+            return {expect(one["id"], str): str(one.get("description") or "") for one in found}
+
+    def store_credential(self, folder: str, name: str, description: str, content: bytes) -> None:
+        """Create or replace a secret file credential of a folder. Raise Transient if the outcome is unknown."""
+        fields = {"scope": "GLOBAL", "id": name, "description": description, "fileName": name}
+        fields["secretBytes"] = base64.b64encode(content).decode()
+        inner = "".join(f"<{tag}>{escape(text)}</{tag}>" for tag, text in fields.items())
+        action = f"credential/{name}/config.xml" if name in self.list_credentials(folder) else "createCredentials"
+        request = requests.Request(
+            "POST", self.url + CREDENTIALS.format(folder) + action, {"Content-Type": "application/xml; charset=utf-8"},
+            data=f"<{FILE_CREDENTIAL}>{inner}</{FILE_CREDENTIAL}>".encode(),
+        )  # fmt: skip
+        try:
+            self._write(name, self._api.jenkins_open, request)
+        except StepFailed:  # Jenkins' message may quote the request
+            remedy = "Check the Jenkins log, and that the plugin plain-credentials is installed."
+            raise StepFailed(name, "Jenkins did not store this credential.", remedy) from None
 
     def _read(self, name: str, call: Callable[..., Any], *arguments: object) -> Any:
         """Send a read request with retries. Raise _MissingError for a 404."""
@@ -264,7 +300,7 @@ def _normalize_url(url: str) -> str:
     if invalid:
         raise UsageError("usage", subject, [f"found {url!r}, expected for example https://jenkins.example.com/."])
     if parts.scheme == "http" and parts.hostname not in ("localhost", "127.0.0.1", "::1"):
-        log.warning("%s is not https: the API token is sent unencrypted.", url)
+        log.warning("%s is not https: the API token is sent unencrypted, like the platform's secrets.", url)
     return url.strip().rstrip("/") + "/"
 
 

@@ -4,8 +4,11 @@ import logging
 import os
 import warnings
 from pathlib import Path
+from xml.etree import ElementTree as Xml
 
-from thems_jobs.core.jenkins.definitions import Definition, Definitions, format_marker
+from thems_jobs import resources
+from thems_jobs.core.jenkins.definitions import LIBRARIES, TIMER, Definition, Definitions, format_marker
+from thems_jobs.core.jenkins.pipeline import Setup, build_script
 from thems_jobs.errors import UsageError
 from thems_jobs.resources import find_files
 
@@ -21,19 +24,37 @@ with warnings.catch_warnings():
 
 COMMON, FOLDER = "defaults", "folder"  # files that do not define jobs
 REMEDY = "Nothing was changed."
+INLINE = "org.jenkinsci.plugins.workflow.cps.CpsFlowDefinition"
+RESOURCES = ("bootstrap/launch.sh", "jenkins/secrets.txt")  # what the steps read when they are part of the job
 
 
-def read_definitions(folder: Path) -> Definitions:
+def read_defaults(folder: Path) -> dict[str, str]:
+    """Return the global values in defaults.yaml, such as `git-url`. Raise UsageError if it is missing or invalid."""
+    path = folder / f"{COMMON}.yaml"
+    if not path.is_file():
+        raise UsageError("config-invalid", str(folder), [f"{path.name} is missing."], REMEDY)
+    try:
+        values = _load(path)[1].defaults["global"].params
+        return {
+            name: str(values[name] or "") for name in ("jenkins-folder", "git-url", "git-branch", "git-credentials")
+        }
+    except Exception as error:
+        problem = f"{path.name}: {_format_error(error, folder)}"
+        raise UsageError("config-invalid", str(folder), [problem], REMEDY) from error
+
+
+def read_definitions(folder: Path, setup: Setup | None = None) -> Definitions:
     """Render all job definitions in a directory. The result has an error message for each invalid one.
 
     Raise UsageError if defaults.yaml or folder.yaml is missing or invalid.
     """
+    setup = setup or Setup()
     files = {path.stem: path for path in find_files(folder, "*.yaml")}
     missing = [f"{name}.yaml is missing." for name in (COMMON, FOLDER) if name not in files]
     if missing:
         raise UsageError("config-invalid", str(folder), missing, REMEDY)
     try:
-        root = _render(files[COMMON], files[FOLDER])
+        root = _render(files[COMMON], files[FOLDER], setup)
     except Exception as error:
         raise UsageError(
             "config-invalid", str(folder), [f"{FOLDER}.yaml: {_format_error(error, folder)}"], REMEDY
@@ -41,7 +62,7 @@ def read_definitions(folder: Path) -> Definitions:
     jobs, broken = list[Definition](), dict[str, str]()
     for source in files.keys() - {COMMON, FOLDER}:
         try:
-            job = _render(files[COMMON], files[source])
+            job = _render(files[COMMON], files[source], setup)
         except Exception as error:  # the library raises many types; continue with the other files
             broken[source] = _format_error(error, folder)
             continue
@@ -54,12 +75,19 @@ def read_definitions(folder: Path) -> Definitions:
     return Definitions(root, tuple(sorted(jobs, key=lambda job: job.name)), broken)
 
 
-def _render(common: Path, path: Path) -> Definition:
-    """Render the single job that `path` defines, with the defaults in `common`."""
+def _load(*paths: Path) -> tuple[JJBConfig, Roots]:
     config = JJBConfig(os.devnull)  # ignore configuration in /etc or in the home directory
     config.validate()
     roots = Roots(config)
-    load_files(config, roots, [common, path])
+    load_files(config, roots, list(paths))
+    return config, roots
+
+
+def _render(common: Path, path: Path, setup: Setup) -> Definition:
+    """Render the single job that `path` defines, with the defaults in `common`."""
+    config, roots = _load(common, path)
+    if setup.folder_name:
+        roots.defaults["global"].params["jenkins-folder"] = setup.folder_name
     registry = ModuleRegistry(config, [])
     registry.set_macros(roots.macros)
     jobs = roots.generate_jobs()
@@ -74,7 +102,23 @@ def _render(common: Path, path: Path) -> Definition:
         for field in parent.findall("credentialsId"):
             if not field.text:  # Jenkins would warn about an empty credential ID in every build
                 parent.remove(field)
+        for library in parent.findall(LIBRARIES) if setup.folder_name else ():
+            parent.remove(library)
+    for spec in job.xml.iterfind(f".//{TIMER}/spec") if setup.time_zone else ():
+        spec.text = spec.text if spec.text.startswith("TZ=") else f"TZ={setup.time_zone}\n{spec.text}"
+    if (script := job.xml.findtext("definition/scriptPath", "")).startswith("jobs/"):
+        _inline_script(job.xml.find("definition"), path.with_name(Path(script).name).read_text(), setup)
     return Definition(job.name, path.stem, job.output().decode())
+
+
+def _inline_script(definition: Xml.Element, jenkinsfile: str, setup: Setup) -> None:
+    """Replace a job's reference to its Jenkinsfile in git with a script that needs neither git nor the library."""
+    steps = {path.stem: path.read_text() for path in find_files(resources.find_steps_dir(), "*.groovy")}
+    texts = {name: resources.find_resource(name).read_text() for name in RESOURCES}
+    definition.clear()
+    definition.attrib.update({"class": INLINE, "plugin": "workflow-cps"})
+    Xml.SubElement(definition, "script").text = build_script(jenkinsfile, steps, texts, setup.variables)
+    Xml.SubElement(definition, "sandbox").text = "true"
 
 
 def _format_error(error: Exception, folder: Path) -> str:

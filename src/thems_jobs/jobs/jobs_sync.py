@@ -1,8 +1,9 @@
 """The `jobs-sync` command: sync Jenkins jobs with their definitions in git. It never deletes a job.
 
-It runs without a platform file, so it has no record and no lease. See docs/decisions.md for the reasons.
+It changes no platform, so it has no record and no lease. See docs/decisions.md for the reasons.
 """
 
+import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -14,6 +15,7 @@ from thems_jobs.config.secret_files import check_ca_file, read_token
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.jenkins import job_xml
 from thems_jobs.core.jenkins.definitions import (
+    Credential,
     Definition,
     Definitions,
     LiveJobs,
@@ -21,6 +23,7 @@ from thems_jobs.core.jenkins.definitions import (
     compute_fingerprint,
     describe_disabled_jobs,
     describe_expiring_tokens,
+    find_stopped_timers,
     is_in_sync,
     plan_sync,
     preserve_disabled,
@@ -28,11 +31,11 @@ from thems_jobs.core.jenkins.definitions import (
 from thems_jobs.core.outcome import ExitCode, Outcome, StepRun
 from thems_jobs.core.plan import Action, Plan, Refusal, Step, estimate_step_s
 from thems_jobs.core.runs import approval
+from thems_jobs.core.schema.jenkins import JenkinsConfig
 from thems_jobs.errors import Refused, StepFailed, ThemsError, Transient, Unreachable, UsageError
 
 ATTEMPTS = 3  # for a write whose response is lost; the job is read again before each attempt
 PAUSE_S = 1.0  # between attempts
-EXAMPLE_GIT = "//git.example.com/"  # the placeholder in jobs/defaults.yaml
 
 
 @dataclass(frozen=True)
@@ -41,6 +44,7 @@ class Parameters:
 
     definitions: Definitions
     disable_orphans: bool = False
+    skipped: tuple[str, ...] = ()  # jenkins.skip in the platform file
 
 
 @dataclass(frozen=True)
@@ -56,29 +60,42 @@ class Options:
     expect_plan: str = ""
 
 
-def validate(definitions: Definitions) -> list[str]:
-    """Return an error message if the definitions still contain the placeholder git URL."""
-    if EXAMPLE_GIT not in definitions.folder.xml:
-        return []
-    return ["defaults.yaml: git-url is still the example, expected the URL from which Jenkins fetches this repository."]
+def open_jenkins(
+    url: str, ca_file: Path | None, environment: Mapping[str, str], config: JenkinsConfig | None = None
+) -> Jenkins:
+    """Return a Jenkins client without connecting. Raise UsageError if the URL, user or token is missing.
 
-
-def open_jenkins(url: str, ca_file: Path | None, environment: Mapping[str, str]) -> Jenkins:
-    """Return a Jenkins client without connecting. Raise UsageError if the URL, user or token is missing."""
-    user, token_file = environment.get("THEMS_JENKINS_USER"), environment.get("THEMS_JENKINS_TOKEN_FILE")
+    `config` is the platform file's section, which the other arguments override.
+    """
+    url = url or (config.url if config else "")
+    user = environment.get("THEMS_JENKINS_USER") or (config.user if config else "")
+    token_file = environment.get("THEMS_JENKINS_TOKEN_FILE") or (config.token_file if config else "")
     named = {
-        "--jenkins-url (or THEMS_JENKINS_URL)": url,
+        "--jenkins-url (or THEMS_JENKINS_URL, or jenkins.url in the platform file)": url,
         "THEMS_JENKINS_USER": user,
         "THEMS_JENKINS_TOKEN_FILE": token_file,
     }
-    errors = [f"{name} is missing." for name, value in named.items() if not value]
-    if errors or not user or not token_file:
+    if errors := [f"{name} is missing." for name, value in named.items() if not value]:
         raise UsageError(
             "usage", "jobs-sync", errors, "The token file must contain one line, an API token of that user."
         )
     if ca_file:
         check_ca_file(ca_file, "Give the PEM certificate of the CA that signed Jenkins' certificate.")
     return Jenkins(url, user, read_token(Path(token_file)), ca_file)
+
+
+def read_credentials(secrets: Mapping[str, str]) -> tuple[Credential, ...]:
+    """Read {credential id: path}. A missing or empty file has no description, so Jenkins keeps what it has."""
+    found = list[Credential]()
+    for name, path in secrets.items():
+        content = b""
+        with suppress(OSError):
+            content = Path(path).read_bytes()
+        # Slow and short, so that it does not help to guess a password.
+        fingerprint = hashlib.pbkdf2_hmac("sha256", content, name.encode(), 20_000).hex()[:8]
+        description = f"Uploaded by thems-jobs jobs-sync ({fingerprint})" if content.strip() else ""
+        found.append(Credential(name, path, description, content))
+    return tuple(found)
 
 
 def list_token_warnings(environment: Mapping[str, str], now: float) -> list[str]:
@@ -113,7 +130,9 @@ def observe(jenkins: Jenkins, definitions: Definitions, now: float) -> LiveJobs:
         if found is not None:  # it may have disappeared since it was listed
             jobs[name] = found
     folder = _folder_xml(jenkins, definitions) if names is not None else ""
-    return LiveJobs(now, names is not None, jobs, folder, jenkins.fetch_token_expiries())
+    has_store = names is not None and definitions.credentials
+    credentials = jenkins.list_credentials(definitions.folder.name) if has_store else {}
+    return LiveJobs(now, names is not None, jobs, folder, jenkins.fetch_token_expiries(), credentials)
 
 
 def _folder_xml(jenkins: Jenkins, definitions: Definitions) -> str:
@@ -125,7 +144,18 @@ def _folder_xml(jenkins: Jenkins, definitions: Definitions) -> str:
 
 
 def plan(parameters: Parameters, live: LiveJobs) -> SyncPlan:
-    """Plan the changes that make the live jobs match their definitions."""
+    """Plan the changes that make the live jobs match their definitions. Raise Refused if they would do harm."""
+    wanted = parameters.definitions.credentials
+    if missing := [one.path for one in wanted if not one.description and one.id not in live.credentials]:
+        raise Refused(
+            "unreadable-file", ", ".join(missing), "missing or empty, and not in Jenkins either: every job would fail.",
+            "Run thems-jobs jobs-sync apply in the directory that has the platform's secrets.",
+        )  # fmt: skip
+    if stopped := [name for name in find_stopped_timers(live) if name not in parameters.skipped]:
+        raise Refused(
+            "config-invalid", ", ".join(stopped), "disabled in Jenkins, but the new job Routine would run it.",
+            f"Enable it, or put this into the platform file: jenkins: {{skip: [{', '.join(stopped)}]}}",
+        )  # fmt: skip
     return plan_sync(parameters.definitions, live, parameters.disable_orphans)
 
 
@@ -140,12 +170,22 @@ def perform(jenkins: Jenkins, definitions: Definitions, step: Step, clock: Clock
     wanted = {job.name: job for job in (definitions.folder, *definitions.jobs)}
     for attempt in range(1, ATTEMPTS + 1):
         try:
+            if step.action is Action.STORE_CREDENTIAL:
+                return _store_credential(jenkins, definitions, step.target)
             return _sync_job(jenkins, wanted, step)
         except Transient:
             if attempt == ATTEMPTS:
                 raise
             clock.wait((), PAUSE_S)
     raise AssertionError("the last attempt ends the loop")
+
+
+def _store_credential(jenkins: Jenkins, definitions: Definitions, name: str) -> str:
+    (wanted,) = (one for one in definitions.credentials if one.id == name)
+    jenkins.store_credential(definitions.folder.name, name, wanted.description, wanted.content)
+    if jenkins.list_credentials(definitions.folder.name).get(name) != wanted.description:
+        raise StepFailed(name, "Jenkins accepted this credential, but did not store it.")
+    return ""
 
 
 def _sync_job(jenkins: Jenkins, definitions: Mapping[str, Definition], step: Step) -> str:
@@ -304,6 +344,7 @@ def _counted(steps: Sequence[Step], to: str = "") -> list[str]:
     verbs = {
         Action.MAKE_FOLDER: ("create the folder", "folder created"), Action.CREATE_JOB: ("create", "created"),
         Action.UPDATE_JOB: ("update", "updated"), Action.DISABLE_JOB: ("disable", "disabled"),
+        Action.STORE_CREDENTIAL: ("upload", "uploaded"),
     }  # fmt: skip
     counts = {action: sum(step.action is action for step in steps) for action in verbs}
     return [f"{count} {to}{verbs[action][0 if to else 1]}" for action, count in counts.items() if count]

@@ -9,11 +9,12 @@ import tempfile
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import asdict
+from functools import cache
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree as Xml
 
-from jinja2 import Environment, FileSystemLoader, StrictUndefined
+from jinja2 import Environment, FileSystemLoader, StrictUndefined, Template
 
 from thems_jobs import __version__, resources
 from thems_jobs.core import humanize
@@ -218,8 +219,9 @@ def _in_full(refusal: Refusal) -> str:
     return "\n".join([*lines, f"remedy:   {refusal.remedy}", f"runbook:  thems-jobs explain {refusal.reference}", ""])
 
 
-def render_html(outcome: Outcome) -> str:
-    """Render report.html. It is self-contained, except in Jenkins, which also needs report.css."""
+@cache
+def load_report_template() -> Template:
+    """Return the compiled template of report.html."""
     templates = Environment(
         loader=FileSystemLoader(resources.find_resource("report")),
         autoescape=True,
@@ -233,8 +235,13 @@ def render_html(outcome: Outcome) -> str:
         "moment": humanize.format_utc,
         "grouped": lambda n: f"{n:,}",
     }
+    return templates.get_template("report.html.j2")
+
+
+def render_html(outcome: Outcome) -> str:
+    """Render report.html. It is self-contained, except in Jenkins, which also needs report.css."""
     estimate = forecast.estimate_plan(outcome.plan, outcome.measured)
-    return templates.get_template("report.html.j2").render(
+    return load_report_template().render(
         outcome=outcome,
         word=format_outcome(outcome),
         seconds=outcome.ended_at - outcome.started_at,

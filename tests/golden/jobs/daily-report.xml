@@ -1,34 +1,19 @@
 <?xml version="1.0" encoding="utf-8"?>
 <flow-definition plugin="workflow-job">
-  <definition class="org.jenkinsci.plugins.workflow.cps.CpsScmFlowDefinition" plugin="workflow-cps">
-    <sandbox>false</sandbox>
-    <scm class="hudson.plugins.git.GitSCM">
-      <configVersion>2</configVersion>
-      <userRemoteConfigs>
-        <hudson.plugins.git.UserRemoteConfig>
-          <name>origin</name>
-          <refspec>+refs/heads/*:refs/remotes/origin/*</refspec>
-          <url>https://git.example.com/shop/thems-jobs.git</url>
-        </hudson.plugins.git.UserRemoteConfig>
-      </userRemoteConfigs>
-      <branches>
-        <hudson.plugins.git.BranchSpec>
-          <name>*/main</name>
-        </hudson.plugins.git.BranchSpec>
-      </branches>
-      <disableSubmodules>false</disableSubmodules>
-      <recursiveSubmodules>false</recursiveSubmodules>
-      <doGenerateSubmoduleConfigurations>false</doGenerateSubmoduleConfigurations>
-      <remotePoll>false</remotePoll>
-      <gitTool>Default</gitTool>
-      <submoduleCfg class="list"/>
-      <reference/>
-      <gitConfigName/>
-      <gitConfigEmail/>
-      <extensions/>
-    </scm>
-    <scriptPath>jobs/daily-report.Jenkinsfile</scriptPath>
-    <lightweight>true</lightweight>
+  <definition class="org.jenkinsci.plugins.workflow.cps.CpsFlowDefinition" plugin="workflow-cps">
+    <script>import groovy.json.JsonOutput
+withEnv([
+    'THEMS_FOLDER=shop',
+    'THEMS_PLATFORM_REPOSITORY=https://git.example.com/shop/platform.git',
+    'THEMS_PLATFORM_BRANCH=main',
+    'THEMS_PLATFORM_DIRECTORY=it\'s $HOME \\u0041/',
+    'THEMS_REPOSITORY=https://git.example.com/shop/thems-jobs.git',
+    'THEMS_PACKAGE_VERSION=v1',
+]) {
+dailyReport()
+}
+…</script>
+    <sandbox>true</sandbox>
   </definition>
   <actions/>
   <description>Every morning, reports to the shop owner on the previous day: visitors, orders, revenue, viewed products, slow pages and errors. Adds a GoAccess report. Changes nothing. Start it manually for another day or an event.
@@ -69,7 +54,8 @@ Defined in git: jobs/daily-report.yaml. Changes made here show up as drift in Sy
     <org.jenkinsci.plugins.workflow.job.properties.PipelineTriggersJobProperty>
       <triggers>
         <hudson.triggers.TimerTrigger>
-          <spec>H 5 * * *</spec>
+          <spec>TZ=Europe/Warsaw
+H 5 * * *</spec>
         </hudson.triggers.TimerTrigger>
       </triggers>
     </org.jenkinsci.plugins.workflow.job.properties.PipelineTriggersJobProperty>

@@ -15,28 +15,7 @@ Defined in git: jobs/folder.yaml. Changes made here show up as drift in Sync Jen
   <blockBuildWhenUpstreamBuilding>false</blockBuildWhenUpstreamBuilding>
   <concurrentBuild>false</concurrentBuild>
   <canRoam>true</canRoam>
-  <properties>
-    <org.jenkinsci.plugins.workflow.libs.FolderLibraries plugin="pipeline-groovy-lib">
-      <libraries>
-        <org.jenkinsci.plugins.workflow.libs.LibraryConfiguration>
-          <name>thems-jobs</name>
-          <retriever class="org.jenkinsci.plugins.workflow.libs.SCMSourceRetriever">
-            <scm class="jenkins.plugins.git.GitSCMSource" plugin="git">
-              <id>thems-jobs</id>
-              <remote>https://git.example.com/shop/thems-jobs.git</remote>
-              <traits>
-                <jenkins.plugins.git.traits.BranchDiscoveryTrait/>
-              </traits>
-            </scm>
-          </retriever>
-          <defaultVersion>main</defaultVersion>
-          <implicit>false</implicit>
-          <allowVersionOverride>true</allowVersionOverride>
-          <includeInChangesets>false</includeInChangesets>
-        </org.jenkinsci.plugins.workflow.libs.LibraryConfiguration>
-      </libraries>
-    </org.jenkinsci.plugins.workflow.libs.FolderLibraries>
-  </properties>
+  <properties/>
   <scm class="hudson.scm.NullSCM"/>
   <publishers/>
   <buildWrappers/>

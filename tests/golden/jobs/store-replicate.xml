@@ -1,37 +1,22 @@
 <?xml version="1.0" encoding="utf-8"?>
 <flow-definition plugin="workflow-job">
-  <definition class="org.jenkinsci.plugins.workflow.cps.CpsScmFlowDefinition" plugin="workflow-cps">
-    <sandbox>false</sandbox>
-    <scm class="hudson.plugins.git.GitSCM">
-      <configVersion>2</configVersion>
-      <userRemoteConfigs>
-        <hudson.plugins.git.UserRemoteConfig>
-          <name>origin</name>
-          <refspec>+refs/heads/*:refs/remotes/origin/*</refspec>
-          <url>https://git.example.com/shop/thems-jobs.git</url>
-        </hudson.plugins.git.UserRemoteConfig>
-      </userRemoteConfigs>
-      <branches>
-        <hudson.plugins.git.BranchSpec>
-          <name>*/main</name>
-        </hudson.plugins.git.BranchSpec>
-      </branches>
-      <disableSubmodules>false</disableSubmodules>
-      <recursiveSubmodules>false</recursiveSubmodules>
-      <doGenerateSubmoduleConfigurations>false</doGenerateSubmoduleConfigurations>
-      <remotePoll>false</remotePoll>
-      <gitTool>Default</gitTool>
-      <submoduleCfg class="list"/>
-      <reference/>
-      <gitConfigName/>
-      <gitConfigEmail/>
-      <extensions/>
-    </scm>
-    <scriptPath>jobs/store-replicate.Jenkinsfile</scriptPath>
-    <lightweight>true</lightweight>
+  <definition class="org.jenkinsci.plugins.workflow.cps.CpsFlowDefinition" plugin="workflow-cps">
+    <script>import groovy.json.JsonOutput
+withEnv([
+    'THEMS_FOLDER=shop',
+    'THEMS_PLATFORM_REPOSITORY=https://git.example.com/shop/platform.git',
+    'THEMS_PLATFORM_BRANCH=main',
+    'THEMS_PLATFORM_DIRECTORY=it\'s $HOME \\u0041/',
+    'THEMS_REPOSITORY=https://git.example.com/shop/thems-jobs.git',
+    'THEMS_PACKAGE_VERSION=v1',
+]) {
+storeReplicate()
+}
+…</script>
+    <sandbox>true</sandbox>
   </definition>
   <actions/>
-  <description>Copies new objects to the offsite replica every minute, and compares all objects once a night. Yellow: replication would delete so many objects from the replica that it needs confirmation.
+  <description>Copies new objects to the offsite replica, and compares all objects once a night. Yellow: replication would delete so many objects from the replica that it needs confirmation. Routine does this every minute.
 
 Defined in git: jobs/store-replicate.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
@@ -42,20 +27,13 @@ Defined in git: jobs/store-replicate.yaml. Changes made here show up as drift in
     <jenkins.model.BuildDiscarderProperty>
       <strategy class="hudson.tasks.LogRotator">
         <daysToKeep>14</daysToKeep>
-        <numToKeep>2000</numToKeep>
+        <numToKeep>200</numToKeep>
         <artifactDaysToKeep>14</artifactDaysToKeep>
-        <artifactNumToKeep>300</artifactNumToKeep>
+        <artifactNumToKeep>100</artifactNumToKeep>
       </strategy>
     </jenkins.model.BuildDiscarderProperty>
     <org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty>
       <hint>PERFORMANCE_OPTIMIZED</hint>
     </org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty>
-    <org.jenkinsci.plugins.workflow.job.properties.PipelineTriggersJobProperty>
-      <triggers>
-        <hudson.triggers.TimerTrigger>
-          <spec>H/5 * * * *</spec>
-        </hudson.triggers.TimerTrigger>
-      </triggers>
-    </org.jenkinsci.plugins.workflow.job.properties.PipelineTriggersJobProperty>
   </properties>
 </flow-definition>

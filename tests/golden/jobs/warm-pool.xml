@@ -1,37 +1,22 @@
 <?xml version="1.0" encoding="utf-8"?>
 <flow-definition plugin="workflow-job">
-  <definition class="org.jenkinsci.plugins.workflow.cps.CpsScmFlowDefinition" plugin="workflow-cps">
-    <sandbox>false</sandbox>
-    <scm class="hudson.plugins.git.GitSCM">
-      <configVersion>2</configVersion>
-      <userRemoteConfigs>
-        <hudson.plugins.git.UserRemoteConfig>
-          <name>origin</name>
-          <refspec>+refs/heads/*:refs/remotes/origin/*</refspec>
-          <url>https://git.example.com/shop/thems-jobs.git</url>
-        </hudson.plugins.git.UserRemoteConfig>
-      </userRemoteConfigs>
-      <branches>
-        <hudson.plugins.git.BranchSpec>
-          <name>*/main</name>
-        </hudson.plugins.git.BranchSpec>
-      </branches>
-      <disableSubmodules>false</disableSubmodules>
-      <recursiveSubmodules>false</recursiveSubmodules>
-      <doGenerateSubmoduleConfigurations>false</doGenerateSubmoduleConfigurations>
-      <remotePoll>false</remotePoll>
-      <gitTool>Default</gitTool>
-      <submoduleCfg class="list"/>
-      <reference/>
-      <gitConfigName/>
-      <gitConfigEmail/>
-      <extensions/>
-    </scm>
-    <scriptPath>jobs/warm-pool.Jenkinsfile</scriptPath>
-    <lightweight>true</lightweight>
+  <definition class="org.jenkinsci.plugins.workflow.cps.CpsFlowDefinition" plugin="workflow-cps">
+    <script>import groovy.json.JsonOutput
+withEnv([
+    'THEMS_FOLDER=shop',
+    'THEMS_PLATFORM_REPOSITORY=https://git.example.com/shop/platform.git',
+    'THEMS_PLATFORM_BRANCH=main',
+    'THEMS_PLATFORM_DIRECTORY=it\'s $HOME \\u0041/',
+    'THEMS_REPOSITORY=https://git.example.com/shop/thems-jobs.git',
+    'THEMS_PACKAGE_VERSION=v1',
+]) {
+warmPool()
+}
+…</script>
+    <sandbox>true</sandbox>
   </definition>
   <actions/>
-  <description>Creates the powered-off standby VMs (`warm_pool` in the platform file), so that scaling out takes only one boot. Runs twice an hour, usually has nothing to do, and yields to all other runs.
+  <description>Creates the powered-off standby VMs (`warm_pool` in the platform file), so that scaling out takes only one boot. It yields to all other runs. Routine does this twice an hour.
 
 Defined in git: jobs/warm-pool.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
@@ -42,20 +27,13 @@ Defined in git: jobs/warm-pool.yaml. Changes made here show up as drift in Sync 
     <jenkins.model.BuildDiscarderProperty>
       <strategy class="hudson.tasks.LogRotator">
         <daysToKeep>30</daysToKeep>
-        <numToKeep>2000</numToKeep>
+        <numToKeep>200</numToKeep>
         <artifactDaysToKeep>30</artifactDaysToKeep>
-        <artifactNumToKeep>300</artifactNumToKeep>
+        <artifactNumToKeep>100</artifactNumToKeep>
       </strategy>
     </jenkins.model.BuildDiscarderProperty>
     <org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty>
       <hint>PERFORMANCE_OPTIMIZED</hint>
     </org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty>
-    <org.jenkinsci.plugins.workflow.job.properties.PipelineTriggersJobProperty>
-      <triggers>
-        <hudson.triggers.TimerTrigger>
-          <spec>H/30 * * * *</spec>
-        </hudson.triggers.TimerTrigger>
-      </triggers>
-    </org.jenkinsci.plugins.workflow.job.properties.PipelineTriggersJobProperty>
   </properties>
 </flow-definition>

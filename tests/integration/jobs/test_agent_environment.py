@@ -28,7 +28,7 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     here.mkdir()
     for name in ("pyproject.toml", "uv.lock", "README.md"):
         shutil.copy(CHECKOUT / name, here)
-    for name in ("docs/runbooks", "jobs", "resources", "src"):
+    for name in ("docs/runbooks", "jobs", "resources", "src", "vars"):
         shutil.copytree(CHECKOUT / name, here / name, ignore=shutil.ignore_patterns("__pycache__"))
     return here
 
@@ -98,8 +98,8 @@ def test_arguments_and_exit_codes_pass_through(checkout: Path) -> None:
 def test_the_installed_package_is_complete(checkout: Path) -> None:
     assert end(start(checkout, "version"))[0] == 0
     (installed, *_) = (checkout.parent / "environments").glob("*/thems_jobs")
-    for part in ("resources/ansible/converge.yml", "resources/report/report.html.j2", "resources/jobs/defaults.yaml"):
-        assert (installed / part).is_file(), part
+    for part in ("ansible/converge.yml", "report/report.html.j2", "jobs/defaults.yaml", "vars/themsJob.groovy"):
+        assert (installed / "resources" / part).is_file(), part
 
 
 def test_a_library_of_another_version_is_refused(checkout: Path) -> None:

@@ -1,7 +1,9 @@
 """jobs-sync against a fake Jenkins: drift, errors of every kind, and killed runs."""
 
+import base64
 import json
 import os
+import re
 import shutil
 import signal
 import ssl
@@ -21,17 +23,21 @@ from tests.support.jenkins_controller import Controller
 from tests.support.sampling import sample
 from tests.support.waiting import eventually
 from thems_jobs import cli, resources
-from thems_jobs.clients.job_builder import read_definitions
+from thems_jobs.clients.jenkins import FILE_CREDENTIAL
+from thems_jobs.clients.job_builder import read_defaults, read_definitions
+from thems_jobs.config.jenkins_files import list_secret_files
+from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.jenkins import job_xml
+from thems_jobs.jobs.jenkins_setup import build_fork_setup
 
 pytestmark = pytest.mark.timeout(120)
 JOBS = (
     "backup", "certificate", "daily-report", "event-calendar", "galera-health", "hourly-update", "jobs-sync",
     "maintenance", "os-rollback", "os-upgrade", "provision", "purge", "redeploy-machine", "restore", "restore-test",
-    "return-to-baseline", "scale-for-event", "store-replicate", "warm-pool", "wordpress-rollback", "wordpress-update",
-    "zabbix-sync",
+    "return-to-baseline", "routine", "scale-for-event", "store-replicate", "warm-pool", "wordpress-rollback",
+    "wordpress-update", "zabbix-sync",
 )  # fmt: skip
-BEFORE = JOBS.index("provision") + 1  # what is created before that job: the others, and their folder
+BEFORE = JOBS.index("provision") + 2  # what is created before that job: the folder, the routine, and the others
 Sync = Callable[..., tuple[int, dict[str, Any], str]]
 
 
@@ -150,6 +156,130 @@ def test_a_plan_changes_nothing_and_gives_the_next_command(sync: Sync, jenkins: 
     assert sync("plan", "--detailed-exitcode")[0] == 3
 
 
+# A controller of the version in which each frequent job had its own timer
+
+
+@pytest.fixture
+def earlier(in_order: JenkinsServer) -> JenkinsServer:
+    """Galera health has the definition of that version, and there is no Routine."""
+    del in_order.items["shop/routine"]
+    in_order.save("shop/galera-health", (Path(__file__).parents[2] / "data" / "galera-health-job.xml").read_text())
+    return in_order
+
+
+def test_a_job_keeps_its_timer_until_the_routine_exists(sync: Sync, earlier: JenkinsServer) -> None:
+    earlier.faults.append(Fault("POST .*name=routine", 1, 500, "disk full"))
+    assert sync("apply", "--yes")[0] == 6
+    assert "H/5" in earlier.items["shop/galera-health"]
+    synced(sync)
+    assert "TimerTrigger" not in earlier.items["shop/galera-health"]
+    assert "TimerTrigger" in earlier.items["shop/routine"]
+
+
+def test_the_routine_does_not_start_a_job_that_was_disabled(sync: Sync, earlier: JenkinsServer, tmp_path: Path) -> None:
+    earlier.edit("shop/galera-health", "<disabled>false", "<disabled>true")
+    code, _, printed = sync("apply", "--yes")
+    assert (code, "shop/routine" in earlier.items) == (4, False)
+    assert "jenkins: {skip: [galera-health]}" in printed
+    lab = resources.find_resource("platforms", "lab.yaml").read_text()
+    (tmp_path / "platform.yaml").write_text(lab + "jenkins: {skip: [galera-health]}\n")
+    assert sync("apply", "--yes", "--platform", str(tmp_path / "platform.yaml"))[0] == 0
+
+
+# The directory that `init` writes
+
+
+def git(directory: Path, *words: str) -> None:
+    line = ["git", "-c", "user.name=Anna", "-c", "user.email=anna@shop.test", *words]
+    subprocess.run(line, cwd=directory, check=True, capture_output=True)
+
+
+@pytest.fixture
+def directory(tmp_path: Path, jenkins: JenkinsServer, definitions: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The current directory: a platform's, with its secrets, and pushed. The definitions are the shipped ones."""
+    shutil.copy(resources.find_jobs_dir() / "defaults.yaml", definitions)
+    here = tmp_path / "repository" / "live"
+    (here / "secrets").mkdir(parents=True)
+    package = "package_repository: https://git.shop.test/thems-jobs.git, package_version: v1"
+    section = f"jenkins: {{url: '{jenkins.url}', user: {USER}, folder_name: mine, {package}}}\n"
+    (here / "platform.yaml").write_text(resources.find_resource("platforms", "lab.yaml").read_text() + section)
+    for variable, path in list_secret_files(read_platform(here / "platform.yaml", {})).items():
+        Path(path).write_text(f"s3cr3t of {variable}\n")
+    (here / "secrets" / "jenkins-token").write_text(TOKEN)
+    (here / "secrets" / "jenkins-token").chmod(0o600)
+    git(tmp_path, "init", "--bare", "origin.git")
+    git(here.parent, "init", "--initial-branch", "trunk")
+    git(here, "add", "platform.yaml")
+    git(here, "commit", "--message", "First")
+    git(here, "remote", "add", "origin", str(tmp_path / "origin.git"))
+    git(here, "push", "origin", "HEAD")
+    monkeypatch.chdir(here)
+    return here
+
+
+NO_LOGIN = {"THEMS_JENKINS_USER": "", "THEMS_JENKINS_TOKEN_FILE": ""}
+
+
+def test_one_command_makes_the_jobs_and_uploads_the_secrets(
+    sync: Sync, jenkins: JenkinsServer, directory: Path, tmp_path: Path
+) -> None:
+    code, report, printed = sync("apply", "--yes", "--jenkins-url", "", **NO_LOGIN)
+    assert code == 0, printed
+    assert "s3cr3t" not in printed + json.dumps(report) + "".join(jenkins.items.values())
+    assert "FolderLibraries" not in jenkins.items["mine"]
+    script = read(jenkins.items["mine/routine"]).findtext("definition/script", "")
+    variables = dict(re.findall(r"^    '(THEMS_\w+)=(.*)',$", script, re.MULTILINE))
+    assert variables["THEMS_PLATFORM_REPOSITORY"] == str(tmp_path / "origin.git")
+    assert (variables["THEMS_PLATFORM_BRANCH"], variables["THEMS_PLATFORM_DIRECTORY"]) == ("trunk", "live/")
+    bound = dict(pair.split("=") for pair in variables["THEMS_SECRETS"].split())
+    wanted = {("mine", name): f"s3cr3t of {variable}\n".encode() for variable, name in bound.items()}
+    stored = {key: content for key, (_, content) in jenkins.credentials.items()}
+    assert stored == wanted | {("mine", "thems-jenkins-token"): TOKEN.encode()}
+
+    key = Path(read_platform(directory / "platform.yaml", {}).ssh.key_file)
+    key.write_text("rotated")
+    jenkins.requests.clear()
+    assert sync("apply", "--yes", **NO_LOGIN)[0] == 0
+    assert (len(jenkins.writes), jenkins.credentials["mine", "thems-ssh-key"][1]) == (1, b"rotated")
+
+    key.unlink()  # and no remote, as in the agent's copy
+    git(directory, "remote", "remove", "origin")
+    code, _, printed = sync("plan", "--detailed-exitcode", **variables)
+    assert code == 0, printed
+
+
+@pytest.mark.parametrize(
+    ("command", "code", "sentence"),
+    [
+        ("git remote remove origin", 2, "it has no remote"),
+        ("git update-ref -d refs/remotes/origin/trunk", 2, "platform.yaml is not on the branch trunk of origin"),
+        ("git remote set-url origin https://anna:s3cr3t@git.shop.test/x", 2, "on git.shop.test contains a login"),
+        ("sed -i s/mine/a\\/b/ platform.yaml", 2, "jenkins.folder_name: found 'a/b'"),
+        ("rm shop-key", 4, "shop-key: missing or empty, and not in Jenkins either"),
+    ],
+)
+@pytest.mark.usefixtures("directory")
+def test_jobs_that_could_not_run_are_not_made(
+    sync: Sync, jenkins: JenkinsServer, command: str, code: int, sentence: str
+) -> None:
+    subprocess.run(command.split(), check=True)
+    ended, _, printed = sync("apply", "--yes")
+    assert (ended, jenkins.writes) == (code, []), printed
+    assert sentence in " ".join(printed.split())
+    assert "s3cr3t" not in printed
+
+
+@pytest.mark.usefixtures("directory")
+def test_a_secret_that_jenkins_rejects_is_not_shown_and_no_job_is_made(sync: Sync, jenkins: JenkinsServer) -> None:
+    jenkins.missing_plugins.add(FILE_CREDENTIAL)
+    code, report, printed = sync("apply", "--yes")
+    assert (code, list(jenkins.items)) == (6, ["mine"])
+    assert base64.b64encode(b"s3cr3t").decode() not in printed + json.dumps(report)
+    jenkins.denied.add("credentials")
+    code, _, printed = sync("apply", "--yes")
+    assert (code, "Credentials/View" in printed) == (4, True)
+
+
 # Drift
 
 
@@ -157,8 +287,8 @@ def test_a_plan_changes_nothing_and_gives_the_next_command(sync: Sync, jenkins: 
 @pytest.mark.parametrize(
     ("job", "old", "new", "shown"),
     [
-        ("galera-health", "<spec>H/5 * * * *</spec>", "<spec>0 4 * * *</spec>", "+          <spec>H/5 * * * *</spec>"),
-        ("provision", "*/main", "*/größer", "-          <name>*/größer</name>"),
+        ("routine", "<spec>H/10 * * * *</spec>", "<spec>0 4 * * *</spec>", "+          <spec>H/10 * * * *</spec>"),
+        ("provision", "BRANCH=main", "BRANCH=größer", "-    'THEMS_PLATFORM_BRANCH=größer',"),
         ("provision", "<name>TIERS</name>", "<name>LEVELS</name>", "+          <name>TIERS</name>"),
         ("provision", "MAX_SURVIVABILITY", "PERFORMANCE_OPTIMIZED", "+      <hint>MAX_SURVIVABILITY</hint>"),
     ],
@@ -180,7 +310,7 @@ def test_a_manual_change_is_shown_and_reverted(
 
 @pytest.mark.usefixtures("in_order")
 def test_a_manually_disabled_job_stays_disabled_and_is_reported(sync: Sync, jenkins: JenkinsServer) -> None:
-    job, off = "shop/return-to-baseline", "shop/return-to-baseline was disabled in Jenkins and stays disabled."
+    job, off = "shop/routine", "shop/routine was disabled in Jenkins and stays disabled."
     jenkins.edit(job, "<disabled>false</disabled>", "<disabled>true</disabled>")
     code, report, _ = sync("plan", "--detailed-exitcode")
     assert (code, report["message"]) == (0, f"No drift: all jobs match git. {off}")
@@ -294,7 +424,7 @@ def test_a_folder_with_another_library_is_drift_and_left_alone(sync: Sync, jenki
 @pytest.mark.usefixtures("in_order")
 def test_without_credentials_for_git_none_are_named(jenkins: JenkinsServer) -> None:
     """Jenkins would look up an empty credential id, and warn in every build log."""
-    assert [name for name, text in jenkins.items.items() if "credentialsId" in text] == []
+    assert [name for name, text in jenkins.items.items() if "<credentialsId" in text] == []
 
 
 # Invalid definitions
@@ -328,12 +458,6 @@ def test_without_valid_defaults_jenkins_is_not_contacted(sync: Sync, jenkins: Je
     code, _, printed = sync("apply", "--yes")
     assert (code, jenkins.requests) == (2, [])
     assert "defaults.yaml is missing" in printed
-
-
-def test_the_example_git_url_is_rejected(sync: Sync, jenkins: JenkinsServer) -> None:
-    code, _, printed = sync("apply", "--yes", "--definitions", str(resources.find_jobs_dir()))
-    assert (code, jenkins.requests) == (2, [])
-    assert "git-url is still the example" in printed
 
 
 def test_a_job_of_another_type_is_skipped(sync: Sync, jenkins: JenkinsServer) -> None:
@@ -442,12 +566,12 @@ def test_a_hidden_job_is_not_created_twice(sync: Sync, jenkins: JenkinsServer) -
 
 @pytest.mark.usefixtures("in_order")
 def test_one_job_that_jenkins_cannot_read_stops_no_other(sync: Sync, jenkins: JenkinsServer) -> None:
-    jenkins.edit("shop/galera-health", "H/5", "H/7")
+    jenkins.edit("shop/routine", "H/10", "H/7")
     jenkins.faults.append(Fault("GET /job/shop/job/provision/config.xml", 9, 500, "<h2>Oops!</h2>"))
     code, report, _ = sync("apply", "--yes")
     assert code == 5
     assert [refusal["reference"] for refusal in report["refusals"]] == ["job-unreadable"]
-    assert "H/5" in jenkins.items["shop/galera-health"]
+    assert "H/10" in jenkins.items["shop/routine"]
 
 
 def test_one_job_that_jenkins_rejects_stops_no_other(sync: Sync, jenkins: JenkinsServer) -> None:
@@ -500,13 +624,13 @@ def test_a_crumb_is_sent_and_an_old_one_replaced(sync: Sync, jenkins: JenkinsSer
 
 @pytest.mark.usefixtures("in_order")
 def test_a_job_that_is_saved_concurrently_is_left_unchanged(sync: Sync, jenkins: JenkinsServer) -> None:
-    jenkins.edit("shop/galera-health", "H/5", "H/7")
+    jenkins.edit("shop/routine", "H/10", "H/7")
     jenkins.edit("shop/provision", "MAX_S", "MIN_S")
 
     def save() -> None:
         jenkins.edit("shop/provision", "MIN_S", "SOME_S")
 
-    jenkins.faults.append(Fault("POST .*galera-health/config.xml", 1, act=save))
+    jenkins.faults.append(Fault("POST .*routine/config.xml", 1, act=save))
     code, report, _ = sync("apply", "--yes")
     assert code == 6
     assert report["refusals"][0]["reference"] == "job-changed-concurrently"
@@ -604,7 +728,7 @@ def test_killed_at_any_write_the_next_run_finishes(
     jenkins.faults.clear()
     synced(sync)
     assert len(jenkins.items) == len(JOBS) + 1
-    wanted = read_definitions(definitions)
+    wanted = read_definitions(definitions, build_fork_setup(read_defaults(definitions)))
     assert all(job_xml.normalize(jenkins.items[job.name]) == job_xml.normalize(job.xml) for job in wanted.jobs)
 
 

@@ -62,3 +62,11 @@ def test_who_presses_or_approves_can_change_no_job_and_read_no_secret() -> None:
 def test_every_plugin_is_pinned() -> None:
     lines = resources.find_resource("jenkins", "plugins.txt").read_text().splitlines()
     assert [line for line in lines if not re.fullmatch(r"#.*|[a-z-]+:\d[\w.]*", line)] == []
+
+
+def test_buttons_and_schedules_have_separate_views() -> None:
+    views = {each["list"]["name"]: each["list"]["includeRegex"] for each in JENKINS["views"] if "list" in each}
+    for path in (CHECKOUT / "jobs").glob("*.yaml"):
+        if path.stem not in ("defaults", "folder"):
+            shown = [name for name, pattern in views.items() if re.fullmatch(pattern, f"shop/{path.stem}")]
+            assert shown == ["Schedules" if "timed:" in path.read_text() else "Buttons"], path.stem

@@ -16,7 +16,8 @@ NOT_JOBS = ("themsJob", "makeReady", "storeCopy")  # the shared step, and deprec
 STEPS = sorted(path for path in (CHECKOUT / "vars").glob("*.groovy") if path.stem not in NOT_JOBS)
 COMMAND = re.compile(
     r"'((?:scale|provision|os-upgrade|os-rollback|galera-health|jobs-sync|backup|restore-test|restore|wordpress-update|"
-    r"wordpress-rollback|certificate|daily-report|zabbix-sync|store-replicate|warm-pool|maintenance|purge)(?: \w+)?)'"
+    r"wordpress-rollback|certificate|daily-report|zabbix-sync|store-replicate|warm-pool|maintenance|purge|"
+    r"routine)(?: \w+)?)'"
 )
 KEYS = re.compile(r"(?:\[|, |\n)\s*'?([a-z][\w-]*)'?:")
 

@@ -14,6 +14,7 @@ from thems_jobs import resources
 from thems_jobs.clients.job_builder import read_definitions
 from thems_jobs.core.jenkins.definitions import MARKER, Definition, Definitions
 from thems_jobs.core.jenkins.job_xml import read_xml
+from thems_jobs.core.jenkins.pipeline import Setup
 
 ROOT = Path(__file__).parents[3]
 GOLDEN = ROOT / "tests" / "golden" / "jobs"
@@ -25,29 +26,37 @@ JOBS = {
     "redeploy-machine": (["MACHINE", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "os-rollback": (["TIERS", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "os-upgrade": ([], "H 2 * * *", "PERFORMANCE_OPTIMIZED"),
-    "return-to-baseline": ([], "H/10 * * * *", "PERFORMANCE_OPTIMIZED"),
-    "warm-pool": ([], "H/30 * * * *", "PERFORMANCE_OPTIMIZED"),
-    "event-calendar": ([], "H/10 * * * *", "PERFORMANCE_OPTIMIZED"),
+    "return-to-baseline": ([], "", "PERFORMANCE_OPTIMIZED"),
+    "warm-pool": ([], "", "PERFORMANCE_OPTIMIZED"),
+    "event-calendar": ([], "", "PERFORMANCE_OPTIMIZED"),
     "backup": ([], "H 0,1,5 * * *", "PERFORMANCE_OPTIMIZED"),
     "daily-report": (["DAY", "EVENT"], "H 5 * * *", "PERFORMANCE_OPTIMIZED"),
-    "zabbix-sync": ([], "H/3 * * * *", "PERFORMANCE_OPTIMIZED"),
+    "zabbix-sync": ([], "", "PERFORMANCE_OPTIMIZED"),
     "certificate": ([], "H 4 * * *", "PERFORMANCE_OPTIMIZED"),
-    "store-replicate": ([], "H/5 * * * *", "PERFORMANCE_OPTIMIZED"),
+    "store-replicate": ([], "", "PERFORMANCE_OPTIMIZED"),
     "restore-test": ([], "H 6-9 * * 0", "PERFORMANCE_OPTIMIZED"),
     "restore": (["BACKUP", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
-    "galera-health": ([], "H/5 * * * *", "PERFORMANCE_OPTIMIZED"),
+    "galera-health": ([], "", "PERFORMANCE_OPTIMIZED"),
     "hourly-update": ([], "H * * * *", "PERFORMANCE_OPTIMIZED"),
     "wordpress-update": (["DRY_RUN", "ACCEPT_VISUAL_CHANGES"], "", "MAX_SURVIVABILITY"),
     "wordpress-rollback": (["DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "maintenance": (["STATE"], "", "PERFORMANCE_OPTIMIZED"),
+    "routine": ([], "H/10 * * * *", "PERFORMANCE_OPTIMIZED"),
     "purge": ([], "", "PERFORMANCE_OPTIMIZED"),
     "jobs-sync": (["APPLY"], "H H(2-5) * * *", "PERFORMANCE_OPTIMIZED"),
 }  # parameters, trigger, durability
 
+VARIABLES = {
+    "THEMS_FOLDER": "shop", "THEMS_PLATFORM_REPOSITORY": "https://git.example.com/shop/platform.git",
+    "THEMS_PLATFORM_BRANCH": "main", "THEMS_PLATFORM_DIRECTORY": "it's $HOME \\u0041/",
+    "THEMS_REPOSITORY": "https://git.example.com/shop/thems-jobs.git", "THEMS_PACKAGE_VERSION": "v1",
+}  # fmt: skip
+RUN_BY_GROOVY_TESTS = ("backup", "routine", "scale-for-event")  # the other golden files omit the steps
+
 
 @cache
 def rendered() -> Definitions:
-    return read_definitions(resources.find_jobs_dir())
+    return read_definitions(resources.find_jobs_dir(), Setup(VARIABLES, "shop", "Europe/Warsaw"))
 
 
 def job(name: str) -> Xml.Element:
@@ -63,12 +72,13 @@ def test_every_job_is_defined_and_valid() -> None:
 @pytest.mark.parametrize("definition", [rendered().folder, *rendered().jobs], ids=lambda job: job.source)
 def test_the_xml_is_the_golden_one(definition: Definition) -> None:
     path = GOLDEN / f"{definition.source}.xml"
+    xml = definition.xml
+    if definition.source not in RUN_BY_GROOVY_TESTS:
+        xml = re.sub(r"(?s)(\n\}\n)\nvoid .*(?=</script>)", r"\1…", xml)
     if WRITE:
-        path.write_text(definition.xml, encoding="utf-8")
+        path.write_text(xml, encoding="utf-8")
     assert path.exists(), "there is no golden file: review the XML and run: make golden"
-    assert definition.xml == path.read_text(encoding="utf-8"), (
-        "review the difference; if it is intended, run: make golden"
-    )
+    assert xml == path.read_text(encoding="utf-8"), "review the difference; if it is intended, run: make golden"
 
 
 def test_no_golden_file_is_left_over() -> None:
@@ -91,14 +101,17 @@ def test_a_job_is_as_the_contract_says(name: str) -> None:
         "." for _ in parameters
     ], "every parameter is explained, in sentences"
     assert [spec.text for spec in root.findall(".//hudson.triggers.TimerTrigger/spec")] == (
-        [trigger] if trigger else []
+        [f"TZ=Europe/Warsaw\n{trigger}"] if trigger else []
     )
     assert root.findtext(f"{PROPERTIES}DurabilityHintJobProperty/hint") == durability
     one_at_a_time = root.find(f"{PROPERTIES}DisableConcurrentBuildsJobProperty") is not None
-    assert one_at_a_time != ("DRY_RUN" in parameters), "a plan that awaits approval must not block other builds"
+    assert one_at_a_time != ("DRY_RUN" in parameters or name == "routine"), (
+        "a plan that awaits approval must not block other builds"
+    )
     assert int(root.findtext(".//jenkins.model.BuildDiscarderProperty/strategy/daysToKeep", "-1")) > 0
-    assert root.findtext("definition/scriptPath") == f"jobs/{name}.Jenkinsfile"
-    assert root.findtext("definition/lightweight") == "true"
+    script, step = root.findtext("definition/script", ""), re.sub(r"-(.)", lambda found: found[1].upper(), name)
+    assert (script.count(f"{step}("), script.count("void themsJob("), "@Library" in script) == (2, 1, False)
+    assert root.findtext("definition/sandbox") == "true"
     assert root.findtext("disabled") == "false"
     found = MARKER.search(root.findtext("description", ""))
     assert found
@@ -108,7 +121,9 @@ def test_a_job_is_as_the_contract_says(name: str) -> None:
 @pytest.mark.parametrize("name", JOBS)
 def test_every_cron_has_an_h(name: str) -> None:
     specs = [spec.text or "" for spec in job(name).iter("spec")]
-    assert all(spec.startswith("H") for spec in specs), "or all controllers' jobs start in the same second"
+    assert all(spec.splitlines()[-1].startswith("H") for spec in specs), (
+        "or all controllers' jobs start in the same second"
+    )
 
 
 @pytest.mark.parametrize("name", JOBS)

@@ -4,16 +4,19 @@ import hashlib
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import get_args
 
 from thems_jobs.core.certificate import EXPIRY_WARNING_S
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.jenkins import job_xml
 from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step
 from thems_jobs.core.planners.gate_registry import GateState
+from thems_jobs.core.schema.jenkins import RoutineJob
 from thems_jobs.core.times import format_time
 
 # Ends the description of every managed job. It names the definition and marks the job as managed: do not reword.
 MARKER = re.compile(r"Defined in git: jobs/([a-z0-9-]+)\.yaml")
+TIMER = "hudson.triggers.TimerTrigger"
 LIBRARIES = "org.jenkinsci.plugins.workflow.libs.FolderLibraries"
 MULTIBRANCH = "org.jenkinsci.plugins.workflow.multibranch.WorkflowMultiBranchProject"  # it creates its own jobs
 
@@ -42,12 +45,23 @@ class Definition:
 
 
 @dataclass(frozen=True)
+class Credential:
+    """A secret file for the folder. Jenkins never returns a secret, so `description` has a fingerprint of it."""
+
+    id: str
+    path: str
+    description: str = ""  # "": the file is missing or empty here
+    content: bytes = field(default=b"", repr=False)
+
+
+@dataclass(frozen=True)
 class Definitions:
     """The contents of jobs/. `broken` maps each file that cannot be rendered (without .yaml) to the reason."""
 
     folder: Definition
     jobs: tuple[Definition, ...]
     broken: Mapping[str, str] = field(default_factory=dict)
+    credentials: tuple[Credential, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -59,6 +73,7 @@ class LiveJobs:
     jobs: Mapping[str, str | Unknown] = field(default_factory=dict)
     folder_xml: str = ""  # its own config.xml; "" if it cannot be read
     token_expiries: Mapping[str, float] = field(default_factory=dict)  # API tokens: {name: Unix time}
+    credentials: Mapping[str, str] = field(default_factory=dict)  # of the folder: {id: description}
 
 
 @dataclass(frozen=True)
@@ -86,7 +101,13 @@ def plan_sync(definitions: Definitions, live: LiveJobs, disable_left: bool) -> S
         steps.append(Step(Action.MAKE_FOLDER, root, note=_fingerprint(definitions.folder.xml)))
         changes.append(Change("create", root, "", "the folder is missing"))
     behind = frozenset(step.key for step in steps)
-    for job in definitions.jobs:
+    for one in definitions.credentials:
+        if one.description and one.description != live.credentials.get(one.id):
+            kind, why = ("update", "differs from") if one.id in live.credentials else ("create", "comes from")
+            steps.append(Step(Action.STORE_CREDENTIAL, one.id, behind))
+            changes.append(Change(kind, one.id, "", f"this credential {why} {one.path}"))
+    behind = frozenset(step.key for step in steps)  # a job fails without its credentials
+    for job in sorted(definitions.jobs, key=lambda job: job.source != "routine"):
         found = live.jobs.get(job.name)
         if found is None:
             steps.append(Step(Action.CREATE_JOB, job.name, behind, note=_fingerprint(*job_xml.normalize(job.xml))))
@@ -101,7 +122,9 @@ def plan_sync(definitions: Definitions, live: LiveJobs, disable_left: bool) -> S
         wanted = job_xml.normalize(kept.xml)
         if before != wanted:
             differences[job.name] = job_xml.format_diff(before, wanted)
-            steps.append(Step(Action.UPDATE_JOB, job.name, note=_fingerprint(*before, "", *wanted)))
+            # A job loses its own timer only once the routine is there to run it.
+            first = {step.key for step in steps if step.target == f"{root}/routine" and _is_in_routine(job.source)}
+            steps.append(Step(Action.UPDATE_JOB, job.name, behind | first, note=_fingerprint(*before, "", *wanted)))
             changes.append(Change("update", job.name, "", _describe_diff(differences[job.name])))
     orphans = tuple(_find_orphans(definitions, live))
     if disable_left:
@@ -125,6 +148,16 @@ def plan_sync(definitions: Definitions, live: LiveJobs, disable_left: bool) -> S
     warnings += [*describe_disabled_jobs(disabled), *expiring]
     plan = Plan(tuple(steps), tuple(refusals), tuple(changes), {}, tuple(warnings))
     return SyncPlan(plan, differences, orphans, manual_fixes, tuple(disabled), expiring)
+
+
+def _is_in_routine(source: str) -> bool:
+    return source in get_args(RoutineJob)
+
+
+def find_stopped_timers(live: LiveJobs) -> list[str]:
+    """Return the routine's jobs, without their folder, that still have a timer of their own but were disabled."""
+    names = {name: name.rpartition("/")[2] for name, found in live.jobs.items() if _parse_marker(found) == (True, True)}
+    return [source for name, source in names.items() if _is_in_routine(source) and f"<{TIMER}" in str(live.jobs[name])]
 
 
 def describe_expiring_tokens(ends: Mapping[str, float], now: float) -> list[str]:
@@ -235,7 +268,7 @@ def _describe_library_drift(definitions: Definitions, live: LiveJobs) -> str:
     """
     wanted = job_xml.normalize_element(definitions.folder.xml, LIBRARIES)
     found = job_xml.normalize_element(live.folder_xml, LIBRARIES)
-    return job_xml.format_diff(found, wanted) if live.folder_xml else ""
+    return job_xml.format_diff(found, wanted) if live.folder_xml and wanted else ""
 
 
 def _find_unmanaged_jobs(definitions: Definitions, live: LiveJobs) -> Iterator[str]:

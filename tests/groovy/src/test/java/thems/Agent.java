@@ -40,6 +40,9 @@ public final class Agent {
     public static final String QUESTION = "Do this? Create shop-web-3. It takes about 1 min. It is safe: all 17 checks passed.";
     public static final String SECRET = "5ecret-that-must-not-be-seen";
 
+    private static final String RECORDER = "for word in \"$@\"; do echo \"$word\"; done > \"$THEMS_PLACE/words\"\n"
+            + "env > \"$THEMS_PLACE/environment\"\n";
+
     public final Deque<Run> runs = new ArrayDeque<>();
     public final List<Map<?, ?>> parameters = new ArrayList<>();
     public final List<String> rawParameters = new ArrayList<>();
@@ -53,6 +56,9 @@ public final class Agent {
     public boolean mailFails;
     public String missingCredential = "";
     public boolean diesOnArchive;
+    public boolean gitIsDown;
+    public boolean isIdle;
+    public String script = ""; // the one that the pipeline would have run
 
     private final Path home;
 
@@ -76,7 +82,12 @@ public final class Agent {
     Object perform(Controller controller, Step step) throws IOException {
         Path here = here(controller);
         switch (step.name()) {
-            case "echo", "checkout", "junit", "properties", "publishHTML" -> {
+            case "checkout" -> {
+                if (gitIsDown) {
+                    throw new Failed("Error fetching remote repo 'origin'");
+                }
+            }
+            case "echo", "junit", "properties", "publishHTML" -> {
                 return null;
             }
             case "unstable" -> controller.worsen("UNSTABLE");
@@ -95,7 +106,7 @@ public final class Agent {
                 }
             }
             case "pwd" -> {
-                Path temporary = home.resolve("workspace@tmp");
+                Path temporary = step.get("tmp") == null ? here : home.resolve("workspace@tmp");
                 return Files.createDirectories(temporary).toString();
             }
             case "deleteDir" -> {
@@ -105,7 +116,11 @@ public final class Agent {
                     }
                 }
             }
-            case "writeFile" -> Files.writeString(here.resolve(step.text("file")), step.text("text"));
+            case "writeFile" -> {
+                boolean isScript = step.text("file").endsWith(".sh");
+                script = isScript ? step.text("text") : script;
+                Files.writeString(here.resolve(step.text("file")), isScript ? RECORDER : step.text("text"));
+            }
             case "readFile" -> {
                 return Files.readString(here.resolve(step.text("value")));
             }
@@ -113,9 +128,7 @@ public final class Agent {
                 return Files.exists(here.resolve(step.text("value")));
             }
             case "libraryResource" -> {
-                return step.text("value").endsWith(".sh") ? "for word in \"$@\"; do echo \"$word\"; done > \"$THEMS_PLACE/words\"\n"
-                        + "env > \"$THEMS_PLACE/environment\"\n"
-                        : Files.readString(Controller.CHECKOUT.resolve("resources").resolve(step.text("value")));
+                return Files.readString(Controller.CHECKOUT.resolve("resources").resolve(step.text("value")));
             }
             case "archiveArtifacts" -> {
                 if (diesOnArchive) {
@@ -170,6 +183,9 @@ public final class Agent {
             Files.writeString(folder.resolve("message.txt"), run.message() + "\n");
             Files.writeString(folder.resolve("digest.txt"), "d94eb31acc77\n");
             Files.writeString(folder.resolve("question.txt"), run.asks() ? QUESTION + "\n" : "\n");
+        }
+        if (isIdle) {
+            Files.writeString(folder.resolve("idle.txt"), "");
         }
         if (run.thrown() != null) {
             throw run.thrown();

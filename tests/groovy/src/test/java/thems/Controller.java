@@ -25,6 +25,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import javax.xml.parsers.DocumentBuilderFactory;
 import org.codehaus.groovy.control.CompilerConfiguration;
 import org.codehaus.groovy.control.customizers.ImportCustomizer;
 import org.codehaus.groovy.runtime.InvokerHelper;
@@ -87,7 +88,7 @@ public final class Controller {
     public static final long STARTED_AT_MS = 1_796_000_000_000L;
     public static final Path CHECKOUT = Path.of(System.getProperty("checkout")).toAbsolutePath().normalize();
     private static final List<String> RESULTS = List.of("SUCCESS", "UNSTABLE", "FAILURE", "ABORTED");
-    private static final Set<String> SYMBOLS = Set.of("file", "scmGit", "pipelineTriggers", "cron");
+    private static final Set<String> SYMBOLS = Set.of("file", "scmGit", "cloneOption", "pipelineTriggers", "cron");
     private static final Set<String> BLOCKS =
             Set.of("node", "dir", "timeout", "timestamps", "withCredentials", "withEnv", "catchError", "stage");
     private static Controller running;
@@ -177,11 +178,31 @@ public final class Controller {
     Object global(String name) {
         return switch (name) {
             case "params" -> params;
-            case "env" -> env;
+            case "env" -> environment();
             case "currentBuild" -> new CurrentBuild();
             case "scm" -> "this repository";
             default -> throw new Failed("No such property: " + name);
         };
+    }
+
+    /** Return the global variables, overridden by withEnv. An empty value unsets a variable. */
+    private Map<String, String> environment() {
+        Map<String, String> all = new LinkedHashMap<>(env);
+        for (Step words : opened("withEnv")) {
+            for (Object word : (List<?>) words.get("value")) {
+                String[] parts = word.toString().split("=", 2);
+                all.put(parts[0], parts[1].isEmpty() ? null : parts[1]);
+            }
+        }
+        return all;
+    }
+
+    /** Run a job as jobs-sync writes it into Jenkins, without the shared library. */
+    public void buildJob(String name) throws Exception {
+        vars.clear();
+        build(DocumentBuilderFactory.newInstance().newDocumentBuilder()
+                .parse(CHECKOUT.resolve("tests/golden/jobs/" + name + ".xml").toFile())
+                .getElementsByTagName("script").item(0).getTextContent());
     }
 
     Object call(String name, Object[] arguments) {

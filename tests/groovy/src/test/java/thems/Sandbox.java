@@ -23,7 +23,7 @@ public final class Sandbox extends DefaultInvoker {
             "static ScriptBytecodeAdapter.compareLessThan", "static ScriptBytecodeAdapter.isCase",
             "static JsonOutput.toJson", "new GStringImpl", "static ScriptBytecodeAdapter.asType",
             "Map.get", "Map.put", "Map.putAll", "Map.plus", "Map.collect",
-            "List.collect", "List.join", "List.last", "List.getAt",
+            "List.collect", "List.join", "List.last", "List.getAt", "List.plus", "List.findAll",
             "String.trim", "String.tokenize", "String.plus", "String.startsWith", "Integer.compareTo",
             // Signatures that the plugins approve themselves: build variables and the current build.
             "CurrentBuild.getBuildCauses", "CurrentBuild.startTimeInMillis", "CurrentBuild.result=",

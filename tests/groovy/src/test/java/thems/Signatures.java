@@ -8,7 +8,7 @@ final class Signatures {
     private static final Map<String, Set<String>> KNOWN = Map.ofEntries(
             Map.entry("archiveArtifacts", Set.of("artifacts", "allowEmptyArchive", "fingerprint")),
             Map.entry("catchError", Set.of("message", "buildResult", "stageResult", "catchInterruptions")),
-            Map.entry("checkout", Set.of("value")),
+            Map.entry("checkout", Set.of("value", "scm", "changelog", "poll")),
             Map.entry("deleteDir", Set.of()),
             Map.entry("dir", Set.of("value")),
             Map.entry("echo", Set.of("value")),

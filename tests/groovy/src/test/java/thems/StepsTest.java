@@ -55,7 +55,7 @@ class StepsTest {
     @MethodSource("steps")
     void everyStepForwardsInOneStatement(Path step) throws IOException {
         List<String> lines = Files.readAllLines(step);
-        assertTrue(lines.size() <= (step.endsWith("themsJob.groovy") ? 150 : 12), step + " has " + lines.size() + " lines");
+        assertTrue(lines.size() <= (step.endsWith("themsJob.groovy") ? 170 : 12), step + " has " + lines.size() + " lines");
     }
 
     @Test

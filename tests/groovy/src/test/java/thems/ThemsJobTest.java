@@ -54,7 +54,7 @@ class ThemsJobTest {
         build(RUN, Run.ends(code, "What became of it."));
         assertEquals(result, controller.result, () -> String.valueOf(controller.ending));
         assertTrue(controller.description.endsWith("What became of it."));
-        assertEquals(List.of("report/*.*"), agent.archived);
+        assertEquals(List.of("report/**"), agent.archived);
     }
 
     @ParameterizedTest
@@ -70,7 +70,7 @@ class ThemsJobTest {
         build(RUN, Run.aborted());
         assertInstanceOf(Controller.Interrupted.class, controller.ending);
         assertEquals("ABORTED", controller.result);
-        assertEquals(List.of("report/*.*"), agent.archived);
+        assertEquals(List.of("report/**"), agent.archived);
         assertEquals("Aborted on request, nothing was changed.", controller.description);
     }
 
@@ -165,7 +165,7 @@ class ThemsJobTest {
         Map<?, ?> done = agent.parameters.get(1);
         assertEquals("d94eb31acc77", done.get("expect-plan"));
         assertFalse(done.containsKey("dry-run") || done.containsKey("detailed-exitcode"));
-        assertEquals(List.of("plan/*.*", "report/*.*"), agent.archived);
+        assertEquals(List.of("plan/**", "report/**"), agent.archived);
         assertTrue(controller.description.endsWith("Done: web 2 → 6 serving."));
         assertTrue(controller.restarts > 30, "it was restarted at every step: " + controller.restarts);
     }

@@ -1,0 +1,4 @@
+// The job "Routine". See routine.yaml for its schedule.
+@Library('thems-jobs') _
+
+routine()

@@ -1,0 +1,71 @@
+"""The `routine` command's timetable, and the summary of its runs."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.schema.platform import Platform
+
+WINDOW_S = 600.0  # one routine covers this time; then the next one starts
+# From best to worst. Any other exit code, such as that of a crash or a kill, is worse still.
+SEVERITY = (ExitCode.OK, ExitCode.CHANGES, ExitCode.DEGRADED, ExitCode.REFUSED, ExitCode.USAGE, ExitCode.HALTED)
+
+
+@dataclass(frozen=True)
+class Task:
+    """A command that runs at fixed times. `name` is that of its Jenkins job, `options` those of its step in vars/."""
+
+    name: str
+    command: str
+    options: Mapping[str, object]
+    starts_s: tuple[float, ...]  # from the start of the routine
+    timeout_s: float = 3 * 3600.0
+    min_gap_s: float = 0.0  # from its last start in an earlier routine
+
+
+@dataclass(frozen=True)
+class TaskRun:
+    """A finished run. `code` is its exit code, or minus the signal that killed it."""
+
+    task: Task
+    number: int  # of this task's runs, from 1
+    code: int
+    timed_out: bool = False
+
+
+def list_tasks(platform: Platform, calendar: str, once: bool = False) -> list[Task]:
+    """Return the tasks that the platform has and does not skip. With `once`, each runs once, at once."""
+    replicate = {"incremental": True} | ({} if once else {"loop-minutes": 4})
+    tasks = [
+        Task("event-calendar", "scale", {"calendar": calendar, "yes": True}, (0,)),
+        Task("return-to-baseline", "scale", {"expire": True, "yes": True}, (300,)),
+        Task(
+            "warm-pool", "warm-pool", {"scheduled": True, "calendar": calendar, "yes": True}, (60,),
+            min_gap_s=2.5 * WINDOW_S,
+        ),
+    ]  # fmt: skip
+    if platform.zabbix:
+        tasks.append(Task("zabbix-sync", "zabbix-sync", {}, (5, 155, 305, 455), timeout_s=300))
+    if get_cluster_config(platform):
+        tasks.append(Task("galera-health", "galera-health", {}, (20, 320), timeout_s=300))
+    if platform.store and platform.store.replica:
+        tasks.append(Task("store-replicate", "store-replicate", replicate, (10, 310)))
+    tasks = [task for task in tasks if task.name not in platform.jenkins.skip]
+    return [Task(task.name, task.command, task.options, (0,), task.timeout_s) for task in tasks] if once else tasks
+
+
+def rank_exit(code: int) -> int:
+    """Return how bad an exit code is; 0 for success."""
+    return SEVERITY.index(ExitCode(code)) if code in SEVERITY else len(SEVERITY)
+
+
+def describe_lost_runs(runs: Sequence[TaskRun]) -> list[str]:
+    """Return a sentence for each run that timed out, crashed or was killed, and so could not report its problem."""
+    return [
+        f"{run.task.name} was stopped after {run.task.timeout_s / 60:g} minutes."
+        if run.timed_out
+        else f"{run.task.name} ended unexpectedly ({run.code}); see the log."
+        for run in runs
+        if run.timed_out or run.code not in SEVERITY
+    ]

@@ -1,0 +1,248 @@
+<?xml version="1.0" encoding="utf-8"?>
+<flow-definition plugin="workflow-job">
+  <definition class="org.jenkinsci.plugins.workflow.cps.CpsFlowDefinition" plugin="workflow-cps">
+    <script>import groovy.json.JsonOutput
+withEnv([
+    'THEMS_FOLDER=shop',
+    'THEMS_PLATFORM_REPOSITORY=https://git.example.com/shop/platform.git',
+    'THEMS_PLATFORM_BRANCH=main',
+    'THEMS_PLATFORM_DIRECTORY=it\'s $HOME \\u0041/',
+    'THEMS_REPOSITORY=https://git.example.com/shop/thems-jobs.git',
+    'THEMS_PACKAGE_VERSION=v1',
+]) {
+routine()
+}
+
+void routine(Map settings = [:]) {
+    themsJob([command: 'routine', minutes: 200, parameters: [
+        calendar: env.THEMS_CALENDAR ?: 'events.yaml', yes: true,
+    ]] + settings)
+}
+
+void themsJob(Map job) {
+    Map end = job.approval ? runOnAgent(job, 'plan', job.parameters + ['dry-run': true, 'detailed-exitcode': true])
+                           : runOnAgent(job, 'report', job.parameters)
+    while (job.approval &amp;&amp; !job.dryRun &amp;&amp; end.question) { // repeat if another run has changed the plan
+        String approver = stage('Wait for approval') { approve(end) }
+        end = runOnAgent(job, 'report', job.parameters + ['expect-plan': end.digest, 'approved-by': approver])
+        if (end.question &amp;&amp; approver) { notifyApprover(approver, end.question) }
+    }
+    setResult(job.dryRun &amp;&amp; end.code == 3 ? end + [code: 0] : end) // a dry run that finds changes succeeds
+}
+String approve(Map plan) {
+    String approver = '', answer = 'Not approved: nothing was changed.'
+    currentBuild.description = plan.text + 'Waiting for approval: see &quot;Paused for Input&quot;. Nothing has been changed yet.'
+    try {
+        timeout(time: 12, unit: 'HOURS') {
+            approver = input(message: plan.question + ' After 12 hours, the build ends and changes nothing.',
+                             id: 'Approval', ok: 'Apply', submitter: env.THEMS_APPROVERS ?: '',
+                             submitterParameter: 'approver') ?: ''
+        }
+        answer = &quot;Approved by ${approver ?: 'an anonymous user'}; the log shows the progress. &quot;
+    } finally {
+        currentBuild.description = plan.text + answer
+    }
+    return approver
+}
+void notifyApprover(String approver, String question) {
+    catchError(message: 'The approver could not be emailed.', buildResult: 'SUCCESS', catchInterruptions: false) {
+        mail(to: approver, subject: &quot;${env.JOB_NAME} #${env.BUILD_NUMBER} needs approval again&quot;,
+             body: &quot;${question}\n\n${env.BUILD_URL}&quot;)
+    }
+}
+Map runOnAgent(Map job, String folder, Map options) {
+    Map end = [code: -1, text: '', message: '', digest: '', question: '', note: '']
+    List&lt;String&gt; starters = currentBuild.getBuildCauses().collect { it.get('userName') ?: it.get('shortDescription') }
+    String label = starters.findAll { it != 'Started by timer' } ? '' : env.THEMS_SCHEDULED_AGENT
+    stage(folder == 'plan' ? 'Plan' : 'Run') {
+        node(label ?: env.THEMS_AGENT ?: 'thems-jobs') {
+            dir('thems-jobs') {
+                Map all = options + ['report-dir': &quot;${pwd()}/${folder}&quot;, 'started-by': starters.join(', ')]
+                Map ready = job + [variables: fetchSources(end) + &quot;THEMS_REPORT=${all.'report-dir'}&quot;]
+                dir(folder) { deleteDir() }
+                try {
+                    timeout(time: job.minutes ?: 180) {
+                        end.code = options.'expect-plan' ? runQueued(ready, folder, all) : runCommand(ready, all)
+                    }
+                } finally {
+                    publishReport(folder, end)
+                }
+            }
+        }
+    }
+    return end
+}
+List fetchSources(Map end) {
+    if (!env.THEMS_PLATFORM_REPOSITORY) { // loaded as a shared library: the package must have the library's version
+        checkout(env.THEMS_REPOSITORY ? gitSource(env.THEMS_REPOSITORY, env.'library.thems-jobs.version') : scm)
+        return [&quot;THEMS_LIBRARY_VERSION=${libraryResource('version.txt').trim()}&quot;]
+    }
+    String platform = fetchSource('platform', env.THEMS_PLATFORM_REPOSITORY, &quot;refs/heads/${env.THEMS_PLATFORM_BRANCH}&quot;)
+    String code = env.THEMS_REPOSITORY ? fetchSource('package', env.THEMS_REPOSITORY, env.THEMS_PACKAGE_VERSION) : '-'
+    end.note = platform &amp;&amp; code ? '' : 'Git cannot be reached, so the agent uses its last copy.\n'
+    return [&quot;THEMS_FETCHED=${platform} ${code}&quot;]
+}
+String fetchSource(String name, String url, String version) {
+    String fetched = ''
+    catchError(message: &quot;Cannot fetch the ${name}.&quot;, buildResult: 'UNSTABLE', catchInterruptions: false) {
+        dir(&quot;fetched-${name}&quot;) { checkout(scm: gitSource(url, version), changelog: false, poll: false) }
+        fetched = name
+    }
+    return fetched
+}
+Object gitSource(String url, String version) {
+    Map from = [url: url] + (env.THEMS_REPOSITORY_CREDENTIALS ? [credentialsId: env.THEMS_REPOSITORY_CREDENTIALS] : [:])
+    return scmGit(branches: [[name: version]], userRemoteConfigs: [from], extensions: [cloneOption(timeout: 1)])
+}
+int runQueued(Map job, String folder, Map options) {
+    Map run = [over: false, code: -1]
+    String text = currentBuild.description, status = ''
+    parallel(run: {
+        try { run.code = runCommand(job, options) } finally { run.over = true }
+    }, page: {
+        while (!run.over &amp;&amp; (!status || status.startsWith('Waits for'))) {
+            sleep(time: 10)
+            status = fileExists(&quot;${folder}/message.txt&quot;) ? readFile(&quot;${folder}/message.txt&quot;).trim() : ''
+            if (status.startsWith('Waits for')) { currentBuild.description = text + status }
+        }
+    })
+    return run.code
+}
+int runCommand(Map job, Map options) {
+    String temp = pwd(tmp: true), script = env.THEMS_PLATFORM_REPOSITORY ? 'launch' : 'agent'
+    writeFile(file: &quot;${temp}/parameters.json&quot;, text: JsonOutput.toJson(options), encoding: 'UTF-8')
+    writeFile(file: &quot;${temp}/agent.sh&quot;, text: libraryResource(&quot;bootstrap/${script}.sh&quot;), encoding: 'UTF-8')
+    List&lt;String&gt; variables = [&quot;THEMS_PLACE=${temp}&quot;, &quot;THEMS_COMMAND=${job.command}&quot;, 'COLUMNS=160',
+                          &quot;THEMS_SECRETS=${listSecrets(job).join(' ')}&quot;, // errors name credentials by id
+                          &quot;THEMS_ASKED_AT_MS=${currentBuild.startTimeInMillis}&quot;] // relative times count from here
+    List pairs = listSecrets(job).collect { it.tokenize('=') }
+    withCredentials(pairs.collect { file(variable: it[0], credentialsId: it[1]) }) {
+        withEnv(variables + job.variables) {
+            sh(returnStatus: true, label: job.command,
+               script: 'exec sh &quot;$THEMS_PLACE/agent.sh&quot; $THEMS_COMMAND --parameters &quot;$THEMS_PLACE/parameters.json&quot;')
+        }
+    }
+}
+List listSecrets(Map job) {
+    List own = (job.credentials ?: job.ownCredentials ?: [:]).collect { name, id -&gt; &quot;${name}=${id}&quot; }
+    String all = job.credentials ? '' : env.THEMS_SECRETS ?: libraryResource('jenkins/secrets.txt')
+    return [own.join(' '), all].join(' ').tokenize()
+}
+void publishReport(String folder, Map end) {
+    catchError(message: 'The report could not be archived.', buildResult: 'UNSTABLE', catchInterruptions: false) {
+        if (fileExists(&quot;${folder}/message.txt&quot;)) {
+            end.putAll(text: end.note + readFile(&quot;${folder}/plan.txt&quot;),
+                       digest: readFile(&quot;${folder}/digest.txt&quot;).trim(),
+                       message: readFile(&quot;${folder}/message.txt&quot;).trim(),
+                       question: readFile(&quot;${folder}/question.txt&quot;).trim())
+            currentBuild.description = end.text + end.message
+        }
+        if (fileExists(&quot;${folder}/idle.txt&quot;)) { return }
+        archiveArtifacts(artifacts: &quot;${folder}/**&quot;, allowEmptyArchive: true)
+        junit(testResults: &quot;${folder}/gates.xml&quot;, allowEmptyResults: true, skipMarkingBuildUnstable: true)
+        publishHTML(target: [reportName: folder, reportDir: folder, reportFiles: 'report.html', keepAll: true,
+                             allowMissing: true, alwaysLinkToLastBuild: true])
+    }
+}
+void setResult(Map end) {
+    String result = [0: 'SUCCESS', 3: 'UNSTABLE', 4: 'UNSTABLE', 5: 'UNSTABLE', 143: 'ABORTED'].get(end.code)
+    String message = end.message
+    if (!message) {
+        message = &quot;thems-jobs ${end.code &lt; 0 ? 'was lost' : 'ended'} (${end.code}), see the log. You can run it again.&quot;
+        currentBuild.description = message
+    }
+    if (result == 'UNSTABLE') { unstable(message) }
+    if (result == 'ABORTED') { currentBuild.result = result }
+    if (result in [null, 'ABORTED']) { error(message) }
+}
+
+String libraryResource(String path) {
+    return [
+        'bootstrap/launch.sh': '''#!/bin/sh
+# Runs thems-jobs on a Jenkins agent, in the agent\'s copy of the platform\'s repository. All jobs share that copy, so
+# they also run while git is down. THEMS_FETCHED names the checkouts that this build has made: platform, package.
+# Usage: launch.sh COMMAND [OPTION...]
+set -eu
+home=${XDG_DATA_HOME:-$HOME/.local/share}/thems-jobs/$THEMS_FOLDER
+
+refuse() {
+    text=&quot;$1 Nothing was changed. To run it without Jenkins, type this in the platform\'s directory: thems-jobs $THEMS_COMMAND (--help lists its options)&quot;
+    echo &quot;thems-jobs agent: $text&quot; &gt;&amp;2
+    mkdir -p &quot;$THEMS_REPORT&quot;
+    (cd &quot;$THEMS_REPORT&quot; &amp;&amp; touch plan.txt digest.txt question.txt &amp;&amp; echo &quot;$text&quot; &gt; message.txt)
+    exit 2
+}
+
+# update NAME: make the copy match this build\'s checkout. Files that runs have written stay, unless git changes them too.
+update() {
+    git init --quiet &quot;$home/$1&quot;
+    find &quot;$home/$1/.git&quot; -maxdepth 3 -name \'*.lock\' -delete # left by a killed build
+    git -C &quot;$home/$1&quot; fetch --quiet &quot;$PWD/fetched-$1&quot; HEAD
+    git -C &quot;$home/$1&quot; reset --quiet --keep FETCH_HEAD 2&gt;/dev/null || git -C &quot;$home/$1&quot; reset --quiet --hard FETCH_HEAD
+    touch &quot;$home/$1.complete&quot;
+}
+
+mkdir -p &quot;$home&quot;
+exec 8&gt;&quot;$home/lock&quot;
+flock 8
+THEMS_STALE=
+for name in platform ${THEMS_REPOSITORY:+package}; do
+    case &quot; ${THEMS_FETCHED:-} &quot; in
+        *&quot; $name &quot;*) update &quot;$name&quot; 8&gt;&amp;- ;;
+        *) THEMS_STALE=yes ;;
+    esac
+    [ -f &quot;$home/$name.complete&quot; ] || refuse &quot;The $name repository cannot be fetched (see the log), and this agent has no copy yet.&quot;
+done
+export THEMS_STALE THEMS_DIRECTORY=&quot;$home/platform/${THEMS_PLATFORM_DIRECTORY:-}&quot;
+[ -d &quot;$THEMS_DIRECTORY&quot; ] || refuse &quot;The platform\'s repository has no directory $THEMS_PLATFORM_DIRECTORY.&quot;
+mkdir -p &quot;$THEMS_DIRECTORY/backups&quot; # git ignores it
+if [ -n &quot;${THEMS_REPOSITORY:-}&quot; ]; then
+    cd &quot;$home/package&quot;
+    exec sh resources/bootstrap/agent.sh &quot;$@&quot; # it releases the lock
+fi
+PATH=$PATH:$HOME/.local/bin
+command -v thems-jobs &gt;/dev/null || refuse &quot;thems-jobs is not on this agent\'s PATH: install it, or set jenkins.package_repository.&quot;
+cd &quot;$THEMS_DIRECTORY&quot;
+exec thems-jobs &quot;$@&quot; 8&gt;&amp;-
+''',
+        'jenkins/secrets.txt': '''THEMS_PROXMOX_TOKEN_FILE=thems-proxmox-token
+THEMS_SSH_KEY_FILE=thems-ssh-key
+THEMS_DATABASE_CA_KEY_FILE=thems-database-ca-key
+THEMS_DATABASE_PASSWORD_FILE=thems-database-password
+THEMS_PROXYSQL_PASSWORD_FILE=thems-proxysql-password
+THEMS_SHOP_DATABASE_PASSWORD_FILE=thems-shop-database-password
+''',
+    ].get(path)
+}
+</script>
+    <sandbox>true</sandbox>
+  </definition>
+  <actions/>
+  <description>Each build takes up to ten minutes and runs the frequent jobs: Event calendar, Return to baseline, Refill warm pool, Zabbix sync, Galera health and Replicate object storage. The build names those that did something or had a problem. To stop one of them, list it under jenkins.skip in the platform file.
+
+Defined in git: jobs/routine.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
+  <keepDependencies>false</keepDependencies>
+  <disabled>false</disabled>
+  <displayName>Routine</displayName>
+  <properties>
+    <jenkins.model.BuildDiscarderProperty>
+      <strategy class="hudson.tasks.LogRotator">
+        <daysToKeep>30</daysToKeep>
+        <numToKeep>4500</numToKeep>
+        <artifactDaysToKeep>30</artifactDaysToKeep>
+        <artifactNumToKeep>4500</artifactNumToKeep>
+      </strategy>
+    </jenkins.model.BuildDiscarderProperty>
+    <org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty>
+      <hint>PERFORMANCE_OPTIMIZED</hint>
+    </org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty>
+    <org.jenkinsci.plugins.workflow.job.properties.PipelineTriggersJobProperty>
+      <triggers>
+        <hudson.triggers.TimerTrigger>
+          <spec>TZ=Europe/Warsaw
+H/10 * * * *</spec>
+        </hudson.triggers.TimerTrigger>
+      </triggers>
+    </org.jenkinsci.plugins.workflow.job.properties.PipelineTriggersJobProperty>
+  </properties>
+</flow-definition>

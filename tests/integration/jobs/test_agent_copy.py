@@ -1,0 +1,70 @@
+"""An agent's copy of the platform's repository: launch.sh, with real git and the installed thems-jobs."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from thems_jobs import __version__, resources
+
+
+def commit(checkout: Path, files: dict[str, str]) -> None:
+    """Commit these files to what stands for a build's checkout."""
+    checkout.mkdir(parents=True, exist_ok=True)
+    for name, text in files.items():
+        (checkout / name).parent.mkdir(parents=True, exist_ok=True)
+        (checkout / name).write_text(text)
+    for words in ("init", "add .", "-c user.name=Anna -c user.email=anna@shop.test commit --message Change"):
+        subprocess.run(["git", *words.split()], cwd=checkout, check=True, capture_output=True)
+
+
+def launch(home: Path, job: str, fetched: str, **more: str) -> "subprocess.CompletedProcess[str]":
+    (home / job).mkdir(exist_ok=True)
+    environment = os.environ | {
+        "XDG_DATA_HOME": str(home), "THEMS_FOLDER": "shop", "THEMS_FETCHED": fetched, "THEMS_COMMAND": "version",
+        "THEMS_REPORT": str(home / job / "report"), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+    } | more  # fmt: skip
+    line = ["sh", str(resources.find_resource("bootstrap", "launch.sh")), "version"]
+    return subprocess.run(line, cwd=home / job, env=environment, capture_output=True, text=True, timeout=60)
+
+
+def test_without_git_and_without_a_copy_it_says_what_to_type(tmp_path: Path) -> None:
+    assert launch(tmp_path, "button", "").returncode == 2
+    assert "type this in the platform's directory: thems-jobs version" in (
+        (tmp_path / "button" / "report" / "message.txt").read_text()
+    )
+
+
+def test_a_job_runs_in_the_copy_that_another_job_has_fetched(tmp_path: Path) -> None:
+    commit(tmp_path / "button" / "fetched-platform", {"events.yaml": "outdated"})
+    commit(tmp_path / "routine" / "fetched-platform", {"events.yaml": "gala"})
+    assert launch(tmp_path, "routine", "platform -").returncode == 0
+    shutil.rmtree(tmp_path / "routine")
+    ended = launch(tmp_path, "button", " -")
+    assert (ended.returncode, ended.stdout) == (0, f"thems-jobs {__version__}\n"), ended.stderr
+    assert (tmp_path / "thems-jobs" / "shop" / "platform" / "events.yaml").read_text() == "gala"
+
+
+def test_what_runs_have_written_stays_unless_git_changes_it_too(tmp_path: Path) -> None:
+    checkout, copy = tmp_path / "routine" / "fetched-platform", tmp_path / "thems-jobs" / "shop" / "platform"
+    commit(checkout, {"events.yaml": "[]", "site.lock.json": "first"})
+    launch(tmp_path, "routine", "platform -")
+    for name in ("site.lock.json", "backups/last-night", ".git/index.lock"):
+        (copy / name).write_text("by a run")
+    for pushed, lock in (({"events.yaml": "gala"}, "by a run"), ({"site.lock.json": "pushed"}, "pushed")):
+        commit(checkout, pushed)
+        assert launch(tmp_path, "routine", "platform -").returncode == 0
+        found = [(copy / name).read_text() for name in ("events.yaml", "site.lock.json", "backups/last-night")]
+        assert found == ["gala", lock, "by a run"]
+
+
+def test_the_package_has_a_copy_too_and_learns_whether_one_is_stale(tmp_path: Path) -> None:
+    commit(tmp_path / "job" / "fetched-platform", {"live/platform.yaml": ""})
+    commit(
+        tmp_path / "job" / "fetched-package",
+        {"resources/bootstrap/agent.sh": 'echo "$1 in $THEMS_DIRECTORY stale=$THEMS_STALE"'},
+    )
+    for fetched, stale in (("platform package", ""), ("platform", "yes"), ("", "yes")):
+        ended = launch(tmp_path, "job", fetched, THEMS_REPOSITORY="anywhere", THEMS_PLATFORM_DIRECTORY="live/")
+        assert ended.stdout == f"version in {tmp_path}/thems-jobs/shop/platform/live/ stale={stale}\n", ended.stderr
