@@ -1,6 +1,7 @@
 """Black-box tests of the jobs on a real Jenkins controller: `make test-jenkins JENKINS_URL=…`.
 
-Set up the controller by docs/getting-started/jenkins.md, through step 4. Its agent runs as root on the host of a
+Set up the controller by docs/getting-started/jenkins.md, through step 2, with a fork's `git-url` in
+jobs/defaults.yaml and the credentials that THEMS_SECRETS names. Its agent runs as root on the host of a
 provisioned lab, with THEMS_PLATFORM naming the lab's platform file. THEMS_JENKINS_USER must be an administrator,
 because the controller is restarted. THEMS_JENKINS_TOKEN_FILE holds that user's token.
 """

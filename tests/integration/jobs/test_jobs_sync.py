@@ -244,7 +244,7 @@ def test_one_command_makes_the_jobs_and_uploads_the_secrets(
 
     key.unlink()  # and no remote, as in the agent's copy
     git(directory, "remote", "remove", "origin")
-    code, _, printed = sync("plan", "--detailed-exitcode", **variables)
+    code, _, printed = sync("plan", "--detailed-exitcode", **variables, **NO_LOGIN)
     assert code == 0, printed
 
 

@@ -48,7 +48,7 @@ def end(run: "subprocess.Popen[str]") -> list[str]:
 
 
 def test_no_job_runs_less_often_than_it_did_and_each_as_its_step_does(tmp_path: Path) -> None:
-    (tmp_path / "platform.yaml").write_text(whole_example())
+    (tmp_path / "platform.yaml").write_text(whole_example().replace("# replica:", "replica:"))
     platform = read_platform(tmp_path / "platform.yaml", {})
     tasks = {task.name: task for task in list_tasks(platform, "events.yaml")}
     assert tasks.keys() == {*get_args(RoutineJob)}

@@ -52,7 +52,7 @@ def build_platform_items(template: str) -> list[Json]:
         "nobody looks", Kind("No data from zabbix-sync for 20 minutes", Severity.AVERAGE, "scheduled-job"),
         f"nodata(/{template}/{HEARTBEAT_KEY},{NO_DATA_S}s)=1",
         f"{UNNOTICED}: orders, backups and certificates have not been checked for 20 minutes",
-        "Read the last build of the job Zabbix sync in Jenkins",
+        "Read the last build of the job Routine in Jenkins",
     )  # fmt: skip
     heartbeat = {
         "uuid": make_uuid(HEARTBEAT_KEY), "name": "Last zabbix-sync run", "key": HEARTBEAT_KEY, **TRAPPER, **TEXT,
