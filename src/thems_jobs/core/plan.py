@@ -141,7 +141,7 @@ class Action(StrEnum):
     CONVERT = "convert", ActionInfo("configure", "converting to a template")
     AWAIT_CONVERT = "await-convert", ActionInfo("configure", "converting to a template", "is a template", assumed_s=5)
     MAKE_FOLDER = "make-folder", ActionInfo("jenkins", "creating the folder", note_is_approved=True)
-    STORE_CREDENTIAL = "store-credential", ActionInfo("jenkins", "uploading the secret")
+    UPLOAD_CREDENTIAL = "upload-credential", ActionInfo("jenkins", "uploading the secret")
     CREATE_JOB = "create-job", ActionInfo("jenkins", "creating the job", note_is_approved=True)
     UPDATE_JOB = "update-job", ActionInfo("jenkins", "updating the job", note_is_approved=True)
     DISABLE_JOB = "disable-job", ActionInfo("jenkins", "disabling the job", note_is_approved=True)

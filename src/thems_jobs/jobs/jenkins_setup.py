@@ -1,11 +1,12 @@
 """For `jobs-sync`: where a platform's builds get their platform file, their secrets and thems-jobs itself."""
 
+import logging
 import re
 from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from thems_jobs import resources
+from thems_jobs import __version__, resources
 from thems_jobs.clients.git import query_checkout
 from thems_jobs.config.jenkins_files import get_credential_id, list_secret_files
 from thems_jobs.config.platform_file import read_platform
@@ -54,6 +55,10 @@ def build_setup(platform: Platform, platform_file: Path, environment: Mapping[st
             )
     if problems:
         raise UsageError("config-invalid", str(platform_file), problems, "Nothing was changed.")
+    if not package[0] and not known:
+        logging.getLogger(__name__).warning(
+            "Install thems-jobs %s on the agents' PATH, or set jenkins.package_repository.", __version__
+        )
     files = list_secret_files(platform)
     variables = {
         "THEMS_FOLDER": config.folder_name, **source, "THEMS_PLATFORM": platform_file.name,

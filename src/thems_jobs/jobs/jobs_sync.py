@@ -170,7 +170,7 @@ def perform(jenkins: Jenkins, definitions: Definitions, step: Step, clock: Clock
     wanted = {job.name: job for job in (definitions.folder, *definitions.jobs)}
     for attempt in range(1, ATTEMPTS + 1):
         try:
-            if step.action is Action.STORE_CREDENTIAL:
+            if step.action is Action.UPLOAD_CREDENTIAL:
                 return _store_credential(jenkins, definitions, step.target)
             return _sync_job(jenkins, wanted, step)
         except Transient:
@@ -344,7 +344,7 @@ def _counted(steps: Sequence[Step], to: str = "") -> list[str]:
     verbs = {
         Action.MAKE_FOLDER: ("create the folder", "folder created"), Action.CREATE_JOB: ("create", "created"),
         Action.UPDATE_JOB: ("update", "updated"), Action.DISABLE_JOB: ("disable", "disabled"),
-        Action.STORE_CREDENTIAL: ("upload", "uploaded"),
+        Action.UPLOAD_CREDENTIAL: ("upload", "uploaded"),
     }  # fmt: skip
     counts = {action: sum(step.action is action for step in steps) for action in verbs}
     return [f"{count} {to}{verbs[action][0 if to else 1]}" for action, count in counts.items() if count]

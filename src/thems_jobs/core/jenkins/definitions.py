@@ -104,7 +104,7 @@ def plan_sync(definitions: Definitions, live: LiveJobs, disable_left: bool) -> S
     for one in definitions.credentials:
         if one.description and one.description != live.credentials.get(one.id):
             kind, why = ("update", "differs from") if one.id in live.credentials else ("create", "comes from")
-            steps.append(Step(Action.STORE_CREDENTIAL, one.id, behind))
+            steps.append(Step(Action.UPLOAD_CREDENTIAL, one.id, behind))
             changes.append(Change(kind, one.id, "", f"this credential {why} {one.path}"))
     behind = frozenset(step.key for step in steps)  # a job fails without its credentials
     for job in sorted(definitions.jobs, key=lambda job: job.source != "routine"):
