@@ -32,7 +32,7 @@ ssh:
 # Load balancers: docs/how-to/tls.md, page-cache.md and rate-limiting.md.
 balancing:
   vip: 192.0.2.10
-  router_id: 51 # VRRP: unique in the network
+  router_id: 51 # VRRP: unique in this platform
   balancer_tier: balancer
   web_tier: web
   # TLS with Let's Encrypt, or with your own certificate:

@@ -7,6 +7,8 @@ import pytest
 
 from tests.simulation.schedules import Schedule, make_platform, scale_wish
 from tests.simulation.world import Vm
+from thems_jobs.core.facts import ImageStamp, TemplateStage
+from thems_jobs.core.machines.image import write_image_stamp
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.jobs import scale
 
@@ -44,3 +46,19 @@ def test_waves_of_clones_do_not_overcommit_a_node(others: int) -> None:
     assert outcome.exit is ExitCode.OK, outcome.message
     new = [vm.node for vm in schedule.ours() if vm.vmid not in before]
     assert (new.count("pve1"), new.count("pve2")) == (4, 2)
+
+
+def test_on_local_storage_an_event_uses_only_the_nodes_that_have_the_template() -> None:
+    schedule = schedule_with_room(2, 2, 9)
+    world = schedule.world
+    world.has_shared_storage = False
+    stamp = ImageStamp("shop", "debian", 1118, "web", TemplateStage.SEALED, built_at=world.vms[900].created_at)
+    world.vms[1118] = replace(world.vms[900], vmid=1118, node="pve2", description=write_image_stamp(stamp))
+    before, until = {vm.vmid for vm in schedule.ours()}, schedule.clock.now() + 10**6
+    refused = schedule.run(scale_wish(schedule.platform, scale.Parameters({"web": 7}, until, "show")))
+    assert refused is not None
+    assert "node pve3 has no template debian" in refused.refusals[0].measured
+    outcome = schedule.run(scale_wish(schedule.platform, scale.Parameters({"web": 6}, until, "show")))
+    assert outcome is not None
+    assert outcome.exit is ExitCode.OK, outcome.message
+    assert sorted(vm.node for vm in schedule.ours() if vm.vmid not in before) == ["pve1", "pve1", "pve2", "pve2"]

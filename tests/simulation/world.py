@@ -119,6 +119,7 @@ class World:
         self.hidden: set[str] = set()  # IP addresses whose SSH port does not respond to probes
         self.half: dict[str, NodeDegradation] = {}  # degraded nodes; their VMs keep running
         self.memory_mib = dict.fromkeys(platform.proxmox.nodes, 65536)
+        self.has_shared_storage = True
         self.storage_locked_until = 0.0
         self.holder = 0  # VMID of the load balancer that holds the VIP
         self.check: Callable[[], None] = lambda: None  # called after every change
@@ -275,7 +276,7 @@ class Cluster:
             for name in world.platform.proxmox.nodes
         }  # fmt: skip
         active = {name: name not in away and name not in half for name in nodes}
-        storages = tuple(Storage("shared", name, True, active[name], 1 << 20) for name in nodes)
+        storages = tuple(Storage("shared", name, world.has_shared_storage, active[name], 1 << 20) for name in nodes)
         return Resources(vms, nodes, storages)
 
     def _row(self, vm: Vm) -> VmRow:
@@ -313,9 +314,12 @@ class Cluster:
         return self.world.tasks[upid]
 
     def clone(
-        self, template: TemplateImage, *, vmid: int, name: str, pool: str, description: str, target_node: str
-    ) -> str:
+        self, template: TemplateImage, *, vmid: int, name: str, pool: str, description: str, target_node: str,
+        full: bool = False,
+    ) -> str:  # fmt: skip
         world = self.world
+        assert not full, "the simulated storage has linked clones"
+        assert world.has_shared_storage or target_node == template.node, "local storage cannot clone to another node"
         if template.vmid not in world.vms or template.node in world.offline:
             raise StepFailed("clone", NOT_THERE.format(node=template.node, vmid=template.vmid))
         if world.luck(world.odds.id_race) and vmid not in world.vms:

@@ -160,14 +160,16 @@ def worlds(draw: DrawFn, sound: bool = False) -> tuple[Platform, Facts]:
         () if sound else draw(st.sampled_from([(), (), (UnmanagedVm(1150, "shop-web-3", "other", "not ours"),)]))
     )
     nodes = dict(zip(platform.proxmox.nodes, online, strict=True))
+    shared = draw(st.integers(0, 2)) > 0
+    homes = ["pve1"] if shared else list(nodes)
     facts = Facts(
         at=AT,
         record=Record(claims=draw(claims(platform)), intents=intents),
         machines=fleet,
         unmanaged_vms=() if any(s.name in fleet for s in strangers) else strangers,
         nodes={name: Node(name, up, 64, 0, room, 0) for name, up in nodes.items()},
-        storages=tuple(Storage("shared", name, True, up, 1 << 30) for name, up in nodes.items()),
-        templates={tier: (TemplateImage(t.template.name, t.template.vmid, "pve1", AT - 86400),)
+        storages=tuple(Storage("shared", name, shared, up, 1 << 30) for name, up in nodes.items()),
+        templates={tier: tuple(TemplateImage(t.template.name, t.template.vmid, node, AT - 86400) for node in homes)
                    for tier, t in platform.tiers.items()},
         seen={BalancerFacts: BalancerFacts(balancers, vip_holders=holders), LogServerFacts: LogServerFacts(hear)},
         quiet_since={name: AT - draw(st.sampled_from([0, 60])) for name in fleet if draw(st.booleans())},

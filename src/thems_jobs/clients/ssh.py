@@ -1,6 +1,7 @@
 """Remote commands over OpenSSH. Only explicitly added host keys, such as those from the guest agent, are trusted."""
 
 import json
+import math
 import os
 import shlex
 import socket
@@ -26,6 +27,7 @@ ALIVE_INTERVAL_S = 5  # a dead host is detected after two intervals
 # The kernel uses a stale MAC address for 5 s, probes it three times, then resolves the IP again: arp(7).
 ARP_EXPIRY_S = 10.0
 ARP_POLL_S = 0.5
+MAX_ADDRESSES_PER_HOST = 4  # a MAC address with more belongs to a router that replies for unused ones too
 TRIES = 3  # hosts to try before reporting a rejected key
 DENIED = "Permission denied"
 UNVERIFIED = ("ControlPath=none", "StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null")
@@ -123,29 +125,37 @@ class Ssh:
     def is_reachable(self, address: str, connect_s: float = BANNER_TIMEOUT_S) -> bool:
         """Return whether an SSH server sends its banner. `connect_s` is the TCP connect timeout."""
         try:
-            with socket.create_connection((address, PORT), timeout=connect_s) as connection:
-                connection.settimeout(BANNER_TIMEOUT_S)
-                # Closing with unread data would reset the connection, and sshd logs that as an error.
-                return connection.recv(MAX_BANNER_BYTES).startswith(b"SSH-")
+            return _read_banner(address, connect_s).startswith(b"SSH-")
         except OSError:
             return False
 
     def is_reachable_after_arp(self, address: str) -> bool:
-        """Return whether an SSH server responds, even if the IP address has just moved to another VM.
+        """Return whether any host has the IP address, even one without SSH, or one that has just taken it over.
 
         If no host replies to ARP, this takes one second. While the ARP cache holds the previous VM's MAC address,
         a timeout proves nothing: flush the entry or, without the privilege, wait for it to expire.
         """
-        deadline = time.monotonic() + ARP_EXPIRY_S
+        began = time.monotonic()
         if _has_arp_entry(address):
             _flush_arp_entry(address)
-        found, waited = self.is_reachable(address, BANNER_TIMEOUT_S / 2), False
+        found, waited = self._responds(address, BANNER_TIMEOUT_S / 2), False
         if not found and _has_arp_entry(address) is not False:
-            found = self.is_reachable(address, BANNER_TIMEOUT_S / 2)
-        while not found and _has_arp_entry(address) and time.monotonic() < deadline:
+            found = self._responds(address, BANNER_TIMEOUT_S / 2)
+        while not found and _has_arp_entry(address) and time.monotonic() < began + ARP_EXPIRY_S:
+            if _has_replied_to_arp(address, began):
+                return True
             time.sleep(ARP_POLL_S)
             waited = True
-        return found or (waited and self.is_reachable(address))
+        return found or (waited and (self._responds(address, BANNER_TIMEOUT_S) or _has_replied_to_arp(address, began)))
+
+    def _responds(self, address: str, connect_s: float) -> bool:
+        """Return whether an SSH server sends its banner, or another host refuses the connection."""
+        try:
+            return _read_banner(address, connect_s).startswith(b"SSH-")
+        except ConnectionRefusedError:
+            return not _is_local(address)
+        except OSError:
+            return False
 
     def run(
         self, address: str, command: Sequence[str], stdin: str | IO[bytes] = "", timeout_s: float = 30.0
@@ -281,6 +291,33 @@ def _close_connections(sockets: PrivateTempDir) -> None:
         with suppress(subprocess.TimeoutExpired):  # it ends by itself after PERSIST_S
             subprocess.run(arguments, capture_output=True, timeout=CONNECT_TIMEOUT_S, check=False)
     sockets.remove()
+
+
+def _read_banner(address: str, connect_s: float) -> bytes:
+    """Return the first bytes from the SSH port. Raise OSError if there is no connection, or it stays silent."""
+    with socket.create_connection((address, PORT), timeout=connect_s) as connection:
+        connection.settimeout(BANNER_TIMEOUT_S)
+        # Closing with unread data would reset the connection, and sshd logs that as an error.
+        return connection.recv(MAX_BANNER_BYTES)
+
+
+def _is_local(address: str) -> bool:
+    """Return whether this host itself receives the packets for an IP address, as for all of 127.0.0.0/8."""
+    with suppress(OSError), socket.socket() as probe:
+        probe.bind((address, 0))
+        return True
+    return False
+
+
+def _has_replied_to_arp(address: str, since: float) -> bool:
+    """Return whether a host has confirmed its ARP entry after `since` (monotonic time). Proxy ARP does not count."""
+    with suppress(OSError, ValueError):
+        shown = subprocess.run(["ip", "-json", "-statistics", "-4", "neighbour"], capture_output=True, check=False)
+        entries = [entry for entry in json.loads(shown.stdout) if "lladdr" in entry]
+        age_s = time.monotonic() - since
+        macs = {e["lladdr"] for e in entries if e.get("dst") == address and e.get("confirmed", math.inf) <= age_s}
+        return 0 < sum(entry["lladdr"] in macs for entry in entries) <= MAX_ADDRESSES_PER_HOST
+    return False
 
 
 def _has_arp_entry(address: str) -> bool | None:

@@ -152,7 +152,7 @@ class Machine:
     joining: bool = False  # its database has been started and is joining the cluster
     image: ImageStamp | None = None  # set if it is being built into a template, or is an old template
     template: bool = False  # it is a template already
-    linked_clones: tuple[str, ...] = ()  # the VMs whose disks depend on it
+    linked_clones: tuple[str, ...] = ()  # the VMs that depend on it: by their disks, or for a rollback
     disk_gib: int = 0  # only during a template build
     first_boot: str = ""  # during a template build: cloud-init's status, "" when it is done
     lacks_agent: bool = False  # during a template build: SSH login works, but no guest agent reports the host key
@@ -283,6 +283,7 @@ class TemplateImage:
     source: str = ""  # volume of the cloud image that it was built from, "" if unknown
     promotion: Promotion = Promotion.DONE
     storage: str = ""  # where its disk is, and those of its clones will be; "" if unknown
+    can_link: bool = True  # False if its storage has no linked clones, as thick LVM: each clone copies the whole disk
 
     @property
     def build(self) -> str:

@@ -9,7 +9,7 @@ from ipaddress import IPv4Network, collapse_addresses
 
 from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.rules import Opening, Source
-from thems_jobs.core.schema.platform import ConfigError, Platform, is_network, summarize_networks
+from thems_jobs.core.schema.platform import ConfigError, Platform, is_network, list_vips, summarize_networks
 
 SSH = Opening((22,), (Source.CONTROL,), "SSH, keys only")
 ZABBIX_AGENT = Opening((10050,), ("monitor", Source.CONTROL), "Zabbix agent (pre-shared key), for passive checks")
@@ -73,10 +73,7 @@ def _render(platform: Platform, opening: Opening) -> list[str]:
 
 def _list_networks(platform: Platform, tiers: Iterable[str]) -> list[IPv4Network]:
     """Return every IP address that these tiers may send from: their ranges and their VIPs."""
-    cluster = platform.database.cluster if platform.database else None
-    vips = {platform.balancing.balancer_tier: [platform.balancing.vip]}
-    vips |= {cluster.proxy_tier: [cluster.vip]} if cluster else {}
-    vips |= {platform.logs.tier: [platform.logs.vip]} if platform.logs else {}
+    vips = {tier: [vip] for tier, vip in list_vips(platform).items()}
     ranges = ([*summarize_networks(platform.tiers[tier].network), *vips.get(tier, [])] for tier in tiers)
     return [IPv4Network(network) for networks in ranges for network in networks]
 

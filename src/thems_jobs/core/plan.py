@@ -159,6 +159,7 @@ class Wait:
     reason: str
     poll_s: float
     deadline_s: float
+    assumed_s: float | None = None  # replaces the action's assumed duration
 
 
 @dataclass(frozen=True)
@@ -397,5 +398,5 @@ def estimate_step_s(step: Step, measured: Mapping[str, float]) -> tuple[float, b
     """Return the step's expected seconds, and whether they are assumed. `measured` maps actions to seconds."""
     if step.action in measured:
         return measured[step.action], False
-    assumed_s = step.action.about.assumed_s
+    assumed_s = (step.wait.assumed_s if step.wait else None) or step.action.about.assumed_s
     return (1.0, False) if assumed_s is None else (assumed_s, True)

@@ -40,6 +40,7 @@ from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
 from thems_jobs.ops.binaries import provide_binaries
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.guest_agent import install_guest_agent
+from thems_jobs.ops.inventory.addresses import find_build_conflict
 from thems_jobs.ops.inventory.ownership import compute_other_usage
 from thems_jobs.ops.inventory.partial_templates import (
     find_partial_templates,
@@ -191,7 +192,7 @@ def _observe_tier(
     before: Facts | None, tier: str,
 ) -> Facts:  # fmt: skip
     """Observe one tier. A resumable build VM is keyed by the template's name, any other by its VMID."""
-    now, address = clients.clock.now(), get_build_address(platform.tiers[tier])
+    now = clients.clock.now()
     images = [*find_images(platform, tier, resources, clients.proxmox)]
     updates_at = before.get(Pending).since.get(tier) if before else None
     if parameters.for_upgrade and updates_at is None:
@@ -216,14 +217,12 @@ def _observe_tier(
             machines[key] = old.updated(in_use=known.run.in_use) if known else old
     here = is_shared(platform.tiers[tier], resources.storages)
     needed = not templates or (not here and missing > 0)  # a VM will be started from the image
-    # On later observations, only the build VM can have just released the IP address.
-    probe = clients.ssh.is_reachable if before else clients.ssh.is_reachable_after_arp
-    taken = needed and not begun and probe(address)
+    taken = find_build_conflict(platform, clients, resources, tier, before is None) if needed and not begun else {}
     image = platform.tiers[tier].template.image or ""
     return Facts(
         now, record, machines=machines, templates={tier: newest} if newest else {},
         image_nodes={image: find_image_nodes(platform, tier, resources, clients.proxmox)} if needed else {},
-        taken_addresses={address: "another host responds there"} if taken else {},
+        taken_addresses=taken,
         configurations={tier: roles}, seen={Pending: Pending({} if updates_at is None else {tier: updates_at})},
     )  # fmt: skip
 

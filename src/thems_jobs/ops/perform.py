@@ -125,7 +125,7 @@ def _clone(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
     try:
         task = clients.proxmox.clone(
             template, vmid=machine.vmid, name=machine.name, pool=platform.proxmox.pool,
-            description=write_stamp(stamp), target_node=step.node,
+            description=write_stamp(stamp), target_node=step.node, full=not template.can_link,
         )  # fmt: skip
     except StepFailed as error:
         if error.reference != "vmid-taken":

@@ -1,13 +1,14 @@
 """The operators' SSH key as Jenkins binds it: a private key file without a .pub file."""
 
 import os
+import shlex
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from thems_jobs.clients.ssh import Ssh
-from thems_jobs.errors import Refused, UsageError
+from thems_jobs.errors import Refused, Unreachable, UsageError
 
 
 def test_the_public_key_is_derived_from_the_private_key(tmp_path: Path) -> None:
@@ -65,3 +66,16 @@ def test_one_vm_that_rejects_the_key_or_is_unreachable_does_not_mean_a_wrong_key
     assert picky.log_in(["192.0.2.1", "192.0.2.4"]) == "192.0.2.4"
     assert picky.log_in(["192.0.2.9"]) == ""
     assert picky.log_in([]) == ""
+
+
+def test_an_unverified_connection_is_neither_shared_nor_remembered(picky: Ssh, tmp_path: Path) -> None:
+    known = (tmp_path / "known_hosts").read_text()
+    with pytest.raises(Unreachable):
+        picky.run_unverified("192.0.2.77", ["true"])
+    words = shlex.split((tmp_path / "tried").read_text().splitlines()[0])
+    shown = subprocess.run(["/usr/bin/ssh", "-G", *words], capture_output=True, text=True, check=True).stdout
+    assert "userknownhostsfile /dev/null\n" in shown
+    assert "controlpath" not in shown
+    assert (tmp_path / "known_hosts").read_text() == known
+    with pytest.raises(Unreachable, match="host key has not been read"):
+        picky.run("192.0.2.77", ["true"])

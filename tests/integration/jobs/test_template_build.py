@@ -29,6 +29,7 @@ from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.jobs import doctor, template_build
 from thems_jobs.lab.api import Image
+from thems_jobs.ops import guest_agent
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.templates import find_images, select_newest_templates
 from thems_jobs.run import runner
@@ -227,3 +228,21 @@ def test_a_copy_that_a_killed_run_began_is_waited_for_and_no_second_one_is_made(
     outcome = yard.build()
     assert steps(outcome)[:2] == ["await-copy ok", "convert ok"], outcome
     assert found(yard) == [(1199, "pve2", True), (9011, "pve1", True)]
+
+
+def test_a_stopped_vm_of_someone_else_keeps_its_ip_address_only_in_the_same_vlan(yard: Yard) -> None:
+    address, qemu = get_build_address(yard.platform.tiers["web"]), yard.lab.root.nodes("pve2").qemu
+    options = {"name": "printer", "net1": "virtio,bridge=vmbr0", "ipconfig1": f"ip={address}/16"}
+    assert yard.lab.ended(qemu.post(vmid=5000, **options)) == "OK"
+    (refusal,) = yard.build().refusals
+    assert refusal.measured == f"{address}: VM 5000 (printer) is configured for it"
+    qemu(5000).config.put(net1="virtio,bridge=vmbr0,tag=7")
+    assert steps(yard.build())[0] == "create ok"
+
+
+def test_the_agent_is_not_installed_on_a_host_without_the_vm_s_mac_address(tmp_path: Path) -> None:
+    (tmp_path / "sudo").write_text(f"#!/bin/sh\ntouch {tmp_path}/changed\n")
+    (tmp_path / "sudo").chmod(0o755)
+    command = ["sh", "-c", guest_agent.SCRIPT, "install-agent", "bc:24:11:00:00:01"]
+    done = subprocess.run(command, env={"PATH": f"{tmp_path}:/usr/sbin:/usr/bin:/sbin:/bin"}, check=False)
+    assert (done.returncode, (tmp_path / "changed").exists()) == (guest_agent.WRONG_HOST, False)

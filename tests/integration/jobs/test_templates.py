@@ -15,15 +15,16 @@ from thems_jobs.clients.proxmox import Proxmox
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.clock import SystemClock
 from thems_jobs.config import platform_file
-from thems_jobs.core.facts import ImageStamp, Promotion, TemplateStage
+from thems_jobs.core.facts import ImageStamp, Phase, Promotion, Stamp, TemplateStage
 from thems_jobs.core.job import RefreshScope
+from thems_jobs.core.machines.identity import write_stamp
 from thems_jobs.core.machines.image import write_image_stamp
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import IdentityMismatch
 from thems_jobs.jobs import template_build
 from thems_jobs.ops.clients import Clients
-from thems_jobs.ops.inventory.templates import find_images, select_newest_templates
+from thems_jobs.ops.inventory.templates import find_images, find_old_templates, select_newest_templates
 from thems_jobs.run import runner
 
 NAME = "shop-web"
@@ -182,3 +183,16 @@ def test_a_template_whose_ownership_changed_since_it_was_observed_is_left_alone(
     error = template_build.perform(platform, clients, steps[:1], facts)[steps[0].key].error
     assert isinstance(error, IdentityMismatch)
     assert 1199 in there(lab)
+
+
+def test_a_vm_retained_for_rollback_keeps_its_template_although_its_disk_is_independent(
+    lab: Lab, tmp_path: Path
+) -> None:
+    platform, proxmox = look(lab, tmp_path)
+    for vmid, built_at in ((9011, 100.0), (1199, 200.0), (1198, 300.0)):
+        make(lab, vmid, built_at)
+    stamp = Stamp("shop", "shop-web-1", 1100, "web", Phase.KEPT, image=f"{NAME}@100")
+    make(lab, 1100, 0.0, template=False, name=stamp.machine, description=write_stamp(stamp))
+    resources = proxmox.fetch_resources()
+    old = find_old_templates(platform, "web", [*find_images(platform, "web", resources, proxmox)], resources, proxmox)
+    assert {machine.vmid: len(machine.linked_clones) for machine in old.values()} == {9011: 1, 1199: 0}

@@ -48,3 +48,24 @@ def test_an_event_is_planned_applied_and_reported_without_real_vms(lab: Path, tm
     assert "These VMs are simulated." in (tmp_path / "report.html").read_text()
     copy_all(run(lab, "lab"), POWERLESS)
     assert "everything is as declared" in " ".join(run(lab, "status").split())
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("storage", "templates"), [("local", 3), ("lvm", 2)])
+def test_three_nodes_work_with_an_image_without_a_guest_agent(tmp_path: Path, storage: str, templates: int) -> None:
+    lab = tmp_path / "lab"
+    run(lab, "lab", "up", "--simulated", "--nodes", "3", "--storage", storage)
+    try:
+        text = (lab / "platform.yaml").read_text().replace("debian.qcow2", "debian-genericcloud.qcow2")
+        (lab / "platform.yaml").write_text(text.replace("role: web\n", "role: web\n    placement: strict-spread\n"))
+        run(lab, "template", "build", "--yes", "--report-dir", str(tmp_path))
+        assert "install-agent" in (tmp_path / "report.json").read_text()
+        run(lab, "provision", "--yes")
+        run(lab, "scale", "--tier", "web=3", *SCALE[3:])
+        run(lab, "provision", "--replace", "pretend-web-2", "--yes")
+        vms = {file: json.loads(file.read_text())["values"] for file in (lab / "state/nodes").glob("*/*.json")}
+        web = [file.parent.name for file, vm in vms.items() if vm["name"].startswith("pretend-web-")]
+        assert sorted(web) == ["pve1", "pve2", "pve3"]
+        assert sum(vm["name"] == "pretend-web" for vm in vms.values()) == templates
+    finally:
+        run(lab, "lab", "down")

@@ -55,7 +55,11 @@ class Root:
             (path / folder).mkdir(parents=True)
         (path / "var/lib/dpkg/status").touch()
         (path / "etc/os-release").write_text('VERSION_ID="12"\nVERSION_CODENAME=bookworm\n')
-        (path / "etc/apt/sources.list").write_text(archive.sources)
+        mirrors = path.with_name("mirrors")  # Debian's cloud images name their mirror indirectly
+        mirrors.write_text(f"{archive.url}\n")
+        (path / "etc/apt/sources.list").write_text(
+            archive.sources.replace(f"{archive.url}/", f"mirror+file://{mirrors}")
+        )
         (path / "apt.conf").write_text(APT_CONF.format(root=path))
         for settings in ("/etc/apt/apt.conf.d/01autoremove", SOURCE.with_name("apt.conf")):  # apt's own, and the role's
             shutil.copy(settings, path / "etc/apt/apt.conf.d")

@@ -73,10 +73,15 @@ class VmConfig:
         return int(self.options.get("memory", "512").removeprefix("current=").partition(",")[0])
 
     @property
+    def volume(self) -> str:
+        """The volume of its first disk, such as local-lvm:vm-100-disk-0, or "" if it has none."""
+        disks = (self.options.get(f"{bus}0", "") for bus in ("scsi", "virtio", "sata", "ide"))
+        return next((disk.partition(",")[0] for disk in disks if ":" in disk and "media=cdrom" not in disk), "")
+
+    @property
     def storage(self) -> str:
         """The storage of its first disk, or "" if it has none."""
-        disks = (self.options.get(f"{bus}0", "") for bus in ("scsi", "virtio", "sata", "ide"))
-        return next((disk.partition(":")[0] for disk in disks if ":" in disk and "media=cdrom" not in disk), "")
+        return self.volume.partition(":")[0]
 
     @property
     def cores(self) -> int:

@@ -18,7 +18,7 @@ from thems_jobs.core.plan import Action, Refusal, Step
 from thems_jobs.core.record import Lease
 from thems_jobs.core.rules import TRAFFIC_ACTIONS, TierUsages, list_all_backends
 from thems_jobs.core.runs import queue
-from thems_jobs.core.schema.platform import Platform, Tier
+from thems_jobs.core.schema.platform import Platform, Tier, list_vips
 
 DAY_S = 86400
 
@@ -41,7 +41,7 @@ def check_gates(
         list(dict.fromkeys([*hidden, *_find_blocking_vms(platform, facts, uses, steps)]))
     )
     for name in sorted({find_tier(platform, machine) or "" for machine in made}):
-        refusals += check_template(name, platform.tiers[name], facts)
+        refusals += check_template(name, platform.tiers[name], facts) + check_free_vip(platform, facts, name)
     return refusals + check_free_space(facts.storages, list_new_disks(platform, facts, steps), "new VM")
 
 
@@ -218,6 +218,19 @@ def check_free_addresses(platform: Platform, name: str, wanted: int, free: int) 
         Refusal(
             "ip-range-exhausted", f"tier {name}", f"{free} free addresses in {platform.tiers[name].network.addresses}",
             f"{wanted}", "Find out what uses them, or widen the tier's addresses in the platform file.",
+        )
+    ]  # fmt: skip
+
+
+def check_free_vip(platform: Platform, facts: Facts, name: str) -> list[Refusal]:
+    """Check that no other host uses a tier's VIP. That is only observed while the tier has no VM."""
+    vip = list_vips(platform).get(name, "")
+    if vip not in facts.taken_addresses or list_unreachable_vms(platform, facts, name):  # one of those may hold it
+        return []
+    return [
+        Refusal(
+            "ip-range-exhausted", f"tier {name}", f"{vip}: {facts.taken_addresses[vip]}", "a free VIP",
+            "Move that host, or choose another VIP in the platform file.",
         )
     ]  # fmt: skip
 

@@ -5,9 +5,9 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import asdict, fields, replace
 from itertools import islice
 
-from thems_jobs.core.facts import Facts, Phase, Stamp, UnmanagedVm, parse_machine_number
+from thems_jobs.core.facts import Facts, Machine, Phase, Stamp, UnmanagedVm, parse_machine_number
 from thems_jobs.core.plan import Step
-from thems_jobs.core.schema.platform import Platform, Tier, get_vmid_range, list_addresses
+from thems_jobs.core.schema.platform import Platform, Tier, get_vmid_range, list_addresses, list_vips
 
 
 def format_machine_name(platform: Platform, tier: str, number: int) -> str:
@@ -65,6 +65,12 @@ def find_free_names(
         if name not in taken and address not in facts.taken_addresses
     )
     return list(islice(free, count))
+
+
+def list_unused_vips(platform: Platform, machines: Iterable[Machine]) -> dict[str, str]:
+    """Return the VIPs of the tiers that have no VM yet, by tier."""
+    used = {machine.tier for machine in machines if machine.exists}
+    return {tier: vip for tier, vip in list_vips(platform).items() if tier not in used}
 
 
 def mark_running(

@@ -13,6 +13,7 @@ RESERVE_KEY = f"{Action.RESERVE_VMID} record"
 ATTEMPTS = 3  # for a clone, start or stop, before giving up on the VM
 # A Proxmox worker that dies leaves its storage locked for two minutes. Each attempt waits ten seconds for the lock.
 LOCK_ATTEMPTS, LOCK_PAUSE_S = 5, 40.0
+COPY_S_PER_GIB, COPY_LIMIT_S_PER_GIB = 5.0, 40.0  # a full clone: assumed at 200 MiB/s, timed out at 25 MiB/s
 # The steps before a VM takes any part in its tier.
 UNTIL_CONFIGURED = frozenset({
     Action.CLONE, Action.AWAIT_CLONE, Action.AWAIT_UNLOCK, Action.SET_HARDWARE, Action.AWAIT_STOP, Action.START,
@@ -81,17 +82,30 @@ def has_rejected_template(facts: Facts, machine: Machine) -> bool:
     return machine.phase is Phase.SERVING and machine.build in facts.unpromoted_builds
 
 
-def _wait(platform: Platform, action: Action, name: str, slot: str = "") -> Step:
+def _wait(platform: Platform, action: Action, name: str) -> Step:
     limits = platform.timeouts
     reason, poll_s, deadline_s = {
-        Action.AWAIT_CLONE: ("Proxmox is cloning its disk", 0.5, limits.clone_s),
         Action.AWAIT_SYNC: ("it is receiving the cluster's data", 0.5, limits.state_transfer_s),
         Action.AWAIT_DRAIN: ("its open requests are finishing", 1.0, limits.drain_s),
         Action.AWAIT_LOGS: ("its last log entries are in transit", 1.0, 2 * LOG_FLUSH_TIMEOUT_S),
         Action.AWAIT_STOP: ("it is shutting down", 1.0, limits.stop_s),
         Action.AWAIT_DESTROY: ("Proxmox is removing it", 1.0, limits.destroy_s),
     }[action]
-    return Step(action, name, wait=Wait(reason, poll_s, deadline_s), slot=slot)
+    return Step(action, name, wait=Wait(reason, poll_s, deadline_s))
+
+
+def build_copy_wait(platform: Platform, tier: str) -> Wait:
+    """Return the wait for a full clone of a tier's disk. Its duration grows with the disk's size."""
+    size_gib = platform.tiers[tier].disk_gib
+    deadline_s = platform.timeouts.clone_s + size_gib * COPY_LIMIT_S_PER_GIB
+    return Wait("Proxmox is copying its whole disk", 1.0, deadline_s, size_gib * COPY_S_PER_GIB)
+
+
+def _wait_for_clone(platform: Platform, facts: Facts, machine: Machine) -> Step:
+    wait = Wait("Proxmox is cloning its disk", 0.5, platform.timeouts.clone_s)
+    if (template := facts.get_template(machine.tier)) and not template.can_link:
+        wait = build_copy_wait(platform, machine.tier)
+    return Step(Action.AWAIT_CLONE, machine.name, wait=wait, slot=get_clone_slot(platform, machine.tier))
 
 
 def _batched_step(action: Action, machine: Machine) -> Step:
@@ -204,7 +218,7 @@ def plan_package_change(
     `action` is UPGRADE or REVERT_PACKAGES. The VM is drained meanwhile, and keeps its data.
     """
     tier, name = uses[machine.tier], machine.name
-    use, steps = tier.get(name), [*_plan_boot(platform, machine, "")]
+    use, steps = tier.get(name), [*_plan_boot(platform, facts, machine, "")]
     if action is Action.UPGRADE and machine.phase is Phase.SERVING and not machine.run.prepared:
         steps.append(Step(Action.DOWNLOAD_PACKAGES, name))  # if this fails, it keeps serving
     steps += _plan_drain(platform, facts, tier, machine)
@@ -222,7 +236,7 @@ def plan_package_change(
 
 
 def _find_pending_work(platform: Platform, facts: Facts, tier: TierUsage, machine: Machine, node: str) -> _PendingWork:
-    use, boot = tier.get(machine.name), _plan_boot(platform, machine, node)
+    use, boot = tier.get(machine.name), _plan_boot(platform, facts, machine, node)
     unhealthy = machine.health not in ("", "ok")
     outdated = not machine.converged or machine.converged != facts.configurations.get(machine.tier, machine.converged)
     renewed = machine.run.renewed and not boot
@@ -232,14 +246,14 @@ def _find_pending_work(platform: Platform, facts: Facts, tier: TierUsage, machin
     return _PendingWork(boot, outdated or (not renewed and (unhealthy or went_down)), joining, needs_weight)
 
 
-def _plan_boot(platform: Platform, machine: Machine, node: str) -> tuple[Step, ...]:
+def _plan_boot(platform: Platform, facts: Facts, machine: Machine, node: str) -> tuple[Step, ...]:
     """Return the remaining steps until a VM is running and reachable."""
     name, slot, steps = machine.name, get_clone_slot(platform, machine.tier), list[Step]()
     cloning = machine.clone == "cloning" or (machine.exists and machine.locked == "clone")
     if not machine.exists and not cloning:
         steps.append(Step(Action.CLONE, name, node=node, slot=slot, after=frozenset({RESERVE_KEY})))
     if steps or cloning:
-        steps.append(_wait(platform, Action.AWAIT_CLONE, name, slot))
+        steps.append(_wait_for_clone(platform, facts, machine))
     if steps or (not machine.configured and machine.phase in (None, Phase.BUILDING)):
         steps.append(Step(Action.SET_HARDWARE, name))
     if resets := machine.hung and machine.running and machine.power != "stopping":
@@ -278,7 +292,7 @@ def plan_removal(platform: Platform, facts: Facts, uses: TierUsages, machine: Ma
     name, steps, tier = machine.name, list[Step](), uses[machine.tier]
     use, cloning = tier.get(name), machine.clone == "cloning" or machine.locked == "clone"
     if cloning:
-        steps.append(_wait(platform, Action.AWAIT_CLONE, name, get_clone_slot(platform, machine.tier)))
+        steps.append(_wait_for_clone(platform, facts, machine))
     if machine.exists and not is_being_destroyed(machine):
         steps += _plan_drain(platform, facts, tier, machine)
     if use.weights:

@@ -5,7 +5,6 @@ node. Local storage needs a template on every node, and Proxmox cannot copy it t
 Old templates are removed once nothing depends on them.
 """
 
-import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 
@@ -22,10 +21,13 @@ from thems_jobs.core.machines.image import (
     select_current_templates,
     select_newest_builds,
 )
-from thems_jobs.core.machines.lifecycle import describe_boot_wait
+from thems_jobs.core.machines.lifecycle import build_copy_wait, describe_boot_wait
+from thems_jobs.core.machines.sizing import THICK_STORAGES
 from thems_jobs.core.machines.storage import Disk, adjust_free_space, check_free_space, get_free_storage_mib
 from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait, add_predecessors, chain
 from thems_jobs.core.schema.platform import Platform, Tier
+
+UNLIMITED_MIB = 1 << 60
 
 
 def plan_builds(platform: Platform, since: Mapping[str, float], facts: Facts) -> Plan:
@@ -38,7 +40,7 @@ def plan_builds(platform: Platform, since: Mapping[str, float], facts: Facts) ->
     others = [refusal for refusal in plan.refusals if refusal.reference != "storage-full"]
     if len(others) == len(plan.refusals):
         return plan
-    roomy = replace(facts, storages=tuple(replace(storage, free_mib=sys.maxsize) for storage in facts.storages))
+    roomy = replace(facts, storages=tuple(replace(storage, free_mib=UNLIMITED_MIB) for storage in facts.storages))
     disks = _list_disks(platform, facts, _plan_side_by_side(platform, since, roomy).steps)
     total = check_free_space(facts.storages, disks, "template")
     return replace(plan, refusals=(*others, *total), warnings=()) if total else plan
@@ -170,8 +172,12 @@ def _plan_copy(platform: Platform, tier_name: str, facts: Facts, homes: Set[str]
         steps = _plan_build_steps(platform, machine, tier, node, facts.configurations.get(tier_name, ""), after)
     else:
         begin = [] if machine.power == "copying" else [Step(Action.COPY, machine.name, node=node)]
-        wait = _wait(Action.AWAIT_COPY, machine.name, "Proxmox is copying it", platform.timeouts.clone_s)
-        steps = chain([*begin, wait, *_plan_conversion(platform, machine)], after)
+        wait = build_copy_wait(platform, tier_name)
+        if not any(s.name == tier.template.storage and s.kind in THICK_STORAGES for s in facts.storages):
+            wait = replace(wait, assumed_s=None)  # only the used part of the disk is copied
+        steps = chain(
+            [*begin, Step(Action.AWAIT_COPY, machine.name, wait=wait), *_plan_conversion(platform, machine)], after
+        )
     why = f"to be cloned while {min(homes)} is down" if shared else f"storage {tier.template.storage} is not shared"
     return Plan(steps, changes=(Change("create", machine.name, node, why),))
 

@@ -185,7 +185,7 @@ def _predict_promotion(facts: Facts, step: Step) -> Facts:
 def _predict_template_revert(platform: Platform, facts: Facts, step: Step) -> Facts:
     """Return the facts after all builds of a template since the time in the step's note are marked as rolled back.
 
-    New VMs are then cloned from the newest earlier build. It still exists, because the other VMs are its linked clones.
+    New VMs are then cloned from the newest earlier build. It still exists, because the other VMs depend on it.
     """
     since, templates = int(step.note), dict(facts.templates)
     own = [m for m in facts.machines.values() if platform.tiers[m.tier].template.name == step.target]

@@ -56,7 +56,7 @@ class DatabaseCluster:
     vip: str
     """Virtual IP (IPv4) of the proxies. The web servers connect to it."""
     router_id: int
-    """VRRP router ID of the proxies, 1 to 255; unique in the network."""
+    """VRRP router ID of the proxies, 1 to 255; unique in the platform."""
     ca_file: Annotated[str, LocalFile("database CA certificate")]
     """Certificate of the CA that signs the database nodes' certificates. The jobs verify every connection with it."""
     ca_key_file: Annotated[str, LocalFile("database CA key", "THEMS_DATABASE_CA_KEY_FILE")]

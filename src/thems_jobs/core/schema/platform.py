@@ -212,7 +212,7 @@ class Balancing:
     vip: str
     """Public virtual IP (IPv4). keepalived moves it to another load balancer on failover."""
     router_id: int
-    """VRRP router ID of the load balancers, 1 to 255; unique in the network."""
+    """VRRP router ID of the load balancers, 1 to 255; unique in the platform."""
     balancer_tier: str
     """Tier of the load balancers (role `balancer`)."""
     web_tier: str
@@ -246,7 +246,7 @@ class LogsConfig:
     vip: str
     """Virtual IP (IPv4) that all VMs ship logs to. It stays the same when the log server is replaced."""
     router_id: int
-    """VRRP router ID of the log server, 1 to 255; unique in the network."""
+    """VRRP router ID of the log server, 1 to 255; unique in the platform."""
     ca_file: Annotated[str, LocalFile("log CA certificate")]
     """Certificate of a dedicated CA for mTLS. Each log entry carries the name from its sender's certificate."""
     ca_key_file: Annotated[str, LocalFile("log CA key", "THEMS_LOGS_CA_KEY_FILE")]
@@ -270,7 +270,7 @@ class Timeouts:
     api_s: float = 30.0
     """Seconds for one response of the Proxmox API."""
     clone_s: float = 1200.0
-    """Seconds for one clone, including the wait for the storage lock."""
+    """Seconds for one clone, including the wait for the storage lock. A full clone gets 40 more for each GiB."""
     boot_s: float = 300.0
     """Seconds from starting a VM until SSH login works."""
     converge_s: float = 900.0
@@ -383,6 +383,14 @@ def list_addresses(network: Network) -> tuple[str, ...]:
     if last - first >= RANGE_LIMIT:
         raise ValueError(f"{network.addresses!r} has more than {RANGE_LIMIT} addresses")
     return tuple(str(ipaddress.IPv4Address(number)) for number in range(first, last + 1))
+
+
+def list_vips(platform: Platform) -> dict[str, str]:
+    """Return the VIPs by the name of the tier that holds them."""
+    cluster = platform.database.cluster if platform.database else None
+    vips = {platform.balancing.balancer_tier: platform.balancing.vip}
+    vips |= {cluster.proxy_tier: cluster.vip} if cluster else {}
+    return vips | ({platform.logs.tier: platform.logs.vip} if platform.logs else {})
 
 
 def summarize_networks(network: Network) -> list[str]:

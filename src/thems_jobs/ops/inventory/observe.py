@@ -27,9 +27,10 @@ from thems_jobs.core.machines.lifecycle import LOCK_ATTEMPTS, LOCK_PAUSE_S
 from thems_jobs.core.plan import Action
 from thems_jobs.core.record import Record
 from thems_jobs.core.roles import registry
-from thems_jobs.core.schema.platform import Platform, list_addresses
+from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.inventory.addresses import find_taken_addresses, list_responding, may_run
 from thems_jobs.ops.inventory.certificates import add_certificate_expiries, fetch_certificate_expiries
 from thems_jobs.ops.inventory.hung import list_undecided_vms, mark_hung_vms
 from thems_jobs.ops.inventory.ownership import (
@@ -128,7 +129,7 @@ def _observe_all(
         record=known,
         machines=machines,
         unmanaged_vms=tuple(unmanaged),
-        unreachable_vms=mark_running(platform, unreachable, before.taken_addresses if before else ()),
+        unreachable_vms=mark_running(platform, unreachable, list_responding(before.taken_addresses) if before else ()),
         orphaned_vms=(*orphaned, *old),
         nodes=compute_other_usage(resources, machines.values()),
         storages=resources.storages,
@@ -153,10 +154,12 @@ def _observe_all(
         lambda call: call(),
         (
             lambda: _observe_guests(platform, clients, facts, roles),
-            lambda: _find_taken_addresses(platform, clients, machines.values()),
+            lambda: find_taken_addresses(platform, clients, resources, machines.values()),
         ),
     )
-    now = replace(now, taken_addresses=taken, unreachable_vms=mark_running(platform, unreachable, taken))
+    now = replace(
+        now, taken_addresses=taken, unreachable_vms=mark_running(platform, unreachable, list_responding(taken))
+    )
     if not partitioned and (found := _find_partitioned_nodes(clients, now)):
         return _observe_all(platform, clients, None, promoted, roles, found)
     return now
@@ -198,7 +201,7 @@ def _observe_guests(platform: Platform, clients: Clients, facts: Facts, roles: C
     """Add the state reported by the running VMs to the facts from Proxmox."""
     known = list(facts.machines.values())
     probes = clients.clock.map_parallel(
-        lambda machine: _may_run(machine) and clients.ssh.is_reachable(machine.address), known
+        lambda machine: may_run(machine) and clients.ssh.is_reachable(machine.address), known
     )
     machines = {m.name: _apply_ssh_probe(clients, m, ssh_open) for m, ssh_open in zip(known, probes, strict=True)}
     clients.ssh.trust_host_keys(
@@ -215,17 +218,6 @@ def _observe_guests(platform: Platform, clients: Clients, facts: Facts, roles: C
         ),
     )
     return add_certificate_expiries(mark_hung_vms(platform, clients, seen) if roles is None else seen, ends)
-
-
-def _find_taken_addresses(platform: Platform, clients: Clients, machines: Iterable[Machine]) -> dict[str, str]:
-    """Return the IP addresses in the platform's ranges that respond but belong to no running managed VM.
-
-    Probing an unused address takes two seconds.
-    """
-    ranges = {address for tier in platform.tiers.values() for address in list_addresses(tier.network)}
-    free = sorted(ranges - {machine.address for machine in machines if _may_run(machine)})
-    found = clients.clock.map_parallel(clients.ssh.is_reachable_after_arp, free)
-    return {address: "another host responds there" for address, taken in zip(free, found, strict=True) if taken}
 
 
 def _config(clients: Clients, row: VmRow) -> VmConfig | None:
@@ -267,11 +259,6 @@ def _templates(
             "rolled_back_builds": before.rolled_back_builds,
         }
     return collect_template_facts(platform, resources, clients.proxmox, promoted)
-
-
-def _may_run(machine: Machine) -> bool:
-    """Return False for a VM that is intentionally powered off, which saves a two-second probe."""
-    return not machine.idle or machine.running
 
 
 def _apply_ssh_probe(clients: Clients, machine: Machine, ssh_open: bool) -> Machine:

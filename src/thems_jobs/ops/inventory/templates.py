@@ -6,12 +6,15 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from thems_jobs.clients.proxmox import Proxmox, Resources, VmConfig, VmRow
-from thems_jobs.core.facts import ImageStamp, Machine, Promotion, TemplateImage
+from thems_jobs.core.facts import ImageStamp, Machine, Phase, Promotion, TemplateImage, format_build
+from thems_jobs.core.machines.identity import read_stamp
 from thems_jobs.core.machines.image import is_image, read_image_stamp, select_newest_builds, templates_to_keep
 from thems_jobs.core.schema.platform import Platform
 
 TAG = "thems-template"  # on every template that thems-jobs builds
-BASE = re.compile(r"\bbase-(\d+)-disk-")  # in the volume name of a linked clone, captures the template's VMID
+# Captures a template's VMID in its volume's name, and in those of most linked clones. Proxmox renames a template's
+# volume to this only if the storage has linked clones.
+BASE = re.compile(r"\bbase-(\d+)-disk-")
 
 
 @dataclass(frozen=True)
@@ -78,7 +81,7 @@ def _templates(images: Iterable[TemplateCandidate]) -> list[TemplateImage]:
             found.config.name, found.row.vmid, found.row.node,
             found.stamp.built_at if found.stamp else found.config.created_at, found.stamp.roles if found.stamp else "",
             found.stamp.source if found.stamp else "", found.stamp.promotion if found.stamp else Promotion.DONE,
-            found.config.storage,
+            found.config.storage, can_link=not found.config.volume or bool(BASE.search(found.config.volume)),
         )
         for found in images
         if found.config.is_template
@@ -116,24 +119,33 @@ def find_old_templates(
     staying = select_newest_builds((stamp.built_at for stamp, _ in managed), templates_to_keep(platform.tiers[tier]))
     staying += [template.built_at for template in select_newest_templates(images)]  # newer ones may have failed
     old = [(stamp, found) for stamp, found in managed if stamp.built_at not in staying]
-    clones = _find_linked_clones(platform, resources, proxmox) if old else {}
+    dependents = _find_dependents(platform, resources, proxmox, [found for _, found in old]) if old else {}
     return {
         (name := f"{found.config.name}-{found.row.vmid}"): Machine(
             name, tier, found.row.vmid, "", exists=True, node=found.row.node, digest=found.config.digest,
-            locked=found.config.lock, image=stamp, template=True, linked_clones=tuple(clones.get(found.row.vmid, ())),
+            locked=found.config.lock, image=stamp, template=True,
+            linked_clones=tuple(dependents.get(found.row.vmid, ())),
         )
         for stamp, found in old
     }  # fmt: skip
 
 
-def _find_linked_clones(platform: Platform, resources: Resources, proxmox: Proxmox) -> dict[int, list[str]]:
-    """Return the names of the pool's linked clones by template VMID."""
-    clones: dict[int, list[str]] = {}
-    for row in resources.vms:
-        if row.pool != platform.proxmox.pool or row.kind != "qemu":
-            continue
+def _find_dependents(
+    platform: Platform, resources: Resources, proxmox: Proxmox, templates: Iterable[TemplateCandidate]
+) -> dict[int, list[str]]:
+    """Return by VMID the names of the pool's VMs that need a template.
+
+    A linked clone needs its disk. A VM that is retained for rollback needs its whole build, for the clones that follow.
+    """
+    builds = {one.row.vmid: format_build(one.config.name, one.stamp.built_at) for one in templates if one.stamp}
+    dependents: dict[int, list[str]] = {}
+    for row in (row for row in resources.vms if row.pool == platform.proxmox.pool and row.kind == "qemu"):
         config = proxmox.fetch_config(row.node, row.vmid)
-        text = " ".join(config.options.values()) if config else ""
-        for vmid in {int(vmid) for vmid in BASE.findall(text)} - {row.vmid}:
-            clones.setdefault(vmid, []).append(row.name or f"VM {row.vmid}")
-    return clones
+        if config is None:
+            continue
+        needed = {int(vmid) for vmid in BASE.findall(" ".join(config.options.values()))} - {row.vmid}
+        if (stamp := read_stamp(config.description)) and stamp.phase is Phase.KEPT:
+            needed |= {vmid for vmid, build in builds.items() if build == stamp.image}
+        for vmid in needed:
+            dependents.setdefault(vmid, []).append(row.name or f"VM {row.vmid}")
+    return dependents

@@ -22,7 +22,7 @@ from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
 
-NAME, COPY = "debian", "debian-copy"
+NAME, COPY, COPY2 = "debian", "debian-copy", "debian-copy2"
 IMAGE = "local:import/debian.qcow2"
 
 
@@ -40,7 +40,7 @@ def stamp(making: TemplateStage = TemplateStage.MADE, **changes: Any) -> ImageSt
 def nothing(**changes: Any) -> Facts:
     nodes = {name: Node(name, True, 16, 0, 65536, 0) for name in ("pve1", "pve2")}
     storages = tuple(Storage("shared", node, True, True, 500_000) for node in nodes)
-    machines = {name: Machine(name, "web", 0, "10.77.1.60") for name in (NAME, COPY)}
+    machines = {name: Machine(name, "web", 0, "10.77.1.60") for name in (NAME, COPY, COPY2)}
     facts = Facts(
         at=AT, record=Record(), machines=machines, nodes=nodes, storages=storages, configurations={"web": ROLE},
         image_nodes={IMAGE: frozenset(nodes)},
@@ -124,6 +124,47 @@ def test_on_local_storage_the_template_is_built_on_the_second_node_too(platform:
     steps = list(played(platform, nothing(storages=storages)))
     assert [key for key, _ in steps] == [f"{action} {name}" for name in (NAME, COPY) for action in BUILT]
     assert {template.node for template in steps[-1][1].templates["web"]} == {"pve1", "pve2"}
+
+
+def three_local_nodes(platform: Platform, **changes: Any) -> tuple[Platform, Facts]:
+    nodes = {name: Node(name, True, 16, 0, 65536, 0) for name in ("pve1", "pve2", "pve3")}
+    values: dict[str, Any] = {
+        "nodes": nodes, "image_nodes": {IMAGE: frozenset(nodes)},
+        "storages": tuple(Storage("shared", node, False, True, 8 * 1024) for node in nodes),
+    }  # fmt: skip
+    return replace(platform, proxmox=replace(platform.proxmox, nodes=tuple(nodes))), nothing(**values | changes)
+
+
+def test_on_local_storage_every_node_gets_a_template_in_turn(platform: Platform) -> None:
+    """Each node has space for exactly one disk."""
+    steps = list(played(*three_local_nodes(platform)))
+    assert [key for key, _ in steps] == [f"{action} {name}" for name in (NAME, COPY, COPY2) for action in BUILT]
+    assert [template.node for template in steps[-1][1].templates["web"]] == ["pve1", "pve2", "pve3"]
+
+
+def test_a_node_that_was_away_is_named_and_gets_its_template_later(platform: Platform) -> None:
+    platform, facts = three_local_nodes(platform, templates=standing("pve1", "pve3"))
+    for change, cause in [
+        ({"nodes": {**facts.nodes, "pve2": Node("pve2", False)}}, "pve2 is offline"),
+        ({"image_nodes": {IMAGE: frozenset({"pve1"})}}, f"pve2 lacks {IMAGE}"),
+    ]:
+        plan = plan_build(platform, "web", AT - 1, replace(facts, **change))  # type: ignore[arg-type]
+        assert not plan.steps
+        assert cause in plan.warnings[0]
+    assert [(c.machine, c.node) for c in plan_build(platform, "web", AT - 1, facts).changes] == [(COPY2, "pve2")]
+
+
+def test_every_node_s_template_needs_a_vmid_before_the_first_is_built(platform: Platform) -> None:
+    platform, facts = three_local_nodes(platform, taken_vmids=frozenset(range(1100, 1199)))
+    (refusal,) = plan_build(platform, "web", AT - 1, facts).refusals
+    assert (refusal.reference, refusal.measured) == ("vmid-range-exhausted", "2 free VMIDs in 1100-1199")
+
+
+def test_a_missing_guest_agent_is_installed_after_cloud_init_and_before_any_secret_is_sent(platform: Platform) -> None:
+    bare = made(running=True, ssh_open=True, lacks_agent=True, first_boot="upgrading")
+    steps = plan_build(platform, "web", AT - 1, with_machine(bare)).steps
+    assert [step.action for step in steps[:3]] == [Action.AWAIT_UPGRADE, Action.INSTALL_AGENT, Action.BAKE]
+    assert steps[2].after == {steps[1].key}
 
 
 def test_a_run_after_a_killed_one_ends_with_a_template_and_its_copy(platform: Platform) -> None:

@@ -123,3 +123,21 @@ def test_a_gate_that_fails_for_all_templates_is_reported_once() -> None:
     platform = two_tiers()
     refused = plan_builds(platform, TIERS, replace(nothing(platform), quorate=False)).refusals
     assert [refusal.reference for refusal in refused] == ["no-quorum"]
+
+
+def test_local_storage_that_is_too_small_gets_one_refusal_with_each_node_s_total() -> None:
+    platform = two_tiers()
+    storages = (Storage("shared", "pve1", False, True, 9 * 1024), Storage("shared", "pve2", False, True, 2 * 1024))
+    (refusal,) = plan_builds(platform, TIERS, replace(nothing(platform), storages=storages)).refusals
+    assert refusal.measured == "9 GiB free on pve1, 2 GiB free on pve2"
+    assert refusal.required == "12 GiB on pve1, 12 GiB on pve2 for 4 templates"
+
+
+def test_a_copy_on_local_storage_waits_for_the_memory_of_other_builds_instead_of_being_skipped() -> None:
+    platform = two_tiers()
+    facts = nothing(platform, memory_mib=platform.proxmox.memory_reserve_mib + 1024)
+    nodes = {**facts.nodes, "pve1": Node("pve1", True, 16, 0, 65536, 0)}
+    storages = tuple(replace(storage, shared=False) for storage in facts.storages)
+    plan = plan_builds(platform, TIERS, replace(facts, nodes=nodes, storages=storages))
+    assert (len(plan.changes), plan.warnings) == (4, ())
+    assert [step.key for step in find_ready_steps(plan, frozenset())] == ["create shop-web"]

@@ -62,6 +62,14 @@ def test_a_release_is_tested_before_the_database_is_touched_and_no_temporary_vm_
     assert {seen.current for m in facts.list_machines("web") if (seen := get_installed(facts, m.name))} == {NEW}
 
 
+def test_anti_affinity_does_not_apply_to_the_staging_vms() -> None:
+    tiers = {name: replace(tier, placement="strict-spread") for name, tier in PLATFORM.tiers.items()}
+    strict, facts = replace(PLATFORM, tiers=tiers), with_shop()
+    facts = replace(facts, nodes={"pve1": facts.nodes["pve1"]})
+    plan = staging.prepend_staging_test(strict, facts, NEW, deploy.plan(strict, facts, NEW, "new"))
+    assert [step.node for step in plan.steps if step.action is Action.CLONE] == ["pve1", "pve1"]
+
+
 def test_a_first_install_and_a_rollback_need_no_staging_test() -> None:
     first = with_shop("")
     assert Action.TEST_RELEASE not in {step.action for step in planned(first).steps}, "there is no shop yet"

@@ -1,5 +1,5 @@
-# Tools that operators and the other roles rely on.
-base_packages: [ca-certificates, curl, iproute2, procps, python3, rsyslog, sudo]
+# Tools that operators and the other roles rely on. Debian's cloud image lacks logrotate and rsyslog.
+base_packages: [ca-certificates, curl, iproute2, logrotate, procps, python3, rsyslog, sudo]
 base_time_zone: Etc/UTC
 # Shell commands that remove a role's per-VM state when a template is sealed.
 base_seal_commands: ""
