@@ -17,6 +17,7 @@ from tests.support.waiting import eventually
 from thems_jobs import resources
 from thems_jobs.clients import ssh
 from thems_jobs.clients.proxmox import Proxmox
+from thems_jobs.clock import SystemClock
 from thems_jobs.config import platform_file
 from thems_jobs.core.checks import Check, Result, has_passed
 from thems_jobs.core.facts import TemplateImage
@@ -27,6 +28,7 @@ from thems_jobs.jobs.doctor import run_checks
 from thems_jobs.jobs.doctor.cluster import View
 from thems_jobs.jobs.doctor.machines import find_templates
 from thems_jobs.lab import operator_setup
+from thems_jobs.ops.connect import open_clients
 
 USER = "doctor@pve"
 STRANGER = 150
@@ -87,6 +89,7 @@ def site(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
         nodes=("pve1", "pve2"),
         record_vmid=8000,
     )
+    platform = replace(platform, balancing=replace(platform.balancing, vip="127.77.9.10"))
     platform = replace(platform, proxmox=proxmox, reach=replace(platform.reach, netns=None), tiers=tiers)
     admin(lab, platform, base)
     return Site(lab, platform, base)
@@ -354,7 +357,16 @@ def test_a_rejected_token_is_the_only_failure(site: Site) -> None:
 def test_an_address_that_is_in_use_is_found(site: Site) -> None:
     with socket.create_server(("127.77.1.12", ssh.PORT)) as listening:
         threading.Thread(target=_greet, args=(listening,), daemon=True).start()
-        assert site.wrong()["addresses"].measured == "SSH responds at 127.77.1.12."
+        assert site.wrong()["addresses"].measured == "These are taken: 127.77.1.12 (SSH responds there)."
+
+
+def test_the_address_of_a_stopped_vm_of_someone_else_is_found(site: Site, tmp_path: Path) -> None:
+    site.lab.root.nodes("pve2").qemu(STRANGER).config.put(net0="virtio,bridge=vmbr0", ipconfig0="ip=127.77.1.13/16")
+    clock = SystemClock()
+    clients = open_clients(site.platform, site.base, tmp_path, clock)
+    checks = {check.name: check for check in run_checks(site.platform, site.base, clients.proxmox, clients)}
+    clock.close()
+    assert f"127.77.1.13 (VM {STRANGER} (mailserver)" in checks["addresses"].measured
 
 
 def _greet(listening: socket.socket) -> None:

@@ -19,7 +19,7 @@ from thems_jobs.ops.clients import Clients
 def run_checks(platform: Platform, base: Path, proxmox: Proxmox, clients: Clients | None = None) -> tuple[Check, ...]:
     """Run the checks and return their results. `base` is the platform file's directory.
 
-    Edge caches are checked only with `clients`. A command ends with the checks like this:
+    Edge caches and stopped VMs' IP addresses are checked only with `clients`. A command ends with the checks so:
 
         errors.create_console(sys.stdout).print(terminal.render_checks(checks))
         raise typer.Exit(errors.OK if has_passed(checks) else errors.REFUSED)
@@ -67,7 +67,7 @@ def _check_cluster(
         yield _report_skipped("The templates, the VMs and their services were not checked")
         return
     yield from run_guarded("unmanaged VMs", lambda: machines.check_unmanaged_vms(view))
-    yield machines.check_addresses(view, base)
+    yield from run_guarded("addresses", lambda: [machines.check_addresses(view, base, clients)])
     if has_passed(storages):
         yield from run_guarded("templates", lambda: machines.check_templates(view))
     else:

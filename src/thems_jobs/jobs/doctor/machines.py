@@ -9,7 +9,12 @@ from thems_jobs.clients.proxmox import VmRow
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.checks import Check, report_next_step, report_unknown
 from thems_jobs.core.humanize import format_count, format_mib
-from thems_jobs.core.machines.identity import format_destroy_command, get_address, is_declared, resembles_managed_vm
+from thems_jobs.core.machines.identity import (
+    format_destroy_command,
+    get_address,
+    is_declared,
+    resembles_managed_vm,
+)
 from thems_jobs.core.machines.image import (
     count_missing_templates,
     count_template_nodes,
@@ -19,8 +24,10 @@ from thems_jobs.core.machines.image import (
 )
 from thems_jobs.core.machines.sizing import check_totals, compute_totals
 from thems_jobs.core.machines.template import describe_image_remedy
-from thems_jobs.core.schema.platform import Tier, list_addresses
+from thems_jobs.core.schema.platform import Tier, list_addresses, list_vips
 from thems_jobs.jobs.doctor.cluster import EXPLAIN_NODE, View
+from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.inventory.addresses import find_declared_addresses
 from thems_jobs.ops.inventory.storages import list_unreported
 from thems_jobs.ops.inventory.templates import find_image_nodes, find_images
 
@@ -149,20 +156,23 @@ def _is_unmanaged(view: View, vm: VmRow) -> bool:
     return is_foreign and resembles_managed_vm(platform, vm.vmid, vm.name, vm.pool, vm.tags)
 
 
-def check_addresses(view: View, base: Path) -> Check:
-    """Check that no other host uses an IP address in the platform's ranges."""
-    platform, tiers = view.platform, view.platform.tiers.values()
+def check_addresses(view: View, base: Path, clients: Clients | None = None) -> Check:
+    """Check that no other host uses the platform's free IP addresses or VIPs. With `clients`, stopped VMs count too."""
+    platform, tiers = view.platform, view.platform.tiers
     managed = {get_address(platform, vm.name) for vm in (*view.list_vms(), *view.list_vms(idle=True))}
-    managed |= {get_build_address(tier) for tier in tiers if _is_being_built(view, tier)}
-    free = sorted({address for tier in tiers for address in list_addresses(tier.network)} - managed)
+    managed |= {get_build_address(tier) for tier in tiers.values() if _is_being_built(view, tier)}
+    free = {at: tier.network for tier in tiers.values() for at in list_addresses(tier.network) if at not in managed}
+    free |= {vip: tiers[name].network for name, vip in list_vips(platform).items() if not view.list_vms(name)}
     ssh = Ssh(platform.ssh.user, base / platform.ssh.key_file, base)
     with ThreadPoolExecutor(max_workers=64) as pool:
-        responses = pool.map(ssh.is_reachable, free)
-        taken = ", ".join(address for address, response in zip(free, responses, strict=True) if response)
+        responses = zip(free, pool.map(ssh.is_reachable, free), strict=True)
+        taken = {address: "SSH responds there" for address, response in responses if response}
     ssh.close()
+    taken |= find_declared_addresses(platform, clients, view.resources, free) if clients else {}
+    listed = ", ".join(f"{address} ({what})" for address, what in sorted(taken.items()))
     return Check(
         "addresses", not taken,
-        f"SSH responds at {taken}." if taken else f"SSH responds at none of the {len(free)} unused IP addresses.",
+        f"These are taken: {listed}." if taken else f"No other host was found at the {len(free)} unused IP addresses.",
         "no other host in the platform's IP ranges", "Identify the host, or change the ranges in the platform file.",
     )  # fmt: skip
 
