@@ -12,12 +12,13 @@ from thems_jobs.config.secret_files import check_ca_file
 REMEDY = "It must contain the PEM certificate of the CA that signed the server's certificate."
 
 
-def create_context(ca_file: Path | str | None = None, remedy: str = REMEDY) -> ssl.SSLContext:
+def create_context(ca_file: Path | str | None = None, remedy: str = REMEDY, pem: str = "") -> ssl.SSLContext:
     """Return a context that verifies chain and host name against `ca_file` alone, or else the system's trust store.
 
-    Raise UsageError, with `remedy`, if `ca_file` contains no certificate.
+    `pem` is a CA certificate that is in no file yet. Raise UsageError, with `remedy`, if `ca_file` contains no certificate.
     """
-    context = ssl.create_default_context(cafile=check_ca_file(Path(ca_file), remedy) if ca_file else None)
+    cafile = check_ca_file(Path(ca_file), remedy) if ca_file else None
+    context = ssl.create_default_context(cafile=cafile, cadata=pem or None)
     # Python 3.13 sets this flag, which rejects a CA without keyUsage: that of older Proxmox clusters, and the result
     # of a plain `openssl req -x509`. https://docs.python.org/3.13/library/ssl.html#ssl.create_default_context
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
@@ -27,14 +28,16 @@ def create_context(ca_file: Path | str | None = None, remedy: str = REMEDY) -> s
 class TlsAdapter(HTTPAdapter):
     """An adapter that verifies with one context. It ignores `verify`, REQUESTS_CA_BUNDLE and certifi."""
 
-    def __init__(self, context: ssl.SSLContext, **pool: Any) -> None:
-        """Pass the keyword arguments `pool` on to HTTPAdapter."""
-        self._context = context
+    def __init__(self, context: ssl.SSLContext, fingerprint: str = "", **pool: Any) -> None:
+        """Pass `pool` on to HTTPAdapter. With `fingerprint` (SHA-256), accept that certificate and no other."""
+        self._context, self._fingerprint = context, fingerprint
         super().__init__(**pool)
 
     def build_connection_pool_key_attributes(self, request: Any, verify: Any, cert: Any = None) -> Any:
         """Return the host and the TLS settings for a request; it also applies to requests through a proxy."""
         host, _ = super().build_connection_pool_key_attributes(request, verify, cert)
+        if self._fingerprint:  # urllib3 compares it after the handshake, before any request is sent
+            return host, {"assert_fingerprint": self._fingerprint, "cert_reqs": "CERT_NONE"}
         return host, {"ssl_context": self._context, "cert_reqs": "CERT_REQUIRED"}
 
     def cert_verify(self, conn: Any, url: Any, verify: Any, cert: Any) -> None:

@@ -22,8 +22,9 @@ still works, with a warning that gives its new name. Editors can complete and ch
 PLATFORM = """\
 ## Platform file
 
-Start from `resources/platforms/example.yaml`. Paths are on the control node, relative to the platform file. The file
-holds no secrets, only their paths, which [environment variables](environment.md) can override.
+`thems-jobs init` writes a short one with a [`preset`](#preset), which supplies most required keys.
+`resources/platforms/example.yaml` is an example without one. Paths are on the control node, relative to the platform
+file. The file holds no secrets, only their paths, which [environment variables](environment.md) can override.
 """
 SITE = """\
 ## Site manifest
@@ -41,7 +42,7 @@ def render_config_reference() -> str:
     """Return the Markdown of docs/reference/configuration.md."""
     parts = [INTRODUCTION]
     for heading, schema in (
-        (PLATFORM, build_json_schema("platform")),
+        (PLATFORM, build_json_schema("platform", with_preset=False)),
         (SITE, build_json_schema("site")),
         (CALENDAR, build_json_schema("calendar")),
     ):

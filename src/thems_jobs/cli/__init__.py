@@ -18,6 +18,7 @@ from thems_jobs.cli import (
     binaries,
     chores,
     database,
+    init,
     jenkins,
     logs,
     machines,
@@ -27,6 +28,7 @@ from thems_jobs.cli import (
     shop,
     status,
     store,
+    up,
 )
 from thems_jobs.cli.errors import ABORTED, OK, print_error, report_crash, show_warnings, warn_renamed
 from thems_jobs.cli.notify import notify_error
@@ -37,7 +39,7 @@ THREADS_END_S = 3.0  # time to wait for abandoned threads; Jenkins kills the pro
 
 # The sections of --help. The first word of each entry is a command; the first line of its help is the summary.
 SECTIONS = {
-    "Set up": ("validate", "doctor", "fetch-binaries", "template build", "jobs-sync plan|apply"),
+    "Set up": ("init", "up", "jobs-sync plan|apply", "validate", "doctor", "fetch-binaries", "template build"),
     "Capacity": ("provision", "scale", "warm-pool"),
     "Updates": ("wordpress-update", "wordpress-rollback", "os-upgrade", "os-rollback", "certificate"),
     "Daily tasks": ("wp COMMAND", "ssh NAME", "db shell|dump", "maintenance on|off", "purge"),
@@ -50,10 +52,8 @@ SECTIONS = {
 EXAMPLES = """
 \b
 Examples:
-  thems-jobs lab up
-  export THEMS_PLATFORM=/var/lib/thems-lab/platform.yaml
-  thems-jobs template build
-  thems-jobs provision
+  thems-jobs init
+  thems-jobs up
   thems-jobs scale --tier web=4 --event gala --until '3 hours'
   thems-jobs status
 
@@ -127,7 +127,7 @@ def lab_placeholder() -> None:
     """Run a local test platform."""
 
 
-for module in (machines, shop, chores, store, database, status, logs, reports, offline, binaries):
+for module in (init, up, machines, shop, chores, store, database, status, logs, reports, offline, binaries):
     app.add_typer(module.app)
 app.add_typer(machines.template, name="template")
 app.add_typer(chores.database, name="db")

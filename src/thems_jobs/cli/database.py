@@ -12,6 +12,7 @@ import typer
 
 from thems_jobs.cli import errors, execute
 from thems_jobs.cli.options import AskedAt, Scheduled, add_shared_options
+from thems_jobs.cli.signals import stop_gracefully
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -187,7 +188,7 @@ def _watch(platform: "Platform", make_job: "Callable[[Clients], Job]", as_json: 
     from thems_jobs.output import report, terminal
 
     facts, plan = None, None
-    with execute.connect(platform) as (clients, clock), execute.stop_gracefully(clock):
+    with execute.connect(platform) as (clients, clock), stop_gracefully(clock):
         job = make_job(clients)
         with Live(console=errors.create_console(sys.stderr if as_json else sys.stdout)) as live, suppress(Stopped):
             while True:

@@ -2,7 +2,6 @@
 
 import json
 import re
-import signal
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -15,8 +14,9 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import typer
 
 from thems_jobs.cli import run_log
-from thems_jobs.cli.errors import ABORTED, REPORT_S, STOPPED_REPORT_S, create_console, mask_outcome_paths
+from thems_jobs.cli.errors import REPORT_S, STOPPED_REPORT_S, create_console, mask_outcome_paths
 from thems_jobs.cli.notify import notify_outcome, register_recipients
+from thems_jobs.cli.signals import stop_gracefully
 from thems_jobs.errors import UsageError
 
 if TYPE_CHECKING:
@@ -29,7 +29,9 @@ if TYPE_CHECKING:
     from thems_jobs.core.schema.platform import Platform
     from thems_jobs.ops.clients import Clients
     from thems_jobs.run.invocation import Invocation
+    from thems_jobs.run.runner import Options
 
+NO_PLATFORM = "no platform file given, and no platform.yaml here: use --platform FILE or THEMS_PLATFORM."
 SIMULATED_WARNING = "These VMs are simulated. Only the API is real: they serve no traffic."
 FOLDER_TIMEOUT_MESSAGE = "the directory does not respond"  # a hung file system
 # Files that a run writes next to its report. The directory may also hold unrelated files.
@@ -41,7 +43,7 @@ def load_platform(invocation: "Invocation") -> "Platform":
     from thems_jobs.config.platform_file import read_platform
 
     if invocation.platform_file is None:
-        raise UsageError("usage", "--platform", ["no platform file given: use --platform FILE or THEMS_PLATFORM."])
+        raise UsageError("usage", "--platform", [NO_PLATFORM], "For a new platform, run: thems-jobs init.")
     platform = read_platform(invocation.platform_file)
     register_recipients(platform)
     return platform
@@ -114,7 +116,7 @@ def execute_job(
     with connect(platform, invocation.report_dir) as (clients, clock):
         for make in (*first, make_job):
             window = MaintenanceWindow(platform, clients)
-            job = window.wrap(_warn_if_simulated(make(clients)))
+            job = window.wrap(warn_if_simulated(make(clients)))
             record = partial(run_log.record_run, window, platform, clients, then)
             outcome = (
                 preview(job, invocation, clock, partial(run_log.log_run, platform, clients))
@@ -129,7 +131,7 @@ def execute_job(
     raise typer.Exit(int(outcome.exit))
 
 
-def _warn_if_simulated(job: "Job") -> "Job":
+def warn_if_simulated(job: "Job") -> "Job":
     """Return the job with a note in every plan if the platform is simulated."""
 
     def plan(facts: "Facts") -> "Plan":
@@ -221,14 +223,10 @@ def run(
     """Run a job, pass its outcome to `record`, report it and return it. A `scheduled` run yields to other runs."""
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.output.screen import Screen
-    from thems_jobs.run import process, runner
+    from thems_jobs.run import runner
 
     screen = Screen(invocation, clock, create_console(sys.stderr), job.platform.name)
-    options = runner.Options(
-        command=invocation.command, started_by=invocation.started_by, approved_by=invocation.approved_by,
-        approve=screen.approve, token=process.identify(), is_run_dead=process.is_dead, scheduled=scheduled,
-        expect_plan=invocation.expect_plan, any_plan=invocation.yes and not invocation.expect_plan,
-    )  # fmt: skip
+    options = replace(build_run_options(invocation, screen.approve), scheduled=scheduled)
     with stop_gracefully(clock):
         try:
             outcome = runner.run(job, clock, options, screen.on_step)
@@ -242,6 +240,17 @@ def run(
         outcome = record(outcome)
         report_outcome(outcome, invocation)
     return outcome
+
+
+def build_run_options(invocation: "Invocation", approve: "Callable[[Plan, Facts], bool]") -> "Options":
+    """Return the runner's options for a run that a person has started."""
+    from thems_jobs.run import process, runner
+
+    return runner.Options(
+        command=invocation.command, started_by=invocation.started_by, approved_by=invocation.approved_by,
+        approve=approve, token=process.identify(), is_run_dead=process.is_dead, expect_plan=invocation.expect_plan,
+        any_plan=invocation.yes and not invocation.expect_plan,
+    )  # fmt: skip
 
 
 def report_outcome(outcome: "Outcome", invocation: "Invocation", plan_shown: bool = False) -> None:
@@ -324,27 +333,3 @@ def make_report_dir(folder: Path) -> None:
     except OSError as error:
         reason = error.strerror or FOLDER_TIMEOUT_MESSAGE
         raise UsageError("usage", f"--report-dir {folder}", [f"it cannot be created ({reason})."]) from error
-
-
-@contextmanager
-def handle_signals(handler: Callable[[int, object], None]) -> Iterator[None]:
-    """Install `handler` for SIGTERM and SIGINT while the context is active."""
-    before = {number: signal.signal(number, handler) for number in (signal.SIGTERM, signal.SIGINT)}
-    try:
-        yield
-    finally:
-        for number, earlier in before.items():
-            signal.signal(number, earlier)
-
-
-@contextmanager
-def stop_gracefully(clock: "SystemClock") -> Iterator[None]:
-    """Make a signal stop the clock, so that the run ends cleanly. A second Ctrl-C exits at once."""
-
-    def stop(number: int, _frame: object) -> None:
-        if clock.is_stopping() and number == signal.SIGINT:
-            sys.exit(ABORTED)
-        clock.stop()
-
-    with handle_signals(stop):
-        yield

@@ -13,6 +13,7 @@ import typer
 from thems_jobs.cli import errors, execute
 from thems_jobs.cli.options import add_shared_options
 from thems_jobs.errors import UsageError
+from thems_jobs.cli.signals import stop_gracefully
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -93,7 +94,7 @@ def _sync_jobs(
         invocation.detailed,
         invocation.expect_plan,
     )
-    with execute.stop_gracefully(clock):
+    with stop_gracefully(clock):
         try:
             with _interrupt_on_signal(clock):
                 outcome = job.run(jenkins, parameters, clock, options)

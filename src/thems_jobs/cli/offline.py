@@ -29,6 +29,7 @@ def validate(
         str, typer.Argument(help="With --schema: platform or site. [default: platform]", show_default=False)
     ] = "",
     schema: Annotated[bool, typer.Option("--schema", help="Print a file's JSON Schema and exit.")] = False,
+    show: Annotated[bool, typer.Option("--print", help="Print the platform file with its preset's defaults.")] = False,
     manifest: Annotated[
         Path | None, typer.Option(metavar="FILE", help="The site manifest. [default: shop.manifest, if it is local]")
     ] = None,
@@ -43,6 +44,7 @@ def validate(
     """
     from thems_jobs.cli.parameters import ScaleOptions, read_scale
     from thems_jobs.config.json_schema import build_json_schema
+    from thems_jobs.config.platform_file import format_expanded
     from thems_jobs.config.site_file import check_folders, get_lock_path, read_lock
 
     if kind not in ("", "platform", "site"):
@@ -53,6 +55,9 @@ def validate(
         return
     execute.raise_usage_errors([f"{kind}: this argument needs --schema."] if kind else [])
     platform = execute.load_platform(invocation)
+    if show and invocation.platform_file:
+        print(format_expanded(invocation.platform_file), end="")
+        return
     print(f"✓ platform file: {invocation.platform_file}")
     if not manifest and platform.shop and not platform.shop.repository:
         manifest = Path(platform.shop.manifest)

@@ -1,5 +1,6 @@
 """The options that commands share, and the decorator that adds them."""
 
+import os
 import sys
 from collections.abc import Callable
 from functools import wraps
@@ -16,6 +17,7 @@ AskedAt = Annotated[
     int | None, typer.Option(envvar="THEMS_ASKED_AT_MS", hidden=True, help="When the run was requested, in Unix ms.")
 ]
 Scheduled = Annotated[bool, typer.Option("--scheduled", help="Yield to other runs (for cron).")]
+DEFAULT_PLATFORM = Path("platform.yaml")  # as `init` names it
 PER_BUILD_OPTIONS = ("report_dir", "started_by", "approved_by")  # omitted from the command that repeats a run
 
 
@@ -58,7 +60,10 @@ def _load_parameter_file(ctx: typer.Context, path: Path | None) -> Path | None:
 
 def build_invocation(
     platform_file: Annotated[
-        Path | None, typer.Option("--platform", envvar="THEMS_PLATFORM", metavar="FILE", help="The platform file.")
+        Path | None,
+        typer.Option(
+            "--platform", envvar="THEMS_PLATFORM", metavar="FILE", help="The platform file. [default: ./platform.yaml]"
+        ),
     ] = None,
     plan: Annotated[bool, typer.Option("--dry-run", "--plan", help="Show the plan; change nothing.")] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
@@ -92,6 +97,7 @@ def build_invocation(
     from thems_jobs.run.host import NAME_LIMIT, identify_user
 
     CURRENT.report_dir = report_dir
+    platform_file = platform_file or (DEFAULT_PLATFORM if os.path.exists(DEFAULT_PLATFORM) else None)  # noqa: PTH110
     invocation = Invocation(
         tuple(sys.argv[1:]), plan, yes, expect_plan, detailed_exitcode, as_json, report_dir,
         (started_by or identify_user())[:NAME_LIMIT], platform_file=platform_file,

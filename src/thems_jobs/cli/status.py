@@ -12,6 +12,7 @@ import typer
 
 from thems_jobs.cli import errors, execute
 from thems_jobs.cli.options import add_shared_options
+from thems_jobs.cli.signals import stop_gracefully
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -149,7 +150,7 @@ def node_check(
 
     platform = execute.load_platform(invocation)
     events = read_events(calendar, platform.time_zone) if calendar else ()
-    with execute.connect(platform) as (clients, clock), execute.stop_gracefully(clock):
+    with execute.connect(platform) as (clients, clock), stop_gracefully(clock):
 
         def poll() -> "Facts":
             facts = call_interruptibly(clock, partial(observe, platform, clients, None, RefreshScope()))

@@ -7,6 +7,7 @@ import typer
 
 from thems_jobs.cli import execute
 from thems_jobs.cli.options import add_shared_options
+from thems_jobs.cli.signals import stop_gracefully
 from thems_jobs.run.invocation import Invocation
 
 app = typer.Typer(rich_markup_mode=None)
@@ -40,7 +41,7 @@ def store_replicate(
     execute.raise_usage_errors(job.validate(platform, parameters))
     if invocation.report_dir:
         execute.make_report_dir(invocation.report_dir)
-    with execute.connect(platform) as (clients, clock), execute.stop_gracefully(clock):
+    with execute.connect(platform) as (clients, clock), stop_gracefully(clock):
         started_at = clock.now()
         try:
             result = call_interruptibly(clock, partial(job.replicate, platform, parameters, clock, loop_minutes * 60.0))

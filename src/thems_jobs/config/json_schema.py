@@ -18,10 +18,11 @@ from thems_jobs.core.shop.manifest import Manifest
 MODELS: dict[str, Any] = {"platform": Platform, "site": Manifest, "calendar": list[Entry]}
 
 
-def build_json_schema(kind: Literal["platform", "site", "calendar"]) -> dict[str, Any]:
+def build_json_schema(kind: Literal["platform", "site", "calendar"], *, with_preset: bool = True) -> dict[str, Any]:
     """Return the JSON Schema (draft 2020-12) of a configuration file.
 
     It covers keys and types, without deprecated keys. Only the loaders check value ranges and cross-references.
+    Unless `with_preset`, each section lists the keys that it requires in a platform file without `preset`.
     """
     schema = TypeAdapter(MODELS[kind]).json_schema()
     definitions = schema["$defs"]
@@ -35,6 +36,8 @@ def build_json_schema(kind: Literal["platform", "site", "calendar"]) -> dict[str
     if kind == "platform":
         limits = definitions["Balancing"]["properties"]["rate_limits"]
         limits |= {"propertyNames": {"enum": list(DEFAULT_RATE_LIMITS)}, "default": dict(DEFAULT_RATE_LIMITS)}
+    if kind == "platform" and with_preset:
+        _require_only_without_preset(schema)
     if kind == "site":
         _allow_shorthand(schema["properties"])
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", **schema}
@@ -61,6 +64,28 @@ def _read_field_docstrings(model: type) -> dict[str, str]:
         for field, following in pairwise(ast.iter_child_nodes(definition))
         if isinstance(field, ast.AnnAssign) and isinstance(following, ast.Expr)
     }
+
+
+def _require_only_without_preset(schema: dict[str, Any]) -> None:
+    """Move all `required` lists into a condition: a preset supplies nearly every required key."""
+
+    def collect(key: dict[str, Any]) -> dict[str, Any]:
+        key = key.get("anyOf", [key])[0]
+        section = schema["$defs"][key["$ref"].rpartition("/")[2]] if "$ref" in key else key
+        values = section.get("additionalProperties")
+        found = {
+            "required": section.get("required"),
+            "properties": {name: rule for name, one in section.get("properties", {}).items() if (rule := collect(one))},
+            "additionalProperties": isinstance(values, dict) and collect(values),
+            "items": "items" in section and collect(section["items"]),
+        }
+        return {keyword: rule for keyword, rule in found.items() if rule}
+
+    rules = collect(schema)
+    for section in (schema, *schema["$defs"].values()):
+        section.pop("required", None)
+    only_preset = {"properties": {"preset": rules["properties"].pop("preset")}}
+    schema |= {"if": {"required": ["preset"]}, "then": only_preset, "else": rules}
 
 
 def _allow_shorthand(keys: dict[str, Any]) -> None:

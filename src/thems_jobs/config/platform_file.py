@@ -1,21 +1,24 @@
 """Loading of the platform file, and checks of the files that it references."""
 
 import os
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import is_dataclass, replace
+from dataclasses import dataclass, is_dataclass, replace
 from pathlib import Path
 from typing import Any, TypeVar, get_type_hints
 
+import yaml
 from cryptography import x509
 
 from thems_jobs.config.certificate_file import read_certificate
 from thems_jobs.config.old_keys import translate_old_keys
-from thems_jobs.config.yaml_loader import KeyPath, parse_as, read_document, read_text
+from thems_jobs.config.yaml_loader import Document, KeyPath, parse_as, read_document, read_text
+from thems_jobs.core import preset
 from thems_jobs.core.roles.balancer import list_certificate_domains
 from thems_jobs.core.roles.store import is_minio
 from thems_jobs.core.schema.local_file import LocalFile
-from thems_jobs.core.schema.platform import ConfigError, Platform
+from thems_jobs.core.schema.platform import ConfigError, Platform, Preset
 from thems_jobs.core.validation import validate
 from thems_jobs.errors import UsageError
 
@@ -25,8 +28,14 @@ FORBIDDEN_CHARS, FORBIDDEN_ADMIN_CHARS = '"', '":;'
 MMDB_MARKER = b"\xab\xcd\xefMaxMind.com"  # starts the metadata section (MaxMind DB File Format Specification)
 MINIO_KEY_LENGTH = 8
 LOG_BINARIES = ("victoria-logs", "vlagent")
+FROM_PRESET = re.compile(r"^tiers\.[^.]+\.(template\.(?=storage|image)|(?=network\.(?!addresses)))")
 
 Section = TypeVar("Section")
+
+
+@dataclass(frozen=True)
+class _PresetOnly:
+    preset: Preset
 
 
 def read_platform(path: Path, environment: Mapping[str, str] = os.environ) -> Platform:
@@ -34,11 +43,39 @@ def read_platform(path: Path, environment: Mapping[str, str] = os.environ) -> Pl
 
     `THEMS_*_FILE` variables in `environment`, which Jenkins sets for its credentials, override the file's paths.
     """
-    document = translate_old_keys(read_document(path, "platform file"), "platform")
+    return parse_platform(read_document(path, "platform file"), environment)
+
+
+def parse_platform(document: Document, environment: Mapping[str, str] = os.environ) -> Platform:
+    """Do what `read_platform` does, for a file that is parsed already."""
+    document = expand_preset(translate_old_keys(document, "platform"))
     platform = parse_as(document, Platform)
-    if errors := validate(platform):
-        raise document.build_error([document.format_error(error, _parse_key_path(error)) for error in errors])
-    return _resolve_paths(platform, path.resolve().parent, environment)
+    _raise_errors(document, validate(platform))
+    return _resolve_paths(platform, document.path.resolve().parent, environment)
+
+
+def expand_preset(document: Document) -> Document:
+    """Return a platform file with the defaults of its `preset`, if it has one. Raise UsageError if that is invalid."""
+    if (given := preset.get_key(document.data, "preset")) is None:
+        return document
+    chosen = parse_as(replace(document, data={"preset": given}), _PresetOnly).preset
+    _raise_errors(document, preset.validate(chosen))
+    return replace(document, data=preset.apply_preset(chosen, document.data))
+
+
+def format_expanded(path: Path) -> str:
+    """Return a valid platform file as YAML that needs no `preset`, because it has all of its defaults."""
+    data = expand_preset(translate_old_keys(read_document(path, "platform file"), "platform")).data
+    return yaml.safe_dump({key: data[key] for key in data if key != "preset"}, sort_keys=False, width=120)
+
+
+def _raise_errors(document: Document, errors: list[ConfigError]) -> None:
+    """Raise UsageError if there are errors. One in a value that all tiers got from the preset is reported once."""
+    for index, error in enumerate(errors):
+        if ("preset",) in document.lines and _parse_key_path(error) not in document.lines:
+            errors[index] = replace(error, path=FROM_PRESET.sub("preset.", error.path))
+    if errors:
+        raise document.build_error([document.format_error(one, _parse_key_path(one)) for one in dict.fromkeys(errors)])
 
 
 def get_path_fields(section: object) -> dict[str, LocalFile]:

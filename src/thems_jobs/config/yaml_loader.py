@@ -72,7 +72,11 @@ def read_text(path: Path, label: str, limit: int = SIZE_LIMIT) -> str:
 
 def read_document(path: Path, label: str) -> Document:
     """Parse a YAML file. Raise UsageError, which calls the file `label`, if it is invalid or exceeds the limits."""
-    text = read_text(path, label)
+    return parse_document(read_text(path, label), path, label)
+
+
+def parse_document(text: str, path: Path, label: str) -> Document:
+    """Do what `read_document` does, for the text of a file that need not exist yet."""
     try:
         root = yaml.compose(text, Loader=yaml.SafeLoader)
         if root is None:

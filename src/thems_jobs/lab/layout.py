@@ -17,6 +17,7 @@ SHOP_PORT = 8077  # on the host's loopback, for a browser
 SHOP_HTTPS_PORT = 8078  # on the host's loopback and on the load balancers, once they terminate TLS
 # The shop's URL in the platform file. Labs started before the key was renamed have `address`.
 ADDRESS = re.compile(rf"(?:(?<=^  url: )|(?<=^  address: ))https?://{SHOP_NAME}:\d+$", re.MULTILINE)
+FROM_INIT = (".gitignore", "README.md", "events.yaml", "certs", "jenkins", "secrets")  # what `thems-jobs init` writes
 
 
 def find_resource(*parts: str) -> Path:
@@ -98,6 +99,36 @@ class LabLayout:
         return self.directory / "platform.yaml"
 
     @property
+    def init_options(self) -> Path:
+        """The parameter file for `thems-jobs init`. Only a lab that started empty has it."""
+        return self.directory / "init.json"
+
+    @property
+    def example_platform(self) -> Path:
+        """In a lab that started empty, the platform file that it would have had otherwise."""
+        return self.state / "example.yaml"
+
+    @property
+    def has_preset(self) -> bool:
+        """Whether the platform file is that of `thems-jobs init`."""
+        return self.init_options.exists()
+
+    @property
+    def secrets(self) -> Path:
+        """The directory of the platform's secrets."""
+        return self.directory / "secrets" if self.has_preset else self.directory
+
+    @property
+    def certificates(self) -> Path:
+        """The directory of the platform's CA certificates."""
+        return self.directory / "certs" if self.has_preset else self.directory
+
+    @property
+    def database_vip(self) -> str:
+        """The VIP of the database proxies."""
+        return "10.77.0.11" if self.has_preset else "10.77.0.20"
+
+    @property
     def shop(self) -> str:
         """The shop's current URL, read from the platform file."""
         found = ADDRESS.search(self.platform.read_text()) if self.platform.exists() else None
@@ -106,32 +137,32 @@ class LabLayout:
     @property
     def database_ca(self) -> Path:
         """The CA certificate of the database nodes."""
-        return self.directory / "database-ca.pem"
+        return self.certificates / "database-ca.pem"
 
     @property
     def database_ca_key(self) -> Path:
         """The key of the database CA, which signs the certificate of each new database node."""
-        return self.directory / "database-ca.key"
+        return self.secrets / "database-ca.key"
 
     @property
     def database_passwords(self) -> tuple[Path, ...]:
         """The password files of two database accounts: that of the jobs, then that of the shop."""
-        return self.directory / "database-password", self.directory / "shop-database-password"
+        return self.secrets / "database-password", self.secrets / "shop-database-password"
 
     @property
     def store_ca(self) -> Path:
         """The CA certificate of the object storage nodes."""
-        return self.directory / "store-ca.pem"
+        return self.certificates / "store-ca.pem"
 
     @property
     def store_ca_key(self) -> Path:
         """The key of the object storage CA."""
-        return self.directory / "store-ca.key"
+        return self.secrets / "store-ca.key"
 
     @property
     def store_key(self) -> Path:
         """The secret from which the S3 users' keys are derived."""
-        return self.directory / "store-key"
+        return self.secrets / "store-key"
 
     @property
     def store_metadata(self) -> Path:
@@ -146,12 +177,12 @@ class LabLayout:
     @property
     def shop_key(self) -> Path:
         """The secret from which the WordPress keys are derived."""
-        return self.directory / "shop-key"
+        return self.secrets / "shop-key"
 
     @property
     def administrator_password(self) -> Path:
         """The password of the WordPress administrator. The first wordpress-update writes it."""
-        return self.directory / "administrator-password"
+        return self.secrets / "administrator-password"
 
     @property
     def site(self) -> Path:
@@ -176,22 +207,22 @@ class LabLayout:
     @property
     def logs_ca(self) -> Path:
         """The CA certificate for log shipping. `lab log-server` creates it."""
-        return self.directory / "logs-ca.pem"
+        return self.certificates / "logs-ca.pem"
 
     @property
     def logs_ca_key(self) -> Path:
         """The key of the log shipping CA."""
-        return self.directory / "logs-ca.key"
+        return self.secrets / "logs-ca.key"
 
     @property
     def zabbix_key(self) -> Path:
         """The secret from which those of Zabbix agents and accounts are derived. `lab zabbix` creates it."""
-        return self.directory / "zabbix-key"
+        return self.secrets / "zabbix-key"
 
     @property
     def telegram_token(self) -> Path:
         """The token of the fake Telegram bot. `lab zabbix` creates it."""
-        return self.directory / "telegram-token"
+        return self.secrets / "telegram-token"
 
     @property
     def telegram_chat(self) -> Path:
@@ -201,7 +232,7 @@ class LabLayout:
     @property
     def token(self) -> Path:
         """The secret of the API token."""
-        return self.directory / "token"
+        return self.secrets / "token"
 
     @property
     def root_password(self) -> Path:
@@ -226,7 +257,7 @@ class LabLayout:
     @property
     def ssh_key(self) -> Path:
         """The operators' private SSH key. The public key has the suffix .pub."""
-        return self.directory / "ssh_key"
+        return self.secrets / "ssh_key"
 
     @property
     def backups(self) -> Path:
@@ -243,5 +274,6 @@ class LabLayout:
             self.logs_ca, self.logs_ca_key, self.zabbix_key, self.telegram_token,
             self.store_ca, self.store_ca_key, self.store_key, self.store_metadata, self.acme_folder,
             self.shop_key, self.administrator_password, self.site, self.releases, self.mail, self.apt_repository,
-            self.backups, self.state, self.log, self.fake_machines,
+            self.backups, self.state, self.log, self.fake_machines, *(self.directory / name for name in FROM_INIT),
+            self.init_options,
         )  # fmt: skip

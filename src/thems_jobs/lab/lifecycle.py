@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from thems_jobs.lab import apt_repository, cgroups, disks, guest_agent, template_cache
+from thems_jobs.lab import apt_repository, cgroups, disks, first_day, guest_agent, template_cache
 from thems_jobs.lab.api.settings import DISK_STORAGES
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
@@ -57,6 +57,7 @@ class LabOptions:
     templates: bool = True  # reuse the templates cached by an earlier lab
     node_count: int = len(NODES)
     storage: str = "shared"  # a key of DISK_STORAGES
+    empty: bool = False  # leave the platform, its secrets and all of Proxmox's setup to `thems-jobs init`
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -160,8 +161,9 @@ def _build(layout: LabLayout, options: LabOptions, roots: dict[str, Path], repor
     if options.simulated:
         layout.fake_machines.mkdir()
     make_certificates(layout, options.nodes)
-    make_ssh_key(layout)
-    make_platform_secrets(layout)
+    if not options.empty:
+        make_ssh_key(layout)
+        make_platform_secrets(layout)
     for image, root in roots.items():
         disks.make_base_image(layout.images / image, root)
     if not options.simulated:
@@ -172,27 +174,36 @@ def _build(layout: LabLayout, options: LabOptions, roots: dict[str, Path], repor
         apt_repository.publish_backports(layout.apt_repository, [guest_agent.PACKAGE.build(layout.state)])
     storage = DISK_STORAGES[options.storage].name
     cached = options.templates and not options.simulated and storage == "shared" and options.node_count >= len(NODES)
-    templates = template_cache.restore_templates(layout, roots["debian"]) if cached else []
+    templates = template_cache.restore_templates(layout, roots["debian"]) if cached and not options.empty else []
     report("network, API")
     sockets = [_loopback_socket(port) for port in (API_PORT, SHOP_PORT, SHOP_HTTPS_PORT)]
     api, http, https = (each.getsockname()[1] for each in sockets)
     endpoint = f"https://127.0.0.1:{api}"
-    if options.platform is not None:
-        text = options.platform.read_text().replace(SIMULATED_ENDPOINT, endpoint)
-        text = text.replace("storage: shared,", f"storage: {storage},")
-        text = text.replace(f"[{', '.join(NODES)}]", f"[{', '.join(options.nodes)}]")
-        text = text.replace(f"{SHOP_NAME}:{SHOP_PORT}", f"{SHOP_NAME}:{http}")
-        layout.platform.write_text(text.replace(f"port: {SHOP_HTTPS_PORT}\n", f"port: {https}\n"))
+    text = _fill_in_platform(options, endpoint, http, https)
+    if options.empty:
+        first_day.write_init_options(layout, text, endpoint)
+    elif text:
+        layout.platform.write_text(text)
     if http != SHOP_PORT and not options.simulated:
-        report(f"port {SHOP_PORT} is in use: this lab's shop will be at {layout.shop}")
+        report(f"port {SHOP_PORT} is in use: this lab's shop will be at http://{SHOP_NAME}:{http}")
     _start_supervisor(layout, options, sockets)
-    report("pool, role, token, record VM")
-    client = RootClient(layout, endpoint)
-    prepare_cluster(client, layout, NODES[0], "pretend" if options.simulated else "shop", storage)
-    if templates:
-        client.call("PUT", "/pools", poolid=POOL, vms=",".join(map(str, templates)))
-        report(f"templates restored from the cache: {len(templates)}")
+    if not options.empty:
+        report("pool, role, token, record VM")
+        client = RootClient(layout, endpoint)
+        prepare_cluster(client, layout, NODES[0], "pretend" if options.simulated else "shop", storage)
+        if templates:
+            client.call("PUT", "/pools", poolid=POOL, vms=",".join(map(str, templates)))
+            report(f"templates restored from the cache: {len(templates)}")
     layout.endpoint.write_text(endpoint + "\n")  # written last: it marks the lab as running
+
+
+def _fill_in_platform(options: LabOptions, endpoint: str, http: int, https: int) -> str:
+    """Return the text of the platform file with this lab's nodes, storage and ports; "" if it has none."""
+    text = options.platform.read_text().replace(SIMULATED_ENDPOINT, endpoint) if options.platform else ""
+    text = text.replace("storage: shared,", f"storage: {DISK_STORAGES[options.storage].name},")
+    text = text.replace(f"[{', '.join(NODES)}]", f"[{', '.join(options.nodes)}]")
+    text = text.replace(f"{SHOP_NAME}:{SHOP_PORT}", f"{SHOP_NAME}:{http}")
+    return text.replace(f"port: {SHOP_HTTPS_PORT}\n", f"port: {https}\n")
 
 
 def _start_supervisor(layout: LabLayout, options: LabOptions, sockets: Sequence[socket.socket]) -> None:
@@ -211,6 +222,7 @@ def _start_supervisor(layout: LabLayout, options: LabOptions, sockets: Sequence[
         "directory": str(layout.directory), "nodes": options.nodes, "node_memory_gib": options.node_memory_gib,
         "api_socket": sockets[0].fileno(), "shop_sockets": [each.fileno() for each in sockets[1:]],
         "ready": ready_writer, "simulated": options.simulated, "storage": options.storage,
+        "empty": options.empty,
     }  # fmt: skip
     with layout.supervisor_log.open("ab") as log:
         process = subprocess.Popen(

@@ -2,12 +2,11 @@
 
 import json
 import re
-import secrets
 from pathlib import Path
 
-from thems_jobs.lab import telegram, zabbix_packages
+from thems_jobs.lab import first_day, telegram, zabbix_packages
 from thems_jobs.lab.layout import LabLayout
-from thems_jobs.lab.secrets import make_certificate
+from thems_jobs.lab.secrets import make_ca, make_password
 
 LOGS = """\
 logs:
@@ -38,10 +37,14 @@ TIER = """
 
 def add_log_server(layout: LabLayout) -> bool:
     """Add the log server to the platform file. Return False if it is already there. Raise LabError on failure."""
+    if layout.has_preset:
+        is_missing = "monitoring" in first_day.read_platform(layout)["preset"].get("without", ())
+        make_ca("logs", layout.logs_ca_key, layout.logs_ca)
+        return is_missing and first_day.change_platform(layout, {"zabbix": None}, "monitoring")
     text = layout.platform.read_text()
     if "\nlogs:\n" in text:
         return False
-    make_certificate("logs CA", layout.logs_ca_key, layout.logs_ca)
+    make_ca("logs", layout.logs_ca_key, layout.logs_ca)
     before, tiers = text.split("\ntiers:\n")
     storage = re.search(r"storage: [\w-]+", tiers)
     tier = TIER.replace("storage: shared", storage[0]) if storage else TIER
@@ -55,17 +58,18 @@ def enable_zabbix(layout: LabLayout, cache: Path) -> bool:
     Raise LabError on failure.
     """
     text = layout.platform.read_text()
-    if "\nzabbix:" not in text:
+    if "\nzabbix:" not in text or "\nzabbix: null\n" in text:
         zabbix_packages.publish(layout, cache)
-        layout.zabbix_key.write_text(secrets.token_hex(32))
-        layout.zabbix_key.chmod(0o600)
+        make_password(layout.zabbix_key)
     elif WITHOUT_CHAT not in text:
         return False
     settings = {
-        "key_file": layout.zabbix_key.name,
+        "key_file": str(layout.zabbix_key.relative_to(layout.directory)),
         "watchdog_email": WATCHDOG_EMAIL,
         "telegram": telegram.start(layout),
     }
+    if layout.has_preset:
+        return first_day.change_platform(layout, {"zabbix": settings})
     text = text.replace(WITHOUT_CHAT, "\n")
     layout.platform.write_text(text.replace("\nlogs:\n", f"\nzabbix: {json.dumps(settings)}\nlogs:\n"))
     return True

@@ -26,8 +26,8 @@ class ScheduledJob(NamedTuple):
 
 # The jobs that keep a platform healthy and run at least hourly. Run the daily ones by hand.
 JOBS = (
-    ScheduledJob("zabbix-sync", "zabbix-sync", 3, r"^zabbix:"),
-    ScheduledJob("galera-health", "galera-health", 5, r"^  cluster:"),
+    ScheduledJob("zabbix-sync", "zabbix-sync", 3, r"^zabbix:(?! null)"),
+    ScheduledJob("galera-health", "galera-health", 5, r"^  cluster:|^preset:(?![\s\S]*^database: null)"),
     ScheduledJob("return-to-baseline", "scale --expire --yes", 10),
     ScheduledJob("warm-pool", "warm-pool --yes", 30, r"^ +warm_pool:"),
 )

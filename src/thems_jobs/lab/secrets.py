@@ -50,8 +50,20 @@ def make_platform_secrets(layout: LabLayout) -> None:
     make_certificate("database CA", layout.database_ca_key, layout.database_ca)
     make_certificate("store CA", layout.store_ca_key, layout.store_ca)
     for path in (*layout.database_passwords, layout.shop_key, layout.store_key):
+        make_password(path)
+
+
+def make_password(path: Path) -> None:
+    """Write a random secret, unless the file exists."""
+    if not path.exists():
         with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
             file.write(secrets.token_urlsafe(24) + "\n")
+
+
+def make_ca(name: str, key: Path, certificate: Path) -> None:
+    """Write a CA's key and certificate, unless the key exists."""
+    if not key.exists():
+        make_certificate(f"{name} CA", key, certificate)
 
 
 def make_certificate(name: str, key: Path, certificate: Path, server: str = "") -> None:

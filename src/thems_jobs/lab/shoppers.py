@@ -17,7 +17,6 @@ from thems_jobs.lab.acme_server import get_root_certificate_path
 from thems_jobs.lab.http_adapter import HostHeaderAdapter, resolve_url
 from thems_jobs.lab.layout import LabLayout
 
-DATABASE = "10.77.0.20"  # the ProxySQL VIP
 TIMEOUT_S = 15.0
 STORE = "/wp-json/wc/store/v1"  # the WooCommerce Store API
 PRODUCT = re.compile(r'name="product" value="([a-z0-9-]+)"')
@@ -55,7 +54,7 @@ class Orders:
         try:
             stored = self._count_stored(layout)
         except (pymysql.MySQLError, OSError) as error:
-            self.failures[f"the database at {DATABASE} did not list the orders: {error}"] += 1
+            self.failures[f"the database at {layout.database_vip} did not list the orders: {error}"] += 1
             return None
         return {order for order in self.acknowledged if stored[order] != 1}
 
@@ -63,8 +62,8 @@ class Orders:
         password = layout.database_passwords[1].read_text().strip()
         with (
             pymysql.connect(
-                host=DATABASE, user="shop", password=password, database="shop", ssl_ca=str(layout.database_ca),
-                read_timeout=TIMEOUT_S, write_timeout=TIMEOUT_S,
+                host=layout.database_vip, user="shop", password=password, database="shop",
+                ssl_ca=str(layout.database_ca), read_timeout=TIMEOUT_S, write_timeout=TIMEOUT_S,
             ) as connection,
             connection.cursor() as cursor,
         ):  # fmt: skip

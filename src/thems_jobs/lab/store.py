@@ -1,16 +1,20 @@
 """Adding object storage to a lab's platform file."""
 
 import hashlib
+import json
 import re
 import shutil
 import subprocess
 from enum import StrEnum
 from pathlib import Path
 
+from thems_jobs.lab import first_day
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.layout import LabLayout
+from thems_jobs.lab.secrets import make_ca, make_password
 
 MINIO_VERSION = "2025.01.20.14.49.07"  # of conda-forge's minio-server; it has known vulnerabilities
+OTHER_FLAVOUR = "this lab already has the other flavour. Start a new lab: thems-jobs lab down"
 
 
 class Flavour(StrEnum):
@@ -22,18 +26,42 @@ class Flavour(StrEnum):
 
 def add_store(layout: LabLayout, flavour: Flavour) -> bool:
     """Add object storage to the platform file. Return False if it is already there. Raise LabError on failure."""
+    if layout.has_preset:
+        return _add_to_preset(layout, flavour)
     text = layout.platform.read_text()
     if "\nstore:\n" in text:
         if (flavour is Flavour.MINIO) != bool(re.search(r"^ +flavour: minio$", text, re.MULTILINE)):
-            raise LabError("this lab already has the other flavour. Start a new lab: thems-jobs lab down")
+            raise LabError(OTHER_FLAVOUR)
         return False
     text = re.sub(rf"^( *)#(store|{flavour}) ", r"\1", text, flags=re.MULTILINE)
     if flavour is Flavour.MINIO:
-        binary = _install_minio(layout.cache / f"minio-{MINIO_VERSION}")
-        source = f'{{file: "{binary}", sha256: "{hashlib.sha256(binary.read_bytes()).hexdigest()}"}}'
+        source = json.dumps(_describe_minio(layout))
         text = text.replace("\nstore:\n", f"\nbinaries:\n  minio: {source}\n\nstore:\n")
     layout.platform.write_text(text)
     return True
+
+
+def _add_to_preset(layout: LabLayout, flavour: Flavour) -> bool:
+    platform = first_day.read_platform(layout)
+    if "store" not in platform["preset"].get("without", ()):
+        if (flavour is Flavour.MINIO) != ("binaries" in platform):
+            raise LabError(OTHER_FLAVOUR)
+        return False
+    make_ca("store", layout.store_ca_key, layout.store_ca)
+    make_password(layout.store_key)
+    settings: dict[str, object] = {"database.cluster.backup.folder": layout.backups.name}  # where they are so far
+    if flavour is Flavour.MINIO:
+        settings |= {
+            "binaries.minio": _describe_minio(layout), "store.cluster": {"flavour": "minio", "metadata_backup_folder": ""},
+            "tiers.store": {"minimum": 4, "baseline": 4, "health": {"port": 8404}},
+        }  # fmt: skip
+    return first_day.change_platform(layout, settings, "store")
+
+
+def _describe_minio(layout: LabLayout) -> dict[str, str]:
+    """Return the value of `binaries.minio`."""
+    binary = _install_minio(layout.cache / f"minio-{MINIO_VERSION}")
+    return {"file": str(binary), "sha256": hashlib.sha256(binary.read_bytes()).hexdigest()}
 
 
 def _install_minio(prefix: Path) -> Path:

@@ -44,6 +44,7 @@ class SupervisorConfig:
     ready: int  # file descriptor: a line is written when everything listens
     simulated: bool = False  # run only the API, without VMs or namespaces
     storage: str = "shared"  # a key of DISK_STORAGES
+    empty: bool = False  # as after an installation: no image, and no storage that takes one
 
 
 def main() -> None:
@@ -126,9 +127,12 @@ def _serve_api(
 
     disks = DISK_STORAGES[config.storage]
     # An image exists only where it was downloaded. Shared storage needs it on one node, local storage on all.
-    home = config.nodes[0] if disks.shared else None
+    home = config.nodes[0] if disks.shared and not config.empty else None
     images = {f"{disk.name}.qcow2": Image(disk, IMAGE_MIB, home) for disk in layout.images.iterdir()}
     images["debian-genericcloud.qcow2"] = images["debian.qcow2"]  # the same, but without a guest agent
+    local = LOCAL if disks.name == "shared" else replace(LOCAL, content="import,iso,snippets")
+    if config.empty and not config.simulated:
+        local, images = replace(LOCAL, content="backup,iso,vztmpl"), {}
     server = create_api_server(
         layout.state,
         hypervisor,
@@ -138,8 +142,11 @@ def _serve_api(
         latencies,
         settings=Settings(
             nodes=tuple(NodeSpec(name, config.node_memory_gib, NODE_CORES) for name in config.nodes),
-            storages=(LOCAL if disks.name == "shared" else replace(LOCAL, content="import,iso,snippets"), disks),
+            storages=(local, disks),
             images=images,
+            downloaded_disk=layout.images / "debian",
+            certificates={"pve-root-ca.pem": layout.api_ca, "pve-ssl.pem": layout.certificate},
+            node_address="127.0.0.{}" if config.simulated else "10.77.0.{}",
         ),
     )
     with os.fdopen(config.ready, "w") as ready:

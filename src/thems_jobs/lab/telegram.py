@@ -34,7 +34,8 @@ def start(layout: LabLayout) -> dict[str, str | int]:
         if time.monotonic() - began > START_S:
             raise LabError(f"the fake Telegram did not start within {START_S:g} s; see {layout.supervisor_log}")
         time.sleep(0.1)
-    return {"token_file": layout.telegram_token.name, "chat": CHAT, "url": f"http://{ROUTER_ADDRESS}:{PORT}"}
+    token_file = str(layout.telegram_token.relative_to(layout.directory))
+    return {"token_file": token_file, "chat": CHAT, "url": f"http://{ROUTER_ADDRESS}:{PORT}"}
 
 
 def read_messages(layout: LabLayout) -> list[Message]:

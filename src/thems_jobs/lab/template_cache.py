@@ -32,7 +32,7 @@ def cache_templates(layout: LabLayout, report: Callable[[str], None] = lambda _:
     if not layout.endpoint.exists() or (len(images), len(packages)) != (1, 1):  # no endpoint: it never started
         return
     ids = {int(file.stem) for file in _configs(layout.state) if _is_template(file)}
-    if not ids or urlsplit(layout.shop).port not in (SHOP_PORT, SHOP_HTTPS_PORT):
+    if not ids or layout.has_preset or urlsplit(layout.shop).port not in (SHOP_PORT, SHOP_HTTPS_PORT):
         return
     volumes = [volume for volume in json.loads((layout.state / "volumes.json").read_text()) if volume["vmid"] in ids]
     nodes = {file.parent.name for file in _configs(layout.state) if int(file.stem) in ids}

@@ -29,7 +29,7 @@ from thems_jobs.clients.advisories import VulnerabilityFeed
 from thems_jobs.clients.jenkins import Jenkins
 from thems_jobs.clients.mail_relay import check_relay
 from thems_jobs.clients.mysql.connection import open_session, read_account
-from thems_jobs.clients.proxmox.connection import Connection
+from thems_jobs.clients.proxmox.connection import connect_with_token
 from thems_jobs.clients.s3 import contract
 from thems_jobs.clients.s3.connection import connect, translate_s3_errors
 from thems_jobs.clients.wordpress_org import WordPressOrg
@@ -99,7 +99,7 @@ def serve_https(certificate: trustme.LeafCert) -> Iterator[tuple[str, list[str]]
 
 def call_proxmox(url: str, ca_file: str | None, secret: Path) -> None:
     settings = ProxmoxConfig((url,), "jobs@pve!jobs", str(secret), "shop", 100, ("pve1",), ca_file)
-    Connection(settings, secret.parent, 30).try_read("version", 30)
+    connect_with_token(settings, secret.parent, 30).try_read("version", 30)
 
 
 def call_jenkins(url: str, ca_file: str | None, _secret: Path) -> None:
@@ -185,7 +185,7 @@ def test_a_wrong_host_name_is_one_sentence(ca: trustme.CA, secret: Path, tmp_pat
     with serve_https(ca.issue_cert("other.example")) as (url, _):
         settings = ProxmoxConfig((url,), "jobs@pve!jobs", str(secret), "shop", 100, ("pve1",), "ca.pem")
         with pytest.raises(Unreachable, match=r"not valid for '127.0.0.1'\. Renew"):
-            Connection(settings, tmp_path, 30).write("POST", "pools", {})
+            connect_with_token(settings, tmp_path, 30).write("POST", "pools", {})
 
 
 def test_anonymous_s3_checks_use_ca_file(ca: trustme.CA, secret: Path, tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 from tenacity import Retrying, retry_if_exception_type, stop_after_attempt, wait_random_exponential
 
 from thems_jobs.clients.proxmox import responses
-from thems_jobs.clients.proxmox.connection import Connection
+from thems_jobs.clients.proxmox.connection import Connection, connect_with_token
 from thems_jobs.clients.proxmox.responses import Resources, Task, Token, VmConfig
 from thems_jobs.core import record as records
 from thems_jobs.core.facts import Storage, TemplateImage
@@ -51,14 +51,16 @@ class Proxmox:
     A response of an unexpected shape raises an error with the reference unexpected-response.
     """
 
-    def __init__(self, settings: ProxmoxConfig, platform: str, base: Path, timeout_s: float) -> None:
+    def __init__(
+        self, settings: ProxmoxConfig, platform: str, base: Path, timeout_s: float, connection: Connection | None = None
+    ) -> None:
         """`platform` names the record to use. File paths are relative to `base`.
 
-        Raise UsageError if token or CA file cannot be used.
+        `connection` replaces the login with the token. Without it, raise UsageError if token or CA file cannot be used.
         """
         self._settings = settings
         self._platform = platform
-        self._connection = Connection(settings, base, timeout_s)
+        self._connection = connection or connect_with_token(settings, base, timeout_s)
         self._write = self._connection.write
         self._record_lock = threading.Lock()
         self._record_node, self._record_home_online = "", True

@@ -9,6 +9,7 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import Any
@@ -16,6 +17,7 @@ from urllib.parse import quote, unquote, urlsplit
 
 import requests
 from proxmoxer import ProxmoxAPI, ResourceException
+from proxmoxer.backends.https import ProxmoxHTTPAuthBase
 from tenacity import (
     Retrying,
     retry_if_exception_type,
@@ -53,17 +55,39 @@ class _LostError(Exception):
     """The request was sent but got no response. It may have been executed."""
 
 
-class Connection:
-    """The API endpoints of one cluster, with one API token. Thread-safe."""
+@dataclass(frozen=True)
+class Login:
+    """Who sends the requests, such as "token thems@pve!jobs", and what to do after HTTP 401 and 403.
 
-    def __init__(self, settings: ProxmoxConfig, base: Path, timeout_s: float) -> None:
-        """File paths are relative to `base`. Raise UsageError if the token file or CA file is unusable."""
-        self._token_id, self._token_file = settings.token_id, base / settings.token_file
-        self._timeout_s = timeout_s
-        token, ca_file = read_token(self._token_file), settings.ca_file
-        remedy = "Copy /etc/pve/pve-root-ca.pem there from a node."
-        tls = create_context(base / ca_file if ca_file else None, remedy)
-        self._apis = [_connect(url, settings.token_id, token, tls, timeout_s) for url in settings.endpoints]
+    `headers` authenticate each request. `fingerprint` (SHA-256) pins the server's certificate in place of a CA.
+    """
+
+    who: str
+    headers: Mapping[str, str] = field(repr=False)
+    if_rejected: str
+    if_denied: str
+    fingerprint: str = ""
+
+
+def connect_with_token(settings: ProxmoxConfig, base: Path, timeout_s: float) -> "Connection":
+    """Return the jobs' connection. Paths are relative to `base`. Raise UsageError if a file is unusable."""
+    token_id, token_file, ca_file = settings.token_id, base / settings.token_file, settings.ca_file
+    login = Login(
+        f"token {token_id}", {"Authorization": f"PVEAPIToken={token_id}={read_token(token_file)}"},
+        f"Check the secret in {token_file}, and that token and user are enabled and not expired (if they "
+        f"are: {no_expiry_command(token_id)}); then run: thems-jobs doctor.",
+        "Grant it with `thems-jobs init`, or by hand: `thems-jobs doctor` prints the commands.",
+    )  # fmt: skip
+    tls = create_context(base / ca_file if ca_file else None, "Copy /etc/pve/pve-root-ca.pem there from a node.")
+    return Connection(settings.endpoints, login, tls, timeout_s)
+
+
+class Connection:
+    """The API endpoints of one cluster, with one login. Thread-safe."""
+
+    def __init__(self, endpoints: Sequence[str], login: Login, tls: ssl.SSLContext, timeout_s: float) -> None:
+        self._login, self._timeout_s = login, timeout_s
+        self._apis = [_connect(url, login, tls, timeout_s) for url in endpoints]
         self._preferred = 0  # the endpoint that responded last
         self._chosen = len(self._apis) == 1
         self._choice_lock = threading.Lock()
@@ -186,18 +210,9 @@ class Connection:
         """Translate a Proxmox error response into the matching exception."""
         code, text = error.status_code, _text_of(error)
         if code == 401:
-            return Unreachable(
-                endpoint,
-                f"it rejects the token {self._token_id}.",
-                f"Check the secret in {self._token_file}, and that token and user are enabled and not expired (if they "
-                f"are: {no_expiry_command(self._token_id)}); then run: thems-jobs doctor.",
-                "token-refused",
-            )
+            return Unreachable(endpoint, f"it rejects the {self._login.who}.", self._login.if_rejected, "token-refused")
         if code == 403:
-            return Refused(
-                "privilege-missing", path, f"{text} (token {self._token_id}).",
-                "Grant it as described in docs/getting-started/first-platform.md; then run: thems-jobs doctor.",
-            )  # fmt: skip
+            return Refused("privilege-missing", path, f"{text} ({self._login.who}).", self._login.if_denied)
         if code in range(595, 600):  # the endpoint could not proxy the request to the node, or lost the response
             return _LostError(f"{endpoint} got no response for {path}: {text or code}.")
         if _TAKEN.search(text):
@@ -216,22 +231,24 @@ class Connection:
 # Connecting
 
 
-def _connect(url: str, token_id: str, token: str, tls: ssl.SSLContext, timeout_s: float) -> ProxmoxAPI:
+def _connect(url: str, login: Login, tls: ssl.SSLContext, timeout_s: float) -> ProxmoxAPI:
     """Return the API client for an endpoint. No request is sent yet."""
-    user, _, token_name = token_id.partition("!")
     api = ProxmoxAPI(
         urlsplit(url).hostname,
         port=urlsplit(url).port or 8006,
-        user=user,
-        token_name=token_name,
-        token_value=token,
+        user="",
+        token_name="",  # with a password, proxmoxer would log in at once, and without our TLS settings
+        token_value="",
         verify_ssl=True,
         timeout=(min(CONNECT_S, timeout_s), timeout_s),
     )
     # One session serves all threads: its connection pool is thread-safe, and nothing else in it changes.
     session = api._store["session"]
     session.trust_env = False  # no proxy, and only the platform file's CA
-    session.mount("https://", TlsAdapter(tls, pool_connections=1, pool_maxsize=CONNECTIONS, pool_block=True))
+    session.auth = ProxmoxHTTPAuthBase(session.auth.timeout, verify_ssl=True)  # adds no header
+    session.headers.update(login.headers)
+    adapter = TlsAdapter(tls, login.fingerprint, pool_connections=1, pool_maxsize=CONNECTIONS, pool_block=True)
+    session.mount("https://", adapter)
     return api
 
 

@@ -118,6 +118,26 @@ class Network:
 
 
 @dataclass(frozen=True)
+class Preset:
+    """The few values from which core/preset.py derives the defaults of a whole platform."""
+
+    size: Literal["small", "large", "lab"]
+    """Number and size of the VMs: see [sizing](../getting-started/requirements.md#hardware-sizing)."""
+    storage: str
+    """Proxmox storage for all templates and VMs."""
+    image: str
+    """Volume of the Debian cloud image that all templates start from."""
+    first_vmid: int
+    """First of 200 VMIDs that are dedicated to the platform. Never change it."""
+    network: Network
+    """The network of all tiers. Its `addresses`, at least 32, start with the three VIPs: never change the first. The
+    web tier gets the end of the range, so extending it allows more web servers."""
+    without: tuple[Literal["https", "store", "monitoring"], ...] = ()
+    """Parts to leave out: Let's Encrypt, object storage, or the log server with Zabbix."""
+    __pydantic_config__ = STRICT
+
+
+@dataclass(frozen=True)
 class Health:
     """The HTTP health check of a tier."""
 
@@ -312,6 +332,9 @@ class Platform:
     """Load balancing: virtual IP, TLS, full-page cache and rate limits."""
     tiers: dict[str, Tier]
     """Groups of identical VMs, by name."""
+    preset: Preset | None = None
+    """Defaults for a whole platform. With it, only `name`, `proxmox.endpoints`, `proxmox.nodes`, `shop.url` and
+    `shop.administrator.email` are required. Any other key overrides its default. `validate --print` shows them all."""
     reach: Reach = field(default_factory=Reach)
     """Only for the lab. If omitted, the control node connects to the VMs directly."""
     database: Database | None = None

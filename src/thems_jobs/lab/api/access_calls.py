@@ -151,10 +151,13 @@ def create_token(call: Call) -> dict[str, Any]:
 
 
 def change_token(call: Call) -> dict[str, Any]:
-    """PUT one token."""
+    """PUT one token. With `regenerate`, which Proxmox VE 9.2 has, it gets a new secret."""
     with call.cluster.access.edit() as entries:
         token = _token(entries, _token_id(call))
         token.update({key: call.params[key] for key in ("privsep", "expire", "comment") if key in call.params})
+        if call.params.get("regenerate"):
+            token["value"] = call.cluster.access.create_token(0, 0, None)["value"]
+            return {**token, "full-tokenid": _token_id(call)}
         return {key: value for key, value in token.items() if key != "value"}
 
 

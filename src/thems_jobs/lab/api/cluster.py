@@ -14,7 +14,7 @@ from thems_jobs.lab.api.errors import make_parameter_error, make_permission_erro
 from thems_jobs.lab.api.files import read_json, write_json
 from thems_jobs.lab.api.guests import Guests
 from thems_jobs.lab.api.locks import Locks, Slots
-from thems_jobs.lab.api.settings import Latencies, Settings
+from thems_jobs.lab.api.settings import Image, Latencies, Settings
 from thems_jobs.lab.api.stats import Stats
 from thems_jobs.lab.api.tasks import Task, Tasks
 from thems_jobs.lab.api.volumes import Volumes
@@ -45,6 +45,8 @@ class Cluster:
         self.guests = Guests(hypervisor, latencies, self.faults)
         self.stats = Stats(self.configs, self.guests, settings, self.faults)
         self.booted_at = dict.fromkeys((node.name for node in settings.nodes), time.time())
+        self.contents = {spec.name: spec.content for spec in settings.storages}  # the content types, by storage
+        self.downloads: dict[tuple[str, str], Image] = {}  # by node and file name
         self._ha_file = state_dir / "ha.json"
         self.ha: dict[str, dict[str, str]] = read_json(self._ha_file, {})  # by resource id, such as vm:100
 

@@ -61,7 +61,7 @@ def check_storages(call: Call, options: Values) -> None:
             continue
         spec = call.cluster.volumes.get_spec(storage)
         call.require(f"/storage/{storage}", "Datastore.AllocateSpace")
-        if "images" not in spec.content.split(","):
+        if "images" not in call.cluster.contents[spec.name].split(","):
             raise make_server_error(f"storage '{storage}' does not support content-type 'images'")
         if "import-from" in keys:
             origin = keys["import-from"].partition(":")[0]
@@ -118,7 +118,7 @@ def find_image(cluster: Cluster, node: str, volid: str) -> Image:
 
 def list_images(cluster: Cluster, node: str) -> dict[str, Image]:
     """Return the importable images on the node's `local` storage, by name."""
-    images = cluster.settings.images.items()
+    images = [*cluster.settings.images.items(), *((name, one) for (_, name), one in cluster.downloads.copy().items())]
     return {name: image for name, image in images if image.node in (None, node) and image.source.exists()}
 
 

@@ -32,8 +32,9 @@ def get_cluster_status(call: Call) -> list[dict[str, Any]]:
     ]  # fmt: skip
     for number, node in enumerate(nodes, 1):
         online, local = int(node.name in members), int(node.name == call.at)
+        address = call.cluster.settings.node_address.format(number)
         entries.append(
-            {"type": "node", "id": f"node/{node.name}", "name": node.name, "nodeid": number, "ip": f"10.77.0.{number}",
+            {"type": "node", "id": f"node/{node.name}", "name": node.name, "nodeid": number, "ip": address,
              "online": online, "local": local, "level": ""}
         )  # fmt: skip
     return entries
@@ -94,7 +95,7 @@ def _storages(call: Call) -> list[dict[str, Any]]:
                 "node": node.name,
                 "shared": int(spec.shared),
                 "plugintype": spec.kind,
-                "content": spec.content,
+                "content": cluster.contents[spec.name],
             }
             if not cluster.stats.has_node_stats(node.name, call.at):
                 entries.append({**entry, "status": "unknown"})

@@ -76,7 +76,12 @@ class Settings:
     nodes: tuple[NodeSpec, ...] = (NodeSpec("pve1"), NodeSpec("pve2"))
     storages: tuple[StorageSpec, ...] = (LOCAL, DISK_STORAGES["shared"])
     vnets: dict[str, str] = field(default_factory=dict)  # SDN vnets on all nodes, as name: zone
+    new_vnets: dict[str, str] = field(default_factory=dict)  # those that are not applied yet
     images: dict[str, Image] = field(default_factory=dict)  # by name, offered as local:import/NAME
+    downloaded_disk: Path = Path("/nonexistent")  # the directory behind every image that a node downloads
+    certificates: dict[str, Path] = field(default_factory=dict)  # by their file names on a node
+    node_address: str = "10.77.0.{}"  # with the node's number; where other nodes reach it
+    dns_server: str = "10.77.0.1"
     stats_period_s: float = 10.0  # pvestatd
     forget_s: float = 300.0  # how long a node's statistics stay valid without an update
     auth_delay_s: float = 3.0  # before a 401

@@ -18,7 +18,7 @@ def list_storage_configs(call: Call) -> list[dict[str, Any]]:
     """GET storage."""
     kind = call.params.get("type")
     return [
-        _config(spec)
+        _config(call, spec)
         for spec in call.cluster.settings.storages
         if call.has_privileges(f"/storage/{spec.name}", *VIEW_PRIVILEGES, any_of=True) and kind in (None, spec.kind)
     ]
@@ -26,11 +26,11 @@ def list_storage_configs(call: Call) -> list[dict[str, Any]]:
 
 def get_storage_config(call: Call) -> dict[str, Any]:
     """GET storage/{storage}."""
-    return _config(call.cluster.volumes.get_spec(call.params["storage"]))
+    return _config(call, call.cluster.volumes.get_spec(call.params["storage"]))
 
 
-def _config(spec: StorageSpec) -> dict[str, Any]:
-    config = {"storage": spec.name, "type": spec.kind, "content": spec.content, "digest": "0" * 40}
+def _config(call: Call, spec: StorageSpec) -> dict[str, Any]:
+    config = {"storage": spec.name, "type": spec.kind, "content": call.cluster.contents[spec.name], "digest": "0" * 40}
     if spec.is_lvm:
         kind = {"thinpool": "data"} if spec.kind == "lvmthin" else {"shared": int(spec.shared)}
         return {**config, "vgname": "pve", **kind}
@@ -49,7 +49,7 @@ def list_storages(call: Call) -> list[dict[str, Any]]:
             continue
         if call.params.get("storage") not in (None, spec.name) or (target not in (None, call.node) and not spec.shared):
             continue
-        if content and not content & set(spec.content.split(",")):
+        if content and not content & set(call.cluster.contents[spec.name].split(",")):
             continue
         status = _status(call, spec)
         entries.append({"storage": spec.name, **status, "used_fraction": status["used"] / status["total"]})
@@ -72,7 +72,7 @@ def _status(call: Call, spec: StorageSpec) -> dict[str, Any]:
     used, total = call.cluster.volumes.count_used_bytes(spec.name, call.node), spec.size_gib * GIB
     return {
         "type": spec.kind,
-        "content": spec.content,
+        "content": call.cluster.contents[spec.name],
         "shared": int(spec.shared),
         "active": 1,
         "enabled": 1,
@@ -89,7 +89,7 @@ def list_content(call: Call) -> list[dict[str, Any]]:
     entries: list[dict[str, Any]] = []
     if kind in (None, "images"):
         entries += [entry for volid in _visible_volids(call, name) for entry in [_image_entry(call, volid)]]
-    offers = name == IMPORTABLE.partition(":")[0] and "import" in spec.content.split(",")
+    offers = name == IMPORTABLE.partition(":")[0] and "import" in call.cluster.contents[spec.name].split(",")
     if kind in (None, "import") and offers and "vmid" not in call.params:
         entries += [
             {"volid": IMPORTABLE + image, "content": "import", "format": image.rpartition(".")[2],

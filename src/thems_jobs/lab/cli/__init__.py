@@ -16,7 +16,7 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
-from thems_jobs.lab import acme_server, faults, load_generator, mailbox, network, shoppers
+from thems_jobs.lab import acme_server, faults, first_day, load_generator, mailbox, network, shoppers
 from thems_jobs.lab.apt_repository import AptRepository, publish_update
 from thems_jobs.lab.cli import suggestions
 from thems_jobs.lab.cli.common import (  # fmt: skip
@@ -85,6 +85,9 @@ def up(
     simulated: Annotated[
         bool, typer.Option("--simulated", help="Run only the API, with simulated VMs. Does not need root.")
     ] = False,
+    empty: Annotated[
+        bool, typer.Option("--empty", help="Start as a freshly installed cluster, for `thems-jobs init`.")
+    ] = False,
     templates: Annotated[bool, typer.Option(help="Reuse the templates cached by an earlier lab.")] = True,
 ) -> None:
     """Start the lab.
@@ -99,14 +102,21 @@ def up(
     images = ("debian", "debian-previous") if previous else ("debian",)
     platform = find_resource("platforms", "simulated.yaml" if simulated else "lab.yaml")
     options = LabOptions(
-        (cache or layout.cache).absolute(), node_memory, images, platform, simulated, templates, nodes, storage
+        (cache or layout.cache).absolute(), node_memory, images, platform, simulated, templates, nodes, storage, empty
     )
     with exit_on_error(REFUSED):
         fresh = start_lab(layout, options, partial(_print_progress, began))
     state = f"is up after {time.monotonic() - began:.1f} s" if fresh else "is already running; nothing was changed"
     print(f"The lab in {layout.directory} {state}. API for this host: {find_endpoint(layout)} (CA: {layout.api_ca})")
-    print(f"Next: export THEMS_PLATFORM={layout.platform}")
-    print("Then: thems-jobs template build && thems-jobs provision")
+    _print_next(layout)
+
+
+def _print_next(layout: LabLayout) -> None:
+    if layout.has_preset and not layout.platform.exists():
+        print("Next:", *first_day.format_commands(layout), sep="\n  ")
+    else:
+        print(f"Next: export THEMS_PLATFORM={layout.platform}")
+        print("Then: thems-jobs template build && thems-jobs provision")
 
 
 def _print_progress(began: float, line: str) -> None:
@@ -194,7 +204,10 @@ def https(directory: DirOption = DEFAULT_DIRECTORY) -> None:
 
 def _enable_feature(feature: str, layout: LabLayout) -> None:
     with exit_on_error(REFUSED):
-        changed = suggestions.enable_feature(layout.platform, feature)
+        if layout.has_preset:
+            changed = suggestions.enable_in_preset(layout, feature)
+        else:
+            changed = suggestions.enable_feature(layout.platform, feature)
     print(f"{layout.platform} {'now enables it' if changed else 'already enables it'}. Next: thems-jobs provision")
 
 
@@ -243,8 +256,7 @@ def status(
         table.add_row(*(str(value) for value in row.values()))
     Console().print(table)
     print(f"API: {endpoint} (CA: {layout.api_ca})")
-    print(f"Next: export THEMS_PLATFORM={layout.platform}")
-    print("Then: thems-jobs template build && thems-jobs provision")
+    _print_next(layout)
 
 
 def _machine_row(client: RootClient, vm: dict[str, Any], config: dict[str, Any]) -> dict[str, Any]:

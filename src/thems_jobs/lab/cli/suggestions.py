@@ -6,6 +6,9 @@ import shlex
 import sys
 from pathlib import Path
 
+import yaml
+
+from thems_jobs.lab.first_day import change_platform
 from thems_jobs.lab.layout import ADDRESS, DEFAULT_DIRECTORY, SHOP_NAME, LabLayout
 
 # Command: description, for a lab with the demo's shop. A nightly test runs them all in this order.
@@ -73,3 +76,15 @@ def enable_feature(platform: Path, what: str) -> bool:
         changed = ADDRESS.sub(f"https://{SHOP_NAME}:{port[1]}", changed)
     platform.write_text(changed)
     return changed != text
+
+
+def enable_in_preset(layout: LabLayout, what: str) -> bool:
+    """Do what `enable_feature` does, for the platform file of `thems-jobs init`."""
+    enable_feature(layout.example_platform, what)
+    example = yaml.safe_load(layout.example_platform.read_text())
+    if what == "pages":
+        return change_platform(layout, {"balancing.page_cache_ttl_s": example["balancing"]["page_cache_ttl_s"]})
+    https = example["balancing"]["https"]
+    if (layout.secrets / "acme-key").exists():  # `init` has made one
+        del https["acme"]["account_key_file"]
+    return change_platform(layout, {"balancing.https": https, "shop.url": example["shop"]["url"]}, "https")

@@ -1,0 +1,15 @@
+# The site manifest: exactly these plugins and themes are installed. Apply with: thems-jobs wordpress-update
+# The deployed versions are written to site.lock.json: commit that, too.
+title: $host
+# language: pl_PL
+
+# Version constraints: "*" (the latest), 6.9.1, 6.9.* or ">=6.9, <7.1". The default source is wordpress.org.
+core: "*"
+plugins:
+  woocommerce: "*"
+  # Your own, or the PayU gateway, from a directory beside this file:
+  # thems-payu: {folder: plugins/thems-payu}
+
+theme: storefront
+themes:
+  storefront: "*"

@@ -1,0 +1,289 @@
+"""The `init` command: write a new platform's directory, and set up Proxmox for it.
+
+The platform file is written first. Everything else follows from it, so a second run creates only what is missing.
+"""
+
+import os
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from ipaddress import IPv4Address
+from pathlib import Path
+from string import Template
+from typing import Any, TypeVar
+from urllib.parse import urlsplit
+
+import yaml
+
+from thems_jobs import resources
+from thems_jobs.clients import cloud_images
+from thems_jobs.clients.proxmox.admin import PORT, ProxmoxAdmin
+from thems_jobs.clock import Clock
+from thems_jobs.config.jenkins_files import build_jenkins_files
+from thems_jobs.config.platform_file import parse_platform, read_platform
+from thems_jobs.config.yaml_loader import parse_document
+from thems_jobs.core import init_choices as choices
+from thems_jobs.core import preset
+from thems_jobs.core.machines.sizing import check_totals
+from thems_jobs.core.schema.platform import Network, Platform, list_addresses
+from thems_jobs.core.times import is_zone
+from thems_jobs.core.validation import ENDPOINT
+from thems_jobs.errors import UsageError
+from thems_jobs.ops.init import steps
+from thems_jobs.ops.init.discovery import Cluster, probe_addresses
+from thems_jobs.ops.init.steps import SetupStep
+
+T = TypeVar("T")
+
+PROXMOX_CA = f"{preset.CERTIFICATES}/proxmox-ca.pem"
+IGNORED = (f"/{preset.SECRETS}/", "/backups/", "/releases/")
+HEADER = """\
+# A thems-jobs platform. `preset` supplies every key that is not here: thems-jobs validate --print
+# To override one, add it. All keys are described in docs/reference/configuration.md. Apply with: thems-jobs up
+"""
+EXAMPLES = """\
+# Email from the shop: add `smtp_relay: mail.example.com:25` to `shop`.
+# Alerts:
+# zabbix:
+#   telegram: {token_file: secrets/telegram-token, chat: -1001234567890}
+# Other sizes:
+# tiers:
+#   web: {baseline: 4, memory_mib: 4096, warm_pool: 2}
+"""
+
+
+@dataclass(frozen=True)
+class Answers:
+    """The unparsed options that describe a new platform. The first five are the questions; "" is no answer."""
+
+    domain: str = ""
+    email: str = ""
+    addresses: str = ""
+    size: str = ""
+    storage: str = ""
+    name: str = ""
+    bridge: str = ""
+    node: tuple[str, ...] = ()
+    dns: tuple[str, ...] = ()
+    image: str = ""
+    without: tuple[str, ...] = ()
+    set: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Draft:
+    """A platform, its file, and for a new one the files that describe it, in the order in which to write them."""
+
+    platform: Platform
+    path: Path
+    files: Mapping[Path, str] = field(default_factory=dict)
+    warnings: tuple[str, ...] = ()
+
+
+PARSERS: Mapping[str, Callable[[str], object]] = {
+    "domain": choices.parse_domain, "email": choices.parse_email, "addresses": choices.parse_block,
+    "size": choices.parse_size,
+}  # fmt: skip
+
+
+def parse_url(text: str) -> str:
+    """Return https://HOST:PORT for a host name or for any URL of the web interface. Raise ValueError."""
+    try:
+        parts = urlsplit(text if "://" in text else f"https://{text}")
+        url = f"{parts.scheme}://{parts.netloc}{'' if parts.port else f':{PORT}'}"
+    except ValueError:
+        url = ""
+    if not ENDPOINT.fullmatch(url):
+        raise ValueError("expected one node's URL, without a login, such as https://pve1.example.com:8006.")
+    return url
+
+
+def validate(answers: Answers) -> list[str]:
+    """Return a sentence for each given answer that is wrong on any cluster."""
+    errors = list[str]()
+    for name, parse in PARSERS.items():
+        if text := getattr(answers, name):
+            _attempt(errors, f"--{name}", parse, text)
+    for text in answers.set:
+        _attempt(errors, "--set", _parse_setting, text)
+    return errors
+
+
+def _attempt(errors: list[str], flag: str, choose: Callable[..., T], *arguments: object) -> T | None:
+    """Return the result of `choose`. If it raises ValueError, add its sentence to `errors` and return None."""
+    try:
+        return choose(*arguments)
+    except ValueError as error:
+        errors.append(f"{flag}: {error}")
+        return None
+
+
+def _parse_setting(text: str) -> preset.Settings:
+    """Return KEY=VALUE as nested mappings. The key is dotted, and the value is YAML."""
+    found = re.fullmatch(r"([\w-]+(?:\.[\w-]+)*)=(.+)", text)
+    try:
+        value: Any = yaml.safe_load(found[2]) if found else None
+    except yaml.YAMLError:
+        found = None
+    if not found:
+        raise ValueError(f"found {text!r}, expected KEY=VALUE, such as shop.smtp_relay=mail.example.com:25.")
+    for name in reversed(found[1].split(".")):
+        value = {name: value}
+    return dict(value)
+
+
+def read_draft(path: Path, answers: Answers) -> Draft:
+    """Return an existing platform. Raise UsageError if it is invalid, or if an answer contradicts it."""
+    platform = read_platform(path, {})
+    shop, chosen = platform.shop, platform.preset
+    agrees: dict[str, Callable[[], object]] = {
+        "name": lambda: answers.name == platform.name,
+        "domain": lambda: shop and choices.parse_domain(answers.domain) == shop.url,
+        "email": lambda: shop and answers.email == shop.administrator.email,
+        "addresses": lambda: IPv4Address(platform.balancing.vip) in choices.parse_block(answers.addresses),
+        "size": lambda: chosen and answers.size == chosen.size,
+        "storage": lambda: chosen and answers.storage == chosen.storage,
+    }
+    differing = [] if validate(answers) else [key for key in agrees if getattr(answers, key) and not agrees[key]()]
+    if differing:
+        problems = [f"it exists, and --{key} differs from it." for key in differing]
+        raise UsageError("init-input", str(path), problems, "Edit the file, or use an empty directory.")
+    unused = "The platform file exists, so the options that describe a new platform are not applied again."
+    return Draft(platform, path, warnings=(unused,) if answers != Answers() else ())
+
+
+def choose_free_network(text: str, answers: Answers, cluster: Cluster) -> Network:
+    """Return the network for an address block. Raise ValueError if it is invalid, too small or in use."""
+    network = choices.choose_network(choices.parse_block(text), cluster.bridges, answers.bridge)
+    addresses = list_addresses(network)
+    known = {address: cluster.addresses[address] for address in addresses if address in cluster.addresses}
+    is_simulated = any(setting.startswith("reach.simulated=") for setting in answers.set)
+    if taken := known or ({} if is_simulated else probe_addresses(addresses)):
+        raise ValueError(choices.describe_conflicts(taken))
+    return network
+
+
+def draft_platform(answers: Answers, cluster: Cluster, path: Path, mirror: str) -> Draft:
+    """Return a new platform for valid answers. Raise UsageError with all that does not fit the cluster."""
+    errors, name, storages = list[str](), answers.name or "shop", cluster.resources.storages
+    network = _attempt(errors, "--addresses", choose_free_network, answers.addresses, answers, cluster)
+    usable = choices.list_storages(storages, cluster.nodes)
+    storage = _attempt(errors, "--storage", choices.choose_storage, answers.storage, usable)
+    dns = _attempt(errors, "--dns", choices.choose_dns_servers, answers.dns, cluster.dns)
+    folder = answers.image or _attempt(errors, "--image", choices.choose_image_storage, storages, cluster.nodes)
+    _attempt(errors, "--name", _check_name, name, cluster)
+    if errors or network is None:
+        raise UsageError("init-input", "", errors, "Nothing was changed.")
+    url = choices.parse_domain(answers.domain)
+    without = [*dict.fromkeys((*answers.without, *(("https",) if url.startswith("http:") else ())))]
+    settings: preset.Settings = {
+        "name": name,
+        "time_zone": _find_time_zone(),
+        "preset": {
+            "size": answers.size, **({"without": without} if without else {}), "storage": storage,
+            "image": answers.image or f"{folder}:import/{cloud_images.find_latest_image(mirror)}",
+            "first_vmid": choices.choose_first_vmid([vm.vmid for vm in cluster.resources.vms]),
+            "network": preset.format_network(replace(network, dns=dns or ())),
+        },
+        "proxmox": {
+            "endpoints": [*cluster.endpoints], "nodes": [*cluster.nodes], **({"ca_file": PROXMOX_CA} if cluster.ca else {}),
+        },
+        "shop": {"url": url, "administrator": {"email": answers.email}},
+    }  # fmt: skip
+    for setting in answers.set:
+        settings = preset.merge(settings, _parse_setting(setting))
+    text = "\n".join([HEADER, *(_format_section(key, value) for key, value in settings.items()), EXAMPLES])
+    platform = parse_platform(parse_document(text, path, "platform file"), {})
+    files = {**({path.parent / PROXMOX_CA: cluster.ca} if cluster.ca else {}), path: text}
+    return Draft(platform, path, files, (*_check_room(platform, cluster), *_list_warnings(cluster)))
+
+
+def _check_name(name: str, cluster: Cluster) -> None:
+    """Raise ValueError if the cluster has a pool, user or VM that a platform of this name would take for its own."""
+    tiers = "|".join((*preset.SLOTS, "record"))
+    taken = [f"pool {name}"] if name in cluster.pools else []
+    taken += [f"user {user}" for user in cluster.users if user == f"thems-{name}@pve"]
+    taken += [
+        f"VM {vm.name}" for vm in cluster.resources.vms if re.fullmatch(rf"{re.escape(name)}-({tiers})(-\d+)?", vm.name)
+    ]
+    if taken:
+        raise ValueError(f"the cluster already has {taken[0]}; choose another name, or run this in its directory.")
+
+
+def _format_section(key: str, value: object) -> str:
+    """Return a top-level key as YAML: lists on one line, and mappings on one line for each key."""
+
+    class Dumper(yaml.SafeDumper):
+        pass
+
+    Dumper.add_representer(list, lambda dumper, items: dumper.represent_sequence("tag:yaml.org,2002:seq", items, True))
+    text = yaml.dump({key: value}, Dumper=Dumper, sort_keys=False, width=1000)
+    return text if isinstance(value, dict) or key == "time_zone" else text.rstrip()
+
+
+def _find_time_zone() -> str:
+    """Return this host's time zone, or UTC."""
+    names = os.environ.get("TZ", "").lstrip(":"), os.path.realpath("/etc/localtime").partition("/zoneinfo/")[2]
+    return next((name for name in names if name and is_zone(name)), "UTC").removeprefix("Etc/")
+
+
+def _check_room(platform: Platform, cluster: Cluster) -> list[str]:
+    """Return the warnings about thin storage. Raise UsageError if the baseline does not fit."""
+    shortfalls = check_totals(platform, cluster.resources.nodes, cluster.resources.storages)
+    if lacking := [one for one in shortfalls if not one.is_warning]:
+        remedy = " ".join(dict.fromkeys(one.remedy for one in lacking))
+        raise UsageError("init-input", "--size", [one.sentence for one in lacking], f"{remedy} Nothing was changed.")
+    return [one.sentence for one in shortfalls]
+
+
+def _list_warnings(cluster: Cluster) -> list[str]:
+    warnings = [f"Node {name} is offline and is left out. Add it to proxmox.nodes later." for name in cluster.offline]
+    if len(cluster.nodes) < steps.HA_NODES:
+        warnings.append("With fewer than three nodes, the shop may not survive the loss of one.")
+    if len(cluster.endpoints) < min(2, len(cluster.nodes)):
+        warnings.append(f"This host reaches only {cluster.endpoints[0]}: no job can run while that node is down.")
+    return warnings
+
+
+def plan(
+    draft: Draft, admin: ProxmoxAdmin, clock: Clock, *, mirror: str, with_ha: bool, new_secrets: bool
+) -> list[SetupStep]:
+    """Return the steps for all that is missing. Raise UsageError if a platform with VMs has lost secrets."""
+    platform, found = draft.platform, admin.cluster.fetch_resources()
+    has_vms = any(vm.pool == platform.proxmox.pool and vm.vmid != platform.proxmox.record_vmid for vm in found.vms)
+    if has_vms and not new_secrets and (lost := steps.list_lost_secrets(platform)):
+        raise UsageError(
+            "init-input", "secrets", [f"the platform has VMs, but {_list_paths(lost)} missing."],
+            "Restore from your copy. For a part that you are adding, or if there is no copy, use --new-secrets. "
+            "Nothing was changed.",
+        )  # fmt: skip
+    others = _build_files(draft) if platform.preset else {}
+    return [
+        *(steps.plan_ignore_file(draft.path.with_name(".gitignore"), IGNORED) if platform.preset else ()),
+        *steps.plan_files(draft.files),
+        *steps.plan_secrets(platform),
+        *steps.plan_files({path: text for path, text in others.items() if not path.exists()}),
+        *steps.plan_directories(platform),
+        *steps.plan_access(platform, admin),
+        *steps.plan_record(platform, admin, found, clock, with_ha=with_ha),
+        *steps.plan_images(platform, admin, found, clock, mirror),
+    ]
+
+
+def _list_paths(paths: Sequence[Path]) -> str:
+    return ", ".join(map(steps.format_path, paths)) + (" is" if len(paths) == 1 else " are")
+
+
+def _build_files(draft: Draft) -> dict[Path, str]:
+    """Return the text of the directory's other files, by path."""
+    platform, folder, shop = draft.platform, draft.path.parent, draft.platform.shop
+
+    def render(name: str) -> str:
+        text = resources.find_resource("init", name).read_text(encoding="utf-8")
+        host = urlsplit(shop.url).hostname if shop else platform.name
+        return Template(text).substitute(host=host, vip=platform.balancing.vip)
+
+    files = {folder / name: render(name) for name in ("README.md", "events.yaml")}
+    if shop and not shop.repository:
+        files[Path(shop.manifest)] = render("site.yaml")
+    return files | {folder / "jenkins" / name: text for name, text in build_jenkins_files(platform).items()}

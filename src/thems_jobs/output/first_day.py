@@ -1,0 +1,42 @@
+"""The last lines of `init` and `up`: where things are, and what to do next."""
+
+from thems_jobs.core.facts import Facts, Phase
+from thems_jobs.core.humanize import format_count
+from thems_jobs.core.roles.balancer import list_certificate_domains
+from thems_jobs.core.schema.platform import Platform
+
+
+def describe_setup(platform: Platform, secrets: str) -> list[str]:
+    """Return the steps after `init`, with the command last. `secrets` is their directory."""
+    lines = [f"Keep a copy of {secrets}/ away from the cluster: README.md says how. Git ignores it; commit the rest."]
+    if platform.balancing.https and platform.balancing.https.acme:
+        lines.append(_describe_dns(platform))
+    return lines
+
+
+def _describe_dns(platform: Platform) -> str:
+    domains = " and ".join(list_certificate_domains(platform))
+    return f"Point {domains} to {platform.balancing.vip}, or forward ports 80 and 443 to that address."
+
+
+def describe_end(platform: Platform, facts: Facts, *, has_certificate: bool, is_open: bool) -> str:
+    """Return the result of `up`: the shop's URL, its login, what is not configured, and the next step."""
+    serving = sum(machine.phase is Phase.SERVING for machine in facts.machines.values())
+    lines, shop = [f"{format_count(serving, 'VM serves', 'VMs serve')}."], platform.shop
+    if shop:
+        admin = shop.administrator
+        lines.append(f"Log in at {shop.url}/wp-admin/ as {admin.name}. The password is in {admin.password_file}.")
+        lines += [] if shop.smtp_relay else ["The shop sends no email yet: set shop.smtp_relay."]
+    if platform.zabbix and not platform.zabbix.telegram:
+        lines.append("Nobody gets alerts yet: set zabbix.telegram.")
+    if not has_certificate:
+        lines += [
+            f"The shop is installed, but has no certificate. {_describe_dns(platform)}",
+            "Then run: thems-jobs up",
+        ]
+    elif not is_open:
+        lines.append("The shop does not pass its check. Next: thems-jobs status")
+    else:
+        lines += [f"The shop is open: {shop.url}"] if shop else []
+        lines.append("Next, for backups, updates and the buttons in Jenkins: thems-jobs jobs-sync apply")
+    return "\n".join(lines)
