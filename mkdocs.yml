@@ -62,6 +62,7 @@ nav:
       - reference/doctor.md
       - reference/environment.md
       - reference/renamed.md
+      - reference/proxmox.md
       - reference/ports.md
       - reference/http.md
       - reference/vm-tools.md

@@ -7,18 +7,13 @@ cd "$(dirname "$0")/.."
 OUT="$PWD/.reports"
 export PYTHONDONTWRITEBYTECODE= # keep .pyc files: every command starts half a second sooner
 event=(--event fashion-show --until "$(date -u -d '+3 hours' +%Y-%m-%dT%H:%MZ)" --reason "Autumn collection, live on stage")
+answers=(--email admin@shop.example --addresses 10.77.0.10-10.77.0.73 --size lab)
 
 say() { printf '\n\033[1m%s\033[0m  (%d:%02d)\n' "$*" $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)); }
 run() { printf '$ %s\n' "$*"; "$@"; }
 run_in_background() {
     { printf '$ %s\n' "$*"; "$@"; } >"$OUT/background.txt" 2>&1 &
     background_pid=$!
-}
-await_background() {
-    code=0
-    wait "$background_pid" || code=$?
-    cat "$OUT/background.txt"
-    return $code
 }
 
 # Browse quickly while `status` samples the database nodes.
@@ -66,10 +61,10 @@ TEXT
     LAB="$PWD/.cache/simulated"
     prepare --only python3-venv openssl openssh-client
 
-    say "1. Start the API, build templates and provision simulated VMs"
-    run thems-jobs lab up --simulated
-    run thems-jobs template build --yes
-    run thems-jobs provision --yes
+    say "1. Start the API, set up a platform and build it"
+    run thems-jobs lab up --simulated --empty --nodes 3
+    run thems-jobs init --parameters "$LAB/init.json" "${answers[@]}" --yes
+    run thems-jobs up --yes
 
     say "2. Scale for event: from two web servers to six"
     run thems-jobs scale --tier web=6 "${event[@]}" --yes --report-dir .reports/event
@@ -101,19 +96,19 @@ TEXT
     LAB="${THEMS_LAB_DIR:-/var/lib/thems-lab}"
     image=yes prepare python3-venv
 
-    say "1. Start the lab"
+    say "1. Start the lab: three empty Proxmox nodes"
     # Compile Ansible on the idle core during the image build. Otherwise four parallel playbooks each do it later.
     python -m compileall -q .venv/lib/python3*/site-packages/{ansible,ansible_mitogen,ansible_runner,jinja2,mitogen} &
-    run thems-jobs lab up
+    run thems-jobs lab up --empty --nodes 3
+    run thems-jobs lab site
 
-    say "2. Build templates and provision a small platform"
-    run_in_background thems-jobs lab site
-    run thems-jobs template build --yes
-    run thems-jobs provision --yes
+    say "2. Set up a platform, as on a real cluster"
+    if [ -f "$LAB/init.json" ]; then # a lab that was already running may have been set up otherwise
+        run thems-jobs lab enter thems-jobs init --parameters "$LAB/init.json" "${answers[@]}" --yes
+    fi
 
-    say "3. Deploy the shop from its site manifest"
-    await_background
-    run thems-jobs wordpress-update --yes
+    say "3. Build it: templates, VMs and the shop"
+    run thems-jobs up --yes
     shop=$(sed -nE 's/^  (url|address): (http:.*)/\2/p' "$THEMS_PLATFORM") # older labs have `address`
     say "The shop is open: $shop"
 
@@ -143,7 +138,7 @@ TEXT
     [ "$code" = 0 ] || { echo "Some requests or orders failed: see above."; exit "$code"; }
 
     say "Done. Visit the shop: $shop"
-    echo "Log in at $shop/wp-admin/ as admin, with the password in $LAB/administrator-password."
+    echo "Log in at $shop/wp-admin/ as admin, with the password in $LAB/secrets/administrator-password."
     echo "report.html shows what happened. The lab stays up. To continue, run the first of these lines, then any of the others:"
     thems-jobs lab
 }

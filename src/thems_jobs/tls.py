@@ -15,7 +15,7 @@ REMEDY = "It must contain the PEM certificate of the CA that signed the server's
 def create_context(ca_file: Path | str | None = None, remedy: str = REMEDY, pem: str = "") -> ssl.SSLContext:
     """Return a context that verifies chain and host name against `ca_file` alone, or else the system's trust store.
 
-    `pem` is a CA certificate that is in no file yet. Raise UsageError, with `remedy`, if `ca_file` contains no certificate.
+    `pem` stands for a file that is not written yet. Raise UsageError, with `remedy`, if `ca_file` has no certificate.
     """
     cafile = check_ca_file(Path(ca_file), remedy) if ca_file else None
     context = ssl.create_default_context(cafile=cafile, cadata=pem or None)

@@ -338,8 +338,8 @@ def _refusal(status: int, word: str, more: str = "", literal: str = "") -> Answe
 
 
 @contextmanager
-def payu_server() -> Iterator[PayU]:
-    """Run the fake on a free loopback port."""
+def payu_server(address: str = "127.0.0.1") -> Iterator[PayU]:
+    """Run the fake on a free port of this address."""
     world = PayU()
 
     class Handler(BaseHTTPRequestHandler):
@@ -373,8 +373,8 @@ def payu_server() -> Iterator[PayU]:
         def log_message(self, *_: object) -> None:
             """Keep the test's output readable."""
 
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        world.url = f"http://127.0.0.1:{server.server_address[1]}"
+    with ThreadingHTTPServer((address, 0), Handler) as server:
+        world.url = f"http://{address}:{server.server_address[1]}"
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield world
         server.shutdown()

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 
     from thems_jobs.core.outcome import Outcome
 
-OK, CRASHED, USAGE, REFUSED, ABORTED = 0, 1, 2, 4, 143  # core.outcome.ExitCode, which is too slow to import for --help
+# core.outcome.ExitCode, which is too slow to import for --help
+OK, CRASHED, USAGE, REFUSED, DEGRADED, HALTED, ABORTED = 0, 1, 2, 4, 5, 6, 143
 REPORT_S, STOPPED_REPORT_S = 15.0, 3.0  # timeouts for the report directory, which may be on a hung network share
 
 # State of the running command: its report directory, the Jenkins form's field names by option, the options from the

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from thems_jobs.cli import errors, execute, prompts, status
+from thems_jobs.cli import errors, execute, prompts
 from thems_jobs.cli.options import DEFAULT_PLATFORM, add_shared_options
 from thems_jobs.errors import ThemsError
 from thems_jobs.run.invocation import Invocation
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from thems_jobs.ops.init.discovery import Cluster
     from thems_jobs.ops.init.steps import SetupStep
 
-HALTED = 6
 EXAMPLES = """
 \b
 Examples:
@@ -87,7 +86,7 @@ def init(
         with prompts.show_progress("Checking the addresses and the capacity"):
             draft = job.draft_platform(answers, cluster, path, mirror)
     steps = job.plan(draft, admin, SystemClock(), mirror=mirror, with_ha=not no_ha, new_secrets=new_secrets)
-    _apply(draft, steps, replace(invocation, platform_file=path))
+    _apply(draft, steps, invocation)
 
 
 def _ask(answers: "Answers", cluster: "Cluster") -> "Answers":
@@ -133,9 +132,22 @@ def _apply(draft: "Draft", steps: "Sequence[SetupStep]", invocation: Invocation)
         except ThemsError as error:
             errors.print_error(error)
             console.print("Halted. Run the same command again: it continues here.", style="bold red")
-            raise typer.Exit(HALTED) from error
-    _finish(draft, invocation)
+            raise typer.Exit(errors.HALTED) from error
+    _finish(draft)
 
 
-def _finish(draft: "Draft", invocation: Invocation) -> None:
-    print("TODO doctor", status)
+def _finish(draft: "Draft") -> None:
+    """Check the new setup with the jobs' own token, print what is not in order and what comes next, and exit."""
+    from thems_jobs.core.checks import Result, has_passed
+    from thems_jobs.jobs.doctor import run_checks
+    from thems_jobs.ops.init.steps import format_path
+    from thems_jobs.output import first_day, terminal
+
+    platform, console = draft.platform, errors.create_console(sys.stdout)
+    with prompts.show_progress("Running doctor"), execute.connect(platform) as (clients, _):
+        checks = run_checks(platform, Path(), clients.proxmox, clients)
+    if draft.path in draft.files:
+        secrets = format_path(Path(platform.ssh.key_file).parent)
+        console.print(terminal.make_text("\n".join(["", *first_day.describe_setup(platform, secrets)])))
+    console.print(terminal.render_checks(checks, hidden=(Result.OK, Result.NEXT_STEP)))
+    raise typer.Exit(errors.OK if has_passed(checks) else errors.DEGRADED)

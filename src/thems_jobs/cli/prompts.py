@@ -55,10 +55,12 @@ def confirm(question: str) -> bool:
     return sys.stdin.isatty() and _read(f"\n{question} Type yes: ").lower() in ("yes", "y")
 
 
-def _read(prompt: str, read: Callable[[], str] = input) -> str:
-    print(prompt, end="", file=sys.stderr, flush=True)
+def _read(prompt: str, *, secret: bool = False) -> str:
     try:
-        return read().strip() if read is input else read()
+        if secret:
+            return getpass.getpass(prompt, sys.stderr)
+        print(prompt, end="", file=sys.stderr, flush=True)
+        return input().strip()
     except EOFError:
         print("\nAborted, nothing was changed.", file=sys.stderr)
         raise typer.Exit(errors.ABORTED) from None
@@ -101,13 +103,15 @@ def log_in(options: LoginOptions, platform: "Platform | None") -> "tuple[Proxmox
         urls = (parse_url(given),) if given else platform.proxmox.endpoints if platform else ()
     except ValueError as error:
         _reject("URL", str(error))
-    tls = create_context(options.ca_file or (platform.proxmox.ca_file if platform else None))
+    ca_file = platform.proxmox.ca_file if platform else None
+    is_new = platform is None or bool(ca_file and not Path(ca_file).exists())  # `init` then fetches the CA
+    tls = create_context(options.ca_file or (None if is_new else ca_file))
     url, seen = _find_responding(urls)
-    pinned = _verify(url, seen, tls, options.fingerprint, is_known=platform is not None)
+    pinned = _verify(url, seen, tls, options.fingerprint, is_known=not is_new)
     if options.password_file:
         password = read_text(options.password_file, "password", PASSWORD_LIMIT).removesuffix("\n")
     else:
-        password = _read(f"Password of {options.user} (it is not stored): ", lambda: getpass.getpass(""))
+        password = _read(f"Password of {options.user} (it is not stored): ", secret=True)
     with show_progress(f"Logging in to {url}"):
         admin = ProxmoxAdmin(url, options.user, password, tls, pinned)
         check_access(admin, options.user)
@@ -127,7 +131,7 @@ def _find_responding(urls: tuple[str, ...]) -> tuple[str, str]:
 
 
 def _verify(url: str, seen: str, tls: "ssl.SSLContext", expected: str, *, is_known: bool) -> str:
-    """Return the fingerprint to pin, or "" if `tls` trusts the certificate. Raise UsageError if nothing vouches for it."""
+    """Return the fingerprint to pin, or "" if `tls` trusts the certificate. Raise UsageError if neither will do."""
     from thems_jobs.clients.proxmox.admin import fetch_fingerprint
 
     if expected:
@@ -137,11 +141,9 @@ def _verify(url: str, seen: str, tls: "ssl.SSLContext", expected: str, *, is_kno
     if fetch_fingerprint(url, tls):
         return ""
     if is_known:
-        _reject(url, f"its certificate ({seen}) is not one that the platform file trusts; no password was sent.")
+        _reject(url, f"its certificate has changed: proxmox.ca_file does not verify {seen}; no password was sent.")
     if not sys.stdin.isatty():
-        _reject(
-            url, f"its certificate has the fingerprint {seen}; compare it {WHERE_TO_COMPARE}, and pass --fingerprint."
-        )
+        _reject(url, f"its fingerprint is {seen}; compare it {WHERE_TO_COMPARE}, and pass --fingerprint.")
     print(f"The certificate of {url} has the fingerprint\n  {seen}\nCompare it {WHERE_TO_COMPARE}.", file=sys.stderr)
     if not confirm("Is it the same?"):
         _reject(url, "its certificate was not confirmed; no password was sent.")

@@ -30,7 +30,7 @@ from thems_jobs.core.times import is_zone
 from thems_jobs.core.validation import ENDPOINT
 from thems_jobs.errors import UsageError
 from thems_jobs.ops.init import steps
-from thems_jobs.ops.init.discovery import Cluster, probe_addresses
+from thems_jobs.ops.init.discovery import Cluster, fetch_resources, probe_addresses
 from thems_jobs.ops.init.steps import SetupStep
 
 T = TypeVar("T")
@@ -186,7 +186,8 @@ def draft_platform(answers: Answers, cluster: Cluster, path: Path, mirror: str) 
             "network": preset.format_network(replace(network, dns=dns or ())),
         },
         "proxmox": {
-            "endpoints": [*cluster.endpoints], "nodes": [*cluster.nodes], **({"ca_file": PROXMOX_CA} if cluster.ca else {}),
+            "endpoints": [*cluster.endpoints], "nodes": [*cluster.nodes],
+            **({"ca_file": PROXMOX_CA} if cluster.ca else {}),
         },
         "shop": {"url": url, "administrator": {"email": answers.email}},
     }  # fmt: skip
@@ -249,7 +250,7 @@ def plan(
     draft: Draft, admin: ProxmoxAdmin, clock: Clock, *, mirror: str, with_ha: bool, new_secrets: bool
 ) -> list[SetupStep]:
     """Return the steps for all that is missing. Raise UsageError if a platform with VMs has lost secrets."""
-    platform, found = draft.platform, admin.cluster.fetch_resources()
+    platform, found = draft.platform, fetch_resources(admin)
     has_vms = any(vm.pool == platform.proxmox.pool and vm.vmid != platform.proxmox.record_vmid for vm in found.vms)
     if has_vms and not new_secrets and (lost := steps.list_lost_secrets(platform)):
         raise UsageError(
@@ -258,6 +259,8 @@ def plan(
             "Nothing was changed.",
         )  # fmt: skip
     others = _build_files(draft) if platform.preset else {}
+    if (ca_file := platform.proxmox.ca_file) and not draft.files and not Path(ca_file).exists():
+        others[Path(ca_file)] = admin.fetch_certificates("localhost")[0]
     return [
         *(steps.plan_ignore_file(draft.path.with_name(".gitignore"), IGNORED) if platform.preset else ()),
         *steps.plan_files(draft.files),

@@ -79,5 +79,8 @@ def change_platform(layout: LabLayout, settings: dict[str, Any], part: str = "")
         for name in parents:
             section = section.setdefault(name, {})
         section[key] = value
+    if "shop.url" in settings:  # so that `init` can still be repeated
+        options = json.loads(layout.init_options.read_text()) | {"domain": settings["shop.url"]}
+        layout.init_options.write_text(json.dumps(options, indent=2) + "\n")
     layout.platform.write_text(yaml.safe_dump(platform, sort_keys=False))
     return bool(platform != before)

@@ -9,7 +9,7 @@ POOL = "shop"
 USER, TOKEN = "thems@pve", "jobs"
 RECORD_VMID = 9000
 
-# As in docs/getting-started/first-platform.md. A test compares these roles with the privileges that the jobs need.
+# As in docs/reference/proxmox.md. A test compares these roles with the privileges that the jobs need.
 ROLES = {
     "ThemsLook": ("Sys.Audit", "VM.Audit"),
     "ThemsMachines": (

@@ -52,7 +52,8 @@ def _add_to_preset(layout: LabLayout, flavour: Flavour) -> bool:
     settings: dict[str, object] = {"database.cluster.backup.folder": layout.backups.name}  # where they are so far
     if flavour is Flavour.MINIO:
         settings |= {
-            "binaries.minio": _describe_minio(layout), "store.cluster": {"flavour": "minio", "metadata_backup_folder": ""},
+            "binaries.minio": _describe_minio(layout),
+            "store.cluster": {"flavour": "minio", "metadata_backup_folder": ""},
             "tiers.store": {"minimum": 4, "baseline": 4, "health": {"port": 8404}},
         }  # fmt: skip
     return first_day.change_platform(layout, settings, "store")

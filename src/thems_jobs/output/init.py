@@ -20,7 +20,7 @@ def describe_block_question(bridges: Sequence[Bridge]) -> str:
     """Return what the address block is for, and the subnets of the nodes."""
     known = ", ".join(f"{IPv4Interface(one.cidr).network} on {one.name}" for one in bridges if one.cidr) or "none"
     return (
-        f"The VMs need at least {MIN_ADDRESSES} IP addresses in a row that this host can reach, outside any DHCP range.\n"
+        f"The VMs need at least {MIN_ADDRESSES} consecutive IP addresses that this host can reach, outside DHCP.\n"
         f"The nodes' subnets: {known}.\nEnter {BLOCK_HINT};\n{SUBNET_HINT}"
     )
 
@@ -42,8 +42,9 @@ def render_plan(
     platform: Platform, text: str, rows: Sequence[tuple[str, str]], warnings: Sequence[str]
 ) -> RenderableType:
     """Render the plan. `text` is a new platform file, or "". `rows` say what is created, each with a detail."""
+    notes = [make_text(f"Warning: {warning}", "yellow") for warning in warnings]
     if not rows:
-        return Text(f"Platform {platform.name} is set up: nothing is missing.")
+        return Group(*notes, Text(f"Platform {platform.name} is set up: nothing is missing."))
     parts = list[RenderableType]()
     if text:
         keys = "\n".join(line for line in text.splitlines() if line and not line.startswith("#"))
@@ -52,7 +53,7 @@ def render_plan(
     table = make_table("create now", "")
     for subject, detail in rows:
         table.add_row(make_text(subject, "bold"), make_text(detail))
-    return Group(*parts, table, Text(), *(make_text(f"Warning: {warning}", "yellow") for warning in warnings))
+    return Group(*parts, table, Text(), *notes)
 
 
 def _render_tiers(platform: Platform) -> RenderableType:

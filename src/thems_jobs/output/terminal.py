@@ -259,12 +259,12 @@ def render_validation_errors(subject: str, errors: Sequence[str], remedy: str = 
     return Group(*(Text.assemble(("✗ ", "bold red"), line) for line in lines), *([make_text(remedy)] if remedy else []))
 
 
-def render_checks(checks: Sequence[Check]) -> RenderableType:
-    """Render the checks of `doctor`, with a remedy for each failure and the result last."""
+def render_checks(checks: Sequence[Check], hidden: Sequence[Result] = ()) -> RenderableType:
+    """Render the checks of `doctor`, with a remedy for each failure and the result last. Omit `hidden` results."""
     table = Table.grid(padding=(0, 2))
     table.add_column(overflow="fold", max_width=CHECK_NAME_WIDTH)
     table.add_column(overflow="fold")
-    for check in checks:
+    for check in (check for check in checks if check.result not in hidden):
         sign, colour = CHECK_SIGNS[check.result]
         name = Text.assemble((f"{sign} ", f"bold {colour}"), make_text(check.name))
         table.add_row(name, make_text(check.measured, "" if check.ok else colour))

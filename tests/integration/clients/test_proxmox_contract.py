@@ -19,15 +19,24 @@ from tests.support.pve_recordings import RECORDINGS, Recording, Replay, name_cal
 from tests.support.shapes import check_types, damage
 from thems_jobs.clients import proxmox as package
 from thems_jobs.clients.proxmox import Proxmox
+from thems_jobs.clients.proxmox.admin import ProxmoxAdmin
 from thems_jobs.clients.proxmox.responses import Token
 from thems_jobs.core.facts import Storage, TemplateImage
+from thems_jobs.core.init_choices import Bridge, Member
 from thems_jobs.core.record import Claim, set_claim
 from thems_jobs.core.schema.platform import ProxmoxConfig as Settings
 from thems_jobs.errors import StepFailed, ThemsError, Unreachable
+from thems_jobs.tls import create_context
 
 # Calls that the client makes although no real response was recorded. Keep this short: tests/data/README.md.
 UNVERIFIED = {
     "GET access/permissions?path&userid",  # only for a privilege-separated token; recorded without `userid`
+}
+# The same for an administrator's calls. The lab checks them against Proxmox's API schema.
+UNVERIFIED_SETUP = {
+    "PUT storage/*",  # was run on the real cluster, but not recorded
+    "PUT access/roles/*",  # only if a role lacks a privilege
+    "DELETE access/users/*/token/*",  # only before Proxmox VE 9.2, if the token's secret is lost
 }
 RECORD = 90000
 UPID = next(str(one.body["data"]) for one in RECORDINGS if one.call == "POST nodes/*/qemu")
@@ -159,6 +168,38 @@ def test_a_node_without_statistics_is_asked_for_its_size_and_its_storage(replay:
     assert (found.active, found.free_mib // 1024) == (True, 54)
 
 
+def test_an_administrator_reads_the_right_values(replay: Replay, base: Path) -> None:
+    admin = ProxmoxAdmin(replay.url, "root@pam", "secret", create_context(base / "ca.pem"))
+    assert admin.list_members()[0] == Member("pve1", "192.0.2.201", is_online=True, is_local=True)
+    assert admin.list_bridges("pve1") == (Bridge("vmbr0", "192.0.2.201/24", "192.0.2.1", ""),)
+    assert admin.fetch_dns_servers("pve1") == ("127.0.0.1",)
+    pem, custom_names = admin.fetch_certificates("pve1")
+    assert (len(create_context(pem=pem).get_ca_certs()), custom_names) == (1, ())
+    assert admin.fetch_role("ThemsLook") == {"Sys.Audit", "VM.Audit"}
+    assert admin.list_users()["root@pam"] == frozenset()
+    assert ("/pool/shop", "ThemsMachines") in admin.list_grants("thems@pve")
+    assert admin.create_token("demo@pve", "jobs") == admin.regenerate_token("demo@pve", "jobs") != ""
+    assert {*replay.calls} <= {recording.call for recording in RECORDINGS}
+
+
+def test_a_lost_token_is_created_anew_where_proxmox_cannot_regenerate_it(replay: Replay, base: Path) -> None:
+    unknown = {"regenerate": "property is not defined in schema and the schema does not allow additional properties"}
+    replay.override(
+        "PUT access/users/*/token/*", {"data": None, "errors": unknown}, 400, "Parameter verification failed."
+    )
+    replay.override("DELETE access/users/*/token/*", {"data": None})
+    assert ProxmoxAdmin(replay.url, "root@pam", "secret", create_context(base / "ca.pem")).regenerate_token(
+        "demo@pve", "jobs"
+    )
+    assert replay.calls[-2:] == ["DELETE access/users/*/token/*", "POST access/users/*/token/*"]
+
+
+def test_no_password_is_sent_to_another_certificate_than_the_pinned_one(replay: Replay) -> None:
+    with pytest.raises(Unreachable):
+        ProxmoxAdmin(replay.url, "root@pam", "secret", create_context(), "AB:" * 31 + "AB")
+    assert replay.calls == []
+
+
 # Each call has a recorded response
 
 
@@ -205,7 +246,7 @@ def test_each_call_in_the_source_was_recorded() -> None:
     """Also finds a call in a branch that the examples do not reach."""
     calls = {call for file in Path(package.__file__).parent.glob("*.py") for call in find_calls(file.read_text())}
     assert calls >= {call.partition("?")[0] for call, _ in USES.values()}, "this test looks for the wrong thing"
-    known = {recording.call for recording in RECORDINGS} | UNVERIFIED
+    known = {recording.call for recording in RECORDINGS} | UNVERIFIED | UNVERIFIED_SETUP
     assert calls - {call.partition("?")[0] for call in known} == set()
 
 

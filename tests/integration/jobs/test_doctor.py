@@ -384,7 +384,7 @@ def test_the_lab_grants_the_documented_roles() -> None:
 
 
 def test_the_documentation_has_every_privilege_with_its_reason_and_every_command() -> None:
-    text = (Path(__file__).parents[3] / "docs" / "getting-started" / "first-platform.md").read_text()
+    text = (Path(__file__).parents[3] / "docs" / "reference" / "proxmox.md").read_text()
     for grant in role.ROLE:
         for privilege, why in grant.privileges.items():
             assert f"| `{grant.role}` | {grant.where} | `{privilege}` | {why} |" in text

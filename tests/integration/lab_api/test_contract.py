@@ -19,12 +19,10 @@ from thems_jobs.core.machines.privileges import ROLE
 from thems_jobs.lab.api import Image, NodeSpec, StorageSpec
 from thems_jobs.lab.hypervisor import FakeHypervisor
 
-# Recorded for a future setup command. The jobs do not make these calls, and the lab rejects them.
+# No command makes these calls, and the lab rejects them.
 NOT_SERVED = {
     "GET cluster/backup", "GET cluster/config/join", "GET cluster/firewall/options", "GET cluster/ha/rules",
-    "GET cluster/sdn/vnets?pending", "GET cluster/sdn/zones", "GET nodes/*/certificates/info", "GET nodes/*/dns",
-    "GET nodes/*/time", "POST nodes/*/storage/*/download-url",
-    "PUT access/users/*/token/*",  # with `regenerate`, which is not in the lab's API schema
+    "GET cluster/sdn/zones", "GET nodes/*/time",
 }  # fmt: skip
 # Fields that are not compared, with all that is below them. The jobs make none of these calls.
 NOT_COMPARED = {
@@ -160,7 +158,8 @@ class Player:
         body = response.json()
         if isinstance(body["data"], str) and body["data"].startswith("UPID:"):
             self.upids[recording.body["data"]] = body["data"]
-            assert self.lab.ended(body["data"]) == "OK", recording.path
+            expected = "download failed: exit code 4" if "url" in recording.params else "OK"  # nothing listens there
+            assert self.lab.ended(body["data"]) == expected, recording.path
         return response.status_code, body
 
     def prepare(self, recording: Recording) -> None:
@@ -185,6 +184,8 @@ def responses(tmp_path_factory: pytest.TempPathFactory, certificates: Path) -> R
         ),
         "images": {IMAGE: Image(directory / "image")},
         "vnets": {},
+        "new_vnets": {"vshop": "shops"},
+        "certificates": {"pve-root-ca.pem": certificates / "ca.pem", "pve-ssl.pem": certificates / "api.pem"},
         "stats_period_s": 3600,  # one round, at the start: VMs that are created later are listed as `unknown`
     }
     with running_lab(directory, certificates, hypervisor, **settings) as lab:
@@ -212,4 +213,4 @@ def test_the_lab_responds_with_the_same_types_as_proxmox(call: str, responses: R
 
 
 def test_calls_that_are_not_compared_are_not_served(responses: Responses) -> None:
-    assert {status for call in NOT_SERVED for status, _ in responses[call]} == {400, 501}
+    assert {status for call in NOT_SERVED for status, _ in responses[call]} == {501}

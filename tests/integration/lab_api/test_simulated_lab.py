@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.lab_suggestions import copy_all
+from thems_jobs.lab.first_day import ANSWERS
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -69,3 +70,22 @@ def test_three_nodes_work_with_an_image_without_a_guest_agent(tmp_path: Path, st
         assert sum(vm["name"] == "pretend-web" for vm in vms.values()) == templates
     finally:
         run(lab, "lab", "down")
+
+
+def test_up_builds_what_init_has_set_up_and_continues_after_a_kill(tmp_path: Path) -> None:
+    lab = tmp_path / "lab"
+    run(lab, "lab", "up", "--simulated", "--empty", "--nodes", "3", "--storage", "local")
+    try:
+        run(lab, "init", "--parameters", str(lab / "init.json"), *ANSWERS.split(), "--yes")
+        plan = json.loads(run(lab, "up", "--dry-run", "--json"))
+        command = [sys.executable, "-c", "from thems_jobs.cli import main; main()", *plan["next"].split()[1:]]
+        with subprocess.Popen(command, cwd=lab, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as killed:
+            assert any(" bake ok" in line for line in killed.stderr or ())
+            killed.kill()
+        report = json.loads(run(lab, "up", "--yes", "--json"))
+        assert {"convert", "serve"} <= {step["action"] for step in report["steps"]}
+        assert report["message"].startswith("4 VMs serve.")
+        assert json.loads(run(lab, "up", "--json"))["steps"] == []
+    finally:
+        run(lab, "lab", "down")
+    assert not lab.exists()

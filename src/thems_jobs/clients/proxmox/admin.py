@@ -18,7 +18,7 @@ from thems_jobs.errors import StepFailed, Unreachable, UsageError, expect, parsi
 
 PORT = 8006
 TIMEOUT_S = 30.0
-TOKEN_HINT = "With two-factor authentication, use an administrator's API token: --user 'root@pam!NAME'."
+SECOND_FACTOR = "With two-factor authentication, use an administrator's API token: --user 'root@pam!NAME'."
 
 
 def fetch_fingerprint(url: str, tls: ssl.SSLContext | None = None) -> str:
@@ -196,7 +196,7 @@ def _authenticate(anonymous: Connection, user: str, password: str) -> Mapping[st
     row = anonymous.write("POST", "access/ticket", {"username": user, "password": password})
     with parsing_response(SYSTEM, "POST access/ticket"):
         if row.get("NeedTFA"):
-            raise UsageError("init-input", user, ["this login needs a second factor."], TOKEN_HINT)
+            raise UsageError("init-input", user, ["this login needs a second factor."], SECOND_FACTOR)
         cookie = f"PVEAuthCookie={quote(expect(row['ticket'], str), safe='')}"
         return {"Cookie": cookie, "CSRFPreventionToken": expect(row["CSRFPreventionToken"], str)}
 

@@ -1,4 +1,4 @@
-"""The minimal Proxmox privileges of thems-jobs, with scope and reason. See docs/getting-started/first-platform.md.
+"""The minimal Proxmox privileges of thems-jobs, with scope and reason. See docs/reference/proxmox.md.
 
 Names and paths are those of Proxmox VE 9, where VM.Monitor was replaced by VM.GuestAgent.*.
 """

@@ -22,10 +22,8 @@ def assume_templates(platform: Platform, facts: Facts, builds: Plan, build_facts
     """Return `facts` as they will be once the plan of `template build`, made from `build_facts`, is done."""
     templates = dict(facts.templates)
     for name, tier in platform.tiers.items():
-        built = [
-            change for change in builds.changes
-            if change.kind != "remove" and platform.tiers[build_facts.machines[change.machine].tier].template == tier.template
-        ]  # fmt: skip
+        sharing = {other for other, one in platform.tiers.items() if one.template.name == tier.template.name}
+        built = [c for c in builds.changes if c.kind != "remove" and build_facts.machines[c.machine].tier in sharing]
         roles, template = get_roles_digest(facts.configurations.get(name, "")), tier.template
         new = tuple(TemplateImage(template.name, template.vmid, one.node, facts.at, roles) for one in built)
         is_new_build = any(change.machine == template.name for change in built)

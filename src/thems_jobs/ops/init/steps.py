@@ -125,9 +125,10 @@ def plan_record(
             )
     else:
         node = _list_online_nodes(platform, resources)[0]
+        create = partial(admin.create_record, node, vmid, name, pool)
         yield SetupStep(
             f"VM {vmid} {name}", f"on {node}; it has no disk, never starts, and holds the platform's state",
-            lambda: _await_tasks(admin, clock, [admin.create_record(node, vmid, name, pool)], platform.timeouts.clone_s),
+            lambda: _await_tasks(admin, clock, [create()], platform.timeouts.clone_s),
         )  # fmt: skip
     if with_ha and len(resources.nodes) >= HA_NODES and not admin.cluster.fetch_ha_state(vmid):
         detail = "moves it if its node fails. HA reboots a node with resources that loses quorum; to skip: --no-ha"
@@ -147,7 +148,7 @@ def _list_online_nodes(platform: Platform, resources: Resources) -> list[str]:
 def plan_images(
     platform: Platform, admin: ProxmoxAdmin, resources: Resources, clock: Clock, mirror: str
 ) -> Iterator[SetupStep]:
-    """Yield the steps that put each cloud image on all nodes. Raise UsageError if no node has one that is not Debian's."""
+    """Yield the steps that put each cloud image on all nodes. Raise UsageError if there is no way to get one."""
     online = _list_online_nodes(platform, resources)
     for volume in sorted({tier.template.image for tier in platform.tiers.values() if tier.template.image}):
         storage, name = volume.partition(":")[0], volume.rpartition("/")[2]
