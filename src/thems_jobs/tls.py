@@ -25,19 +25,30 @@ def create_context(ca_file: Path | str | None = None, remedy: str = REMEDY, pem:
     return context
 
 
+def create_unverified_context() -> ssl.SSLContext:
+    """Return a context that accepts any certificate: only to read its fingerprint, or to compare it."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
+
+
 class TlsAdapter(HTTPAdapter):
     """An adapter that verifies with one context. It ignores `verify`, REQUESTS_CA_BUNDLE and certifi."""
 
     def __init__(self, context: ssl.SSLContext, fingerprint: str = "", **pool: Any) -> None:
         """Pass `pool` on to HTTPAdapter. With `fingerprint` (SHA-256), accept that certificate and no other."""
-        self._context, self._fingerprint = context, fingerprint
+        self._context, self._fingerprint = create_unverified_context() if fingerprint else context, fingerprint
         super().__init__(**pool)
 
     def build_connection_pool_key_attributes(self, request: Any, verify: Any, cert: Any = None) -> Any:
         """Return the host and the TLS settings for a request; it also applies to requests through a proxy."""
         host, _ = super().build_connection_pool_key_attributes(request, verify, cert)
         if self._fingerprint:  # urllib3 compares it after the handshake, before any request is sent
-            return host, {"assert_fingerprint": self._fingerprint, "cert_reqs": "CERT_NONE"}
+            return host, {
+                "ssl_context": self._context,
+                "assert_fingerprint": self._fingerprint,
+                "cert_reqs": "CERT_NONE",
+            }
         return host, {"ssl_context": self._context, "cert_reqs": "CERT_REQUIRED"}
 
     def cert_verify(self, conn: Any, url: Any, verify: Any, cert: Any) -> None:

@@ -107,7 +107,7 @@ def test_two_commands_lead_from_an_empty_cluster_to_a_paid_order(tmp_path: Path,
         assert terminal.init().endswith("Next step: thems-jobs up\n")
         said = terminal.run("thems-jobs up --yes")
         assert said.count(" in all") == 1, "one plan"
-        assert f"The shop is open: {terminal.layout.shop}\nNext" in said
+        assert f"  thems-jobs jobs-sync apply\nThe shop is open: {terminal.layout.shop} (" in said
         buy_and_pay(terminal.layout.shop, payu)
         eventually(lambda: " is paid" in terminal.run("thems-jobs lab mail"), "no email on the payment", 90)
 

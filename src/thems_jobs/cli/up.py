@@ -182,7 +182,8 @@ def _conclude(vms: "Job", done: "dict[str, Outcome]", clients: "Clients", end: "
     warnings = tuple(dict.fromkeys((*later, *plan.warnings, *problems)))
     message = describe_end(vms.platform, facts, has_certificate=not refusals, is_open=not problems)
     code = ExitCode.DEGRADED if warnings or refusals else ExitCode.OK
-    return end(code, message, warnings=warnings, refusals=refusals, after=build_machine_rows(facts))
+    outcome = end(code, message, warnings=warnings, refusals=refusals, after=build_machine_rows(facts))
+    return replace(outcome, next=done[CERTIFICATE].next) if refusals else outcome
 
 
 def _check_monitoring_and_shop(platform: "Platform", clients: "Clients", facts: "Facts") -> list[str]:

@@ -115,7 +115,7 @@ def choose_network(block: Block, bridges: Sequence[Bridge], name: str = "") -> N
     if gateway is None or gateway not in subnet:
         raise ValueError(f"the VMs need a gateway in {subnet}: add it, as in `via {subnet[1]}`.")
     addresses = _trim_block(block, subnet, gateway)
-    return Network(bridge.name, addresses, subnet.prefixlen, str(gateway), block.vlan, bridge.zone or None)
+    return Network(bridge.name, addresses, subnet.prefixlen, str(gateway), vlan=block.vlan, zone=bridge.zone or None)
 
 
 def _trim_block(block: Block, subnet: IPv4Network, gateway: IPv4Address) -> str:

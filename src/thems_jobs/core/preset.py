@@ -6,6 +6,7 @@ tests/unit/config/test_preset.py pins them.
 
 from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, replace
+from ipaddress import IPv4Address
 from typing import Any
 
 from thems_jobs.core.schema.platform import ConfigError, Network, Preset, list_addresses
@@ -229,8 +230,8 @@ def _build_tier(preset: Preset, platform: str, name: str, node_count: int) -> Se
 
 
 def _name_vip(vip: str) -> Settings:
-    """Return a VIP with a VRRP router ID that follows its last byte, so that platforms in one subnet differ."""
-    return {"vip": vip, "router_id": int(vip.rpartition(".")[2]) % 255 + 1}
+    """Return a VIP with a VRRP router ID that follows from it, so that platforms in one subnet differ."""
+    return {"vip": vip, "router_id": int(IPv4Address(vip)) % 255 + 1}
 
 
 def _name_ca(name: str) -> Settings:

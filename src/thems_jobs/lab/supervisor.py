@@ -145,7 +145,7 @@ def _serve_api(
             storages=(local, disks),
             images=images,
             downloaded_disk=layout.images / "debian",
-            certificates={"pve-root-ca.pem": layout.api_ca, "pve-ssl.pem": layout.certificate},
+            node_certificates={"pve-root-ca.pem": layout.api_ca, "pve-ssl.pem": layout.certificate},
             node_address="127.0.0.{}" if config.simulated else "10.77.0.{}",
         ),
     )

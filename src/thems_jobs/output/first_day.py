@@ -25,18 +25,15 @@ def describe_end(platform: Platform, facts: Facts, *, has_certificate: bool, is_
     lines, shop = [f"{format_count(serving, 'VM serves', 'VMs serve')}."], platform.shop
     if shop:
         admin = shop.administrator
-        lines.append(f"Log in at {shop.url}/wp-admin/ as {admin.name}. The password is in {admin.password_file}.")
+        lines.append(f"Log in at {shop.url}/wp-admin/ as {admin.name}, with the password in:\n  {admin.password_file}")
         lines += [] if shop.smtp_relay else ["The shop sends no email yet: set shop.smtp_relay."]
     if platform.zabbix and not platform.zabbix.telegram:
         lines.append("Nobody gets alerts yet: set zabbix.telegram.")
     if not has_certificate:
-        lines += [
-            f"The shop is installed, but has no certificate. {_describe_dns(platform)}",
-            "Then run: thems-jobs up",
-        ]
+        lines += [_describe_dns(platform), "The shop is installed, but has no certificate yet."]
     elif not is_open:
-        lines.append("The shop does not pass its check. Next: thems-jobs status")
+        lines.append("The shop is installed, but fails its check: see thems-jobs status.")
     else:
-        lines += [f"The shop is open: {shop.url}"] if shop else []
-        lines.append("Next, for backups, updates and the buttons in Jenkins: thems-jobs jobs-sync apply")
+        lines += ["Next, for backups, updates and the buttons in Jenkins:", "  thems-jobs jobs-sync apply"]
+        lines.append(f"The shop is open: {shop.url}" if shop else "The platform is up.")
     return "\n".join(lines)

@@ -96,7 +96,7 @@ def running_site(folder: Path, certificates: Path, **changed: Any) -> Iterator[S
     settings = Settings(
         nodes=tuple(NodeSpec(f"pve{number}") for number in (1, 2, 3)), node_address="127.0.0.{}", auth_delay_s=0,
         storages=(replace(LOCAL, content="backup,iso,vztmpl"), DISK_STORAGES["local"]), downloaded_disk=folder,
-        certificates={"pve-root-ca.pem": certificates / "ca.pem", "pve-ssl.pem": certificates / "api.pem"},
+        node_certificates={"pve-root-ca.pem": certificates / "ca.pem", "pve-ssl.pem": certificates / "api.pem"},
         stats_period_s=0.2,
     )  # fmt: skip
     listening, mirror = socket.create_server(("127.0.0.1", 0)), apt_repository.serve(folder / "mirror", "127.0.0.1")
@@ -186,7 +186,7 @@ def test_bad_input_is_one_sentence_and_creates_nothing(site: Site, tmp_path: Pat
         ({"addresses": "10.77.1.0/28"}, "the block has 16 usable IP addresses, expected at least 32."),
         ({"addresses": "10.77.2.0/26"}, "the block is in use at 10.77.2.9 (VM 300 erp)"),
         ({"addresses": "10.77.0.0/26"}, "10.77.0.2 (node pve2), 10.77.0.3 (node pve3)"),
-        ({"size": "large"}, "15 new VMs need 164 GiB of memory, but only 112 GiB is free"),
+        ({"size": "large"}, "15 new VMs need 164.0 GiB of memory, but only 112.0 GiB is free"),
         ({"storage": "ceph"}, "expected a storage for disk images on all nodes: local-lvm."),
         ({"email": None}, "--email: found nothing, and there is no terminal to ask on."),
     ]
@@ -205,7 +205,7 @@ def test_nothing_is_created_without_approval(site: Site) -> None:
 def test_a_running_platform_is_protected_from_a_second_init(site: Site, tmp_path: Path) -> None:
     for step in site.plan():
         step.perform()
-    site.create_vm(vmid=9100, name="shop-web-1", pool="shop")
+    site.create_vm(vmid=500, name="db", pool="shop")
     assert "--size differs from it" in site.init(size="large", exit_code=2)
 
     (tmp_path / "other").mkdir()

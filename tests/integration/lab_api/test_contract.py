@@ -185,7 +185,7 @@ def responses(tmp_path_factory: pytest.TempPathFactory, certificates: Path) -> R
         "images": {IMAGE: Image(directory / "image")},
         "vnets": {},
         "new_vnets": {"vshop": "shops"},
-        "certificates": {"pve-root-ca.pem": certificates / "ca.pem", "pve-ssl.pem": certificates / "api.pem"},
+        "node_certificates": {"pve-root-ca.pem": certificates / "ca.pem", "pve-ssl.pem": certificates / "api.pem"},
         "stats_period_s": 3600,  # one round, at the start: VMs that are created later are listed as `unknown`
     }
     with running_lab(directory, certificates, hypervisor, **settings) as lab:

@@ -46,7 +46,7 @@ def test_names_ids_and_addresses_never_change(tmp_path: Path, size: str) -> None
     }
     assert platform.database
     holders = (platform.balancing, platform.database.cluster, platform.logs)
-    assert [(one.vip, one.router_id) for one in holders if one] == [(f"192.0.2.{n}", n + 1) for n in (64, 65, 66)]
+    assert [(one.vip, one.router_id) for one in holders if one] == [(f"192.0.2.{n}", n - 60) for n in (64, 65, 66)]
     proxmox = platform.proxmox
     assert (proxmox.token_id, proxmox.pool, proxmox.record_vmid) == ("thems-shop@pve!jobs", "shop", 9000)
 

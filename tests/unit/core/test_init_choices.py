@@ -25,7 +25,7 @@ NODES = ("pve1", "pve2")
 )
 def test_a_block_becomes_a_network(text: str, addresses: str, prefix: int, gateway: str, vlan: int | None) -> None:
     found = choices.choose_network(choices.parse_block(text), [VMBR0])
-    assert found == Network("vmbr0", addresses, prefix, gateway, vlan)
+    assert found == Network("vmbr0", addresses, prefix, gateway, vlan=vlan)
 
 
 @pytest.mark.parametrize(

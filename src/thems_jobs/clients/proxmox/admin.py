@@ -15,6 +15,7 @@ from thems_jobs.clients.proxmox.connection import CONNECT_S, Connection, Login
 from thems_jobs.core.init_choices import Bridge, Member
 from thems_jobs.core.schema.platform import ProxmoxConfig
 from thems_jobs.errors import StepFailed, Unreachable, UsageError, expect, parsing_response
+from thems_jobs.tls import create_unverified_context
 
 PORT = 8006
 TIMEOUT_S = 30.0
@@ -26,9 +27,7 @@ def fetch_fingerprint(url: str, tls: ssl.SSLContext | None = None) -> str:
 
     With `tls`, return "" if that context does not trust the certificate. Raise Unreachable if there is no response.
     """
-    parts, context = urlsplit(url), tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    if tls is None:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    parts, context = urlsplit(url), tls or create_unverified_context()
     try:
         with (
             socket.create_connection((parts.hostname, parts.port or PORT), CONNECT_S) as plain,

@@ -79,7 +79,7 @@ class Settings:
     new_vnets: dict[str, str] = field(default_factory=dict)  # those that are not applied yet
     images: dict[str, Image] = field(default_factory=dict)  # by name, offered as local:import/NAME
     downloaded_disk: Path = Path("/nonexistent")  # the directory behind every image that a node downloads
-    certificates: dict[str, Path] = field(default_factory=dict)  # by their file names on a node
+    node_certificates: dict[str, Path] = field(default_factory=dict)  # by their file names on a node
     node_address: str = "10.77.0.{}"  # with the node's number; where other nodes reach it
     dns_server: str = "10.77.0.1"
     stats_period_s: float = 10.0  # pvestatd

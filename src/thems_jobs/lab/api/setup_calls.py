@@ -30,7 +30,7 @@ def get_dns(call: Call) -> dict[str, str]:
 
 def list_certificates(call: Call) -> list[dict[str, Any]]:
     """GET nodes/{node}/certificates/info. All nodes of the lab share one certificate."""
-    files = call.cluster.settings.certificates.items()
+    files = call.cluster.settings.node_certificates.items()
     return [_describe(name, x509.load_pem_x509_certificate(path.read_bytes())) for name, path in files]
 
 
