@@ -12,8 +12,8 @@ import typer
 
 from thems_jobs.cli import errors, execute
 from thems_jobs.cli.options import add_shared_options
+from thems_jobs.cli.signals import handle_signals, stop_gracefully
 from thems_jobs.errors import UsageError
-from thems_jobs.cli.signals import stop_gracefully
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -168,5 +168,5 @@ def _interrupt_on_signal(clock: "SystemClock") -> Iterator[None]:
         clock.stop()
         raise KeyboardInterrupt
 
-    with execute.handle_signals(stop):
+    with handle_signals(stop):
         yield

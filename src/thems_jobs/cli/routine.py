@@ -13,6 +13,7 @@ import typer
 from thems_jobs.cli import execute, run_log
 from thems_jobs.cli.notify import notify_outcome
 from thems_jobs.cli.options import add_shared_options
+from thems_jobs.cli.signals import handle_signals
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -83,7 +84,7 @@ def _run_routine(
 
     _preload()
     signals, runs, notable = list[int](), list["TaskRun"](), list[tuple[int, str, Path]]()
-    with execute.handle_signals(lambda number, _: signals.append(number)):
+    with handle_signals(lambda number, _: signals.append(number)):
         for run in run_tasks(tasks, run_one, get_state_dir() / f"routine-{platform.name}", lambda: bool(signals)):
             runs.append(run)
             folder = reports / f"{run.task.name}-{run.number}"

@@ -46,6 +46,7 @@ EXAMPLES = """\
 # Alerts:
 # zabbix:
 #   telegram: {token_file: secrets/telegram-token, chat: -1001234567890}
+# jenkins: {url: "https://jenkins.example.com/"}
 # Other sizes:
 # tiers:
 #   web: {baseline: 4, memory_mib: 4096, warm_pool: 2}

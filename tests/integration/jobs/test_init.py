@@ -134,7 +134,7 @@ def test_it_writes_a_directory_for_git_and_sets_up_the_cluster(site: Site) -> No
 
     secrets = {name: text for name, text in files.items() if name.startswith("secrets/")}
     assert {(site.folder / name).stat().st_mode & 0o777 for name in secrets} == {0o600}
-    assert len({*secrets.values()}) == len(secrets) == 13
+    assert len({*secrets.values()}) == len(secrets) == 15
     subprocess.run("git init -q && git add -A", shell=True, cwd=site.folder, check=True)  # noqa: S602
     tracked = subprocess.check_output(["git", "ls-files"], cwd=site.folder, text=True).split()
     assert {*tracked} == files.keys() - secrets.keys()

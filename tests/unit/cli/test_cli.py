@@ -493,8 +493,8 @@ def test_examples_are_not_wrapped(run: Run, monkeypatch: pytest.MonkeyPatch, com
     assert f"\n\n  Example: thems-jobs {example}\n" in run(*command.split(), "--help")[1]
 
 
-def test_help_builds_templates_before_it_provisions(run: Run) -> None:
-    assert "thems-jobs template build\n    thems-jobs provision\n" in run("--help")[1]
+def test_help_starts_with_the_first_day(run: Run) -> None:
+    assert "thems-jobs init\n    thems-jobs up\n" in run("--help")[1]
 
 
 def test_alert_accepts_test_and_shows_no_default(run: Run) -> None:

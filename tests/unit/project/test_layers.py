@@ -150,7 +150,14 @@ def called(path: Path) -> set[str]:
     return {ast.unparse(node.func) for node in nodes(path) if isinstance(node, ast.Call)}
 
 
-LOWEST = ("errors", "run_log", "parameters", "notify")  # these import no command and nothing that runs one
+LOWEST = (
+    "errors",
+    "run_log",
+    "parameters",
+    "notify",
+    "prompts",
+    "signals",
+)  # these import no command and nothing that runs one
 
 
 def test_the_command_line_flows_one_way() -> None:

@@ -6,6 +6,7 @@ import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 import pyrage
@@ -50,6 +51,12 @@ def list_secrets(platform: Platform) -> list[Secret]:
         found.append(Secret(Path(database.backup.encryption_key_file), _generate_age_key))
     authorities = [one for one in (database, store, platform.logs) if one]
     return found + [Secret(Path(one.ca_key_file), _generate_ec_key, Path(one.ca_file)) for one in authorities]
+
+
+def list_jenkins_secrets(platform: Platform) -> list[Secret]:
+    """Return the passwords of the accounts in jenkins/casc.yaml. Jenkins would take a newline as part of them."""
+    token = Path(platform.jenkins.token_file)
+    return [Secret(path, partial(secrets.token_hex, 24)) for path in (token.with_name("jenkins-admin-password"), token)]
 
 
 def create_secret(secret: Secret) -> None:

@@ -15,7 +15,14 @@ from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.store import get_store_cluster
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, UsageError
-from thems_jobs.ops.init.secrets import Secret, create_secret, list_secrets, make_directory, write_file
+from thems_jobs.ops.init.secrets import (
+    Secret,
+    create_secret,
+    list_jenkins_secrets,
+    list_secrets,
+    make_directory,
+    write_file,
+)
 
 HA_NODES = 3  # with fewer, losing one node costs the quorum, and HA would then fence the other
 DOWNLOAD_S, TASK_POLL_S = 3600.0, 0.5
@@ -70,7 +77,8 @@ def list_lost_secrets(platform: Platform) -> list[Path]:
 
 def plan_secrets(platform: Platform) -> list[SetupStep]:
     """Return one step for all missing secrets and CA certificates."""
-    missing = [one for one in list_secrets(platform) if not all(p.exists() for p in (one.path, one.certificate) if p)]
+    wanted = [*list_secrets(platform), *(list_jenkins_secrets(platform) if platform.preset else ())]
+    missing = [one for one in wanted if not all(p.exists() for p in (one.path, one.certificate) if p)]
     names = [(one.certificate if one.certificate and one.path.exists() else one.path).name for one in missing]
     step = SetupStep("secrets and CAs", ", ".join(names), partial(_create_secrets, missing))
     return [step] if missing else []
