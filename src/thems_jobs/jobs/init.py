@@ -7,6 +7,7 @@ import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
 from string import Template
@@ -230,9 +231,15 @@ def _find_time_zone() -> str:
 
 
 def _check_room(platform: Platform, cluster: Cluster) -> list[str]:
-    """Return the warnings about thin storage. Raise UsageError if the baseline does not fit."""
-    shortfalls = check_totals(platform, cluster.resources.nodes, cluster.resources.storages)
-    if lacking := [one for one in shortfalls if not one.is_warning]:
+    """Return the warnings about thin storage. Raise UsageError if the baseline does not fit.
+
+    Thin storage may be overcommitted, but `up` needs the full size of the templates to be free, then that of the VMs.
+    """
+    check = partial(check_totals, platform, cluster.resources.nodes, cluster.resources.storages)
+    built = dict.fromkeys(platform.tiers, cluster.nodes)
+    provisioned = {name: cluster.nodes * tier.baseline for name, tier in platform.tiers.items()}
+    shortfalls, is_too_small = check(), bool(check(templates=built) or check(vms=provisioned))
+    if lacking := [one for one in shortfalls if not one.is_warning] or (shortfalls if is_too_small else []):
         remedy = " ".join(dict.fromkeys(one.remedy for one in lacking))
         raise UsageError("init-input", "--size", [one.sentence for one in lacking], f"{remedy} Nothing was changed.")
     return [one.sentence for one in shortfalls]

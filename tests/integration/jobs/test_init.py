@@ -196,6 +196,15 @@ def test_bad_input_is_one_sentence_and_creates_nothing(site: Site, tmp_path: Pat
     assert site.is_untouched()
 
 
+@pytest.mark.parametrize(("gib", "exit_code"), [(150, 2), (300, 0)])
+def test_thin_storage_may_be_overcommitted_only_as_far_as_up_allows(
+    tmp_path: Path, certificates: Path, gib: int, exit_code: int
+) -> None:
+    storages = (replace(LOCAL, content="iso"), replace(DISK_STORAGES["local"], size_gib=gib))
+    with running_site(tmp_path, certificates, storages=storages) as site:
+        assert f"where {gib} GiB is free" in site.init("--dry-run", exit_code=exit_code)
+
+
 def test_nothing_is_created_without_approval(site: Site) -> None:
     assert "pool shop" in site.init("--dry-run")
     site.run("init", site.url, *site.list_arguments(), exit_code=4)
