@@ -1,12 +1,16 @@
 """os-rollback puts the previous VMs back into service, despite faults."""
 
-from tests.simulation.schedules import TIMEOUTS, Schedule, Wish, scale_wish
+import random
+from dataclasses import replace
+
+from tests.simulation.schedules import TIMEOUTS, Schedule, Wish, make_platform, scale_wish
 from tests.simulation.session import Faults
 from tests.simulation.test_os_upgrade import NEWER, all_new, begin, done, images, promotion_of
 from tests.simulation.world import Vm
 from tests.support.sampling import sample
-from thems_jobs.core.facts import Promotion
+from thems_jobs.core.facts import ImageStamp, Promotion, TemplateStage
 from thems_jobs.core.machines.identity import get_address
+from thems_jobs.core.machines.image import read_image_stamp, write_image_stamp
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.schema.platform import list_addresses
 from thems_jobs.jobs import os_rollback, scale
@@ -59,6 +63,28 @@ def test_the_previous_vms_serve_again_and_the_next_upgrade_keeps_them() -> None:
     went_back(schedule)
     schedule.clock.pass_by(24 * HOUR_S)
     done(schedule)
+    assert keys(schedule) == before
+
+
+def test_an_upgrade_and_its_rollback_work_with_local_storage_and_a_load_balancer_on_every_node() -> None:
+    platform, nodes = make_platform(random.Random(2)), ("pve1", "pve2")
+    tiers = {**platform.tiers, "lb": replace(platform.tiers["lb"], placement="strict-spread")}
+    schedule = Schedule(
+        replace(platform, tiers=tiers, proxmox=replace(platform.proxmox, nodes=nodes)), random.Random(0)
+    )
+    schedule.furnish(tiers["web"].baseline, 2)
+    schedule.with_newer_template()
+    world = schedule.world
+    world.has_shared_storage = False
+    for vmid, template in ((1117, world.vms[900]), (1118, world.vms[1119])):
+        old = ImageStamp("shop", "debian", vmid, "web", TemplateStage.SEALED, built_at=template.created_at)
+        stamp = replace(read_image_stamp(template.description) or old, vmid=vmid)
+        world.vms[vmid] = replace(template, vmid=vmid, node=nodes[1], description=write_image_stamp(stamp))
+    before = keys(schedule)
+    done(schedule)
+    assert all_new(schedule)
+    assert sorted(vm.node for vm in schedule.in_use("lb")) == list(nodes)
+    went_back(schedule)
     assert keys(schedule) == before
 
 
