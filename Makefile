@@ -76,7 +76,7 @@ golden: venv-dev ## update the golden XML of Jenkins' jobs, once you have checke
 	GOLDEN=write $(PYTEST) -q tests/unit/project/test_job_definitions.py
 
 test-simulation: venv-dev ## planner and runner in a simulated world with faults and kills (five minutes)
-	$(PYTEST) -q -n 2 --durations=15 tests/simulation
+	$(PYTEST) -q -n 2 --durations=15 -m 'not nightly' tests/simulation
 
 test-lab: venv-dev ## tests on lab VMs (root)
 	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=15 -m 'not nightly and not every_step' tests/lab; \

@@ -315,6 +315,7 @@ def test_standby_database_nodes_keep_their_data_and_rejoin() -> None:
     assert len(schedule.world.galera.whole()) == 5
 
 
+@pytest.mark.nightly
 def test_killed_at_any_effect_standby_database_nodes_are_still_created_or_used() -> None:
     for schedule in killed(cluster, lambda _: MAKE, 8):
         done(schedule, MAKE)

@@ -132,6 +132,7 @@ class Shop:
 
 
 @pytest.mark.timeout(3600)
+@pytest.mark.nightly
 def test_nothing_grows_for_ever_and_no_event_waits_for_a_template() -> None:
     shop = Shop(seed())
     schedule, web = shop.schedule, shop.schedule.platform.tiers["web"]

@@ -107,6 +107,7 @@ def test_an_unreachable_proxy_closes_the_gate(world: Running) -> None:
         world.change(proxy="shop-proxy-2", code=0)
 
 
+@pytest.mark.nightly
 def test_a_planned_operation_is_checked_and_its_rejoin_is_predicted(world: Running) -> None:
     done = world.health("--for", "restart", "shop-db-3", "--json")
     told = json.loads(done.stdout)

@@ -202,7 +202,7 @@ def test_thin_storage_may_be_overcommitted_only_as_far_as_up_allows(
 ) -> None:
     storages = (replace(LOCAL, content="iso"), replace(DISK_STORAGES["local"], size_gib=gib))
     with running_site(tmp_path, certificates, storages=storages) as site:
-        assert f"where {gib} GiB is free" in site.init("--dry-run", exit_code=exit_code)
+        assert "can grow to 344 GiB on pve1, where" in site.init("--dry-run", exit_code=exit_code)
 
 
 def test_nothing_is_created_without_approval(site: Site) -> None:

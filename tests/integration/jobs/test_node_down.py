@@ -116,6 +116,7 @@ def test_an_event_is_scaled_for_while_no_node_sends_statistics(shop: Running) ->
     shop.control("half-node", node="pve2", lost="storage", back=True)
 
 
+@pytest.mark.nightly
 def test_a_node_is_rebooted_as_the_command_says(shop: Running) -> None:
     """The minimum is two web servers, and each node has one."""
     before = shop.about("pve2", code=4)

@@ -67,6 +67,7 @@ def test_a_severe_problem_is_repeated_until_it_is_acknowledged(watch: Watch) -> 
     eventually(lambda: "👍 Anna, in Telegram" in watch.zabbix.comments(grave), "it was not acknowledged", 20)
 
 
+@pytest.mark.nightly
 def test_five_hundred_problems_are_batched_and_survive_outages(watch: Watch) -> None:
     watch.start()
     eventually((watch.folder / "book.json").exists, "the first poll, which skips resolved problems, does not end", 60)

@@ -29,6 +29,7 @@ KILL = "kill --signal KILL --kill-whom main"
 BACK_S = 30  # on two busy cores
 
 
+@pytest.mark.nightly
 def test_every_service_that_dies_or_is_stopped_comes_back_by_itself(shop: DatabaseShop) -> None:
     def end_each(tier: str) -> None:
         vm = shop.tier(tier)[0]

@@ -62,6 +62,7 @@ def test_a_file_that_was_changed_by_hand_is_reported(shop: DatabaseShop) -> None
     shop.ssh(vm, "sudo rm /srv/shop/current/wp-content/cache.php")
 
 
+@pytest.mark.nightly
 def test_an_update_is_tested_on_staging_and_rolled_back_while_customers_order(shop: DatabaseShop) -> None:
     """The first update is faulty and is never deployed. The second reuses its temporary VMs."""
     (before,) = releases(shop)
