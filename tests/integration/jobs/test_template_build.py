@@ -230,6 +230,7 @@ def test_a_copy_that_a_killed_run_began_is_waited_for_and_no_second_one_is_made(
     assert found(yard) == [(1199, "pve2", True), (9011, "pve1", True)]
 
 
+@pytest.mark.nightly
 def test_a_stopped_vm_of_someone_else_keeps_its_ip_address_only_in_the_same_vlan(yard: Yard) -> None:
     address, qemu = get_build_address(yard.platform.tiers["web"]), yard.lab.root.nodes("pve2").qemu
     options = {"name": "printer", "net1": "virtio,bridge=vmbr0", "ipconfig1": f"ip={address}/16"}
