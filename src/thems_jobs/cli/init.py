@@ -82,6 +82,7 @@ def init(
     if (draft := existing) is None:
         with prompts.show_progress("Looking at the cluster"):
             cluster = discover(admin, url, answers.node, ca_file.read_text() if ca_file else "")
+        job.check_cluster(answers, cluster)
         answers = _ask(answers, cluster)
         with prompts.show_progress("Checking the addresses and the capacity"):
             draft = job.draft_platform(answers, cluster, path, mirror)

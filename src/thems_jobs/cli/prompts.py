@@ -61,7 +61,7 @@ def _read(prompt: str, *, secret: bool = False) -> str:
             return getpass.getpass(prompt, sys.stderr)
         print(prompt, end="", file=sys.stderr, flush=True)
         return input().strip()
-    except EOFError:
+    except (EOFError, SystemExit):  # Ctrl-D, Ctrl-C
         print("\nAborted, nothing was changed.", file=sys.stderr)
         raise typer.Exit(errors.ABORTED) from None
 

@@ -11,10 +11,11 @@ from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from thems_jobs.core.facts import Storage
 from thems_jobs.core.preset import MIN_ADDRESSES, SIZES, VMID_COUNT, list_tiers
 from thems_jobs.core.schema.platform import Network, is_address
-from thems_jobs.core.validation import HOST
+from thems_jobs.core.validation import HOST, NAME
 
 MAX_ADDRESSES = 125  # that a preset uses
 FIRST_VMID, VMID_STEP = 9000, 1000  # far above the VMIDs that Proxmox suggests to people
+PARTS = ("https", "store", "monitoring")
 EMAIL = re.compile(rf"[A-Za-z0-9._%+-]+@{HOST.pattern}\.[A-Za-z]{{2,}}")
 BLOCK = re.compile(
     r"(?P<first>[\d.]+)( ?- ?(?P<last>[\d.]+))?(/(?P<prefix>\d+))?( via (?P<gateway>[\d.]+)| vlan (?P<vlan>\d+))*"
@@ -79,6 +80,20 @@ def parse_size(text: str) -> str:
     return text
 
 
+def parse_name(text: str) -> str:
+    """Return a valid name for a platform."""
+    if not NAME.fullmatch(text):
+        raise ValueError(f"found {text!r}, expected at most 30 lower-case letters, digits and dashes.")
+    return text
+
+
+def parse_part(text: str) -> str:
+    """Return the name of a part that a preset can leave out."""
+    if text not in PARTS:
+        raise ValueError(f"found {text!r}, expected one of {', '.join(PARTS)}.")
+    return text
+
+
 def parse_block(text: str) -> Block:
     """Parse `CIDR` or `FIRST-LAST[/PREFIX]`, optionally followed by `via GATEWAY` and `vlan TAG`."""
     found = BLOCK.fullmatch(" ".join(text.lower().split()))
@@ -86,20 +101,29 @@ def parse_block(text: str) -> Block:
         if not found or not (found["last"] or found["prefix"]):
             raise ValueError(text)  # noqa: TRY301 - one message for all
         first = IPv4Address(found["first"])
-        subnet = IPv4Network((first, int(found["prefix"] or 32)), strict=not found["last"])
+        subnet = IPv4Network((first, int(found["prefix"] or 32)), strict=False)
         last = IPv4Address(found["last"]) if found["last"] else subnet.broadcast_address
         gateway = IPv4Address(found["gateway"]) if found["gateway"] else None
     except ValueError:
         raise ValueError(f"found {text!r}, expected {BLOCK_HINT}; {SUBNET_HINT}.") from None
+    if last < first:
+        raise ValueError(f"the block ends at {last}, before its first address.")
+    if not found["last"] and first != subnet[0]:
+        raise ValueError(f"a /{subnet.prefixlen} starts at {subnet[0]}; to start at {first}, write a range FIRST-LAST.")
     prefix, vlan = (int(found[name]) if found[name] else None for name in ("prefix", "vlan"))
     return Block(first, last, prefix, gateway, vlan)
 
 
-def choose_network(block: Block, bridges: Sequence[Bridge], name: str = "") -> Network:
-    """Return the network for a block. `bridges` are those that all nodes have; `name` selects one of them."""
-    names = ", ".join(bridge.name for bridge in bridges) or "none"
+def select_bridges(bridges: Sequence[Bridge], name: str) -> list[Bridge]:
+    """Return the named bridge, or all if `name` is "". `bridges` are those that all nodes have."""
     if not (usable := [bridge for bridge in bridges if name in ("", bridge.name)]):
-        raise ValueError(f"{f'{name} is not' if name else 'no bridge is'} on all nodes, which share: {names}.")
+        shared = ", ".join(bridge.name for bridge in bridges) or "none"
+        raise ValueError(f"{f'{name} is not' if name else 'no bridge is'} on all nodes, which share: {shared}.")
+    return usable
+
+
+def choose_network(block: Block, usable: Sequence[Bridge]) -> Network:
+    """Return the network for a block, on one of the result of `select_bridges`."""
     own = [(one, IPv4Interface(one.cidr).network) for one in usable if one.cidr and block.vlan is None]
     if inside := [(bridge, subnet) for bridge, subnet in own if block.first in subnet]:
         bridge, subnet = inside[0]
@@ -109,7 +133,7 @@ def choose_network(block: Block, bridges: Sequence[Bridge], name: str = "") -> N
         where = f"VLAN {block.vlan} is unknown" if block.vlan else f"{block.first} is in no subnet of a node ({known})"
         raise ValueError(f"{where}; {SUBNET_HINT}.")
     elif len(usable) > 1:
-        raise ValueError(f"the block could be on any of {names}: choose with --bridge.")
+        raise ValueError(f"the block could be on any of {', '.join(one.name for one in usable)}: choose with --bridge.")
     else:
         bridge, subnet, gateway = usable[0], IPv4Network((block.first, block.prefix), strict=False), block.gateway
     if gateway is None or gateway not in subnet:

@@ -11,7 +11,7 @@ from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
 from string import Template
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import yaml
@@ -34,8 +34,7 @@ from thems_jobs.ops.init import steps
 from thems_jobs.ops.init.discovery import Cluster, fetch_resources, probe_addresses
 from thems_jobs.ops.init.steps import SetupStep
 
-T = TypeVar("T")
-
+DEFAULT_NAME = "shop"
 PROXMOX_CA = f"{preset.CERTIFICATES}/proxmox-ca.pem"
 IGNORED = (f"/{preset.SECRETS}/", "/backups/", "/releases/")
 HEADER = """\
@@ -106,18 +105,36 @@ def validate(answers: Answers) -> list[str]:
     for name, parse in PARSERS.items():
         if text := getattr(answers, name):
             _attempt(errors, f"--{name}", parse, text)
+    if answers.name:
+        _attempt(errors, "--name", choices.parse_name, answers.name)
+    for text in answers.without:
+        _attempt(errors, "--without", choices.parse_part, text)
     for text in answers.set:
         _attempt(errors, "--set", _parse_setting, text)
     return errors
 
 
-def _attempt(errors: list[str], flag: str, choose: Callable[..., T], *arguments: object) -> T | None:
-    """Return the result of `choose`. If it raises ValueError, add its sentence to `errors` and return None."""
+def check_cluster(answers: Answers, cluster: Cluster) -> None:
+    """Raise UsageError for all that no answer to a question can mend, so that nobody answers them in vain."""
+    errors, storages = list[str](), cluster.resources.storages
+    _attempt(errors, "--name", _check_name, answers.name or DEFAULT_NAME, cluster)
+    _attempt(errors, "--bridge", choices.select_bridges, cluster.bridges, answers.bridge)
+    _attempt(
+        errors, "--storage", choices.choose_storage, answers.storage, choices.list_storages(storages, cluster.nodes)
+    )
+    _attempt(errors, "--dns", choices.choose_dns_servers, answers.dns, cluster.dns)
+    if not answers.image:
+        _attempt(errors, "--image", choices.choose_image_storage, storages, cluster.nodes)
+    if errors:
+        raise UsageError("init-input", "", errors, "Nothing was changed.")
+
+
+def _attempt(errors: list[str], flag: str, choose: Callable[..., object], *arguments: object) -> None:
+    """Call `choose`. If it raises ValueError, add its sentence to `errors`."""
     try:
-        return choose(*arguments)
+        choose(*arguments)
     except ValueError as error:
         errors.append(f"{flag}: {error}")
-        return None
 
 
 def _parse_setting(text: str) -> preset.Settings:
@@ -156,7 +173,7 @@ def read_draft(path: Path, answers: Answers) -> Draft:
 
 def choose_free_network(text: str, answers: Answers, cluster: Cluster) -> Network:
     """Return the network for an address block. Raise ValueError if it is invalid, too small or in use."""
-    network = choices.choose_network(choices.parse_block(text), cluster.bridges, answers.bridge)
+    network = choices.choose_network(choices.parse_block(text), choices.select_bridges(cluster.bridges, answers.bridge))
     addresses = list_addresses(network)
     known = {address: cluster.addresses[address] for address in addresses if address in cluster.addresses}
     is_simulated = any(setting.startswith("reach.simulated=") for setting in answers.set)
@@ -166,26 +183,41 @@ def choose_free_network(text: str, answers: Answers, cluster: Cluster) -> Networ
 
 
 def draft_platform(answers: Answers, cluster: Cluster, path: Path, mirror: str) -> Draft:
-    """Return a new platform for valid answers. Raise UsageError with all that does not fit the cluster."""
-    errors, name, storages = list[str](), answers.name or "shop", cluster.resources.storages
-    network = _attempt(errors, "--addresses", choose_free_network, answers.addresses, answers, cluster)
-    usable = choices.list_storages(storages, cluster.nodes)
-    storage = _attempt(errors, "--storage", choices.choose_storage, answers.storage, usable)
-    dns = _attempt(errors, "--dns", choices.choose_dns_servers, answers.dns, cluster.dns)
-    folder = answers.image or _attempt(errors, "--image", choices.choose_image_storage, storages, cluster.nodes)
-    _attempt(errors, "--name", _check_name, name, cluster)
-    if errors or network is None:
-        raise UsageError("init-input", "", errors, "Nothing was changed.")
+    """Return a new platform for answers that `validate` and `check_cluster` accept.
+
+    Raise UsageError if the address block is not free, a key from --set is wrong, or the cluster has too little room.
+    """
+    try:
+        network = choose_free_network(answers.addresses, answers, cluster)
+    except ValueError as error:
+        raise UsageError("init-input", "--addresses", [str(error)], "Nothing was changed.") from error
+    settings = _build_settings(answers, cluster, network, mirror)
+    text = "\n".join([HEADER, *(_format_section(key, value) for key, value in settings.items()), EXAMPLES])
+    try:
+        platform = parse_platform(parse_document(text, path, "platform file"), {})
+    except UsageError as error:  # its line numbers are those of a file that nobody has seen
+        problems = [re.sub(r"^line \d+, ", "", problem) for problem in error.problems]
+        raise UsageError("init-input", "the new platform file", problems, error.remedy) from error
+    files = {**({path.parent / PROXMOX_CA: cluster.ca} if cluster.ca else {}), path: text}
+    return Draft(platform, path, files, (*_check_room(platform, cluster), *_list_warnings(cluster)))
+
+
+def _build_settings(answers: Answers, cluster: Cluster, network: Network, mirror: str) -> preset.Settings:
+    storages = cluster.resources.storages
+    storage = choices.choose_storage(answers.storage, choices.list_storages(storages, cluster.nodes))
+    image = answers.image or (
+        f"{choices.choose_image_storage(storages, cluster.nodes)}:import/{cloud_images.find_latest_image(mirror)}"
+    )
+    network = replace(network, dns=choices.choose_dns_servers(answers.dns, cluster.dns))
     url = choices.parse_domain(answers.domain)
     without = [*dict.fromkeys((*answers.without, *(("https",) if url.startswith("http:") else ())))]
     settings: preset.Settings = {
-        "name": name,
+        "name": answers.name or DEFAULT_NAME,
         "time_zone": _find_time_zone(),
         "preset": {
-            "size": answers.size, **({"without": without} if without else {}), "storage": storage,
-            "image": answers.image or f"{folder}:import/{cloud_images.find_latest_image(mirror)}",
+            "size": answers.size, **({"without": without} if without else {}), "storage": storage, "image": image,
             "first_vmid": choices.choose_first_vmid([vm.vmid for vm in cluster.resources.vms]),
-            "network": preset.format_network(replace(network, dns=dns or ())),
+            "network": preset.format_network(network),
         },
         "proxmox": {
             "endpoints": [*cluster.endpoints], "nodes": [*cluster.nodes],
@@ -195,10 +227,7 @@ def draft_platform(answers: Answers, cluster: Cluster, path: Path, mirror: str) 
     }  # fmt: skip
     for setting in answers.set:
         settings = preset.merge(settings, _parse_setting(setting))
-    text = "\n".join([HEADER, *(_format_section(key, value) for key, value in settings.items()), EXAMPLES])
-    platform = parse_platform(parse_document(text, path, "platform file"), {})
-    files = {**({path.parent / PROXMOX_CA: cluster.ca} if cluster.ca else {}), path: text}
-    return Draft(platform, path, files, (*_check_room(platform, cluster), *_list_warnings(cluster)))
+    return settings
 
 
 def _check_name(name: str, cluster: Cluster) -> None:

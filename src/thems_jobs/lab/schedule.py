@@ -20,13 +20,13 @@ class ScheduledJob(NamedTuple):
 
     definition: str  # its name in jobs/
     arguments: str
-    every_min: int
+    every_min: float
     needs: str = ""
 
 
 # The jobs that keep a platform healthy and run at least hourly. Run the daily ones by hand.
 JOBS = (
-    ScheduledJob("zabbix-sync", "zabbix-sync", 3, r"^zabbix:(?! null)"),
+    ScheduledJob("zabbix-sync", "zabbix-sync", 2.5, r"^zabbix:(?! null)"),
     ScheduledJob("galera-health", "galera-health", 5, r"^  cluster:|^preset:(?![\s\S]*^database: null)"),
     ScheduledJob("return-to-baseline", "scale --expire --yes", 10),
     ScheduledJob("warm-pool", "warm-pool --yes", 30, r"^ +warm_pool:"),

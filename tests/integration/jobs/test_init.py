@@ -188,6 +188,7 @@ def test_bad_input_is_one_sentence_and_creates_nothing(site: Site, tmp_path: Pat
         ({"addresses": "10.77.0.0/26"}, "10.77.0.2 (node pve2), 10.77.0.3 (node pve3)"),
         ({"size": "large"}, "15 new VMs need 164.0 GiB of memory, but only 112.0 GiB is free"),
         ({"storage": "ceph"}, "expected a storage for disk images on all nodes: local-lvm."),
+        ({"name": "Shop_X"}, "--name: found 'Shop_X'"),
         ({"email": None}, "--email: found nothing, and there is no terminal to ask on."),
     ]
     for changed, sentence in cases:

@@ -33,12 +33,13 @@ def test_a_block_becomes_a_network(text: str, addresses: str, prefix: int, gatew
     [
         ("192.0.2.64/28", "the block has 16 usable IP addresses, expected at least 32"),
         ("192.0.2.0/27", "the block has 30 usable"),
-        ("192.0.2.150-192.0.2.100", "the block has 0 usable"),
+        ("192.0.2.150-192.0.2.100", "before its first address"),
+        ("192.0.2.70/26", "a /26 starts at 192.0.2.64"),
         ("192.0.2.200-192.0.3.40", "outside the subnet 192.0.2.0/24"),
         ("192.0.3.64/26", r"192.0.3.64 is in no subnet of a node \(192.0.2.0/24 on vmbr0\)"),
         ("192.0.2.64/26 vlan 7", "VLAN 7 is unknown"),
         ("10.20.0.0/24 via 10.30.0.1", "the VMs need a gateway in 10.20.0.0/24"),
-        *((text, "expected a free block such as") for text in ("192.0.2.64", "192.0.2.70/26", "fd00::/64", "1.2/99")),
+        *((text, "expected a free block such as") for text in ("192.0.2.64", "fd00::/64", "1.2/99")),
     ],
 )
 def test_a_wrong_block_is_explained(text: str, sentence: str) -> None:
@@ -52,9 +53,9 @@ def test_the_bridge_follows_from_the_block_or_must_be_named() -> None:
     block = choices.parse_block("10.20.0.0/24 via 10.20.0.1")
     with pytest.raises(ValueError, match="any of vmbr1, vmbr0, shopnet: choose with --bridge"):
         choices.choose_network(block, bridges)
-    assert choices.choose_network(block, bridges, "shopnet").zone == "shops"
+    assert choices.choose_network(block, choices.select_bridges(bridges, "shopnet")).zone == "shops"
     with pytest.raises(ValueError, match="vmbr9 is not on all nodes"):
-        choices.choose_network(block, bridges, "vmbr9")
+        choices.select_bridges(bridges, "vmbr9")
 
 
 def test_shared_storage_comes_first_and_must_be_on_all_nodes() -> None:

@@ -1,6 +1,7 @@
 """The lab's command line without a lab."""
 
 import os
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,8 @@ from typer.testing import CliRunner
 from thems_jobs import resources
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.logs import BY_TIMER
+from thems_jobs.core.routine import WINDOW_S, list_tasks
+from thems_jobs.core.schema.zabbix import ZabbixConfig
 from thems_jobs.lab import schedule, shoppers
 from thems_jobs.lab.cli import app, suggestions
 from thems_jobs.lab.layout import LabLayout
@@ -111,13 +114,15 @@ def test_the_demo_uses_the_platform_file_that_lab_up_names() -> None:
     """Otherwise `status` would report the demo's database nodes as unmanaged."""
     demo = resources.find_resource("demo.sh").read_text()
     assert f'THEMS_PLATFORM="{LabLayout(Path("$LAB")).platform}"' in demo
-    assert "run thems-jobs template build --yes" in demo, "of all tiers"
+    assert "run thems-jobs up --yes" in demo, "which builds all tiers"
 
 
 @pytest.mark.parametrize("job", schedule.JOBS, ids=lambda job: job.definition)
 def test_scheduled_jobs_run_as_in_jenkins(job: schedule.ScheduledJob) -> None:
-    definition = Path(__file__).parents[3] / "jobs" / f"{job.definition}.yaml"
-    assert f"timed: H/{job.every_min} * * * *" in definition.read_text()
+    platform = read_platform(resources.find_resource("platforms", "lab.yaml"), {})
+    tasks = list_tasks(replace(platform, zabbix=ZabbixConfig("key")), "events.yaml")
+    (task,) = [task for task in tasks if task.name == job.definition]
+    assert job.every_min * 60 == (task.min_gap_s // WINDOW_S + 1) * WINDOW_S / len(task.starts_s)
     assert schedule.STARTED_BY == BY_TIMER
 
 

@@ -1,9 +1,13 @@
-"""When alerting fails, the watchdog on a load balancer and Jenkins both notice within five minutes."""
+"""When alerting fails, the watchdog on a load balancer and `zabbix-sync` both notice within five minutes."""
 
-import re
 import runpy
+from dataclasses import replace
+from itertools import pairwise
 
 from thems_jobs import resources
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.routine import WINDOW_S, list_tasks
+from thems_jobs.core.schema.zabbix import ZabbixConfig
 from thems_jobs.jobs.alert import RESTART_GRACE_S
 
 ROLES = resources.find_resource("ansible", "roles")
@@ -18,7 +22,9 @@ def test_the_watchdog_sends_its_email_in_time() -> None:
     assert REPORTED_S + polls_s + WATCH["GRACE_S"] <= NOTICED_S
 
 
-def test_jenkins_turns_red_in_time() -> None:
-    timer = re.search(r"timed: H/(\d+) ", (resources.find_jobs_dir() / "zabbix-sync.yaml").read_text())
-    assert timer
-    assert REPORTED_S + 60 * int(timer[1]) + RESTART_GRACE_S <= NOTICED_S
+def test_zabbix_sync_notifies_in_time() -> None:
+    platform = read_platform(resources.find_resource("platforms", "lab.yaml"), {})
+    tasks = list_tasks(replace(platform, zabbix=ZabbixConfig("key")), "events.yaml")
+    (starts_s,) = [task.starts_s for task in tasks if task.name == "zabbix-sync"]
+    gap_s = max(later - earlier for earlier, later in pairwise((*starts_s, starts_s[0] + WINDOW_S)))
+    assert REPORTED_S + gap_s + RESTART_GRACE_S <= NOTICED_S

@@ -62,7 +62,9 @@ class ProxmoxAdmin:
         except Unreachable as error:
             if error.reference != "token-refused":
                 raise
-            sentence = f"it rejects the password of {user}; a user name ends with its realm, as in root@pam."
+            sentence = (
+                f"it rejects the password of {user}{'' if '@' in user else ', whose name lacks a realm like @pam'}."
+            )
             raise UsageError("init-input", url, [sentence], "Nothing was changed.") from error
         self._write = self._connection.write
 

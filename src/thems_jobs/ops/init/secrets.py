@@ -1,9 +1,11 @@
 """The secrets that a platform can generate for itself, and file writes that a kill cannot leave half done."""
 
+import errno
+import fcntl
 import os
 import secrets
-import tempfile
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -73,19 +75,19 @@ def write_file(path: Path, text: str, *, private: bool = False) -> None:
     """Write a whole file or none. A `private` file has mode 0600 and never replaces one. Raise StepFailed."""
     try:
         path.parent.mkdir(0o700 if private else 0o777, parents=True, exist_ok=True)
-        prefix = f".{path.name}.new-"
-        for stale in path.parent.glob(f"{prefix}*"):
-            stale.unlink()
-        with tempfile.NamedTemporaryFile("w", encoding="utf-8", dir=path.parent, prefix=prefix, delete=False) as new:
-            new.write(text)
-            new.flush()
-            os.fchmod(new.fileno(), 0o600 if private else 0o644)
-            os.fsync(new.fileno())
-        if private:
-            path.hardlink_to(new.name)  # unlike a rename, this fails if the file exists
-            Path(new.name).unlink()
-        else:
-            Path(new.name).replace(path)
+        with ExitStack() as stack:
+            stack.callback(os.close, folder := os.open(path.parent, os.O_RDONLY))
+            fcntl.flock(folder, fcntl.LOCK_EX)  # against a second `init`
+            if private and path.exists():
+                raise FileExistsError(errno.EEXIST, "it exists")
+            new = path.with_name(f".{path.name}.new")
+            new.unlink(missing_ok=True)  # left by a kill
+            with open(new, "x", encoding="utf-8", opener=partial(os.open, mode=0o600 if private else 0o666)) as file:
+                file.write(text)
+                file.flush()
+                os.fsync(file.fileno())
+            new.replace(path)
+            os.fsync(folder)
     except OSError as error:
         raise StepFailed(str(path), f"it cannot be written ({error.strerror}).", "Fix that.") from error
 
