@@ -40,7 +40,7 @@ void notifyApprover(String approver, String question) {
 /** Run a job on an agent, with its report in `folder`. Return [code, text, message, digest, question]. */
 Map runOnAgent(Map job, String folder, Map options) {
     Map end = [code: -1, text: '', message: '', digest: '', question: '', note: '']
-    List<String> starters = currentBuild.getBuildCauses().collect { it.get('userName') ?: it.get('shortDescription') }
+    List<String> starters = currentBuild.getBuildCauses().collect { describeCause(it) }
     String label = starters.findAll { it != 'Started by timer' } ? '' : env.THEMS_SCHEDULED_AGENT
     stage(folder == 'plan' ? 'Plan' : 'Run') {
         node(label ?: env.THEMS_AGENT ?: 'thems-jobs') {
@@ -59,6 +59,12 @@ Map runOnAgent(Map job, String folder, Map options) {
         }
     }
     return end
+}
+
+/** Return who or what started a build. Jenkins translates a cause's description, so a timer is known by its class. */
+String describeCause(Object cause) {
+    boolean isTimer = cause.get('_class') == 'hudson.triggers.TimerTrigger$TimerTriggerCause'
+    return isTimer ? 'Started by timer' : cause.get('userName') ?: cause.get('shortDescription')
 }
 
 /** Check out what the command needs, and return the variables for its script. If git is down, add a note to `end`. */

@@ -18,7 +18,12 @@ update() {
     git init --quiet "$home/$1"
     find "$home/$1/.git" -maxdepth 3 -name '*.lock' -delete # left by a killed build
     git -C "$home/$1" fetch --quiet "$PWD/fetched-$1" HEAD
-    git -C "$home/$1" reset --quiet --keep FETCH_HEAD 2>/dev/null || git -C "$home/$1" reset --quiet --hard FETCH_HEAD
+    if ! git -C "$home/$1" reset --quiet --keep FETCH_HEAD 2>/dev/null; then
+        git -C "$home/$1" ls-tree -r -z --name-only FETCH_HEAD |
+            tar -C "$home/$1" --null --ignore-failed-read -T - -cf "$home/$1.replaced.tar" 2>/dev/null
+        git -C "$home/$1" reset --quiet --hard FETCH_HEAD
+        echo "thems-jobs agent: git has changed a file that a run wrote, such as site.lock.json. The agent's version is in $home/$1.replaced.tar. Set shop.repository to keep them in step." >&2
+    fi
     touch "$home/$1.complete"
 }
 
@@ -35,7 +40,7 @@ for name in platform ${THEMS_REPOSITORY:+package}; do
 done
 export THEMS_STALE THEMS_DIRECTORY="$home/platform/${THEMS_PLATFORM_DIRECTORY:-}"
 [ -d "$THEMS_DIRECTORY" ] || refuse "The platform's repository has no directory $THEMS_PLATFORM_DIRECTORY."
-mkdir -p "$THEMS_DIRECTORY/backups" # git ignores it
+install -d -m 700 "$THEMS_DIRECTORY/backups" "$THEMS_DIRECTORY/secrets" # git ignores them
 if [ -n "${THEMS_REPOSITORY:-}" ]; then
     cd "$home/package"
     exec sh resources/bootstrap/agent.sh "$@" # it releases the lock

@@ -1,5 +1,6 @@
 # The site manifest: exactly these plugins and themes are installed. Apply with: thems-jobs wordpress-update
-# The deployed versions are written to site.lock.json: commit that, too.
+# The deployed versions are written to site.lock.json: commit that, too. For Jenkins to push its updates of
+# that file, set shop.repository in platform.yaml.
 title: $host
 # language: pl_PL
 

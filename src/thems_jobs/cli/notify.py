@@ -1,5 +1,6 @@
 """Notifications about the outcome of runs, as configured under `notifications` in the platform file."""
 
+import fcntl
 import json
 import os
 import sys
@@ -53,7 +54,7 @@ def notify_error(error: "ThemsError") -> None:
         from thems_jobs.core.notifications import Notification
 
         reasons = [mask_credential_paths(sentence) for sentence in getattr(error, "problems", [error.detail])]
-        message = f"{mask_credential_paths(error.subject)}: nothing was changed."
+        message = f"{mask_credential_paths(error.subject) or 'Invalid input'}: nothing was changed."
         notification = Notification(CURRENT.command, "refused", message, tuple(reasons), references=(error.reference,))
         _notify(notification, f"{error.reference} {error.subject}")
 
@@ -83,8 +84,7 @@ def _notify(notification: "Notification", problem_key: str) -> None:
 
     recipients: Recipients = CURRENT.recipients
     path = _state_path(recipients.platform)
-    state = _read_state(path)
-    sent = state.get(notification.command, {})
+    sent = _read_state(path).get(notification.command, {})
     is_due, remembered = decide_notification(notification, problem_key, recipients.config.outcomes, sent, time.time())
     if is_due:
         if build := os.environ.get("BUILD_URL"):
@@ -101,7 +101,7 @@ def _notify(notification: "Notification", problem_key: str) -> None:
         if len(failures) == len(results):
             remembered = sent
     if remembered != sent:
-        _write_state(path, {**state, notification.command: remembered})
+        _write_state(path, notification.command, remembered)
 
 
 def _state_path(platform: str) -> Path:
@@ -119,9 +119,13 @@ def _read_state(path: Path) -> dict[str, Mapping[str, float]]:
         return {}
 
 
-def _write_state(path: Path, state: Mapping[str, Mapping[str, float]]) -> None:
+def _write_state(path: Path, command: str, remembered: Mapping[str, float]) -> None:
+    """Replace one command's entry. Others may run at the same time."""
     from thems_jobs.output.report import write_atomically
 
     with suppress(OSError):
         path.parent.mkdir(parents=True, exist_ok=True)
-        write_atomically(path, json.dumps({command: sent for command, sent in state.items() if sent}))
+        with path.with_suffix(".lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            state = {**_read_state(path), command: remembered}
+            write_atomically(path, json.dumps({name: sent for name, sent in state.items() if sent}))

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -11,6 +12,7 @@ import typer
 from thems_jobs.cli import errors, execute, run_log
 from thems_jobs.cli.options import add_shared_options
 from thems_jobs.cli.signals import stop_gracefully
+from thems_jobs.errors import ThemsError
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -22,6 +24,7 @@ if TYPE_CHECKING:
     from thems_jobs.core.schema.platform import Platform
     from thems_jobs.jobs.wordpress_update import Parameters as Release
     from thems_jobs.ops.clients import Clients
+    from thems_jobs.output.screen import Screen
 
 CERTIFICATE = "certificate"  # the only job whose failure does not stop the later ones: DNS may not be ready yet
 
@@ -100,7 +103,6 @@ def _run(
     """Show the whole plan, and run the stages if it is approved. Return one outcome for all."""
     from thems_jobs.clock import Stopped, call_interruptibly
     from thems_jobs.core.outcome import ExitCode
-    from thems_jobs.core.planners.first_day import is_covered
     from thems_jobs.core.runs.approval import check_approval
     from thems_jobs.output.screen import Screen
     from thems_jobs.run import runner
@@ -115,18 +117,11 @@ def _run(
         refused = end(ExitCode.REFUSED, f"Refused, nothing was changed: {refusals[0]}", refusals=refusals)
         return replace(refused, plan=whole)
     screen = Screen(invocation, clock, errors.create_console(sys.stderr), platform.name)
-
-    def approve(plan: "Plan", seen: "Facts") -> bool:
-        return is_covered(plan, whole) or (not invocation.expect_plan and screen.approve(plan, seen))
-
     try:
         if whole.steps and not screen.approve(whole, facts):
             unapproved = end(ExitCode.REFUSED, "Not approved, nothing was changed.")
             return replace(unapproved, plan=whole, next=invocation.format_approved_command(whole.digest))
-        options = replace(execute.build_run_options(invocation, approve), expect_plan="")
-        done = _run_stages(
-            jobs if whole.steps else [], lambda job: runner.run(job, clock, options, screen.on_step), clients
-        )
+        done = _run_stages(jobs, whole, invocation, screen, clients) if whole.steps else {}
     finally:
         screen.close()
     outcome = _conclude(jobs[1], done, clients, end)
@@ -138,18 +133,33 @@ def _run(
     return replace(outcome, started_at=started_at, plan=whole, steps=steps, measured=facts.seconds, before=before)
 
 
-def _run_stages(jobs: "list[Job]", run: "Callable[[Job], Outcome]", clients: "Clients") -> "dict[str, Outcome]":
-    """Run the jobs until one fails. Return their outcomes, in order and by name."""
-    from thems_jobs.core.outcome import ExitCode
-    from thems_jobs.ops.monitoring.maintenance import MaintenanceWindow
+def _run_stages(
+    jobs: "list[Job]", whole: "Plan", invocation: Invocation, screen: "Screen", clients: "Clients"
+) -> "dict[str, Outcome]":
+    """Run the jobs under the approval of `whole`, until one fails. Return their outcomes, in order and by name.
 
-    done = dict[str, "Outcome"]()
+    A stage that exceeds the approval asks for its own, unless --expect-plan forbids that.
+    """
+    from thems_jobs.core.outcome import ExitCode
+    from thems_jobs.core.runs import approval
+    from thems_jobs.ops.monitoring.maintenance import MaintenanceWindow
+    from thems_jobs.run import runner
+
+    def approve(plan: "Plan", facts: "Facts") -> bool:
+        return approval.covers(within, plan) or (not invocation.expect_plan and screen.approve(plan, facts))
+
+    options, done = execute.build_run_options(invocation, approve), dict[str, "Outcome"]()
+    within = approval.approve(whole, options.approver, clients.clock.now(), invocation.expect_plan or whole.digest)
+    options = replace(options, expect_plan="", within=within)
     for job in jobs:
         window = MaintenanceWindow(job.platform, clients)
-        done[job.name] = outcome = run(window.wrap(job))
+        done[job.name] = outcome = runner.run(window.wrap(job), clients.clock, options, screen.on_step)
         window.end(errors.STOPPED_REPORT_S if outcome.exit is ExitCode.ABORTED else errors.REPORT_S)
         if _is_fatal(job.name, outcome):
-            break
+            return done
+    if all(outcome.exit is not ExitCode.HALTED for outcome in done.values()):
+        with suppress(ThemsError):  # the next run would remove it
+            jobs[0].change_record(partial(approval.end_approval, within.digest))
     return done
 
 
@@ -164,7 +174,6 @@ def _conclude(vms: "Job", done: "dict[str, Outcome]", clients: "Clients", end: "
     """Set up monitoring and check the shop, unless a stage has failed. Return the final outcome."""
     from thems_jobs.clock import Stopped, call_interruptibly
     from thems_jobs.core.outcome import ExitCode, build_machine_rows
-    from thems_jobs.errors import ThemsError
     from thems_jobs.output.first_day import describe_end
     from thems_jobs.run import runner
 

@@ -17,8 +17,8 @@ def build_jenkins_files(platform: Platform) -> dict[str, str]:
     for example, own in {
         '"https://jenkins.example.com/"': json.dumps(config.url or "https://jenkins.example.com/"),
         '"jobs-sync"': json.dumps(config.user),
-        '"shop(/.*)?"': json.dumps(f"{re.escape(config.folder_name)}(/.*)?"),
-        '"shop/': json.dumps(f"{re.escape(config.folder_name)}/")[:-1],
+        '"shop(/.*)?"': json.dumps(f"{re.escape(config.folder_name or platform.name)}(/.*)?"),
+        '"shop/': json.dumps(f"{re.escape(config.folder_name or platform.name)}/")[:-1],
         "#   thems-proxmox-token\n#   thems-ssh-key\n": credentials,
     }.items():
         casc = casc.replace(example, own)

@@ -174,7 +174,9 @@ def check_files(platform: Platform) -> None:
             + _check_geoip_file(platform)
         )
     if problems:
-        raise UsageError("unreadable-file", "secrets", problems, "Nothing was changed.")
+        is_clone = platform.preset and not Path(platform.ssh.key_file).parent.exists()
+        remedy = "Git does not have the secrets: restore them from your copy. " if is_clone else ""
+        raise UsageError("unreadable-file", "secrets", problems, f"{remedy}Nothing was changed.")
 
 
 def _check_uploads_key(platform: Platform) -> list[str]:

@@ -16,6 +16,10 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import UsageError
 
 EXAMPLE_GIT = "//git.example.com/"  # the placeholder in jobs/defaults.yaml
+LOCK_ON_AGENT = (
+    "Hourly updates will write site.lock.json only on the agent, so that in git falls behind. To have them push it, "
+    "set shop.repository: docs/how-to/deploy-wordpress.md."
+)
 FOLDER_NAME = re.compile(r"[A-Za-z0-9][\w.-]*", re.ASCII)
 
 
@@ -41,12 +45,13 @@ def build_setup(platform: Platform, platform_file: Path, environment: Mapping[st
     What the `jenkins` section omits comes from the checkouts; in a build, from that build's `environment`.
     """
     config, directory = platform.jenkins, platform_file.resolve().parent
+    folder = config.folder_name or platform.name
     known = environment if environment.get("THEMS_PLATFORM_REPOSITORY") else {}
     source, problems = _locate_platform(config, directory, platform_file.name, known)
     package, more = _locate_package(config, known)
     problems += more
-    if not FOLDER_NAME.fullmatch(config.folder_name):
-        problems.append(f"jenkins.folder_name: found {config.folder_name!r}, expected letters, digits and dashes.")
+    if not FOLDER_NAME.fullmatch(folder):
+        problems.append(f"jenkins.folder_name: found {folder!r}, expected letters, digits and dashes.")
     for key, url in (("repository", source["THEMS_PLATFORM_REPOSITORY"]), ("package_repository", package[0])):
         if re.match(r"https?://[^/]*@|\w+://[^/@]*:[^/@]*@", url):
             problems.append(
@@ -59,9 +64,11 @@ def build_setup(platform: Platform, platform_file: Path, environment: Mapping[st
         logging.getLogger(__name__).warning(
             "Install thems-jobs %s on the agents' PATH, or set jenkins.package_repository.", __version__
         )
+    if platform.shop and not platform.shop.repository and not known:
+        logging.getLogger(__name__).warning(LOCK_ON_AGENT)
     files = list_secret_files(platform)
     variables = {
-        "THEMS_FOLDER": config.folder_name, **source, "THEMS_PLATFORM": platform_file.name,
+        "THEMS_FOLDER": folder, **source, "THEMS_PLATFORM": platform_file.name,
         "THEMS_REPOSITORY": package[0], "THEMS_PACKAGE_VERSION": package[1],
         "THEMS_REPOSITORY_CREDENTIALS": config.git_credentials,
         "THEMS_SECRETS": " ".join(f"{variable}={get_credential_id(variable)}" for variable in files),
@@ -69,7 +76,7 @@ def build_setup(platform: Platform, platform_file: Path, environment: Mapping[st
     secrets = {get_credential_id(variable): path for variable, path in files.items()}
     is_other_user = environment.get("THEMS_JENKINS_USER", config.user) != config.user  # never upload a person's token
     secrets["thems-jenkins-token"] = (read_platform(platform_file, {}).jenkins if is_other_user else config).token_file
-    return Setup(variables, config.folder_name, platform.time_zone, secrets)
+    return Setup(variables, folder, platform.time_zone, secrets)
 
 
 def _locate_platform(

@@ -23,6 +23,7 @@ from thems_jobs.core.jenkins.definitions import (
     compute_fingerprint,
     describe_disabled_jobs,
     describe_expiring_tokens,
+    find_other_owner,
     find_stopped_timers,
     is_in_sync,
     plan_sync,
@@ -150,6 +151,12 @@ def plan(parameters: Parameters, live: LiveJobs) -> SyncPlan:
         raise Refused(
             "unreadable-file", ", ".join(missing), "missing or empty, and not in Jenkins either: every job would fail.",
             "Run thems-jobs jobs-sync apply in the directory that has the platform's secrets.",
+        )  # fmt: skip
+    if owner := find_other_owner(parameters.definitions, live):
+        raise Refused(
+            "config-invalid", f"Jenkins folder {parameters.definitions.folder.name}",
+            f"its jobs and secrets belong to another platform, that in {owner}.",
+            "Set jenkins.folder_name in the platform file to a folder of its own.",
         )  # fmt: skip
     if stopped := [name for name in find_stopped_timers(live) if name not in parameters.skipped]:
         raise Refused(

@@ -460,6 +460,9 @@ def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None) 
     text = f"{platform.name}: {', '.join(tiers)}"
     if shop and shop.runbook:
         return make_text(f"{text}. {shop.text}.", "bold red")
+    is_empty = not (facts.machines or facts.templates or facts.unreachable_vms)
+    if is_empty and {refusal.reference for refusal in plan.refusals} <= {"template-missing", "node-capacity"}:
+        return make_text(f"{text}; nothing is built yet: thems-jobs up", "bold yellow")
     if plan.refusals:
         gates = humanize.format_count(len(plan.refusals), "gate is", "gates are")
         references = ", ".join(dict.fromkeys(refusal.reference for refusal in plan.refusals))

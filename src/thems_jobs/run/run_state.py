@@ -12,7 +12,7 @@ from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.outcome import ScreenshotPair, StepRun
 from thems_jobs.core.plan import Action, Plan, Step, estimate_step_s, get_timeout_reference
-from thems_jobs.core.record import Lease
+from thems_jobs.core.record import Approval, Lease
 from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.run.lease import HeldLease
 
@@ -36,6 +36,7 @@ class Options:
     approved_by: str = ""  # set if the approver is not the user who started the run
     expect_plan: str = ""
     any_plan: bool = False  # any plan is approved, not just the one shown
+    within: Approval | None = None  # of a larger plan that this run is part of; it stays in the record afterwards
     scheduled: bool = False  # a scheduled run never queues, and yields to manual runs
 
     @property

@@ -122,6 +122,8 @@ def _refused(state: Run, facts: Facts) -> RunResult | None:
 def _clean_record(state: Run, facts: Facts) -> None:
     """Remove from the record what a run left behind that died after its last step."""
     record = facts.known_record
+    if state.options.within and not record.lease:
+        return
     if (record.lease or record.approved or record.asks) and state.lease.find_run_ahead(record) is None:
         state.call_interruptibly(
             lambda: state.lease.clear_stale_lease(lambda approved: approval.is_fulfilled(approved, facts))
@@ -134,6 +136,8 @@ def _apply(state: Run, before: Facts) -> RunResult:
     is_approved = not approval.check_approval(plan, options.expect_plan, before.known_record.approved)
     digest = options.expect_plan or plan.digest
     approved = approval.approve(plan if is_approved else Plan(), options.approver, state.clock.now(), digest)
+    if options.within and approval.covers(options.within, plan):
+        approved = options.within
     try:
         other = queue.wait_for_lease(state, approved)
         if other:
@@ -150,7 +154,7 @@ def _apply(state: Run, before: Facts) -> RunResult:
         release_lease(state, done=False)
         raise
     wait_for_steps(state)
-    release_lease(state, ending.is_success)
+    release_lease(state, ending.is_success and approved is not options.within)
     return ending
 
 

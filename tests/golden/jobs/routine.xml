@@ -52,7 +52,7 @@ void notifyApprover(String approver, String question) {
 }
 Map runOnAgent(Map job, String folder, Map options) {
     Map end = [code: -1, text: '', message: '', digest: '', question: '', note: '']
-    List&lt;String&gt; starters = currentBuild.getBuildCauses().collect { it.get('userName') ?: it.get('shortDescription') }
+    List&lt;String&gt; starters = currentBuild.getBuildCauses().collect { describeCause(it) }
     String label = starters.findAll { it != 'Started by timer' } ? '' : env.THEMS_SCHEDULED_AGENT
     stage(folder == 'plan' ? 'Plan' : 'Run') {
         node(label ?: env.THEMS_AGENT ?: 'thems-jobs') {
@@ -71,6 +71,10 @@ Map runOnAgent(Map job, String folder, Map options) {
         }
     }
     return end
+}
+String describeCause(Object cause) {
+    boolean isTimer = cause.get('_class') == 'hudson.triggers.TimerTrigger$TimerTriggerCause'
+    return isTimer ? 'Started by timer' : cause.get('userName') ?: cause.get('shortDescription')
 }
 List fetchSources(Map end) {
     if (!env.THEMS_PLATFORM_REPOSITORY) { // loaded as a shared library: the package must have the library's version
@@ -178,7 +182,12 @@ update() {
     git init --quiet &quot;$home/$1&quot;
     find &quot;$home/$1/.git&quot; -maxdepth 3 -name \'*.lock\' -delete # left by a killed build
     git -C &quot;$home/$1&quot; fetch --quiet &quot;$PWD/fetched-$1&quot; HEAD
-    git -C &quot;$home/$1&quot; reset --quiet --keep FETCH_HEAD 2&gt;/dev/null || git -C &quot;$home/$1&quot; reset --quiet --hard FETCH_HEAD
+    if ! git -C &quot;$home/$1&quot; reset --quiet --keep FETCH_HEAD 2&gt;/dev/null; then
+        git -C &quot;$home/$1&quot; ls-tree -r -z --name-only FETCH_HEAD |
+            tar -C &quot;$home/$1&quot; --null --ignore-failed-read -T - -cf &quot;$home/$1.replaced.tar&quot; 2&gt;/dev/null
+        git -C &quot;$home/$1&quot; reset --quiet --hard FETCH_HEAD
+        echo &quot;thems-jobs agent: git has changed a file that a run wrote, such as site.lock.json. The agent\'s version is in $home/$1.replaced.tar. Set shop.repository to keep them in step.&quot; &gt;&amp;2
+    fi
     touch &quot;$home/$1.complete&quot;
 }
 
@@ -195,7 +204,7 @@ for name in platform ${THEMS_REPOSITORY:+package}; do
 done
 export THEMS_STALE THEMS_DIRECTORY=&quot;$home/platform/${THEMS_PLATFORM_DIRECTORY:-}&quot;
 [ -d &quot;$THEMS_DIRECTORY&quot; ] || refuse &quot;The platform\'s repository has no directory $THEMS_PLATFORM_DIRECTORY.&quot;
-mkdir -p &quot;$THEMS_DIRECTORY/backups&quot; # git ignores it
+install -d -m 700 &quot;$THEMS_DIRECTORY/backups&quot; &quot;$THEMS_DIRECTORY/secrets&quot; # git ignores them
 if [ -n &quot;${THEMS_REPOSITORY:-}&quot; ]; then
     cd &quot;$home/package&quot;
     exec sh resources/bootstrap/agent.sh &quot;$@&quot; # it releases the lock

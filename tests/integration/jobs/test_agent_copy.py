@@ -56,6 +56,10 @@ def test_what_runs_have_written_stays_unless_git_changes_it_too(tmp_path: Path) 
         commit(checkout, pushed)
         assert launch(tmp_path, "routine", "platform -").returncode == 0
         found = [(copy / name).read_text() for name in ("events.yaml", "site.lock.json", "backups/last-night")]
+        assert (copy.with_suffix(".replaced.tar").exists(), (copy / "backups").stat().st_mode & 0o777) == (
+            lock == "pushed",
+            0o700,
+        )
         assert found == ["gala", lock, "by a run"]
 
 

@@ -248,6 +248,19 @@ def test_one_command_makes_the_jobs_and_uploads_the_secrets(
     assert code == 0, printed
 
 
+def test_another_platform_cannot_take_over_the_folder_but_this_one_may_move(
+    sync: Sync, jenkins: JenkinsServer, directory: Path, tmp_path: Path
+) -> None:
+    assert sync("apply", "--yes")[0] == 0
+    git(directory, "remote", "set-url", "origin", "https://git.shop.test/moved.git")
+    assert sync("plan")[0] == 0
+    (directory / "ssh_key").write_text("the key of another platform")
+    jenkins.requests.clear()
+    code, _, printed = sync("apply", "--yes")
+    assert (code, jenkins.writes) == (4, []), printed
+    assert f"{tmp_path}/origin.git/live/" in "".join(printed.split())
+
+
 @pytest.mark.parametrize(
     ("command", "code", "sentence"),
     [

@@ -77,15 +77,17 @@ def test_up_builds_what_init_has_set_up_and_continues_after_a_kill(tmp_path: Pat
     run(lab, "lab", "up", "--simulated", "--empty", "--nodes", "3", "--storage", "local")
     try:
         run(lab, "init", "--parameters", str(lab / "init.json"), *ANSWERS.split(), "--yes")
+        assert run(lab, "status").split()[-2:] == ["thems-jobs", "up"]
         plan = json.loads(run(lab, "up", "--dry-run", "--json"))
         command = [sys.executable, "-c", "from thems_jobs.cli import main; main()", *plan["next"].split()[1:]]
         with subprocess.Popen(command, cwd=lab, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as killed:
-            assert any(" bake ok" in line for line in killed.stderr or ())
+            assert any(" await-clone ok" in line for line in killed.stderr or ())
             killed.kill()
-        report = json.loads(run(lab, "up", "--yes", "--json"))
-        assert {"convert", "serve"} <= {step["action"] for step in report["steps"]}
+        report = json.loads(run(lab, *command[3:]))  # the same approval covers the rest
+        assert "serve" in {step["action"] for step in report["steps"]}
         assert report["message"].startswith("4 VMs serve.")
         assert json.loads(run(lab, "up", "--json"))["steps"] == []
+        assert "approved" not in next(lab.glob("state/nodes/*/9000.json")).read_text()
     finally:
         run(lab, "lab", "down")
     assert not lab.exists()

@@ -301,7 +301,8 @@ def _build_unreachable_error(error: Exception) -> ThemsError:
     if "certificate" in str(error):
         return Unreachable(
             "Proxmox API", str(error),
-            "Renew it (pvecm updatecerts), or correct ca_file in the platform file; then run: thems-jobs doctor.",
+            "Renew it (pvecm updatecerts), or name its CA in proxmox.ca_file: without that key, the system's trust "
+            "store is used. Then run: thems-jobs doctor.",
             "certificate-invalid",
         )  # fmt: skip
     return Unreachable("Proxmox API", str(error), "Check the endpoints, then run: thems-jobs doctor.")

@@ -16,6 +16,8 @@ from thems_jobs.core.times import format_time
 
 # Ends the description of every managed job. It names the definition and marks the job as managed: do not reword.
 MARKER = re.compile(r"Defined in git: jobs/([a-z0-9-]+)\.yaml")
+SOURCE = re.compile(r"THEMS_PLATFORM_(?:REPOSITORY|DIRECTORY)=(.*?)(?:'|&apos;|&#39;),$", re.MULTILINE)
+SSH_KEY = "thems-ssh-key"
 TIMER = "hudson.triggers.TimerTrigger"
 LIBRARIES = "org.jenkinsci.plugins.workflow.libs.FolderLibraries"
 MULTIBRANCH = "org.jenkinsci.plugins.workflow.multibranch.WorkflowMultiBranchProject"  # it creates its own jobs
@@ -158,6 +160,19 @@ def find_stopped_timers(live: LiveJobs) -> list[str]:
     """Return the routine's jobs, without their folder, that still have a timer of their own but were disabled."""
     names = {name: name.rpartition("/")[2] for name, found in live.jobs.items() if _parse_marker(found) == (True, True)}
     return [source for name, source in names.items() if _is_in_routine(source) and f"<{TIMER}" in str(live.jobs[name])]
+
+
+def find_other_owner(definitions: Definitions, live: LiveJobs) -> str:
+    """Return the repository and directory of another platform whose jobs are in the folder, or "".
+
+    A platform that moves to another repository keeps its SSH key, and one that rotates that key keeps its repository.
+    """
+    own = {"/".join(SOURCE.findall(job.xml)) for job in definitions.jobs}
+    other = {"/".join(SOURCE.findall(xml)) for xml in live.jobs.values() if isinstance(xml, str)} - own - {""}
+    keys = {one.description for one in definitions.credentials if one.id == SSH_KEY and one.description}
+    return (
+        min(other) if other and keys and SSH_KEY in live.credentials and live.credentials[SSH_KEY] not in keys else ""
+    )
 
 
 def describe_expiring_tokens(ends: Mapping[str, float], now: float) -> list[str]:

@@ -15,8 +15,6 @@ from thems_jobs.core.roles.balancer import BalancerFacts, list_certificate_domai
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop import deploy
 
-LOSSES = ("remove", "rebuild", "discard", "revert", "restore")  # kinds of change that only their own row approves
-
 
 def assume_templates(platform: Platform, facts: Facts, builds: Plan, build_facts: Facts) -> Facts:
     """Return `facts` as they will be once the plan of `template build`, made from `build_facts`, is done."""
@@ -45,7 +43,8 @@ def plan_all(platform: Platform, facts: Facts, builds: Plan, plan_vms: Callable[
     names = [name for name, stage in stages.items() if stage.steps]
     order = f"In this order: {', '.join([*names, *(['monitoring'] if platform.zabbix else [])])}."
     whole = _chain_plans([*stages.values()])
-    return replace(whole, notes=(*whole.notes, order) if names else ())
+    placement = ("The VMs' nodes are chosen again once the templates exist.",) if builds.steps and vms.steps else ()
+    return replace(whole, notes=(*whole.notes, order, *placement) if names else ())
 
 
 def _list_serving(facts: Facts, tier: str) -> list[str]:
@@ -98,12 +97,3 @@ def _chain_plans(plans: Sequence[Plan]) -> Plan:
             notes=(*whole.notes, *plan.notes),
         )  # fmt: skip
     return whole
-
-
-def is_covered(stage: Plan, approved: Plan) -> bool:
-    """Return whether a stage's plan changes only VMs of the approved plan, and loses nothing that it did not show."""
-    shown = {change.machine: change.kind for change in approved.changes}
-    return all(
-        shown.get(change.machine) == change.kind if change.kind in LOSSES else change.machine in shown
-        for change in stage.changes
-    )

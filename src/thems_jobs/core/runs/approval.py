@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from thems_jobs.core.facts import Facts, Phase
 from thems_jobs.core.plan import Action, Plan, Refusal
-from thems_jobs.core.record import Approval
+from thems_jobs.core.record import Approval, Record
 
 
 def approve(plan: Plan, by: str, at: float, digest: str) -> Approval:
@@ -42,6 +42,12 @@ def inherit_leftovers(approved: Approval, before: Approval | None) -> Approval:
     """Return `approved` with the temporary VMs that the previous approval may have left behind."""
     names = tuple(sorted(list_temporary_vms(before) | list_leftover_vms(before)))
     return replace(approved, changes={**approved.changes, "left": names}) if names else approved
+
+
+def end_approval(digest: str, record: Record) -> Record:
+    """Return the record without the approval of this plan, unless a run is active."""
+    is_over = record.approved and record.approved.digest == digest and not record.lease
+    return replace(record, approved=None) if is_over else record
 
 
 def covers(approved: Approval, plan: Plan) -> bool:

@@ -20,8 +20,8 @@ class JenkinsConfig:
     """Account with which `jobs-sync` signs in."""
     token_file: Annotated[str, LocalFile(variable="THEMS_JENKINS_TOKEN_FILE")] = "secrets/jenkins-token"  # noqa: S105
     """File with an API token of that account, or its password."""
-    folder_name: str = "shop"
-    """Jenkins folder for the jobs and their credentials. Each platform needs its own."""
+    folder_name: str = ""
+    """Jenkins folder for the jobs and their credentials. Each platform needs its own. If omitted, `name`."""
     repository: str = ""
     """URL of the git repository that has this file. If omitted, the remote `origin` of its checkout."""
     branch: str = ""

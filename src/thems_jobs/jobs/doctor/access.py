@@ -60,7 +60,7 @@ def check_privileges(platform: Platform, proxmox: Proxmox) -> Iterator[Check]:
     user, needed = platform.proxmox.token_id.partition("!")[0], list(privileges.list_granted_paths(platform))
     of_token = {path: proxmox.fetch_permissions(path) for path, _ in needed}
     if not any(of_token.values()):  # the token cannot even read its own settings
-        setup = "; ".join(privileges.build_setup_commands(platform))
+        setup = "thems-jobs init" if platform.preset else "; ".join(privileges.build_setup_commands(platform))
         yield Check(
             "privileges", False, "The token has none at all, as with privilege separation.", f"those of {user}",
             f"{privileges.format_privsep_command(platform)}   (if {user} has no privileges yet either: {setup})",

@@ -19,7 +19,8 @@ import thems.Agent.Run;
 
 /** Tests the scripts that jobs-sync writes into the jobs, from their golden XML. */
 class JobsTest {
-    private static final Map<String, String> TIMER = Map.of("shortDescription", "Started by timer");
+    private static final Map<String, String> TIMER = Map.of( // as a German controller describes it
+            "_class", "hudson.triggers.TimerTrigger$TimerTriggerCause", "shortDescription", "Zeitgesteuert");
 
     private Agent agent;
     private Controller controller;
