@@ -14,7 +14,7 @@ from thems_jobs.core.schema.platform import ConfigError, Network, Preset, list_a
 Settings = dict[str, Any]  # a platform file, or one of its sections, as parsed YAML
 
 MIN_ADDRESSES = 32  # the VIPs and the other tiers take 25; the web tier gets the rest
-VMID_COUNT = 200
+VMID_COUNT = 700  # 100 for each tier: on local storage, its templates take three for each node
 SECRETS, CERTIFICATES = "secrets", "certs"  # directories beside the platform file
 
 
@@ -53,12 +53,12 @@ class Size:
 
 # The first three addresses are the VIPs: of the load balancers, the database proxies and the log server.
 SLOTS = {
-    "balancer": Slot("balancer", (8404, "/healthz"), 1, range(10, 30), slice(3, 7)),
+    "balancer": Slot("balancer", (8404, "/healthz"), 1, range(200, 300), slice(3, 7)),
     "web": Slot("web", (80, "/healthz"), 2, range(100, 200), slice(25, 125)),
-    "db": Slot("database", (9200, "/"), 3, range(50, 70), slice(13, 19)),
-    "proxy": Slot("proxy", (8404, "/healthz"), 4, range(30, 50), slice(7, 11)),
-    "store": Slot("store", (8333, "/healthz"), 5, range(70, 90), slice(19, 25)),
-    "monitor": Slot("monitor", (8404, "/healthz"), 6, range(90, 100), slice(11, 13)),
+    "db": Slot("database", (9200, "/"), 3, range(400, 500), slice(13, 19)),
+    "proxy": Slot("proxy", (8404, "/healthz"), 4, range(300, 400), slice(7, 11)),
+    "store": Slot("store", (8333, "/healthz"), 5, range(500, 600), slice(19, 25)),
+    "monitor": Slot("monitor", (8404, "/healthz"), 6, range(600, 700), slice(11, 13)),
 }
 SIZES = {
     "small": Size(

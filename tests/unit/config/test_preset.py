@@ -37,12 +37,12 @@ def test_names_ids_and_addresses_never_change(tmp_path: Path, size: str) -> None
     """Running platforms have them. They are the same in every size, so that a platform can grow."""
     platform = load(tmp_path, preset={"size": size})
     assert {n: (t.template.name, t.template.vmid, t.vmids, t.network.addresses) for n, t in platform.tiers.items()} == {
-        "balancer": ("shop-balancer", 9001, "9010-9029", "192.0.2.67-192.0.2.70"),
+        "balancer": ("shop-balancer", 9001, "9200-9299", "192.0.2.67-192.0.2.70"),
         "web": ("shop-web", 9002, "9100-9199", "192.0.2.89-192.0.2.127"),
-        "db": ("shop-db", 9003, "9050-9069", "192.0.2.77-192.0.2.82"),
-        "proxy": ("shop-proxy", 9004, "9030-9049", "192.0.2.71-192.0.2.74"),
-        "store": ("shop-store", 9005, "9070-9089", "192.0.2.83-192.0.2.88"),
-        "monitor": ("shop-monitor", 9006, "9090-9099", "192.0.2.75-192.0.2.76"),
+        "db": ("shop-db", 9003, "9400-9499", "192.0.2.77-192.0.2.82"),
+        "proxy": ("shop-proxy", 9004, "9300-9399", "192.0.2.71-192.0.2.74"),
+        "store": ("shop-store", 9005, "9500-9599", "192.0.2.83-192.0.2.88"),
+        "monitor": ("shop-monitor", 9006, "9600-9699", "192.0.2.75-192.0.2.76"),
     }
     assert platform.database
     holders = (platform.balancing, platform.database.cluster, platform.logs)
@@ -97,7 +97,7 @@ def test_parts_can_be_left_out(tmp_path: Path) -> None:
     [
         ({"size": "huge"}, "line 3, preset.size: found 'huge', expected one of small, large, lab."),
         ({"storage": "?"}, "line 4, preset.storage: found '?', expected the name of a storage."),
-        ({"first_vmid": 5}, "line 6, preset.first_vmid: found 5, expected a VMID from 100 up, the first of 200."),
+        ({"first_vmid": 5}, "line 6, preset.first_vmid: found 5, expected a VMID from 100 up, the first of 700."),
         ({"network": {"vlan": 5000}}, "line 12, preset.network.vlan: found 5000, expected a VLAN tag from 1 to 4094."),
         ({"network": {"addresses": "192.0.2.1-192.0.2.9"}}, "expected FIRST-LAST with at least 32 IP addresses."),
     ],

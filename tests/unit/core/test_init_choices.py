@@ -70,8 +70,8 @@ def test_shared_storage_comes_first_and_must_be_on_all_nodes() -> None:
 
 
 def test_vmids_avoid_other_peoples() -> None:
-    assert choices.choose_first_vmid([100, 9200, 9999]) == 9000
-    assert choices.choose_first_vmid([9199, 10000]) == 11000
+    assert choices.choose_first_vmid([100, 9700, 9999]) == 9000
+    assert choices.choose_first_vmid([9699, 10000]) == 11000
 
 
 def test_vms_do_not_get_a_dns_server_that_is_local_to_the_node() -> None:

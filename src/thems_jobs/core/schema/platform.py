@@ -128,7 +128,7 @@ class Preset:
     image: str
     """Volume of the Debian cloud image that all templates start from."""
     first_vmid: int
-    """First of 200 VMIDs that are dedicated to the platform. Never change it."""
+    """First of 700 VMIDs that are dedicated to the platform. Never change it."""
     network: Network
     """The network of all tiers. Its `addresses`, at least 32, start with the three VIPs: never change the first. The
     web tier gets the end of the range, so extending it allows more web servers."""
