@@ -18,7 +18,9 @@ update() {
     git init --quiet "$home/$1"
     find "$home/$1/.git" -maxdepth 3 -name '*.lock' -delete # left by a killed build
     git -C "$home/$1" fetch --quiet "$PWD/fetched-$1" HEAD
-    if ! git -C "$home/$1" reset --quiet --keep FETCH_HEAD 2>/dev/null; then
+    if ! [ -f "$home/$1.complete" ]; then
+        git -C "$home/$1" reset --quiet --hard FETCH_HEAD
+    elif ! git -C "$home/$1" reset --quiet --keep FETCH_HEAD 2>/dev/null; then
         git -C "$home/$1" ls-tree -r -z --name-only FETCH_HEAD |
             tar -C "$home/$1" --null --ignore-failed-read -T - -cf "$home/$1.replaced.tar" 2>/dev/null
         git -C "$home/$1" reset --quiet --hard FETCH_HEAD

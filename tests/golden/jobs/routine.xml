@@ -182,7 +182,9 @@ update() {
     git init --quiet &quot;$home/$1&quot;
     find &quot;$home/$1/.git&quot; -maxdepth 3 -name \'*.lock\' -delete # left by a killed build
     git -C &quot;$home/$1&quot; fetch --quiet &quot;$PWD/fetched-$1&quot; HEAD
-    if ! git -C &quot;$home/$1&quot; reset --quiet --keep FETCH_HEAD 2&gt;/dev/null; then
+    if ! [ -f &quot;$home/$1.complete&quot; ]; then
+        git -C &quot;$home/$1&quot; reset --quiet --hard FETCH_HEAD
+    elif ! git -C &quot;$home/$1&quot; reset --quiet --keep FETCH_HEAD 2&gt;/dev/null; then
         git -C &quot;$home/$1&quot; ls-tree -r -z --name-only FETCH_HEAD |
             tar -C &quot;$home/$1&quot; --null --ignore-failed-read -T - -cf &quot;$home/$1.replaced.tar&quot; 2&gt;/dev/null
         git -C &quot;$home/$1&quot; reset --quiet --hard FETCH_HEAD
