@@ -102,7 +102,7 @@ def _run(
 ) -> "Outcome":
     """Show the whole plan, and run the stages if it is approved. Return one outcome for all."""
     from thems_jobs.clock import Stopped, call_interruptibly
-    from thems_jobs.core.outcome import ExitCode
+    from thems_jobs.core.outcome import ExitCode, build_machine_rows
     from thems_jobs.core.runs.approval import check_approval
     from thems_jobs.output.screen import Screen
     from thems_jobs.run import runner
@@ -129,7 +129,7 @@ def _run(
     if steps and outcome.exit is ExitCode.REFUSED:
         message = outcome.message.replace("Refused, nothing was changed", "Halted").replace(", nothing was changed", "")
         outcome = replace(outcome, exit=ExitCode.HALTED, message=message)
-    before = next(iter(done.values())).before if done else ()
+    before = build_machine_rows(facts)
     return replace(outcome, started_at=started_at, plan=whole, steps=steps, measured=facts.seconds, before=before)
 
 
@@ -189,9 +189,10 @@ def _conclude(vms: "Job", done: "dict[str, Outcome]", clients: "Clients", end: "
     refusals = done[CERTIFICATE].refusals if CERTIFICATE in done else ()
     later = [text for name, one in done.items() if name not in (vms.name, CERTIFICATE) for text in one.warnings]
     warnings = tuple(dict.fromkeys((*later, *plan.warnings, *problems)))
-    message = describe_end(vms.platform, facts, has_certificate=not refusals, is_open=not problems)
+    *advice, message = describe_end(vms.platform, facts, has_certificate=not refusals, is_open=not problems)
     code = ExitCode.DEGRADED if warnings or refusals else ExitCode.OK
-    outcome = end(code, message, warnings=warnings, refusals=refusals, after=build_machine_rows(facts))
+    after = build_machine_rows(facts)
+    outcome = end(code, message, advice=tuple(advice), warnings=warnings, refusals=refusals, after=after)
     return replace(outcome, next=done[CERTIFICATE].next) if refusals else outcome
 
 

@@ -103,6 +103,7 @@ class Outcome:
     rate_limited: Mapping[str, int] = field(default_factory=dict)  # `BackendList.rate_limited`, summed
     lines: tuple[str, ...] = ()  # entries from the VMs' logs that may explain a halt
     pages: tuple[str, ...] = ()  # reports on past events, as file names beside this report
+    advice: tuple[str, ...] = ()  # what the user needs to know after the run; an indented line is to be copied
     reason: str = ""  # what the run is for, in the user's words
     approved_by: str = ""  # who approved the plan; "" if the user who started the run did, or none was needed
     running: bool = False  # not finished: `exit` and `ended_at` apply only if the run reports nothing further

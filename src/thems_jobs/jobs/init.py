@@ -115,7 +115,7 @@ def validate(answers: Answers) -> list[str]:
 
 
 def check_cluster(answers: Answers, cluster: Cluster) -> None:
-    """Raise UsageError for all that no answer to a question can mend, so that nobody answers them in vain."""
+    """Raise UsageError for all that no answer to a question can fix, so that nobody answers them in vain."""
     errors, storages = list[str](), cluster.resources.storages
     _attempt(errors, "--name", _check_name, answers.name or DEFAULT_NAME, cluster)
     _attempt(errors, "--bridge", choices.select_bridges, cluster.bridges, answers.bridge)

@@ -19,13 +19,13 @@ def _describe_dns(platform: Platform) -> str:
     return f"Point {domains} to {platform.balancing.vip}, or forward ports 80 and 443 to that address."
 
 
-def describe_end(platform: Platform, facts: Facts, *, has_certificate: bool, is_open: bool) -> str:
-    """Return the result of `up`: the shop's URL, its login, what is not configured, and the next step."""
+def describe_end(platform: Platform, facts: Facts, *, has_certificate: bool, is_open: bool) -> list[str]:
+    """Return the result of `up`: the login, what is not configured, the next step, and last the shop's URL."""
     serving = sum(machine.phase is Phase.SERVING for machine in facts.machines.values())
     lines, shop = [f"{format_count(serving, 'VM serves', 'VMs serve')}."], platform.shop
     if shop:
         admin = shop.administrator
-        lines.append(f"Log in at {shop.url}/wp-admin/ as {admin.name}, with the password in:\n  {admin.password_file}")
+        lines += [f"Log in at {shop.url}/wp-admin/ as {admin.name}, with the password in:", f"  {admin.password_file}"]
         lines += [] if shop.smtp_relay else ["The shop sends no email yet: set shop.smtp_relay."]
     if platform.zabbix and not platform.zabbix.telegram:
         lines.append("Nobody gets alerts yet: set zabbix.telegram.")
@@ -36,4 +36,4 @@ def describe_end(platform: Platform, facts: Facts, *, has_certificate: bool, is_
     else:
         lines += ["Next, for backups, updates and the buttons in Jenkins:", "  thems-jobs jobs-sync apply"]
         lines.append(f"The shop is open: {shop.url}" if shop else "The platform is up.")
-    return "\n".join(lines)
+    return lines

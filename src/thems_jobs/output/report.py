@@ -89,6 +89,7 @@ def build_report_json(outcome: Outcome) -> dict[str, Any]:
         "exit": None if outcome.running else int(outcome.exit),
         "message": outcome.message,
         "next": outcome.next,
+        "advice": list(outcome.advice),
         "command": outcome.command,
         "platform": outcome.platform,
         "started_by": outcome.started_by,

@@ -242,6 +242,7 @@ def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType
         parts.append(Text(f"{served} served meanwhile, {failed:,} failed.", "bold red" if failed else ""))
     if outcome.lines:
         parts += [Text("Log entries during the run:"), *(make_text(f"  {line}", "dim") for line in outcome.lines)]
+    parts += [render_command(line.strip()) if line.startswith(" ") else make_text(line) for line in outcome.advice]
     if outcome.next:
         parts += [Text("To continue, run:"), render_command(outcome.next)]
     took = f" ({humanize.format_seconds(outcome.ended_at - outcome.started_at)})" if outcome.steps else ""

@@ -232,6 +232,20 @@ def test_a_running_platform_is_protected_from_a_second_init(site: Site, tmp_path
     assert "its certificate has changed" in site.init(fingerprint=None, exit_code=2)
 
 
+def test_parts_are_added_later_and_the_other_secrets_stay(site: Site) -> None:
+    site.init("--without", "store", "--without", "monitoring")
+    site.create_vm(vmid=500, name="db", pool="shop")
+    path = site.folder / "platform.yaml"
+    path.write_text(path.read_text().replace("without: [store, monitoring]", "without: []"))
+    before = site.read_files()
+    assert "--new-secrets" in site.run("init", "--password-file", str(site.password_file), "--yes", exit_code=2)
+    site.run("init", "--password-file", str(site.password_file), "--new-secrets", "--yes")
+    after = site.read_files()
+    assert {"secrets/store-key", "secrets/backup-key", "secrets/zabbix-key", "certs/logs-ca.pem"} <= {*after} - {*before}
+    assert before.items() <= after.items()
+    site.run("validate")
+
+
 def test_a_download_that_fails_halts_and_can_be_repeated(site: Site, tmp_path: Path) -> None:
     (tmp_path / "mirror" / BUILD / IMAGE).write_bytes(b"truncated")
     assert "node pve1: its task download failed: checksum mismatch" in site.init(exit_code=6)

@@ -85,7 +85,8 @@ def test_up_builds_what_init_has_set_up_and_continues_after_a_kill(tmp_path: Pat
             killed.kill()
         report = json.loads(run(lab, *command[3:]))  # the same approval covers the rest
         assert "serve" in {step["action"] for step in report["steps"]}
-        assert report["message"].startswith("4 VMs serve.")
+        assert (report["message"], report["advice"][0]) == ("The platform is up.", "4 VMs serve.")
+        assert {row["name"] for row in report["before"]} <= {row["name"] for row in report["after"]}
         assert json.loads(run(lab, "up", "--json"))["steps"] == []
         assert "approved" not in next(lab.glob("state/nodes/*/9000.json")).read_text()
     finally:
