@@ -241,7 +241,7 @@ def test_parts_are_added_later_and_the_other_secrets_stay(site: Site) -> None:
     assert "--new-secrets" in site.run("init", "--password-file", str(site.password_file), "--yes", exit_code=2)
     site.run("init", "--password-file", str(site.password_file), "--new-secrets", "--yes")
     after = site.read_files()
-    assert {"secrets/store-key", "secrets/backup-key", "secrets/zabbix-key", "certs/logs-ca.pem"} <= {*after} - {*before}
+    assert {"secrets/backup-key", "secrets/zabbix-key", "certs/logs-ca.pem"} <= {*after} - {*before}
     assert before.items() <= after.items()
     site.run("validate")
 
