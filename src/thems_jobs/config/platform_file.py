@@ -174,9 +174,16 @@ def check_files(platform: Platform) -> None:
             + _check_geoip_file(platform)
         )
     if problems:
-        is_clone = platform.preset and not Path(platform.ssh.key_file).parent.exists()
-        remedy = "Git does not have the secrets: restore them from your copy. " if is_clone else ""
-        raise UsageError("unreadable-file", "secrets", problems, f"{remedy}Nothing was changed.")
+        raise UsageError("unreadable-file", "secrets", problems, f"{_describe_remedy(platform)}Nothing was changed.")
+
+
+def _describe_remedy(platform: Platform) -> str:
+    """Return what to do about missing files that `init` creates, otherwise ""."""
+    if not platform.preset or all(path.exists() for path, _ in _walk_required_files(platform)):
+        return ""
+    if not Path(platform.ssh.key_file).parent.exists():
+        return "Git does not have the secrets: restore them from your copy. "
+    return "Restore lost secrets from your copy. For a part that you are adding, run: thems-jobs init --new-secrets. "
 
 
 def _check_uploads_key(platform: Platform) -> list[str]:

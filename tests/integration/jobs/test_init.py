@@ -238,6 +238,7 @@ def test_parts_are_added_later_and_the_other_secrets_stay(site: Site) -> None:
     path = site.folder / "platform.yaml"
     path.write_text(path.read_text().replace("without: [store, monitoring]", "without: []"))
     before = site.read_files()
+    assert "--new-secrets" in site.run("up", "--dry-run", exit_code=2)
     assert "--new-secrets" in site.run("init", "--password-file", str(site.password_file), "--yes", exit_code=2)
     site.run("init", "--password-file", str(site.password_file), "--new-secrets", "--yes")
     after = site.read_files()

@@ -19,12 +19,12 @@ POWERLESS = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid(
 SCALE = ["scale", "--tier", "web=4", "--event", "show", "--until", "3 hours", "--yes"]
 
 
-def run(folder: Path, *arguments: str) -> str:
+def run(folder: Path, *arguments: str, exit_code: int = 0) -> str:
     """Run thems-jobs on the lab in this directory; return its stdout."""
     command = [*POWERLESS, sys.executable, "-c", "from thems_jobs.cli import main; main()", *arguments]
     environment = {**os.environ, "THEMS_LAB_DIR": str(folder), "THEMS_PLATFORM": str(folder / "platform.yaml")}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=120)
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert done.returncode == exit_code, done.stdout + done.stderr
     return done.stdout
 
 
@@ -89,6 +89,9 @@ def test_up_builds_what_init_has_set_up_and_continues_after_a_kill(tmp_path: Pat
         assert {row["name"] for row in report["before"]} <= {row["name"] for row in report["after"]}
         assert json.loads(run(lab, "up", "--json"))["steps"] == []
         assert "approved" not in next(lab.glob("state/nodes/*/9000.json")).read_text()
+        moved = lab / "moved.yaml"
+        moved.write_text((lab / "platform.yaml").read_text().replace("proxmox:", "proxmox:\n  record_vmid: 8999"))
+        assert "record-unreadable" in run(lab, "up", "--dry-run", "--json", "--platform", str(moved), exit_code=4)
     finally:
         run(lab, "lab", "down")
     assert not lab.exists()

@@ -9,6 +9,7 @@ from dataclasses import replace
 from thems_jobs.core.certificate import certificates_due
 from thems_jobs.core.config_digest import get_roles_digest
 from thems_jobs.core.facts import Facts, Phase, TemplateImage
+from thems_jobs.core.machines.gates import check_record
 from thems_jobs.core.plan import Action, Change, Plan, Step, add_predecessors, chain, merge_changes
 from thems_jobs.core.planners.predict import predict_plan
 from thems_jobs.core.roles.balancer import BalancerFacts, list_certificate_domains
@@ -34,6 +35,8 @@ def plan_all(platform: Platform, facts: Facts, builds: Plan, plan_vms: Callable[
     """Return all stages as one plan. `facts` assume the templates of `builds`; `release` is the one to serve, or ""."""
     if builds.refusals:  # the other refusals would be consequences
         return builds
+    if unreadable := check_record(platform, facts):  # only the record says whether the shop is installed
+        return Plan(refusals=tuple(unreadable))
     vms = plan_vms(facts)
     after = facts if vms.refusals else predict_plan(platform, facts, vms)
     stages = {
