@@ -79,6 +79,8 @@ def test_up_builds_what_init_has_set_up_and_continues_after_a_kill(tmp_path: Pat
         run(lab, "init", "--parameters", str(lab / "init.json"), *ANSWERS.split(), "--yes")
         assert run(lab, "status").split()[-2:] == ["thems-jobs", "up"]
         plan = json.loads(run(lab, "up", "--dry-run", "--json"))
+        nodes = {change["machine"]: change["node"] for change in plan["plan"]["changes"]}
+        assert (bool(nodes["shop-web"]), nodes["shop-web-1"]) == (True, ""), "VMs are placed later"
         command = [sys.executable, "-c", "from thems_jobs.cli import main; main()", *plan["next"].split()[1:]]
         with subprocess.Popen(command, cwd=lab, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as killed:
             assert any(" await-clone ok" in line for line in killed.stderr or ())
@@ -89,9 +91,9 @@ def test_up_builds_what_init_has_set_up_and_continues_after_a_kill(tmp_path: Pat
         assert {row["name"] for row in report["before"]} <= {row["name"] for row in report["after"]}
         assert json.loads(run(lab, "up", "--json"))["steps"] == []
         assert "approved" not in next(lab.glob("state/nodes/*/9000.json")).read_text()
-        moved = lab / "moved.yaml"
-        moved.write_text((lab / "platform.yaml").read_text().replace("proxmox:", "proxmox:\n  record_vmid: 8999"))
-        assert "record-unreadable" in run(lab, "up", "--dry-run", "--json", "--platform", str(moved), exit_code=4)
+        path = lab / "platform.yaml"
+        path.write_text(path.read_text().replace("proxmox:", "proxmox:\n  record_vmid: 8999"))
+        assert "record-unreadable" in run(lab, "up", "--dry-run", "--json", exit_code=4)
     finally:
         run(lab, "lab", "down")
     assert not lab.exists()

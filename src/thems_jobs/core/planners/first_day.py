@@ -3,7 +3,7 @@
 Each stage is a job of its own, and plans again when its turn comes. Later stages are predicted here.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
 from thems_jobs.core.certificate import certificates_due
@@ -46,8 +46,15 @@ def plan_all(platform: Platform, facts: Facts, builds: Plan, plan_vms: Callable[
     names = [name for name, stage in stages.items() if stage.steps]
     order = f"In this order: {', '.join([*names, *(['monitoring'] if platform.zabbix else [])])}."
     whole = _chain_plans([*stages.values()])
-    placement = ("The VMs' nodes are chosen again once the templates exist.",) if builds.steps and vms.steps else ()
-    return replace(whole, notes=(*whole.notes, order, *placement) if names else ())
+    whole = replace(whole, notes=(*whole.notes, order) if names else ())
+    return _omit_nodes(whole, {one.machine for one in vms.changes if one.kind == "create"}) if builds.steps else whole
+
+
+def _omit_nodes(plan: Plan, new: Collection[str]) -> Plan:
+    """Return the plan without the nodes of these VMs. Placement follows free memory, which changes meanwhile."""
+    changes = tuple(replace(change, node="") if change.machine in new else change for change in plan.changes)
+    note = "The new VMs are placed once the templates exist. They fit on the nodes now."
+    return replace(plan, changes=changes, notes=(*plan.notes, note)) if new and not plan.refusals else plan
 
 
 def _list_serving(facts: Facts, tier: str) -> list[str]:
