@@ -172,8 +172,8 @@ def test_a_job_keeps_its_timer_until_the_routine_exists(sync: Sync, earlier: Jen
     assert sync("apply", "--yes")[0] == 6
     assert "H/5" in earlier.items["shop/galera-health"]
     synced(sync)
-    assert "TimerTrigger" not in earlier.items["shop/galera-health"]
-    assert "TimerTrigger" in earlier.items["shop/routine"]
+    assert "<hudson.triggers.TimerTrigger" not in earlier.items["shop/galera-health"]
+    assert "<hudson.triggers.TimerTrigger" in earlier.items["shop/routine"]
 
 
 def test_the_routine_does_not_start_a_job_that_was_disabled(sync: Sync, earlier: JenkinsServer, tmp_path: Path) -> None:

@@ -41,6 +41,7 @@ TYPES = {
     dict: "object",
 }
 IMAGE = "debian-13-genericcloud-amd64.qcow2"
+IMAGE_WITH_AGENT = "debian.qcow2"  # the recorded guest had an agent, and Debian's image has none
 TOKEN = "thems@pve!jobs"
 
 Responses = dict[str, list[tuple[int, Any]]]  # status and body, by call
@@ -94,6 +95,7 @@ def create_vms(lab: Lab) -> None:
     root.pools("shop").put(comment="")
     root.pools.post(poolid="two")
     created = next(one for one in RECORDINGS if one.call == "POST nodes/*/qemu").params
+    created = {key: str(value).replace(IMAGE, IMAGE_WITH_AGENT) for key, value in created.items()}
     for node, vmid in (("pve1", 1000), ("pve1", 1101), ("pve2", 1199), ("pve3", 1019), ("pve3", 9011)):
         options = {**created, "vmid": vmid, "tags": "thems"}
         assert lab.ended(root.nodes(node).qemu.post(**options)) == "OK"
@@ -182,7 +184,7 @@ def responses(tmp_path_factory: pytest.TempPathFactory, certificates: Path) -> R
             StorageSpec("local", "dir", shared=False, size_gib=200, content="iso,backup,vztmpl,import"),
             StorageSpec("ceph-vm", "dir", shared=True, size_gib=200, content="images"),
         ),
-        "images": {IMAGE: Image(directory / "image")},
+        "images": dict.fromkeys((IMAGE, IMAGE_WITH_AGENT), Image(directory / "image")),
         "vnets": {},
         "new_vnets": {"vshop": "shops"},
         "node_certificates": {"pve-root-ca.pem": certificates / "ca.pem", "pve-ssl.pem": certificates / "api.pem"},
