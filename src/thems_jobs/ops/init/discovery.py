@@ -71,7 +71,8 @@ def discover(admin: ProxmoxAdmin, url: str, wanted: Sequence[str], own_ca: str) 
     online = [member for member in members if member.is_online]
     if unknown := sorted({*wanted} - {member.name for member in online}):
         expected = f"expected a node that is online: {', '.join(member.name for member in online)}"
-        raise UsageError("init-input", "--node", [f"found {name!r}, {expected}." for name in unknown])
+        problems = [f"found {name!r}, {expected}." for name in unknown]
+        raise UsageError("init-input", "--node", problems, "Nothing was changed.")
     nodes = tuple(member.name for member in online if not wanted or member.name in wanted)
     with ThreadPoolExecutor(8) as pool:
         first, *others = pool.map(admin.list_bridges, nodes)
