@@ -21,7 +21,7 @@ update() {
     if ! [ -f "$home/$1.complete" ]; then
         git -C "$home/$1" reset --quiet --hard FETCH_HEAD
     elif ! git -C "$home/$1" reset --quiet --keep FETCH_HEAD 2>/dev/null; then
-        git -C "$home/$1" ls-tree -r -z --name-only FETCH_HEAD |
+        for commit in HEAD FETCH_HEAD; do git -C "$home/$1" ls-tree -r -z --name-only $commit; done | sort -zu |
             tar -C "$home/$1" --null --ignore-failed-read -T - -cf "$home/$1.replaced.tar" 2>/dev/null
         git -C "$home/$1" reset --quiet --hard FETCH_HEAD
         echo "thems-jobs agent: git has changed a file that a run wrote, such as site.lock.json. The agent's version is in $home/$1.replaced.tar. Set shop.repository to keep them in step." >&2

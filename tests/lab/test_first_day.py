@@ -126,6 +126,7 @@ def test_all_parts_work_with_the_secrets_of_init(tmp_path: Path) -> None:
         options = json.loads(terminal.layout.init_options.read_text())
         terminal.layout.init_options.write_text(json.dumps({**options, "without": []}))
         terminal.init()
+        terminal.run("thems-jobs fetch-binaries")  # a job in the lab's network has no internet access
         terminal.run("thems-jobs lab https")
         terminal.run("thems-jobs lab zabbix")
         assert "The shop is open: https://" in terminal.run("thems-jobs up --yes")

@@ -130,7 +130,9 @@ def _run(
         message = outcome.message.replace("Refused, nothing was changed", "Halted").replace(", nothing was changed", "")
         outcome = replace(outcome, exit=ExitCode.HALTED, message=message)
     before = build_machine_rows(facts)
-    return replace(outcome, started_at=started_at, plan=whole, steps=steps, measured=facts.seconds, before=before)
+    after = before if [*done] == [jobs[0].name] else outcome.after  # that stage knows only templates
+    outcome = replace(outcome, before=before if after else (), after=after)
+    return replace(outcome, started_at=started_at, plan=whole, steps=steps, measured=facts.seconds)
 
 
 def _run_stages(

@@ -94,6 +94,9 @@ def test_up_builds_what_init_has_set_up_and_continues_after_a_kill(tmp_path: Pat
         path = lab / "platform.yaml"
         path.write_text(path.read_text().replace("proxmox:", "proxmox:\n  record_vmid: 8999"))
         assert "record-unreadable" in run(lab, "up", "--dry-run", "--json", exit_code=4)
+        assert "as VM 9000" in run(lab, "doctor", "--json", exit_code=4)
+        run(lab, "init", "--password-file", str(lab / "root-password"), "--yes", exit_code=2)
+        assert not list(lab.glob("state/nodes/*/8999.json"))
     finally:
         run(lab, "lab", "down")
     assert not lab.exists()

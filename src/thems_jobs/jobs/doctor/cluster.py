@@ -11,6 +11,7 @@ from thems_jobs.core.machines.identity import find_tier, is_declared, list_all_t
 from thems_jobs.core.machines.sizing import is_thick
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused
+from thems_jobs.ops.init.steps import describe_moved_record
 from thems_jobs.ops.inventory.ownership import IDLE_TAGS
 from thems_jobs.ops.inventory.storages import list_unreported, query_unreported
 from thems_jobs.ops.inventory.templates import TAG
@@ -157,7 +158,7 @@ def check_record(view: View) -> Iterator[Check]:
     try:
         view.proxmox.read_record()
     except Refused as error:
-        remedy = (
+        remedy = describe_moved_record(platform, view.resources) or (
             "If it belongs to another platform, correct name, proxmox.record_vmid or proxmox.pool in the platform "
             f"file. If it does not exist yet: {privileges.format_record_command(platform)}"
         )

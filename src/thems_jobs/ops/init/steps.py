@@ -122,7 +122,7 @@ def _plan_token(platform: Platform, admin: ProxmoxAdmin, *, exists: bool) -> Ite
 def plan_record(
     platform: Platform, admin: ProxmoxAdmin, resources: Resources, clock: Clock, *, with_ha: bool
 ) -> Iterator[SetupStep]:
-    """Yield the steps for the record VM. Raise UsageError if another VM has its VMID."""
+    """Yield the steps for the record VM. Raise UsageError if its VMID is taken, or it has another one."""
     vmid, name, pool = platform.proxmox.record_vmid, f"{platform.name}-record", platform.proxmox.pool
     if vm := next((vm for vm in resources.vms if vm.vmid == vmid), None):
         config = admin.cluster.fetch_config(vm.node, vmid) if vm.kind == "qemu" else None
@@ -131,6 +131,8 @@ def plan_record(
             raise UsageError(
                 "init-input", "proxmox.record_vmid", [sentence], "Choose other VMIDs in the platform file."
             )
+    elif moved := describe_moved_record(platform, resources):
+        raise UsageError("init-input", f"record VM {vmid}", [moved], "Nothing was changed.")
     else:
         node = _list_online_nodes(platform, resources)[0]
         create = partial(admin.create_record, node, vmid, name, pool)
@@ -141,6 +143,14 @@ def plan_record(
     if with_ha and len(resources.nodes) >= HA_NODES and not admin.cluster.fetch_ha_state(vmid):
         detail = "moves it if its node fails. HA reboots a node with resources that loses quorum; to skip: --no-ha"
         yield SetupStep(f"HA resource vm:{vmid}", detail, partial(admin.add_ha_resource, vmid))
+
+
+def describe_moved_record(platform: Platform, resources: Resources) -> str:
+    """Return what to do if the platform has a record VM under another VMID than its file says, otherwise ""."""
+    name, pool = f"{platform.name}-record", platform.proxmox.pool
+    vmids = {vm.vmid for vm in resources.vms if (vm.name, vm.pool) == (name, pool)} - {platform.proxmox.record_vmid}
+    key = "preset.first_vmid" if platform.preset else "proxmox.record_vmid"
+    return f"Pool {pool} has {name} as VM {min(vmids)}. Set {key} back to that: VMIDs cannot move." if vmids else ""
 
 
 def _list_online_nodes(platform: Platform, resources: Resources) -> list[str]:
