@@ -67,7 +67,8 @@ def empty_cluster(folder: Path, storage: str) -> Iterator[Terminal]:
         yield terminal
     finally:
         terminal.run("thems-jobs lab down")
-    assert not terminal.layout.directory.exists(), "`lab down` left some of what `init` wrote"
+    left = {path.name for path in terminal.layout.directory.glob("*")} - {"cache"}  # Zabbix' packages are kept
+    assert not left, "`lab down` left some of what `init` wrote"
 
 
 @contextmanager
