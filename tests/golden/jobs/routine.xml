@@ -185,7 +185,7 @@ update() {
     if ! [ -f &quot;$home/$1.complete&quot; ]; then
         git -C &quot;$home/$1&quot; reset --quiet --hard FETCH_HEAD
     elif ! git -C &quot;$home/$1&quot; reset --quiet --keep FETCH_HEAD 2&gt;/dev/null; then
-        git -C &quot;$home/$1&quot; ls-tree -r -z --name-only FETCH_HEAD |
+        for commit in HEAD FETCH_HEAD; do git -C &quot;$home/$1&quot; ls-tree -r -z --name-only $commit; done | sort -zu |
             tar -C &quot;$home/$1&quot; --null --ignore-failed-read -T - -cf &quot;$home/$1.replaced.tar&quot; 2&gt;/dev/null
         git -C &quot;$home/$1&quot; reset --quiet --hard FETCH_HEAD
         echo &quot;thems-jobs agent: git has changed a file that a run wrote, such as site.lock.json. The agent\'s version is in $home/$1.replaced.tar. Set shop.repository to keep them in step.&quot; &gt;&amp;2
