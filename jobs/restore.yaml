@@ -5,15 +5,27 @@
     jenkinsfile: restore.Jenkinsfile
     display-name: Restore database
     description: >-
-      Restores the database from a backup after data loss or corruption. The shop is down for several minutes, and
-      orders placed since the backup are removed from it. The current data is backed up first. The plan is applied after
-      approval.
+      Restores the database to a point in time or to a backup, after data loss or corruption. Fill in one field. The
+      shop is down for several minutes, and later orders are removed from it: the plan lists them. The current data is
+      backed up first. The plan is applied after approval.
     parameters:
+      - string:
+          name: TO
+          default: ""
+          trim: true
+          description: >-
+            The first second that is undone, for example 2026-12-01 22:59:30, in the platform's time zone. You approve
+            twice: the replay on a temporary VM, and then the restore.
+      - string:
+          name: BEFORE
+          default: ""
+          trim: true
+          description: Or the first transaction that is undone, as thems-jobs binlog list shows it, such as 3f2a9c1e:48213.
       - string:
           name: BACKUP
           default: ""
           trim: true
-          description: The backup's name, for example shop-db-3-20261201T010000Z. Leave it empty to list backups.
+          description: Or a backup's name, such as shop-db-3-20261201T010000Z. Leave all three empty to list backups.
       - dry-run
     properties:
       - build-discarder:

@@ -24,6 +24,7 @@ from thems_jobs.cli import (
     machines,
     offline,
     reports,
+    restore,
     routine,
     shop,
     status,
@@ -43,7 +44,10 @@ SECTIONS = {
     "Capacity": ("provision", "scale", "warm-pool"),
     "Updates": ("wordpress-update", "wordpress-rollback", "os-upgrade", "os-rollback", "certificate"),
     "Daily tasks": ("wp COMMAND", "ssh NAME", "db shell|dump", "maintenance on|off", "purge"),
-    "Backup and recovery": ("backup", "restore", "restore-test", "store-replicate", "galera-health", "galera-recover"),
+    "Backup and recovery": (
+        "backup", "restore", "binlog list|collect", "restore-test", "store-replicate", "galera-health",
+        "galera-recover",
+    ),
     "Observe": (
         "status", "dashboard", "logs", "daily-report", "node-check", "zabbix-sync", "alert", "explain REFERENCE",
     ),
@@ -127,10 +131,11 @@ def lab_placeholder() -> None:
     """Run a local test platform."""
 
 
-for module in (init, up, machines, shop, chores, store, database, status, logs, reports, offline, binaries):
+for module in (init, up, machines, shop, chores, store, database, restore, status, logs, reports, offline, binaries):
     app.add_typer(module.app)
 app.add_typer(machines.template, name="template")
 app.add_typer(chores.database, name="db")
+app.add_typer(restore.binlog, name="binlog")
 app.add_typer(jenkins.app, name="jobs-sync")
 
 

@@ -1,4 +1,4 @@
-"""The database commands: galera-health, galera-recover, backup, restore-test and restore."""
+"""The database commands: galera-health, galera-recover, backup and restore-test."""
 
 import json
 import sys
@@ -120,7 +120,7 @@ def backup(
 def restore_test(invocation: Invocation, scheduled: Scheduled = False) -> None:
     """Verify the latest backup.
 
-    Restores it on a temporary VM, checks every table, and destroys the VM.
+    Restores it on a temporary VM, replays the binlog to a random moment, checks every table, and destroys the VM.
     """
     from thems_jobs.core.roles.database.members import get_cluster_config
     from thems_jobs.jobs import restore, restore_test
@@ -130,50 +130,6 @@ def restore_test(invocation: Invocation, scheduled: Scheduled = False) -> None:
         execute.skip_unconfigured(platform, invocation, restore.validate(platform))
     execute.raise_usage_errors(restore.validate(platform))
     execute.execute_job(platform, partial(restore_test.job, platform), invocation, scheduled=scheduled)
-
-
-@app.command(epilog="Example: thems-jobs restore shop-db-3-20261201T010000Z --dry-run")
-@add_shared_options()
-def restore(
-    invocation: Invocation,
-    name: Annotated[str, typer.Argument(metavar="BACKUP", help="The backup to restore.")] = "",
-    list_only: Annotated[bool, typer.Option("--list", help="List the backups, newest first, and exit.")] = False,
-    force: Annotated[bool, typer.Option("--force", help="Restore it even if it was restored before.")] = False,
-    asked_at_ms: AskedAt = None,
-) -> None:
-    """Restore the database (--list shows backups).
-
-    Backs up the current data first. The shop is down during the restore.
-    """
-    import time
-
-    from thems_jobs.jobs import restore as job
-
-    platform = execute.load_platform(invocation)
-    execute.raise_usage_errors(job.validate(platform))
-    if list_only:
-        _print_backups(platform, invocation.as_json)
-        return
-    requested_at = asked_at_ms / 1000 if asked_at_ms else time.time()
-    parameters = job.Parameters(name, requested_at if force else 0.0)
-    execute.execute_job(
-        platform,
-        partial(job.job, platform, parameters),
-        replace(invocation, plan_only=invocation.plan_only or not name),
-    )
-
-
-def _print_backups(platform: "Platform", as_json: bool) -> None:
-    """Print the database's backups, newest first. Raise ThemsError if their location cannot be read."""
-    from thems_jobs.core.humanize import format_iso
-    from thems_jobs.ops.clients import require_database_clients
-
-    with execute.connect(platform) as (clients, _):
-        location = require_database_clients(clients).backups
-        backups = location.list_backups() if location else ()
-    rows = [{"name": b.name, "at": format_iso(b.at), "bytes": b.size, "verified": bool(b.proved_at)} for b in backups]
-    lines = [f"{b.name}  {b.size / 2**20:10,.1f} MiB{'  verified' if b.proved_at else ''}" for b in backups]
-    print(json.dumps(rows, indent=2) if as_json else "\n".join(lines) or "There are no backups.")
 
 
 def _watch(platform: "Platform", make_job: "Callable[[Clients], Job]", as_json: bool) -> None:

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
 # What the tasks import. Importing it takes longer than an idle run, so it is done once, before the forks.
 PRELOADED = (
-    "cli.parameters", "jobs.alert", "jobs.galera_health", "jobs.jobs_sync", "jobs.provision", "jobs.scale",
-    "jobs.store_replicate", "jobs.warm_pool", "jobs.wordpress_update", "jobs.zabbix_sync", "ops.connect",
+    "cli.parameters", "jobs.alert", "jobs.binlog", "jobs.galera_health", "jobs.jobs_sync", "jobs.provision",
+    "jobs.scale", "jobs.store_replicate", "jobs.warm_pool", "jobs.wordpress_update", "jobs.zabbix_sync", "ops.connect",
     "ops.monitoring.logs", "ops.monitoring.maintenance", "output.screen", "output.terminal", "run.runner",
 )  # fmt: skip
 STALE = "Git cannot be reached: the jobs use the agent's last copy, and miss later changes such as new events."
@@ -42,8 +42,8 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
     ) -> None:
         """Run the frequent jobs for ten minutes (for cron).
 
-        Runs scale --calendar, scale --expire, warm-pool, zabbix-sync, galera-health and store-replicate, as far as the
-        platform has them. None waits for another. Exits with the worst of their exit codes.
+        Runs scale --calendar, scale --expire, warm-pool, zabbix-sync, galera-health, binlog collect and
+        store-replicate, as far as the platform has them. None waits for another. Exits with the worst exit code.
         """
         from thems_jobs.core.routine import list_tasks
         from thems_jobs.tempdir import PrivateTempDir
@@ -59,7 +59,7 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
                 file = temporary.path / f"{folder.name}.json"
                 file.write_text(json.dumps({**task.options, "report-dir": f"{folder}", "started-by": started_by}))
                 os.environ["THEMS_PLATFORM"] = str(invocation.platform_file)
-                sys.argv[1:] = [task.command, "--parameters", str(file)]
+                sys.argv[1:] = [*task.command.split(), "--parameters", str(file)]
                 main()
 
             started_by = invocation.started_by

@@ -40,6 +40,7 @@ def status(invocation: Invocation) -> None:
     from thems_jobs.jobs.jobs_sync import list_token_warnings
     from thems_jobs.jobs.store_replicate import fetch_sync_marker
     from thems_jobs.jobs.wordpress_update import list_vulnerability_warnings
+    from thems_jobs.ops.binlog_archive import observe_archive
     from thems_jobs.ops.inventory.disk_usage import list_disk_warnings
     from thems_jobs.ops.monitoring.logs import find_shipping_problems
     from thems_jobs.ops.monitoring.shop import observe_shop
@@ -56,7 +57,7 @@ def status(invocation: Invocation) -> None:
         health = observe_shop(platform, clients, facts)
         if health and not invocation.as_json:  # at once: the rest is slow during an outage
             errors.create_console(sys.stdout).print(output.render_health(health), soft_wrap=True)
-        facts = observe_readers(platform, clients, facts)
+        facts = observe_archive(platform, clients, observe_readers(platform, clients, facts))
         updates, vulnerabilities = fetch_security_updates(clients, facts), list_vulnerability_warnings(platform)
         backlog = fetch_backlog(clients, facts) or EMPTY_BACKLOG
         warnings = list_disk_warnings(platform, clients, facts)

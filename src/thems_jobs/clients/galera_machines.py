@@ -77,9 +77,36 @@ class GaleraMachines:
         how = ["--stopped"] if stopped else []
         return self._ssh.spawn(address, ["sudo", PROGRAM, "backup", "--attended", *how])
 
-    def restore(self, name: str, address: str, backup: IO[bytes]) -> MemberState:
-        """Restore a backup to a node that has no cluster data. Return its state."""
-        return self._run_for_state(name, address, ["restore"], RESTORE_S, backup)
+    def restore(self, name: str, address: str, backup: IO[bytes], keep_uuid: bool = False) -> MemberState:
+        """Restore a backup to a node that has no cluster data. Return its state.
+
+        The data gets a new cluster UUID, unless the node is to join the backup's cluster (`keep_uuid`).
+        """
+        return self._run_for_state(name, address, ["restore", *["--keep-uuid"] * keep_uuid], RESTORE_S, backup)
+
+    def load_backup(self, name: str, address: str, backup: IO[bytes]) -> None:
+        """Unpack a backup on a temporary VM, for `replay`."""
+        self._run(name, address, ["load"], RESTORE_S, backup)
+
+    def replay(
+        self, name: str, address: str, binlog: IO[bytes] | None, queries: Sequence[str]
+    ) -> tuple[int, list[str]]:
+        """Apply a gzipped binlog, if any, to the loaded backup, and check its tables. Raise like `verify_backup`.
+
+        Return the number of tables, and the output of each query: tab-separated, or "" if it failed.
+        """
+        arguments = ["replay", *(f"--query={query}" for query in queries), *([] if binlog else ["--empty"])]
+        result = self._run(name, address, arguments, RESTORE_S, binlog or "")
+        with parsing_response(name, "thems-galera replay", StepFailed):
+            return _count_intact_tables(name, result), [expect(rows, str) for rows in result["rows"]]
+
+    def start_replayed_backup(self, address: str) -> subprocess.Popen[bytes]:
+        """Start streaming the result of `replay` as a backup."""
+        return self._ssh.spawn(address, ["sudo", PROGRAM, "backup", "--replayed"])
+
+    def start_export(self, address: str, database: str, tables: Sequence[str]) -> subprocess.Popen[bytes]:
+        """Start streaming an SQL dump of these tables, or of all, from the result of `replay`."""
+        return self._ssh.spawn(address, ["sudo", PROGRAM, "export", database, *tables])
 
     def wipe(self, name: str, address: str, state: MemberState, backup: str) -> None:
         """Wipe a stopped member's data directory before restoring a backup, if its position is unchanged."""
@@ -93,15 +120,7 @@ class GaleraMachines:
         """
         result = self._run(name, address, ["prove"], RESTORE_S, backup)
         with parsing_response(name, "thems-galera prove", StepFailed):
-            damaged, tables = "; ".join(result["bad"][:5]), int(result["tables"])
-        if damaged or not tables:
-            found = damaged or "it has no tables"
-            raise StepFailed(
-                name, f"the backup failed verification: {found}.",
-                "Take a new backup now (thems-jobs backup), and check the database for corruption.",
-                "backup-damaged",
-            )  # fmt: skip
-        return tables
+            return _count_intact_tables(name, result)
 
     def start_staging_database(self, name: str, address: str, user: str, backup: IO[bytes]) -> dict[str, str]:
         """Start a staging database from a backup on a temporary VM.
@@ -174,6 +193,7 @@ class GaleraMachines:
             return MemberState(
                 bool(result["running"]), str(result["uuid"]), int(result["seqno"]), str(result["view"]),
                 str(result.get("version", "")), str(emptied["copy"]), float(emptied["at"]),
+                None if emptied.get("gtid") is None else int(emptied["gtid"]),
             )  # fmt: skip
 
     def _run(
@@ -186,6 +206,17 @@ class GaleraMachines:
         if code:
             raise StepFailed(name, f"{arguments[0]} failed: {result['error']}.")
         return result
+
+
+def _count_intact_tables(name: str, result: Mapping[str, Any]) -> int:
+    """Return the number of tables that thems-galera has checked. Raise StepFailed for a corrupt one, or none at all."""
+    damaged, tables = "; ".join(result["bad"][:5]), int(result["tables"])
+    if damaged or not tables:
+        raise StepFailed(
+            name, f"the backup failed verification: {damaged or 'it has no tables'}.",
+            "Take a new backup now (thems-jobs backup), and check the database for corruption.", "backup-damaged",
+        )  # fmt: skip
+    return tables
 
 
 def quote_sql(text: str) -> str:

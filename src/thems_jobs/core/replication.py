@@ -8,6 +8,9 @@ from zoneinfo import ZoneInfo
 
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.plan import Refusal
+from thems_jobs.core.roles.database.archive import format_folder
+from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.store import get_binlog_prefix
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
 
@@ -136,14 +139,30 @@ def select_marker_bucket(store: Store) -> str:
     return min(store.buckets, key=lambda name: (store.buckets[name].public, name))
 
 
-def recent_prefixes(platform: Platform, bucket: str, now: float) -> Sequence[str]:
-    """Return the key prefixes of a bucket's new objects: this month's for upload buckets, otherwise ("",).
+def list_expired_binlogs(platform: Platform, source: Listing, extra: Iterable[str], now: float) -> set[str]:
+    """Return the binlog segments that retention has removed from the source. No limit applies to their deletion.
 
+    They are older than the daily backups and than all segments of the source, which must have some.
+    """
+    cluster, prefix = get_cluster_config(platform), get_binlog_prefix(platform)
+    first = min((name for name in source if name.startswith(prefix)), default="")
+    days = cluster.backup.keep_daily if cluster and cluster.backup else 0
+    end = min(first, prefix + format_folder(now - max(0, days - 1) * 86400))
+    return {name for name in extra if name.startswith(prefix) and name < end}
+
+
+def recent_prefixes(platform: Platform, bucket: str, now: float, binlogs_since: float | None = None) -> Sequence[str]:
+    """Return the key prefixes of a bucket's new objects: this month's for upload buckets, otherwise "".
+
+    The binlog archive is too large to list, so its hours from `binlogs_since` (by default, now) on are named.
     The shop and the platform may have different time zones, so on a month's first and last day both months count.
     """
     uploads = platform.shop.uploads if platform.shop else None
     if uploads is None or bucket not in (uploads.public_bucket, uploads.private_bucket):
-        return ("",)
+        cluster = get_cluster_config(platform)
+        has_binlogs = cluster and cluster.backup and cluster.backup.bucket == bucket
+        hours = range(int(binlogs_since or now) - 3600, int(now) + 3601, 3600) if has_binlogs else ()
+        return ("", *(get_binlog_prefix(platform) + format_folder(at) for at in hours))
     days = (datetime.fromtimestamp(now + hours * 3600, ZoneInfo("UTC")) for hours in (-24, 24))
     months = sorted({f"{day:%Y/%m}/" for day in days})
     return [f"{folder}{month}" for folder in ("", DOWNLOADS_PREFIX) for month in months]

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.roles.database.archive import is_uploaded_by_members
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.schema.platform import Platform
 
@@ -47,8 +48,10 @@ def list_tasks(platform: Platform, calendar: str, once: bool = False) -> list[Ta
     ]  # fmt: skip
     if platform.zabbix:
         tasks.append(Task("zabbix-sync", "zabbix-sync", {}, (5, 155, 305, 455), timeout_s=300))
-    if get_cluster_config(platform):
+    if cluster := get_cluster_config(platform):
         tasks.append(Task("galera-health", "galera-health", {}, (20, 320), timeout_s=300))
+    if cluster and cluster.backup and not is_uploaded_by_members(platform) and not platform.reach.simulated:
+        tasks.append(Task("binlog-collect", "binlog collect", {}, (40, 340)))
     if platform.store and platform.store.replica:
         tasks.append(Task("store-replicate", "store-replicate", replicate, (10, 310)))
     tasks = [task for task in tasks if task.name not in platform.jenkins.skip]

@@ -1,26 +1,40 @@
-"""The `restore` command: restore the Galera cluster from a backup that the operator names."""
+"""The `restore` command: restore the Galera cluster from a backup, or from the result of a replay."""
 
+import os
+import re
+import shlex
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 
 from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.job import Job, RefreshScope
-from thems_jobs.core.plan import Plan
-from thems_jobs.core.roles.database import restore
-from thems_jobs.core.roles.database.facts import DatabaseFacts
+from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.plan import Action, Plan
+from thems_jobs.core.roles.database import archive, restore
+from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts
 from thems_jobs.core.roles.database.members import get_cluster_config
+from thems_jobs.core.roles.database.orders import describe_loss
+from thems_jobs.core.roles.database.replay import TRANSACTION_ID, Target
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.times import TimeParseError, parse_date_time, parse_duration
+from thems_jobs.ops import binlog_archive
 from thems_jobs.ops.clients import Clients, build_job, require_database_clients
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.offline_databases import perform_steps
-from thems_jobs.ops.roles.database import read_member_states
+from thems_jobs.ops.roles.database import fetch_lost_orders, read_member_states
+
+TIME_HINT = "a day and a time, for example 2026-12-01 22:59:30, or with its zone 2026-12-01T22:59:30+01:00"
+TABLE = re.compile(r"[\w$][\w$-]{0,63}")
+SUCCESS = (ExitCode.OK, ExitCode.DEGRADED)
 
 
 @dataclass(frozen=True)
 class Parameters:
-    """The backup to restore ("" lists all). A restore of it after `since` (Unix time) is not repeated."""
+    """A backup's name ("" lists all) or a target. A restore of it after `since` (Unix time) is not repeated."""
 
-    name: str = ""
+    source: Target | str = ""
     since: float = 0.0
 
 
@@ -32,8 +46,76 @@ def validate(platform: Platform) -> list[str]:
     return []
 
 
-def observe_job(platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope) -> Facts:
-    """Return the current facts, including the backups and the state that thems-galera reports on each node."""
+def parse_source(platform: Platform, name: str, to: str, before: str) -> tuple[Target | str, list[str]]:
+    """Return what BACKUP, --to or --before names ("" if none is given), and a message for each error."""
+    if sum(map(bool, (name, to, before))) > 1:
+        return "", ["BACKUP, --to and --before exclude each other: give one of them."]
+    if before:
+        found = TRANSACTION_ID.fullmatch(before.strip().lower())
+        problem = f"--before: found {before!r}, expected an ID from thems-jobs binlog list, such as 3f2a9c1e:48213."
+        return (Target(cluster=found[1], gtid=int(found[2])), []) if found else ("", [problem])
+    try:
+        return Target(int(parse_date_time(to, platform.time_zone, TIME_HINT))) if to else name, []
+    except TimeParseError as error:
+        return "", [f"--to: {error}."]
+
+
+def parse_period(platform: Platform, since: str, until: str, now: float) -> tuple[tuple[float, float], list[str]]:
+    """Return --since and --until, each a time or a duration before `now`, as Unix times; and the errors."""
+    times, problems = list[float](), list[str]()
+    for option, text in (("--since", since), ("--until", until or "0m")):
+        try:
+            is_time = text.strip()[4:5] == "-"
+            times.append(parse_date_time(text, platform.time_zone) if is_time else now - parse_duration(text))
+        except TimeParseError as error:
+            problems.append(f"{option}: {error}.")
+    if not problems and times[0] > times[1]:
+        problems.append(f"--since: found {since!r}, expected a time before {'--until' if until else 'now'}.")
+    return (now, now) if problems else (times[0], times[1]), problems
+
+
+def validate_export(file: Path | None, tables: Sequence[str], has_source: bool) -> list[str]:
+    """Return a message for each error in --export and --table."""
+    problems = [f"--table: found {name!r}, expected one table's name." for name in tables if not TABLE.fullmatch(name)]
+    if file is None:
+        return problems + ["--table needs --export FILE: a restore always replaces all tables."] * bool(tables)
+    if not has_source:
+        problems.append("--export needs a BACKUP, --to or --before.")
+    if file.exists() or not os.access(file.parent, os.W_OK):
+        problems.append(f"--export: found {str(file)!r}, expected a new file in a directory that can be written to.")
+    return problems
+
+
+def describe_recovery_window(platform: Platform, clients: Clients, backups: Sequence[Backup]) -> str:
+    """Return a sentence on all recovery windows in the archive, or "" if there is none."""
+    location = binlog_archive.get_backups(clients)
+    segments = location.binlogs.list_segments() if location and location.binlogs else []
+    windows = archive.describe_windows(archive.list_windows(backups, segments), platform.time_zone)
+    return f"With --to, the archive reaches any second {windows}." if windows and segments else ""
+
+
+def add_undo_hint(clients: Clients, outcome: Outcome) -> Outcome:
+    """Add to a finished restore's message how to undo it."""
+    backups = require_database_clients(clients).backups
+    has_restored = any(step.action == Action.AWAIT_SYNC for step in outcome.steps) and outcome.exit in SUCCESS
+    latest = backups.find_latest() if backups and has_restored else None
+    if not isinstance(latest, Backup):
+        return outcome
+    return replace(outcome, message=f"The database is restored. To undo that: thems-jobs restore {latest.name}")
+
+
+def add_export_hint(file: Path, _clients: Clients, outcome: Outcome) -> Outcome:
+    """Add to a finished export's message how to load it."""
+    if outcome.exit not in SUCCESS or not file.exists():
+        return outcome
+    load = f"{'zcat' if file.suffix == '.gz' else 'cat'} {shlex.quote(str(file))} | thems-jobs db shell"
+    return replace(outcome, message=f"Exported to {file}. To add its missing tables and rows to the shop: {load}")
+
+
+def observe_job(
+    source: Target | str, platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope
+) -> Facts:
+    """Return the current facts, including the backups, each node's state, and the orders that would be lost."""
     facts, settings = observe(platform, clients, previous, scope), get_cluster_config(platform)
     if settings and (previous is None or scope.full or scope.touched):
         there = [machine for machine in facts.list_machines(settings.tier) if machine.exists]
@@ -42,14 +124,21 @@ def observe_job(platform: Platform, clients: Clients, previous: Facts | None, sc
         known = facts.get(DatabaseFacts)
         available = backups.list_backups() if backups and not isinstance(known.backup, Unknown) else ()
         facts = facts.updated(replace(known, all_member_states=states, backups=available))
-    return facts
+    known = facts.get(DatabaseFacts)
+    backup = restore.find_backup(known.backups, source)
+    if backup and previous is None:
+        last_kept = backup.recovery.last_order if backup.recovery and backup.recovery.orders is not None else None
+        lost = fetch_lost_orders(platform, clients, facts, backup.data_at, last_kept)
+        return facts.updated(replace(known, loss=tuple(describe_loss(lost))))
+    return facts.updated(replace(known, loss=previous.get(DatabaseFacts).loss)) if previous else facts
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     """Plan the remaining steps until all members have the backup's data."""
-    return restore.plan(platform, facts, parameters.name, parameters.since)
+    return restore.plan(platform, facts, parameters.source, parameters.since)
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Build the job for the runner."""
-    return build_job("restore", platform, clients, observe_job, partial(plan, platform, parameters), perform_steps)
+    observing = partial(observe_job, parameters.source)
+    return build_job("restore", platform, clients, observing, partial(plan, platform, parameters), perform_steps)

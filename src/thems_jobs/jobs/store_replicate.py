@@ -17,7 +17,7 @@ from thems_jobs.clock import Clock, Stopped
 from thems_jobs.core import replication
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.replication import BucketResult, Listing, ReplicationResult, SyncMarker
-from thems_jobs.core.roles.store import get_replica, get_store_cluster, list_endpoints
+from thems_jobs.core.roles.store import get_binlog_prefix, get_replica, get_store_cluster, list_endpoints
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
 from thems_jobs.errors import ThemsError
@@ -67,7 +67,7 @@ def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: floa
     until, done = clock.now() + for_s, list[BucketResult]()
     while True:
         began = clock.now()
-        seen, everything = _replicate_once(ReplicationPair(platform), options, began, clock.is_stopping)
+        seen, everything = _replicate_once(ReplicationPair(platform), options, began, clock.is_stopping, not done)
         done = replication.merge_bucket_results(done, seen)
         if clock.is_stopping():
             raise Stopped
@@ -80,17 +80,19 @@ def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: floa
 
 
 def _replicate_once(
-    pair: ReplicationPair, options: Parameters, now: float, stopping: Callable[[], bool]
+    pair: ReplicationPair, options: Parameters, now: float, stopping: Callable[[], bool], is_first: bool
 ) -> tuple[list[BucketResult], bool]:
-    """Replicate all buckets. Return their results, and whether this was a full sync."""
+    """Replicate all buckets. Return their results, and whether this was a full sync.
+
+    The first pass of a run compares all binlogs since the last full sync: an outage may have delayed some.
+    """
     marker_bucket = replication.select_marker_bucket(pair.store)
-    everything = not options.incremental or replication.is_full_sync_due(
-        _read_marker(pair.replica, pair.store), now, pair.platform.time_zone
-    )
-    results = list[BucketResult]()
+    marker = _read_marker(pair.replica, pair.store) if options.incremental else None
+    everything = replication.is_full_sync_due(marker, now, pair.platform.time_zone)
+    results, since = list[BucketResult](), marker.at if marker and is_first else now
     for bucket in pair.store.buckets:
-        prefixes = ("",) if everything else replication.recent_prefixes(pair.platform, bucket, now)
-        results.append(_replicate_bucket(pair, bucket, prefixes, options, stopping))
+        prefixes = None if everything else replication.recent_prefixes(pair.platform, bucket, now, since)
+        results.append(_replicate_bucket(pair, bucket, prefixes, options, stopping, now))
     if not everything or options.from_replica or options.dry_run or stopping():
         return results, everything
     results = [
@@ -123,12 +125,19 @@ def _read_marker(replica: ReplicationEndpoint, store: Store) -> SyncMarker | Non
 
 
 def _replicate_bucket(
-    pair: ReplicationPair, bucket: str, prefixes: Sequence[str], options: Parameters, stopping: Callable[[], bool]
+    pair: ReplicationPair,
+    bucket: str,
+    prefixes: Sequence[str] | None,
+    options: Parameters,
+    stopping: Callable[[], bool],
+    now: float,
 ) -> BucketResult:
-    """Replicate the objects of one bucket that have one of these prefixes."""
+    """Replicate the objects of one bucket that have one of these prefixes; None: all objects."""
+    binlogs = get_binlog_prefix(pair.platform)
+    scope = (prefixes, binlogs) if prefixes else (("",), "")
     source, target = (pair.replica, pair.primary) if options.from_replica else (pair.primary, pair.replica)
     with ThreadPoolExecutor(2) as both:
-        at_target, at_source = both.map(lambda side: side.list_objects(bucket, prefixes), (target, source))
+        at_target, at_source = both.map(lambda side: side.list_objects(bucket, *scope), (target, source))
     if at_target is None:
         return BucketResult(
             bucket, len(at_source or {}), 0, failures=(f"there is no bucket {bucket} at {target.endpoint}: create it.",)
@@ -142,8 +151,10 @@ def _replicate_bucket(
         other = [name for name in other if at_source[name].written_at > at_target[name].written_at]
     missing = {name: at_source[name].size for name in (*seen.missing, *other)}
     extra, held_back = {} if options.from_replica else dict.fromkeys(seen.extra, 0), 0
-    replicated = sum(not name.startswith(replication.METADATA_PREFIX) for name in at_target)
-    if len(extra) > options.max_delete and replication.exceeds_delete_limit(len(extra), replicated):
+    # Thousands of binlog segments must not raise the limit for the few backups.
+    replicated = sum(not name.startswith((replication.METADATA_PREFIX, binlogs)) for name in at_target)
+    limited = len(extra) - len(replication.list_expired_binlogs(pair.platform, at_source, extra, now))
+    if len(extra) > options.max_delete and limited and replication.exceeds_delete_limit(limited, replicated):
         extra, held_back = {}, len(extra)
     in_sync = len(at_source) - len(missing)
     if options.dry_run:

@@ -15,6 +15,7 @@ from thems_jobs.core.monitoring.order_gap import WEEK_S, WEEKS, order_gap_warnin
 from thems_jobs.core.monitoring.problems import PROBLEMS, Finding, Problem, Unchecked, plan_values
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import SHAPE_ERRORS, ThemsError, parsing_response
+from thems_jobs.ops.binlog_archive import observe_archive
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.disk_usage import find_disk_warnings
 from thems_jobs.ops.monitoring.logs import check_shipping, open_logs
@@ -37,6 +38,7 @@ def run(
     if sync_templates(zabbix, platform.zabbix.runbook_url if platform.zabbix else ""):
         clients.clock.wait([], CONFIG_CACHE_S)
     changes = sync_hosts(platform, clients, zabbix)
+    facts = observe_archive(platform, clients, facts)
     findings = list_findings(platform, facts, collect_extra_status(platform, clients, facts, vulnerabilities, expiring))
     return changes, findings, report_findings(zabbix, platform.name, findings, facts.at)
 

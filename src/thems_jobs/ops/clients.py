@@ -8,6 +8,7 @@ from pathlib import Path
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.backups import Backups
 from thems_jobs.clients.binaries import Binaries
+from thems_jobs.clients.binlog_machines import BinlogMachines
 from thems_jobs.clients.galera_machines import GaleraMachines
 from thems_jobs.clients.haproxy import Balancers
 from thems_jobs.clients.http_check import WebCheck
@@ -73,6 +74,11 @@ class Clients:
     def store(self) -> StoreMachines:
         """The client for the object storage nodes."""
         return StoreMachines(self.ssh)
+
+    @property
+    def binlogs(self) -> BinlogMachines:
+        """The client for the binlog archivers of the database nodes."""
+        return BinlogMachines(self.ssh)
 
     def read_record(self) -> Record | Unknown:
         """Return the platform's record, or Unknown with the reason if Proxmox refuses to provide it."""

@@ -18,7 +18,7 @@ from thems_jobs.clock import Clock
 from thems_jobs.config.platform_file import read_ca_expiries
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.retention import RetentionPolicy, retention_policy
-from thems_jobs.core.roles.store import get_store_cluster, list_endpoints
+from thems_jobs.core.roles.store import get_binlog_prefix, get_store_cluster, list_endpoints
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.ansible_vars import compute_config_digest
 from thems_jobs.ops.clients import Clients, DatabaseClients
@@ -79,10 +79,12 @@ def _backups(platform: Platform, base: Path) -> Backups | None:
     if settings is None or backup is None:
         return None
     prefix = f"{platform.name}-{settings.tier}-"
+    storage: Bucket | Folder = Folder(base / backup.folder)
     if backup.bucket and platform.store:
         objects = Objects(platform.store, backup.bucket, list_endpoints(platform))
-        return Backups(Bucket(objects, prefix, base / backup.encryption_key_file), prefix, retention_policy(backup))
-    return Backups(Folder(base / backup.folder), prefix, retention_policy(backup))
+        storage = Bucket(objects, prefix, base / backup.encryption_key_file)
+    binlog_prefix = "" if platform.reach.simulated else get_binlog_prefix(platform)
+    return Backups(storage, prefix, retention_policy(backup), binlog_prefix=binlog_prefix)
 
 
 def _metadata_backups(platform: Platform, base: Path) -> Backups | None:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import StepResult
 from thems_jobs.core.plan import Action, Step
-from thems_jobs.core.roles.database.facts import MemberState
+from thems_jobs.core.roles.database.facts import DatabaseFacts, MemberState, Position
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, ThemsError
 from thems_jobs.ops.clients import Clients, DatabaseClients, require_database_clients
@@ -48,9 +48,20 @@ def _bootstrap(databases: DatabaseClients, facts: Facts, step: Step) -> StepResu
     others = [
         other.address for other in facts.list_machines(machine.tier) if other.exists and other.name != machine.name
     ]
+    _record_restore(databases, facts, machine.name)
     databases.machines.bootstrap(machine.name, machine.address, _parse_position(step.note), others)
     ensure_passwords(databases, machine)  # the data may contain outdated passwords
     return StepResult()
+
+
+def _record_restore(databases: DatabaseClients, facts: Facts, name: str) -> None:
+    """Before a restored node starts a new cluster, record that this cluster's binlogs continue the backup."""
+    known = facts.get(DatabaseFacts)
+    state = known.all_member_states.get(name)
+    if isinstance(state, MemberState) and state.restored_gtid is not None and databases.backups:
+        backup = next((backup for backup in known.backups if backup.name == state.emptied_for), None)
+        if backup and all(one.uuid != state.uuid for one in backup.positions):
+            databases.backups.mark_restored(backup, Position(state.uuid, state.restored_gtid, int(facts.at)))
 
 
 def _stop_db(databases: DatabaseClients, facts: Facts, step: Step) -> StepResult:

@@ -20,10 +20,11 @@ VERBS = {"backup": "back up", "certify": "issue a certificate for"}  # other cha
 def format_approval_prompt(outcome: Outcome) -> str:
     """Return the prompt: who requested the plan, what it changes, its duration, and whether the gates passed.
 
-    Return "" unless the plan awaits approval or has changed since it was approved.
+    Return "" unless the plan awaits approval, follows an approved one, or has changed since it was approved.
     """
     plan, outdated = outcome.plan, _is_plan_outdated(outcome)
-    if outcome.about != "machine" or not (outcome.exit is ExitCode.CHANGES or outdated):
+    is_next = outcome.exit is ExitCode.REFUSED and bool(plan.steps and outcome.next) and not outcome.refusals
+    if outcome.about != "machine" or not (outcome.exit is ExitCode.CHANGES or outdated or is_next):
         return ""
     invocation = f" ({outcome.reason})" if outcome.reason else ""
     question = f"Apply this plan for {outcome.started_by}{invocation}?"

@@ -35,6 +35,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop.backlog import EMPTY_BACKLOG, Backlog, QueuedEmails, StuckPayments
 from thems_jobs.core.shop.deploy import InstalledReleases, get_all_installed, warn_slow_machines
 from thems_jobs.core.times import format_duration, format_time
+from thems_jobs.output.recovery import build_recovery_json, render_recovery
 from thems_jobs.output.terminal import make_table, make_text
 
 REPLICA_MAX_AGE_S = 30 * 3600.0  # a full sync of the offsite replica runs every night
@@ -94,6 +95,7 @@ def build_status_json(
         "certificate": _certificate_json(facts),
         "database_reads": _reads_json(facts),
         "backup": _backup_json(facts),
+        "recovery": build_recovery_json(platform, facts),
         "copy": {"unknown": copy}
         if isinstance(copy, str)
         else {**asdict(copy), "at": humanize.format_iso(copy.at)}
@@ -174,7 +176,8 @@ def _backup_json(facts: Facts) -> dict[str, Any] | None:
     newest = facts.get(DatabaseFacts).backup
     if isinstance(newest, Unknown):
         return {"unknown": newest.reason}
-    return {**asdict(newest), "at": humanize.format_iso(newest.at)} if newest else None
+    keys = ("member", "uuid", "seqno", "path", "proved_at", "size")
+    return {"at": humanize.format_iso(newest.at), **{key: getattr(newest, key) for key in keys}} if newest else None
 
 
 def _release_json(facts: Facts) -> dict[str, Any] | None:
@@ -240,7 +243,7 @@ def render_status(
         for vulnerability in vulnerabilities
     ]
     parts += [make_text(text, "bold red") for text in _backlog_lines(waiting, platform)]
-    parts += _backup_lines(platform, facts) + _replica_lines(facts, copy)
+    parts += _backup_lines(platform, facts) + render_recovery(platform, facts) + _replica_lines(facts, copy)
     parts += _update_lines(facts, updates)
     parts += _retained_lines(platform, facts) + _warm_pool_lines(platform, facts)
     parts += _record_lines(platform, facts)

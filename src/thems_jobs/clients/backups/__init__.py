@@ -5,22 +5,25 @@ from __future__ import annotations
 import re
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, suppress
+from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import IO, TYPE_CHECKING, Any, Protocol
 
+from thems_jobs.clients.backups.binlogs import BinlogArchive
 from thems_jobs.clients.backups.bucket import Bucket
 from thems_jobs.clients.backups.folder import Folder
 from thems_jobs.clients.backups.stream import Stream
 from thems_jobs.clock import run_detached
 from thems_jobs.core.facts import Unknown
-from thems_jobs.core.roles.database.facts import Backup
+from thems_jobs.core.roles.database.facts import Backup, Position, Recovery
 from thems_jobs.core.roles.database.retention import (
     MAX_CLOCK_SKEW_S,
     RetentionPolicy,
     estimate_growth_bytes,
     expired_backups,
+    find_binlog_horizon,
 )
 from thems_jobs.errors import StepFailed
 
@@ -47,6 +50,10 @@ class BackupStorage(Protocol):
     def write_metadata(self, name: str, metadata: dict[str, Any]) -> None: ...
     def remove(self, name: str) -> None: ...
     def build_error(self, problem: str) -> StepFailed: ...
+    def list_files(self, prefix: str, start: str) -> list[str]: ...
+    def read_file(self, path: str) -> bytes: ...
+    def write_file(self, path: str, content: IO[bytes]) -> None: ...
+    def remove_files(self, prefix: str, end: str) -> None: ...
 
 
 class Backups:
@@ -59,8 +66,10 @@ class Backups:
         policy: RetentionPolicy,
         stalled_s: float = STALLED_S,
         timeout_s: float = TIMEOUT_S,
+        binlog_prefix: str = "",
     ) -> None:
-        """`prefix` is the common prefix of the tier's VM names. The storage is not accessed yet."""
+        """`prefix` starts the tier's VM names, `binlog_prefix` its archive, if any. The storage is not accessed yet."""
+        self.binlogs = BinlogArchive(storage, binlog_prefix) if binlog_prefix else None
         self._storage = storage
         self._name_pattern = re.compile(rf"{re.escape(prefix)}\d+-\d{{8}}T\d{{6}}Z")
         self._policy = policy
@@ -78,7 +87,7 @@ class Backups:
         return frozenset(self._in_progress)
 
     def find_latest(self) -> Backup | Unknown | None:
-        """Return the latest complete backup, None if there is none, or Unknown if the storage is unusable.
+        """Return the latest backup that no replay made, None if there is none, or Unknown if the storage is unusable.
 
         A hung share blocks its reader. One background thread therefore reads it, and a run waits for it only once.
         """
@@ -94,7 +103,7 @@ class Backups:
         if problem := self._storage.find_problem():
             return Unknown(problem)
         try:
-            return next(iter(self._list_complete()), None)
+            return next((backup for backup in self._list_complete() if not backup.recovery), None)
         except OSError as error:
             return Unknown(f"it cannot be read: {error.strerror}")
 
@@ -102,7 +111,13 @@ class Backups:
         """Cancel running and future backups within a second and discard their partial data."""
         self._cancelled.set()
 
-    def save(self, member: str, start_stream: Callable[[], subprocess.Popen[bytes]], tidy: bool = True) -> Backup:
+    def save(
+        self,
+        member: str,
+        start_stream: Callable[[], subprocess.Popen[bytes]],
+        tidy: bool = True,
+        recovery: Recovery | None = None,
+    ) -> Backup:
         """Back up a member from the process that `start_stream` starts. With `tidy`, then delete expired backups.
 
         Raise StepFailed, Transient or Unreachable if the backup is incomplete; it is then not listed.
@@ -112,7 +127,8 @@ class Backups:
         self._in_progress.add(member)
         try:
             name = f"{member}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
-            with Stream(member, start_stream(), self._cancelled, self._stalled_s) as stream:
+            more = {"recovery": asdict(recovery)} if recovery else {}
+            with Stream(member, start_stream(), self._cancelled, self._stalled_s, more) as stream:
                 self._storage.write(name, stream, self._name_pattern)
             complete = self._list_complete()
             for backup in expired_backups(complete, self._policy, time.time()) if tidy else ():
@@ -146,10 +162,25 @@ class Backups:
 
     def mark_verified(self, backup: Backup, tables: int) -> None:
         """Record in a backup's metadata that it has just passed a restore test with this many intact tables."""
-        metadata = self._storage.list_metadata(self._name_pattern).get(backup.name, {})
-        self._storage.write_metadata(
-            backup.name, metadata | {"proved_at": f"{datetime.now(UTC):{TIME_FORMAT}}", "tables": tables}
-        )
+        self.annotate(backup, {"proved_at": f"{datetime.now(UTC):{TIME_FORMAT}}", "tables": tables})
+
+    def mark_restored(self, backup: Backup, start: Position) -> None:
+        """Record that a new cluster starts from this backup, so that its binlogs can be replayed onto it."""
+        others = [one for one in backup.positions if one.uuid not in (backup.uuid, start.uuid)]
+        self.annotate(backup, {"restored_as": [asdict(one) for one in (*others, start)]})
+
+    def annotate(self, backup: Backup, values: Mapping[str, Any]) -> None:
+        """Add values to a backup's metadata. Raise ThemsError if the storage cannot be used."""
+        try:
+            if metadata := self._storage.list_metadata(self._name_pattern).get(backup.name):
+                self._storage.write_metadata(backup.name, {**metadata, **values})
+        except OSError as error:
+            raise self._storage.build_error(f"it cannot be written: {error.strerror}") from error
+
+    def remove_expired_binlogs(self) -> None:
+        """Delete the segments that precede the oldest daily backup. Raise ThemsError if the storage cannot be used."""
+        if self.binlogs and (horizon := find_binlog_horizon(self.list_backups(), self._policy, time.time())):
+            self.binlogs.remove_before(horizon)
 
     def open_backup(self, backup: Backup) -> AbstractContextManager[IO[bytes]]:
         """Open a backup as input for `thems-galera restore`. Raise StepFailed if it cannot be read."""
@@ -160,16 +191,20 @@ class Backups:
         found = list[Backup]()
         for name, metadata in self._storage.list_metadata(self._name_pattern).items():
             with suppress(KeyError, ValueError, TypeError):
-                verified_at = _parse_time(metadata["proved_at"]) if "proved_at" in metadata else None
-                fields = (
-                    str(metadata["member"]),
-                    str(metadata["uuid"]),
-                    int(metadata["seqno"]),
-                    self._storage.format_path(name),
-                )
-                found.append(Backup(_parse_time(metadata["at"]), *fields, verified_at, int(metadata.get("bytes", 0))))
+                found.append(_parse_backup(metadata, self._storage.format_path(name)))
         latest = time.time() + MAX_CLOCK_SKEW_S
         return sorted(found, key=lambda backup: (backup.at <= latest, backup.at), reverse=True)
+
+
+def _parse_backup(metadata: Mapping[str, Any], path: str) -> Backup:
+    at, uuid = _parse_time(metadata["at"]), str(metadata["uuid"])
+    own = [Position(uuid, int(metadata["gtid"]), at)] if "gtid" in metadata else []
+    return Backup(
+        at, str(metadata["member"]), uuid, int(metadata["seqno"]), path,
+        _parse_time(metadata["proved_at"]) if "proved_at" in metadata else None, int(metadata.get("bytes", 0)),
+        (*own, *(Position(**one) for one in metadata.get("restored_as", ()))), float(metadata.get("seconds", 0)),
+        metadata.get("recoverable_from"), Recovery(**metadata["recovery"]) if "recovery" in metadata else None,
+    )  # fmt: skip
 
 
 def _parse_time(text: str) -> float:

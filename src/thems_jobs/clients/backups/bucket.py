@@ -108,24 +108,48 @@ class Bucket:
         for kind in (METADATA_SUFFIX, BACKUP_SUFFIX):
             self._objects.remove(f"{name}{kind}")
 
+    def list_files(self, prefix: str, start: str) -> list[str]:
+        """Return the keys below `prefix` that sort after `start`."""
+        return self._objects.list_keys(prefix, start)
+
+    def read_file(self, path: str) -> bytes:
+        """Return an object's content, decrypted if its name ends in .age. Raise ValueError if that fails."""
+        with self._objects.open_object(path) as content:
+            data = content.read()
+        try:
+            return pyrage.decrypt(data, self._keys()) if path.endswith(".age") else data
+        except (pyrage.DecryptError, OSError) as error:
+            raise ValueError(f"it cannot be decrypted ({' '.join(str(error).split())})") from error
+
+    def write_file(self, path: str, content: IO[bytes]) -> None:
+        """Upload an object as it is."""
+        self._objects.write(path, content)
+
+    def remove_files(self, prefix: str, end: str) -> None:
+        """Delete all versions of the objects below `prefix` that sort before `end`, except under Object Lock."""
+        self._objects.remove_range(prefix, end)
+
     def build_error(self, problem: str, remedy: str = "Check the object storage") -> StepFailed:
         """Return the error for an unusable bucket."""
         where = f"s3://{self._objects.bucket}"
         return StepFailed(where, f"{problem}.", f"{remedy}, and run the same command again.", "backup-bucket")
 
     def _keys(self) -> list[pyrage.x25519.Identity]:
-        """Return the age identities in the key file. The first encrypts new backups; all are tried for decryption.
+        return read_identities(self._key_file)
 
-        Raise UsageError if the file has no valid identity.
-        """
-        message = f"expected an age key, a line that starts with {AGE_KEY_PREFIX}. Generate one with age-keygen."
-        words = [word for word in self._key_file.read_text().split() if word.startswith(AGE_KEY_PREFIX)]
-        try:
-            if words:
-                return [pyrage.x25519.Identity.from_str(word) for word in words]
-        except pyrage.IdentityError as error:
-            raise UsageError("unreadable-file", str(self._key_file), [message]) from error
-        raise UsageError("unreadable-file", str(self._key_file), [message])
+
+def read_identities(key_file: Path) -> list[pyrage.x25519.Identity]:
+    """Return the age identities in a key file. The first encrypts new backups; all are tried for decryption.
+
+    Raise UsageError if the file has no valid identity.
+    """
+    message = f"expected an age key, a line that starts with {AGE_KEY_PREFIX}. Generate one with age-keygen."
+    try:
+        if words := [word for word in key_file.read_text().split() if word.startswith(AGE_KEY_PREFIX)]:
+            return [pyrage.x25519.Identity.from_str(word) for word in words]
+    except (pyrage.IdentityError, OSError, ValueError) as error:
+        raise UsageError("unreadable-file", str(key_file), [message]) from error
+    raise UsageError("unreadable-file", str(key_file), [message])
 
 
 class _Piped:

@@ -11,6 +11,7 @@ import json
 import os
 import re
 import shutil
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -98,6 +99,47 @@ class Folder:
         """Delete a backup and its metadata."""
         (self._path / f"{name}{BACKUP_SUFFIX}").unlink(missing_ok=True)
         (self._path / f"{name}{METADATA_SUFFIX}").unlink(missing_ok=True)
+
+    def list_files(self, prefix: str, start: str) -> list[str]:
+        """Return the relative paths of the files two directories below `prefix`, from the directory `start` on."""
+        with self._translate_errors():
+            folders = [f"{path.relative_to(self._path)}/" for path in (self._path / prefix).glob("*/*/")]
+            return [one + name for one in folders if one >= start for name in os.listdir(self._path / one)]  # noqa: PTH208
+
+    def read_file(self, path: str) -> bytes:
+        """Return a file's content."""
+        with self._translate_errors():
+            return (self._path / path).read_bytes()
+
+    def write_file(self, path: str, content: IO[bytes]) -> None:
+        """Write a file. It gets its name only when it is whole."""
+        with self._translate_errors():
+            for folder in reversed(Path(path).parents):
+                (self._path / folder).mkdir(mode=0o700, exist_ok=True)
+            with tempfile.NamedTemporaryFile(dir=(self._path / path).parent, suffix=".partial", delete=False) as file:
+                try:
+                    shutil.copyfileobj(content, file, CHUNK)
+                    file.flush()
+                    os.fsync(file.fileno())
+                    Path(file.name).rename(self._path / path)
+                finally:
+                    Path(file.name).unlink(missing_ok=True)
+
+    def remove_files(self, prefix: str, end: str) -> None:
+        """Delete the directories below `prefix` that sort before `end`."""
+        with self._translate_errors():
+            for folder in (self._path / prefix).glob("*/"):
+                if str(folder.relative_to(self._path)) < end:
+                    shutil.rmtree(folder)
+
+    @contextmanager
+    def _translate_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            if error.errno in DISK_FULL_ERRNOS:
+                raise self._unwritable(error) from error
+            raise self.build_error(f"{_account()} cannot use it: {error.strerror or error}") from error
 
     def _read_metadata(self, name: str) -> dict[str, Any]:
         """Return a backup's metadata, or {} if the backup is incomplete."""

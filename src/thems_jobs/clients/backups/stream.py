@@ -16,6 +16,7 @@ from thems_jobs.errors import StepFailed, ThemsError, Transient, Unreachable
 
 if TYPE_CHECKING:
     import threading
+    from collections.abc import Mapping
     from types import TracebackType
 
     from thems_jobs.clients import Readable
@@ -31,9 +32,15 @@ class Stream:
     """A member's backup stream. EOF is reported only for a complete backup; `metadata` is set then."""
 
     def __init__(
-        self, member: str, process: subprocess.Popen[bytes], cancelled: threading.Event, stalled_s: float
+        self,
+        member: str,
+        process: subprocess.Popen[bytes],
+        cancelled: threading.Event,
+        stalled_s: float,
+        more: Mapping[str, Any],
     ) -> None:
-        """Read from a process that has just started. Leaving the `with` block kills it."""
+        """Read from a process that has just started. Leaving the `with` block kills it. `more` is more metadata."""
+        self._more = more
         self._member, self._process, self._cancelled, self._stalled_s = member, process, cancelled, stalled_s
         self._began, self._stderr, self._size = time.monotonic(), b"", 0
         self._ready = selectors.DefaultSelector()
@@ -103,6 +110,8 @@ class Stream:
                 "stopped": bool(result["stopped"]), "version": str(result["version"]),
                 "at": f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}", "seconds": round(time.monotonic() - self._began, 1),
             }  # fmt: skip
+            self.metadata |= {} if result.get("gtid") is None else {"gtid": int(result["gtid"])}
+            self.metadata |= self._more
         except (KeyError, TypeError, ValueError) as error:
             detail = f"its backup ended without metadata: {stderr[-200:]!r}."
             raise StepFailed(self._member, detail, "Check its log.", "backup-failed") from error

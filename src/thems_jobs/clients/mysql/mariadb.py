@@ -8,6 +8,8 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from datetime import UTC, datetime
+from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -27,6 +29,7 @@ from thems_jobs.clients.mysql.connection import (
 from thems_jobs.clients.mysql.history import History, Sample
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Member, PasswordState
+from thems_jobs.core.roles.database.orders import QUERIES, Order
 from thems_jobs.core.schema.database import DatabaseCluster
 from thems_jobs.errors import Unreachable
 
@@ -96,6 +99,8 @@ UNITS = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
 DENIED = 1045
 LOCK_WAIT_TIMEOUT = 1205  # also the error of a causal read after repl.causal_read_timeout
+
+ORDERS_S, NO_SUCH_TABLE = 60.0, 1146
 
 T = TypeVar("T")
 PasswordLookup = Callable[[str], Mapping[str, str]]  # member address -> its configured passwords by account
@@ -232,6 +237,28 @@ class Databases:
         difference. Raise Unreachable if a member does not respond or does not catch up.
         """
         return compare_members(partial(self._read_caught_up, *source), partial(self._read_caught_up, *copy))
+
+    def fetch_orders(self, name: str, address: str, since: float, last_kept: int | None) -> list[Order]:
+        """Return the orders that were placed or changed from `since` (Unix time) on, by number.
+
+        If `last_kept` is known, exactly those with a higher number count as new. Raise Unreachable on failure.
+        """
+        moment, rows = f"{datetime.fromtimestamp(since, UTC):%Y-%m-%d %H:%M:%S}", list[Row]()
+        is_new = "created >= %s" if last_kept is None else "id > %s"
+        limit = moment if last_kept is None else last_kept
+        with self._opened(name, address, ORDERS_S, ORDERS_S) as session:
+            session.execute(f"USE `{self._settings.application.database}`")
+            for query in QUERIES:
+                select = f"SELECT *, {is_new} AS is_new FROM ({query}) o WHERE changed >= %s OR {is_new} ORDER BY id"  # noqa: S608
+                try:
+                    rows += session.query(select, (limit, moment, limit))
+                except Unreachable as error:
+                    if get_error_code(error) != NO_SUCH_TABLE:
+                        raise
+        return [
+            Order(int(row["id"]), row["status"], Decimal(row["total"] or 0), row["currency"] or "", bool(row["is_new"]))
+            for row in rows
+        ]
 
     def _read_caught_up(self, name: str, address: str, suspects: Suspects | None) -> dict[str, Table]:
         with self._opened(name, address, LIMIT_S) as session:

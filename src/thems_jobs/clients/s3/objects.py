@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from functools import cached_property
 from typing import BinaryIO, cast
@@ -15,6 +16,7 @@ from thems_jobs.clients.s3.connection import connect, find_reachable_endpoint, t
 from thems_jobs.core.schema.store import Store
 
 PART_SIZE = 64 << 20  # bytes in memory at a time; with S3's limit of 10,000 parts, objects can reach 625 GiB
+AT_ONCE = 8  # connections, for many small objects
 
 
 class Objects:
@@ -32,7 +34,7 @@ class Objects:
 
     @cached_property
     def _s3(self) -> Minio:
-        return connect(self._store, self._endpoint)
+        return connect(self._store, self._endpoint, AT_ONCE)
 
     @contextmanager
     def _client(self, message: str) -> Iterator[Minio]:
@@ -56,6 +58,13 @@ class Objects:
             if not s3.bucket_exists(self.bucket):
                 return {}
             return {str(found.object_name): found.size or 0 for found in s3.list_objects(self.bucket, prefix)}
+
+    def list_keys(self, prefix: str, start: str) -> list[str]:
+        """Return the keys at any depth under a prefix that sort after `start`; [] if the bucket does not exist."""
+        with self._client("its objects cannot be listed") as s3:
+            if not s3.bucket_exists(self.bucket):
+                return []
+            return [str(one.object_name) for one in s3.list_objects(self.bucket, prefix, True, start_after=start)]
 
     def list_modified_times(self) -> dict[str, float]:
         """Return each object's modification time (Unix seconds), by key."""
@@ -90,6 +99,14 @@ class Objects:
             for found in list(s3.list_objects(self.bucket, name, include_version=True)):
                 if found.object_name == name:
                     _remove(s3, self.bucket, name, found.version_id)
+
+    def remove_range(self, prefix: str, end: str) -> None:
+        """Delete all versions of the objects under a prefix that sort before `end`, except those under Object Lock."""
+        with self._client(f"old objects in {prefix} cannot be removed") as s3, ThreadPoolExecutor(AT_ONCE) as pool:
+            folders = [str(found.object_name) for found in s3.list_objects(self.bucket, prefix, include_version=True)]
+            for folder in (folder for folder in folders if folder < end):
+                versions = list(s3.list_objects(self.bucket, folder, recursive=True, include_version=True))
+                list(pool.map(lambda one: _remove(s3, self.bucket, str(one.object_name), one.version_id), versions))
 
 
 def _remove(s3: Minio, bucket: str, name: str, version: str | None) -> None:

@@ -45,15 +45,20 @@ class ReplicationEndpoint:
         self.endpoint = find_reachable_endpoint(endpoints)
         self._s3, self._buckets = connect(store, self.endpoint, CONCURRENCY), Buckets(store, self.endpoint)
 
-    def list_objects(self, bucket: str, prefixes: Iterable[str] = ("",)) -> dict[str, ObjectEntry] | None:
-        """Return all objects under these prefixes, by key; None if the bucket does not exist."""
+    def list_objects(
+        self, bucket: str, prefixes: Iterable[str] = ("",), skip: str = ""
+    ) -> dict[str, ObjectEntry] | None:
+        """Return all objects under these prefixes, by key; None if the bucket does not exist.
+
+        The top-level folder `skip` is listed only as far as `prefixes` name parts of it.
+        """
         found, folders = dict[str, ObjectEntry](), [*prefixes]
         with self._translate_errors(bucket, "its objects cannot be listed"), ThreadPoolExecutor(CONCURRENCY) as pool:
             if not self._s3.bucket_exists(bucket):
                 return None
             for level in range(LEVELS + 1):
                 lists = [*pool.map(partial(self._list, bucket, level == LEVELS), folders)]
-                folders = [folder for _, below in lists for folder in below]
+                folders = [folder for _, below in lists for folder in below if folder != skip]
                 for entries, _ in lists:
                     found |= entries
         return found

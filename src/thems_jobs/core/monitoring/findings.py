@@ -14,7 +14,7 @@ from thems_jobs.core.monitoring.problems import UNNOTICED, Finding, Problem, Unc
 from thems_jobs.core.planners.health import list_unhealthy_nodes
 from thems_jobs.core.roles import registry, store
 from thems_jobs.core.roles.balancer import BalancerFacts
-from thems_jobs.core.roles.database import galera
+from thems_jobs.core.roles.database import archive, galera
 from thems_jobs.core.roles.database.facts import Cluster, DatabaseFacts, Proxy
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.store import minio, seaweedfs
@@ -83,7 +83,8 @@ def list_findings(platform: Platform, facts: Facts, extra: ExtraStatus) -> list[
         *vms, *_list_silent_vms(platform, facts), *_check_shop(extra, platform.time_zone),
         *_check_maintenance(extra.maintenance_since, facts.at, platform.time_zone),
         *_check_database(platform, facts, down), *_check_store(facts, down), *_check_certificate(platform, facts),
-        *_check_backup(platform, facts), *_check_early_warnings(platform, facts, extra.early_warnings),
+        *_check_backup(platform, facts), *_check_binlog(platform, facts, down),
+        *_check_early_warnings(platform, facts, extra.early_warnings),
         *_convert("holes", extra.vulnerabilities, "Update it: thems-jobs wordpress-update", "The shop can be attacked"),
         *_convert("logs", extra.logs, "Check the log server: thems-jobs status"),
         *_convert("jobs", extra.jobs, "Read the job's last build in Jenkins"),
@@ -273,6 +274,16 @@ def _check_backup(platform: Platform, facts: Facts) -> Iterator[Finding]:
     elif (age_s := facts.at - newest.at) > MAX_BACKUP_AGE_S:
         fact = f"the latest database backup is {format_duration(age_s)} old"
         yield Problem("backup", "age", fact, "Run thems-jobs backup")
+
+
+def _check_binlog(platform: Platform, facts: Facts, down: set[str]) -> Iterator[Finding]:
+    """Check the binlog archive. `_check_backup` reports a storage that cannot be read, and a missing first backup."""
+    status, has_backup = facts.get(archive.ArchiveFacts).status, facts.get(DatabaseFacts).backup is not None
+    if isinstance(status, Unknown):
+        yield Unchecked("binlog")
+    elif status and has_backup:
+        for subject, (fact, action) in archive.find_problems(platform, status, facts.at).items():
+            yield Unchecked("binlog", subject) if subject in down else Problem("binlog", subject, fact, action)
 
 
 def _check_early_warnings(platform: Platform, facts: Facts, warnings: Warnings) -> Iterator[Finding]:

@@ -41,6 +41,7 @@ PROBLEMS: Mapping[str, Kind] = {
     "holes": Kind("Vulnerable plugin, theme or core", Severity.HIGH, "vulnerability"),
     "certificate": Kind("TLS certificate expiring", Severity.HIGH, "certificate-renewal"),
     "backup": Kind("Backup missing or too old", Severity.HIGH, "backup-failed"),
+    "binlog": Kind("Binlog archive lags or has a gap", Severity.HIGH, "binlog-gap"),
     "maintenance": Kind("Maintenance mode left on", Severity.HIGH, "maintenance-mode"),
     "mails": Kind("Email queue stuck", Severity.AVERAGE, "shop-backlog"),
     "payments": Kind("Payments stuck", Severity.AVERAGE, "shop-backlog"),

@@ -31,10 +31,16 @@ class BackupConfig:
         str, LocalFile("backup encryption key", "THEMS_BACKUP_KEY_FILE", lambda backup: bool(backup.bucket))
     ] = ""
     """File with an age identity. Required with `bucket`. Keep a copy offsite: no backup can be restored without it."""
+    binlog_user: str = ""
+    """With `bucket` at `store.endpoint`: an access key ID with which the database nodes upload their binlogs. Allow it
+    only `s3:PutObject` on the binlog prefix. If omitted, the control node collects them every five minutes."""
+    binlog_key_file: Annotated[str, LocalFile("binlog archive's S3 secret key", "THEMS_BINLOG_KEY_FILE")] = ""
+    """File with the secret key of `binlog_user`."""
     max_age_s: float = 3600.0
     """Age in seconds up to which an existing backup counts as the backup before a change; at least 60."""
     keep_daily: int = 14
-    """Retention: number of days for which one backup each is kept. The latest seven backups are always kept."""
+    """Retention: number of days for which one backup each is kept, and the binlogs since then. The latest seven
+    backups are always kept."""
     keep_weekly: int = 9
     """Retention: number of weeks for which one backup each is kept."""
     keep_monthly: int = 12
@@ -94,7 +100,8 @@ class DatabaseCluster:
     flow_control_limit_ratio: float = 0.05
     """Highest fraction of time in flow control, above 0 and up to 1, at which changes are allowed."""
     backup: BackupConfig | None = None
-    """Database backups: nightly, before members are removed and before a recovery. If omitted, there are none."""
+    """Database backups: nightly, before members are removed and before a recovery. They include the binlog archive for
+    point-in-time recovery. If omitted, there are none."""
     __pydantic_config__ = STRICT
 
 

@@ -6,8 +6,9 @@ from typing import Annotated, Literal
 from thems_jobs.core.schema.local_file import STRICT, LocalFile
 
 RoutineJob = Literal[
-    "zabbix-sync", "galera-health", "store-replicate", "event-calendar", "return-to-baseline", "warm-pool"
-]
+    "zabbix-sync", "galera-health", "store-replicate", "event-calendar", "return-to-baseline", "warm-pool",
+    "binlog-collect",
+]  # fmt: skip
 
 
 @dataclass(frozen=True)

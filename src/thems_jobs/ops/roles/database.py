@@ -1,16 +1,21 @@
 """Galera members: queried in parallel, changed one at a time."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any
 
+from thems_jobs.clients.backups.bucket import read_identities
+from thems_jobs.clients.s3.connection import get_ca_file
 from thems_jobs.core import humanize
 from thems_jobs.core.facts import SERVED, Facts, Machine, Phase, Unknown
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.roles.database import passwords, reads
+from thems_jobs.core.roles.database.archive import is_uploaded_by_members
 from thems_jobs.core.roles.database.facts import DatabaseFacts, Member, MemberState, PasswordState, Proxy
 from thems_jobs.core.roles.database.members import (
     NIL_UUID,
@@ -29,9 +34,13 @@ from thems_jobs.core.roles.database.members import (
     parse_release_series,
     uses_proxysql,
 )
+from thems_jobs.core.roles.database.orders import Order
 from thems_jobs.core.roles.database.rejoin import format_position
+from thems_jobs.core.roles.store import BINLOG_USER, get_binlog_prefix, list_endpoints
+from thems_jobs.core.schema.database import BackupConfig
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, ThemsError, Transient
+from thems_jobs.ops import binlog_archive
 from thems_jobs.ops.clients import Clients, DatabaseClients, require_database_clients
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import proxy
@@ -292,7 +301,7 @@ def seed_from_backup(
             )  # fmt: skip
         backup = databases.backups.save(donor.name, lambda: databases.machines.start_backup(donor.address, False))
         with databases.backups.open_backup(backup) as content:
-            state = databases.machines.restore(machine.name, machine.address, content)
+            state = databases.machines.restore(machine.name, machine.address, content, keep_uuid=True)
     responses = databases.members.fetch_members({other.name: other.address for other in older}, 0.0).values()
     if not any(isinstance(response, Member) and can_donate_ist(response, state.seqno) for response in responses):
         raise StepFailed(
@@ -328,6 +337,7 @@ def leave(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
     coming = sum(other.joining for other in list_database_machines(platform, facts) if other.name != machine.name)
     least = len(staying) if coming else count_remaining_members(own, staying)
     _await_size(clients, machine.name, addresses, range(least, least + coming + 1))
+    binlog_archive.try_collecting(clients, [machine] if machine.phase is not Phase.BUILDING else [])
     return {"joining": False, "data": format_position(left.uuid, left.seqno)}
 
 
@@ -362,9 +372,9 @@ def _await_size(clients: Clients, left: str, addresses: Mapping[str, str], expec
 
 
 def back_up(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Back up a serving member to the platform's backup storage."""
-    del platform
+    """Back up a serving member to the platform's backup storage, and prune the binlog archive."""
     save_backup(require_database_clients(clients), facts, step, stopped=False)
+    binlog_archive.prune(platform, clients, facts)
     return {}
 
 
@@ -375,6 +385,16 @@ def save_backup(databases: DatabaseClients, facts: Facts, step: Step, stopped: b
         raise ValueError("backup on a platform without backup storage")
     begin = partial(databases.machines.start_backup, machine.address, stopped)
     databases.backups.save(machine.name, begin, tidy=not stopped)
+
+
+def fetch_lost_orders(
+    platform: Platform, clients: Clients, facts: Facts, since: float, last_kept: int | None
+) -> list[Order] | None:
+    """Return the shop's orders that data from `since` (Unix time) lacks or has older; None if no member responds."""
+    for member in _present(platform, facts, ""):
+        with suppress(ThemsError):
+            return require_database_clients(clients).members.fetch_orders(member.name, member.address, since, last_kept)
+    return None
 
 
 def verify_data(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> None:
@@ -411,13 +431,39 @@ def build_variables(platform: Platform, tier: str) -> dict[str, Any]:
     found, settings = proxy.build_database_variables(platform, tier), get_cluster_config(platform)
     if settings and settings.proxy == "haproxy":
         found["database_proxy_statistics"] = f"{settings.vip}:{platform.tiers[settings.proxy_tier].health.port}"
+    if settings and settings.backup:
+        found["database_binlog"] = {"upload": _build_upload(platform, settings.backup)}
     return found | {"database_disk_gib": platform.tiers[tier].disk_gib}
+
+
+def _build_upload(platform: Platform, backup: BackupConfig) -> dict[str, Any]:
+    """Return where the members upload their binlogs; {} if the control node collects them."""
+    if platform.store is None or not is_uploaded_by_members(platform):
+        return {}
+    return {
+        "endpoints": [endpoint.rstrip("/") for endpoint in list_endpoints(platform)], "region": platform.store.region,
+        "bucket": backup.bucket, "prefix": get_binlog_prefix(platform), "user": backup.binlog_user or BINLOG_USER,
+    }  # fmt: skip
+
+
+def list_secrets(platform: Platform, tier: str) -> dict[str, Any]:
+    """Return the paths of the role's secrets. A member gets only the public part of the backups' key."""
+    found, settings, store = proxy.list_secrets(platform, tier), get_cluster_config(platform), platform.store
+    backup = settings.backup if settings else None
+    if backup is None or not backup.bucket or store is None:
+        return found
+    files = {"encryption_key_file": backup.encryption_key_file}
+    if is_uploaded_by_members(platform):
+        files |= {"store_key_file": store.key_file} if store.cluster else {"binlog_key_file": backup.binlog_key_file}
+        files |= {"store_ca_file": ca_file} if (ca_file := get_ca_file(store)) else {}
+    recipient = str(read_identities(Path(backup.encryption_key_file))[0].to_public())
+    return {"database_secrets": found["database_secrets"] | files, "database_binlog_recipient": recipient}
 
 
 EFFECTS = Effects(
     observe=observe_role,
     variables=build_variables,
-    secrets=proxy.list_secrets,
+    secrets=list_secrets,
     check=verify_data,
     set_weight=_set_weight,
     drained_by_switch=uses_proxysql,

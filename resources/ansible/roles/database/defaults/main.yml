@@ -4,6 +4,18 @@
 database_settings: {}
 database_secrets: {}
 database_disk_gib: 4
+# The binlog archive; empty: no binlog. `upload` is empty if the control node collects the segments, or else has
+# endpoints, region, bucket, prefix and user. With a recipient (age), segments are encrypted.
+database_binlog: {}
+database_binlog_recipient: ""
+database_binlog_folder: /var/lib/mysql-binlog
+# The archiver needs the files for seconds. They stay this long in case it is down, on a tenth of the disk at most.
+database_binlog_expire_s: 21600
+database_binlog_total_mib: "{{ database_disk_gib * 1024 // 10 }}"
+# The S3 secret key: its own file for an external service, or else derived as in the role store.
+database_binlog_secret: >-
+  {{ lookup('file', database_secrets.binlog_key_file) if database_secrets.binlog_key_file is defined
+  else ('s3 ' ~ database_binlog.upload.user ~ ' ' ~ lookup('file', database_secrets.store_key_file)) | hash('sha256') }}
 # IP:PORT of HAProxy's statistics at the VIP, where clustercheck sees a drain. Empty with ProxySQL.
 database_proxy_statistics: ""
 database_password: "{{ lookup('file', database_secrets.password_file) }}"
@@ -55,6 +67,8 @@ database_flavours:
     program: /usr/sbin/mariadbd
     client: /usr/bin/mariadb
     backup: /usr/bin/mariadb-backup
+    binlog: /usr/bin/mariadb-binlog
+    dump: /usr/bin/mariadb-dump
     config_files: /etc/mysql/mariadb.conf.d/
     account_plugin: VIA unix_socket
     provider: /usr/lib/galera/libgalera_smm.so
@@ -67,6 +81,8 @@ database_flavours:
     client: /usr/bin/mysql
     # The server package's own XtraBackup, which its SST uses. It always matches the server.
     backup: /usr/bin/pxc_extra/pxb-8.4/bin/xtrabackup
+    binlog: /usr/bin/mysqlbinlog
+    dump: /usr/bin/mysqldump
     # Files are read in name order. The package's mysqld.cnf would bootstrap a new cluster, so these must sort last.
     config_files: /etc/mysql/mysql.conf.d/zz-
     account_plugin: WITH auth_socket

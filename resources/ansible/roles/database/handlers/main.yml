@@ -4,6 +4,11 @@
     state: stopped
     daemon_reload: true
 
+- name: Restart the binlog archiver
+  ansible.builtin.command: systemctl try-restart thems-binlog.service # noqa: command-instead-of-module
+  changed_when: true
+  failed_when: false # on a new VM, systemd does not know the unit yet
+
 # A stopped member reads them at its start. MariaDB 11.8 has a variable for each provider option, and rejects changes to
 # wsrep_provider_options.
 - name: Apply the dynamic database settings

@@ -4,13 +4,19 @@
     name: base
     tasks_from: files
   vars:
-    base_files_notify: Apply the dynamic database settings
+    base_files_notify: [Apply the dynamic database settings, Restart the binlog archiver]
     base_files:
       - path: "{{ database_parts.config_files }}71-thems-member.cnf"
         text: "{{ lookup('template', 'member-' ~ database_settings.flavour ~ '.cnf.j2') }}"
       - path: /etc/mysql/thems/galera.json
         text: "{{ lookup('template', 'galera.json.j2') }}"
         mode: 600
+      - path: /etc/mysql/thems/binlog.json
+        text: "{{ lookup('template', 'binlog.json.j2') }}"
+        group: mysql
+        mode: 640
+      - path: /etc/mysql/thems/store-ca.pem
+        text: "{{ lookup('file', database_secrets.store_ca_file) if database_secrets.store_ca_file is defined else '' }}\n"
       - path: /etc/mysql/thems/accounts.sql
         text: "{{ lookup('template', 'accounts.sql.j2') }}"
         mode: 600

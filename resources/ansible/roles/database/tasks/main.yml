@@ -16,7 +16,7 @@
     name: base
     tasks_from: packages
   vars:
-    base_wanted: "{{ database_parts.packages }}"
+    base_wanted: "{{ database_parts.packages + (['age', 'curl'] if database_binlog else []) }}"
 
 - name: Require Percona XtraDB Cluster 8.4
   ansible.builtin.include_tasks: percona-version.yml
@@ -28,11 +28,11 @@
     masked: false
     enabled: "{{ database_program.stat.exists | ternary(omit, false) }}"
 
-- name: Create the certificate and unit drop-in directories
+- name: Create the directories for certificates, binlogs and the unit drop-in
   ansible.builtin.file:
     path: "{{ item.path }}"
     state: directory
-    owner: root
+    owner: "{{ item.owner | default('root') }}"
     group: "{{ item.group | default('root') }}"
     mode: "{{ item.mode | default('0755') }}"
   loop:
@@ -40,16 +40,18 @@
       group: mysql
       mode: "0750"
     - path: /etc/systemd/system/{{ database_parts.unit }}.service.d
+    - {path: "{{ database_binlog_folder }}", owner: mysql, group: mysql, mode: "0700"}
+    - {path: /var/lib/thems-binlog, owner: mysql, group: mysql, mode: "0700"}
   loop_control:
     label: "{{ item.path }}"
 
-- name: Install thems-galera and the Galera health endpoint
+- name: Install thems-galera, the binlog archiver and the Galera health endpoint
   ansible.builtin.copy:
     src: "{{ item }}"
     dest: /usr/local/sbin/{{ item }}
     mode: "0755"
-  loop: [thems-galera, clustercheck]
-  notify: Restart clustercheck
+  loop: [thems-galera, thems-binlog, clustercheck]
+  notify: [Restart clustercheck, Restart the binlog archiver]
 
 - name: Install the SST wrapper that skips the donor's delay
   ansible.builtin.copy:
@@ -72,6 +74,8 @@
       dest: /etc/systemd/system/clustercheck.socket
     - src: clustercheck.service.j2
       dest: /etc/systemd/system/clustercheck.service
+    - src: thems-binlog.service.j2
+      dest: /etc/systemd/system/thems-binlog.service
     - src: thems-buffer-pool-dump.service.j2
       dest: /etc/systemd/system/thems-buffer-pool-dump.service
     - src: thems-buffer-pool-dump.timer.j2
@@ -80,7 +84,7 @@
     label: "{{ item.dest }}"
   notify: Restart clustercheck
 
-- name: Keep the Galera health endpoint and the buffer pool dump running
+- name: Keep the Galera health endpoint, the binlog archiver and the buffer pool dump running
   ansible.builtin.include_role:
     name: base
     tasks_from: services
@@ -91,10 +95,11 @@
         probe: http://127.0.0.1:{{ database_check_port }}/
         hung_s: 10
       - unit: thems-buffer-pool-dump.timer
+      - unit: thems-binlog.service
       - unit: "{{ database_parts.unit }}.service"
         on_demand: true
         crashes_only: true
     base_seal_commands: |
       systemctl stop {{ database_parts.unit }}.service
       cd /var/lib/mysql
-      rm -f auto.cnf grastate.dat gvwstate.dat galera.cache
+      rm -f auto.cnf grastate.dat gvwstate.dat galera.cache {{ database_binlog_folder }}/binlog.*

@@ -1,6 +1,8 @@
 store_version: ""
 # S3 users and the buckets that each may use. The jobs create the buckets.
 store_users: {}
+# S3 users that can only add objects, each with [bucket, prefix].
+store_uploaders: {}
 store_buckets: {}
 # Paths on the control node: the storage CA, and the jobs' S3 secret key.
 store_secrets: {}

@@ -49,6 +49,29 @@ class MemberState:
     version: str = ""  # of the database server
     emptied_for: str = ""  # the backup for whose restore it was last wiped
     emptied_at: float = 0.0  # Unix time of that wipe
+    restored_gtid: int | None = None  # the GTID sequence number from which the restored data counts on
+
+
+@dataclass(frozen=True)
+class Position:
+    """A state of the database: that of the cluster `uuid` after its transaction `gtid`, complete by `at` (Unix time).
+
+    Every restore creates a new cluster UUID, so a UUID identifies one history.
+    """
+
+    uuid: str
+    gtid: int
+    at: float
+
+
+@dataclass(frozen=True)
+class Recovery:
+    """What a point-in-time recovery has produced."""
+
+    target: str  # as requested; see `replay.Target.key`
+    at: float  # Unix time that the data is from
+    orders: int | None = None  # how many it has; None: it has no shop
+    last_order: int = 0  # the highest order ID
 
 
 @dataclass(frozen=True)
@@ -62,6 +85,16 @@ class Backup:
     path: str = ""
     proved_at: float | None = None  # Unix time of its last successful restore test
     size: int = field(default=0, compare=False)  # bytes
+    # Where a replay can start from it: in its own cluster, and in each cluster that was restored from it.
+    positions: tuple[Position, ...] = ()
+    seconds: float = field(default=0.0, compare=False)  # how long it took
+    recoverable_from: float | None = None  # Unix time since which the archive was without a gap, when last checked
+    recovery: Recovery | None = None  # set if it is the result of a replay
+
+    @property
+    def data_at(self) -> float:
+        """The Unix time after which it may lack writes."""
+        return self.recovery.at if self.recovery else int(self.at - self.seconds)
 
     @property
     def name(self) -> str:
@@ -119,7 +152,7 @@ class PasswordState:
 class DatabaseFacts:
     """The observed state of the database and its backups.
 
-    `read_problems`, `all_member_states` and `backups` are filled only if the job requests them.
+    `read_problems`, `all_member_states`, `backups` and `loss` are filled only if the job requests them.
     """
 
     cluster: Cluster | None = None  # None: not queried, or the platform runs no cluster
@@ -130,3 +163,4 @@ class DatabaseFacts:
     backup: Backup | Unknown | None = None  # the latest; Unknown: the backup storage is unusable
     all_member_states: Mapping[str, MemberState | Unknown] = field(default_factory=dict)
     backups: tuple[Backup, ...] = ()  # newest first
+    loss: tuple[str, ...] = ()  # sentences on the orders that a restore would lose

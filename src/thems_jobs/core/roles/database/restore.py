@@ -6,6 +6,7 @@ therefore resumes where it stopped, and never deletes what was written after the
 
 from collections.abc import Mapping, Sequence
 
+from thems_jobs.core import humanize
 from thems_jobs.core.facts import Facts, Unknown, parse_machine_number
 from thems_jobs.core.machines import gates, idle
 from thems_jobs.core.machines.identity import find_tier, list_unreachable_vms
@@ -13,6 +14,7 @@ from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait, add_
 from thems_jobs.core.roles.database import members
 from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts, MemberState
 from thems_jobs.core.roles.database.recovery import NOT_RUNNING
+from thems_jobs.core.roles.database.replay import Target
 from thems_jobs.core.rules import TierUsage
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import format_local_iso
@@ -20,8 +22,21 @@ from thems_jobs.core.times import format_local_iso
 MAX_BACKUPS_LISTED = 10  # in a refusal, newest first
 
 
-def plan(platform: Platform, facts: Facts, wanted: str, since: float) -> Plan:
-    """Return the remaining steps to restore the backup named `wanted`. Raise ValueError if there is no cluster.
+def find_backup(backups: Sequence[Backup], source: Target | str) -> Backup | None:
+    """Return the backup with this name, or the result of a replay to this target; None if there is none."""
+    if isinstance(source, str):
+        return next((backup for backup in backups if backup.name == source), None)
+    return next((backup for backup in backups if backup.recovery and backup.recovery.target == source.key), None)
+
+
+def describe_backup(backup: Backup, zone: str) -> str:
+    """Return a backup's line in `restore --list`."""
+    kind = f"  replayed to {format_local_iso(backup.data_at, zone)}" if backup.recovery else ""
+    return f"{backup.name}  {backup.size / 2**20:10,.1f} MiB{'  verified' if backup.proved_at else ''}{kind}"
+
+
+def plan(platform: Platform, facts: Facts, source: Target | str, since: float) -> Plan:
+    """Return the remaining steps to restore a backup; see `find_backup`. Raise ValueError if there is no cluster.
 
     Nodes that were wiped for it before `since` (Unix time) are wiped again.
     """
@@ -29,21 +44,16 @@ def plan(platform: Platform, facts: Facts, wanted: str, since: float) -> Plan:
     if settings is None:
         raise ValueError("restore was run on a platform without a database cluster")
     known = facts.get(DatabaseFacts)
-    backup = next((backup for backup in known.backups if backup.name == wanted), None)
+    backup = find_backup(known.backups, source)
     if backup is None:
-        return Plan(refusals=(_unspecified_backup_refusal(facts, wanted),))
+        return Plan(refusals=(_unspecified_backup_refusal(facts, source if isinstance(source, str) else source.key),))
+    wanted = backup.name
     names = sorted(
         (machine.name for machine in facts.list_machines(settings.tier) if machine.exists), key=parse_machine_number
     )
     reported = {name: known.all_member_states.get(name, Unknown(NOT_RUNNING)) for name in names}
     seen = {name: state for name, state in reported.items() if isinstance(state, MemberState)}
-    refusals = gates.check_quorum(facts) + gates.check_record(platform, facts) + gates.check_unmanaged_vms(facts)
-    refusals += gates.refuse_unreachable_vms(list_unreachable_vms(platform, facts, settings.tier))
-    refusals += [
-        _unreadable_refusal(name, state.reason) for name, state in reported.items() if isinstance(state, Unknown)
-    ]
-    hidden = [vm for vm in facts.unreachable_vms if vm.kept and find_tier(platform, vm.name) == settings.tier]
-    refusals += [_unreadable_refusal(vm.name, vm.why) for vm in hidden]
+    refusals = _check_gates(platform, facts, settings.tier, reported)
     old = {name: s for name, s in seen.items() if s.emptied_for != wanted or s.emptied_at < since}
     emptied = _plan_wipe(backup, old, known.backups)
     new = {name: state for name, state in seen.items() if name not in old}
@@ -57,14 +67,38 @@ def plan(platform: Platform, facts: Facts, wanted: str, since: float) -> Plan:
     if not steps and not refusals:
         again = "To restore it again: --force."
         return Plan(finding=f"Nothing to do: all members are already restored from {wanted}. {again}")
-    since_then = format_local_iso(backup.at, platform.time_zone)
-    lost = f"Data written after {since_then} is removed from the shop. The current data is backed up first."
     changes = tuple(Change("restore", name, facts.machines[name].node, f"restored from {wanted}") for name in seen)
     standby = facts.list_standby(settings.tier) if old else []
     gone = idle.plan_idle_removal(platform, facts, {settings.tier: TierUsage()}, standby, "it has the old data")
     first = frozenset(step.key for step in gone.steps)
     steps = [*gone.steps, *(add_predecessors(step, first) if step.action is Action.WIPE_DB else step for step in steps)]
-    return Plan(tuple(steps), tuple(refusals), (*gone.changes, *changes), notes=(lost,) if old else ())
+    notes = _describe_result(backup, known.loss, platform.time_zone) if old else ()
+    return Plan(tuple(steps), tuple(refusals), (*gone.changes, *changes), notes=notes)
+
+
+def _check_gates(
+    platform: Platform, facts: Facts, tier: str, states: Mapping[str, MemberState | Unknown]
+) -> list[Refusal]:
+    """Refuse unless there are database nodes, and all of them can be read."""
+    refusals = gates.check_quorum(facts) + gates.check_record(platform, facts) + gates.check_unmanaged_vms(facts)
+    refusals += gates.refuse_unreachable_vms(list_unreachable_vms(platform, facts, tier))
+    refusals += [_unreadable_refusal(name, one.reason) for name, one in states.items() if isinstance(one, Unknown)]
+    hidden = [vm for vm in facts.unreachable_vms if vm.kept and find_tier(platform, vm.name) == tier]
+    refusals += [_unreadable_refusal(vm.name, vm.why) for vm in hidden]
+    if not states and not refusals:
+        remedy = f"Create empty ones with thems-jobs provision {tier}, and run the same command again."
+        refusals.append(Refusal("recovery-unreadable", f"tier {tier}", "it has no VMs", "nodes to restore to", remedy))
+    return refusals
+
+
+def _describe_result(backup: Backup, loss: Sequence[str], zone: str) -> tuple[str, ...]:
+    """Return what the approver must know."""
+    since, recovery = format_local_iso(backup.data_at, zone), backup.recovery
+    notes = [f"Data written after {since} is removed from the shop. The current data is backed up first."]
+    if recovery and recovery.orders is not None:
+        newest = f", up to #{recovery.last_order}" if recovery.orders else ""
+        notes.append(f"The restored shop has {humanize.format_count(recovery.orders, 'order')}{newest}.")
+    return (*notes, *loss)
 
 
 def _plan_wipe(backup: Backup, old: Mapping[str, MemberState], backups: Sequence[Backup]) -> list[Step]:
@@ -89,7 +123,9 @@ def _plan_wipe(backup: Backup, old: Mapping[str, MemberState], backups: Sequence
 def _is_backed_up(state: MemberState, backups: Sequence[Backup]) -> bool:
     """Return whether a backup has exactly this data. It must postdate the last wipe, because restores reuse seqnos."""
     return any(
-        (backup.uuid, backup.seqno) == (state.uuid, state.seqno) and backup.at > state.emptied_at for backup in backups
+        (backup.uuid, backup.seqno) == (state.uuid, state.seqno) and backup.at > state.emptied_at
+        for backup in backups
+        if not backup.recovery
     )
 
 

@@ -50,11 +50,20 @@ def expired_backups(backups: Sequence[Backup], policy: RetentionPolicy, now: flo
     return [backup for backup in backups if backup not in staying]
 
 
+def find_binlog_horizon(backups: Sequence[Backup], policy: RetentionPolicy, now: float) -> float | None:
+    """Return the Unix time from which binlogs are retained: the start of the oldest daily backup. None: retain all."""
+    dated = sorted((one for one in backups if one.at <= now + MAX_CLOCK_SKEW_S), key=lambda one: one.at, reverse=True)
+    daily = _select_per_period(dated, PERIODS["daily"], max(1, policy.daily))
+    return daily[-1].at - daily[-1].seconds - 3600 if daily else None
+
+
 def _select_per_period(dated: Sequence[Backup], period: Callable[[datetime], object], count: int) -> list[Backup]:
     """Return the last backup of each of the latest `count` periods, preferring verified ones. Input: newest first."""
     chosen = dict[object, Backup]()
     for backup in dated:
         of = period(datetime.fromtimestamp(backup.at, UTC))
+        if backup.recovery:  # its data is from another time
+            continue
         if of not in chosen or (backup.proved_at and not chosen[of].proved_at):
             chosen[of] = backup
     return list(chosen.values())[:count]

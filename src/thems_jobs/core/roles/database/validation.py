@@ -89,6 +89,12 @@ def _validate_backup(platform: Platform, backup: BackupConfig) -> list[ConfigErr
         ]
     else:
         rules = [(bool(backup.folder.strip()), "folder", "a directory, for example /srv/backups/shop, or a bucket")]
+    store, has_key = platform.store, bool(backup.binlog_user or backup.binlog_key_file)
+    if backup.bucket and store and store.endpoint:
+        is_own = backup.binlog_user not in ("", store.user) and backup.binlog_key_file not in ("", store.key_file)
+        rules.append((is_own or not has_key, "binlog_user", "an S3 user other than store.user, with binlog_key_file"))
+    else:
+        rules.append((not has_key, "binlog_user", "neither it nor binlog_key_file: they are for store.endpoint"))
     rules.append((60 <= backup.max_age_s < math.inf, "max_age_s", "at least 60 seconds"))
     rules += [(getattr(backup, key) >= 0, key, "0 or more") for key in ("keep_daily", "keep_weekly", "keep_monthly")]
     return [

@@ -11,6 +11,7 @@ from thems_jobs.core.schema.platform import Platform, list_addresses
 from thems_jobs.core.schema.store import Store, StoreCluster
 
 JOBS_USER = "thems"  # the S3 account of thems-jobs itself
+BINLOG_USER = "thems-binlog"  # that of the database nodes
 S3_PROXY_PORT = 8333  # the same as SeaweedFS' S3 port
 MINIO_PORT = 9000
 MINIO_NODES = 4  # at the tier's first IP addresses; template builds use its last
@@ -69,6 +70,24 @@ def list_endpoints(platform: Platform) -> tuple[str, ...]:
             return tuple(f"https://{address}:{MINIO_PORT}" for address in list_addresses(tier.network)[:MINIO_NODES])
         return tuple(f"http://{address}:{tier.health.port}" for address in list_addresses(tier.network))
     return (store.endpoint,) if store else ()
+
+
+def get_binlog_prefix(platform: Platform) -> str:
+    """Return the prefix of the binlog archive, in the backups' bucket or directory."""
+    cluster = platform.database.cluster if platform.database else None
+    return f"{platform.name}-{cluster.tier if cluster else ''}-binlog/"
+
+
+def list_uploaders(platform: Platform) -> dict[str, tuple[str, str]]:
+    """Return {user: (bucket, prefix)} for the users of the platform's own cluster that can only add objects."""
+    cluster = platform.database.cluster if platform.database else None
+    bucket = cluster.backup.bucket if cluster and cluster.backup else ""
+    return {BINLOG_USER: (bucket, get_binlog_prefix(platform))} if bucket and get_store_cluster(platform) else {}
+
+
+def list_s3_clients(platform: Platform) -> tuple[str, ...]:
+    """Return the roles whose VMs connect to the S3 port of the platform's own cluster."""
+    return ("balancer", "store", *(["database"] if list_uploaders(platform) else []))
 
 
 def get_replica(store: Store) -> Store | None:

@@ -22,6 +22,7 @@ from thems_jobs.core.roles.store import (
     get_store_nodes,
     is_minio,
     list_ready_nodes,
+    list_s3_clients,
     refuse_node_down,
 )
 from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, Opening, RoleRules, Source, TierUsage
@@ -209,10 +210,10 @@ def validate(platform: Platform) -> list[ConfigError]:
     return found
 
 
-def list_openings(_platform: Platform, tier: Tier) -> list[Opening]:
+def list_openings(platform: Platform, tier: Tier) -> list[Opening]:
     """Return the ports of a MinIO VM."""
     return [
-        Opening((MINIO_PORT,), ("balancer", "store", Source.CONTROL), "MinIO: S3 and its own traffic, with TLS"),
+        Opening((MINIO_PORT,), (*list_s3_clients(platform), Source.CONTROL), "MinIO: S3 and its own traffic, with TLS"),
         Opening((tier.health.port,), (Source.CONTROL,), "MinIO: health check"),
     ]
 

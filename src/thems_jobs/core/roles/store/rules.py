@@ -16,6 +16,7 @@ from thems_jobs.core.plan import (
     merge_fragments,
 )
 from thems_jobs.core.roles.store import (
+    BINLOG_USER,
     JOBS_USER,
     StoreNode,
     get_store_cluster,
@@ -156,8 +157,8 @@ def _validate_users(store: Store) -> list[ConfigError]:
     found = list[ConfigError]()
     for user, names in store.cluster.users.items() if store.cluster else ():
         path = f"store.cluster.users.{user}"
-        if user == JOBS_USER or not BUCKET.fullmatch(user):
-            expected = f"3 to 63 lower-case letters, digits and dashes, and not {JOBS_USER}, which is reserved"
+        if user in (JOBS_USER, BINLOG_USER) or not BUCKET.fullmatch(user):
+            expected = f"3 to 63 lower-case letters, digits and dashes, and not {JOBS_USER} or {BINLOG_USER}"
             found.append(ConfigError(path, repr(user), expected))
         found += [ConfigError(path, repr(name), "one of store.buckets") for name in names if name not in store.buckets]
     return found

@@ -26,6 +26,7 @@ from thems_jobs.core.roles.store import (
     get_store_node,
     get_store_nodes,
     list_ready_nodes,
+    list_s3_clients,
     refuse_node_down,
 )
 from thems_jobs.core.rules import FULL_WEIGHT, MachineUsage, Opening, RoleRules, Source, TierUsage
@@ -207,11 +208,11 @@ def validate(platform: Platform) -> list[ConfigError]:
     ]
 
 
-def list_openings(_platform: Platform, tier: Tier) -> list[Opening]:
+def list_openings(platform: Platform, tier: Tier) -> list[Opening]:
     """Return the ports of a storage VM."""
     internal = (2379, 2380, 6060, 8080, 8888, 9324, 9325, 9326, 9327, 9333, 18080, 18333, 18888, 19333)
     return [
-        Opening((tier.health.port,), ("balancer", "store", Source.CONTROL), "SeaweedFS: S3, without TLS"),
+        Opening((tier.health.port,), (*list_s3_clients(platform), Source.CONTROL), "SeaweedFS: S3, without TLS"),
         Opening(internal, ("store",), "etcd, SeaweedFS"),
     ]
 

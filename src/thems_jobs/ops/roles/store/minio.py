@@ -9,7 +9,7 @@ from thems_jobs.clients.s3.minio_users import ensure_users
 from thems_jobs.core.binaries import MINIO, select_source
 from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.plan import Action, Step
-from thems_jobs.core.roles.store import MINIO_NODES, MINIO_PORT, MINIO_TLS_NAME, get_store_cluster
+from thems_jobs.core.roles.store import MINIO_NODES, MINIO_PORT, MINIO_TLS_NAME, get_store_cluster, list_uploaders
 from thems_jobs.core.roles.store.minio import check_can_stop
 from thems_jobs.core.schema.platform import Platform, list_addresses
 from thems_jobs.errors import Transient
@@ -30,6 +30,7 @@ def build_variables(platform: Platform, tier: str) -> dict[str, Any]:
         "minio_tls_name": MINIO_TLS_NAME,
         # Included so that a change marks the VMs as outdated; `check` then applies it.
         "minio_users": cluster.users if cluster else {},
+        "minio_uploaders": list_uploaders(platform),
         "minio_buckets": {name: asdict(bucket) for name, bucket in store.buckets.items()} if store else {},
     }
 
@@ -59,7 +60,7 @@ def check(platform: Platform, _clients: Clients, facts: Facts, machine: Machine)
     if platform.store and machine.name == facts.list_machines(machine.tier)[0].name:
         endpoint = f"https://{machine.address}:{MINIO_PORT}"
         Buckets(platform.store, endpoint).ensure(platform.store.buckets)
-        ensure_users(platform.store, endpoint)
+        ensure_users(platform.store, endpoint, list_uploaders(platform))
 
 
 EFFECTS = Effects(

@@ -13,6 +13,7 @@ from thems_jobs.core.roles.store import (
     get_store_cluster,
     get_store_node,
     list_ready_nodes,
+    list_uploaders,
 )
 from thems_jobs.core.roles.store.seaweedfs import list_under_replicated
 from thems_jobs.core.schema.platform import Platform
@@ -32,6 +33,7 @@ def build_variables(platform: Platform, _tier: str) -> dict[str, Any]:
     return {
         "store_version": select_source(platform, WEED).pin,
         "store_users": cluster.users if cluster else {},
+        "store_uploaders": list_uploaders(platform),
         # Included so that a bucket change marks the VMs as outdated; `check` then applies it.
         "store_buckets": {name: asdict(bucket) for name, bucket in store.buckets.items()} if store else {},
     }

@@ -1,0 +1,68 @@
+"""The orders that a restore removes from the shop."""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+
+from thems_jobs.core import humanize
+
+MAX_LISTED = 20
+_HPOS = (
+    "EXISTS (SELECT 1 FROM wp_options"
+    " WHERE option_name = 'woocommerce_custom_orders_table_enabled' AND option_value = 'yes')"
+)
+_DRAFTS = "('auto-draft', 'wc-checkout-draft')"
+_META = "(SELECT MAX(meta_value) FROM wp_postmeta WHERE post_id = ID AND meta_key = '{}')"
+# One query for each kind of order storage: WooCommerce's two, and the sample shop's. At most one finds orders; the
+# others may fail for lack of a table. Times are UTC.
+QUERIES = (
+    (
+        "SELECT id, status, total_amount AS total, currency, date_created_gmt AS created, date_updated_gmt AS changed"  # noqa: S608
+        f" FROM wp_wc_orders WHERE type = 'shop_order' AND status NOT IN {_DRAFTS} AND {_HPOS}"
+    ),
+    (
+        f"SELECT ID AS id, post_status AS status, {_META.format('_order_total')} AS total,"  # noqa: S608
+        f" {_META.format('_order_currency')} AS currency, post_date_gmt AS created, post_modified_gmt AS changed"
+        f" FROM wp_posts WHERE post_type = 'shop_order' AND post_status NOT IN {_DRAFTS} AND NOT {_HPOS}"
+    ),
+    (
+        "SELECT id, 'placed' AS status, cents / 100 AS total, 'EUR' AS currency, placed_at AS created,"
+        " placed_at AS changed FROM wp_thems_orders"
+    ),
+)
+
+
+@dataclass(frozen=True)
+class Order:
+    """An order in the running shop. `is_new`: the restored data lacks it; otherwise it has changed since."""
+
+    number: int
+    status: str
+    total: Decimal
+    currency: str
+    is_new: bool
+
+
+def build_summary_queries(database: str) -> list[str]:
+    """Return the queries whose one row is the number of orders and the highest order ID."""
+    return [f"USE `{database}`; SELECT COUNT(*), COALESCE(MAX(id), 0) FROM ({query}) o" for query in QUERIES]  # noqa: S608
+
+
+def describe_loss(orders: Sequence[Order] | None) -> list[str]:
+    """Return sentences on the orders that are lost or set back. None: the shop's database cannot be asked."""
+    if orders is None:
+        return ["The database does not respond, so the lost orders cannot be listed."]
+    new, changed = [one for one in orders if one.is_new], [one for one in orders if not one.is_new]
+    found = [f"Lost: {_format_orders(new)}." if new else "No order of the running shop is lost."]
+    return found + ([f"Set back to an earlier state: {_format_orders(changed)}."] if changed else [])
+
+
+def _format_orders(orders: Sequence[Order]) -> str:
+    totals = Counter[str]()
+    for order in orders:
+        totals[order.currency] += round(order.total * 100)
+    money = " and ".join(f"{cents / 100:,.2f} {currency}" for currency, cents in sorted(totals.items()))
+    named = [f"#{one.number} ({one.total:.2f}, {one.status.removeprefix('wc-')})" for one in orders[:MAX_LISTED]]
+    more = f" and {len(orders) - MAX_LISTED:,} more, up to #{orders[-1].number}" if len(orders) > MAX_LISTED else ""
+    return f"{humanize.format_count(len(orders), 'order')} worth {money}: {', '.join(named)}{more}"

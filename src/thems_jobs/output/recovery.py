@@ -1,0 +1,66 @@
+"""Output for point-in-time recovery: the recovery point in `status`, and `binlog list`."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from rich.console import Group, RenderableType
+from rich.text import Text
+
+from thems_jobs.core import humanize
+from thems_jobs.core.facts import Facts, Unknown
+from thems_jobs.core.roles.database import archive
+from thems_jobs.core.roles.database.large_changes import LargeChange
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.times import format_local_iso
+from thems_jobs.output.terminal import make_text
+
+MAX_STATEMENT = 80  # characters
+
+
+def render_recovery(platform: Platform, facts: Facts) -> list[Text]:
+    """Return the lines on the recovery window and the archive's problems; [] if the platform has no archive."""
+    status = facts.get(archive.ArchiveFacts).status
+    if isinstance(status, Unknown):
+        return [make_text(f"the recovery window is unknown: {status.reason}", "bold red")]
+    if status is None:
+        return []
+    problems = archive.find_problems(platform, status, facts.at).values()
+    lines = [make_text(f"{fact}. {action}", "bold red" if status.windows else "yellow") for fact, action in problems]
+    if not status.windows:
+        return lines
+    window = f"recoverable {archive.describe_windows(status.windows, platform.time_zone, facts.at)}"
+    if not archive.is_uploaded_by_members(platform):
+        window += f"; off the database nodes up to {format_local_iso(status.archived_until, platform.time_zone)}"
+    return [make_text(window), *lines]
+
+
+def build_recovery_json(platform: Platform, facts: Facts) -> dict[str, Any] | None:
+    """Return {"windows": [{"from", "to"}], "archived_until", "problems"}, or {"unknown"}; None without an archive."""
+    status = facts.get(archive.ArchiveFacts).status
+    if not isinstance(status, archive.ArchiveStatus):
+        return {"unknown": status.reason} if status else None
+    return {
+        "windows": [{"from": humanize.format_iso(w.start), "to": humanize.format_iso(w.end)} for w in status.windows],
+        "archived_until": humanize.format_iso(status.archived_until) if status.windows else None,
+        "problems": [fact for fact, _ in archive.find_problems(platform, status, facts.at).values()],
+    }
+
+
+def render_changes(
+    changes: Sequence[tuple[str, LargeChange]], period: tuple[float, float], min_rows: int, zone: str
+) -> RenderableType:
+    """Render one line for each change and its transaction ID, and then how to go back."""
+    if not changes:
+        since, until = (format_local_iso(int(at), zone) for at in period)
+        return make_text(f"No schema change, and no change of {min_rows:,} rows or more, from {since} to {until}.")
+    width = max(len(key) for key, _ in changes)
+    lines = [make_text(f"{format_local_iso(one.at, zone):25}  {key:{width}}  {_describe(one)}") for key, one in changes]
+    return Group(*lines, make_text("To go back to just before one of them: thems-jobs restore --before ID", "bold"))
+
+
+def _describe(change: LargeChange) -> str:
+    if not change.verb:
+        return change.subject[:MAX_STATEMENT] + "…" * (len(change.subject) > MAX_STATEMENT)
+    text = f"{change.verb} {humanize.format_count(change.rows, 'row')} of {change.subject}"
+    series = f", in {change.transactions:,} transactions over {change.last_at - change.at + 1} s"
+    return text + series * (change.transactions > 1)
