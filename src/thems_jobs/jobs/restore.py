@@ -4,6 +4,7 @@ import os
 import re
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -19,6 +20,7 @@ from thems_jobs.core.roles.database.orders import describe_loss
 from thems_jobs.core.roles.database.replay import TRANSACTION_ID, Target
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import TimeParseError, parse_date_time, parse_duration
+from thems_jobs.errors import ThemsError
 from thems_jobs.ops import binlog_archive
 from thems_jobs.ops.clients import Clients, build_job, require_database_clients
 from thems_jobs.ops.inventory.observe import observe
@@ -95,13 +97,17 @@ def describe_recovery_window(platform: Platform, clients: Clients, backups: Sequ
 
 
 def add_undo_hint(clients: Clients, outcome: Outcome) -> Outcome:
-    """Add to a finished restore's message how to undo it."""
-    backups = require_database_clients(clients).backups
-    has_restored = any(step.action == Action.AWAIT_SYNC for step in outcome.steps) and outcome.exit in SUCCESS
-    latest = backups.find_latest() if backups and has_restored else None
-    if not isinstance(latest, Backup):
+    """Say what a finished replay or restore has done, and how to undo the restore."""
+    actions, backups = {step.action for step in outcome.steps}, require_database_clients(clients).backups
+    if outcome.exit not in SUCCESS or not actions or backups is None:
         return outcome
-    return replace(outcome, message=f"The database is restored. To undo that: thems-jobs restore {latest.name}")
+    if Action.AWAIT_SYNC not in actions:
+        return replace(outcome, message="The replay is done, and the shop is unchanged. The restore has its own plan.")
+    undo = ""
+    with suppress(ThemsError):  # `restore --list` shows the backup later
+        if before := restore.find_backup_before_restore(backups.list_backups()):
+            undo = f" `thems-jobs restore {before.name}` undoes that."
+    return replace(outcome, message=f"The database is restored.{undo}")
 
 
 def add_export_hint(file: Path, _clients: Clients, outcome: Outcome) -> Outcome:
@@ -109,7 +115,7 @@ def add_export_hint(file: Path, _clients: Clients, outcome: Outcome) -> Outcome:
     if outcome.exit not in SUCCESS or not file.exists():
         return outcome
     load = f"{'zcat' if file.suffix == '.gz' else 'cat'} {shlex.quote(str(file))} | thems-jobs db shell"
-    return replace(outcome, message=f"Exported to {file}. To add its missing tables and rows to the shop: {load}")
+    return replace(outcome, message=f"Exported. `{load}` adds the missing tables and rows to the shop.")
 
 
 def observe_job(

@@ -4,6 +4,7 @@ The current data is backed up first. Each node records the backup for which it w
 therefore resumes where it stopped, and never deletes what was written after the cluster came back.
 """
 
+import math
 from collections.abc import Mapping, Sequence
 
 from thems_jobs.core import humanize
@@ -27,6 +28,12 @@ def find_backup(backups: Sequence[Backup], source: Target | str) -> Backup | Non
     if isinstance(source, str):
         return next((backup for backup in backups if backup.name == source), None)
     return next((backup for backup in backups if backup.recovery and backup.recovery.target == source.key), None)
+
+
+def find_backup_before_restore(backups: Sequence[Backup]) -> Backup | None:
+    """Return the backup of the data that the latest restore has replaced. `backups` are newest first."""
+    starts = [one.at for backup in backups for one in backup.positions if one.uuid != backup.uuid]
+    return next((one for one in backups if not one.recovery and one.at <= max(starts, default=math.inf)), None)
 
 
 def describe_backup(backup: Backup, zone: str) -> str:

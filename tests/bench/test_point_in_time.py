@@ -1,0 +1,166 @@
+"""What binlog archiving costs and saves, on lab VMs with the released WooCommerce and the archive on MinIO."""
+
+import os
+import re
+import signal
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.bench.bench_lab import Bench, Tell
+from tests.lab.archiving_shop import ArchivingShop, format_moment, pass_a_second, with_archive
+from tests.lab.database_shop import with_database
+from tests.lab.inside import network_of
+from tests.lab.orders import connect, find_writer, writing
+from tests.lab.shop import Run, Vm
+from tests.lab.wordpress_shop import shop_of_site
+from tests.support.waiting import eventually
+from thems_jobs.lab.shoppers import Orders, run_shopper
+
+PARTS = os.environ.get("WOOCOMMERCE_DIR", "")
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(3600),
+    pytest.mark.skipif(not PARTS, reason="not run: WOOCOMMERCE_DIR has no wordpress, woocommerce and storefront"),
+]
+
+ORDERS, WARM_UP = 60, 10
+TIERS = ("db", "store", "web")
+AIM_LOST_S, AIM_ORDER, AIM_REPLAY, NOISE = 10.0, 1.1, 0.5, 1.05
+OFF = "/etc/mysql/mariadb.conf.d/99-no-binlog.cnf"
+
+
+@pytest.fixture(scope="module")
+def site(bench: Bench) -> Iterator[ArchivingShop]:
+    bench.control("latencies", clone_s=0, boot_s=0)
+    with (
+        with_database(bench.shop, bench.shop.folder) as shop,
+        with_archive(shop) as archiving,
+        shop_of_site(shop, "--parts", PARTS, platform=archiving.platform),
+    ):
+        yield archiving
+
+
+def read_cpu_s(site: ArchivingShop, vm: Vm, *units: str) -> float:
+    """Return the CPU seconds of these systemd units."""
+    output = site.shop.ssh(vm, "systemctl", "show", "--value", "--property=CPUUsageNSec", *units)
+    return sum(int(word) for word in output.split() if word.isdigit()) / 1e9
+
+
+def place_orders(site: ArchivingShop, count: int) -> int:
+    """Have two shoppers order without a pause. Return the number of orders."""
+    orders, stop = Orders(), threading.Event()
+
+    def shop() -> None:
+        with network_of(site.shop.layout.netns):
+            run_shopper(site.shop.layout, stop, orders, 0)
+
+    with ThreadPoolExecutor(2) as pool:
+        for _ in range(2):
+            pool.submit(shop)
+        try:
+            eventually(lambda: len(orders.acknowledged) >= count, f"too few orders: {orders.failures}", 900)
+        finally:
+            stop.set()
+    return len(orders.acknowledged)
+
+
+def measure_orders(site: ArchivingShop) -> dict[str, float]:
+    """Return the CPU seconds for one order: of the writer's server, and of each tier's services."""
+    writer = site.shop.vm(find_writer(site.shop.layout))
+    assert writer
+
+    def read_all() -> dict[str, float]:
+        tiers = {tier: sum(read_cpu_s(site, vm, "system.slice") for vm in site.shop.tier(tier)) for tier in TIERS}
+        return tiers | {"writer": read_cpu_s(site, writer, "mariadb.service")}
+
+    before = read_all()
+    count = place_orders(site, ORDERS)
+    return {name: (after - before[name]) / count for name, after in read_all().items()} | {"orders": count}
+
+
+def restart_members(site: ArchivingShop, archiving: bool) -> None:
+    """Restart the members in turn, with or without the binlog and its archiver, and warm them up."""
+    switch = f"rm -f {OFF}; pkill -CONT -x thems-binlog"
+    if not archiving:
+        switch = f'printf "[mysqld]\\nskip_log_bin\\n" > {OFF}; pkill -STOP -x thems-binlog'
+    for vm in site.shop.tier("db"):
+        site.shop.ssh(vm, f"sudo sh -ec '{switch}; systemctl restart mariadb'")
+    eventually(lambda: site.shop.start("galera-health", platform=site.platform).wait().code == 0, "unhealthy", 90)
+    place_orders(site, WARM_UP)
+
+
+def measure_replay_s(site: ArchivingShop, moment: int, file: Path) -> float:
+    """Return the CPU seconds of a temporary VM that unpacks the backup, replays, checks all tables and exports one."""
+    readings = list[float]()
+
+    def read(run: Run) -> None:
+        action, name = run.steps[-1]
+        if action in ("converge", "replay") and (vm := site.shop.vm(name)):
+            run.send(signal.SIGSTOP)
+            readings.append(read_cpu_s(site, vm, "system.slice", "user.slice"))
+            run.send(signal.SIGCONT)
+
+    command = ("restore", "--to", format_moment(moment), "--export", str(file), "--table", "wp_users", "--yes")
+    run = site.shop.start(*command, platform=site.platform, on_step=read).wait()
+    assert run.code == 0, run
+    return readings[1] - readings[0]
+
+
+def test_the_cost_of_archiving_and_of_a_replay(site: ArchivingShop, tell: Tell, tmp_path: Path) -> None:
+    restart_members(site, archiving=False)
+    without = [measure_orders(site)]
+    restart_members(site, archiving=True)
+    site.run("backup", "--yes")
+    empty_s = measure_replay_s(site, pass_a_second(), tmp_path / "empty.sql")
+    archiving = [measure_orders(site), measure_orders(site)]
+    replay_s = measure_replay_s(site, pass_a_second(), tmp_path / "full.sql")
+    restart_members(site, archiving=False)
+    without.append(measure_orders(site))
+    restart_members(site, archiving=True)
+
+    def compare(*names: str) -> float:
+        on, off = (sum(one[name] for one in rounds for name in names) for rounds in (archiving, without))
+        tell(
+            f"an order's CPU on {' + '.join(names)}: {on / 2:.3f} s, without archiving {off / 2:.3f} s: {on / off:.2f} ×"
+        )
+        return on / off
+
+    compare("db")
+    whole, original_s = compare(*TIERS), sum(one["writer"] * one["orders"] for one in archiving)
+    tell(
+        f"replay of {sum(one['orders'] for one in archiving):.0f} orders: {replay_s:.1f} s, of which {empty_s:.1f} s are "
+        f"for the backup; the writer took {original_s:.1f} s: {(replay_s - empty_s) / original_s:.2f} ×"
+    )
+    assert whole <= AIM_ORDER * NOISE
+    assert replay_s - empty_s <= AIM_REPLAY * NOISE * original_s
+
+
+def test_the_orders_lost_when_all_database_nodes_are_destroyed(site: ArchivingShop, tell: Tell) -> None:
+    shop = site.shop
+    site.run("backup", "--yes")
+    with writing(shop.layout, sessions=2) as orders:
+        orders.done.wait(23)
+        with ThreadPoolExecutor(3) as pool:
+            list(pool.map(lambda vm: shop.fault(do="kill", vm=vm.vmid), shop.tier("db")))
+        orders.done.set()
+    shop.remove("db")
+    began = time.monotonic()
+    site.run("provision", "--yes")
+    provisioned = time.monotonic()
+    site.run("restore", "--to", re.findall(r" to (2\S+?)\.?$", site.run("restore", "--list").output)[-1], "--yes")
+    ended = time.monotonic()
+    with connect(shop.layout) as connection, connection.cursor() as cursor:
+        cursor.execute("SELECT session, number FROM orders WHERE run = %s", (orders.run,))
+        found = set(cursor.fetchall())
+    lost = [at for at, session, number in orders.acknowledged if (session, number) not in found]
+    lost_s = orders.acknowledged[-1][0] - min(lost) if lost else 0.0
+    tell(
+        f"all database nodes destroyed: {lost_s:.1f} s of orders lost; new nodes after {provisioned - began:.0f} s, "
+        f"restored after {ended - began:.0f} s"
+    )
+    assert lost_s <= AIM_LOST_S

@@ -1,0 +1,169 @@
+"""Point-in-time recovery under writes, with the archive on MinIO: after faults, after restores, and when killed."""
+
+import json
+import os
+import re
+import time
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.lab.archiving_shop import ArchivingShop, format_moment, pass_a_second, with_archive
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.orders import Orders, connect, find_writer, writing
+from tests.lab.shop import kill_in_turn
+from tests.support.waiting import eventually
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
+
+OUTAGE_S = 600 if os.environ.get("THEMS_SWEEP") == "whole" else 30
+ROW = re.compile(r"\(\d+,([\d.]+),(\d+),(\d+)\)")
+Rows = set[tuple[int, int]]  # session and number
+
+
+@pytest.fixture(scope="module")
+def site(database_shop: DatabaseShop) -> Iterator[ArchivingShop]:
+    with with_archive(database_shop) as archiving:
+        yield archiving
+
+
+def expect_orders_of(moment: int, orders: Orders, found: Rows) -> None:
+    """Assert that `found` has all orders that were acknowledged before a Unix time, and at most those in flight."""
+    until = moment - (time.time() - time.monotonic())
+    wanted = {(session, number) for at, session, number in orders.acknowledged if at < until - 0.02}
+    assert wanted
+    assert not wanted - found, f"{len(wanted - found)} of {len(wanted)} acknowledged orders are lost"
+    assert max(Counter(session for session, _ in found - wanted).values(), default=0) <= 2, sorted(found - wanted)
+
+
+def export_orders(site: ArchivingShop, moment: int, orders: Orders, folder: Path) -> Rows:
+    """Return this run's orders at a Unix time, recovered on a temporary VM."""
+    file = folder / f"{moment}.sql"
+    site.run("restore", "--to", format_moment(moment), "--export", str(file), "--table", "orders", "--yes")
+    rows = ROW.findall(file.read_text())
+    return {(int(session), int(number)) for run, session, number in rows if abs(float(run) - orders.run) < 1e-4}
+
+
+def read_orders(site: ArchivingShop, orders: Orders) -> Rows:
+    """Return this run's orders in the shop."""
+    with connect(site.shop.layout) as connection, connection.cursor() as cursor:
+        cursor.execute("SELECT session, number FROM orders WHERE run = %s", (orders.run,))
+        return set(cursor.fetchall())
+
+
+def recover_cluster(site: ArchivingShop) -> None:
+    """Bootstrap from the node that galera-recover names, once it can read all of them."""
+    found = dict[str, str]()
+
+    def has_read_all() -> bool:
+        report = json.loads(site.run("galera-recover", "--json", exit_code=4).output)
+        found["name"] = next((change["machine"] for change in report["plan"]["changes"]), "")
+        return {refusal["reference"] for refusal in report["refusals"]} == {"recovery-not-confirmed"}
+
+    eventually(has_read_all, "the databases cannot be read", 180)
+    site.run("galera-recover", "--bootstrap", found["name"], "--yes")
+
+
+def test_the_archive_has_no_gap_after_a_failover_a_replacement_and_a_power_cut(
+    site: ArchivingShop, tmp_path: Path
+) -> None:
+    shop = site.shop
+    with writing(shop.layout, sessions=2) as orders:
+        writer = shop.vm(find_writer(shop.layout))
+        assert writer
+        shop.fault(do="kill", vm=writer.vmid)
+        orders.wait_for_more()
+        site.run("provision", "--yes")
+        site.run("provision", "--replace", find_writer(shop.layout), "--yes")
+        orders.wait_for_more()
+        moments = [pass_a_second()]
+        with ThreadPoolExecutor(3) as pool:
+            list(pool.map(lambda vm: shop.fault(do="kill", vm=vm.vmid), shop.tier("db")))
+        eventually(lambda: {vm.status for vm in shop.tier("db")} == {"stopped"}, "one still runs", 20)
+        site.switch_on(*shop.tier("db"))
+        recover_cluster(site)
+        orders.wait_for_more()
+        moments.append(pass_a_second())
+    site.await_archived(moments[-1])
+    recovery = site.fetch_recovery()
+    assert (len(recovery["windows"]), recovery["problems"]) == (1, []), recovery
+    for moment in moments:
+        expect_orders_of(moment, orders, export_orders(site, moment, orders, tmp_path))
+
+
+def test_the_shop_goes_on_while_the_store_is_away_and_the_archive_catches_up(
+    site: ArchivingShop, tmp_path: Path
+) -> None:
+    shop, member = site.shop, site.shop.tier("db")[0]
+    with writing(shop.layout, sessions=1) as orders:
+        for vm in shop.tier("store"):
+            shop.fault(do="cut", vm=vm.vmid, cut=True)
+        orders.done.wait(OUTAGE_S / 2)
+        moment = pass_a_second()
+        orders.done.wait(OUTAGE_S / 2)
+        show = ("sudo", "thems-binlog", "flush")
+        eventually(lambda: "cannot be uploaded" in shop.ssh(member, *show), "the member reports no problem", 60)
+        assert "unknown" in site.fetch_recovery()
+        for vm in shop.tier("store"):
+            shop.fault(do="cut", vm=vm.vmid, cut=False)
+    assert not orders.refused
+    site.await_archived(pass_a_second())
+    expect_orders_of(moment, orders, export_orders(site, moment, orders, tmp_path))
+
+
+def test_deleted_rows_come_back_from_an_export_while_the_shop_stays_open(site: ArchivingShop, tmp_path: Path) -> None:
+    shop, file = site.shop, tmp_path / "orders.sql"
+    with writing(shop.layout, sessions=2) as orders, connect(shop.layout) as connection:
+        connection.cursor().execute("DELETE FROM orders")
+        listed = json.loads(site.run("binlog", "list", "--since", "10m", "--min-rows", "20", "--json").output)
+        (mistake,) = (change for change in listed if (change["verb"], change["subject"]) == ("DELETE", "shop.orders"))
+        site.run("restore", "--before", mistake["id"], "--export", str(file), "--table", "orders", "--yes")
+        shop.ssh(shop.tier("db")[0], "sudo", "mariadb", "shop", given=file)
+    assert not orders.refused
+    orders.expect_all_at(shop.tier("db")[1])
+
+
+def test_the_restore_test_replays_to_a_moment_after_the_backup(site: ArchivingShop) -> None:
+    with writing(site.shop.layout, sessions=1):
+        site.run("backup", "--yes")
+        assert re.search(r"intact after replaying [\d,]+ transactions?, to 2", site.run("restore-test", "--yes").said)
+
+
+def test_a_killed_restore_resumes_and_can_be_followed_by_another_or_undone(site: ArchivingShop) -> None:
+    shop = site.shop
+    with writing(shop.layout, sessions=2) as first:
+        moment = pass_a_second()
+        first.wait_for_more()
+        abandoned = pass_a_second()
+    command = ("restore", "--to", format_moment(moment), "--yes")
+    killed = kill_in_turn(lambda kill: shop.start(*command, platform=site.platform, on_step=kill))
+    assert {action for action, _ in killed} >= {"clone", "replay", "stop-db", "wipe-db", "restore-db", "bootstrap"}
+    expect_orders_of(moment, first, read_orders(site, first))
+
+    with writing(shop.layout, sessions=2) as second:
+        between = pass_a_second()
+    assert "Nothing to do" in site.run(*command).said
+    second.expect_all_at(shop.tier("db")[0])
+    said = " ".join(site.run("restore", "--to", format_moment(between), "--yes").said.split())
+    expect_orders_of(moment, first, read_orders(site, first))
+    expect_orders_of(between, second, read_orders(site, second))
+
+    undo = re.search(r"thems-jobs restore (\S+-db-\d+-\w+)", said)
+    assert undo, said
+    site.run("restore", undo[1], "--yes")
+    second.expect_all_at(shop.tier("db")[0])
+
+    site.run("restore", "--to", format_moment(abandoned), "--yes")
+    expect_orders_of(abandoned, first, read_orders(site, first))
+    assert not read_orders(site, second)
+    site.run("galera-health")
+
+
+def test_a_time_outside_the_window_is_a_usage_error_that_names_the_window(site: ArchivingShop) -> None:
+    for moment in (0, int(time.time()) + 3600):
+        run = site.run("restore", "--to", format_moment(max(moment, 946684800)), "--yes", exit_code=2)
+        assert "The database is recoverable from 2" in " ".join(run.said.split())
+        assert not run.steps
