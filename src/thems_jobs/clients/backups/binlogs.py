@@ -58,8 +58,17 @@ class BinlogArchive:
         self._storage.remove_files(self._prefix, self._prefix + format_folder(at).partition("/")[0])
 
     def _read(self, segment: Segment) -> Content:
+        """A member's key can overwrite a segment, so an older version may replace an unusable one."""
+        if isinstance(content := self._read_version(segment, None), str):
+            older = (
+                self._read_version(segment, one) for one in self._storage.list_old_versions(self._format_path(segment))
+            )
+            return next((one for one in older if not isinstance(one, str)), content)
+        return content
+
+    def _read_version(self, segment: Segment, version: str | None) -> Content:
         try:
-            packed = self._storage.read_file(self._format_path(segment))
+            packed = self._storage.read_file(self._format_path(segment), version)
             data = gzip.decompress(packed)
             own_name = packed[GZIP_NAME_AT:].partition(b"\0")[0].decode(errors="replace")
             if not segment.name.startswith(f"{own_name}.gz"):

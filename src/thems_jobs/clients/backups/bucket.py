@@ -112,9 +112,13 @@ class Bucket:
         """Return the keys below `prefix` that sort after `start`."""
         return self._objects.list_keys(prefix, start)
 
-    def read_file(self, path: str) -> bytes:
+    def list_old_versions(self, path: str) -> list[str]:
+        """Return the IDs of an object's noncurrent versions, oldest first."""
+        return self._objects.list_old_versions(path)
+
+    def read_file(self, path: str, version: str | None = None, /) -> bytes:
         """Return an object's content, decrypted if its name ends in .age. Raise ValueError if that fails."""
-        with self._objects.open_object(path) as content:
+        with self._objects.open_object(path, version) as content:
             data = content.read()
         try:
             return pyrage.decrypt(data, self._keys()) if path.endswith(".age") else data

@@ -106,7 +106,11 @@ class Folder:
             folders = [f"{path.relative_to(self._path)}/" for path in (self._path / prefix).glob("*/*/")]
             return [one + name for one in folders if one >= start for name in os.listdir(self._path / one)]  # noqa: PTH208
 
-    def read_file(self, path: str) -> bytes:
+    def list_old_versions(self, _path: str) -> list[str]:
+        """Return []: a directory has no versions."""
+        return []
+
+    def read_file(self, path: str, _version: str | None = None, /) -> bytes:
         """Return a file's content."""
         with self._translate_errors():
             return (self._path / path).read_bytes()

@@ -78,6 +78,13 @@ class Objects:
             listed = s3.list_objects(self.bucket, prefix, recursive=True, include_version=True)
             return Counter(str(found.object_name) for found in listed if not found.is_delete_marker)
 
+    def list_old_versions(self, name: str) -> list[str]:
+        """Return the IDs of an object's noncurrent versions, oldest first."""
+        with self._client("its objects cannot be listed") as s3:
+            listed = s3.list_objects(self.bucket, name, include_version=True)
+            own = [one for one in listed if one.object_name == name and not one.is_delete_marker]
+            return [str(one.version_id) for one in reversed(own[1:])]
+
     def ensure_bucket(self) -> None:
         """Create the bucket if it is missing, and apply its declared settings."""
         Buckets(self._store, self._endpoint).ensure({self.bucket: self._store.buckets[self.bucket]})
@@ -88,9 +95,12 @@ class Objects:
             s3.put_object(self.bucket, name, cast(BinaryIO, content), -1, part_size=PART_SIZE, num_parallel_uploads=1)
 
     @contextmanager
-    def open_object(self, name: str) -> Iterator[Readable]:
-        """Yield an object's content as a stream."""
-        with self._client(f"{name} cannot be read") as s3, closing(s3.get_object(self.bucket, name)) as response:
+    def open_object(self, name: str, version: str | None = None) -> Iterator[Readable]:
+        """Yield an object's content as a stream; by default, that of its current version."""
+        with (
+            self._client(f"{name} cannot be read") as s3,
+            closing(s3.get_object(self.bucket, name, version_id=version)) as response,
+        ):
             yield cast(Readable, response)
 
     def remove(self, name: str) -> None:

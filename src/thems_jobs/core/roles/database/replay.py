@@ -21,6 +21,7 @@ TRANSACTION_ID = re.compile(r"([0-9a-f]{8}):(\d{1,18})", re.ASCII)
 CLOCK_SKEW_S = 2  # between members, with NTP and whole seconds
 
 Content = Sequence[Transaction] | str  # of a segment; a str says why it is unusable
+Findings = list[tuple[Segment, Transaction]]  # with one GTID
 
 
 @dataclass(frozen=True)
@@ -97,7 +98,7 @@ def explain_no_route(backups: Sequence[Backup], segments: Sequence[Segment], tar
         is_retained = start[0].at > first - 86400  # older backups have no binlogs
         if is_retained and (target.gtid <= last.last if target.cluster else target.at <= last.until):
             missing = f"no segment has transaction {format_transaction_id(start[0].uuid, reach.last + 1)}"
-            return build_gap_refusal(missing, reach.until, zone)
+            return build_gap_refusal(missing, reach.until, *start, zone)
     windows = archive.describe_windows(archive.list_windows(backups, segments), zone)
     known = f"The database is recoverable {windows}." if windows else "No backup has binlogs: see thems-jobs status."
     found = f"there is no transaction {target.key} to recover" if target.cluster else f"{target.describe(zone)} is"
@@ -105,12 +106,13 @@ def explain_no_route(backups: Sequence[Backup], segments: Sequence[Segment], tar
     return UsageError("usage", "--before" if target.cluster else "--to", [problem], f"{known} Nothing was changed.")
 
 
-def build_gap_refusal(reason: str, reached_at: float, zone: str) -> Refused:
+def build_gap_refusal(reason: str, reached_at: float, start: Position, backup: Backup, zone: str) -> Refused:
     """Return the refusal for a broken chain. `reached_at` is the last moment that can be reached, in Unix time."""
     moment = format_local_iso(reached_at, zone)
+    source = f"--to {moment}" if reached_at > start.at else backup.name  # it may lack the writes of its last seconds
     return Refused(
         "binlog-gap", "the binlog archive", f"{reason}.",
-        f"Nothing was changed. The last moment that can be reached is {moment}: thems-jobs restore --to {moment}",
+        f"Nothing was changed. The last moment that can be reached is {moment}: thems-jobs restore {source}",
     )  # fmt: skip
 
 
@@ -128,10 +130,25 @@ def merge_segments(after: int, contents: Iterable[tuple[Segment, Content]]) -> I
     """Yield each transaction after the GTID `after` once, in order. `contents` is ordered by first transaction.
 
     All segments are merged: a transaction with `sql_log_bin=0` is in the binlog of every member but the writer.
-    Raise Broken where no usable segment continues, after yielding all before it.
+    A lost writer may have archived transactions that no other member got. The cluster then used their numbers again,
+    later, and those transactions count. Raise Broken where no usable segment continues, after yielding all before it.
     """
+    reused_at = 0  # segments from before this time have no later transaction of the cluster
+    for gtid, found in _group_by_gtid(after, contents):
+        source, newest = max(found, key=lambda pair: pair[1].at)  # only the writer logs the time of the COMMIT
+        for segment in (segment for segment, one in found if one.xid != newest.xid):
+            if segment.until + CLOCK_SKEW_S >= newest.at:
+                members = " and ".join(sorted({source.member, segment.member}))
+                raise Broken(gtid - 1, f"the binlogs of {members} have different transactions with the number {gtid}")
+            reused_at = newest.at
+        if source.until + CLOCK_SKEW_S >= reused_at:
+            yield newest
+
+
+def _group_by_gtid(after: int, contents: Iterable[tuple[Segment, Content]]) -> Iterator[tuple[int, Findings]]:
+    """Yield each GTID with what the segments have for it, once no later segment can have it. End with Broken."""
     covered, damage = after, ""
-    waiting = defaultdict[int, list[tuple[Segment, Transaction]]](list)
+    waiting = defaultdict[int, Findings](list)
     for segment, content in contents:
         yield from _release(waiting, min(segment.after, covered))
         if segment.after > covered:
@@ -146,20 +163,9 @@ def merge_segments(after: int, contents: Iterable[tuple[Segment, Content]]) -> I
     raise Broken(covered, damage or "the archive ends there")
 
 
-def _release(waiting: dict[int, list[tuple[Segment, Transaction]]], last: int) -> Iterator[Transaction]:
-    """Remove and yield the transactions up to the GTID `last`.
-
-    A lost writer may have archived a transaction that no other member got. The cluster then used its number again,
-    later, and that transaction counts.
-    """
-    for gtid in sorted(gtid for gtid in waiting if gtid <= last):
-        found = waiting.pop(gtid)
-        source, newest = max(found, key=lambda pair: pair[1].at)  # only the writer logs the time of the COMMIT
-        for segment, one in found:
-            if one.xid != newest.xid and segment.until + CLOCK_SKEW_S >= newest.at:
-                members = " and ".join(sorted({source.member, segment.member}))
-                raise Broken(gtid - 1, f"the binlogs of {members} have different transactions with the number {gtid}")
-        yield newest
+def _release(waiting: dict[int, Findings], last: int) -> list[tuple[int, Findings]]:
+    """Remove and return the entries up to the GTID `last`, in order."""
+    return [(gtid, waiting.pop(gtid)) for gtid in sorted(waiting) if gtid <= last]
 
 
 def select_transactions(
@@ -176,4 +182,4 @@ def select_transactions(
     except Broken as broken:
         if broken.after < route.needed:
             whole = (one.until for one in route.segments if one.last <= broken.after)
-            raise build_gap_refusal(broken.reason, max([reached_at, *whole]), zone) from None
+            raise build_gap_refusal(broken.reason, max([reached_at, *whole]), route.start, route.backup, zone) from None
