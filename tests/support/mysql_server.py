@@ -47,8 +47,8 @@ class MysqlServer(LocalDatabase):
         assert done.returncode == 0, done.stderr
 
     @contextmanager
-    def run(self) -> Iterator[None]:
-        """Run the server, and shut it down cleanly."""
+    def run(self) -> Iterator[subprocess.Popen[bytes]]:
+        """Run the server, yield its process, and shut it down cleanly."""
         command = ["setpriv", "--pdeathsig", "KILL", str(self.program), f"--defaults-file={self.home}/my.cnf"]
         with (self.home / "journal").open("w") as journal, subprocess.Popen(command, stderr=journal) as process:
 
@@ -60,7 +60,7 @@ class MysqlServer(LocalDatabase):
             try:
                 eventually(has_settled, f"MySQL does not start; see {journal.name}", within_s=300)
                 assert process.poll() is None, (self.home / "journal").read_text()[-2000:]
-                yield
+                yield process
             finally:
                 process.terminate()
 
@@ -90,6 +90,8 @@ def _configure(server: MysqlServer) -> None:
     package = f"[mysqld]\ndatadir = {home}/data\nsocket = {home}/socket\nlog-error = {home}/error.log\n"
     role = "".join((GOLDEN / f"{name}-percona.cnf").read_text() for name in ("common", "member"))
     role = re.sub(r"(?m)^(wsrep|pxc)_.*\n", "", role).replace("/etc/mysql/thems", str(home))
+    (home / "binlogs").mkdir()
+    role = role.replace("/var/lib/mysql-binlog", f"{home}/binlogs")
     own = {
         "user": "root", "port": server.port, "bind_address": "127.0.0.1", "tmpdir": home,
         "innodb_buffer_pool_size": "64M", "innodb_redo_log_capacity": "16M", "innodb_flush_log_at_trx_commit": 0,

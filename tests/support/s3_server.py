@@ -35,6 +35,7 @@ USERS = {
     "shop": ["uploads"], "releaser": ["releases"],
     "copier": ["uploads", "shop-files", "releases", "backups"],
 }  # fmt: skip
+UPLOADERS = {"thems-binlog": ("backups", "shop-db-binlog/")}  # on MinIO, a test that needs them creates them
 
 
 def key_of(user: str) -> str:
@@ -56,7 +57,8 @@ def ports() -> list[int]:
 
 def write_users(target: Path) -> None:
     """Write the file that the role would write, with Ansible's own template module."""
-    variables = {"store_key": KEY, "store_users": USERS, "ansible_python_interpreter": sys.executable}
+    variables = {"store_key": KEY, "store_users": USERS, "store_uploaders": UPLOADERS}
+    variables["ansible_python_interpreter"] = sys.executable
     source = resources.find_resource("ansible", "roles", "store", "templates", "s3.json.j2")
     done = subprocess.run(
         [

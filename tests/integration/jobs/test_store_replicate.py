@@ -9,9 +9,10 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 import yaml
@@ -20,12 +21,19 @@ from minio import Minio
 from tests.support.balancer_lab import log_in_to
 from tests.support.platform_files import whole_example, without_database
 from tests.support.s3_server import KEY, USERS, key_of, login, s3_server, store_in
+from tests.support.sample_clusters import SETTINGS
+from tests.support.sample_database_tier import PLATFORM
 from tests.support.sampling import WHOLE
 from thems_jobs.clients.s3 import Buckets
+from thems_jobs.clock import SystemClock
 from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.roles.database.archive import format_folder
+from thems_jobs.core.schema.database import BackupConfig, Database
 from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.core.shop.purge import PurgeResult
 from thems_jobs.jobs.purge import find_versions, purge_at, read
+from thems_jobs.jobs.store_replicate import Parameters, replicate
 
 pytestmark = pytest.mark.timeout(300)
 nightly_only = pytest.mark.skipif(not WHOLE, reason="takes a minute, so it runs only in the nightly tests")
@@ -220,6 +228,54 @@ def test_killed_anywhere_the_next_run_finishes(places: Places) -> None:
     assert "The replica is in sync" in places.run()
     for name in names(places.home, "uploads", "2021/"):
         assert content(places.away, "uploads", name) == content(places.home, "uploads", name)
+
+
+def add_segments(s3: Minio, hours_ago: int, count: int = 1) -> set[str]:
+    """Upload objects to the binlog archive's folder of that hour, and return their names."""
+    added = {f"shop-db-binlog/{format_folder(time.time() - 3600 * hours_ago)}{uuid4()}" for _ in range(count)}
+    for name in added:
+        put(s3, "archive", name)
+    return added
+
+
+def test_the_binlog_archive_is_replicated_by_the_hour_and_follows_its_retention(places: Places) -> None:
+    store = read_platform(places.platform, {}).store
+    assert store
+    assert store.replica
+    replica = replace(store.replica, user="thems", key_file=store.key_file)
+    store = replace(store, buckets={"archive": BucketConfig()}, replica=replica)
+    cluster = replace(SETTINGS, backup=BackupConfig(bucket="archive", keep_daily=3))
+    platform = replace(PLATFORM, database=Database(1000, cluster=cluster), store=store)
+
+    def run(**options: bool) -> tuple[set[str], bool]:
+        """Return the replica's objects after a run, and whether it held deletions back."""
+        result = replicate(platform, Parameters(**options), SystemClock())
+        assert result.exit is not ExitCode.HALTED, result
+        return names(places.away, "archive"), bool(result.refusals)
+
+    def remove(gone: Iterable[str]) -> None:
+        for name in gone:
+            places.home.remove_object("archive", name)
+
+    backups = {f"shop-db-1-2026120{day}T010000Z" for day in range(1, 10)}
+    for s3 in (places.home, places.away):
+        s3.make_bucket("archive")
+    for name in backups:
+        put(places.home, "archive", name)
+    expired, kept = add_segments(places.home, 24 * 5, 30), add_segments(places.home, 24, 100)
+    assert run() == (backups | expired | kept, False)
+    new, late = add_segments(places.home, 0), add_segments(places.home, 30)
+    assert run(incremental=True)[0] >= new
+    assert not late & names(places.away, "archive"), "an incremental pass has listed the whole archive"
+    remove(expired)
+    everything = backups | kept | new | late
+    assert run() == (everything, False)
+    remove(sorted(backups)[:4])
+    assert run() == (everything, True), "the segments have raised the limit for backups"
+    remove(everything)
+    assert run() == run(incremental=True) == (everything, True)
+    rebuilt = add_segments(places.home, 0)
+    assert run() == (everything | rebuilt, True)
 
 
 def test_a_key_that_could_destroy_the_replica_is_reported(places: Places) -> None:

@@ -22,6 +22,7 @@
         - database/templates/clustercheck.service.j2
         - database/templates/clustercheck.socket.j2
         - database/templates/galera.json.j2
+        - database/templates/binlog.json.j2
         - database/templates/accounts.sql.j2
         - database/templates/backup.cnf.j2
         - proxy/templates/proxysql.cnf.j2

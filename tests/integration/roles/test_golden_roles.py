@@ -3,6 +3,7 @@
 Ansible's template module renders them. After an intended change, run WRITE_GOLDEN=1 pytest and review the diff.
 """
 
+import hashlib
 import json
 import os
 import re
@@ -29,6 +30,11 @@ VARIABLES: dict[str, Any] = {
         "gcache_mib": 2048, "max_connections": 400, "memory_mib": 32768, "cores": 8,
     },
     "database_proxy_statistics": "192.0.2.20:8404",
+    "database_binlog": {"upload": {
+        "endpoints": ["https://192.0.2.171:9000"], "region": "us-east-1", "bucket": "backups",
+        "prefix": "shop-db-binlog/", "user": "thems-binlog",
+    }},
+    "database_binlog_recipient": "age1recipient",
     "database_password": "it's a \\secret",
     "database_application_password": "another",
     "proxy_admin_password": "of-the-admin",
@@ -44,7 +50,9 @@ def render(target: Path, flavour: str, disk_gib: int = 200, **vm: int) -> dict[s
         f"shop-db-1 ansible_connection=local ansible_host=192.0.2.151 ansible_python_interpreter={sys.executable}\n"
     )
     settings = {**VARIABLES["database_settings"], "flavour": flavour, **vm}
-    own = {"database_settings": settings, "database_disk_gib": disk_gib}
+    (key_file := target / "store-key").write_text("of-the-store\n")
+    secrets = {"store_key_file": str(key_file), "store_ca_file": "ca.pem"}
+    own = {"database_settings": settings, "database_disk_gib": disk_gib, "database_secrets": secrets}
     folder = target / "files"
     folder.mkdir()
     done = subprocess.run(
@@ -91,6 +99,11 @@ def test_shared_files_are_identical_for_both_flavours() -> None:
     for name in SHARED:
         assert (percona / name).read_text() == (maria / name).read_text()
     assert "'it''s a \\\\secret'" in (percona / "accounts.sql").read_text()
+
+
+def test_the_archiver_has_the_secret_that_the_store_derives_for_it() -> None:
+    upload = json.loads((HERE / "golden" / "mariadb" / "binlog.json").read_text())["upload"]
+    assert upload["secret"] == hashlib.sha256(b"s3 thems-binlog of-the-store").hexdigest()
 
 
 @pytest.mark.parametrize("flavour", ["percona", "mariadb"])

@@ -102,7 +102,7 @@ def test_the_options_log_to_the_journal_and_turn_unused_features_off(server: Mys
     assert "ready for connections" in journal
     assert not re.findall(r".*(?:\[ERROR\]|deprecated).*", journal)
     assert not (server.home / "error.log").exists()
-    assert server.query("SELECT @@log_bin, @@binlog_format") == [(0, "ROW")]
+    assert server.query("SELECT @@log_bin, @@binlog_format, @@gtid_mode") == [(1, "ROW", "ON")]
     status = "SELECT PLUGIN_STATUS FROM information_schema.PLUGINS WHERE PLUGIN_NAME = 'mysqlx'"
     assert server.query(status) == [("DISABLED",)]
 
@@ -184,7 +184,8 @@ exec {shlex.join(server.command)} -N -e "$(echo "$sql" | sed 's/GLOBAL wsrep_/@/
         yaml.safe_load((ROLES / "database" / part / "main.yml").read_text()) for part in ("handlers", "defaults")
     )
     values = defaults | {"database_parts": {"client": client}, "database_io_capacity": 750}
-    subprocess.run(["sh", "-c", jinja2.Template(handlers[1]["ansible.builtin.shell"]).render(values)], check=True)
+    (handler,) = (one for one in handlers if one["name"] == "Apply the dynamic database settings")
+    subprocess.run(["sh", "-c", jinja2.Template(handler["ansible.builtin.shell"]).render(values)], check=True)
     assert server.query("SELECT @@innodb_io_capacity") == [(750,)]
     assert "gcs.fc_limit=100000" in (tmp_path / "provider").read_text()
 

@@ -40,7 +40,8 @@ FAKES = {
     "systemctl": '[ -e "$HERE/running" ] && echo active || echo inactive',
     "chown": ":",  # the mysql account may not exist here
     "mariadbd": """case "$*" in *--bootstrap*) echo "$*" >> "$HERE/finished";;
-*) echo 'mariadbd  Ver 10.11.6-MariaDB for Linux';; esac""",
+*--wsrep-recover*) echo 'WSREP: Recovered position: UUID:41,0-1-37' >&2;;
+*) echo 'mariadbd  Ver 10.11.6-MariaDB for Linux';; esac""".replace("UUID", UUID),
     "mariadb": f"""
 case "$*" in  # responses of MariaDB 11.8
 *"SET GLOBAL wsrep_provider_options"*) echo 'ERROR 1210 (HY000): the wsrep-provider plugin is loaded' >&2; exit 1;;
@@ -55,6 +56,7 @@ for word; do case $word in --target-dir=*) target=${word#*=};; --datadir=*) data
 case $1 in
 --backup)
     cp -r "$HERE/mysql/." "$target/"; echo begun > "$HERE/begun"; test ! -e "$HERE/slow" || exec sleep 60
+    printf 'binlog.000002\\t342\\t1-1-5,0-1-37\\n' > "$target/mariadb_backup_binlog_info"
     echo "UUID:41" > "$target/mariadb_backup_galera_info";;
 --prepare) echo prepared > "$target/log";;
 --move-back) test ! -e "$HERE/dies" || kill -KILL $PPID; mv "$target"/* "$data/";;
@@ -108,11 +110,11 @@ class Machine:
         return subprocess.Popen(command, env=environment, **pipes)  # type: ignore[call-overload,no-any-return]
 
     def run(self, *arguments: str, given: bytes = b"", code: int = 0) -> tuple[bytes, dict[str, object]]:
-        """Run thems-galera and return its stdout and its JSON result. `backup` writes that result to stderr."""
+        """Run thems-galera and return its stdout and its JSON result. Some write that result to stderr."""
         process = self.begin(*arguments)
         out, err = process.communicate(given, timeout=60)
         assert process.returncode == code, (out[-500:], err)
-        words = err if arguments[0] == "backup" else out
+        words = err if arguments[0] in ("backup", "export") else out
         return out, json.loads(words.splitlines()[-1])
 
     def files(self) -> dict[str, str]:
@@ -143,11 +145,13 @@ def test_a_backup_is_restored_unchanged_on_an_empty_node(source: Machine, empty:
     before = source.files()
     copy, note = source.run("backup", *(["--stopped"] if stopped else []))
     expected = {"member": "shop-db-3", "uuid": UUID, "seqno": 41, "version": "10.11.6-MariaDB", "stopped": stopped}
-    assert note == expected
+    assert note == expected | {"gtid": 37}
     assert source.files() == before
     (empty.data / "left-over").write_text("of an installation")
     _, result = empty.run("restore", given=copy)
-    assert (result["uuid"], result["seqno"], result["safe_to_bootstrap"]) == (UUID, 41, False)
+    assert (result["seqno"], result["safe_to_bootstrap"]) == (41, False)
+    assert result["uuid"] not in (UUID, NO_UUID), "the new history needs its own UUID"
+    assert json.loads((empty.folder / "etc" / "emptied.json").read_text())["gtid"] == 37
     restored = empty.files()
     assert {name: restored.get(name) for name in ("ibdata1", "shop/orders.ibd", "left-over", "galera.cache")} == {
         "ibdata1": "system", "shop/orders.ibd": "orders", "left-over": None, "galera.cache": None
@@ -280,7 +284,8 @@ def test_a_backup_saved_by_the_jobs_can_be_restored(
     source.has("running", not stopped)
     saved = backups.save("shop-db-3", lambda: machines.start_backup("10.77.3.13", stopped))
     assert (saved.member, saved.uuid, saved.seqno) == ("shop-db-3", UUID, 41)
-    result = empty.run("restore", given=Path(saved.path).read_bytes())[1]
+    assert [(one.uuid, one.gtid) for one in saved.positions] == [(UUID, 37)]
+    result = empty.run("restore", "--keep-uuid", given=Path(saved.path).read_bytes())[1]
     assert (result["uuid"], result["seqno"]) == (saved.uuid, saved.seqno)
     with pytest.raises(Transient, match="the database is running" if not stopped else "hot backup is not possible"):
         backups.save("shop-db-3", lambda: machines.start_backup("10.77.3.13", not stopped))
