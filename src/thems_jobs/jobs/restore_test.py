@@ -65,7 +65,8 @@ def _prepare_random_replay(platform: Platform, clients: Clients, facts: Facts, b
     route = replay.find_route(start, backup, segments, target)
     try:
         if route is None or not reach.is_last:
-            raise replay.build_gap_refusal(f"it has a gap after {backup.name}", reach.until, platform.time_zone)
+            reason = f"it has a gap after {backup.name}"
+            raise replay.build_gap_refusal(reason, reach.until, start, backup, platform.time_zone)
         return binlog_archive.read_route(backups, route, target, platform.time_zone, lambda *_: None)
     except Refused as error:
         remedy = "Run thems-jobs backup: recovery starts again from there."

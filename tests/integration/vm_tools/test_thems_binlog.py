@@ -86,6 +86,7 @@ def assert_has_all(archiver: Archiver, server: BinlogServer, after: int) -> None
 # Cutting
 
 
+@pytest.mark.nightly
 def test_each_kind_of_transaction_is_in_the_next_segment(server: BinlogServer, archiver: Archiver) -> None:
     before = server.fetch_gtid()
     for statements in (
@@ -143,6 +144,7 @@ def test_a_half_written_transaction_waits_for_its_end(server: BinlogServer, tmp_
     assert [one.gtid - server.fetch_gtid() for one in read_all(copy)] == [-2, -1, 0]
 
 
+@pytest.mark.nightly
 def test_the_service_cuts_without_being_asked(server: BinlogServer, archiver: Archiver) -> None:
     with archiver.serve():
         for _ in range(2):
