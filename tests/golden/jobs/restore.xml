@@ -16,7 +16,7 @@ restore()
     <sandbox>true</sandbox>
   </definition>
   <actions/>
-  <description>Restores the database from a backup after data loss or corruption. The shop is down for several minutes, and orders placed since the backup are removed from it. The current data is backed up first. The plan is applied after approval.
+  <description>Restores the database to a point in time or to a backup, after data loss or corruption. Fill in one field. The shop is down for several minutes, and later orders are removed from it: the plan lists them. The current data is backed up first. The plan is applied after approval.
 
 Defined in git: jobs/restore.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
@@ -37,8 +37,20 @@ Defined in git: jobs/restore.yaml. Changes made here show up as drift in Sync Je
     <hudson.model.ParametersDefinitionProperty>
       <parameterDefinitions>
         <hudson.model.StringParameterDefinition>
+          <name>TO</name>
+          <description>The first second that is undone, for example 2026-12-01 22:59:30, in the platform's time zone. You approve twice: the replay on a temporary VM, and then the restore.</description>
+          <defaultValue/>
+          <trim>true</trim>
+        </hudson.model.StringParameterDefinition>
+        <hudson.model.StringParameterDefinition>
+          <name>BEFORE</name>
+          <description>Or the first transaction that is undone, as thems-jobs binlog list shows it, such as 3f2a9c1e:48213.</description>
+          <defaultValue/>
+          <trim>true</trim>
+        </hudson.model.StringParameterDefinition>
+        <hudson.model.StringParameterDefinition>
           <name>BACKUP</name>
-          <description>The backup's name, for example shop-db-3-20261201T010000Z. Leave it empty to list backups.</description>
+          <description>Or a backup's name, such as shop-db-3-20261201T010000Z. Leave all three empty to list backups.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>
