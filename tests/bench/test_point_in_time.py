@@ -125,16 +125,14 @@ def test_the_cost_of_archiving_and_of_a_replay(site: ArchivingShop, tell: Tell, 
 
     def compare(*names: str) -> float:
         on, off = (sum(one[name] for one in rounds for name in names) for rounds in (archiving, without))
-        tell(
-            f"an order's CPU on {' + '.join(names)}: {on / 2:.3f} s, without archiving {off / 2:.3f} s: {on / off:.2f} ×"
-        )
+        tell(f"an order's CPU on {' + '.join(names)}: {on / 2:.3f} s, without it {off / 2:.3f} s: {on / off:.2f} ×")
         return on / off
 
     compare("db")
     whole, original_s = compare(*TIERS), sum(one["writer"] * one["orders"] for one in archiving)
     tell(
-        f"replay of {sum(one['orders'] for one in archiving):.0f} orders: {replay_s:.1f} s, of which {empty_s:.1f} s are "
-        f"for the backup; the writer took {original_s:.1f} s: {(replay_s - empty_s) / original_s:.2f} ×"
+        f"replay of {sum(one['orders'] for one in archiving):.0f} orders: {replay_s:.1f} s, of which {empty_s:.1f} s "
+        f"are for the backup; the writer took {original_s:.1f} s: {(replay_s - empty_s) / original_s:.2f} ×"
     )
     assert whole <= AIM_ORDER * NOISE
     assert replay_s - empty_s <= AIM_REPLAY * NOISE * original_s

@@ -3,11 +3,13 @@
 import tarfile
 import threading
 from collections.abc import Callable, Iterable
-from typing import IO
+from typing import IO, TYPE_CHECKING
 
-from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.roles.database.archive import Segment, parse_segment
 from thems_jobs.errors import StepFailed, expect, parsing_response
+
+if TYPE_CHECKING:
+    from thems_jobs.clients.ssh import Ssh
 
 PROGRAM = "/usr/local/sbin/thems-binlog"
 FLUSH_S, SEND_S = 300.0, 3600.0
@@ -16,7 +18,7 @@ FLUSH_S, SEND_S = 300.0, 3600.0
 class BinlogMachines:
     """Client for `thems-binlog`. Every method raises Unreachable or StepFailed on failure."""
 
-    def __init__(self, ssh: Ssh) -> None:
+    def __init__(self, ssh: "Ssh") -> None:
         self._ssh = ssh
 
     def fetch_spool(self, name: str, address: str, since: float, flush: bool = False) -> tuple[list[Segment], str]:

@@ -57,8 +57,9 @@ def test_a_missing_file_is_reported_in_one_sentence(tmp_path: Path, *, ours: boo
     there = {path: (mark.label, Path(file)) for path, (mark, file) in named.items() if file}
     only_others = {"balancing.https.certificate_file", "store.ca_file", "zabbix.ca_file", "zabbix.token_file"}
     only_others |= {"shop.uploads.key_file"}
+    optional = {"ssh.old_key_file", "database.cluster.backup.binlog_key_file"}
     only_ours = {path for path in named if path.startswith(("balancing.https.acme", "store.cluster"))}
-    assert named.keys() - there.keys() - {"ssh.old_key_file"} == (only_others if ours else only_ours)
+    assert named.keys() - there.keys() - optional == (only_others if ours else only_ours)
     for _, file in there.values():
         file.write_text("a secret")
     for what, file in there.values():

@@ -110,6 +110,7 @@ def test_every_service_has_a_probe_of_a_known_kind() -> None:
         "ssh.service", "rsyslog.service",  # idle for hours, and a probe would fill the log: only a freeze is noticed
         "thems-heal.service",  # systemd's watchdog
         "thems-zabbix-accounts.service",  # runs once
+        "thems-binlog.service",  # it may sleep for a minute; the other members archive the same transactions
         "{{ database_parts.unit }}.service",  # clustercheck fences it
     }  # fmt: skip
     kinds = {one["probe"].partition(":")[0] for one in services if "probe" in one}

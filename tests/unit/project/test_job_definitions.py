@@ -35,7 +35,7 @@ JOBS = {
     "certificate": ([], "H 4 * * *", "PERFORMANCE_OPTIMIZED"),
     "store-replicate": ([], "", "PERFORMANCE_OPTIMIZED"),
     "restore-test": ([], "H 6-9 * * 0", "PERFORMANCE_OPTIMIZED"),
-    "restore": (["BACKUP", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
+    "restore": (["TO", "BEFORE", "BACKUP", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "galera-health": ([], "", "PERFORMANCE_OPTIMIZED"),
     "hourly-update": ([], "H * * * *", "PERFORMANCE_OPTIMIZED"),
     "wordpress-update": (["DRY_RUN", "ACCEPT_VISUAL_CHANGES"], "", "MAX_SURVIVABILITY"),

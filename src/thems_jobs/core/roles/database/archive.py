@@ -159,7 +159,7 @@ def describe_windows(windows: Sequence[Window], zone: str, now: float | None = N
     """Return "from … to …" for each window. With `now`, an end in the last hour is given as "4 s ago"."""
     periods = [[format_local_iso(at, zone) for at in (window.start, window.end)] for window in windows]
     if now is not None and windows and now - windows[-1].end < 3600:
-        periods[-1][1] = f"{humanize.format_seconds(max(0.0, now - windows[-1].end))} ago"
+        periods[-1][1] = f"{humanize.format_seconds(max(0, round(now - windows[-1].end)))} ago".replace(".0 s", " s")
     return ", and ".join(f"from {start} to {end}" for start, end in periods)
 
 
@@ -180,7 +180,7 @@ def find_problems(platform: Platform, status: ArchiveStatus, now: float) -> dict
         found["gap"] = (fact, "Run thems-jobs backup: recovery starts again from there")
     elif now - last.end > UPLOAD_LAG_S:
         fact = f"no transaction since {format_local_iso(last.end, zone)} can be recovered"
-        found["lag"] = (fact, "If the database is up and was created anew, run thems-jobs backup")
+        found["lag"] = (fact, "If the cluster is new and has no backup yet, run thems-jobs backup")
     elif now - status.archived_until > (UPLOAD_LAG_S if is_uploaded else COLLECT_LAG_S):
         fact = f"the binlogs since {format_local_iso(status.archived_until, zone)} are only on the database nodes"
         found["lag"] = (fact, "Check the object storage" if is_uploaded else "Run thems-jobs binlog collect")
