@@ -44,6 +44,7 @@ nav:
       - how-to/rate-limiting.md
       - how-to/edge-caches.md
       - how-to/backup-and-restore.md
+      - how-to/point-in-time-recovery.md
       - how-to/object-store.md
       - how-to/minio.md
       - how-to/recover-galera.md

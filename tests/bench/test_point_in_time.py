@@ -1,7 +1,6 @@
 """What binlog archiving costs and saves, on lab VMs with the released WooCommerce and the archive on MinIO."""
 
 import os
-import re
 import signal
 import threading
 import time
@@ -12,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.bench.bench_lab import Bench, Tell
-from tests.lab.archiving_shop import ArchivingShop, format_moment, pass_a_second, with_archive
+from tests.lab.archiving_shop import ArchivingShop, find_window_end, format_moment, pass_a_second, with_archive
 from tests.lab.database_shop import with_database
 from tests.lab.inside import network_of
 from tests.lab.orders import connect, find_writer, writing
@@ -150,7 +149,7 @@ def test_the_orders_lost_when_all_database_nodes_are_destroyed(site: ArchivingSh
     began = time.monotonic()
     site.run("provision", "--yes")
     provisioned = time.monotonic()
-    site.run("restore", "--to", re.findall(r" to (2\S+?)\.?$", site.run("restore", "--list").output)[-1], "--yes")
+    site.run("restore", "--to", find_window_end(site.run("restore", "--list").output), "--yes")
     ended = time.monotonic()
     with connect(shop.layout) as connection, connection.cursor() as cursor:
         cursor.execute("SELECT session, number FROM orders WHERE run = %s", (orders.run,))

@@ -54,6 +54,11 @@ def format_moment(moment: int) -> str:
     return datetime.fromtimestamp(moment, UTC).isoformat()
 
 
+def find_window_end(listed: str) -> str:
+    """Return the end of the last recovery window in the output of `restore --list`."""
+    return listed.split()[-1].rstrip(".")
+
+
 def pass_a_second() -> int:
     """Return the next whole second, once it is over."""
     moment = int(time.time()) + 1

@@ -11,6 +11,7 @@ import pytest
 import yaml
 from minio import Minio
 
+from tests.lab.archiving_shop import find_window_end, pass_a_second
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.inside import network_of
 from tests.lab.orders import connect
@@ -94,6 +95,8 @@ def follow(shop: DatabaseShop, platform: Path, title: str) -> None:
         if command == "restore --list":
             assert backups(shop, platform)
             continue
+        if "TIME" in command:
+            command = command.replace("TIME", find_window_end(shop.run("restore", "--list", platform=platform).output))
         words = command.replace("NAME", backups(shop, platform)[-1] if "NAME" in command else "").split()
         shop.run(*words, *([] if words[0] == "store-replicate" else ["--yes"]), platform=platform)
 
@@ -115,9 +118,13 @@ def test_a_lost_site_fails_over_from_its_replica_and_fails_back(
         shop.run(*command, "--yes", platform=platform)
     with shopping(shop):
         hat = add_picture(shop, "hat.png")
+    shop.run("backup", "--yes", platform=platform)
+    with shopping(shop):  # only the binlog has these orders
+        pass
     orders = orders_of(shop)
     assert orders
-    shop.run("backup", "--yes", platform=platform)
+    pass_a_second()
+    shop.run("binlog", "collect", platform=platform)
     print(shop.run("store-replicate", platform=platform).output)
 
     lose_everything(shop)
