@@ -86,3 +86,9 @@ def test_a_plan_that_takes_no_time_says_so() -> None:
     claim = replace(outcome.plan.steps[0], action=Action.CLAIM)
     only = replace(outcome, plan=replace(outcome.plan, steps=(claim,), changes=()), measured={"claim": 0.0})
     assert f"{NOTE}. It takes a moment. It is safe" in format_approval_prompt(only)
+
+
+def test_the_second_plan_of_a_command_is_prompted_for() -> None:
+    outcome = replace(planned(sample_outcomes.done()), exit=ExitCode.REFUSED, refusals=(), next="thems-jobs restore")
+    assert format_approval_prompt(outcome).startswith("Apply this plan for anna@jenkins?")
+    assert format_approval_prompt(replace(outcome, refusals=sample_outcomes.REFUSALS)) == ""

@@ -11,8 +11,9 @@ from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
 from thems_jobs.core.planners import predict
 from thems_jobs.core.roles.database import restore
-from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts, MemberState
+from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts, MemberState, Recovery
 from thems_jobs.core.roles.database.members import NIL_UUID
+from thems_jobs.core.roles.database.replay import Target
 from thems_jobs.core.runs import approval
 
 OLD = "shop-db-3-20261201T010000Z"
@@ -105,3 +106,19 @@ def test_an_unreachable_member_is_refused_because_it_might_keep_the_old_data() -
     states = {**standings(facts), "shop-db-2": Unknown("it does not respond")}
     found = plan(seeing(facts, all_member_states=states)).refusals
     assert [(refusal.reference, refusal.subject) for refusal in found] == [("recovery-unreadable", "shop-db-2")]
+
+
+def test_the_result_of_a_replay_is_restored_like_a_backup_and_the_plan_names_the_lost_orders() -> None:
+    replayed = replace(COPY, recovery=Recovery(Target(1000).key, 1000, orders=12, last_order=40))
+    facts = seeing(damaged(90, 90, 90, copies=(replayed,)), loss=("Lost: 1 order.",))
+    found = restore.plan(PLATFORM, facts, Target(1000), 0.0)
+    assert found.steps == plan(facts).steps
+    assert found.notes[1:] == ("The restored shop has 12 orders, up to #40.", "Lost: 1 order.")
+    assert restore.plan(PLATFORM, facts, Target(1001), 0.0).refusals
+
+
+def test_without_database_nodes_the_restore_is_refused() -> None:
+    facts = damaged(90, 90, 90)
+    others = {name: machine for name, machine in facts.machines.items() if machine.tier != "db"}
+    (refusal,) = plan(replace(facts, machines=others)).refusals
+    assert "thems-jobs provision db" in refusal.remedy
