@@ -558,6 +558,7 @@ def test_only_the_table_options_are_rewritten(shop: LoopbackShop) -> None:
     ]
 
 
+@pytest.mark.nightly
 def test_a_new_theme_takes_over_menus_and_widgets(shop: LoopbackShop) -> None:
     """A manual theme switch does the same. A rollback must do so too."""
     before = (shop.release / ".release.json").read_text()
