@@ -50,6 +50,10 @@ def restore(
     platform = execute.load_platform(invocation)
     execute.raise_usage_errors(job.validate(platform))
     source, problems = job.parse_source(platform, name, to, before)
+    if list_only and (source or export):
+        problems.append("--list only lists: omit BACKUP, --to, --before and --export.")
+    for option, field in errors.CURRENT.form.items():
+        problems = [problem.replace(option, field) for problem in problems]
     execute.raise_usage_errors(problems + job.validate_export(export, table or [], bool(source or problems)))
     if list_only:
         _print_backups(platform, invocation.as_json)

@@ -66,11 +66,12 @@ def parse_period(platform: Platform, since: str, until: str, now: float) -> tupl
     """Return --since and --until, each a time or a duration before `now`, as Unix times; and the errors."""
     times, problems = list[float](), list[str]()
     for option, text in (("--since", since), ("--until", until or "0m")):
+        is_time = text.strip()[4:5] == "-"
         try:
-            is_time = text.strip()[4:5] == "-"
             times.append(parse_date_time(text, platform.time_zone) if is_time else now - parse_duration(text))
         except TimeParseError as error:
-            problems.append(f"{option}: {error}.")
+            hint = "" if is_time else f", or {TIME_HINT}"
+            problems.append(f"{option}: {error}{hint}.")
     if not problems and times[0] > times[1]:
         problems.append(f"--since: found {since!r}, expected a time before {'--until' if until else 'now'}.")
     return (now, now) if problems else (times[0], times[1]), problems
