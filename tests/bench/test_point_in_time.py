@@ -1,7 +1,6 @@
 """What binlog archiving costs and saves, on lab VMs with the released WooCommerce and the archive on MinIO."""
 
 import os
-import signal
 import threading
 import time
 from collections.abc import Iterator
@@ -15,7 +14,7 @@ from tests.lab.archiving_shop import ArchivingShop, find_window_end, format_mome
 from tests.lab.database_shop import with_database
 from tests.lab.inside import network_of
 from tests.lab.orders import connect, find_writer, writing
-from tests.lab.shop import Run, Vm
+from tests.lab.shop import Vm
 from tests.lab.wordpress_shop import shop_of_site
 from tests.support.waiting import eventually
 from thems_jobs.lab.shoppers import Orders, run_shopper
@@ -95,19 +94,17 @@ def restart_members(site: ArchivingShop, archiving: bool) -> None:
 
 def measure_replay_s(site: ArchivingShop, moment: int, file: Path) -> float:
     """Return the CPU seconds of a temporary VM that unpacks the backup, replays, checks all tables and exports one."""
-    readings = list[float]()
-
-    def read(run: Run) -> None:
-        action, name = run.steps[-1]
-        if action in ("converge", "replay") and (vm := site.shop.vm(name)):
-            run.send(signal.SIGSTOP)
-            readings.append(read_cpu_s(site, vm, "system.slice", "user.slice"))
-            run.send(signal.SIGCONT)
-
     command = ("restore", "--to", format_moment(moment), "--export", str(file), "--table", "wp_users", "--yes")
-    run = site.shop.start(*command, platform=site.platform, on_step=read).wait()
-    assert run.code == 0, run
-    return readings[1] - readings[0]
+    run = site.shop.start(*command, platform=site.platform).until_step("converge", within_s=600)
+    vm = site.shop.vm(run.steps[-1][1])
+    assert vm
+    site.shop.fault(do="lock", vm=vm.vmid, lock="backup")  # the lock keeps it running after the replay
+    before = read_cpu_s(site, vm, "system.slice", "user.slice")
+    run.until_step("replay", within_s=600)
+    after = read_cpu_s(site, vm, "system.slice", "user.slice")
+    site.shop.fault(do="lock", vm=vm.vmid, lock=None)
+    assert run.wait().code == 0, run
+    return after - before
 
 
 def test_the_cost_of_archiving_and_of_a_replay(site: ArchivingShop, tell: Tell, tmp_path: Path) -> None:

@@ -375,6 +375,7 @@ def test_lost_orders_are_found_in_each_kind_of_storage(server: BinlogServer, tmp
             Order(3, "wc-on-hold", Decimal("3.5"), currency, True),
         ]
         assert [(one.number, one.is_new) for one in fetch(last_kept=0)] == [(1, True), (2, True), (3, True)]
+        assert fetch(last_kept=99) == fetch(), "an earlier history may have higher numbers"
         command = [server.programs["client"], "--no-defaults", "-uroot", "-S", f"{server.home}/socket", "-BNe"]
         assert subprocess.check_output([*command, orders.build_summary_queries("shop")[query]]) == b"3\t3\n"
     server.run(

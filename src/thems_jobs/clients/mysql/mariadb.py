@@ -241,17 +241,16 @@ class Databases:
     def fetch_orders(self, name: str, address: str, since: float, last_kept: int | None) -> list[Order]:
         """Return the orders that were placed or changed from `since` (Unix time) on, by number.
 
-        If `last_kept` is known, exactly those with a higher number count as new. Raise Unreachable on failure.
+        Those with a number above `last_kept`, if it is known, are new in any case. Raise Unreachable on failure.
         """
         moment, rows = f"{datetime.fromtimestamp(since, UTC):%Y-%m-%d %H:%M:%S}", list[Row]()
-        is_new = "created >= %s" if last_kept is None else "id > %s"
-        limit = moment if last_kept is None else last_kept
+        is_new, limits = "(created >= %s OR id > %s)", (moment, 2**63 if last_kept is None else last_kept)
         with self._opened(name, address, ORDERS_S, ORDERS_S) as session:
             session.execute(f"USE `{self._settings.application.database}`")
             for query in QUERIES:
                 select = f"SELECT *, {is_new} AS is_new FROM ({query}) o WHERE changed >= %s OR {is_new} ORDER BY id"  # noqa: S608
                 try:
-                    rows += session.query(select, (limit, moment, limit))
+                    rows += session.query(select, (*limits, moment, *limits))
                 except Unreachable as error:
                     if get_error_code(error) != NO_SUCH_TABLE:
                         raise
