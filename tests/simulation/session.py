@@ -467,6 +467,7 @@ class BackupsOfRun:
     """A fake of `clients.backups.Backups`."""
 
     in_progress: frozenset[str] = frozenset()
+    binlogs = None  # simulated members write no binlog
 
     def __init__(self, session: Session) -> None:
         self._session = session
