@@ -65,7 +65,7 @@ def restore(
     execute.execute_job(
         platform, partial(job.job, platform, job.Parameters(source, requested_at if force else 0.0)),
         replace(invocation, plan_only=invocation.plan_only or not source),
-        first=[] if isinstance(source, str) else [replaying], then=job.add_undo_hint,
+        first=[] if isinstance(source, str) else [replaying], then=partial(job.add_undo_hint, source),
     )  # fmt: skip
 
 

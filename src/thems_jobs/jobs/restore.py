@@ -12,7 +12,7 @@ from pathlib import Path
 from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.job import Job, RefreshScope
 from thems_jobs.core.outcome import ExitCode, Outcome
-from thems_jobs.core.plan import Action, Plan
+from thems_jobs.core.plan import Plan
 from thems_jobs.core.roles.database import archive, restore
 from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts
 from thems_jobs.core.roles.database.members import get_cluster_config
@@ -97,18 +97,14 @@ def describe_recovery_window(platform: Platform, clients: Clients, backups: Sequ
     return f"With --to, the archive reaches any second {windows}." if windows and segments else ""
 
 
-def add_undo_hint(clients: Clients, outcome: Outcome) -> Outcome:
+def add_undo_hint(source: Target | str, clients: Clients, outcome: Outcome) -> Outcome:
     """Say what a finished replay or restore has done, and how to undo the restore."""
-    actions, backups = {step.action for step in outcome.steps}, require_database_clients(clients).backups
-    if outcome.exit not in SUCCESS or not actions or backups is None:
+    backups = require_database_clients(clients).backups
+    if outcome.exit not in SUCCESS or not outcome.steps or backups is None:
         return outcome
-    if Action.AWAIT_SYNC not in actions:
-        return replace(outcome, message="The replay is done, and the shop is unchanged. The restore has its own plan.")
-    undo = ""
-    with suppress(ThemsError):  # `restore --list` shows the backup later
-        if before := restore.find_backup_before_restore(backups.list_backups()):
-            undo = f" `thems-jobs restore {before.name}` undoes that."
-    return replace(outcome, message=f"The database is restored.{undo}")
+    with suppress(ThemsError):  # `restore --list` shows the backups later
+        return replace(outcome, message=restore.describe_result(backups.list_backups(), source))
+    return outcome
 
 
 def add_export_hint(file: Path, _clients: Clients, outcome: Outcome) -> Outcome:

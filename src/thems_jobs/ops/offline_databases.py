@@ -6,6 +6,7 @@ from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import StepResult
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.roles.database.facts import DatabaseFacts, MemberState, Position
+from thems_jobs.core.roles.database.restore import find_backup
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, ThemsError
 from thems_jobs.ops.clients import Clients, DatabaseClients, require_database_clients
@@ -59,7 +60,7 @@ def _record_restore(databases: DatabaseClients, facts: Facts, name: str) -> None
     known = facts.get(DatabaseFacts)
     state = known.all_member_states.get(name)
     if isinstance(state, MemberState) and state.restored_gtid is not None and databases.backups:
-        backup = next((backup for backup in known.backups if backup.name == state.emptied_for), None)
+        backup = find_backup(known.backups, state.emptied_for)
         if backup and all(one.uuid != state.uuid for one in backup.positions):
             databases.backups.mark_restored(backup, Position(state.uuid, state.restored_gtid, int(facts.at)))
 

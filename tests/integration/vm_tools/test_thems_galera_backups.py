@@ -45,7 +45,10 @@ FAKES = {
     "mariadb": f"""
 case "$*" in  # responses of MariaDB 11.8
 *"SET GLOBAL wsrep_provider_options"*) echo 'ERROR 1210 (HY000): the wsrep-provider plugin is loaded' >&2; exit 1;;
-*"FLUSH SSL"*) exec touch "$HERE/loaded";;
+*"wsrep_on = OFF; FLUSH SSL"*) exec touch "$HERE/loaded";;
+*"FLUSH SSL"*) [ -e "$HERE/joining" ] || exec touch "$HERE/loaded"
+    echo 'ERROR 1047 (08S01): WSREP has not yet prepared node for application use' >&2; exit 1;;
+*"LIKE 'wsrep_ready'"*) [ ! -e "$HERE/joining" ] || exec printf 'wsrep_ready\\tOFF\\n';;
 esac
 [ "$1" = "--defaults-extra-file=$HERE/etc/backup.cnf" ] || exec printf '{STATUS}'
 [ -e "$HERE/account" ] || exit 1  # Access denied
@@ -334,7 +337,9 @@ def of(machine: Machine, entry: Path) -> bool:
         return False
 
 
-def test_a_running_member_loads_its_new_certificate(source: Machine) -> None:
+@pytest.mark.parametrize("state", ["synced", "joining"])
+def test_a_running_member_loads_its_new_certificate(source: Machine, state: str) -> None:
+    (source.folder / state).touch()
     process = source.begin("take-certificate")
     output = process.communicate(timeout=60)
     assert (process.returncode, output) == (0, (b"", b""))

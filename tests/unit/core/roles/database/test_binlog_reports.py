@@ -6,9 +6,11 @@ from decimal import Decimal
 import pytest
 
 from tests.support.sample_binlogs import AT, build_deletion, build_statement, build_transaction
-from thems_jobs.core.roles.database.facts import Backup, Recovery
+from thems_jobs.core.roles.database.facts import Backup, Position, Recovery
 from thems_jobs.core.roles.database.large_changes import LargeChange, find_large_changes
 from thems_jobs.core.roles.database.orders import Order, describe_loss
+from thems_jobs.core.roles.database.replay import Target
+from thems_jobs.core.roles.database.restore import describe_result
 from thems_jobs.core.roles.database.retention import RetentionPolicy, expired_backups, find_binlog_horizon
 
 
@@ -93,3 +95,14 @@ def test_binlogs_are_retained_from_before_the_oldest_daily_backup(
 def test_without_a_backup_of_a_known_time_all_binlogs_are_retained() -> None:
     replayed = replace(make_backup(0), recovery=Recovery("target", AT - 9 * 86400))
     assert find_binlog_horizon([replayed, make_backup(-5)], RetentionPolicy(), AT) is None
+
+
+def test_the_shop_counts_as_restored_only_once_a_cluster_has_started_from_the_replay() -> None:
+    target = Target(AT)
+    replayed = Backup(AT + 60, "db-4", "old", 7, "replayed.gz", recovery=Recovery(target.key, AT))
+    assert "the shop is unchanged" in describe_result([replayed], target)
+    undo = Backup(AT + 90, "db-1", "old", 9, "undo.gz")
+    restored = replace(replayed, positions=(Position("new", 7, AT + 120),))
+    assert (
+        describe_result([undo, restored], target) == "The database is restored. `thems-jobs restore undo` undoes that."
+    )
