@@ -199,7 +199,9 @@ class Backups:
 
 def _parse_backup(metadata: Mapping[str, Any], path: str) -> Backup:
     at, uuid = _parse_time(metadata["at"]), str(metadata["uuid"])
-    own = [Position(uuid, int(metadata["gtid"]), at)] if "gtid" in metadata else []
+    # A crash may reset the GTID: findings/galera-recovery-forgets-the-gtid.sh. A replay then uses an earlier backup.
+    is_known = "gtid" in metadata and (metadata["gtid"] or not metadata["seqno"])
+    own = [Position(uuid, int(metadata["gtid"]), at)] if is_known else []
     return Backup(
         at, str(metadata["member"]), uuid, int(metadata["seqno"]), path,
         _parse_time(metadata["proved_at"]) if "proved_at" in metadata else None, int(metadata.get("bytes", 0)),
