@@ -61,11 +61,11 @@ def restore(
     replaying = partial(replay.job, platform, replay.Parameters(source, export, tuple(table or ())), _Progress())
     if export:
         execute.execute_job(platform, replaying, invocation, then=partial(job.add_export_hint, export))
-    requested_at = asked_at_ms / 1000 if asked_at_ms else time.time()
+    requested_at, loss = asked_at_ms / 1000 if asked_at_ms else time.time(), job.Loss()
     execute.execute_job(
-        platform, partial(job.job, platform, job.Parameters(source, requested_at if force else 0.0)),
+        platform, partial(job.job, platform, job.Parameters(source, requested_at if force else 0.0), loss=loss),
         replace(invocation, plan_only=invocation.plan_only or not source),
-        first=[] if isinstance(source, str) else [replaying], then=partial(job.add_undo_hint, source),
+        first=[] if isinstance(source, str) else [replaying], then=partial(job.add_result, platform, source, loss),
     )  # fmt: skip
 
 

@@ -124,12 +124,13 @@ def _replay(parameters: Parameters, prepared: Replay, database: str, clients: Cl
     """Replay on the VM, and save the result. Return a message for the user."""
     machines, source = require_database_clients(clients).machines, parameters.source
     tables, rows = binlog_archive.run_replay(clients, machine, prepared, orders.build_summary_queries(database))
-    done = f"{humanize.format_count(prepared.transactions, 'transaction')} replayed, all {tables} tables are intact"
+    replayed = f"{humanize.format_count(prepared.transactions, 'transaction')} replayed, " * bool(prepared.transactions)
+    done = f"{replayed}all {tables} tables are intact"
     if parameters.export or isinstance(source, str):
         assert parameters.export  # noqa: S101 - a backup by name is only replayed for an export
         start = partial(machines.start_export, machine.address, database, parameters.tables)
         size = save_dump(machine.name, start, parameters.export)
-        return f"{done}; {humanize.format_mib(size / 2**20)} of SQL written"
+        return f"{done}; {humanize.format_mib(size / 2**20) if size > 2**20 else f'{size:,} bytes'} of SQL written"
     count, last = max(([int(word) for word in row.split()] for row in rows if row), default=(None, 0))
     start = partial(machines.start_replayed_backup, machine.address)
     recovery = Recovery(source.key, prepared.at, count, last)

@@ -3,33 +3,33 @@
 import os
 import re
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
 from thems_jobs.core.facts import Facts, Unknown
-from thems_jobs.core.job import Job, RefreshScope
+from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.outcome import ExitCode, Outcome
-from thems_jobs.core.plan import Plan
+from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.roles.database import archive, restore
 from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts
 from thems_jobs.core.roles.database.members import get_cluster_config
-from thems_jobs.core.roles.database.orders import describe_loss
+from thems_jobs.core.roles.database.orders import Order, describe_loss, format_csv, summarize_loss
 from thems_jobs.core.roles.database.replay import TRANSACTION_ID, Target
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import TimeParseError, parse_date_time, parse_duration
 from thems_jobs.errors import ThemsError
-from thems_jobs.ops import binlog_archive
+from thems_jobs.ops import binlog_archive, offline_databases
 from thems_jobs.ops.clients import Clients, build_job, require_database_clients
 from thems_jobs.ops.inventory.observe import observe
-from thems_jobs.ops.offline_databases import perform_steps
 from thems_jobs.ops.roles.database import fetch_lost_orders, read_member_states
 
 TIME_HINT = "a day and a time, for example 2026-12-01 22:59:30, or with its zone 2026-12-01T22:59:30+01:00"
 TABLE = re.compile(r"[\w$][\w$-]{0,63}")
 SUCCESS = (ExitCode.OK, ExitCode.DEGRADED)
+LOSS_FILE = "lost-orders.csv"
 
 
 @dataclass(frozen=True)
@@ -38,6 +38,13 @@ class Parameters:
 
     source: Target | str = ""
     since: float = 0.0
+
+
+@dataclass
+class Loss:
+    """The orders that a run has lost, as read just before it stopped the database; None if it has not read them."""
+
+    orders: list[Order] | None = None
 
 
 def validate(platform: Platform) -> list[str]:
@@ -97,14 +104,21 @@ def describe_recovery_window(platform: Platform, clients: Clients, backups: Sequ
     return f"With --to, the archive reaches any second {windows}." if windows and segments else ""
 
 
-def add_undo_hint(source: Target | str, clients: Clients, outcome: Outcome) -> Outcome:
-    """Say what a finished replay or restore has done, and how to undo the restore."""
+def add_result(platform: Platform, source: Target | str, loss: Loss, clients: Clients, outcome: Outcome) -> Outcome:
+    """Say what a finished replay or restore has done, which orders it has lost, and how to undo it."""
     backups = require_database_clients(clients).backups
     if outcome.exit not in SUCCESS or not outcome.steps or backups is None:
         return outcome
     with suppress(ThemsError):  # `restore --list` shows the backups later
-        return replace(outcome, message=restore.describe_result(backups.list_backups(), source))
-    return outcome
+        message, advice = restore.describe_result(backups.list_backups(), source, platform.time_zone)
+        outcome = replace(outcome, message=message, advice=advice)
+    if loss.orders is None:
+        return outcome
+    listed = (f"All lost orders are in {clients.report / LOSS_FILE}",) if clients.report and loss.orders else ()
+    return replace(
+        outcome, message=f"{outcome.message} {summarize_loss(loss.orders)}", advice=(*listed, *outcome.advice),
+        plan=replace(outcome.plan, notes=tuple(describe_loss(loss.orders))),
+    )  # fmt: skip
 
 
 def add_export_hint(file: Path, _clients: Clients, outcome: Outcome) -> Outcome:
@@ -130,10 +144,30 @@ def observe_job(
     known = facts.get(DatabaseFacts)
     backup = restore.find_backup(known.backups, source)
     if backup and previous is None:
-        last_kept = backup.recovery.last_order if backup.recovery and backup.recovery.orders is not None else None
-        lost = fetch_lost_orders(platform, clients, facts, backup.data_at, last_kept)
-        return facts.updated(replace(known, loss=tuple(describe_loss(lost))))
+        return facts.updated(replace(known, loss=tuple(describe_loss(_fetch_loss(platform, clients, facts, backup)))))
     return facts.updated(replace(known, loss=previous.get(DatabaseFacts).loss)) if previous else facts
+
+
+def _fetch_loss(platform: Platform, clients: Clients, facts: Facts, backup: Backup) -> list[Order] | None:
+    last_kept = backup.recovery.last_order if backup.recovery and backup.recovery.orders is not None else None
+    return fetch_lost_orders(platform, clients, facts, backup.data_at, last_kept)
+
+
+def perform_steps(
+    source: Target | str, loss: Loss, platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
+) -> Mapping[str, StepResult]:
+    """Perform a batch of steps with the same action. Before a node stops, read the lost orders again: buyers go on."""
+    backup = restore.find_backup(facts.get(DatabaseFacts).backups, source)
+    is_stopping = steps[0].action is Action.STOP_DB
+    if is_stopping and backup and (orders := _fetch_loss(platform, clients, facts, backup)) is not None:
+        loss.orders = orders
+        if clients.report:
+            with suppress(OSError):  # the report fails too, and says so
+                (clients.report / LOSS_FILE).write_text(format_csv(orders))
+    results = offline_databases.perform_steps(platform, clients, steps, facts)
+    if is_stopping:
+        binlog_archive.try_collecting(clients, [facts.machines[step.target] for step in steps])
+    return results
 
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
@@ -141,7 +175,10 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     return restore.plan(platform, facts, parameters.source, parameters.since)
 
 
-def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
-    """Build the job for the runner."""
-    observing = partial(observe_job, parameters.source)
-    return build_job("restore", platform, clients, observing, partial(plan, platform, parameters), perform_steps)
+def job(platform: Platform, parameters: Parameters, clients: Clients, loss: Loss | None = None) -> Job:
+    """Build the job for the runner. It fills in `loss`."""
+    observing, performing = (
+        partial(observe_job, parameters.source),
+        partial(perform_steps, parameters.source, loss or Loss()),
+    )
+    return build_job("restore", platform, clients, observing, partial(plan, platform, parameters), performing)

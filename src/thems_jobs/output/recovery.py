@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from rich.console import Group, RenderableType
+from rich.table import Table
 from rich.text import Text
 
 from thems_jobs.core import humanize
@@ -53,9 +54,13 @@ def render_changes(
     if not changes:
         since, until = (format_local_iso(int(at), zone) for at in period)
         return make_text(f"No schema change, and no change of {min_rows:,} rows or more, from {since} to {until}.")
-    width = max(len(key) for key, _ in changes)
-    lines = [make_text(f"{format_local_iso(one.at, zone):25}  {key:{width}}  {_describe(one)}") for key, one in changes]
-    return Group(*lines, make_text("To go back to just before one of them: thems-jobs restore --before ID", "bold"))
+    table = Table.grid(padding=(0, 2))
+    for is_whole in (True, True, False):
+        table.add_column(no_wrap=is_whole, overflow="fold")
+    for key, one in changes:
+        style = "bold" if one.verb == "DELETE" or one.subject.upper().startswith(("DROP", "TRUNCATE")) else ""
+        table.add_row(*(make_text(text, style) for text in (format_local_iso(one.at, zone), key, _describe(one))))
+    return Group(table, make_text("To go back to just before one of them: thems-jobs restore --before ID", "bold"))
 
 
 def _describe(change: LargeChange) -> str:

@@ -35,6 +35,7 @@ from thems_jobs.clients.mysql import Databases
 from thems_jobs.core.roles.database import orders
 from thems_jobs.core.roles.database.archive import join_segments
 from thems_jobs.core.roles.database.binlog import Transaction, list_modifications
+from thems_jobs.core.roles.database.large_changes import find_large_changes
 from thems_jobs.core.roles.database.orders import Order
 from thems_jobs.core.roles.database.replay import Target, check_content
 from thems_jobs.core.roles.database.retention import RetentionPolicy
@@ -384,3 +385,29 @@ def test_lost_orders_are_found_in_each_kind_of_storage(server: BinlogServer, tmp
         f"INSERT INTO wp_thems_orders VALUES (1, 100, {OLD}), (2, 1999, {NEW})",
     )
     assert fetch() == [Order(2, "placed", Decimal("19.99"), "EUR", True)]
+
+
+def test_checkouts_are_no_large_change_but_a_plugin_that_updates_old_orders_is(
+    server: BinlogServer, archiver: Archiver
+) -> None:
+    server.run("CREATE TABLE sales (id BIGINT PRIMARY KEY, n INT)", "INSERT INTO sales VALUES (1, 0), (2, 0), (3, 0)")
+    before, touch = server.fetch_gtid(), "UPDATE sales SET n = n + 1 WHERE id = {}".format
+    for order in range(10, 14):  # each also changes the stock, which is row 1 here
+        server.run(f"INSERT INTO sales VALUES ({order}, 0)", touch(order), touch(order), touch(1))
+
+    def find() -> list[tuple[str, int]]:
+        later = [replace(one, at=0) for one in read_all(archiver) if one.gtid > before]
+        return [(one.verb, one.rows) for one in find_large_changes(later, 3)]
+
+    assert find() == []
+    server.run(touch(2), touch(3))
+    assert find() == [("UPDATE", 3)]
+
+
+def test_no_replay_starts_from_the_cold_backup_of_a_node_that_has_forgotten_its_gtid(tmp_path: Path) -> None:
+    backups = Backups(Folder(tmp_path / "backups"), "shop-db-", RetentionPolicy(), binlog_prefix=PREFIX)
+    save_backup(backups, UUID, 7988, "2026-12-01T10:00:00+00:00")
+    (backup,) = backups.list_backups()
+    assert [one.gtid for one in backup.positions] == [7988]
+    backups.annotate(backup, {"gtid": 0})
+    assert backups.list_backups()[0].positions == ()

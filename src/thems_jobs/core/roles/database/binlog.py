@@ -5,11 +5,12 @@ Source: the replication protocol in the manuals of MariaDB and MySQL. Both write
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 MAGIC, HEADER_BYTES, CHECKSUM_BYTES = b"\xfebin", 19, 4
 QUERY, XID, TABLE_MAP, MYSQL_GTID, MARIADB_GTID = 2, 16, 19, 33, 162
 ROW_VERBS = {24: "UPDATE", 25: "DELETE", 31: "UPDATE", 32: "DELETE"}  # from 30 on: MySQL's version 2
+INSERTS = {23: "INSERT", 30: "INSERT"}
 SCHEMA_CHANGE = re.compile(
     r"\s*(?:/\*.*?\*/\s*)*((?:ALTER|CREATE|DROP|RENAME|TRUNCATE)\s.*)", re.IGNORECASE | re.DOTALL
 )
@@ -37,11 +38,12 @@ class Transaction:
 
 @dataclass(frozen=True)
 class Modification:
-    """A schema change, or the rows that one event updates or deletes."""
+    """A schema change, or the rows that one event inserts, updates or deletes."""
 
-    verb: str  # UPDATE, DELETE, or "" for a schema change
+    verb: str  # INSERT, UPDATE, DELETE, or "" for a schema change
     subject: str  # DATABASE.TABLE, or the statement
     rows: int = 0
+    keys: tuple[bytes, ...] = field(default=(), compare=False)  # each row's first column: in WordPress, its ID
 
 
 def split_transactions(segment: bytes) -> list[Transaction]:
@@ -59,16 +61,18 @@ def split_transactions(segment: bytes) -> list[Transaction]:
     return found
 
 
-def list_modifications(transaction: Transaction) -> Iterator[Modification]:
+def list_modifications(transaction: Transaction, with_inserts: bool = False) -> Iterator[Modification]:
     """Yield a transaction's schema changes, updates and deletes."""
+    verbs = ROW_VERBS | INSERTS if with_inserts else ROW_VERBS
     data, tables = transaction.events, dict[int, tuple[str, list[Width]]]()
     for kind, start, end in _walk(data, 0):
         body = data[start + HEADER_BYTES : end - CHECKSUM_BYTES]
         if kind == TABLE_MAP:
             tables[_read_int(body, 0, 6)] = _parse_table_map(body)
-        elif kind in ROW_VERBS:
+        elif kind in verbs:
             name, widths = tables[_read_int(body, 0, 6)]
-            yield Modification(ROW_VERBS[kind], name, _count_rows(body, kind, widths))
+            keys = _list_keys(body, kind, widths)
+            yield Modification(verbs[kind], name, len(keys), keys)
         elif kind == QUERY:
             statement = body[13 + _read_int(body, 11, 2) + body[8] + 1 :].decode(errors="replace")
             if (found := SCHEMA_CHANGE.match(statement)) and not ACCOUNT_CHANGE.match(found[1]):
@@ -124,20 +128,23 @@ def _read_width(kind: int, metadata: Iterator[int]) -> Width:
     return 1 + is_long, True
 
 
-def _count_rows(body: bytes, kind: int, widths: list[Width]) -> int:
-    """Return the number of rows in a row event. An update has two images of each."""
+def _list_keys(body: bytes, kind: int, widths: list[Width]) -> tuple[bytes, ...]:
+    """Return the first column of each row in a row event. An update has two images of each."""
     count, position = _read_packed(body, 8 + (_read_int(body, 8, 2) if kind >= 30 else 0))
-    images, rows = list[list[Width]](), 0
-    for _ in range(2 if ROW_VERBS[kind] == "UPDATE" else 1):
+    images, keys = list[list[Width]](), list[bytes]()
+    for _ in range(2 if ROW_VERBS.get(kind) == "UPDATE" else 1):
         present = _read_int(body, position, (count + 7) // 8)
         images.append([width for index, width in enumerate(widths) if present >> index & 1])
         position += (count + 7) // 8
     while position < len(body) and any(images):
+        values = []
         for columns in images:
             nulls = _read_int(body, position, (len(columns) + 7) // 8)
             position += (len(columns) + 7) // 8
             for index, (size, is_length) in enumerate(columns):
+                start = position
                 if not nulls >> index & 1:
                     position += size + (_read_int(body, position, size) if is_length else 0)
-        rows += 1
-    return rows
+                values += [] if index else [body[start:position]]
+        keys.append(values[0])
+    return tuple(keys)

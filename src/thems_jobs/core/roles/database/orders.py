@@ -58,11 +58,31 @@ def describe_loss(orders: Sequence[Order] | None) -> list[str]:
     return found + ([f"Set back to an earlier state: {_format_orders(changed)}."] if changed else [])
 
 
-def _format_orders(orders: Sequence[Order]) -> str:
+def summarize_loss(orders: Sequence[Order]) -> str:
+    """Return a short sentence on the lost orders."""
+    new = [one for one in orders if one.is_new]
+    return f"Lost: {_format_total(new)}." if new else "No order is lost."
+
+
+def format_csv(orders: Sequence[Order]) -> str:
+    """Return all lost and changed orders as CSV."""
+    effects = {True: "lost", False: "set back"}
+    rows = (
+        f"{one.number},{one.status.removeprefix('wc-')},{one.total:.2f},{one.currency},{effects[one.is_new]}"
+        for one in orders
+    )
+    return "\n".join(["order,status,total,currency,effect", *rows]) + "\n"
+
+
+def _format_total(orders: Sequence[Order]) -> str:
     totals = Counter[str]()
     for order in orders:
         totals[order.currency] += round(order.total * 100)
     money = " and ".join(f"{cents / 100:,.2f} {currency}" for currency, cents in sorted(totals.items()))
+    return f"{humanize.format_count(len(orders), 'order')} worth {money}"
+
+
+def _format_orders(orders: Sequence[Order]) -> str:
     named = [f"#{one.number} ({one.total:.2f}, {one.status.removeprefix('wc-')})" for one in orders[:MAX_LISTED]]
     more = f" and {len(orders) - MAX_LISTED:,} more, up to #{orders[-1].number}" if len(orders) > MAX_LISTED else ""
-    return f"{humanize.format_count(len(orders), 'order')} worth {money}: {', '.join(named)}{more}"
+    return f"{_format_total(orders)}: {', '.join(named)}{more}"

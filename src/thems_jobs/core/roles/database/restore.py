@@ -36,13 +36,14 @@ def find_backup_before_restore(backups: Sequence[Backup]) -> Backup | None:
     return next((one for one in backups if not one.recovery and one.at <= max(starts, default=math.inf)), None)
 
 
-def describe_result(backups: Sequence[Backup], source: Target | str) -> str:
-    """Return the message of a successful run: whether `source` is restored yet, and how to undo that."""
+def describe_result(backups: Sequence[Backup], source: Target | str, zone: str) -> tuple[str, tuple[str, ...]]:
+    """Return the message of a successful run, and advice on how to undo it; () if `source` is not restored yet."""
     backup = find_backup(backups, source)
     if backup and backup.recovery and all(one.uuid == backup.uuid for one in backup.positions):
-        return "The replay is done, and the shop is unchanged. The restore has its own plan."
+        return "The replay is done, and the shop is unchanged. The restore has its own plan.", ()
     before = find_backup_before_restore(backups)
-    return "The database is restored." + (f" `thems-jobs restore {before.name}` undoes that." if before else "")
+    message = f"The database is restored to {source if isinstance(source, str) else source.describe(zone)}."
+    return message, ("To undo that:", f" thems-jobs restore {before.name}") if before else ()
 
 
 def describe_backup(backup: Backup, zone: str) -> str:

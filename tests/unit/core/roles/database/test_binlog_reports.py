@@ -21,7 +21,8 @@ from thems_jobs.core.roles.database.retention import RetentionPolicy, expired_ba
         ("wp_posts", [(0, 10)], [(1, 10, 1)]),
         ("wp_posts", [(0, 4), (2, 4), (4, 4), (7, 4)], [(1, 12, 3)]),
         ("wp_posts", [(0, 4), (3, 4), (6, 4)], []),
-        ("wp_posts", [(0, 1), (0, 50), (0, 1)], [(2, 50, 1)]),
+        ("wp_posts", [(0, 1), (0, 50), (0, 1)], [(2, 51, 2)]),
+        ("wp_posts", [(0, 12), (1, 2), (1, 12)], [(1, 26, 3)]),
         ("wp_posts", [(0, 6), (0, 6), (0, 50)], [(1, 12, 2), (3, 50, 1)]),
         ("wp_options", [(0, 6), (0, 6), (0, 50)], [(3, 50, 1)]),
     ],
@@ -100,9 +101,11 @@ def test_without_a_backup_of_a_known_time_all_binlogs_are_retained() -> None:
 def test_the_shop_counts_as_restored_only_once_a_cluster_has_started_from_the_replay() -> None:
     target = Target(AT)
     replayed = Backup(AT + 60, "db-4", "old", 7, "replayed.gz", recovery=Recovery(target.key, AT))
-    assert "the shop is unchanged" in describe_result([replayed], target)
+    assert "the shop is unchanged" in describe_result([replayed], target, "UTC")[0]
     undo = Backup(AT + 90, "db-1", "old", 9, "undo.gz")
     restored = replace(replayed, positions=(Position("new", 7, AT + 120),))
-    assert (
-        describe_result([undo, restored], target) == "The database is restored. `thems-jobs restore undo` undoes that."
+    message, advice = describe_result([undo, restored], target, "UTC")
+    assert (message, advice[-1]) == (
+        f"The database is restored to {target.describe('UTC')}.",
+        " thems-jobs restore undo",
     )
