@@ -6,8 +6,8 @@
     display-name: Routine
     description: >-
       Each build takes up to ten minutes and runs the frequent jobs: Event calendar, Return to baseline, Refill warm
-      pool, Zabbix sync, Galera health and Replicate object storage. The build names those that did something or had a
-      problem. To stop one of them, list it under jenkins.skip in the platform file.
+      pool, Zabbix sync, Galera health, Replicate object storage and autoscaling. The build names those that did
+      something or had a problem. To stop one of them, list it under jenkins.skip in the platform file.
     triggers:
       - timed: H/10 * * * *
     properties:

@@ -5,10 +5,17 @@
     jenkinsfile: scale-for-event.Jenkinsfile
     display-name: Scale for event
     description: >-
-      Adds servers for a fashion show, a sale or a campaign. Enter how many and until when. The plan shows the expected
-      duration and the safety checks, and is applied after approval. Afterwards the shop scales back in automatically,
-      with zero downtime.
+      Adds servers for a fashion show, a sale or a campaign. Enter how many shoppers or servers, and until when. The
+      plan shows the expected duration and the safety checks, and is applied after approval. Afterwards the shop scales
+      back in automatically, with zero downtime.
     parameters:
+      - string:
+          name: SHOPPERS
+          default: ""
+          trim: true
+          description: >-
+            How many people shop at the same time at the peak, for example 5000. The plan computes the servers from the
+            last Load test. Or leave it empty, and fill in WEB and DB.
       - string:
           name: WEB
           default: ""

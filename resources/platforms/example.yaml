@@ -132,6 +132,11 @@ database:
 # notifications:
 #   urls_file: /etc/thems-jobs/notification-urls
 
+# Add web servers within seconds when demand rises, and remove them after a cooldown. Default: off.
+# autoscaling:
+#   maximum: 8
+#   cooldown_s: 900
+
 tiers:
   balancer:
     role: balancer

@@ -16,6 +16,7 @@ import typer
 
 from thems_jobs.cli import (
     binaries,
+    capacity,
     chores,
     database,
     init,
@@ -41,7 +42,7 @@ THREADS_END_S = 3.0  # time to wait for abandoned threads; Jenkins kills the pro
 # The sections of --help. The first word of each entry is a command; the first line of its help is the summary.
 SECTIONS = {
     "Set up": ("init", "up", "jobs-sync plan|apply", "validate", "doctor", "fetch-binaries", "template build"),
-    "Capacity": ("provision", "scale", "warm-pool"),
+    "Capacity": ("provision", "scale", "autoscale", "warm-pool", "load-test"),
     "Updates": ("wordpress-update", "wordpress-rollback", "os-upgrade", "os-rollback", "certificate"),
     "Daily tasks": ("wp COMMAND", "ssh NAME", "db shell|dump", "maintenance on|off", "purge"),
     "Backup and recovery": (
@@ -133,6 +134,7 @@ def lab_placeholder() -> None:
 
 for module in (init, up, machines, shop, chores, store, database, restore, status, logs, reports, offline, binaries):
     app.add_typer(module.app)
+app.add_typer(capacity.app)
 app.add_typer(machines.template, name="template")
 app.add_typer(chores.database, name="db")
 app.add_typer(restore.binlog, name="binlog")

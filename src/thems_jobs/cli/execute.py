@@ -96,14 +96,21 @@ def build_outcome(
 
 
 def execute_job(
+    platform: "Platform", make_job: "Callable[[Clients], Job]", invocation: "Invocation", **how: Any
+) -> NoReturn:
+    """Call `run_job`, and exit with the outcome's code."""
+    raise typer.Exit(int(run_job(platform, make_job, invocation, **how).exit))
+
+
+def run_job(
     platform: "Platform",
     make_job: "Callable[[Clients], Job]",
     invocation: "Invocation",
     scheduled: bool = False,
     first: "Sequence[Callable[[Clients], Job]]" = (),
     then: "Callable[[Clients, Outcome], Outcome]" = lambda _, outcome: outcome,
-) -> None:
-    """Preview or run a job, as the invocation says. Print and report the outcome, and exit.
+) -> "Outcome":
+    """Preview or run a job, as the invocation says. Print, report and return the outcome.
 
     The jobs in `first` run before it and must succeed. A job's plan depends on the changes of those before it, so a
     preview stops at the first job that has steps, and an approval covers one plan only. `then` may extend the outcome.
@@ -128,7 +135,7 @@ def execute_job(
                 break
             if outcome.plan.steps:
                 invocation = replace(invocation, expect_plan="", yes=invocation.yes and not invocation.expect_plan)
-    raise typer.Exit(int(outcome.exit))
+    return outcome
 
 
 def warn_if_simulated(job: "Job") -> "Job":
@@ -272,7 +279,7 @@ def report_outcome(outcome: "Outcome", invocation: "Invocation", plan_shown: boo
         print(json.dumps(report.build_report_json(outcome), indent=2))
     else:
         create_console(sys.stdout).print(terminal.render_outcome(outcome, plan_shown))
-    if not invocation.plan_only:
+    if invocation.notifies and not invocation.plan_only:
         notify_outcome(outcome)
 
 

@@ -47,6 +47,7 @@ SCALE_EXAMPLES = """
 \b
 Examples:
   thems-jobs scale --tier web=6 --event gala --until 23:00
+  thems-jobs scale --shoppers 5000 --event gala --until 23:00
   thems-jobs scale --extend gala --until 'tomorrow 1:00'
   thems-jobs scale --end gala
   thems-jobs scale --expire --yes
@@ -67,6 +68,9 @@ def scale(
         list[str] | None,
         typer.Option(metavar="TIER=NUMBER", help="Total number of VMs in a tier. Repeat for each tier."),
     ] = None,
+    shoppers: Annotated[
+        str, typer.Option(metavar="NUMBER", help="Shoppers at the same time; the last load test gives the VMs.")
+    ] = "",
     until: Annotated[str, typer.Option(metavar="TIME", help="When the claim ends, for example 23:00.")] = "",
     event: Annotated[
         str, typer.Option(metavar="NAME", help="The claim's name. [default: derived from the user and end time]")
@@ -90,7 +94,7 @@ def scale(
     platform = execute.load_platform(invocation)
     requested_at = (asked_at_ms or 0) / 1000
     options = ScaleOptions(
-        tuple(tier or ()), until, event, reason, extend, end, expire, calendar, requested_at, CURRENT.form
+        tuple(tier or ()), until, event, reason, extend, end, expire, calendar, requested_at, CURRENT.form, shoppers
     )
     parameters = read_scale(platform, options, invocation.started_by, time.time())
     invocation = dataclasses.replace(invocation, reason=reason)
@@ -98,11 +102,11 @@ def scale(
         invocation = invocation.pin_option("--until", format_local_iso(parameters.until, platform.time_zone))
     execute.execute_job(
         platform, partial(job.job, platform, parameters), invocation, scheduled=expire or bool(calendar),
-        then=partial(_add_event_reports, platform, invocation.report_dir),
+        then=partial(add_event_reports, platform, invocation.report_dir),
     )  # fmt: skip
 
 
-def _add_event_reports(platform: "Platform", folder: Path | None, clients: "Clients", outcome: "Outcome") -> "Outcome":
+def add_event_reports(platform: "Platform", folder: Path | None, clients: "Clients", outcome: "Outcome") -> "Outcome":
     """Write and email a report for each event that this run ended. Return the outcome with their summaries."""
     import logging
 

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from thems_jobs.errors import ThemsError
 
 TIMEOUT_S = 30.0  # for all URLs together, so that an unreachable service does not hold up a run
+DECISIONS, DECISION_REPEAT_S = "autoscale", 3600.0  # their key in the state file; how often one is repeated
 
 
 @dataclass(frozen=True)
@@ -59,6 +60,16 @@ def notify_error(error: "ThemsError") -> None:
         _notify(notification, f"{error.reference} {error.subject}")
 
 
+def notify_decision(title: str, text: str, problem: str = "") -> None:
+    """Send a notification whatever `outcomes` says. One with a `problem` key is repeated at most once an hour."""
+    if (recipients := CURRENT.recipients) is None:
+        return
+    path, now = _state_path(recipients.platform), time.time()
+    sent = _read_state(path).get(DECISIONS, {})
+    if now >= sent.get(problem, 0) + DECISION_REPEAT_S and _deliver(recipients, title, text):
+        _write_state(path, DECISIONS, {**sent, problem: now} if problem else {})
+
+
 def send(recipients: Recipients, title: str, text: str) -> dict[str, str]:
     """Send a message to all notification URLs. Return the error for each URL; "" means delivered."""
     from thems_jobs.clients import notifications
@@ -79,8 +90,6 @@ def send(recipients: Recipients, title: str, text: str) -> dict[str, str]:
 def _notify(notification: "Notification", problem_key: str) -> None:
     """Send a notification if it is wanted and not a repeat. If every delivery fails, the next run tries again."""
     from thems_jobs.core.notifications import decide_notification
-    from thems_jobs.errors import ThemsError
-    from thems_jobs.output.terminal import make_text
 
     recipients: Recipients = CURRENT.recipients
     path = _state_path(recipients.platform)
@@ -89,19 +98,27 @@ def _notify(notification: "Notification", problem_key: str) -> None:
     if is_due:
         if build := os.environ.get("BUILD_URL"):
             notification = replace(notification, report=build)
-        try:
-            results = send(recipients, notification.title, notification.text)
-        except ThemsError as error:
-            results = {"notifications": str(error)}
-        failures = {url: reason for url, reason in results.items() if reason}
-        for url, reason in failures.items():
-            create_console(sys.stderr).print(
-                make_text(mask_credential_paths(f"{url} was not notified: {reason}"), "yellow"), soft_wrap=True
-            )
-        if len(failures) == len(results):
+        if not _deliver(recipients, notification.title, notification.text):
             remembered = sent
     if remembered != sent:
         _write_state(path, notification.command, remembered)
+
+
+def _deliver(recipients: Recipients, title: str, text: str) -> bool:
+    """Send a message, and print a warning for each URL that fails. Return whether any got it."""
+    from thems_jobs.errors import ThemsError
+    from thems_jobs.output.terminal import make_text
+
+    try:
+        results = send(recipients, title, text)
+    except ThemsError as error:
+        results = {"notifications": str(error)}
+    failures = {url: reason for url, reason in results.items() if reason}
+    for url, reason in failures.items():
+        create_console(sys.stderr).print(
+            make_text(mask_credential_paths(f"{url} was not notified: {reason}"), "yellow"), soft_wrap=True
+        )
+    return len(failures) < len(results)
 
 
 def _state_path(platform: str) -> Path:

@@ -2,6 +2,7 @@
 
 import difflib
 import json
+import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -18,6 +19,7 @@ from thems_jobs.errors import UsageError
 from thems_jobs.jobs import os_upgrade, scale
 
 NOW = "now"  # as --until: end the event
+SHOPPERS = re.compile(r"\d{1,9}|\d{1,3}([, ]\d{3}){1,2}", re.ASCII)
 REASON_LIMIT = 200  # characters; the reason is stored in the record, which holds 8192 in total
 
 
@@ -38,6 +40,12 @@ class ScaleOptions:
     calendar: Path | None = None
     at: float = 0.0
     form: Mapping[str, str] = field(default_factory=dict)
+    shoppers: str = ""
+
+    @property
+    def claims(self) -> bool:
+        """Whether it asks for VMs."""
+        return bool(self.tier or self.shoppers)
 
 
 def read_scale(platform: Platform, options: ScaleOptions, by: str, now: float) -> scale.Parameters:
@@ -45,9 +53,12 @@ def read_scale(platform: Platform, options: ScaleOptions, by: str, now: float) -
     zone, options = platform.time_zone, _normalize_claim_options(options)
     counts, errors = read_counts(options.tier)
     errors = _check_combination(options) + errors
+    shoppers = int(re.sub(r"\D", "", options.shoppers)) if SHOPPERS.fullmatch(options.shoppers) else 0
+    if options.shoppers and not shoppers:
+        errors.append(ConfigError("--shoppers", repr(options.shoppers), "a whole number above 0, for example 5000"))
     until, time_errors = _parse_until(options, zone, now)
     errors += time_errors
-    if not options.until and (options.tier or options.extend or (options.form and not options.end)):
+    if not options.until and (options.claims or options.extend or (options.form and not options.end)):
         errors.append(ConfigError("--until", "nothing", f"the end of the event: {TIME_HINT}"))
     events, calendar_errors = _read_calendar(options.calendar, zone)
     for option, name in (("--event", options.event), ("--extend", options.extend), ("--end", options.end)):
@@ -57,7 +68,7 @@ def read_scale(platform: Platform, options: ScaleOptions, by: str, now: float) -
         errors.append(ConfigError("--reason", f"{len(options.reason)} characters", f"at most {REASON_LIMIT}"))
     parameters = scale.Parameters(
         tiers=counts or None, until=until, event=options.event, reason=options.reason, by=by, extend=options.extend,
-        end=options.end, calendar=events, at=now, zone=zone,
+        end=options.end, calendar=events, at=now, zone=zone, shoppers=shoppers,
     )  # fmt: skip
     errors += scale.validate(platform, parameters, now)
     if messages := format_form_errors(options.form, errors) + calendar_errors:
@@ -67,7 +78,7 @@ def read_scale(platform: Platform, options: ScaleOptions, by: str, now: float) -
 
 def _normalize_claim_options(options: ScaleOptions) -> ScaleOptions:
     """Treat --event with only --until as --extend, or as --end if the time is `now`."""
-    has_operation = options.tier or options.extend or options.end or options.expire or options.calendar
+    has_operation = options.claims or options.extend or options.end or options.expire or options.calendar
     if has_operation or not (options.event and options.until):
         return options
     if options.until.strip().lower() == NOW:
@@ -109,20 +120,21 @@ def _read_calendar(calendar: Path | None, zone: str) -> tuple[tuple[Event, ...] 
 
 def _check_combination(options: ScaleOptions) -> list[ConfigError]:
     """Return validation errors unless the options select exactly one operation."""
+    claiming = "--shoppers" if options.shoppers and not options.tier else "--tier"
     operations = {
-        "--tier": bool(options.tier), "--extend": bool(options.extend), "--end": bool(options.end),
+        claiming: options.claims, "--extend": bool(options.extend), "--end": bool(options.end),
         "--expire": options.expire, "--calendar": options.calendar is not None,
     }  # fmt: skip
     given = [option for option, is_set in operations.items() if is_set]
     if not given and options.form:
-        counts = [name for option, name in options.form.items() if option.startswith("--tier ")]
-        return [ConfigError(" and ".join(counts), "nothing", "a number of VMs in at least one of them")]
+        counts = [name for option, name in options.form.items() if option.startswith(("--tier ", "--shoppers"))]
+        return [ConfigError(" and ".join(counts), "nothing", "a number in at least one of them")]
     if len(given) != 1:
         return [ConfigError("scale", " and ".join(given) or "nothing to do", f"one of {', '.join(operations)}")]
-    if options.until and given[0] not in ("--tier", "--extend"):
+    if options.until and given[0] not in (claiming, "--extend"):
         return [ConfigError("--until", f"it with {given[0]}", "it with --tier or --extend")]
     claim_options = {"--event": options.event, "--reason": options.reason}
-    misplaced = [option for option, text in claim_options.items() if text and given[0] != "--tier"]
+    misplaced = [option for option, text in claim_options.items() if text and given[0] != claiming]
     return [ConfigError(option, f"it with {given[0]}", "it with --tier") for option in misplaced]
 
 

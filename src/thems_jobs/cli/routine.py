@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import sys
+import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -22,9 +23,10 @@ if TYPE_CHECKING:
 
 # What the tasks import. Importing it takes longer than an idle run, so it is done once, before the forks.
 PRELOADED = (
-    "cli.parameters", "jobs.alert", "jobs.binlog", "jobs.galera_health", "jobs.jobs_sync", "jobs.provision",
-    "jobs.scale", "jobs.store_replicate", "jobs.warm_pool", "jobs.wordpress_update", "jobs.zabbix_sync", "ops.connect",
-    "ops.monitoring.logs", "ops.monitoring.maintenance", "output.screen", "output.terminal", "run.runner",
+    "cli.parameters", "jobs.alert", "jobs.autoscale", "jobs.binlog", "jobs.galera_health", "jobs.jobs_sync",
+    "jobs.provision", "jobs.scale", "jobs.store_replicate", "jobs.warm_pool", "jobs.wordpress_update",
+    "jobs.zabbix_sync", "ops.connect", "ops.monitoring.logs", "ops.monitoring.maintenance", "output.screen",
+    "output.terminal", "run.runner",
 )  # fmt: skip
 STALE = "Git cannot be reached: the jobs use the agent's last copy, and miss later changes such as new events."
 
@@ -42,7 +44,7 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
     ) -> None:
         """Run the frequent jobs for ten minutes (for cron).
 
-        Runs scale --calendar, scale --expire, warm-pool, zabbix-sync, galera-health, binlog collect and
+        Runs scale --calendar, scale --expire, autoscale, warm-pool, zabbix-sync, galera-health, binlog collect and
         store-replicate, as far as the platform has them. None waits for another. Exits with the worst exit code.
         """
         from thems_jobs.core.routine import list_tasks
@@ -58,11 +60,11 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
                 folder = reports / f"{task.name}-{number}"
                 file = temporary.path / f"{folder.name}.json"
                 file.write_text(json.dumps({**task.options, "report-dir": f"{folder}", "started-by": started_by}))
-                os.environ["THEMS_PLATFORM"] = str(invocation.platform_file)
+                os.environ.update(THEMS_PLATFORM=str(invocation.platform_file), THEMS_ASKED_AT_MS=began_at_ms)
                 sys.argv[1:] = [*task.command.split(), "--parameters", str(file)]
                 main()
 
-            started_by = invocation.started_by
+            started_by, began_at_ms = invocation.started_by, f"{1000 * time.time():.0f}"
             _run_routine(platform, invocation, list_tasks(platform, str(calendar), once), run_one, reports)
 
     return app
@@ -124,7 +126,8 @@ def _keep_if_notable(run: "TaskRun", folder: Path) -> str:
     """Return the message of a run that did something or had a problem. Delete any other run's report, and return ""."""
     try:
         message = (folder / "message.txt").read_text().strip()
-        if run.code == 0 and not json.loads((folder / "report.json").read_text())["steps"]:
+        has_acted = json.loads((folder / "report.json").read_text())["steps"] or any(folder.glob("*/report.json"))
+        if run.code == 0 and not has_acted:
             shutil.rmtree(folder)
             return ""
     except OSError:

@@ -1,7 +1,7 @@
 """Loading of the event calendar."""
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
@@ -25,8 +25,10 @@ class Entry:
     """Start, such as `2026-12-01 18:00` (in the platform's `time_zone`) or `2026-12-01T18:00+01:00`."""
     end: str
     """End, in the same format."""
-    tiers: dict[str, int]
-    """Number of VMs during the event, by tier, such as `{web: 8}`."""
+    tiers: dict[str, int] = field(default_factory=dict)
+    """Number of VMs during the event, by tier, such as `{web: 8}`. Required without `shoppers`."""
+    shoppers: int | None = None
+    """Number of shoppers at the same time. The VMs follow from the last load test; `tiers` is then their minimum."""
     lead: str = "1h"
     """How long before the start to scale out, such as `30m`, `12h` or `2 days`."""
     __pydantic_config__ = STRICT
@@ -52,8 +54,10 @@ def read_events(path: Path, zone: str) -> tuple[Event, ...]:
         if entry.name in names:
             report(index, "name", repr(entry.name), "a name that no other event has")
         names.add(entry.name)
-        if not entry.tiers:
-            report(index, "tiers", "no tier", "at least one, for example {web: 6}")
+        if not entry.tiers and entry.shoppers is None:
+            report(index, "tiers", "no tier", "at least one, for example {web: 6}, or else shoppers")
+        if entry.shoppers is not None and not 0 < entry.shoppers < 10**9:
+            report(index, "shoppers", str(entry.shoppers), "a whole number above 0, for example 5000")
         values = {}
         for key, read in (("start", read_day), ("end", read_day), ("lead", parse_duration)):
             try:
@@ -63,7 +67,8 @@ def read_events(path: Path, zone: str) -> tuple[Event, ...]:
         if "start" in values and "end" in values and values["end"] <= values["start"]:
             report(index, "end", repr(entry.end), f"a time after the start, {entry.start}")
         if len(values) == 3:
-            events.append(Event(entry.name, values["start"], values["end"], entry.tiers, values["lead"]))
+            start, end, lead = values.values()
+            events.append(Event(entry.name, start, end, entry.tiers, lead, entry.shoppers or 0))
     if sentences:
         raise document.build_error(sentences)
     return tuple(sorted(events, key=lambda event: event.starts_at))

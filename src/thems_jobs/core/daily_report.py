@@ -8,6 +8,7 @@ from datetime import date, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 from thems_jobs.core import renamed
+from thems_jobs.core.demand import TARGET_UTILIZATION
 from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.logs import DISTINCT_REQUESTS, ERROR_LEVEL_FILTER, SHOP_CHECK, Line, deduplicate
 from thems_jobs.core.outages import MIN_FAILED_PAGES, MIN_FAILED_SHARE, Outage, find_outages
@@ -27,7 +28,6 @@ STATIC_FILES_FILTER = 'path:~"[.](jpe?g|png|gif|webp|avif|css|js|svg|ico|woff2?|
 # Makes errors of one kind equal. collapse_nums would take the start of "Access denied" for a hexadecimal number.
 MASK_NUMBERS = r"replace_regexp (`\b[0-9a-f]{8,}\b|\b[0-9]+`, '<N>')"
 SLOW_MS = 1000  # visitors notice delays from here on
-MAX_WORKER_UTILIZATION = 0.7  # share of busy PHP workers above which requests start to queue
 BARS = 8  # rows in the charts of products, best sellers, slow pages and errors
 MAX_PAGE_TITLES = 60  # page titles to fetch from the shop
 MIN_PAGE_VIEWS = 20  # views needed before a page's response time is rated
@@ -116,6 +116,12 @@ class PeakLoad:
     at: float
     pages: float = 0.0
     machines: int = 0
+    unserved: float = 0.0  # requests that got the waiting room, for each one that a web server served
+
+    @property
+    def demand(self) -> float:
+        """Concurrent requests if none had got the waiting room."""
+        return self.pages * (1 + self.unserved)
 
 
 @dataclass(frozen=True)
@@ -211,11 +217,13 @@ def build_report_queries(span: TimeRange, web: str = "") -> dict[str, str]:
 
 def _build_load_queries(span: TimeRange, web: str) -> dict[str, str]:
     """Return the queries for concurrent PHP requests by minute: one for each column, to limit their memory."""
-    interval_s = 60 if span.step_s <= 3600 else 600
+    interval_s, served = 60 if span.step_s <= 3600 else 600, f'server:="{web}"*'
     return {
-        f"work {n}": f'{_request_filter(TimeRange(at, min(at + span.step_s, span.end)))} server:="{web}"* '
+        f"work {n}": f"{_request_filter(TimeRange(at, min(at + span.step_s, span.end)))} ({served} or waiting:=1) "
         f"!{STATIC_FILES_FILTER} {DISTINCT_REQUESTS} | stats by ({_time_buckets(span, interval_s)}) "
-        f"sum(ms) spent, count_uniq(server) machines | math spent / {1000 * interval_s} as pages"
+        f"sum(ms) if ({served}) spent, count_uniq(server) if ({served}) machines, count() if ({served}) served, "
+        f"count() requests | filter served:>0 "
+        f"| math spent / {1000 * interval_s} as pages, requests / served - 1 as unserved"
         for n, at in enumerate(span.columns)
     }
 
@@ -327,12 +335,13 @@ def _is_number(text: str) -> bool:
 
 def is_saturated(percent: int) -> bool:
     """Return whether a VM with this load (percent, over one minute) was overloaded."""
-    return percent > 100 * MAX_WORKER_UTILIZATION
+    return percent > 100 * TARGET_UTILIZATION
 
 
-def count_machines_needed(pages: float, workers: int) -> int:
-    """Return how many web servers with `workers` PHP workers each are needed for `pages` concurrent requests."""
-    return max(1, math.ceil(pages / (MAX_WORKER_UTILIZATION * max(1, workers))))
+def count_machines_needed(load: PeakLoad, workers: int) -> int:
+    """Return how many web servers with `workers` PHP workers each the demand needs, including the waiting room's."""
+    unserved = load.unserved * min(load.pages, load.machines * workers)  # the rest of `pages` was queued
+    return max(1, math.ceil((load.pages + unserved) / (TARGET_UTILIZATION * max(1, workers))))
 
 
 def build_day(span: TimeRange, results: Mapping[str, Sequence[Line]], shop: ShopData, event: str = "") -> Day:
@@ -356,8 +365,8 @@ def _peak_loads(span: TimeRange, minutes: Sequence[Line]) -> tuple[PeakLoad, ...
         n, pages, machines = _column(span, line), float(line["pages"]), int(line["machines"])
         if column := busiest.get(n):
             there = max(column.machines, machines)
-            busier = pages > column.pages
-            busiest[n] = PeakLoad(_entry_time(line), pages, there) if busier else replace(column, machines=there)
+            minute = PeakLoad(_entry_time(line), pages, there, float(line["unserved"]))
+            busiest[n] = minute if minute.demand > column.demand else replace(column, machines=there)
     return tuple(busiest.values())
 
 

@@ -7,6 +7,7 @@ from enum import IntEnum
 
 from thems_jobs.core.canary import Verdict
 from thems_jobs.core.facts import Counters, Facts
+from thems_jobs.core.load_test import Result
 from thems_jobs.core.plan import Action, Plan, Refusal
 from thems_jobs.core.roles.balancer import BalancerFacts
 
@@ -99,6 +100,7 @@ class Outcome:
     about: str = "machine"  # what the plan's changes and the differences are about
     differences: Mapping[str, str] = field(default_factory=dict)  # a diff for each thing that differs
     canary: Verdict | None = None  # result of the canary analysis
+    load_test: Result | None = None
     served: Counters | None = None  # by the load balancers, between before and after; None if not comparable
     rate_limited: Mapping[str, int] = field(default_factory=dict)  # `BackendList.rate_limited`, summed
     lines: tuple[str, ...] = ()  # entries from the VMs' logs that may explain a halt

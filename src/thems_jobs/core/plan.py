@@ -65,6 +65,7 @@ class Action(StrEnum):
     FORBID_BOOTSTRAP = "forbid-bootstrap", ActionInfo("join", "preventing a second bootstrap", assumed_s=3)
     BACKUP = "backup", ActionInfo("copy", "backing up", assumed_s=60, needs_no_approval=True)
     VERIFY_BACKUP = "verify-backup", ActionInfo("copy", "verifying the backup", assumed_s=60)
+    LOAD_TEST = "load-test", ActionInfo("compare", "ramping up shoppers", assumed_s=720)
     REPLAY = "replay", ActionInfo("copy", "replaying the binlog", assumed_s=120, note_is_approved=True)
     STOP_DB = "stop-db", ActionInfo("copy", "stopping the database", assumed_s=10)
     WIPE_DB = "wipe-db", ActionInfo("copy", "wiping the data directory", assumed_s=3)

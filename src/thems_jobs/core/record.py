@@ -8,13 +8,14 @@ import json
 import math
 import re
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, astuple, dataclass, field, replace
 from typing import Any
 
 from thems_jobs.core.renamed import STEPS
 from thems_jobs.core.times import format_time
 
 LIMIT = 8192
+AUTOSCALER = "autoscaler"  # `Claim.by` of the autoscaler's claim
 HEADING = "Record of platform {name}, kept by thems-jobs. Do not edit: it holds the lease and the claims."
 _REQUIRED_LEASE_KEYS = ("token", "holder", "until")  # written even if empty
 _OWNER = re.compile(HEADING.partition("{")[0] + "(?P<platform>[^,{]+), kept by")
@@ -87,6 +88,24 @@ class ReleaseState:
 
 
 @dataclass(frozen=True)
+class TierCapacity:
+    """The concurrent shoppers that one VM of a tier handles, and the share of its work that more VMs do not divide."""
+
+    shoppers: int
+    serial_share: float
+    size: str  # of the VM that was measured
+
+
+@dataclass(frozen=True)
+class Capacity:
+    """The result of the load test that ended at `at` (Unix time). `orders` are per shopper and minute."""
+
+    at: float
+    orders: float
+    tiers: Mapping[str, TierCapacity]
+
+
+@dataclass(frozen=True)
 class Record:
     """The complete record. An empty description is an empty record."""
 
@@ -97,6 +116,7 @@ class Record:
     approved: Approval | None = None
     delivered: ReleaseState = field(default_factory=ReleaseState)
     seconds: Mapping[str, float] = field(default_factory=dict)  # measured duration of each action, smoothed
+    capacity: Capacity | None = None
 
 
 def read(description: str, platform: str) -> Record:
@@ -122,6 +142,7 @@ def read(description: str, platform: str) -> Record:
             approved=_approval(**data["approved"]) if "approved" in data else None,
             delivered=_release_state(*data.get("delivered", [])[:6]),
             seconds={STEPS.get(action, action): _number(value) for action, value in data.get("seconds", {}).items()},
+            capacity=_capacity(*data["capacity"][:3]) if "capacity" in data else None,
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         raise ValueError(f"the record cannot be read: {error}") from error
@@ -151,6 +172,11 @@ def _release_state(
     release: str = "", before: str = "", undone: str = "", tried: str = "", locks_s: float = 0.0, since: float = 0.0
 ) -> ReleaseState:
     return ReleaseState(str(release), str(before), str(undone), str(tried), _number(locks_s), _number(since))
+
+
+def _capacity(at: float, orders: float, tiers: dict[str, list[Any]]) -> Capacity:
+    each = {name: TierCapacity(_number(own[0]), _number(own[1]), str(own[2])) for name, own in tiers.items()}
+    return Capacity(_number(at), _number(orders), each)
 
 
 def _approval(digest: str, by: str, at: float, changes: dict[str, list[str]]) -> Approval:
@@ -183,6 +209,8 @@ def write(record: Record, platform: str) -> str:
         data["delivered"] = [*asdict(record.delivered).values()]
     if record.seconds:
         data["seconds"] = {action: round(value, 1) for action, value in record.seconds.items()}
+    if known := record.capacity:
+        data["capacity"] = [known.at, known.orders, {name: astuple(own) for name, own in known.tiers.items()}]
     text = json.dumps(data, separators=(",", ":"), sort_keys=True, ensure_ascii=False)
     text = text.encode("utf-8", "replace").decode()  # arguments may contain lone surrogates, which UTF-8 cannot encode
     text = HEADING.format(name=platform) + "\n" + text
@@ -214,8 +242,12 @@ def list_active_claims(record: Record, now: float) -> tuple[Claim, ...]:
 
 
 def describe_current_event(record: Record, now: float, zone: str) -> str:
-    """Describe the active claim that ends last, as in "gala, which lasts until 23:00"; "" if there is none."""
-    last = max(list_active_claims(record, now), key=lambda claim: claim.until, default=None)
+    """Describe the active claim that ends last, as in "gala, which lasts until 23:00"; "" if there is none.
+
+    The autoscaler's claim is no event: it may last for days, and must not hold up security updates.
+    """
+    events = [claim for claim in list_active_claims(record, now) if claim.by != AUTOSCALER]
+    last = max(events, key=lambda claim: claim.until, default=None)
     return f"{last.name}, which lasts until {format_time(last.until, zone)}" if last else ""
 
 

@@ -46,6 +46,8 @@ def list_tasks(platform: Platform, calendar: str, once: bool = False) -> list[Ta
             min_gap_s=2.5 * WINDOW_S,
         ),
     ]  # fmt: skip
+    if platform.autoscaling and not platform.reach.simulated:  # it watches until the next routine takes over
+        tasks.append(Task("autoscale", "autoscale", {"loop-minutes": 0 if once else 10.5, "yes": True}, (0,)))
     if platform.zabbix:
         tasks.append(Task("zabbix-sync", "zabbix-sync", {}, (5, 155, 305, 455), timeout_s=300))
     if cluster := get_cluster_config(platform):

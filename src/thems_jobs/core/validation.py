@@ -8,6 +8,7 @@ from dataclasses import fields, is_dataclass
 from thems_jobs.core import binaries, firewall
 from thems_jobs.core.edges import edges
 from thems_jobs.core.roles.registry import RULES
+from thems_jobs.core.runs import autoscaling
 from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, get_vmid_range, is_address, list_addresses
 from thems_jobs.core.times import is_zone
 
@@ -108,7 +109,7 @@ def validate(platform: Platform) -> list[ConfigError]:
     for name, tier in platform.tiers.items():
         found += _validate_tier(f"tiers.{name}", name, tier)
     found += [error for rules in RULES.values() for error in rules.validate(platform)]
-    found += binaries.validate(platform)
+    found += binaries.validate(platform) + autoscaling.validate(platform)
     found += edges.validate(platform) + _validate_no_overlaps(platform) + _validate_shared_templates(platform)
     for name, value in vars(platform.timeouts).items():
         words = f"a number of seconds above 0, at most {TIMEOUT_LIMIT_S:g} (a week)"

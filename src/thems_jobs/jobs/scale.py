@@ -4,8 +4,8 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from thems_jobs.core.facts import Facts
-from thems_jobs.core.job import Job, StepResult
+from thems_jobs.core.facts import Facts, Unknown
+from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.machines.capacity import compute_target
 from thems_jobs.core.machines.expiry import allow_old_templates
 from thems_jobs.core.machines.identity import find_tier
@@ -16,10 +16,10 @@ from thems_jobs.core.planners.temporary_vms import exclude_other_runs_vms, exclu
 from thems_jobs.core.planners.warm_pool import plan_with_warm_pool
 from thems_jobs.core.record import Claim, Record, list_active_claims, remove_claims, set_claim
 from thems_jobs.core.roles.registry import RULES
-from thems_jobs.core.runs import approval, claims
+from thems_jobs.core.runs import approval, claims, shoppers
 from thems_jobs.core.runs.events import Event
 from thems_jobs.core.schema.platform import ConfigError, Platform
-from thems_jobs.core.times import format_duration, format_time, format_weekday
+from thems_jobs.core.times import format_duration, format_local_iso, format_time, format_weekday
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
@@ -39,7 +39,7 @@ class Parameters:
 
     With none, expired claims are removed and the tiers return to their targets. `at` is the Unix time of the request
     (0: always use the current time); events that start or end during the run are left to the next run. `zone` is the
-    user's time zone.
+    user's time zone. A claim for `shoppers` gets its `tiers` from the last load test.
     """
 
     tiers: Mapping[str, int] | None = None
@@ -52,6 +52,7 @@ class Parameters:
     calendar: tuple[Event, ...] | None = None
     at: float = 0.0
     zone: str = "UTC"
+    shoppers: int = 0
 
 
 def validate(platform: Platform, parameters: Parameters, now: float) -> list[ConfigError]:
@@ -151,6 +152,32 @@ def _describe_claim(claim: Claim, zone: str) -> str:
 
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     """Plan the remaining steps until the tiers have as many VMs as the claims require."""
+    if isinstance(facts.record, Unknown):  # a gate refuses
+        return _plan_sized(platform, parameters, facts)
+    at, capacity = _facts_at_request(parameters, facts).at, facts.record.capacity
+    if parameters.shoppers:
+        sizing = shoppers.size_tiers(platform, capacity, parameters.shoppers, at)
+    else:
+        sizing = shoppers.review_events(platform, capacity, parameters.calendar or (), at, WARN_AHEAD_S)
+    if sizing.refusals:
+        return Plan(refusals=sizing.refusals, notes=sizing.notes)
+    found = _plan_sized(platform, _size_request(platform, parameters, facts.record), facts)
+    notes = sizing.notes if found.steps or parameters.shoppers else ()
+    return replace(found, notes=(*notes, *found.notes), warnings=(*sizing.warnings, *found.warnings))
+
+
+def _size_request(platform: Platform, parameters: Parameters, record: Record) -> Parameters:
+    """Return the request with numbers of VMs for its numbers of shoppers. An event that gets none is left out."""
+    if parameters.calendar is not None:
+        events = shoppers.size_events(platform, record.capacity, parameters.calendar)
+        return replace(parameters, calendar=tuple(event for event in events if event.tiers))
+    if not parameters.shoppers:
+        return parameters
+    sized = shoppers.size_tiers(platform, record.capacity, parameters.shoppers, 0).tiers
+    return replace(parameters, tiers=shoppers.merge_tiers(platform, parameters.tiers or {}, sized))
+
+
+def _plan_sized(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     requested = _facts_at_request(parameters, facts)
     record, claiming = plan_claims(parameters, facts.known_record, requested.at)
     live = list_active_claims(record, requested.at)
@@ -344,11 +371,39 @@ def _perform(
         return perform(platform, clients, steps, facts)
     try:
         at = _facts_at_request(parameters, facts).at
-        change = guard_by_lease(facts, lambda record: plan_claims(parameters, record, at)[0])
+        sized = _size_request(platform, parameters, facts.known_record)
+        change = guard_by_lease(facts, lambda record: plan_claims(sized, record, at)[0])
         record = clients.proxmox.change_record(change)
         return {step.key: StepResult(record=record) for step in steps}
     except ThemsError as error:
         return {step.key: StepResult(error) for step in steps}
+
+
+def request_claim(platform: Platform, claim: Claim, now: float) -> Parameters:
+    """Return the request that stores a claim, or ends it if it lasts no longer than `now` (Unix time)."""
+    asked = Parameters(by=claim.by, at=now, zone=platform.time_zone)
+    if claim.until <= now:
+        return replace(asked, end=claim.name)
+    return replace(asked, tiers=claim.tiers, until=claim.until, event=claim.name, reason=claim.reason)
+
+
+def format_arguments(parameters: Parameters) -> tuple[str, ...]:
+    """Return the command line of a request from `request_claim`."""
+    if parameters.until is None:
+        return "scale", "--end", parameters.end
+    tiers = (word for name, count in (parameters.tiers or {}).items() for word in ("--tier", f"{name}={count}"))
+    return "scale", *tiers, "--event", parameters.event, "--until", format_local_iso(parameters.until, parameters.zone)
+
+
+def shrink_request(platform: Platform, parameters: Parameters, clients: Clients) -> Parameters | None:
+    """Return the claim of one tier with as many VMs as fit, or None if none more does. Raise like `observe`."""
+    facts, ((name, wanted),) = observe(platform, clients, None, RefreshScope()), (parameters.tiers or {}).items()
+    smaller = (
+        replace(parameters, tiers={name: count}) for count in range(wanted - 1, len(facts.list_machines(name)), -1)
+    )
+    return next(
+        (one for one in smaller if not CAPACITY & {r.reference for r in plan(platform, one, facts).refusals}), None
+    )
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:

@@ -245,7 +245,7 @@ def perform_steps(
 def _test_release(platform: Platform, parameters: Parameters, clients: Clients, facts: Facts, step: Step) -> StepResult:
     """Test the release on a temporary VM. If it fails and the PHP error names no component, bisect the updates."""
     site, web, shop = parameters.site, facts.machines[step.target], _shop_of(platform)
-    environment = StagingEnvironment(platform, clients, facts, web, site, _install_settings(shop, site))
+    environment = StagingEnvironment(platform, clients, facts, web, _install_settings(shop, site), site=site)
     done = run_staging_test(
         environment, facts.known_record.delivered.release, step.note, parameters.accept_visual_changes
     )

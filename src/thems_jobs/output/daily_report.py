@@ -255,13 +255,15 @@ def format_seconds(ms: float) -> str:
 
 def describe_web_usage(day: Day, platform: Platform) -> str:
     """Return a sentence on how many web servers were needed at the peak, to help plan the next event."""
-    busiest = max(day.work, key=lambda work: work.pages, default=None)
+    busiest = max(day.work, key=lambda work: work.demand, default=None)
     if busiest is None or not busiest.pages:
         return "The web servers were idle."
     tier = platform.tiers[platform.balancing.web_tier]
-    needed = count_machines_needed(busiest.pages, tier.php_workers)
+    needed = count_machines_needed(busiest, tier.php_workers)
     available = humanize.format_count(busiest.machines, "web server")
     begin = f"At the peak, at {datetime.fromtimestamp(busiest.at, ZoneInfo(platform.time_zone)):%-H:%M},"
+    if busiest.unserved and needed <= busiest.machines:  # for less than a minute
+        return f"{begin} a short burst overloaded {available}, so some visitors waited."
     if needed > busiest.machines:
         return f"{begin} {needed} web servers were needed instead of {busiest.machines}, so some visitors waited."
     if needed < busiest.machines and tier.minimum < busiest.machines:
@@ -379,7 +381,7 @@ def _wall_clock_key(at: float, span: TimeRange, zone: str) -> tuple[int, str]:
 def build_machines_chart(day: Day, platform: Platform) -> Chart:
     """Return the number of web servers needed over time, against the number available."""
     workers = platform.tiers[platform.balancing.web_tier].php_workers
-    needed = [count_machines_needed(work.pages, workers) if work.pages else 0 for work in day.work]
+    needed = [count_machines_needed(work, workers) if work.pages else 0 for work in day.work]
     available = [work.machines for work in day.work]
     return build_chart(day.span, platform.time_zone, needed, available, "{}: {} needed, {} available")
 

@@ -26,7 +26,7 @@ from thems_jobs.core.plan import Action, Plan, Refusal, estimate_step_s
 from thems_jobs.core.planners.gate_registry import CONDITIONS, KNOWN, GateState, list_gate_states
 from thems_jobs.core.runs import forecast
 from thems_jobs.core.runs.timeline import simulate_timeline
-from thems_jobs.output import report_canary
+from thems_jobs.output import report_canary, report_load_test
 from thems_jobs.output.approval_prompt import format_approval_prompt
 from thems_jobs.output.report_timeline import build_timeline
 
@@ -112,6 +112,7 @@ def build_report_json(outcome: Outcome) -> dict[str, Any]:
         "served": asdict(outcome.served) if outcome.served else None,
         "rate_limited": dict(outcome.rate_limited),
         "canary": report_canary.build_canary_json(outcome.canary) if outcome.canary else None,
+        "load_test": report_load_test.build_load_test_json(outcome.load_test) if outcome.load_test else None,
     }
 
 
@@ -254,6 +255,7 @@ def render_html(outcome: Outcome) -> str:
         canary=outcome.canary,
         canary_words=report_canary.RESULT_TEXTS,
         charts=report_canary.build_charts(outcome.canary) if outcome.canary else (),
+        load_charts=report_load_test.build_charts(outcome.load_test) if outcome.load_test else (),
         gates=[(gate, _state(gate)) for gate in _gates(outcome) if gate.reference in NAMED_GATES],
         rows=compare_machines(outcome.before, outcome.after),
         tiers=count_serving_by_tier(outcome.before, outcome.after),

@@ -47,6 +47,7 @@ class Chart:
     top: str
     caption: str
     lines: tuple[Line, ...]
+    ends: tuple[str, str] | None = None  # labels for both ends of the x axis
 
 
 def build_charts(verdict: Verdict) -> tuple[Chart, ...]:

@@ -17,6 +17,7 @@ log = logging.getLogger(__name__)
 STOP_S = 10.0  # for steps that are still running
 RELEASE_TIMEOUT_S = 2.0  # for releasing the lease in the platform's record
 POLL_S = 0.2  # how often to check whether something has ended
+CANCELLED_TO_YIELD = (Action.BACKUP, Action.LOAD_TEST)  # they may take an hour; the next run starts again
 NEEDS_ANOTHER_COMMAND = ("visual-regression",)  # the same command would halt again; the remedy names the option
 
 
@@ -64,7 +65,7 @@ def build_refused_result(run: Run, plan: Plan) -> RunResult:
 def build_finished_result(run: Run, plan: Plan) -> RunResult:
     """Return the result of a run in which no step is running and none can start."""
     if run.yielding_to:
-        run.failed = {key: error for key, error in run.failed.items() if not key.startswith(Action.BACKUP)}  # cancelled
+        run.failed = {key: error for key, error in run.failed.items() if not key.startswith(CANCELLED_TO_YIELD)}
     refusals = (*plan.refusals, *(_as_refusal(error) for error in run.failed.values()))
     if run.failed or plan.refusals or plan.steps:
         first = next(iter(run.failed.values()), None) or (plan.refusals[0] if plan.refusals else "")

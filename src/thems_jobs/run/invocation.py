@@ -21,6 +21,7 @@ class Invocation:
     platform_file: Path | None = None
     reason: str = ""  # what the run is for, in the user's words
     approved_by: str = ""  # set if the approver is not the user who started the run
+    notifies: bool = True  # False: the caller notifies of the outcome
 
     @property
     def command(self) -> str:

@@ -12,7 +12,7 @@ from thems_jobs.core.planners.undrain import plan_undrain
 from thems_jobs.core.record import Approval, Lease
 from thems_jobs.core.runs import queue
 from thems_jobs.errors import Transient, Unreachable
-from thems_jobs.run.finish import RunResult
+from thems_jobs.run.finish import CANCELLED_TO_YIELD, RunResult
 from thems_jobs.run.run_state import Run
 
 log = logging.getLogger(__name__)
@@ -73,6 +73,6 @@ def plan_remaining(state: Run, facts: Facts) -> Plan:
             return plan
         state.yielding_to = state.lease.first_waiter
         state.end_waits(Plan(), "aborted")
-    if in_flight and all(step.action is Action.BACKUP for step in in_flight):
-        state.job.cancel()  # a backup may take an hour; the next run makes a new one
+    if in_flight and all(step.action in CANCELLED_TO_YIELD for step in in_flight):
+        state.job.cancel()
     return plan_undrain(state.job.platform, facts, frozenset(step.target for step in in_flight))

@@ -56,12 +56,14 @@ def test_no_job_runs_less_often_than_it_did_and_each_as_its_step_does(tmp_path: 
         starts = [*tasks[name].starts_s, tasks[name].starts_s[0] + WINDOW_S]
         assert max(after - before for before, after in pairwise(starts)) <= period_s, name
     assert tasks["warm-pool"].min_gap_s < 1800
-    del tasks["binlog-collect"]  # it has no step
+    del tasks["binlog-collect"], tasks["autoscale"]  # they have no step
     for name, task in tasks.items():  # the command line identifies a job in alerts and notifications
         step = resources.find_steps_dir() / f"{re.sub('-(.)', lambda found: found[1].upper(), name)}.groovy"
         options = re.findall(r"'?([a-z][\w-]*)'?: ", step.read_text().partition("parameters:")[2].replace("?:", ""))
         assert (f"command: '{task.command}'" in step.read_text(), options) == (True, [*task.options]), name
-    small = replace(platform, zabbix=None, store=None, database=None, jenkins=JenkinsConfig(skip=("warm-pool",)))
+    small = replace(
+        platform, zabbix=None, store=None, database=None, autoscaling=None, jenkins=JenkinsConfig(skip=("warm-pool",))
+    )
     assert [task.name for task in list_tasks(small, "")] == ["event-calendar", "return-to-baseline"]
 
 

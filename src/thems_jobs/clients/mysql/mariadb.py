@@ -34,6 +34,7 @@ from thems_jobs.core.schema.database import DatabaseCluster
 from thems_jobs.errors import Unreachable
 
 LIMIT_S = 10.0  # for all queries to one server, excluding the sampling window
+BUSY_LIMIT_S = 3.0  # the autoscaler does not wait longer for a member
 WINDOWS_KEPT = 5  # maximum age of a baseline, in windows; older samples are not representative
 POLLS = 8  # receive queue readings per window ...
 SHORT_WINDOW_RATIO = 1 / 16  # ... or within this fraction of it, if an earlier sample is the baseline
@@ -146,6 +147,21 @@ class Databases:
                 return Unknown(error.detail)
 
         return query_all(hosts, fetch)
+
+    def count_running_queries(self, hosts: Mapping[str, str]) -> dict[str, int | None]:
+        """Return how many of the shop's statements each member is executing; None for one that does not respond."""
+
+        def count(name: str, address: str) -> int | None:
+            try:
+                with self._opened(name, address, BUSY_LIMIT_S) as session:
+                    rows = session.query(SESSIONS)
+            except Unreachable:
+                return None
+            return sum(
+                1 for row in rows if row["USER"] == self._settings.application.user and row["COMMAND"] != "Sleep"
+            )
+
+        return query_all(hosts, count)
 
     def _observe_member(self, session: Session, window_s: float, history: History) -> Member:
         """Sample a member's counters twice, or reuse an earlier baseline. Read its other state in between."""

@@ -19,7 +19,7 @@ from thems_jobs.core.planners.fleet import add_wake_steps, count_new_machines, p
 from thems_jobs.core.planners.temporary_vms import build_gated_plan
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import TierUsage, TierUsages
-from thems_jobs.core.runs import approval
+from thems_jobs.core.runs import approval, shoppers
 from thems_jobs.core.runs.events import Event
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import find_previous_night, is_night
@@ -109,6 +109,7 @@ def plan_warm_pool(platform: Platform, facts: Facts, events: Sequence[Event] = (
     Tiers that are scaled out for an event, or have too few serving VMs, are skipped.
     """
     usages, wanted, later = registry.compute_tier_usages(platform, facts), compute_targets(platform, facts), list[str]()
+    events = shoppers.size_events(platform, facts.known_record.capacity, events)
     counts = {name: _compute_pool_size(platform, name, events, at or facts.at) for name in platform.tiers}
     now = dict[str, int]()
     for name, tier in platform.tiers.items():

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Annotated, Literal
 
+from thems_jobs.core.schema.autoscaling import AutoscalingConfig
 from thems_jobs.core.schema.binaries import BinariesConfig
 from thems_jobs.core.schema.database import Database
 from thems_jobs.core.schema.edges import Edges
@@ -349,6 +350,8 @@ class Platform:
     """The WordPress site; requires `database.cluster`. Web servers show a placeholder until the first deployment."""
     edges: Edges | None = None
     """Edge caches (CDN) for media and cacheable pages; requires `balancing.https`."""
+    autoscaling: AutoscalingConfig | None = None
+    """Autoscaling of the web tier; `{}` turns it on with the defaults. If omitted, it is off."""
     notifications: NotificationConfig | None = None
     """Notifications about the outcome of runs, by Telegram, email, Slack or any other service that Apprise supports."""
     binaries: BinariesConfig = field(default_factory=BinariesConfig)

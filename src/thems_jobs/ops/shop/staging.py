@@ -44,19 +44,16 @@ Pages = Mapping[str, PageCapture]
 
 
 @dataclass
-class StagingEnvironment:
-    """The temporary VMs on which releases are tested. `about` holds the settings for a first installation."""
+class StagingCopy:
+    """A copy of the shop on temporary VMs. `about` holds the settings for a first installation."""
 
     platform: Platform
     clients: Clients
     facts: Facts
     web: Machine
-    site: Manifest
     about: Mapping[str, Any]
     database: Mapping[str, str] = field(default_factory=dict)
-    before: Pages = field(default_factory=dict)  # captured with the current release
     can_inspect: bool = False  # templates of earlier versions cannot
-    bypass_cookies: tuple[str, ...] = ()  # that the last visitor had before the test order
 
     def start_database(self) -> None:
         """Start a staging database from the latest backup, replacing any previous one."""
@@ -77,6 +74,15 @@ class StagingEnvironment:
         result = self.clients.releases.serve_staging(self.web.name, self.web.address, release, site)
         self.can_inspect = bool(result.get("can_inspect"))
         return result
+
+
+@dataclass(kw_only=True)
+class StagingEnvironment(StagingCopy):
+    """The staging copy on which releases are tested."""
+
+    site: Manifest
+    before: Pages = field(default_factory=dict)  # captured with the current release
+    bypass_cookies: tuple[str, ...] = ()  # that the last visitor had before the test order
 
     def inspect(self) -> Inspection:
         """Return the refused writes and uncached pages of the release that is being served."""
@@ -173,9 +179,14 @@ def warn_failed_orders(pages: Pages) -> list[str]:
 
 def is_bypass_cookie(name: str) -> bool:
     """Return whether requests with this cookie bypass the page cache."""
+    return bool(re.match(build_bypass_pattern(), name, re.IGNORECASE))
+
+
+def build_bypass_pattern() -> str:
+    """Return a regular expression for the start of the names of cookies that bypass the page cache."""
     lists = load_cache_lists()
     ignored, bypass = ("|".join(lists[f"edge_cache_{kind}_cookies"]) for kind in ("ignored", "bypass"))
-    return bool(re.match(f"(?!{ignored})({bypass})", name, re.IGNORECASE))
+    return f"(?!{ignored})({bypass})"
 
 
 def _warn_inspected(staging: StagingEnvironment, old: Inspection, old_cookies: Sequence[str]) -> list[str]:

@@ -1,0 +1,4 @@
+// The job "Load test". See load-test.yaml for its parameters.
+@Library('thems-jobs') _
+
+loadTest()

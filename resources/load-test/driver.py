@@ -1,0 +1,177 @@
+"""Runs a locustfile for `thems-jobs load-test`. Each line of JSON on stdin gets one on stdout; see clients/locust.py.
+
+The first line has the scenario and the target. Then {"shoppers": N} changes the load, and {} returns the fields of a
+stage. A failure is {"error": ...}. It exits at the end of stdin.
+"""
+
+import locust  # noqa: I001 - first, because it patches the standard library for gevent
+
+import copy
+import json
+import math
+import os
+import re
+import socket
+import sys
+import time
+import traceback
+from collections import Counter
+from typing import Any
+from urllib.parse import urlsplit
+
+import gevent
+import requests
+from gevent.fileobject import FileObjectPosix
+from locust.env import Environment
+from locust.util.load_locustfile import load_locustfile
+
+TIMEOUT_S = 30.0
+ARRIVAL_S = 5.0  # new shoppers start within this time
+ORDER = "order"  # the name of the request that places an order
+UNCACHED_PATHS = ("/wp-admin", "/wp-login", "/wp-json", "/wp-cron", "/xmlrpc")  # as in haproxy.cfg
+PRIVATE = re.compile("private|no-cache|no-store", re.IGNORECASE)
+PERSONAL = re.compile(r"accept-language|cookie|country|referer|x-forwarded-for|\*", re.IGNORECASE)
+
+
+def allow_only(address: str, port: int) -> None:
+    """Refuse all other connections, so that a link or a mistake in a scenario cannot reach the live shop."""
+
+    def guard(connect: Any) -> Any:
+        def connect_if_allowed(self: socket.socket, to: Any) -> Any:
+            if tuple(to[:2]) != (address, port):
+                raise PermissionError("a scenario may only request the shop's URL, with HttpUser")
+            return connect(self, to)
+
+        return connect_if_allowed
+
+    for name in ("connect", "connect_ex"):
+        setattr(socket.socket, name, guard(getattr(socket.socket, name)))
+
+
+def redirect_requests(target: dict[str, Any]) -> None:
+    """Send requests for the shop to the target as a load balancer would, through a model of its page cache."""
+    shop, send = urlsplit(target["url"]), requests.adapters.HTTPAdapter.send
+    cache: dict[str, tuple[float, requests.Response]] = {}
+
+    def send_to_target(adapter: Any, request: requests.PreparedRequest, **options: Any) -> requests.Response:
+        url = urlsplit(str(request.url))
+        if url.hostname != shop.hostname:
+            raise requests.ConnectionError(f"{url.hostname} is not the shop, so it is not requested")
+        is_cacheable = target["cache_ttl_s"] and is_anonymous(request, target["bypass"])
+        until, response = cache.get(url.path, (0.0, None)) if is_cacheable else (0.0, None)
+        if response is not None and time.monotonic() < until:
+            response = copy.copy(response)
+            response.is_cached = True  # type: ignore[attr-defined]
+        else:
+            sent = request.copy()
+            sent.url = url._replace(scheme="http", netloc=f"{target['address']}:{target['port']}").geturl()
+            sent.headers.update({"Host": shop.netloc, "X-Forwarded-Proto": shop.scheme, "Connection": "close"})
+            response = send(adapter, sent, **options | {"timeout": options.get("timeout") or TIMEOUT_S, "proxies": {}})
+            if is_cacheable and is_public(response):
+                cache[url.path] = (time.monotonic() + target["cache_ttl_s"], copy.copy(response))
+        response.url, response.request = str(request.url), request
+        return response
+
+    requests.adapters.HTTPAdapter.send = send_to_target  # type: ignore[method-assign, assignment]
+
+
+def is_anonymous(request: requests.PreparedRequest, bypass: str) -> bool:
+    url, cookies = urlsplit(str(request.url)), str(request.headers.get("Cookie", "")).split("; ")
+    is_known = "Authorization" in request.headers or any(re.match(bypass, one, re.IGNORECASE) for one in cookies)
+    return request.method == "GET" and not (url.query or url.path.startswith(UNCACHED_PATHS) or is_known)
+
+
+def is_public(response: requests.Response) -> bool:
+    headers = response.headers
+    is_private = PRIVATE.search(headers.get("Cache-Control", "")) or PERSONAL.search(headers.get("Vary", ""))
+    return response.status_code == requests.codes.ok and not is_private and "Set-Cookie" not in headers
+
+
+class Statistics:
+    """The requests that have ended since the last report."""
+
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        self.began, self.cpu_s, self.orders, self.write_ms = time.monotonic(), time.process_time(), 0, 0.0
+        self.times_ms, self.errors = list[float](), Counter[str]()
+
+    def add(self, request_type: str, name: str, response_time: float, exception: Any = None, **more: Any) -> None:
+        if exception is None and getattr(more.get("response"), "is_cached", False):
+            return
+        self.times_ms.append(response_time or 0)
+        self.write_ms += 0 if request_type == "GET" else response_time or 0
+        self.orders += name == ORDER and exception is None
+        if exception is not None:
+            self.errors[f"{request_type} {name}: {str(exception) or type(exception).__name__}"[:200]] += 1
+
+    def add_crash(self, exception: BaseException, **_: Any) -> None:
+        """Count an exception that ends a task as a failed request: an error page may have caused it."""
+        self.add("task", "failed", 0, describe(exception))
+
+    def report(self, shoppers: int) -> dict[str, Any]:
+        seconds, times = time.monotonic() - self.began, sorted(self.times_ms)
+        stage = {
+            "shoppers": shoppers, "seconds": seconds, "requests": len(times), "failed": self.errors.total(),
+            "orders": self.orders, "p95_s": times[math.ceil(0.95 * len(times)) - 1] / 1000 if times else 0.0,
+            "write_share": self.write_ms / (sum(times) or 1),
+            "generator_cpu": (time.process_time() - self.cpu_s) / seconds,
+            "errors": [text for text, _ in self.errors.most_common(3)],
+        }  # fmt: skip
+        self.reset()
+        return stage
+
+
+def describe(error: BaseException) -> str:
+    """Return an exception in one line, with the line of the scenario in which it happened."""
+    if isinstance(error, SystemExit):
+        return str(error.code)
+    frames = [one for one in traceback.extract_tb(error.__traceback__) if one.filename == sys.argv[0]]
+    return f"{type(error).__name__}: {error}" + (f" (line {frames[-1].lineno})" if frames else "")
+
+
+def start(target: dict[str, Any], statistics: Statistics) -> Environment:
+    """Load the scenario. Its `init` listener may call sys.exit with the reason why it cannot run."""
+    sys.argv[0] = target["scenario"]
+    allow_only(target["address"], target["port"])
+    redirect_requests(target)
+    users = [*load_locustfile(target["scenario"])[0].values()]
+    if not users or not all(issubclass(user, locust.HttpUser) for user in users):
+        sys.exit("it must define user classes, and only subclasses of HttpUser")
+    environment = Environment(user_classes=users, host=target["url"], events=locust.events)
+    for user in users:
+        user.host = target["url"]
+    environment.events.request.add_listener(statistics.add)
+    environment.events.user_error.add_listener(statistics.add_crash)
+    if target["address"]:  # otherwise the file is only checked
+        environment.events.init.fire(environment=environment, runner=environment.create_local_runner(), web_ui=None)
+    return environment
+
+
+def set_shoppers(environment: Environment, count: int) -> None:
+    assert environment.runner
+    environment.runner.start(count, max(1, abs(count - environment.runner.user_count) / ARRIVAL_S))
+
+
+def main() -> None:
+    replies, statistics, environment = os.fdopen(os.dup(1), "w"), Statistics(), None
+    os.dup2(2, 1)  # a scenario may print
+    for line in FileObjectPosix(0, "rb"):
+        command, reply = json.loads(line), {}
+        try:
+            if environment is None:
+                environment = start(command, statistics)
+            elif "shoppers" in command:
+                set_shoppers(environment, command["shoppers"])
+            else:
+                gevent.sleep(0)
+                reply = statistics.report(environment.runner.target_user_count)  # type: ignore[union-attr]
+        except (Exception, SystemExit) as error:
+            reply = {"error": describe(error)}
+        print(json.dumps(reply), file=replies, flush=True)
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    main()

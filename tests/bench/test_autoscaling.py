@@ -1,0 +1,91 @@
+"""Demand jumps fivefold without notice: with and without autoscaling, on web servers with capped CPU."""
+
+import json
+import os
+import signal
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.bench.bench_lab import BEFORE, Bench, Tell
+from tests.lab.cpu_cap import cap_php
+from tests.lab.crowd import crowding, list_backends, measure_pages_s
+from tests.lab.database_shop import DatabaseShop, with_database
+from tests.lab.wordpress_shop import shop_of_site
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
+
+SEARCH = "/?s=dress"
+CORES, STANDBY = 0.15, 6  # of each web server's PHP; VMs in the warm pool
+QUIET, JUMP = 0.45, 5  # the utilization before the jump
+ENOUGH = int(BEFORE * QUIET * JUMP) + 1
+RUSH_S = float(os.environ.get("THEMS_RUSH_S", 600))
+AIM_WAITING, AIM_AFTER_BOOT_S, NOISE = 0.15, 20.0, 1.05
+
+
+@dataclass(frozen=True)
+class Rush:
+    """What the shoppers experienced after the jump."""
+
+    waited_s: float
+    failed: int
+    enough_after_s: float  # until ENOUGH servers had their full weight
+    most: int  # servers
+
+
+@pytest.fixture(scope="module")
+def shop(bench: Bench) -> Iterator[DatabaseShop]:
+    with with_database(bench.shop, bench.shop.folder) as shop, shop_of_site(shop):
+        yield shop
+
+
+def write_platform(shop: DatabaseShop) -> Path:
+    path = shop.with_ready(web=STANDBY)
+    path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | {"autoscaling": {"maximum": BEFORE + STANDBY}}))
+    return path
+
+
+def play_rush(shop: DatabaseShop, shoppers: int) -> Rush:
+    with crowding(shop, SEARCH) as crowd:
+        crowd.grow_to(shoppers)
+        time.sleep(40)
+        assert (crowd.waited_s, len(list_backends(shop))) == (0, BEFORE), "the shop was overloaded before the jump"
+        crowd.grow_to(JUMP * shoppers)
+        began, enough_after_s, most = time.monotonic(), float("inf"), 0
+        while (elapsed_s := time.monotonic() - began) < RUSH_S:
+            most = max(most, sum(weight == 100 for weight in list_backends(shop).values()))
+            enough_after_s = min(enough_after_s, elapsed_s) if most >= ENOUGH else enough_after_s
+            time.sleep(0.5)
+        failed = sum(count for status, count in crowd.statuses.items() if status not in (200, 429))
+        return Rush(crowd.waited_s, failed, enough_after_s, most)
+
+
+def test_a_fivefold_jump(shop: DatabaseShop, tell: Tell) -> None:
+    platform = write_platform(shop)
+    shop.run("warm-pool", "--yes", platform=platform)
+    vmids = {vm.name: vm.vmid for vm in shop.tier("web")}
+    with cap_php(shop, CORES, lambda: {vmids[name] for name in list_backends(shop)}):
+        capacity = measure_pages_s(shop, SEARCH, 2 * BEFORE, 20)
+        shoppers = round(QUIET * capacity * 10)
+        run = shop.start("autoscale", "--loop-minutes", "30", "--yes", platform=platform)
+        on = play_rush(shop, shoppers)
+        run.send(signal.SIGTERM)
+        print(run.wait().said)
+        assert run.report_dir
+        first = json.loads((run.report_dir / "scale-1" / "report.json").read_text())
+        shop.run("scale", "--end", first["command"].split("--event ")[1].split()[0], "--yes")
+        off = play_rush(shop, shoppers)
+    boots = sorted(step["seconds"] for step in first["steps"] if step["action"] == "await-boot")
+    boot_s = boots[len(boots) // 2]
+    tell(
+        f"{shoppers} → {JUMP * shoppers} shoppers for {RUSH_S:.0f} s: {on.waited_s:,.0f} s in the waiting room, "
+        f"without autoscaling {off.waited_s:,.0f} s: {on.waited_s / off.waited_s:.2f} ×, aim ≤ {AIM_WAITING:g}. "
+        f"{ENOUGH} servers serve after {on.enough_after_s:.0f} s, of which a boot takes {boot_s:.0f} s; "
+        f"at most {on.most}. Failed requests: {on.failed}, without autoscaling {off.failed}"
+    )
+    assert on.waited_s <= AIM_WAITING * NOISE * off.waited_s
+    assert on.enough_after_s <= (boot_s + AIM_AFTER_BOOT_S) * NOISE

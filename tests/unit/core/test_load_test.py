@@ -1,0 +1,131 @@
+"""The ramp of a load test, its result, and the VMs that `scale --shoppers` derives from that."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.support import sample_outcomes
+from tests.support.fact_builders import seeing
+from tests.support.sample_database_tier import PLATFORM, facts_with_databases, saved
+from tests.support.sample_platforms import AT
+from thems_jobs.cli.parameters import ScaleOptions, read_scale
+from thems_jobs.core import load_test, record
+from thems_jobs.core.load_test import Limits, Result, Stage
+from thems_jobs.core.plan import Action, Plan
+from thems_jobs.core.planners import load_test as planner
+from thems_jobs.core.record import Capacity, Record, ReleaseState, TierCapacity
+from thems_jobs.core.runs.events import Event
+from thems_jobs.errors import UsageError
+from thems_jobs.jobs import scale
+from thems_jobs.output.report import build_report_json, render_html
+
+LIMITS, FACTS = Limits(2.0, 0.01), facts_with_databases(PLATFORM)
+SIZES = {tier: load_test.format_size(PLATFORM, tier) for tier in ("web", "db")}
+CAPACITY = Capacity(
+    AT - 3600, 0.1, {"web": TierCapacity(500, 0, SIZES["web"]), "db": TierCapacity(900, 0.2, SIZES["db"])}
+)
+
+
+def ramp(web: int, database: int) -> list[Stage]:
+    """Return the stages on VMs that are fully used by so many shoppers."""
+    stages = list[Stage]()
+    while count := load_test.choose_shoppers(PLATFORM, stages, LIMITS):
+        used = min(1, count / web), min(1, count / database)
+        stages.append(Stage(count, 60, 6 * count, 0, count // 10, 9 if 1 in used else 0.3, 0.1, (), 0, *used))
+    return stages
+
+
+@pytest.mark.parametrize("limit", [2, 7, 50, 333, 2000])
+def test_the_ramp_finds_the_limit_within_a_tenth(limit: int) -> None:
+    capacity = load_test.compute_capacity(PLATFORM, ramp(limit, 10 * limit), LIMITS, AT)
+    assert capacity
+    assert min(limit - 1, limit / 1.1) <= capacity.tiers["web"].shoppers < limit
+    assert capacity.tiers["db"].shoppers == pytest.approx(7 * limit, abs=1)
+
+
+def test_the_tier_that_gives_out_first_is_named_and_the_report_draws_the_ramp() -> None:
+    stages = sorted(ramp(1000, 200), key=lambda one: one.shoppers)
+    capacity = load_test.compute_capacity(PLATFORM, stages, LIMITS, AT)
+    assert capacity
+    assert (capacity.tiers["db"].shoppers, capacity.tiers["web"].shoppers) == (192, 700)
+    assert "the database node gave out first: with 208 shoppers, p95 was 9.0 s" in load_test.describe_end(
+        stages, LIMITS
+    )
+    outcome = replace(sample_outcomes.done(), load_test=Result(tuple(stages), LIMITS, capacity, ()))
+    assert render_html(outcome).count("256 shoppers</text>") == 4
+    assert build_report_json(outcome)["load_test"]["tiers"]["db"]["shoppers"] == 192
+
+
+def test_a_shop_that_always_fails_has_no_capacity() -> None:
+    assert load_test.compute_capacity(PLATFORM, ramp(1, 1), LIMITS, AT) is None
+
+
+def test_it_runs_on_temporary_vms_until_the_record_has_a_new_result() -> None:
+    known = Record(delivered=ReleaseState("a" * 64), capacity=CAPACITY)
+    assert record.read(record.write(known, "shop"), "shop") == known
+    facts = seeing(FACTS, backup=saved(900), record=known)
+    actions = [step.action for step in planner.plan(PLATFORM, AT, facts).steps]
+    assert (actions.count(Action.CLONE), actions.count(Action.DESTROY), actions.count(Action.LOAD_TEST)) == (2, 2, 1)
+    assert not {Action.JOIN, Action.ADD_BACKEND} & {*actions}
+    assert not planner.plan(PLATFORM, CAPACITY.at, facts).steps
+    assert planner.plan(PLATFORM, AT, seeing(facts, backup=None)).refusals[0].reference == "backup-missing"
+
+
+def plan_scale(capacity: Capacity | None = CAPACITY, **asked: object) -> Plan:
+    parameters = scale.Parameters(until=AT + 3600, event="gala", by="anna", **asked)  # type: ignore[arg-type]
+    return scale.plan(PLATFORM, parameters, seeing(FACTS, record=Record(capacity=capacity)))
+
+
+def get_claimed(plan: Plan) -> str:
+    return next(step.note.partition(" until")[0] for step in plan.steps if step.action is Action.CLAIM)
+
+
+def test_shoppers_become_vms_with_headroom_and_the_plan_shows_how() -> None:
+    plan = plan_scale(shoppers=1600)
+    assert get_claimed(plan) == "db=5 web=5"
+    assert plan.notes[0].startswith("1,600 shoppers plus 30 % headroom are 2,080. By the load test of 2027-01-15")
+    assert plan.notes[1:3] == (
+        "One web server handles 500 shoppers, and 5 handle 2,500",
+        "One database node handles 900 shoppers, and 5 handle 2,500",
+    )
+    assert get_claimed(plan_scale(shoppers=10)) == "web=2"
+    assert get_claimed(plan_scale(shoppers=10, tiers={"web": 4})) == "web=4"
+
+
+def test_too_many_shoppers_are_refused_with_the_limit_and_what_sets_it() -> None:
+    (refusal,) = (plan := plan_scale(shoppers=50_000)).refusals
+    assert (refusal.reference, plan.steps) == ("too-many-shoppers", ())
+    assert "(tiers.db.maximum): one of them takes all writes" in refusal.measured
+    most = int(refusal.required.split()[2].replace(",", ""))
+    assert [bool(plan_scale(shoppers=count).steps) for count in (most, most + 1)] == [True, False]
+
+
+def test_a_missing_old_or_outdated_load_test_is_named() -> None:
+    assert [one.reference for one in plan_scale(None, shoppers=10).refusals] == ["load-test-missing"]
+    stale = Capacity(AT - 100 * 86400, 0.1, {"web": TierCapacity(500, 0, "64 cores")})
+    assert [one[:24] for one in plan_scale(stale, shoppers=10).warnings] == [
+        "The load test had a web ",
+        "The load test is 100 day",
+    ]
+
+
+def test_an_event_of_the_calendar_gets_what_is_possible_and_a_warning() -> None:
+    def plan_event(capacity: Capacity | None, shoppers: int) -> Plan:
+        parameters = scale.Parameters(calendar=(Event("gala", AT, AT + 3600, {}, 600, shoppers),))
+        return scale.plan(PLATFORM, parameters, seeing(FACTS, record=Record(capacity=capacity)))
+
+    assert get_claimed(plan_event(CAPACITY, 1600)) == "db=5 web=5"
+    crowded, unknown = plan_event(CAPACITY, 50_000), plan_event(None, 1600)
+    assert f"web={PLATFORM.tiers['web'].maximum}" in get_claimed(crowded)
+    assert crowded.warnings[0].startswith("Event gala gets the most VMs possible")
+    assert (unknown.steps, unknown.warnings[0][:37]) == ((), "Event gala gets no VMs for its shoppe")
+
+
+@pytest.mark.parametrize(("text", "count"), [("5000", 5000), ("5,000", 5000), ("5 000", 5000), ("0", 0), ("5.5", 0)])
+def test_the_number_of_shoppers_is_read_as_people_write_it(text: str, count: int) -> None:
+    options = ScaleOptions(until="6 hours", shoppers=text)
+    if count:
+        assert read_scale(PLATFORM, options, "anna", AT).shoppers == count
+    else:
+        with pytest.raises(UsageError, match="--shoppers: found"):
+            read_scale(PLATFORM, options, "anna", AT)
