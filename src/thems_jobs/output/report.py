@@ -228,7 +228,8 @@ def load_report_template() -> Template:
         loader=FileSystemLoader(resources.find_resource("report")),
         autoescape=True,
         undefined=StrictUndefined,
-        finalize=lambda value: humanize.strip_control_chars(value) if isinstance(value, str) else value,
+        # Exact type check: macro output is Markup, a subclass of str, and must stay so.
+        finalize=lambda value: humanize.strip_control_chars(value) if type(value) is str else value,
         trim_blocks=True,
         lstrip_blocks=True,
     )
