@@ -29,6 +29,8 @@ nav:
   - How-to guides:
       - how-to/daily-tasks.md
       - how-to/scale-for-events.md
+      - how-to/autoscaling.md
+      - how-to/load-test.md
       - how-to/scale-the-database.md
       - how-to/warm-pool.md
       - how-to/replace-a-vm.md

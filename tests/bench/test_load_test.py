@@ -16,8 +16,8 @@ from tests.lab.orders import connect
 from tests.lab.wordpress_shop import shop_of_site
 from thems_jobs.clients.locust import LoadGenerator, Target
 from thems_jobs.core.load_test import PRECISION, Limits, Stage, describe_stage
+from thems_jobs.core.planners.shoppers import count_shoppers
 from thems_jobs.core.record import TierCapacity
-from thems_jobs.core.runs.shoppers import count_shoppers
 
 PARTS = os.environ.get("WOOCOMMERCE_DIR", "")
 pytestmark = [

@@ -14,8 +14,8 @@ from tests.simulation.test_os_upgrade import NIGHTLY
 from tests.support.sampling import WHOLE, seed
 from thems_jobs.core.demand import TARGET_UTILIZATION, Sample
 from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.planners import autoscaling
 from thems_jobs.core.record import Record, read, write
-from thems_jobs.core.runs import autoscaling
 from thems_jobs.core.runs.events import Event
 from thems_jobs.core.schema.autoscaling import AutoscalingConfig
 from thems_jobs.jobs import scale

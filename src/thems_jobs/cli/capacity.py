@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from thems_jobs.cli import execute, machines
+from thems_jobs.cli import execute
 from thems_jobs.cli.errors import CURRENT
+from thems_jobs.cli.event_reports import add_event_reports
 from thems_jobs.cli.notify import notify_decision
 from thems_jobs.cli.options import AskedAt, add_shared_options
 from thems_jobs.cli.signals import stop_gracefully
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from thems_jobs.core.demand import Demand
     from thems_jobs.core.load_test import Stage
     from thems_jobs.core.outcome import Outcome
-    from thems_jobs.core.runs.autoscaling import Decision
+    from thems_jobs.core.planners.autoscaling import Decision
     from thems_jobs.core.schema.platform import Platform
     from thems_jobs.jobs.scale import Parameters
     from thems_jobs.ops.clients import Clients
@@ -145,7 +146,7 @@ class _Session:
         )  # fmt: skip
         return execute.run_job(
             self.platform, partial(scale.job, self.platform, parameters), invocation, scheduled=decision.kind == "in",
-            then=partial(machines.add_event_reports, self.platform, folder),
+            then=partial(add_event_reports, self.platform, folder),
         )  # fmt: skip
 
 

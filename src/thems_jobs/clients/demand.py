@@ -23,7 +23,7 @@ TIMEOUT_S, FIRST_TIMEOUT_S = 3.0, 20.0  # for a sample; the first includes the l
 
 def _build_command(kind: str) -> list[str]:
     """The program comes on stdin, so that sudo does not log it. The watcher's requests follow it there."""
-    return ["sudo", "python3", "-c", "import sys; exec(eval(sys.stdin.readline()))", kind]
+    return ["sudo", "python3", "-c", "exec(eval(open(0, 'rb', 0, closefd=False).readline()))", kind]
 
 
 def _read_program() -> str:

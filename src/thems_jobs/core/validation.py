@@ -7,8 +7,8 @@ from dataclasses import fields, is_dataclass
 
 from thems_jobs.core import binaries, firewall
 from thems_jobs.core.edges import edges
+from thems_jobs.core.planners import autoscaling
 from thems_jobs.core.roles.registry import RULES
-from thems_jobs.core.runs import autoscaling
 from thems_jobs.core.schema.platform import ConfigError, Platform, Tier, get_vmid_range, is_address, list_addresses
 from thems_jobs.core.times import is_zone
 

@@ -12,10 +12,10 @@ from thems_jobs.clients.demand import DemandWatcher, fetch_workers
 from thems_jobs.core.demand import Demand, Sample, Workers, compute_demand
 from thems_jobs.core.facts import Facts, Machine, Phase
 from thems_jobs.core.job import RefreshScope
+from thems_jobs.core.planners import autoscaling
+from thems_jobs.core.planners.autoscaling import Decision
 from thems_jobs.core.record import Record
 from thems_jobs.core.roles.database.members import list_database_machines
-from thems_jobs.core.runs import autoscaling
-from thems_jobs.core.runs.autoscaling import Decision
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients

@@ -18,11 +18,11 @@ from thems_jobs.core.load_test import Limits, Result, Stage
 from thems_jobs.core.outcome import Outcome
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.planners import load_test as planner
+from thems_jobs.core.planners import shoppers
 from thems_jobs.core.planners.temporary_vms import find_temporary_vm
 from thems_jobs.core.record import Capacity
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.web import STAGING_PORT
-from thems_jobs.core.runs import shoppers
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, ThemsError, parsing_response
 from thems_jobs.ops.clients import Clients, build_job

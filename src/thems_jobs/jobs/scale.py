@@ -10,13 +10,13 @@ from thems_jobs.core.machines.capacity import compute_target
 from thems_jobs.core.machines.expiry import allow_old_templates
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Plan, Refusal, Step
-from thems_jobs.core.planners import repair
+from thems_jobs.core.planners import repair, shoppers
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
 from thems_jobs.core.planners.temporary_vms import exclude_other_runs_vms, exclude_unfinished
 from thems_jobs.core.planners.warm_pool import plan_with_warm_pool
 from thems_jobs.core.record import Claim, Record, list_active_claims, remove_claims, set_claim
 from thems_jobs.core.roles.registry import RULES
-from thems_jobs.core.runs import approval, claims, shoppers
+from thems_jobs.core.runs import approval, claims
 from thems_jobs.core.runs.events import Event
 from thems_jobs.core.schema.platform import ConfigError, Platform
 from thems_jobs.core.times import format_duration, format_local_iso, format_time, format_weekday

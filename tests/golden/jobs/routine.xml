@@ -229,7 +229,7 @@ THEMS_SHOP_DATABASE_PASSWORD_FILE=thems-shop-database-password
     <sandbox>true</sandbox>
   </definition>
   <actions/>
-  <description>Each build takes up to ten minutes and runs the frequent jobs: Event calendar, Return to baseline, Refill warm pool, Zabbix sync, Galera health and Replicate object storage. The build names those that did something or had a problem. To stop one of them, list it under jenkins.skip in the platform file.
+  <description>Each build takes up to ten minutes and runs the frequent jobs: Event calendar, Return to baseline, Refill warm pool, Zabbix sync, Galera health, Replicate object storage and autoscaling. The build names those that did something or had a problem. To stop one of them, list it under jenkins.skip in the platform file.
 
 Defined in git: jobs/routine.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>

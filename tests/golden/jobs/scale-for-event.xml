@@ -15,9 +15,10 @@ scaleForEvent()
 
 void scaleForEvent(Map settings = [:]) {
     themsJob([command: 'scale', approval: true, dryRun: params.DRY_RUN, parameters: [
-        tier: [web: params.WEB, db: params.DB], until: params.UNTIL, event: params.EVENT, reason: params.REASON,
-        form: ['tier web': 'WEB', 'tier db': 'DB', until: 'UNTIL', event: 'EVENT', reason: 'REASON',
-               extend: 'EVENT', end: 'EVENT'],
+        tier: [web: params.WEB, db: params.DB], shoppers: params.SHOPPERS, until: params.UNTIL, event: params.EVENT,
+        reason: params.REASON,
+        form: [shoppers: 'SHOPPERS', 'tier web': 'WEB', 'tier db': 'DB', until: 'UNTIL', event: 'EVENT',
+               reason: 'REASON', extend: 'EVENT', end: 'EVENT'],
     ]] + settings)
 }
 
@@ -231,7 +232,7 @@ THEMS_SHOP_DATABASE_PASSWORD_FILE=thems-shop-database-password
     <sandbox>true</sandbox>
   </definition>
   <actions/>
-  <description>Adds servers for a fashion show, a sale or a campaign. Enter how many and until when. The plan shows the expected duration and the safety checks, and is applied after approval. Afterwards the shop scales back in automatically, with zero downtime.
+  <description>Adds servers for a fashion show, a sale or a campaign. Enter how many shoppers or servers, and until when. The plan shows the expected duration and the safety checks, and is applied after approval. Afterwards the shop scales back in automatically, with zero downtime.
 
 Defined in git: jobs/scale-for-event.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>
@@ -251,6 +252,12 @@ Defined in git: jobs/scale-for-event.yaml. Changes made here show up as drift in
     </org.jenkinsci.plugins.workflow.job.properties.DurabilityHintJobProperty>
     <hudson.model.ParametersDefinitionProperty>
       <parameterDefinitions>
+        <hudson.model.StringParameterDefinition>
+          <name>SHOPPERS</name>
+          <description>How many people shop at the same time at the peak, for example 5000. The plan computes the servers from the last Load test. Or leave it empty, and fill in WEB and DB.</description>
+          <defaultValue/>
+          <trim>true</trim>
+        </hudson.model.StringParameterDefinition>
         <hudson.model.StringParameterDefinition>
           <name>WEB</name>
           <description>Total number of web servers, for example 6. Empty means no change.</description>

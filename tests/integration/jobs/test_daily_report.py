@@ -22,7 +22,7 @@ from tests.support.platform_files import whole_example
 from tests.support.sample_access_log import BusyDay
 from tests.support.victorialogs_server import LogStore, clients_of, log_store
 from thems_jobs.cli import app, execute
-from thems_jobs.cli.machines import _add_event_reports
+from thems_jobs.cli.event_reports import add_event_reports
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.daily_report import (
     Day,
@@ -354,7 +354,7 @@ def test_the_command_writes_all_pages_and_says_what_is_missing(
     )
     run = StepRun(claim.key, Action.CLAIM, "fair", "", 1, False, begin, begin + 1, "ok")
     outcome = replace(sample_outcomes.done(), plan=Plan((claim,)), steps=(run,), ended_at=begin + 7200)
-    told = _add_event_reports(platform, folder, clients, outcome)
+    told = add_event_reports(platform, folder, clients, outcome)
     assert told.pages == ("event-fair.html",)
     assert (folder / "event-fair.html").exists()
     assert re.search(r"fair, Tuesday, .* At the peak, at .* web server", told.message)

@@ -22,6 +22,7 @@ from thems_jobs.core.daily_report import (
     build_report_queries,
     build_visits_query,
     compute_day_range,
+    count_machines_needed,
 )
 from thems_jobs.core.logs import LogQuery, build_filter, build_page_times_query
 from thems_jobs.output.daily_report import build_context, format_summary, render_email, render_html
@@ -122,3 +123,16 @@ def test_the_page_and_the_email_name_each_outage_and_the_best_sellers(store: Log
     assert format_summary(day, ZONE).endswith(". There were 3 outages, 10 minutes in all.")
     for page in (render_html(context), render_email(context, "")):
         assert all(text in page for text in (*context["outages"], "Best sellers", "Hat &amp; scarf", "1,200 sold"))
+
+
+def test_the_servers_needed_include_the_demand_in_the_waiting_room(store: LogStore) -> None:
+    """Three servers with four workers each are two thirds busy, and 628 of 724 requests get the waiting room."""
+    span = compute_day_range(date(2026, 7, 7), ZONE)
+    served = [format_request(span.start + n / 2, ms=5000, server=f"shop-web-{n % 3}") for n in range(96)]
+    refused = [format_request(span.start + n / 20, ms=0, status=429, server="<NOSRV>", waiting="1") for n in range(628)]
+    limited = [format_request(span.start + n / 20, ms=1, status=429, server="<NOSRV>", waiting="-") for n in range(900)]
+    store.take([*served, *limited])
+    assert count_machines_needed(read_day(store, span).work[0], 4) == 3
+    store.take(refused)
+    peak = read_day(store, span).work[0]
+    assert (peak.machines, count_machines_needed(peak, 4)) == (3, 22)

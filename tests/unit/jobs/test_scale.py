@@ -113,7 +113,7 @@ def test_an_empty_form_reports_the_required_fields() -> None:
     with pytest.raises(UsageError) as caught:
         read_scale(PLATFORM, ScaleOptions(form=form), "anna", AT)
     counts, until = caught.value.problems
-    assert counts == "WEB and DB: found nothing, expected a number of VMs in at least one of them."
+    assert counts == "WEB and DB: found nothing, expected a number in at least one of them."
     assert until.startswith("UNTIL: found nothing, expected the end of the event")
 
 

@@ -21,7 +21,8 @@ GOLDEN = ROOT / "tests" / "golden" / "jobs"
 WRITE = os.environ.get("GOLDEN") == "write"  # set by `make golden`
 PROPERTIES = "properties/org.jenkinsci.plugins.workflow.job.properties."
 JOBS = {
-    "scale-for-event": (["WEB", "DB", "UNTIL", "EVENT", "REASON", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
+    "scale-for-event": (["SHOPPERS", "WEB", "DB", "UNTIL", "EVENT", "REASON", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
+    "load-test": (["MAX_P95", "MAX_ERRORS", "SCENARIO", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "provision": (["TIERS", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "redeploy-machine": (["MACHINE", "DRY_RUN"], "", "MAX_SURVIVABILITY"),
     "os-rollback": (["TIERS", "DRY_RUN"], "", "MAX_SURVIVABILITY"),

@@ -153,6 +153,7 @@ def called(path: Path) -> set[str]:
 
 LOWEST = (
     "errors",
+    "event_reports",
     "run_log",
     "parameters",
     "notify",

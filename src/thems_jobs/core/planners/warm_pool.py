@@ -14,12 +14,12 @@ from thems_jobs.core.machines.capacity import compute_free_capacity, compute_tar
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.machines.lifecycle import RESERVE_KEY, plan_standby
 from thems_jobs.core.plan import Action, Change, Dependency, Plan, PlanFragment, Step, estimate_step_s, merge_fragments
-from thems_jobs.core.planners import predict
+from thems_jobs.core.planners import predict, shoppers
 from thems_jobs.core.planners.fleet import add_wake_steps, count_new_machines, plan_creation, plan_tiers
 from thems_jobs.core.planners.temporary_vms import build_gated_plan
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import TierUsage, TierUsages
-from thems_jobs.core.runs import approval, shoppers
+from thems_jobs.core.runs import approval
 from thems_jobs.core.runs.events import Event
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import find_previous_night, is_night

@@ -18,7 +18,7 @@ class Event:
     ends_at: float
     tiers: Mapping[str, int]
     lead_s: float
-    shoppers: int = 0  # at the same time; core/runs/shoppers.py adds their VMs to `tiers`
+    shoppers: int = 0  # at the same time; core/planners/shoppers.py adds their VMs to `tiers`
 
     @property
     def begins_at(self) -> float:

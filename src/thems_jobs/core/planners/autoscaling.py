@@ -143,7 +143,7 @@ def check_bottleneck(platform: Platform, workers: Workers, queries: Mapping[str,
         reason = f"{waiting} for the database. More web servers would only add to its load."
         return Decision("stay", f"{reason} See: thems-jobs galera-health", cause="database")
     reason = f"{waiting}, but not for the database: a service that a plugin calls may hang."
-    return Decision("stay", f"{reason} PHP's slow log names it: thems-jobs logs --since 10m", cause="dependency")
+    return Decision("stay", f"{reason} PHP's slow log names it: thems-jobs logs --since 10m slow", cause="dependency")
 
 
 def apply_hold(platform: Platform, claim: Claim, now: float, record: Record) -> Record:

@@ -6,8 +6,8 @@ import pytest
 
 from tests.support.sample_platforms import AT, make_platform
 from thems_jobs.core.demand import Sample, Workers
+from thems_jobs.core.planners.autoscaling import GRACE_S, Decision, apply_hold, check_bottleneck, decide, validate
 from thems_jobs.core.record import AUTOSCALER, Claim, Record, describe_current_event
-from thems_jobs.core.runs.autoscaling import GRACE_S, Decision, apply_hold, check_bottleneck, decide, validate
 from thems_jobs.core.schema.autoscaling import AutoscalingConfig
 
 BASE = make_platform()
