@@ -10,8 +10,6 @@ from typing import Any
 from urllib.parse import unquote
 from zoneinfo import ZoneInfo
 
-from jinja2 import Environment, FileSystemLoader, StrictUndefined
-
 from thems_jobs import __version__, resources
 from thems_jobs.core import humanize
 from thems_jobs.core.daily_report import (
@@ -29,7 +27,7 @@ from thems_jobs.core.daily_report import (
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.outages import Outage
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.output.report import write_atomically, write_message
+from thems_jobs.output.report import create_environment, write_atomically, write_message
 
 Earlier = Mapping[int, tuple[Traffic, Sales | None]]  # by number of days earlier
 GOACCESS_FILE = "visits.html"  # written next to the daily report
@@ -442,13 +440,7 @@ def _shop(platform: Platform) -> str:
 
 def render_html(context: Mapping[str, Any], template: str = "day.html.j2") -> str:
     """Render a template as a self-contained page. Text from visitors is escaped."""
-    templates = Environment(
-        loader=FileSystemLoader(resources.find_resource("report")), autoescape=True, undefined=StrictUndefined,
-        # Exact type check: macro output is Markup, a subclass of str, and must stay so.
-        finalize=lambda value: humanize.strip_control_chars(value) if type(value) is str else value,
-        trim_blocks=True, lstrip_blocks=True,
-    )  # fmt: skip
-    return templates.get_template(template).render(context)
+    return create_environment().get_template(template).render(context)
 
 
 def render_email(context: Mapping[str, Any], address: str) -> str:

@@ -221,10 +221,9 @@ def _in_full(refusal: Refusal) -> str:
     return "\n".join([*lines, f"remedy:   {refusal.remedy}", f"runbook:  thems-jobs explain {refusal.reference}", ""])
 
 
-@cache
-def load_report_template() -> Template:
-    """Return the compiled template of report.html."""
-    templates = Environment(
+def create_environment() -> Environment:
+    """Return a Jinja environment for resources/report. It escapes values and strips their control characters."""
+    return Environment(
         loader=FileSystemLoader(resources.find_resource("report")),
         autoescape=True,
         undefined=StrictUndefined,
@@ -233,6 +232,12 @@ def load_report_template() -> Template:
         trim_blocks=True,
         lstrip_blocks=True,
     )
+
+
+@cache
+def load_report_template() -> Template:
+    """Return the compiled template of report.html."""
+    templates = create_environment()
     templates.filters |= {
         "duration": humanize.format_seconds,
         "moment": humanize.format_utc,
