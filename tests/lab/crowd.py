@@ -13,8 +13,9 @@ from urllib.parse import urlsplit
 
 from tests.lab.inside import network_of
 from tests.lab.shop import Shop
+from thems_jobs.lab.layout import BALANCERS
 
-VIP, STATS_PORT = "10.77.0.10", 8404
+VIP, STATS_PORT = BALANCERS[0], 8404
 RELOAD_S = 10.0  # of waiting-room.html
 
 

@@ -3,7 +3,7 @@
 import dataclasses
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -12,9 +12,6 @@ from thems_jobs.cli.errors import CURRENT
 from thems_jobs.cli.event_reports import add_event_reports
 from thems_jobs.cli.options import AskedAt, Scheduled, add_shared_options
 from thems_jobs.run.invocation import Invocation
-
-if TYPE_CHECKING:
-    pass
 
 app = typer.Typer(rich_markup_mode=None)
 template = typer.Typer(help="Build VM templates.", no_args_is_help=True, rich_markup_mode=None)

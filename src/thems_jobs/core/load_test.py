@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from thems_jobs.core.demand import TARGET_UTILIZATION
+from thems_jobs.core.humanize import format_count
 from thems_jobs.core.record import Capacity, TierCapacity
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.reads import is_splitting
@@ -53,12 +54,11 @@ class Stage:
 
 @dataclass(frozen=True)
 class Result:
-    """A finished load test. `conclusions` are sentences."""
+    """A finished load test."""
 
     stages: tuple[Stage, ...]  # by number of shoppers
     limits: Limits
     capacity: Capacity
-    conclusions: tuple[str, ...]
 
 
 def choose_shoppers(platform: Platform, stages: Sequence[Stage], limits: Limits) -> int | None:
@@ -117,13 +117,13 @@ def format_size(platform: Platform, name: str) -> str:
     """Return what the capacity of a tier's VM depends on, as in "4 cores, 8192 MiB, 24 PHP workers"."""
     tier = platform.tiers[name]
     workers = f", {tier.php_workers} PHP workers" if tier.php_workers else ""
-    return f"{tier.cores} core{'s' * (tier.cores != 1)}, {tier.memory_mib} MiB{workers}"
+    return f"{format_count(tier.cores, 'core')}, {tier.memory_mib} MiB{workers}"
 
 
 def describe_stage(stage: Stage) -> str:
     """Return a stage's figures in one line."""
     return (
-        f"{stage.shoppers:,} shopper{'s' * (stage.shoppers != 1)}: p95 {stage.p95_s:.2f} s, "
+        f"{format_count(stage.shoppers, 'shopper')}: p95 {stage.p95_s:.2f} s, "
         f"{100 * stage.error_ratio:.1f} % errors, CPU web {100 * stage.web_cpu:.0f} %, "
         f"database {100 * stage.database_cpu:.0f} %"
     )

@@ -148,7 +148,7 @@ def add_result(
         load_test.describe_end(stages, parameters.limits),
         f"The platform's limit is {most:,}, set by {limit}.",
     )
-    result = Result(tuple(sorted(stages, key=lambda one: one.shoppers)), parameters.limits, capacity, conclusions)
+    result = Result(tuple(sorted(stages, key=lambda one: one.shoppers)), parameters.limits, capacity)
     message = " ".join(each if not outcome.next else [outcome.message, *each])
     return replace(outcome, message=message, advice=conclusions, load_test=result)
 

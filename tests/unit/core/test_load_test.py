@@ -51,7 +51,7 @@ def test_the_tier_that_gives_out_first_is_named_and_the_report_draws_the_ramp() 
     assert "the database node gave out first: with 208 shoppers, p95 was 9.0 s" in load_test.describe_end(
         stages, LIMITS
     )
-    outcome = replace(sample_outcomes.done(), load_test=Result(tuple(stages), LIMITS, capacity, ()))
+    outcome = replace(sample_outcomes.done(), load_test=Result(tuple(stages), LIMITS, capacity))
     assert render_html(outcome).count("256 shoppers</text>") == 4
     assert build_report_json(outcome)["load_test"]["tiers"]["db"]["shoppers"] == 192
 
