@@ -60,7 +60,9 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
                 folder = reports / f"{task.name}-{number}"
                 file = temporary.path / f"{folder.name}.json"
                 file.write_text(json.dumps({**task.options, "report-dir": f"{folder}", "started-by": started_by}))
-                os.environ.update(THEMS_PLATFORM=str(invocation.platform_file), THEMS_ASKED_AT_MS=began_at_ms)
+                os.environ["THEMS_PLATFORM"] = str(invocation.platform_file)
+                if task.name == "autoscale":  # it must watch for as long as this routine lasts
+                    os.environ["THEMS_ASKED_AT_MS"] = began_at_ms
                 sys.argv[1:] = [*task.command.split(), "--parameters", str(file)]
                 main()
 
