@@ -1,13 +1,22 @@
 """CPU limits through cgroups (v1 or v2), and the CPU time of processes."""
 
 import os
+import re
+import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+import pytest
+
+from tests.lab.shop import Shop
+
 CGROUPS = Path("/sys/fs/cgroup")
 MIN_QUOTA_US = 1000  # the kernel's minimum, which gives the shortest period
+PHP_PERIOD_US = 20_000
+PREFIX = "thems-bench-"
 
 
 def find_cpu_controller() -> Path | None:
@@ -21,21 +30,73 @@ def find_cpu_controller() -> Path | None:
 @contextmanager
 def limit_cpu(pids: list[int], cores: float) -> Iterator[None]:
     """Limit each of these processes to a fraction of a core. Then move them back, and remove the cgroups."""
-    root, period_us = find_cpu_controller(), round(MIN_QUOTA_US / cores)
-    assert root, "there is no cgroup controller for the CPU"
-    is_v2 = root == CGROUPS
-    limits = {"cpu.cfs_period_us": str(period_us), "cpu.cfs_quota_us": str(MIN_QUOTA_US)}
     with ExitStack() as stack:
         for pid in pids:
-            lines = (line.split(":", 2) for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines())
-            origin = next(path for _, names, path in lines if ("" if is_v2 else "cpu") in names.split(","))
-            (group := root / f"thems-bench-{pid}").mkdir()
-            stack.callback(group.rmdir)
-            for name, value in ({"cpu.max": f"{MIN_QUOTA_US} {period_us}"} if is_v2 else limits).items():
-                (group / name).write_text(value)
-            _move(pid, group)
-            stack.callback(_move, pid, root / origin.lstrip("/"))
+            origin = _find_group(pid)
+            _move(pid, stack.enter_context(_create_group(str(pid), cores, round(MIN_QUOTA_US / cores), origin)))
         yield
+
+
+@contextmanager
+def cap_php(shop: Shop, cores: float, list_vmids: Callable[[], Collection[int]]) -> Iterator[None]:
+    """Limit PHP-FPM to `cores` on each lab VM that `list_vmids` returns, so that two cores stand for many servers.
+
+    It is asked every second. This needs cgroup v1: with v2, a process cannot leave its VM's cgroup for the CPU alone.
+    """
+    root = find_cpu_controller()
+    if root is None or root == CGROUPS:
+        pytest.skip("not run: capping PHP on lab VMs needs the cgroup v1 controller `cpu`")
+    groups, done, stack = dict[str, Path](), threading.Event(), ExitStack()
+    member = re.compile(rf"^0::/{shop.layout.group}/vm(\d+)/.*php", re.MULTILINE)
+
+    def cap(pid: int, vmids: Collection[int]) -> None:
+        text = Path(f"/proc/{pid}/cgroup").read_text()
+        if PREFIX not in text and (found := member.search(text)) and int(found[1]) in vmids:
+            if found[1] not in groups:
+                group = _create_group(f"{os.getpid()}-{found[1]}", cores, PHP_PERIOD_US, _find_group(pid))
+                groups[found[1]] = stack.enter_context(group)
+            _move(pid, groups[found[1]])
+
+    def watch() -> None:
+        while not done.wait(1):
+            vmids = list_vmids()
+            for process in Path("/proc").glob("[0-9]*"):
+                with suppress(OSError):  # it has ended
+                    cap(int(process.name), vmids)
+
+    with stack, ThreadPoolExecutor(1) as thread:
+        watching = thread.submit(watch)
+        try:
+            yield
+        finally:
+            done.set()
+        watching.result()
+
+
+def _find_group(pid: int) -> Path:
+    root = find_cpu_controller()
+    assert root, "there is no cgroup controller for the CPU"
+    lines = (line.split(":", 2) for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines())
+    return root / next(path[1:] for _, names, path in lines if ("" if root == CGROUPS else "cpu") in names.split(","))
+
+
+@contextmanager
+def _create_group(name: str, cores: float, period_us: int, origin: Path) -> Iterator[Path]:
+    """Yield a cgroup that gets `cores` even on a busy host, and no more. Then move its processes to `origin`."""
+    root, quota_us = find_cpu_controller() or CGROUPS, round(cores * period_us)
+    v1 = {"cpu.cfs_period_us": period_us, "cpu.cfs_quota_us": quota_us, "cpu.shares": 262144}
+    (group := root / f"{PREFIX}{name}").mkdir()
+    try:
+        for key, value in (
+            {"cpu.max": f"{quota_us} {period_us}", "cpu.weight": 10000} if root == CGROUPS else v1
+        ).items():
+            (group / key).write_text(str(value))
+        yield group
+    finally:
+        while pids := (group / "cgroup.procs").read_text().split():
+            for pid in pids:
+                _move(int(pid), origin)
+        group.rmdir()
 
 
 def _move(pid: int, group: Path) -> None:

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from tests.bench.bench_lab import BEFORE, Bench, Tell
-from tests.lab.cpu_cap import cap_php
+from tests.bench.cpu_limits import cap_php
 from tests.lab.crowd import crowding, list_backends, measure_pages_s
 from tests.lab.database_shop import DatabaseShop, with_database
 from tests.lab.wordpress_shop import shop_of_site
@@ -23,7 +23,7 @@ SEARCH = "/?s=dress"
 CORES, STANDBY = 0.15, 6  # of each web server's PHP; VMs in the warm pool
 QUIET, JUMP = 0.45, 5  # the utilization before the jump
 ENOUGH = int(BEFORE * QUIET * JUMP) + 1
-RUSH_S = float(os.environ.get("THEMS_RUSH_S", 600))
+RUSH_S = float(os.environ.get("RUSH_S", 600))
 AIM_WAITING, AIM_AFTER_BOOT_S, NOISE = 0.15, 20.0, 1.05
 
 

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from tests.bench.bench_lab import Bench, Tell
-from tests.lab.cpu_cap import cap_php
+from tests.bench.cpu_limits import cap_php
 from tests.lab.crowd import VIP, list_backends
 from tests.lab.database_shop import DatabaseShop, with_database
 from tests.lab.inside import network_of
