@@ -67,7 +67,7 @@ def play_rush(shop: DatabaseShop, shoppers: int) -> Rush:
 def test_a_fivefold_jump(shop: DatabaseShop, tell: Tell) -> None:
     platform = write_platform(shop)
     shop.run("warm-pool", "--yes", platform=platform)
-    vmids = {vm.name: vm.vmid for vm in shop.tier("web")}
+    vmids = {vm.name: vm.vmid for vm in shop.vms()}
     with cap_php(shop, CORES, lambda: {vmids[name] for name in list_backends(shop)}):
         capacity = measure_pages_s(shop, SEARCH, 2 * BEFORE, 20)
         shoppers = round(QUIET * capacity * 10)
