@@ -72,6 +72,21 @@ class StepsTest {
     }
 
     @Test
+    void scaleForEventTakesShoppers() throws Exception {
+        controller.params.putAll(Map.of("SHOPPERS", "5000", "UNTIL", "3 hours", "EVENT", "gala", "DRY_RUN", false));
+        assertEquals("5000", build("scale-for-event", Run.ends(3, "Plan."), Run.ends(0, "Done.")).get("shoppers"));
+    }
+
+    @Test
+    void loadTestAsksAPersonAndPassesTheLimitsOn() throws Exception {
+        controller.params.putAll(Map.of("SCENARIO", "locustfile.py", "MAX_P95", "1.5", "DRY_RUN", false));
+        Map<?, ?> given = build("load-test", Run.ends(3, "Plan."), Run.ends(0, "Done."));
+        assertEquals("load-test", agent.arguments.get(0));
+        assertEquals(List.of("locustfile.py", "1.5"), List.of(given.get("scenario"), given.get("max-p95")));
+        assertEquals(1, controller.all("input").size());
+    }
+
+    @Test
     void provision() throws Exception {
         controller.params.putAll(Map.of("TIERS", "web, balancer", "DRY_RUN", true));
         Map<?, ?> given = build("provision", Run.ends(3, "Plan."));
