@@ -128,6 +128,7 @@ def test_scaling_out_and_in_terminates_no_session(world: Running) -> None:
     assert world.order()["cut"] == []
 
 
+@pytest.mark.nightly
 def test_the_writer_is_replaced_without_terminating_sessions(world: Running) -> None:
     writer = world.order()["writers"][PAIR[0]][0]
     report = world.run("provision", "db", "--replace", writer)
@@ -148,6 +149,7 @@ def test_a_dead_member_is_replaced(world: Running) -> None:
     assert len(world.order()["members"]) == 3
 
 
+@pytest.mark.nightly
 def test_the_vip_fails_over_before_its_proxy_is_replaced(world: Running) -> None:
     holder = world.order()["holder"]
     name = f"shop-proxy-{holder[-1]}"

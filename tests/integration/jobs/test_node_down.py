@@ -74,6 +74,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
         yield shop
 
 
+@pytest.mark.nightly
 def test_vms_on_a_degraded_node_still_count_as_serving(shop: Running) -> None:
     """Half of the VMs are on pve2. Each state was observed on a real cluster, where the VMs kept running."""
     event = ("scale", "--tier", "web=4", "--event", "show", "--until", "2099-01-01T00:00Z", "--dry-run")

@@ -72,6 +72,7 @@ def test_three_nodes_work_with_an_image_without_a_guest_agent(tmp_path: Path, st
         run(lab, "lab", "down")
 
 
+@pytest.mark.nightly
 def test_up_builds_what_init_has_set_up_and_continues_after_a_kill(tmp_path: Path) -> None:
     lab = tmp_path / "lab"
     run(lab, "lab", "up", "--simulated", "--empty", "--nodes", "3", "--storage", "local")

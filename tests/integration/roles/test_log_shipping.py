@@ -33,6 +33,7 @@ from thems_jobs.ops.monitoring.logs import fetch_log_queue
 from thems_jobs.ops.roles.monitor import check_log_loss, flush_logs, observe_role
 
 pytestmark = [
+    pytest.mark.nightly,
     pytest.mark.skipif(not shutil.which("rsyslogd"), reason="rsyslog is not installed"),
     pytest.mark.timeout(600),  # VictoriaLogs is compiled first
 ]
