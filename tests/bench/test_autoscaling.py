@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.bench.bench_lab import BEFORE, Bench, Tell
+from tests.bench.bench_lab import BEFORE, BOOT_S, CLONE_S, Bench, Tell
 from tests.bench.cpu_limits import cap_php
 from tests.lab.crowd import crowding, list_backends, measure_pages_s
 from tests.lab.database_shop import DatabaseShop, with_database
@@ -40,6 +40,7 @@ class Rush:
 @pytest.fixture(scope="module")
 def shop(bench: Bench) -> Iterator[DatabaseShop]:
     with with_database(bench.shop, bench.shop.folder) as shop, shop_of_site(shop):
+        bench.control("latencies", clone_s=CLONE_S, boot_s=BOOT_S)  # an earlier benchmark may have removed them
         yield shop
 
 
