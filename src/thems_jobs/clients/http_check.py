@@ -67,6 +67,7 @@ class WebCheck:
                 raise Transient(name, f"http://{address}:{port}/ {detail}")
             return response.seconds
 
+        request(0)  # alone: with a cold OPcache, parallel requests would each compile the same files
         with ThreadPoolExecutor(WARM_CONCURRENCY) as pool:
             while len(medians) < WARM_ROUNDS:
                 medians.append(statistics.median(pool.map(request, range(WARM_CONCURRENCY))))

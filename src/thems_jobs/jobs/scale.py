@@ -14,7 +14,7 @@ from thems_jobs.core.planners import repair, shoppers
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
 from thems_jobs.core.planners.temporary_vms import exclude_other_runs_vms, exclude_unfinished
 from thems_jobs.core.planners.warm_pool import plan_with_warm_pool
-from thems_jobs.core.record import Claim, Record, list_active_claims, remove_claims, set_claim
+from thems_jobs.core.record import AUTOSCALER, Claim, Record, list_active_claims, remove_claims, set_claim
 from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.runs import approval, claims
 from thems_jobs.core.runs.events import Event
@@ -277,7 +277,7 @@ def _describe_end(parameters: Parameters, written: Collection[str], now: float) 
     """Return a note that confirms when the requested claim ends, if it is about to be stored."""
     wanted = _requested_claim(parameters)
     name = wanted.name if wanted else parameters.extend
-    if parameters.until is None or name not in written:
+    if parameters.until is None or name not in written or parameters.by == AUTOSCALER:
         return []
     remaining, day = format_duration(parameters.until - now), format_weekday(parameters.until, parameters.zone)
     return [f"The event ends in {remaining}, on {day}"]

@@ -223,6 +223,7 @@ def render_status(
     table = make_table(
         "VM", "VMID", "node", "address", "phase", "weight", "conns", "state", right=["VMID", "weight", "conns"]
     )
+    table.columns[0].no_wrap = table.columns[3].no_wrap = True  # names and addresses get copied
     for row in build_machine_rows(facts):
         health = _health(facts, row)
         table.add_row(
@@ -449,11 +450,16 @@ def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
         for query in record.asks
         if query.until > facts.at
     ]
-    if record.approved:
+    if record.approved and not _is_running(facts):
         approved = record.approved
         text = f"plan {approved.digest}, approved by {approved.by} on {format_time(approved.at, zone)}, is not finished"
         lines.append(make_text(text, "yellow"))
     return lines
+
+
+def _is_running(facts: Facts) -> bool:
+    lease = facts.known_record.lease
+    return lease is not None and lease.until > facts.at
 
 
 def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None) -> Text:
@@ -472,5 +478,6 @@ def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None) 
         return make_text(f"{text}; {gates} closed: {references}.", "bold yellow")
     if plan.steps:
         number = humanize.format_count(len(plan.steps), "step")
-        return make_text(f"{text}; {number} from its declared state: thems-jobs provision --dry-run", "bold yellow")
+        advice = "a run is in progress." if _is_running(facts) else "thems-jobs provision --dry-run"
+        return make_text(f"{text}; {number} from its declared state: {advice}", "bold yellow")
     return make_text(f"{text}; everything is as declared.", "bold green")
