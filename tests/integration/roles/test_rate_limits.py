@@ -315,6 +315,8 @@ def test_under_overload_shoppers_with_carts_skip_the_waiting_room(balancer: Bala
 
     early.cookies.set("shop_turn", str(int(time.time()) - 600), domain="127.0.0.1", path="/")
     others = [Visitor(balancer) for _ in range(3)]
+    (busy := threading.Thread(target=Visitor(balancer).ask, args=("/slow?seconds=10",))).start()  # half the workers
+    eventually(lambda: balancer.show()["servers"]["web-1"]["connections"] == 1, "no worker is busy", within_s=5)
     assert comes_in(early) or comes_in(early)
     assert not comes_in(late)
     assert comes_in(early), "an admitted client must stay admitted"
@@ -322,6 +324,8 @@ def test_under_overload_shoppers_with_carts_skip_the_waiting_room(balancer: Bala
     came = [comes_in(other) for other in others]
     assert not all(came)
     assert balancer.show()["turned_away"]["rush"] >= 3
+    busy.join()
+    assert all(comes_in(Visitor(balancer)) for _ in range(3)), "a client waits although all workers are free"
 
 
 def test_slow_readers_do_not_block_other_clients(balancer: BalancerLab) -> None:
