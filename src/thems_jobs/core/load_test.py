@@ -13,6 +13,7 @@ from thems_jobs.core.schema.platform import Platform
 FIRST_PER_CORE = 8  # shoppers in the first stage, for each core of a web server
 PRECISION = 0.1  # the ramp ends when the last good stage is this close to the first bad one
 MAX_STAGES = 14
+MIN_REQUESTS = 100  # in a stage; with fewer, a handful of them decides its p95
 # Work that every node of a cluster repeats. With page views alone, 3 nodes served 2.6 times as many as one, and 5 nodes
 # 4.0 times; see docs/how-to/scale-the-database.md.
 REPLICATION_SHARE = 0.07
@@ -143,3 +144,17 @@ def describe_end(stages: Sequence[Stage], limits: Limits) -> str:
         )
     first = "database node" if _is_database_bound(bad) else "web server"
     return f"With one VM of each, the {first} gave out first: with {bad.shoppers:,} shoppers, {symptom}."
+
+
+def list_doubts(stages: Sequence[Stage], limits: Limits) -> list[str]:
+    """Return a sentence for each reason to distrust the result."""
+    (good, bad), doubts = _find_bounds(stages, limits), list[str]()
+    if good and good.requests < MIN_REQUESTS:
+        few = f"The last good stage had only {format_count(good.requests, 'request')}, so the result is rough."
+        doubts.append(f"{few} Raise --stage-seconds.")
+    if bad and max(bad.web_cpu, bad.database_cpu) < TARGET_UTILIZATION:
+        doubts.append(
+            f"The web server used only {100 * bad.web_cpu:.0f} % of its CPU. The limit may be php_workers, a busy "
+            "Proxmox node, or a service that the copy cannot reach."
+        )
+    return doubts

@@ -146,7 +146,8 @@ def add_result(
     most, limit = shoppers.find_limit(platform, capacity)
     conclusions = (
         load_test.describe_end(stages, parameters.limits),
-        f"The platform's limit is {most:,}, set by {limit}.",
+        f"The platform's limit is {format_count(most, 'shopper')} without headroom, set by {limit}.",
+        *load_test.list_doubts(stages, parameters.limits),
     )
     result = Result(tuple(sorted(stages, key=lambda one: one.shoppers)), parameters.limits, capacity)
     message = " ".join(each if not outcome.next else [outcome.message, *each])

@@ -56,6 +56,12 @@ def test_the_tier_that_gives_out_first_is_named_and_the_report_draws_the_ramp() 
     assert build_report_json(outcome)["load_test"]["tiers"]["db"]["shoppers"] == 192
 
 
+def test_a_result_from_few_requests_or_idle_servers_is_doubted() -> None:
+    assert not load_test.list_doubts(ramp(50, 500), LIMITS)
+    few, idle = load_test.list_doubts([replace(one, web_cpu=0.25) for one in ramp(9, 90)], LIMITS)
+    assert ("only 48 requests" in few, "only 25 % of its CPU" in idle) == (True, True)
+
+
 def test_a_shop_that_always_fails_has_no_capacity() -> None:
     assert load_test.compute_capacity(PLATFORM, ramp(1, 1), LIMITS, AT) is None
 
