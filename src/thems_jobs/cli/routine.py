@@ -39,7 +39,9 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
     @add_shared_options("platform_file", "yes", "report_dir", "started_by", "parameters")
     def routine(
         invocation: Invocation,
-        calendar: Annotated[Path, typer.Option(metavar="FILE", help="The event calendar.")] = Path("events.yaml"),
+        calendar: Annotated[
+            Path | None, typer.Option(metavar="FILE", help="The event calendar. [default: ./events.yaml, if it exists]")
+        ] = None,
         once: Annotated[bool, typer.Option("--once", help="Run each job once, now.")] = False,
     ) -> None:
         """Run the frequent jobs for ten minutes (for cron).
@@ -52,6 +54,7 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
 
         platform = execute.load_platform(invocation)
         execute.raise_usage_errors([] if invocation.yes else ["routine applies plans without asking: add --yes."])
+        events = str(calendar) if calendar else "events.yaml" if Path("events.yaml").exists() else None
         with PrivateTempDir() as temporary:
             reports = invocation.report_dir or temporary.path / "report"
             execute.make_report_dir(reports)
@@ -67,7 +70,7 @@ def create_app(main: Callable[[], None]) -> typer.Typer:
                 main()
 
             started_by, began_at_ms = invocation.started_by, f"{1000 * time.time():.0f}"
-            _run_routine(platform, invocation, list_tasks(platform, str(calendar), once), run_one, reports)
+            _run_routine(platform, invocation, list_tasks(platform, events, once), run_one, reports)
 
     return app
 

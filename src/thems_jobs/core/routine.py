@@ -35,14 +35,15 @@ class TaskRun:
     timed_out: bool = False
 
 
-def list_tasks(platform: Platform, calendar: str, once: bool = False) -> list[Task]:
+def list_tasks(platform: Platform, calendar: str | None, once: bool = False) -> list[Task]:
     """Return the tasks that the platform has and does not skip. With `once`, each runs once, at once."""
     replicate = {"incremental": True} | ({} if once else {"loop-minutes": 4})
+    events = {} if calendar is None else {"calendar": calendar}
     tasks = [
-        Task("event-calendar", "scale", {"calendar": calendar, "yes": True}, (0,)),
+        *([Task("event-calendar", "scale", {**events, "yes": True}, (0,))] if events else []),
         Task("return-to-baseline", "scale", {"expire": True, "yes": True}, (300,)),
         Task(
-            "warm-pool", "warm-pool", {"scheduled": True, "calendar": calendar, "yes": True}, (60,),
+            "warm-pool", "warm-pool", {"scheduled": True, **events, "yes": True}, (60,),
             min_gap_s=2.5 * WINDOW_S,
         ),
     ]  # fmt: skip

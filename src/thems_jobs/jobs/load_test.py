@@ -139,8 +139,8 @@ def add_result(
     if capacity is None or not any(one.action is Action.LOAD_TEST and one.outcome == "ok" for one in outcome.steps):
         return outcome
     each = [
-        f"One {shoppers.NOUNS[platform.tiers[name].role]} handles {format_count(own.shoppers, 'shopper')} and "
-        f"{own.shoppers * capacity.orders:,.1f} orders a minute."
+        f"One {shoppers.NOUNS[platform.tiers[name].role]} handles {format_count(own.shoppers, 'shopper')}"
+        + (f" and {own.shoppers * capacity.orders:,.1f} orders a minute." if capacity.orders else ".")
         for name, own in capacity.tiers.items()
     ]
     most, limit = shoppers.find_limit(platform, capacity)

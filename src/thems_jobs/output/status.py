@@ -436,7 +436,7 @@ def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
         reason = f" ({claim.reason})" if claim.reason else ""
         lines.append(
             make_text(
-                f"claim {claim.name}: {tiers} until {format_time(claim.until, zone)}{over}, by {claim.by}{reason}"
+                f"claim {claim.name}: {tiers} until {format_time(claim.until, zone)}, by {claim.by}{reason}{over}"
             )
         )
     if record.lease and record.lease.until > facts.at:

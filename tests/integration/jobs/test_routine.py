@@ -65,6 +65,9 @@ def test_no_job_runs_less_often_than_it_did_and_each_as_its_step_does(tmp_path: 
         platform, zabbix=None, store=None, database=None, autoscaling=None, jenkins=JenkinsConfig(skip=("warm-pool",))
     )
     assert [task.name for task in list_tasks(small, "")] == ["event-calendar", "return-to-baseline"]
+    assert not [
+        task for task in list_tasks(replace(small, jenkins=JenkinsConfig()), None) if "calendar" in task.options
+    ]
 
 
 def test_a_slow_or_failing_task_delays_no_other_and_a_hung_one_is_stopped(tmp_path: Path) -> None:

@@ -447,7 +447,7 @@ def test_status_says_what_was_ended_early() -> None:
     facts = replace(sound_facts(PLATFORM, record=record), at=AT + 60)
     console = Console(width=200, record=True)
     console.print(render_status(PLATFORM, facts, Plan(), {}))
-    assert "ended early: the calendar's event lasts until 2027-01-15 13:00 UTC, by anna" in console.export_text()
+    assert "by anna, ended early: the calendar's event lasts until 2027-01-15 13:00 UTC" in console.export_text()
     (told,) = build_status_json(PLATFORM, facts, Plan(), {})["claims"]
     assert (told["by"], told["event_until"]) == ("anna", "2027-01-15T13:00:00.000Z")
 
