@@ -95,7 +95,16 @@ def test_a_crash_is_worse_than_any_result_and_is_named() -> None:
 
 def test_the_command_names_every_problem(tmp_path: Path) -> None:
     (tmp_path / "platform.yaml").write_text(resources.find_resource("platforms", "lab.yaml").read_text())
-    line = [str(Path(sys.executable).with_name("thems-jobs")), "routine", "--once", "--yes", "--report-dir", "report"]
+    line = [
+        str(Path(sys.executable).with_name("thems-jobs")),
+        "routine",
+        "--calendar",
+        "events.yaml",
+        "--once",
+        "--yes",
+        "--report-dir",
+        "report",
+    ]
     environment = os.environ | {
         "THEMS_PLATFORM": "platform.yaml",
         "THEMS_STALE": "yes",
