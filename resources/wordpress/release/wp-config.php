@@ -13,10 +13,10 @@ require_once __DIR__ . '/wp-content/mu-plugins/thems-site/manifest.php';
     define('WP_SITEURL', $site['address']);
     // Plugins then keep what differs between visitors out of the page, and set their cookies by JavaScript.
     defined('WP_CACHE') || define('WP_CACHE', $site['page_cache'] ?? false);
-    // All web servers share one key, so a login is valid on each of them.
+    // All web servers share one key, so a login is valid on each of them. An imported shop keeps its own.
     foreach (['AUTH', 'SECURE_AUTH', 'LOGGED_IN', 'NONCE'] as $use) {
-        define("{$use}_KEY", hash_hmac('sha256', "$use key", $site['key']));
-        define("{$use}_SALT", hash_hmac('sha256', "$use salt", $site['key']));
+        defined("{$use}_KEY") || define("{$use}_KEY", hash_hmac('sha256', "$use key", $site['key']));
+        defined("{$use}_SALT") || define("{$use}_SALT", hash_hmac('sha256', "$use salt", $site['key']));
     }
 })(getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json', static function (string $file, array $database): string {
     // During rotation, ProxySQL keeps the old password for a few seconds. Probe until it accepts the new one.
@@ -39,9 +39,9 @@ require_once __DIR__ . '/wp-content/mu-plugins/thems-site/manifest.php';
     return $database['password'];
 });
 
-define('DB_CHARSET', 'utf8mb4');
+defined('DB_CHARSET') || define('DB_CHARSET', 'utf8mb4');
 define('DB_COLLATE', '');
-$table_prefix = 'wp_';
+$table_prefix = Thems\Manifest\read_settings(__DIR__)['table_prefix'] ?? 'wp_';
 
 // Only deployments change files, and thems-events.timer runs WP-Cron.
 define('DISALLOW_FILE_MODS', true);

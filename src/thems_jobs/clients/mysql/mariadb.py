@@ -29,7 +29,7 @@ from thems_jobs.clients.mysql.connection import (
 from thems_jobs.clients.mysql.history import History, Sample
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Member, PasswordState
-from thems_jobs.core.roles.database.orders import QUERIES, Order
+from thems_jobs.core.roles.database.orders import PREFIX_QUERY, Order, list_queries
 from thems_jobs.core.schema.database import DatabaseCluster
 from thems_jobs.errors import Unreachable
 
@@ -263,7 +263,7 @@ class Databases:
         is_new, limits = "(created >= %s OR id > %s)", (moment, 2**63 if last_kept is None else last_kept)
         with self._opened(name, address, ORDERS_S, ORDERS_S) as session:
             session.execute(f"USE `{self._settings.application.database}`")
-            for query in QUERIES:
+            for query in list_queries(session.query(PREFIX_QUERY)[0]["prefix"]):
                 select = f"SELECT *, {is_new} AS is_new FROM ({query}) o WHERE changed >= %s OR {is_new} ORDER BY id"  # noqa: S608
                 try:
                     rows += session.query(select, (*limits, moment, *limits))

@@ -20,9 +20,8 @@ KEYS = [f"{use}_{kind}" for use in ("AUTH", "SECURE_AUTH", "LOGGED_IN", "NONCE")
 OWNED_CONSTANTS = {
     name: reason
     for reason, names in {
-        "the platform file names the database": "DB_HOST DB_NAME DB_USER DB_PASSWORD DB_CHARSET DB_COLLATE",
+        "the platform file names the database": "DB_HOST DB_NAME DB_USER DB_PASSWORD DB_COLLATE",
         "shop.url in the platform file sets it": "WP_HOME WP_SITEURL",
-        "it is derived from shop.key_file": " ".join(KEYS),
         "only deployments change code": "DISALLOW_FILE_MODS AUTOMATIC_UPDATER_DISABLED FS_METHOD",
         "a timer runs WP-Cron": "DISABLE_WP_CRON ALTERNATE_WP_CRON",
         "releases have one layout": "ABSPATH WPINC WP_CONTENT_DIR WP_PLUGIN_DIR WPMU_PLUGIN_DIR WP_LANG_DIR UPLOADS",
@@ -79,6 +78,8 @@ def validate_constants(constants: Mapping[str, Any]) -> Iterator[ConfigError]:
         elif isinstance(value, dict) and [*value] == ["file"]:
             if not (isinstance(value["file"], str) and value["file"].startswith("/")):
                 yield ConfigError(f"{path}.file", "no absolute path", "one: secrets do not belong in git")
+        elif name in KEYS:
+            yield ConfigError(path, "a plain value", "{file: PATH}, or none: it is then derived from shop.key_file")
         elif not _is_value(value):
             yield ConfigError(path, "nothing" if value is None else "another kind of value", VALUES)
 

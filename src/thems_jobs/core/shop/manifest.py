@@ -13,6 +13,7 @@ from thems_jobs.core.shop.versions import is_constraint
 from thems_jobs.core.times import HOURS_OF_A_DAY
 
 CORE = "wordpress"
+DEFAULT_PREFIX = "wp_"
 PAGE = re.compile(r"/[^\s\\\"']*")
 MAX_RELEASE_AGE_H = 720
 SLUG = re.compile(r"(?!.*\.\.)[A-Za-z0-9_][A-Za-z0-9_.+-]{0,99}")
@@ -54,6 +55,8 @@ class Manifest:
     """Plugins by slug, with the same keys as `core`. Exactly these are active, in this order."""
     themes: dict[str, Component] = field(default_factory=dict)
     """Themes by slug, with the same keys as `core`. A child theme needs its parent here, too."""
+    table_prefix: str = DEFAULT_PREFIX
+    """Prefix of the database tables. It cannot change once the shop is installed."""
     language: str = ""
     """WordPress locale of a new shop, such as `pl_PL`. If omitted, American English."""
     languages: tuple[str, ...] = ()
@@ -116,6 +119,8 @@ def validate(site: Manifest) -> list[ConfigError]:
         )
     if site.language and not LANGUAGE.fullmatch(site.language):
         found.append(ConfigError("language", repr(site.language), "a WordPress locale, such as pl_PL"))
+    if not re.fullmatch(r"\w{1,30}", site.table_prefix, re.ASCII):
+        found.append(ConfigError("table_prefix", repr(site.table_prefix), "up to 30 letters, digits and underscores"))
     invalid = [page for page in site.smoke_test_pages if not PAGE.fullmatch(page)]
     found += [ConfigError("smoke_test_pages", repr(page), "URL paths, such as /cart/") for page in invalid]
     hours, window = site.min_release_age_hours, site.maintenance_window

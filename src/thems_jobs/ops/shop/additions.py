@@ -15,7 +15,7 @@ from thems_jobs.config.site_file import read_secret
 from thems_jobs.config.yaml_loader import build_config_error, read_text
 from thems_jobs.core.shop.extras import Source, list_secret_files, normalize_redirect
 from thems_jobs.core.shop.lockfile import SITE, Locked
-from thems_jobs.core.shop.manifest import CORE, Manifest
+from thems_jobs.core.shop.manifest import CORE, DEFAULT_PREFIX, Manifest
 from thems_jobs.errors import UsageError
 
 FOLDERS = {"mu_plugins": "wp-content/mu-plugins/", "drop_ins": "wp-content/", "root_files": ""}
@@ -65,6 +65,7 @@ class Additions:
         found |= {f"packages/{name}": "" for name in site.packages} | {f"languages/{one}": "" for one in site.languages}
         found |= {f"writable_directories/{path}": kind for path, kind in site.writable_directories.items()}
         found |= {f"public_upload_directories/{path}": "" for path in site.public_upload_directories}
+        found |= {"table_prefix": site.table_prefix} if site.table_prefix != DEFAULT_PREFIX else {}
         found |= {"redirects": self._build_redirects()} if site.redirects else {}
         found |= {"translations": compute_checksum(self._local[site.translations])} if site.translations else {}
         for key, files in site.files.items():
@@ -111,7 +112,8 @@ class Additions:
         added = [FOLDERS[key] + name for key, files in self.site.files.items() for name in files]
         added += [REDIRECTS] if self.site.redirects else []
         found = {"constants": constants, "secrets": self._secrets, "packages": self.site.packages, "added": added}
-        return {key: value for key, value in found.items() if value}
+        prefix = {} if self.site.table_prefix == DEFAULT_PREFIX else {"table_prefix": self.site.table_prefix}
+        return {key: value for key, value in found.items() if value} | prefix
 
 
 def _place(destination: str, content: Content) -> Iterator[tuple[str, bytes]]:

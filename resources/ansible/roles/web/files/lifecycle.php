@@ -19,8 +19,16 @@ final class Lifecycle
         $this->known = $this->read('thems_known_plugins') ?? [];
         if ($this->read('thems_versions') === null) {  // earlier versions of thems-jobs never forgot a plugin
             $this->set_known(array_intersect($this->known, self::manifest($from)['plugins'] ?? $this->known));
+            self::manifest($from) || $this->known || $this->adopt();
             $this->write('thems_versions', self::versions($from));
         }
+    }
+
+    /** Take over an imported shop, whose plugins and theme are active already. A new shop has no active plugin. */
+    private function adopt(): void
+    {
+        $this->set_known(array_intersect($this->read('active_plugins') ?: [], self::manifest($this->folder)['plugins']));
+        $this->known && $this->write('thems_theme', $this->read('stylesheet') ?? '');
     }
 
     /** Return the plugins that were activated (`new`), `warnings`, `locked_s`, and `error` if the release is unusable. */
@@ -202,7 +210,7 @@ final class Lifecycle
     /** Return an option, or null. Each call connects again, because a step may outlast an idle connection. */
     private function read(string $name): mixed
     {
-        $value = connection($this->site)->query("SELECT option_value FROM wp_options WHERE option_name = '$name'")->fetch_row()[0] ?? null;
+        $value = connection($this->site)->query("SELECT option_value FROM {$this->site['options']} WHERE option_name = '$name'")->fetch_row()[0] ?? null;
         return str_starts_with($value ?? '', 'a:') ? unserialize($value, ['allowed_classes' => false]) : $value;
     }
 
@@ -210,7 +218,7 @@ final class Lifecycle
     {
         $database = connection($this->site);
         $text = $database->real_escape_string(is_array($value) ? serialize($value) : $value);
-        $database->query("INSERT INTO wp_options (option_name, option_value, autoload) VALUES ('$name', '$text', 'no') "
+        $database->query("INSERT INTO {$this->site['options']} (option_name, option_value, autoload) VALUES ('$name', '$text', 'no') "
             . "ON DUPLICATE KEY UPDATE option_value = '$text'");
     }
 }

@@ -85,6 +85,7 @@ function schema(string $folder, array $given): array
     $errors = database_errors();
     $installed = is_blog_installed();
     if (!$installed) {
+        refuse_second_shop();
         install($given);
     } elseif ((int) get_option('db_version') < $wp_db_version) {
         wp_upgrade();
@@ -137,6 +138,16 @@ function locked_s(): float
     global $wpdb;
     $changes = array_filter($wpdb->queries, static fn($query) => preg_match('/^\s*(ALTER|CREATE|DROP|RENAME|TRUNCATE)\b/i', $query[0]));
     return round(array_sum(array_column($changes, 1)), 2);
+}
+
+/** Fail if the database has a shop with another table prefix: an empty one would take its place. */
+function refuse_second_shop(): void
+{
+    global $wpdb;
+    if ($other = current(array_diff($wpdb->get_col("SHOW TABLES LIKE '%usermeta'"), [$wpdb->usermeta]))) {
+        $found = substr($other, 0, -strlen('usermeta'));
+        finish(['error' => "the database has a shop with the table prefix $found, and the site manifest has $wpdb->prefix"], 1);
+    }
 }
 
 function install(array $given): void
@@ -211,10 +222,10 @@ function keep_scheduled(array $site, string $release): void
 {
     $name = scheduled_before($release);
     $database = connection($site);
-    if ($database->query("SHOW TABLES LIKE 'wp_options'")->num_rows) {
-        $database->query("INSERT IGNORE INTO wp_options (option_name, option_value, autoload) "
-            . "SELECT '$name', option_value, 'no' FROM wp_options WHERE option_name = 'cron'");
-        $database->query("DELETE FROM wp_options WHERE option_name LIKE 'thems\\_scheduled\\_before\\_%' AND option_name <> '$name'");
+    if ($database->query("SHOW TABLES LIKE '{$site['options']}'")->num_rows) {
+        $database->query("INSERT IGNORE INTO {$site['options']} (option_name, option_value, autoload) "
+            . "SELECT '$name', option_value, 'no' FROM {$site['options']} WHERE option_name = 'cron'");
+        $database->query("DELETE FROM {$site['options']} WHERE option_name LIKE 'thems\\_scheduled\\_before\\_%' AND option_name <> '$name'");
     }
 }
 
@@ -246,7 +257,7 @@ function mails(array $site): array
 {
     $found = connection($site)->query(
         "SELECT COUNT(*) AS waiting, MIN(JSON_VALUE(option_value, '$.at')) + 0 AS since, MAX(JSON_VALUE(option_value, '$.why')) AS why "
-        . "FROM wp_options WHERE option_name LIKE 'thems\\_mail\\_1%'"
+        . "FROM {$site['options']} WHERE option_name LIKE 'thems\\_mail\\_1%'"
     )->fetch_assoc();
     return ['waiting' => (int) $found['waiting'], 'since' => (float) $found['since'], 'why' => (string) $found['why']];
 }
@@ -254,7 +265,7 @@ function mails(array $site): array
 /** Return the number of stuck payments and the time of the oldest, as thems-payu records every five minutes. */
 function payments(array $site): array
 {
-    $found = connection($site)->query("SELECT option_value FROM wp_options WHERE option_name = 'thems_payu_hanging'")->fetch_row();
+    $found = connection($site)->query("SELECT option_value FROM {$site['options']} WHERE option_name = 'thems_payu_hanging'")->fetch_row();
     return $found ? json_decode($found[0], true) : ['orders' => 0, 'since' => 0];
 }
 
@@ -264,16 +275,17 @@ function acquire_cron_lock(array $site): bool
     $database = connection($site);
     $mine = $database->real_escape_string(gethostname());
     $now = microtime(true);
-    $database->query("INSERT IGNORE INTO wp_options (option_name, option_value, autoload) VALUES ('thems_events', 'nobody 0', 'no')");
+    $database->query("INSERT IGNORE INTO {$site['options']} (option_name, option_value, autoload) VALUES ('thems_events', 'nobody 0', 'no')");
     $database->query(
-        "UPDATE wp_options SET option_value = '$mine $now' WHERE option_name = 'thems_events' AND "
+        "UPDATE {$site['options']} SET option_value = '$mine $now' WHERE option_name = 'thems_events' AND "
         . "(option_value LIKE '$mine %' OR SUBSTRING_INDEX(option_value, ' ', -1) + 0 < $now - " . CRON_LOCK_S . ')'
     );
     return $database->affected_rows === 1;
 }
 
 define('SAVEQUERIES', in_array($argv[2], ['schema', 'admin-request'], true));  // records query durations for locked_s()
-$site = visit_front_page();
+$manifest = is_file("$folder/.release.json") ? json_decode(file_get_contents("$folder/.release.json"), true) : [];
+$site = ['options' => ($manifest['table_prefix'] ?? 'wp_') . 'options'] + visit_front_page();
 if ($argv[2] === 'schema') {
     keep_scheduled($site, basename($folder));
 }

@@ -9,27 +9,34 @@ from thems_jobs.core import humanize
 
 MAX_LISTED = 20
 _HPOS = (
-    "EXISTS (SELECT 1 FROM wp_options"
+    "EXISTS (SELECT 1 FROM PREFIX_options"
     " WHERE option_name = 'woocommerce_custom_orders_table_enabled' AND option_value = 'yes')"
 )
 _DRAFTS = "('auto-draft', 'wc-checkout-draft')"
-_META = "(SELECT MAX(meta_value) FROM wp_postmeta WHERE post_id = ID AND meta_key = '{}')"
+_META = "(SELECT MAX(meta_value) FROM PREFIX_postmeta WHERE post_id = ID AND meta_key = '{}')"
 # One query for each kind of order storage: WooCommerce's two, and the sample shop's. At most one finds orders; the
 # others may fail for lack of a table. Times are UTC.
-QUERIES = (
+_QUERIES = (
     (
         "SELECT id, status, total_amount AS total, currency, date_created_gmt AS created, date_updated_gmt AS changed"  # noqa: S608
-        f" FROM wp_wc_orders WHERE type = 'shop_order' AND status NOT IN {_DRAFTS} AND {_HPOS}"
+        f" FROM PREFIX_wc_orders WHERE type = 'shop_order' AND status NOT IN {_DRAFTS} AND {_HPOS}"
     ),
     (
         f"SELECT ID AS id, post_status AS status, {_META.format('_order_total')} AS total,"  # noqa: S608
         f" {_META.format('_order_currency')} AS currency, post_date_gmt AS created, post_modified_gmt AS changed"
-        f" FROM wp_posts WHERE post_type = 'shop_order' AND post_status NOT IN {_DRAFTS} AND NOT {_HPOS}"
+        f" FROM PREFIX_posts WHERE post_type = 'shop_order' AND post_status NOT IN {_DRAFTS} AND NOT {_HPOS}"
     ),
     (
         "SELECT id, 'placed' AS status, cents / 100 AS total, 'EUR' AS currency, placed_at AS created,"
-        " placed_at AS changed FROM wp_thems_orders"
+        " placed_at AS changed FROM PREFIX_thems_orders"
     ),
+)
+SUMMARY = "SELECT COUNT(*), COALESCE(MAX(id), 0) FROM ({}) o"  # of a query: the number of orders, and the highest ID
+# The shop's table prefix. Plugins' tables may end in the same word.
+PREFIX_QUERY = (
+    "SELECT IFNULL((SELECT LEFT(table_name, CHAR_LENGTH(table_name) - 8) FROM information_schema.tables WHERE"
+    " table_schema = DATABASE() AND table_name REGEXP '^[a-zA-Z0-9_]+usermeta$' ORDER BY CHAR_LENGTH(table_name)"
+    " LIMIT 1), 'wp_') AS prefix"
 )
 
 
@@ -44,9 +51,18 @@ class Order:
     is_new: bool
 
 
+def list_queries(prefix: str) -> list[str]:
+    """Return the query for each kind of order storage, with this table prefix."""
+    return [query.replace("PREFIX_", prefix) for query in _QUERIES]
+
+
 def build_summary_queries(database: str) -> list[str]:
-    """Return the queries whose one row is the number of orders and the highest order ID."""
-    return [f"USE `{database}`; SELECT COUNT(*), COALESCE(MAX(id), 0) FROM ({query}) o" for query in QUERIES]  # noqa: S608
+    """Return the scripts whose one row is the number of orders and the highest order ID, whatever the table prefix."""
+    return [
+        f"USE `{database}`; SET @query = REPLACE(\"{SUMMARY.format(query)}\", 'PREFIX_', ({PREFIX_QUERY}));"
+        " PREPARE summary FROM @query; EXECUTE summary"
+        for query in _QUERIES
+    ]
 
 
 def describe_loss(orders: Sequence[Order] | None) -> list[str]:

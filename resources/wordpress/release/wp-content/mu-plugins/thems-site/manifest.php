@@ -8,6 +8,13 @@ function read(string $file): array
     return json_decode((string) file_get_contents($file), true, 64, JSON_THROW_ON_ERROR);
 }
 
+/** Return a release's .release.json; [] if it has none. */
+function read_settings(string $release): array
+{
+    static $known = [];
+    return $known[$release] ??= is_file("$release/.release.json") ? read("$release/.release.json") : [];
+}
+
 /** Return [location, status] for a request, or null. An exact redirect wins, then the longest prefix. */
 function find_redirect(array $redirects, string $request): ?array
 {
@@ -35,7 +42,7 @@ function find_redirect(array $redirects, string $request): ?array
         header('Location: ' . ($found[0][0] === '/' ? read($settings)['address'] : '') . $found[0], true, $found[1]);
         exit;
     }
-    $manifest = is_file("$release/.release.json") ? read("$release/.release.json") : [];
+    $manifest = read_settings($release);
     $secrets = array_map(static fn(array $secret): string => $secret['fingerprint'], $manifest['secrets'] ?? []);
     $is_staging = static fn(): bool => (bool) (read($settings)['trial'] ?? false);
     // Staging cannot reach a cache server, and must not share the live shop's.
