@@ -18,9 +18,9 @@ from thems_jobs.core.schema.platform import Tier
 from thems_jobs.ops.roles.registry import EFFECTS
 
 PURE = {
-    "abc", "collections", "dataclasses", "datetime", "decimal", "difflib", "enum", "functools", "hashlib", "heapq",
-    "html", "ipaddress", "itertools", "json", "math", "operator", "re", "statistics", "string", "typing", "xml",
-    "zoneinfo",
+    "abc", "collections", "contextlib", "dataclasses", "datetime", "decimal", "difflib", "enum", "functools",
+    "hashlib", "heapq", "html", "ipaddress", "itertools", "json", "math", "operator", "re", "statistics", "string",
+    "typing", "xml", "zoneinfo",
 }  # fmt: skip
 
 
