@@ -19,6 +19,7 @@ from thems_jobs.cli import (
     capacity,
     chores,
     database,
+    import_shop,
     init,
     jenkins,
     logs,
@@ -41,7 +42,9 @@ THREADS_END_S = 3.0  # time to wait for abandoned threads; Jenkins kills the pro
 
 # The sections of --help. The first word of each entry is a command; the first line of its help is the summary.
 SECTIONS = {
-    "Set up": ("init", "up", "jobs-sync plan|apply", "validate", "doctor", "fetch-binaries", "template build"),
+    "Set up": (
+        "init", "up", "jobs-sync plan|apply", "import …", "validate", "doctor", "fetch-binaries", "template build",
+    ),
     "Capacity": ("provision", "scale", "autoscale", "warm-pool", "load-test"),
     "Updates": ("wordpress-update", "wordpress-rollback", "os-upgrade", "os-rollback", "certificate"),
     "Daily tasks": ("wp COMMAND", "ssh NAME", "db shell|dump", "maintenance on|off", "purge"),
@@ -137,6 +140,7 @@ for module in (init, up, machines, shop, chores, store, database, restore, statu
 app.add_typer(capacity.app)
 app.add_typer(machines.template, name="template")
 app.add_typer(chores.database, name="db")
+app.add_typer(import_shop.app, name="import")
 app.add_typer(restore.binlog, name="binlog")
 app.add_typer(jenkins.app, name="jobs-sync")
 

@@ -9,6 +9,7 @@ import math
 import re
 from collections.abc import Mapping
 from dataclasses import asdict, astuple, dataclass, field, replace
+from enum import StrEnum
 from typing import Any
 
 from thems_jobs.core.renamed import STEPS
@@ -105,6 +106,34 @@ class Capacity:
     tiers: Mapping[str, TierCapacity]
 
 
+class ImportPhase(StrEnum):
+    """How far an import is. While it is COPYING or COPIED, the platform's data is only a copy, and may be replaced."""
+
+    CLOSING = "closing"  # the platform's own shop
+    COPYING = "copying"
+    COPIED = "copied"
+    VERIFIED = "verified"  # the old shop is closed, and the copy equals it
+    OPEN = "open"
+
+
+@dataclass(frozen=True)
+class ImportState:
+    """The import of the shop at `url`: from `server` (HOST:DIRECTORY), or from files with the digest `dump`.
+
+    `tested` is the release that has passed the staging test. `synced_at` (Unix time) is the end of the last sync.
+    `orders` and `last_order` are the number of imported orders and their highest ID.
+    """
+
+    phase: ImportPhase
+    url: str
+    server: str = ""
+    dump: str = ""
+    tested: str = ""
+    synced_at: float = 0.0
+    orders: int = 0
+    last_order: int = 0
+
+
 @dataclass(frozen=True)
 class Record:
     """The complete record. An empty description is an empty record."""
@@ -117,6 +146,7 @@ class Record:
     delivered: ReleaseState = field(default_factory=ReleaseState)
     seconds: Mapping[str, float] = field(default_factory=dict)  # measured duration of each action, smoothed
     capacity: Capacity | None = None
+    imported: ImportState | None = None
 
 
 def read(description: str, platform: str) -> Record:
@@ -143,6 +173,7 @@ def read(description: str, platform: str) -> Record:
             delivered=_release_state(*data.get("delivered", [])[:6]),
             seconds={STEPS.get(action, action): _number(value) for action, value in data.get("seconds", {}).items()},
             capacity=_capacity(*data["capacity"][:3]) if "capacity" in data else None,
+            imported=_import_state(*data["imported"][:8]) if "imported" in data else None,
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         raise ValueError(f"the record cannot be read: {error}") from error
@@ -179,6 +210,10 @@ def _capacity(at: float, orders: float, tiers: dict[str, list[Any]]) -> Capacity
     return Capacity(_number(at), _number(orders), each)
 
 
+def _import_state(phase: str, url: str, server: str, dump: str, tested: str, *numbers: Any) -> ImportState:
+    return ImportState(ImportPhase(phase), str(url), str(server), str(dump), str(tested), *map(_number, numbers))
+
+
 def _approval(digest: str, by: str, at: float, changes: dict[str, list[str]]) -> Approval:
     return Approval(str(digest), str(by), _number(at), {kind: tuple(names) for kind, names in changes.items()})
 
@@ -211,6 +246,8 @@ def write(record: Record, platform: str) -> str:
         data["seconds"] = {action: round(value, 1) for action, value in record.seconds.items()}
     if known := record.capacity:
         data["capacity"] = [known.at, known.orders, {name: astuple(own) for name, own in known.tiers.items()}]
+    if record.imported:
+        data["imported"] = astuple(record.imported)
     text = json.dumps(data, separators=(",", ":"), sort_keys=True, ensure_ascii=False)
     text = text.encode("utf-8", "replace").decode()  # arguments may contain lone surrogates, which UTF-8 cannot encode
     text = HEADING.format(name=platform) + "\n" + text

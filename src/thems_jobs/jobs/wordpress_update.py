@@ -1,7 +1,5 @@
 """The `wordpress-update` command: test and deploy the site manifest's release. The first run installs the shop."""
 
-import os
-import secrets
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -31,7 +29,6 @@ from thems_jobs.core.shop.lockfile import (
     find_faulty_version,
     format_component,
     list_updated_components,
-    record_previous_versions,
     roll_back_lock,
     select_updates,
     summarize_changes,
@@ -39,7 +36,7 @@ from thems_jobs.core.shop.lockfile import (
 )
 from thems_jobs.core.shop.manifest import Manifest
 from thems_jobs.core.shop.vulnerabilities import Vulnerability, vulnerable_components
-from thems_jobs.errors import StepFailed, ThemsError, Transient, Unreachable, UsageError
+from thems_jobs.errors import StepFailed, ThemsError, Transient, Unreachable
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.connect import open_archives
 from thems_jobs.ops.inventory.observe import observe
@@ -48,6 +45,7 @@ from thems_jobs.ops.roles.web import observe_modified_files, observe_releases, r
 from thems_jobs.ops.shop.build_release import ReleaseBuilder
 from thems_jobs.ops.shop.error_watch import Switches, watch_fatal_errors
 from thems_jobs.ops.shop.known_plugins import read_known_plugins
+from thems_jobs.ops.shop.publish import Release, build_install_settings, publish_release
 from thems_jobs.ops.shop.repository import SiteFiles
 from thems_jobs.ops.shop.staging import StagingEnvironment, is_release_broken, run_staging_test
 
@@ -83,6 +81,11 @@ class Parameters:
     def old(self) -> Lock:
         """The lock file before this update."""
         return self.builder.old if self.builder else Lock()
+
+    @property
+    def built(self) -> Release:
+        """The release to deploy."""
+        return Release(self.site, self.old, self.lock, self.changed)
 
 
 def validate(platform: Platform) -> list[str]:
@@ -168,6 +171,8 @@ def observe_job(
 def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     """Plan the remaining steps until all web servers run the release."""
     delivered, release = facts.known_record.delivered, parameters.lock.release
+    if waiting := deploy.wait_for_import(facts.known_record, parameters.scheduled):
+        return waiting
     if not facts.machines and deploy.is_deployed(facts.known_record, release):
         return Plan(finding=NOTHING_NEW, notes=parameters.waiting, warnings=parameters.warnings)
     if (release == delivered.undone or parameters.unfixed) and not parameters.force:
@@ -245,7 +250,7 @@ def perform_steps(
 def _test_release(platform: Platform, parameters: Parameters, clients: Clients, facts: Facts, step: Step) -> StepResult:
     """Test the release on a temporary VM. If it fails and the PHP error names no component, bisect the updates."""
     site, web, shop = parameters.site, facts.machines[step.target], _shop_of(platform)
-    environment = StagingEnvironment(platform, clients, facts, web, _install_settings(shop, site), site=site)
+    environment = StagingEnvironment(platform, clients, facts, web, build_install_settings(shop, site), site=site)
     done = run_staging_test(
         environment, facts.known_record.delivered.release, step.note, parameters.accept_visual_changes
     )
@@ -279,22 +284,8 @@ def _block_version(shop: ShopConfig, name: str, error: ThemsError) -> None:
     error.remedy = f"The cause is {summary}, which is now blocked. Run the same command again for the other updates."
 
 
-def _publish(platform: Platform, parameters: Parameters, clients: Clients, facts: Facts, step: Step) -> StepResult:
-    shop = _shop_of(platform)
-    release = step.note
-    machine = deploy.list_machines_with_release(platform, facts, release)[0]
-    result = clients.releases.migrate(machine.name, machine.address, release, _install_settings(shop, parameters.site))
-    _write_lockfile(shop, parameters, str(result["php"]))
-    had = facts.known_record.delivered
-    if clients.archives:
-        clients.archives.upload(release, (had.release, had.before, had.undone, had.tried))
-    now = clients.clock.now()
-    change = guard_by_lease(facts, lambda r: replace(r, delivered=deploy.mark_published(r.delivered, release, now)))
-    record = clients.proxmox.change_record(change)
-    admin = shop.administrator
-    where = f"log in at {shop.url}/wp-admin/ as {admin.name}; the password is in {admin.password_file}"
-    warnings = tuple(result.get("warnings", ()))
-    return StepResult(record=record, message=where if result["installed"] else "", warnings=warnings)
+def _publish(platform: Platform, parameters: Parameters, clients: Clients, facts: Facts, _step: Step) -> StepResult:
+    return publish_release(platform, clients, facts, parameters.built)
 
 
 def _watch_errors(
@@ -339,40 +330,10 @@ def _roll_back(platform: Platform, clients: Clients, facts: Facts) -> tuple[Reco
     return record, run_rollback_hooks(platform, clients, facts, undone.before, undone.release)
 
 
-def _write_lockfile(shop: ShopConfig, parameters: Parameters, php: str) -> None:
-    """Write the lock file of the deployed release next to the manifest."""
-    first = "Update the shop" if len(parameters.changed) != 1 else f"Update {parameters.changed[0]}"
-    files, new = SiteFiles(shop), replace(record_previous_versions(parameters.old, parameters.lock), php=php)
-    with files.lock_folder():
-        files.write_lockfile(new, "\n".join([first, "", *parameters.changed]))
-
-
 def _shop_of(platform: Platform) -> ShopConfig:
     if platform.shop is None:
         raise ValueError("a release on a platform that has no shop")
     return platform.shop
-
-
-def _install_settings(shop: ShopConfig, site: Manifest) -> dict[str, object]:
-    """Return the settings for the first installation. Generate the administrator's password if there is none."""
-    admin = {"name": shop.administrator.name, "email": shop.administrator.email, "password": _password(shop)}
-    return {"title": site.title, "language": site.language, "administrator": admin}
-
-
-def _password(shop: ShopConfig) -> str:
-    path = Path(shop.administrator.password_file)
-    try:
-        with open(path, "x", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-            file.write(secrets.token_urlsafe(18) + "\n")
-    except FileExistsError:
-        pass
-    except OSError as error:
-        raise UsageError(
-            "unreadable-file", str(path), [f"the password cannot be written there ({error.strerror})."]
-        ) from error
-    if not (password := path.read_text().strip()):
-        raise UsageError("unreadable-file", str(path), ["it is empty; expected the administrator's password."])
-    return password
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:

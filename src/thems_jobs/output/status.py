@@ -333,6 +333,8 @@ def _release_lines(facts: Facts) -> list[Text]:
     if not (release := facts.known_record.delivered.release):
         return []
     lines = [make_text(f"the shop's release: {release[:12]}")]
+    if (state := facts.known_record.imported) and state.phase != "open":
+        lines.append(make_text(f"import of {state.url}: {state.phase}; the shop opens at its cut-over", "yellow"))
     for name, installed in get_all_installed(facts).items():
         if isinstance(installed, Unknown):
             lines.append(make_text(f"{name}: its release is unknown: {installed.reason}", "bold red"))

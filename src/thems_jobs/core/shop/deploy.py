@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from thems_jobs.core.facts import Facts, Machine, Phase, Unknown
 from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step
-from thems_jobs.core.record import Record, ReleaseState
+from thems_jobs.core.record import ImportPhase, Record, ReleaseState
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop.lockfile import summarize_changes
 
@@ -127,6 +127,17 @@ def plan(platform: Platform, facts: Facts, release: str, reason: str) -> Plan:
             for machine in machines if machine.name not in there
         ),
     )  # fmt: skip
+
+
+def wait_for_import(record: Record, is_scheduled: bool) -> Plan | None:
+    """Return the plan of a deployment during an import, which would run WordPress on the copy; otherwise None."""
+    state = record.imported
+    if state is None or state.phase is ImportPhase.OPEN or (state.phase is ImportPhase.CLOSING and not is_scheduled):
+        return None
+    if is_scheduled:
+        return Plan(finding=f"Nothing is updated while {state.url} is being imported.")
+    remedy = "To test a changed site manifest, run thems-jobs import copy. To open the shop: thems-jobs import cut-over"
+    return Plan(refusals=(Refusal("import-order", "the shop", f"{state.url} is being imported", "no import", remedy),))
 
 
 def add_error_watch(facts: Facts, release: str, rest: Plan) -> Plan:
