@@ -45,6 +45,7 @@ class DatabaseShop(Shop):
         text = str(record.config["description"])
         kept = json.loads(text[text.index("{") :])
         kept.pop("delivered", None)
+        kept.pop("imported", None)
         path = f"/nodes/{record.node}/qemu/{record.vmid}/config"
         self.client.call("PUT", path, description=text[: text.index("{")] + json.dumps(kept))
 

@@ -235,7 +235,7 @@ class Shop:
         mark = uuid.uuid4().hex
         command = [*before, str(self.program), *arguments]
         report_dir = None
-        if arguments[0] in REPORTING:
+        if arguments[0] in REPORTING or (arguments[0] == "import" and arguments[1] != "convert"):
             report_dir = self.folder / mark
             command += ["--report-dir", str(report_dir)]
         environment = {**os.environ, MARK: mark, "THEMS_PLATFORM": str(platform or self.layout.platform)}

@@ -1,0 +1,103 @@
+"""`import assess` and `import convert`, with a fake wordpress.org."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests.integration.importing.conftest import NEW_URL, PUBLISHED
+from tests.support.fake_wordpress_org import WordPressServer, wordpress_server
+from tests.support.old_site import PREFIX, OldSite
+from thems_jobs import resources
+from thems_jobs.clients.wordpress_org import WordPressOrg
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.config.site_file import read_lock, read_manifest, read_secret
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.shop.extras import KEYS
+from thems_jobs.errors import UsageError
+from thems_jobs.jobs.import_convert import assess, convert
+from thems_jobs.ops.importing.source import open_source
+from thems_jobs.output.assessment import write_assessment
+
+
+@pytest.fixture
+def published() -> Iterator[WordPressServer]:
+    with wordpress_server() as world:
+        for key, (version, files) in PUBLISHED.items():
+            world.offer(key, version, files)
+        yield world
+
+
+@pytest.fixture
+def platform(tmp_path: Path) -> Platform:
+    example = read_platform(resources.find_resource("platforms", "lab.yaml"))
+    assert example.shop
+    (tmp_path / "key").write_text("k" * 64)
+    own = {"key_file": str(tmp_path / "key"), "cache_folder": str(tmp_path / "cache"), "release_bucket": ""}
+    return replace(example, shop=replace(example.shop, url=NEW_URL, vulnerability_feed=None, **own))  # type: ignore[arg-type]
+
+
+def connect(world: WordPressServer) -> WordPressOrg:
+    return WordPressOrg(world.url, world.url, pause_s=0)
+
+
+@pytest.mark.nightly
+def test_the_assessment(site: OldSite, platform: Platform, published: WordPressServer, tmp_path: Path) -> None:
+    before = {path: path.stat().st_mtime for path in site.root.rglob("*")}
+    found = assess(platform, open_source([site.address], print), connect(published), print)
+    rows = {one.subject: f"{one.level}: {one.text}" for findings in found.sections.values() for one in findings}
+    expected = {
+        "wordpress 6.9.1": "ok: As published", "hats 1.0": "ok: As published", "bags 2.0": "check: Modified: tweak.php",
+        "erp 0.3": "note: Premium or custom", "updraftplus 1.0": "check: In conflict", "silk 3.0": "ok: As published",
+        "1 executable upload": "imported: 2019/tool.php.", "1 administrator": "check: owner (owner@old.example). ",
+        "storage engine": f"{PREFIX}visits (MyISAM).", "primary key": f": {PREFIX}visits.", "other sites": "blog_posts",
+        "stored programs": "trigger count_labels", "order numbers": "1001, 1004", "URL": f"replaced by {NEW_URL}",
+    }  # fmt: skip
+    assert {subject: rows.get(subject) for subject, text in expected.items() if text not in rows.get(subject, "")} == {}
+    assert (found.figures["Orders"], found.figures["Uploads"][-7:]) == ("2", "3 files")
+    page = write_assessment(found, tmp_path).read_text()
+    assert "ERP_TOKEN" in page
+    assert "secret token" not in page
+    assert {path: path.stat().st_mtime for path in site.root.rglob("*")} == before
+
+
+def test_the_manifest_keeps_own_code_and_settings_and_has_no_secret(
+    site: OldSite, platform: Platform, published: WordPressServer, tmp_path: Path
+) -> None:
+    output = tmp_path / "site"
+    convert(platform, open_source([site.address], print), output, connect(published), print)
+    manifest, lock = read_manifest(output / "site.yaml"), read_lock(output / "site.lock.json")
+    assert {key: one.folder or one.version for key, one in manifest.components.items()} == {
+        "wordpress": "6.9.1", "plugins/hats": "1.0", "plugins/bags": "plugins/bags", "plugins/erp": "plugins/erp.php",
+        "themes/silk": "3.0",
+    }  # fmt: skip
+    files = {str(path.relative_to(output)): path.read_text() for path in output.rglob("*") if path.is_file()}
+    assert {name for name in files if not name.startswith("plugins/bags/")} == {
+        "site.yaml", "site.lock.json", "plugins/erp.php", "mu-plugins/tweaks.php", "root/ads.txt",
+    }  # fmt: skip
+    assert (manifest.table_prefix, lock.parts["plugins/erp"].version) == (PREFIX, "0.3")
+    assert manifest.constants.keys() == {*KEYS, "ERP_TOKEN", "WP_MEMORY_LIMIT", "WP_HTTP_BLOCK_EXTERNAL"}
+    for name in (*KEYS, "ERP_TOKEN"):
+        value, file = read_secret(manifest.constants[name]["file"]), Path(manifest.constants[name]["file"])
+        assert f"'{value}'" in (site.root / "wp-config.php").read_text()
+        assert (file.stat().st_mode & 0o777, value in "".join(files.values())) == (0o600, False)
+    site.write_config()  # another shop, with other salts
+    (tmp_path / "elsewhere").mkdir()
+    with pytest.raises(UsageError, match="it has other values of AUTH_KEY"):
+        convert(platform, open_source([site.address], print), tmp_path / "elsewhere/site", connect(published), print)
+
+
+@pytest.mark.nightly
+def test_an_insecure_wordpress_gets_its_patch_release_and_latin1_stays(
+    site: OldSite, platform: Platform, published: WordPressServer, tmp_path: Path
+) -> None:
+    published.offer(
+        "wordpress", "6.9.2", {**PUBLISHED["wordpress"][1], "wp-includes/version.php": "$wp_version = '6.9.2';"}
+    )
+    published.insecure.add("6.9.1")
+    site.write({"wp-config.php": (site.root / "wp-config.php").read_text().replace("utf8mb4", "latin1")})
+    warnings = convert(platform, open_source([site.address], print), tmp_path / "site", connect(published), print)
+    assert "Insecure" in warnings[0]
+    assert read_lock(tmp_path / "site" / "site.lock.json").parts["wordpress"].version == "6.9.2"
+    assert read_manifest(tmp_path / "site" / "site.yaml").constants["DB_CHARSET"] == "latin1"

@@ -1,0 +1,125 @@
+"""docs/how-to/import-a-shop.md on lab VMs: the released WooCommerce moves in while customers buy."""
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.inside import network_of
+from tests.lab.old_woocommerce import (
+    DOWNLOAD,
+    NEEDS_PARTS,
+    PICTURE,
+    NewShop,
+    buying,
+    place_order,
+    run_old_woocommerce,
+    run_php,
+    with_uploads,
+)  # fmt: skip
+from tests.lab.shop import Run, kill_in_turn
+from tests.lab.wordpress_shop import Browser, picture
+from tests.support.old_site import PREFIX, OldSite
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000), NEEDS_PARTS]
+
+STOCK = f"SELECT post_id, meta_value FROM {{}}{PREFIX}postmeta WHERE meta_key = '_stock' ORDER BY 1"
+SALT = "echo md5(wp_salt('logged_in'));"
+
+
+@pytest.fixture(scope="module")
+def platform(database_shop: DatabaseShop) -> Iterator[NewShop]:
+    with with_uploads(database_shop) as new:
+        yield new
+
+
+@pytest.fixture
+def new(platform: NewShop) -> Iterator[NewShop]:
+    yield platform
+    platform.shop.end_runs()
+    platform.drop_tables()
+    platform.shop.forget_shop()
+
+
+def run_killed(new: NewShop, *arguments: str) -> set[str]:
+    """Kill an import command after each kind of step of the import itself, until it ends. Return those kinds."""
+
+    def start(kill: Callable[[Run], None]) -> Run:
+        def on_step(run: Run) -> None:
+            if run.steps[-1][0].endswith(("-shop", "-release", "publish", "-import")):
+                kill(run)
+
+        return new.shop.start("import", *arguments, "--yes", platform=new.platform, on_step=on_step)
+
+    return {action for action, _ in kill_in_turn(start)}
+
+
+def expect_moved(old: OldSite, new: NewShop, orders: list[int], table: str) -> None:
+    """Assert that the old shop is closed, and that the new one has its orders, stock, salts and uploads."""
+    with network_of(new.shop.layout.netns):
+        assert not place_order(old.url)
+    assert len(orders) > 3
+    assert not set(orders) - {number for (number,) in new.query(f"SELECT id FROM {PREFIX}{table}")}
+    assert new.query(STOCK.format("")) == old.database.query(STOCK.format("old."))
+    browser = Browser(new.shop)
+    assert "Maison Ancienne" in browser.visit("GET", "/").text
+    assert browser.visit("GET", PICTURE).content == picture(60, 40)
+    assert browser.visit("GET", DOWNLOAD).status_code in (403, 404)
+
+
+def evaluate(new: NewShop, code: str, folder: Path) -> str:
+    """Run code in the new shop's WordPress."""
+    (folder / "code.php").write_text(f"<?php require '/srv/shop/current/wp-load.php'; {code}")
+    return new.shop.ssh(new.shop.tier("web")[0], "sudo", "-u", "shop", "php", given=folder / "code.php")
+
+
+def test_a_running_shop_moves_in_over_ssh_and_back_and_in_again(new: NewShop, tmp_path: Path) -> None:
+    layout, orders = new.shop.layout, list[int]()
+    new.install_empty_shop()
+    with run_old_woocommerce(tmp_path, layout.netns, "mysql", has_hpos=True) as old:
+        salt = run_php(old, SALT)
+        assert "can be imported" in new.run("import", "assess", old.address).output
+        new.convert(tmp_path / "site", old.address)
+        new.run("import", "cut-over", "--yes", exit_code=4)
+        assert run_killed(new, "copy", old.address) >= {"close-shop", "sync-shop", "test-release"}
+        assert Browser(new.shop).visit("GET", "/").status_code == 503
+        assert "is being imported" in new.run("wordpress-update", "--yes", exit_code=4).said
+        assert not new.run("wordpress-update", "--scheduled", "--yes").steps
+
+        with buying(old, layout.netns, orders):
+            assert run_killed(new, "cut-over") >= {"sync-shop", "freeze-shop", "verify-shop", "publish"}
+        expect_moved(old, new, orders, "wc_orders")
+        assert evaluate(new, SALT, tmp_path) == salt
+        banner = evaluate(new, "$b = get_option('banner'); echo $b['picture'], json_decode($b['json'])[0];", tmp_path)
+        assert banner == f"{layout.shop}{PICTURE}{layout.shop}/shop/"
+
+        with buying(old, layout.netns, orders):
+            assert run_killed(new, "rollback") >= {"close-shop", "thaw-shop"}
+            assert Browser(new.shop).visit("GET", "/").status_code == 503
+            before = len(orders)
+            print(new.run("import", "cut-over", "--yes").said)
+        assert len(orders) > before
+        expect_moved(old, new, orders, "wc_orders")
+
+        assert place_order(Browser(new.shop).computer, urlsplit(layout.shop).netloc) > max(orders)
+        for command in (("rollback",), ("copy", old.address)):
+            assert "import-has-orders" in new.run("import", *command, "--yes", exit_code=4).said
+        assert not new.run("wordpress-update", "--yes").steps
+
+
+def test_a_closed_shop_moves_in_from_files(new: NewShop, tmp_path: Path) -> None:
+    layout = new.shop.layout
+    with run_old_woocommerce(tmp_path, layout.netns, "mariadb", has_hpos=False) as old:
+        with network_of(layout.netns):
+            orders = [place_order(old.url) for _ in range(4)]
+        old.write({".maintenance": "<?php $upgrading = time();"})
+        sources = (str(old.root), str(old.dump(tmp_path / "shop.sql")))
+        new.convert(tmp_path / "from-files", *sources)
+        assert "did not serve its pages" in " ".join(
+            new.run("import", "copy", *sources, "--yes", exit_code=5).said.split()
+        )
+        assert "Nothing to do" in new.run("import", "copy", *sources, "--yes").said
+        assert "is open, with 5 orders" in new.run("import", "cut-over", "--yes").said
+        expect_moved(old, new, orders, "posts")
