@@ -35,6 +35,7 @@ nav:
       - how-to/warm-pool.md
       - how-to/replace-a-vm.md
       - how-to/rebooting-a-node.md
+      - how-to/import-a-shop.md
       - how-to/deploy-wordpress.md
       - how-to/site-manifest.md
       - how-to/plugins.md
