@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from thems_jobs.core.schema.platform import Tier
 
 TARGET_UTILIZATION = 0.7  # above this share of its capacity, a web server starts to queue requests
+HYSTERESIS = 1.15
 CLICK_S = 10.0  # between two requests of a shopper; the waiting room reloads as often
 MAX_WORKERS_PER_CORE = 3  # more busy workers than this only wait for the CPU
 QUIET_WORKER_SHARE = 0.55  # well below TARGET_UTILIZATION, so that scaling in cannot cause an overload
@@ -44,6 +45,11 @@ class Demand:
     def servers_needed(self) -> int:
         """The number of web servers that would run at the target utilization."""
         return math.ceil(round(self.load / TARGET_UTILIZATION, 6))
+
+    @property
+    def servers_kept(self) -> int:
+        """The number of web servers to scale in to. With only the needed ones, noise would soon scale out again."""
+        return math.ceil(round(self.load * HYSTERESIS / TARGET_UTILIZATION, 6))
 
 
 @dataclass(frozen=True)

@@ -100,7 +100,7 @@ def _scale_out(platform: Platform, record: Record, demand: Demand, now: float) -
 def _hold(platform: Platform, record: Record, demand: Demand, now: float) -> Decision | None:
     """Renew the claim if demand needs all of it. Also claim what demand needs of a person's claim, which may end."""
     own, held, cooldown_s = _find_own(record, now), _count_own(platform, record, now), _get_config(platform).cooldown_s
-    count = min(demand.servers_needed, _compute_target(platform, record, now), get_maximum(platform))
+    count = min(demand.servers_kept, _compute_target(platform, record, now), get_maximum(platform))
     if count <= _get_tier(platform).baseline or count < min(held, get_maximum(platform)):
         return None
     if own and count == held and own.until - GRACE_S - now > cooldown_s - STEP_S / 2:
@@ -110,9 +110,9 @@ def _hold(platform: Platform, record: Record, demand: Demand, now: float) -> Dec
 
 def _scale_in(platform: Platform, record: Record, demand: Demand, now: float) -> Decision | None:
     own, held, tier = _find_own(record, now), _count_own(platform, record, now), _get_tier(platform)
-    if own is None or now < own.until - GRACE_S or demand.servers_needed >= held:
+    if own is None or now < own.until - GRACE_S or demand.servers_kept >= held:
         return None
-    count = max(demand.servers_needed, held - max(1, held // STEP_SHARE))
+    count = max(demand.servers_kept, held - max(1, held // STEP_SHARE))
     claim = replace(own, until=now) if count <= tier.baseline else _build_claim(platform, record, count, now, STEP_S)
     if _compute_target(platform, set_claim(record, claim), now) >= held:  # a person's claim keeps the servers
         return Decision("hold", claim=claim)

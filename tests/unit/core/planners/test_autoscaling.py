@@ -77,7 +77,14 @@ def test_rate_limited_bots_get_no_servers_but_a_notice() -> None:
 
 @pytest.mark.parametrize(
     ("busy", "left_s", "expected"),
-    [(16, 900, None), (16, 800, ("hold", 8, 900)), (1, 1, None), (1, 0, ("in", 6, 60)), (13, 0, ("in", 7, 60))],
+    [
+        (16, 900, None),
+        (16, 800, ("hold", 8, 900)),
+        (1, 1, None),
+        (1, 0, ("in", 6, 60)),
+        (11, 0, ("in", 7, 60)),
+        (13, 0, ("hold", 8, 900)),
+    ],  # seven would do, without any to spare
 )
 def test_it_scales_in_slowly_after_the_cooldown(busy: int, left_s: int, expected: object) -> None:
     assert summarize(decide_after((60, replace(QUIET, servers=8, busy=busy)), claims=(own(8, left_s),))) == expected
@@ -92,7 +99,7 @@ def test_the_last_step_ends_the_claim() -> None:
 def test_it_claims_what_demand_needs_of_a_persons_claim_and_never_reduces_that() -> None:
     gala = Claim("gala", {"web": 8}, AT + 60, "anna")
     held = decide_after((60, replace(QUIET, servers=8, busy=10)), claims=(gala,))
-    assert summarize(held) == ("hold", 5, 900)
+    assert summarize(held) == ("hold", 6, 900)
     assert summarize(decide_after((60, replace(QUIET, servers=8)), claims=(gala, own(5, 0)))) == ("hold", 4, 60)
     assert held
     assert held.claim
