@@ -72,7 +72,6 @@ def test_a_fivefold_jump(shop: DatabaseShop, tell: Tell) -> None:
     with cap_php(shop, CORES, lambda: {vmids[name] for name in list_backends(shop)}):
         capacity = measure_pages_s(shop, SEARCH, 2 * BEFORE, 20)
         shoppers = round(QUIET * capacity * 10)
-        off = play_rush(shop, shoppers)
         run = shop.start("autoscale", "--loop-minutes", "30", "--yes", platform=platform)
         on = play_rush(shop, shoppers)
         run.send(signal.SIGTERM)
@@ -80,6 +79,7 @@ def test_a_fivefold_jump(shop: DatabaseShop, tell: Tell) -> None:
         assert run.report_dir
         first = json.loads((run.report_dir / "scale-1" / "report.json").read_text())
         shop.run("scale", "--end", first["command"].split("--event ")[1].split()[0], "--yes")
+        off = play_rush(shop, shoppers)  # second: the waiting room stays open for a minute after it
     boots = sorted(step["seconds"] for step in first["steps"] if step["action"] == "await-boot")
     boot_s = boots[len(boots) // 2]
     tell(
