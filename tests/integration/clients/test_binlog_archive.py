@@ -127,6 +127,9 @@ def test_a_refused_upload_shows_the_reason(service: Service, tmp_path: Path) -> 
     with member.serve():
         eventually(lambda: "AccessDenied" in member.run("show")["problem"], "no problem is shown", 60)
     assert len(member.run("show")["spool"]) == 1
+    member.settings["upload"] = {}  # the backups move to a directory
+    with member.serve():
+        eventually(lambda: not member.run("show")["problem"], "the old problem is still shown", 60)
 
 
 def test_a_member_can_only_add_objects_to_the_archive(service: Service) -> None:
