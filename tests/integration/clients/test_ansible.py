@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -116,6 +117,7 @@ def processes_with(mark: str) -> list[str]:
     return found
 
 
+@pytest.mark.load_sensitive(reason="on an overloaded host, a process once outlived the kill by 30 s")
 @pytest.mark.parametrize(
     ("name", "end"), [("sleep", "cancel"), ("sleep", "limit"), ("sleep", "kill"), ("bake", "cancel"), ("bake", "kill")]
 )
@@ -134,7 +136,7 @@ if {end == "cancel"}:
     threading.Thread(target=lambda: (sys.stdin.readline(), ansible.cancel())).start()
 print(ansible.play({play!r}, {HOSTS!r}, {HERE!r}), flush=True)
 """
-    mark = f"{tmp_path.name}-{name}-{end}"
+    mark = f"{os.getpid()}-{time.monotonic_ns()}"  # an earlier run may have left its `sleep`
     process = subprocess.Popen(
         [sys.executable, "-c", script], env={**os.environ, "THEMS_TEST_MARK": mark},
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
