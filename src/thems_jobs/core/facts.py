@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
 from typing import Any, TypeVar
 
-from thems_jobs.core.record import Record
+from thems_jobs.core.record import Lease, Record
 
 Seen = TypeVar("Seen")
 
@@ -377,6 +377,12 @@ class Facts:
     def known_record(self) -> Record:
         """The record, or an empty one if it could not be read; a gate refuses in that case, so nothing relies on it."""
         return Record() if isinstance(self.record, Unknown) else self.record
+
+    @property
+    def active_lease(self) -> Lease | None:
+        """The lease, or None if there is none or it has expired."""
+        lease = self.known_record.lease
+        return lease if lease and lease.until > self.at else None
 
     @property
     def seconds(self) -> Mapping[str, float]:

@@ -75,8 +75,8 @@ def _parse_troubles(text: str) -> list[str]:
 
 def is_upgrade_running(facts: Facts) -> bool:
     """Return whether an OS upgrade holds the lease, in which case the monitoring VM may be down."""
-    lease = facts.known_record.lease
-    return lease is not None and lease.until > facts.at and "os-upgrade" in lease.work
+    lease = facts.active_lease
+    return lease is not None and "os-upgrade" in lease.work
 
 
 def send_test_alert(platform: Platform, clients: Clients, who: str) -> str:

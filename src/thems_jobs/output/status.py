@@ -441,27 +441,18 @@ def _record_lines(platform: Platform, facts: Facts) -> list[Text]:
                 f"claim {claim.name}: {tiers} until {format_time(claim.until, zone)}, by {claim.by}{reason}{over}"
             )
         )
-    if record.lease and record.lease.until > facts.at:
-        lines.append(
-            make_text(
-                f"a run by {record.lease.holder} is in progress: {queue.describe_lease(record.lease, zone)}", "cyan"
-            )
-        )
+    if lease := facts.active_lease:
+        lines.append(make_text(f"a run by {lease.holder} is in progress: {queue.describe_lease(lease, zone)}", "cyan"))
     lines += [
         make_text(f"a run by {query.holder} is queued: {queue.describe_lease(query, zone)}", "cyan")
         for query in record.asks
         if query.until > facts.at
     ]
-    if record.approved and not _is_running(facts):
+    if record.approved and not facts.active_lease:
         approved = record.approved
         text = f"plan {approved.digest}, approved by {approved.by} on {format_time(approved.at, zone)}, is not finished"
         lines.append(make_text(text, "yellow"))
     return lines
-
-
-def _is_running(facts: Facts) -> bool:
-    lease = facts.known_record.lease
-    return lease is not None and lease.until > facts.at
 
 
 def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None) -> Text:
@@ -480,6 +471,6 @@ def _summary(platform: Platform, facts: Facts, plan: Plan, shop: Health | None) 
         return make_text(f"{text}; {gates} closed: {references}.", "bold yellow")
     if plan.steps:
         number = humanize.format_count(len(plan.steps), "step")
-        advice = "a run is in progress." if _is_running(facts) else "thems-jobs provision --dry-run"
+        advice = "a run is in progress." if facts.active_lease else "thems-jobs provision --dry-run"
         return make_text(f"{text}; {number} from its declared state: {advice}", "bold yellow")
     return make_text(f"{text}; everything is as declared.", "bold green")

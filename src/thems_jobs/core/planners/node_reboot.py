@@ -86,8 +86,8 @@ def _too_few(platform: Platform, facts: Facts, usage: TierUsage, tier: str, node
 
 
 def _check_no_lease(platform: Platform, facts: Facts) -> list[Refusal]:
-    lease = facts.known_record.lease
-    return [gates.refuse_held_lease(lease, facts.at, platform.time_zone)] if lease and lease.until > facts.at else []
+    lease = facts.active_lease
+    return [gates.refuse_held_lease(lease, facts.at, platform.time_zone)] if lease else []
 
 
 def _check_no_event(platform: Platform, facts: Facts, events: Sequence[Event]) -> list[Refusal]:

@@ -71,9 +71,8 @@ def find_temporary_vm(platform: Platform, facts: Facts, tier: str, usages: TierU
 
 def exclude_other_runs_vms(facts: Facts) -> Facts:
     """Return the facts as they will be once the active run, if any, has removed its temporary VMs."""
-    record = facts.known_record
-    at_work = record.lease is not None and record.lease.until > facts.at
-    return exclude_unfinished(facts, approval.list_temporary_vms(record.approved)) if at_work else facts
+    temporary = approval.list_temporary_vms(facts.known_record.approved)
+    return exclude_unfinished(facts, temporary) if facts.active_lease else facts
 
 
 def exclude_unfinished(facts: Facts, names: Collection[str]) -> Facts:

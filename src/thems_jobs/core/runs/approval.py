@@ -33,7 +33,7 @@ def list_leftover_vms(approved: Approval | None) -> frozenset[str]:
 def get_approved_machines(facts: Facts) -> frozenset[str] | None:
     """Return the VMs that the active run may change, or None if no run is active."""
     record = facts.known_record
-    if record.approved is None or record.lease is None or record.lease.until <= facts.at:
+    if record.approved is None or facts.active_lease is None:
         return None
     return frozenset(name for way in ("up", "down") for name in record.approved.changes.get(way, ()))
 
