@@ -107,7 +107,7 @@ class Capacity:
 
 
 class ImportPhase(StrEnum):
-    """How far an import is. While it is COPYING or COPIED, the platform's data is only a copy, and may be replaced."""
+    """How far an import is."""
 
     CLOSING = "closing"  # the platform's own shop
     COPYING = "copying"
@@ -132,6 +132,11 @@ class ImportState:
     synced_at: float = 0.0
     orders: int = 0
     last_order: int = 0
+
+    @property
+    def is_copy(self) -> bool:
+        """True while the platform's data is only a copy, which has no orders of its own and may be replaced."""
+        return self.phase in (ImportPhase.COPYING, ImportPhase.COPIED)
 
 
 @dataclass(frozen=True)

@@ -102,7 +102,7 @@ class _Import:
         return facts.updated(seen)
 
     def _count_orders(self, facts: Facts) -> tuple[int, int] | Unknown:
-        if (state := facts.known_record.imported) and state.phase in (ImportPhase.COPYING, ImportPhase.COPIED):
+        if (state := facts.known_record.imported) and state.is_copy:
             return 0, 0  # they are all the old shop's
         try:
             with self._connect() as database:

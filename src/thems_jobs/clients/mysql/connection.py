@@ -27,6 +27,7 @@ READ_TIMEOUT_S = 5.0  # read timeout
 CUT_AGAIN_S = 0.05
 CONCURRENCY = 64
 UNCONNECTED = (2003, 2006, 2013)  # client errors: cannot connect, server has gone away, connection lost
+NO_SUCH_TABLE = 1146
 
 # Exceptions from pymysql when the peer is not a MySQL server.
 _GARBAGE = (struct.error, IndexError, AssertionError, ValueError, TypeError, KeyError, AttributeError)

@@ -16,6 +16,7 @@ from typing import TypeVar
 
 from thems_jobs.clients.mysql.comparison import Suspects, Table, compare_members, read_tables
 from thems_jobs.clients.mysql.connection import (
+    NO_SUCH_TABLE,
     Account,
     Row,
     Session,
@@ -101,7 +102,7 @@ UNITS = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 DENIED = 1045
 LOCK_WAIT_TIMEOUT = 1205  # also the error of a causal read after repl.causal_read_timeout
 
-ORDERS_S, NO_SUCH_TABLE = 60.0, 1146
+ORDERS_S = 60.0
 
 T = TypeVar("T")
 PasswordLookup = Callable[[str], Mapping[str, str]]  # member address -> its configured passwords by account

@@ -6,12 +6,12 @@ from typing import Any
 
 import pymysql
 
-from thems_jobs.clients.mysql.connection import CONNECT_S, UNCONNECTED, Account
+from thems_jobs.clients.mysql.connection import CONNECT_S, NO_SUCH_TABLE, UNCONNECTED, Account
 from thems_jobs.core.roles.database import orders
 from thems_jobs.errors import StepFailed, Transient
 
 TIMEOUT_S = 600.0
-NO_SUCH_TABLE, DISK_FULL = 1146, (1021, 1114)
+DISK_FULL = (1021, 1114)
 RETRIED = (*UNCONNECTED, 1047, 1213)  # also: the member is not ready; a conflict. A failover causes them
 # As mysqldump sets them. Old shops have zero dates and rows with the ID 0.
 SETTINGS = "SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO', time_zone = '+00:00', foreign_key_checks = 0"

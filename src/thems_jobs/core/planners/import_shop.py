@@ -69,7 +69,7 @@ def check_manifest(site: Manifest, lock: Lock, prefix: str, versions: Mapping[st
 
 def check_no_new_orders(state: ImportState | None, orders: tuple[int, int] | Unknown) -> tuple[Refusal, ...]:
     """Refuse if the new shop has orders that were not imported."""
-    if state and state.phase in (ImportPhase.COPYING, ImportPhase.COPIED):
+    if state and state.is_copy:
         return ()
     if isinstance(orders, Unknown):
         return (Refusal("import-has-orders", NEW, orders.reason, "a count of its orders", "See: thems-jobs status"),)

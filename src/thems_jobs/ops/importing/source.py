@@ -42,11 +42,11 @@ class Source:
 
     def count_orders(self) -> int:
         """Return the number of orders."""
-        table = f"{self.old.prefix}{'wc_orders' if self.old.has_hpos else 'posts'}"
-        if self.contents or not self.server:
-            return self.contents.orders[table] if self.contents else 0
-        query = orders.list_queries(self.old.prefix)[0 if self.old.has_hpos else 1]
-        return int(self.server.query(orders.SUMMARY.format(query))[0][0])
+        if self.server:
+            query = orders.list_queries(self.old.prefix)[0 if self.old.has_hpos else 1]
+            return int(self.server.query(orders.SUMMARY.format(query))[0][0])
+        assert self.contents  # noqa: S101 - see above
+        return self.contents.orders[f"{self.old.prefix}{'wc_orders' if self.old.has_hpos else 'posts'}"]
 
     def list_administrators(self) -> list[tuple[str, str]]:
         """Return the login name and email address of each administrator."""
