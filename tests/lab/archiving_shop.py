@@ -5,29 +5,19 @@ import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 
 import yaml
 
-from tests.lab.database_shop import DatabaseShop
-from tests.lab.shop import Run, Vm
+from tests.lab.database_shop import DatabaseShop, ShopWithPlatform
+from tests.lab.shop import Vm
 from tests.lab.store_shop import platform_with_minio
 from tests.support.waiting import eventually
 
 
-@dataclass
-class ArchivingShop:
+class ArchivingShop(ShopWithPlatform):
     """The shop, and its platform file."""
-
-    shop: DatabaseShop
-    platform: Path
-
-    def run(self, *arguments: str, exit_code: int = 0) -> Run:
-        """Run a command to its end."""
-        return self.shop.run(*arguments, platform=self.platform, exit_code=exit_code)
 
     def fetch_recovery(self) -> dict[str, Any]:
         """Return the key `recovery` of `status --json`."""

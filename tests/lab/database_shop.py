@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
 from tests.lab.orders import connect
@@ -61,6 +62,18 @@ class DatabaseShop(Shop):
             self.client.call("PUT", f"{path}/config", protection=0)
             self.client.await_task(self.client.call("POST", f"{path}/status/stop"))
             self.client.await_task(self.client.call("DELETE", f"{path}?purge=1"))
+
+
+@dataclass
+class ShopWithPlatform:
+    """A shop that is run with another platform file than the lab's."""
+
+    shop: DatabaseShop
+    platform: Path
+
+    def run(self, *arguments: str, exit_code: int = 0) -> Run:
+        """Run a command to its end."""
+        return self.shop.run(*arguments, platform=self.platform, exit_code=exit_code)
 
 
 @contextmanager

@@ -8,7 +8,6 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -16,11 +15,10 @@ import pytest
 import requests
 import yaml
 
-from tests.lab.database_shop import DatabaseShop
+from tests.lab.database_shop import DatabaseShop, ShopWithPlatform
 from tests.lab.inside import network_of
 from tests.lab.orders import connect
 from tests.lab.real_lab import run_lab
-from tests.lab.shop import Run
 from tests.lab.store_shop import platform_with_uploads
 from tests.lab.wordpress_shop import picture
 from tests.support.old_site import ODD_TABLES, PREFIX, OldSite, build_ssh_command, run_old_site
@@ -118,16 +116,8 @@ def buying(site: OldSite, netns: Path, acknowledged: list[int]) -> Iterator[None
         one.result()
 
 
-@dataclass
-class NewShop:
+class NewShop(ShopWithPlatform):
     """The platform with object storage, and its platform file."""
-
-    shop: DatabaseShop
-    platform: Path
-
-    def run(self, *arguments: str, exit_code: int = 0) -> Run:
-        """Run a command to its end."""
-        return self.shop.run(*arguments, platform=self.platform, exit_code=exit_code)
 
     def convert(self, output: Path, *sources: str) -> None:
         """Convert the old shop, and name its manifest in the platform file."""
