@@ -22,6 +22,8 @@ from thems_jobs.ops.importing.source import survey_server
 from thems_jobs.ops.importing.sync import DatabaseSync, await_requests
 from thems_jobs.ops.importing.uploads import sync_uploads
 
+OTHER_COLLATION = "The cluster lacks a collation of the old shop. Those tables use unicode_520_ci."
+
 
 @pytest.fixture
 def server(site: OldSite) -> Iterator[Server]:
@@ -49,7 +51,9 @@ def test_a_later_pass_copies_only_what_either_side_has_changed(
     new.query("CREATE TABLE shop.wp_posts (id INT)")
     first = sync(server, database)
     expect_equal(site, new)
-    assert (first.warnings, first.copied) == ([], first.verified)
+    ((collation,),) = site.database.query(f"SELECT DISTINCT COLLATION(option_name) FROM old.{PREFIX}options")
+    is_known = "0900" not in collation or new.query(f"SHOW COLLATION LIKE '{collation}'")  # MariaDB 10.11 lacks it
+    assert (first.warnings, first.copied) == ([] if is_known else [OTHER_COLLATION], first.verified)
     assert new.query("SELECT ROUND(kg, 3) FROM shop.weights") == [(1234.568,)]
     assert (sync(server, database).copied, first.list_changed_tables()) == (0, [])
 
