@@ -39,12 +39,12 @@ class Machine:
     def __init__(self, folder: Path, alerts_port: int = 0) -> None:
         self.folder, self.port = folder, free_port()
         self.store, self.sender = (200, ""), (200, {"troubles": [], "away_until": 0})
-        self.is_watched = False
+        self.polls = 0
         machine = self
 
         class Answers(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
-                machine.is_watched |= self.path == "/alerts"
+                machine.polls += self.path == "/alerts"
                 status, said = machine.sender if self.path == "/alerts" else machine.store
                 self.send_response(status)
                 with suppress(ConnectionError):  # HAProxy's checks close the connection early
@@ -66,6 +66,11 @@ class Machine:
 
     def start(self) -> None:
         self.haproxy = subprocess.Popen(["haproxy", "-f", str(self.folder / "haproxy.cfg")])
+
+    def await_poll(self) -> None:
+        """Wait until the watchdog has read the present responses: it has then begun another poll."""
+        count = self.polls + 2
+        eventually(lambda: self.polls >= count, "the watchdog does not poll", 60)
 
     def stop(self) -> None:
         self.haproxy.kill()

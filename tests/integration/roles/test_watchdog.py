@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.waiting import eventually
 from tests.support.watchdog_world import Machine, Post, start_watch
 
 
@@ -22,7 +21,7 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
 def post(machine: Machine, tmp_path: Path) -> Iterator[Post]:
     post = Post()
     watch = start_watch(tmp_path, machine, post)
-    eventually(lambda: machine.is_watched, "the watchdog does not poll", 60)
+    machine.await_poll()
     yield post
     watch.kill()
     watch.wait(10)
@@ -47,9 +46,11 @@ def test_one_email_names_the_failed_service_and_another_the_recovery(machine: Ma
 
 
 def test_the_watchdog_waits_while_the_monitoring_vm_is_upgraded(machine: Machine, post: Post) -> None:
-    machine.sender = (200, {"troubles": [], "away_until": time.time() + 8})
-    time.sleep(2)
+    away_until = time.time() + 8
+    machine.sender = (200, {"troubles": [], "away_until": away_until})
+    machine.await_poll()
+    machine.sender = (503, {})  # the notifier stops first
+    machine.await_poll()
     machine.stop()
-    time.sleep(3)
-    assert not post.mails
-    post.said(0)
+    assert post.said(0).startswith("shop: monitoring is down")
+    assert time.time() >= away_until
