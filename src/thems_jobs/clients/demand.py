@@ -87,7 +87,7 @@ class DemandWatcher:
 
 
 def fetch_workers(ssh: Ssh, name: str, address: str) -> Workers:
-    """Watch a web server's PHP workers for a second. Raise Unreachable or StepFailed on failure."""
-    done = ssh.run(address, _build_command("web"), _read_program(), timeout_s=10)
+    """Watch a web server's PHP workers for four seconds. Raise Unreachable or StepFailed on failure."""
+    done = ssh.run(address, _build_command("web"), _read_program(), timeout_s=15)
     with parsing_response(name, "thems-demand web", StepFailed):
         return Workers(**json.loads(done.output))

@@ -3,13 +3,14 @@
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from statistics import fmean
 
 from thems_jobs.clients.demand import DemandWatcher, fetch_workers
-from thems_jobs.core.demand import Demand, Sample, Workers, compute_demand
+from thems_jobs.core.demand import Demand, Sample, Workers, compute_demand, is_overloaded
 from thems_jobs.core.facts import Facts, Machine, Phase
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.planners import autoscaling
@@ -27,7 +28,7 @@ SAMPLE_S = 1.0
 RECORD_S = 15.0  # how often the claims are read
 RECONNECT_S, RETRY_S = 30.0, 5.0  # after one load balancer was lost; after all were, or Proxmox
 RECHECK_S = 15.0  # until a bottleneck outside the web tier is examined again
-PROBED = 3  # web servers whose workers are examined
+PROBED, PROBE_TTL_S = 3, 10.0  # web servers whose workers are examined; how long after its start a probe is used
 
 
 def validate(platform: Platform) -> list[str]:
@@ -52,6 +53,8 @@ class Autoscaler:
     problem: str = ""
     _samples: deque[Sample] = field(default_factory=lambda: deque(maxlen=2 * int(autoscaling.WINDOW_S)))
     _examined_at: float = 0.0
+    _probes: list[Future[Workers | None]] = field(default_factory=list)
+    _probed_at: float = 0.0
 
     def watch(self) -> Iterator[Decision]:
         """Yield each decision to scale out, to scale in, or to add no server. The caller acts before it resumes."""
@@ -77,6 +80,8 @@ class Autoscaler:
             while not self._is_over() and not (watcher.problems and clock.now() > facts.at + RECONNECT_S):
                 clock.wait([], SAMPLE_S)
                 self._samples.append(watcher.fetch_sample())
+                if is_overloaded(tier, [self._samples[-1]]):
+                    self._start_probes(facts)  # they end about when the overload has lasted long enough
                 self.on_demand(compute_demand(tier, autoscaling.select_recent(self._samples, autoscaling.SURGE_S)))
                 if clock.now() > read_at + RECORD_S:
                     record, read_at = self.clients.proxmox.read_record()[0], clock.now()
@@ -105,8 +110,8 @@ class Autoscaler:
         self._examined_at = 0.0 if checked.claim else self.clients.clock.now()
         return checked
 
-    def _find_bottleneck(self, facts: Facts) -> Decision | None:
-        """Ask some web servers what their workers do. If none can tell, overload is the likely cause."""
+    def _start_probes(self, facts: Facts) -> None:
+        """Ask some web servers what their workers do, unless they were asked moments ago."""
         clients, servers = self.clients, _list_serving(facts, self.platform.balancing.web_tier)
 
         def fetch(server: Machine) -> Workers | None:
@@ -114,7 +119,15 @@ class Autoscaler:
                 return fetch_workers(clients.ssh, server.name, server.address)
             return None
 
-        if not (seen := [one for one in clients.clock.map_parallel(fetch, servers[:PROBED]) if one]):
+        if clients.clock.now() > self._probed_at + PROBE_TTL_S:
+            self._probes = [clients.clock.detach(partial(fetch, server)) for server in servers[:PROBED]]
+            self._probed_at = clients.clock.now()
+
+    def _find_bottleneck(self, facts: Facts) -> Decision | None:
+        """Return why more web servers would not help. If no web server can tell, overload is the likely cause."""
+        clients = self.clients
+        self._start_probes(facts)
+        if not (seen := [one for probe in self._probes if (one := probe.result())]):
             return None
         workers = Workers(fmean(one.busy for one in seen), fmean(one.running for one in seen))
         if autoscaling.check_bottleneck(self.platform, workers, {}) is None:

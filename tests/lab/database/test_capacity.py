@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1800)]
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "load-test.md"
 SLOW = (
     "add_action('init', fn() => match ($_GET['wait'] ?? '') {"
-    " 'database' => $GLOBALS['wpdb']->query('SELECT SLEEP(20)'), 'service' => sleep(20), '' => 0 });"
+    " 'database' => $GLOBALS['wpdb']->query('SELECT SLEEP(4)'), 'service' => sleep(4), '' => 0 });"
 )
 
 
