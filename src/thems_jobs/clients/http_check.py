@@ -5,9 +5,7 @@ import re
 import secrets
 import socket
 import ssl
-import statistics
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from urllib.parse import urlsplit
@@ -17,9 +15,8 @@ from thems_jobs.errors import Transient
 USER_AGENT = "thems-jobs"  # the load balancers count these requests separately from real traffic
 TIMEOUT_S = 5.0
 WARM_TIMEOUT_S = 30.0  # the first requests to a cold server fill OPcache
-WARM_CONCURRENCY = 4
-WARM_ROUNDS = 8
-SETTLED_RATIO = 1.2  # stop once a round is not this much faster than the one before
+WARM_REQUESTS = 8  # at most
+SETTLED_RATIO = 1.2  # stop once a request is not this much faster than the one before
 # Captures a link's host (if any) and path. Links with a query string are skipped: they may add to the cart.
 LINK = re.compile(r"""<a\s[^>]*?href=["'](?:https?://([^/"']+))?(/(?!/|wp-)[^"'?#]*)["']""", re.IGNORECASE)
 
@@ -54,26 +51,19 @@ class WebCheck:
         return _excerpt(_get(name, address, port, path, TIMEOUT_S).body)
 
     def warm(self, name: str, address: str, port: int, site: str = "") -> tuple[float, ...]:
-        """Request the front page in parallel rounds until it stops getting faster. Return each median in seconds.
+        """Request the front page until it stops getting faster. Return each response time in seconds.
 
-        `site` is the public URL; WordPress redirects other hosts to it. Raise Transient on a 5xx or no response.
+        All PHP workers share OPcache, so one request at a time is enough. `site` is the public URL; WordPress redirects
+        other hosts to it. Raise Transient on a 5xx or no response.
         """
-        medians: list[float] = []
-
-        def request(_: int) -> float:
+        times: list[float] = []
+        while len(times) < WARM_REQUESTS and (len(times) < 3 or times[-1] * SETTLED_RATIO < times[-2]):
             response = _get(name, address, port, "/", WARM_TIMEOUT_S, site)
             if response.status >= 500 and "X-Maintenance" not in response.header_names:
                 detail = f"returned {response.status}: {_excerpt(response.body)}"
                 raise Transient(name, f"http://{address}:{port}/ {detail}")
-            return response.seconds
-
-        request(0)  # alone: with a cold OPcache, parallel requests would each compile the same files
-        with ThreadPoolExecutor(WARM_CONCURRENCY) as pool:
-            while len(medians) < WARM_ROUNDS:
-                medians.append(statistics.median(pool.map(request, range(WARM_CONCURRENCY))))
-                if len(medians) > 1 and medians[-1] * SETTLED_RATIO >= medians[-2]:
-                    break
-        return tuple(medians)
+            times.append(response.seconds)
+        return tuple(times)
 
     def browse(
         self, name: str, address: str, port: int, times: int, limit_s: float, https_port: int | None = None

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.release_machine import PAGE, PROGRAM, WebMachine
+from tests.support.waiting import eventually
 from thems_jobs.core.shop.versions import sort_key
 
 
@@ -94,7 +95,8 @@ def test_other_releases_in_the_opcache_are_reported(machine: WebMachine) -> None
     assert machine.do("show")["slow"] == ""
     (machine.shop / "current").unlink()  # simulate a manual switch
     (machine.shop / "current").symlink_to(f"releases/{second}")
-    assert machine.do("show")["slow"] == "OPcache holds 60 files of other releases"
+    warning = eventually(lambda: machine.do("show")["slow"], "there is no warning", 30)  # none while PHP is busy
+    assert warning == "OPcache holds 60 files of other releases"
 
 
 def test_a_truncated_archive_changes_nothing_and_a_retry_succeeds(machine: WebMachine) -> None:

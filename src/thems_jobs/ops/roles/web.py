@@ -320,11 +320,15 @@ def set_weight(platform: Platform, clients: Clients, facts: Facts, steps: Sequen
     return ""
 
 
-def check_through_vip(platform: Platform, clients: Clients, _facts: Facts, _machines: Sequence[Machine]) -> None:
-    """Request the health check page through the load balancers' VIP, as a client would."""
-    balancing = platform.balancing
-    health = platform.tiers[balancing.web_tier].health
-    clients.pages.check("VIP", balancing.vip, balancing.port, health.path, health.status)
+def check_through_vip(platform: Platform, clients: Clients, facts: Facts, _machines: Sequence[Machine]) -> None:
+    """Request the health check page through the load balancers' VIP, as a client would.
+
+    Not while a web server is saturated: that shows that the VIP works, and the request would wait in HAProxy's queue.
+    """
+    balancing, views = platform.balancing, facts.get(BalancerFacts).reachable.values()
+    tier = platform.tiers[balancing.web_tier]
+    if not any(0 < tier.php_workers <= server.connections for view in views for server in view.servers.values()):
+        clients.pages.check("VIP", balancing.vip, balancing.port, tier.health.path, tier.health.status)
 
 
 def compare_canary(platform: Platform, clients: Clients, facts: Facts, canary: Machine) -> CanaryComparison:
