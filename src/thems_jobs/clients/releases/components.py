@@ -1,11 +1,16 @@
 """The files of a component (core, plugin or theme), read from a local directory or an untrusted zip archive."""
 
 import hashlib
+import os
 import re
 import stat
+import tempfile
+import weakref
 import zipfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path, PurePosixPath
+from typing import IO
 
 from thems_jobs.core.shop.lockfile import Locked
 from thems_jobs.core.shop.manifest import CORE
@@ -24,6 +29,47 @@ EXCLUDED_NAMES = {".git", ".svn", "node_modules", ".DS_Store"}
 CORE_VERSIONS = {"version": "wp_version", "php": "required_php_version"}
 
 
+class SpooledContent(Mapping[str, bytes]):
+    """Like `dict(files)`, but in a temporary file: WordPress and WooCommerce alone would take 150 MB of memory.
+
+    Raise StepFailed if it cannot be written.
+    """
+
+    def __init__(self, files: Iterable[tuple[str, bytes]]) -> None:
+        self._spans = dict[str, tuple[int, int]]()  # size and offset
+        with _spooling():
+            self._file = tempfile.TemporaryFile()  # noqa: SIM115 - closed with this object
+        weakref.finalize(self, _close_quietly, self._file)
+        for name, data in files:
+            self._spans[name] = len(data), self._file.tell()
+            with _spooling():
+                self._file.write(data)
+                self._file.flush()
+
+    def __getitem__(self, name: str) -> bytes:
+        return os.pread(self._file.fileno(), *self._spans[name])
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._spans)
+
+    def __len__(self) -> int:
+        return len(self._spans)
+
+
+def _close_quietly(file: IO[bytes]) -> None:
+    with suppress(OSError):  # after a failed write, closing tries it again
+        file.close()
+
+
+@contextmanager
+def _spooling() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        detail = f"it cannot be written ({error.strerror or error})."
+        raise StepFailed("the temporary directory", detail, "Free some space, or set TMPDIR.") from error
+
+
 def read_folder(folder: Path, keep_stray: bool = False) -> Content:
     """Return a directory's files, without editor backups and the like; `keep_stray` is for a fresh git checkout.
 
@@ -34,15 +80,17 @@ def read_folder(folder: Path, keep_stray: bool = False) -> Content:
         return {folder.name: folder.read_bytes()}
     if not folder.is_dir():
         raise UsageError("config-invalid", str(folder), ["there is no such folder."], "Nothing was changed.")
-    content = dict[str, bytes]()
+    return SpooledContent(_read_files(folder, keep_stray))
+
+
+def _read_files(folder: Path, keep_stray: bool) -> Iterator[tuple[str, bytes]]:
     for path in sorted(folder.rglob("*")):
         name = path.relative_to(folder)
         if EXCLUDED_NAMES.isdisjoint(name.parts) and (keep_stray or not is_stray(name)):
             if path.is_symlink():
                 raise UsageError("config-invalid", str(path), ["this is a symbolic link: replace it with the file."])
             if path.is_file():
-                content[name.as_posix()] = path.read_bytes()
-    return content
+                yield name.as_posix(), path.read_bytes()
 
 
 def read_zip(path: Path, key: str, flat: bool = False) -> Content:
@@ -55,7 +103,7 @@ def read_zip(path: Path, key: str, flat: bool = False) -> Content:
             entries = [entry for entry in archive.infolist() if not entry.is_dir()]
             if sum(entry.file_size for entry in entries) > SIZE_LIMIT or len(entries) > FILES_LIMIT:
                 raise _bad(key, "it exceeds the size or file count limit")
-            return dict(_unpacked(archive, entries, key, 0 if flat else 1))
+            return SpooledContent(_unpacked(archive, entries, key, 0 if flat else 1))
     except (zipfile.BadZipFile, OSError, RuntimeError, ValueError, EOFError) as error:
         raise _bad(key, f"it cannot be unpacked ({error})") from error
 
@@ -86,7 +134,8 @@ def _bad(key: str, reason: str) -> StepFailed:
 def compute_checksum(content: Content) -> str:
     """Return a SHA-256 checksum over all paths and contents."""
     total = hashlib.sha256()
-    for name, data in sorted(content.items()):
+    for name in sorted(content):
+        data = content[name]
         total.update(f"{name}\0{len(data)}\0".encode() + data)
     return total.hexdigest()
 

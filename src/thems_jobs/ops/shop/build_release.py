@@ -13,7 +13,7 @@ from typing import Any
 from thems_jobs import __version__, resources
 from thems_jobs.clients.git import Repository
 from thems_jobs.clients.releases import Archives, Content, describe_component, read_folder, read_zip
-from thems_jobs.clients.releases.components import compute_checksum, find_main_file, parse_headers
+from thems_jobs.clients.releases.components import SpooledContent, compute_checksum, find_main_file, parse_headers
 from thems_jobs.clients.wordpress_org import WordPressOrg
 from thems_jobs.config.site_file import read_lock, write_lock
 from thems_jobs.config.yaml_loader import read_text
@@ -159,7 +159,8 @@ class ReleaseBuilder:
     def build_release(self, parts: Mapping[str, Locked]) -> str:
         """Build a release from these components and return its ID."""
         listed = {key: part for key, part in parts.items() if not key.startswith(SITE)}
-        return self.archives.build(dict(self._files(listed)).items())  # of two files with one path, the later wins
+        files = SpooledContent(self._files(listed))  # of two files with one path, the later wins
+        return self.archives.build(files.items())
 
     def _translations(self, parts: Mapping[str, Locked]) -> dict[str, Locked]:
         """Return the language packs of all components. They change over time, so they are downloaded again."""
@@ -317,13 +318,13 @@ class ReleaseBuilder:
                 _raise_refusals(lockfile.check_checksums(Lock({key: part}), Lock({key: scope})))
         of = {key: self.contents[part.source] for key, part in parts.items()}
         self._check_writable(of)
-        for name, data in sorted(of[CORE].items()):
+        for name in sorted(of[CORE]):
             if not name.startswith(("wp-content/plugins/", "wp-content/themes/")) and name != "wp-config.php":
-                yield name, data
+                yield name, of[CORE][name]
         for key in sorted(key for key in parts if "/" in key):
             folder = key.rpartition("/")[0] if key.startswith(LANGUAGES) else key
-            for name, data in sorted(of[key].items()):
-                yield f"wp-content/{folder}/{name}", data
+            for name in sorted(of[key]):
+                yield f"wp-content/{folder}/{name}", of[key][name]
         yield from self.additions.list_files(of)
         yield from sorted(of[BUNDLED_KEY].items())
         settings = self._manifest(of) | self._list_directories() | self.additions.build_settings()
