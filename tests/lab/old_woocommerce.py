@@ -150,7 +150,7 @@ class NewShop(ShopWithPlatform):
 @contextmanager
 def with_uploads(shop: DatabaseShop) -> Iterator[NewShop]:
     """Add object storage for uploads. Remove it afterwards, because other tests do not expect it."""
-    new = NewShop(shop, platform_with_uploads(shop))
+    new = NewShop(shop, platform_with_uploads(shop, has_minio=True))
     try:
         new.run("template", "build", "store", "--yes")
         new.run("provision", "--yes")

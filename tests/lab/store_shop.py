@@ -94,9 +94,9 @@ def new_authority(shop: Shop) -> tuple[Path, Path]:
     return authority, key
 
 
-def platform_with_uploads(shop: Shop) -> Path:
+def platform_with_uploads(shop: Shop, has_minio: bool = False) -> Path:
     """Write a platform file with uploads in object storage and the page cache enabled."""
-    path = platform_with_store(shop)
+    path = platform_with_minio(shop) if has_minio else platform_with_store(shop)
     document = yaml.safe_load(path.read_text())
     document["store"]["buckets"]["uploads"] = {"public": True, "path": "/wp-content/uploads/"}
     document["shop"]["uploads"] = {"public_bucket": "uploads", "private_bucket": "shop-files", "user": "shop"}
