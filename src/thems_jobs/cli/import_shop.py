@@ -31,8 +31,14 @@ app = typer.Typer(rich_markup_mode=None, no_args_is_help=True, help="Move an exi
 
 
 @app.command(epilog="Example: thems-jobs import assess shop@old.example.com:/var/www/shop --report-dir report")
-@add_shared_options("platform_file", "as_json", "report_dir")
-def assess(invocation: Invocation, sources: Sources) -> None:
+@add_shared_options("platform_file", "as_json")
+def assess(
+    invocation: Invocation,
+    sources: Sources,
+    folder: Annotated[
+        Path | None, typer.Option("--report-dir", metavar="DIR", help="Write assessment.html to DIR.")
+    ] = None,
+) -> None:
     """Report on the old shop; change nothing.
 
     Compares its plugins and themes with wordpress.org, and lists what the import will change.
@@ -42,15 +48,16 @@ def assess(invocation: Invocation, sources: Sources) -> None:
     from thems_jobs.output import assessment as output
 
     platform, source = _open(invocation, sources)
-    if folder := invocation.report_dir:
+    if folder:
         execute.make_report_dir(folder)
     found = job.assess(platform, source, WordPressOrg(), _Progress())
-    if folder:
-        print(f"Report: {output.write_assessment(found, folder)}", file=sys.stderr)
     if invocation.as_json:
         print(json.dumps(asdict(found), indent=2))
     else:
         errors.create_console(sys.stdout).print(output.render_assessment(found))
+    if folder:
+        with job.writing(folder):
+            print(f"Report: {output.write_assessment(found, folder)}", file=sys.stderr)
 
 
 @app.command(epilog="Example: thems-jobs import convert shop@old.example.com:/var/www/shop --output imported-site")

@@ -4,7 +4,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -52,7 +52,7 @@ def assess(platform: Platform, source: Source, org: WordPressOrg, on_progress: P
     """Return the report on the old shop. Raise UsageError or Unreachable if it cannot be read."""
     shop, cluster, old = platform.shop, get_cluster_config(platform), source.old
     assert shop and cluster  # noqa: S101, PT018 - validated
-    with _writing(Path(tempfile.gettempdir())), tempfile.TemporaryDirectory(prefix="thems-import-") as folder:
+    with writing(Path(tempfile.gettempdir())), tempfile.TemporaryDirectory(prefix="thems-import-") as folder:
         code = copy_code(source.files, old, Path(folder), org, on_progress)
     uploads = _summarize_uploads(source.files, on_progress)
     sections = {
@@ -99,9 +99,10 @@ def convert(platform: Platform, source: Source, output: Path, org: WordPressOrg,
     assert shop and archives  # noqa: S101, PT018 - validated
     partial, secrets = output.with_name(f".{output.name}.partial"), get_secrets_folder(shop, output)
     constants = sort_constants(old.config, old.root) if old.config else Constants({}, {})
-    with _writing(output):
-        shutil.rmtree(partial, ignore_errors=True)
+    with writing(output), ExitStack() as cleanup:
+        shutil.rmtree(partial, ignore_errors=True)  # of a killed run
         partial.mkdir()
+        cleanup.callback(shutil.rmtree, partial, ignore_errors=True)
         code = copy_code(source.files, old, partial, org, on_progress)
         document = _build_manifest(old, code, known, partial) | _list_constants(old, constants, secrets)
         _write_secrets(secrets, constants.secret)
@@ -113,7 +114,7 @@ def convert(platform: Platform, source: Source, output: Path, org: WordPressOrg,
         write_lock(get_lock_path(partial / MANIFEST), builder.resolve(force=True))
         partial.rename(output)
     findings = (*assessment.review_code(code, known, {}), *assessment.review_settings(old, shop.url))
-    return [*(f"{one.subject}: {one.text}" for one in findings if one.level == "check"), *builder.warnings]
+    return [*(f"{one.subject}: {one.short_text}" for one in findings if one.level == "check"), *builder.warnings]
 
 
 def _build_manifest(old: OldShop, code: Code, known: KnownPlugins, folder: Path) -> dict[str, Any]:
@@ -171,7 +172,8 @@ def _write_secrets(folder: Path, values: Mapping[str, str]) -> None:
 
 
 @contextmanager
-def _writing(folder: Path) -> Iterator[None]:
+def writing(folder: Path) -> Iterator[None]:
+    """Translate a failure to write in `folder`, such as a full disk, to UsageError."""
     try:
         yield
     except OSError as error:

@@ -24,7 +24,7 @@ def render_assessment(found: Assessment) -> RenderableType:
         for width in (1, 22, None):
             table.add_column(width=width, overflow="fold")
         for one in findings:
-            table.add_row(Text(*SIGNS[one.level]), make_text(one.subject), make_text(one.text))
+            table.add_row(Text(*SIGNS[one.level]), make_text(one.subject), make_text(one.short_text))
         parts += [Text(), Text(title, "bold"), table]
     return Group(*parts, Text(), make_text(found.summary, "bold"))
 

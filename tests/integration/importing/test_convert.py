@@ -48,11 +48,12 @@ def test_the_assessment(site: OldSite, platform: Platform, published: WordPressS
     found = assess(platform, open_source([site.address], print), connect(published), print)
     rows = {one.subject: f"{one.level}: {one.text}" for findings in found.sections.values() for one in findings}
     expected = {
-        "wordpress 6.9.1": "ok: As published", "hats 1.0": "ok: As published", "bags 2.0": "check: Modified: tweak.php",
+        "wordpress 6.9.1": "ok: As published", "hats 1.0": "ok: As published", "bags 2.0": "differ: tweak.php",
         "erp 0.3": "note: Premium or custom", "updraftplus 1.0": "check: In conflict", "silk 3.0": "ok: As published",
         "1 executable upload": "imported: 2019/tool.php.", "1 administrator": "check: owner (owner@old.example). ",
         "storage engine": f"{PREFIX}visits (MyISAM).", "primary key": f": {PREFIX}visits.", "other sites": "blog_posts",
         "stored programs": "trigger count_labels", "order numbers": "1001, 1004", "URL": f"replaced by {NEW_URL}",
+        "old constants": "DISABLE_WP_CRON",
     }  # fmt: skip
     assert {subject: rows.get(subject) for subject, text in expected.items() if text not in rows.get(subject, "")} == {}
     assert (found.figures["Orders"], found.figures["Uploads"][-7:]) == ("2", "3 files")
@@ -60,6 +61,18 @@ def test_the_assessment(site: OldSite, platform: Platform, published: WordPressS
     assert "ERP_TOKEN" in page
     assert "secret token" not in page
     assert {path: path.stat().st_mtime for path in site.root.rglob("*")} == before
+
+
+@pytest.mark.nightly
+def test_the_page_lists_every_executable_upload(
+    site: OldSite, platform: Platform, published: WordPressServer, tmp_path: Path
+) -> None:
+    names = [f"2020/picture-{number}.php.jpg" for number in range(50)]
+    site.write({f"wp-content/uploads/{name}": "harmless" for name in names})
+    found = assess(platform, open_source([site.address], print), connect(published), print)
+    page = write_assessment(found, tmp_path).read_text()
+    assert not [name for name in names if name not in page]
+    assert found.sections["Security"][0].short_text.endswith("lists all)")
 
 
 def test_the_manifest_keeps_own_code_and_settings_and_has_no_secret(
@@ -86,6 +99,7 @@ def test_the_manifest_keeps_own_code_and_settings_and_has_no_secret(
     (tmp_path / "elsewhere").mkdir()
     with pytest.raises(UsageError, match="it has other values of AUTH_KEY"):
         convert(platform, open_source([site.address], print), tmp_path / "elsewhere/site", connect(published), print)
+    assert not [*(tmp_path / "elsewhere").iterdir()]
 
 
 @pytest.mark.nightly

@@ -14,6 +14,7 @@ from tests.integration.importing.conftest import NEW_URL, OLD_URL, expect_equal
 from tests.support.local_database import LocalDatabase
 from tests.support.old_site import PREFIX, OldSite
 from thems_jobs.clients.mysql.shop_database import ShopDatabase
+from thems_jobs.clients.old_shop.archives import LocalFiles
 from thems_jobs.core.importing.old_shop import UPLOADS
 from thems_jobs.errors import UsageError
 from thems_jobs.ops.importing.code import fetch_versions
@@ -28,9 +29,16 @@ def pack(site: OldSite, folder: Path, kind: str) -> list[Path]:
     return [Path(shutil.make_archive(str(folder / "site"), kind, folder / "all"))]
 
 
+def zip_dump(dump: Path) -> Path:
+    with zipfile.ZipFile(f"{dump}.zip", "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.write(dump, dump.name)
+    return Path(f"{dump}.zip")
+
+
 FORMATS: dict[str, Callable[[OldSite, Path], list[Path]]] = {
     "directory": lambda site, folder: [site.root, site.dump(folder / "shop.sql", "--routines", "--databases")],
     "phpMyAdmin": lambda site, folder: [site.root, site.export_phpmyadmin(folder / "shop.sql")],
+    "zipped dump": lambda site, folder: [site.root, zip_dump(site.export_phpmyadmin(folder / "shop.sql"))],
     "tar": lambda site, folder: pack(site, folder, "gztar"),
     "zip": lambda site, folder: pack(site, folder, "zip"),
     "UpdraftPlus": lambda site, folder: site.export_updraft(folder),
@@ -90,6 +98,27 @@ def test_a_wrong_checksum_is_refused(site: OldSite, tmp_path: Path) -> None:
     file.write_bytes(file.read_bytes().replace(b"wc-on-hold", b"wc-on-held"))
     with pytest.raises(UsageError, match=r"database\.sql has a wrong checksum"):
         read([file])
+
+
+@pytest.mark.parametrize("content", [b"<!DOCTYPE html><p>It's a timeout", "-- MySQL dump".encode("utf-16")])
+def test_a_file_that_is_no_dump_is_called_so(content: bytes, tmp_path: Path) -> None:
+    (tmp_path / "wp-content").mkdir()
+    (tmp_path / "wp-content/index.php").touch()
+    (tmp_path / "shop.sql").write_bytes(content)
+    with pytest.raises(UsageError, match="expected an SQL dump"):
+        read([tmp_path])
+
+
+def test_linked_uploads_are_followed_in_a_directory_and_missed_in_an_archive(tmp_path: Path) -> None:
+    for folder in ("site/wp-content", "disk"):
+        (tmp_path / folder).mkdir(parents=True)
+    (tmp_path / "disk/hat.jpg").write_text("a hat")
+    (tmp_path / "disk/loop").symlink_to(tmp_path)
+    (tmp_path / "site/wp-content/uploads").symlink_to(tmp_path / "disk")
+    listed = {file.path: file.size for file in LocalFiles([tmp_path / "site"]).list_files(UPLOADS)}
+    assert listed == {f"{UPLOADS}hat.jpg": 5, f"{UPLOADS}loop": -1}
+    with pytest.raises(UsageError, match="uploads is a symbolic link"):
+        read([Path(shutil.make_archive(str(tmp_path / "site"), "tar", tmp_path / "site"))])
 
 
 @pytest.mark.parametrize("name", ["../outside.txt", "/outside.txt"])

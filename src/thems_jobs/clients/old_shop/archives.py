@@ -17,7 +17,7 @@ from thems_jobs.core.importing.old_shop import File
 from thems_jobs.errors import UsageError
 
 CHUNK = 1 << 20
-DUMP = re.compile(r".*(\.sql(\.gz)?|-db\.gz)")
+DUMP = re.compile(r".*(\.sql(\.gz|\.zip)?|-db\.gz)")
 ARCHIVE = re.compile(r".*\.(zip|wpress|tar|tgz|tar\.(gz|bz2|xz))")
 UPDRAFT_ZIP = re.compile(r"backup_.*_[0-9a-f]{12}-(?:plugins|mu-plugins|themes|uploads|others)\d*\.zip")
 # All-in-One WP Migration 7.105: the NUL-padded fields of an entry's header. Older versions have no CRC.
@@ -25,6 +25,7 @@ HEADER, NAME, SIZE, MTIME, FOLDER, CRC = (
     4377, slice(255), slice(255, 269), slice(269, 281), slice(281, 4369), slice(4369, 4377),
 )  # fmt: skip
 WPRESS_DUMP, WPRESS_PACKAGE = "wp-content/database.sql", "wp-content/package.json"
+LINKED = re.compile(r"(.*/)?wp-content(/(uploads|plugins|themes))?")  # hosts often link these to another disk
 DAMAGED = (OSError, EOFError, ValueError, RuntimeError, zlib.error, tarfile.TarError, zipfile.BadZipFile)
 
 Entry = tuple[File, Callable[[], Iterator[bytes]]]  # by its name in the archive, and how to read it
@@ -57,6 +58,9 @@ class LocalFiles:
         roots, files = dict[Path, str](), list[File]()
         for source in self._sources:
             found = [file for file, _ in _walk(source)]
+            for link in [one.path for one in found if one.size < 0 and LINKED.fullmatch(one.path)]:
+                remedy = "Pack what it points to, for example with tar --dereference."
+                raise build_source_error(source, f"{link} is a symbolic link, and its files are missing", remedy)
             above = (f"/{one.path}".partition("/wp-content/") for one in found)
             tops = {f"{top}/"[1:] for top, is_there, _ in above if is_there}
             if not tops:
@@ -92,7 +96,8 @@ class LocalFiles:
         paths = [file.path for file in self._listed[1]]
         if any(source.suffix == ".wpress" for source in self._sources):
             return [WPRESS_DUMP] if WPRESS_DUMP in paths else []
-        return [path for path in paths if DUMP.fullmatch(path) and "/" not in path.removeprefix("../")]
+        dumps = [path for path in paths if DUMP.fullmatch(path) and not path.endswith(".zip")]
+        return [path for path in dumps if "/" not in path.removeprefix("../")]
 
     def read_package(self) -> dict[str, Any]:
         """Return the package.json of a .wpress file; {} for other sources."""
@@ -141,17 +146,30 @@ def read_pieces(open_file: Callable[[], Any]) -> Iterator[bytes]:
         yield from iter(partial(file.read, CHUNK), b"")
 
 
+def read_dump(path: Path) -> Iterator[bytes]:
+    """Yield a dump in pieces. That of phpMyAdmin may be the only file in a zip archive. Raise one of DAMAGED."""
+    if path.suffix != ".zip":
+        yield from read_pieces(partial(path.open, "rb"))
+        return
+    for number, (_, read) in enumerate(_walk_zip(path)):
+        if number:
+            raise ValueError("it has several files; expected one SQL dump")
+        yield from read()
+
+
 def _walk_folder(source: Path) -> Iterator[Entry]:
     def fail(error: OSError) -> None:
         raise ValueError(f"{error.filename}: {error.strerror}")
 
-    for folder, folders, names in os.walk(source, onerror=fail):
-        for path in (Path(folder, name) for name in sorted([*names, *folders])):
-            found = path.lstat()
+    for folder, folders, names in os.walk(source, onerror=fail, followlinks=True):
+        for path in [Path(folder, name) for name in sorted([*names, *folders])]:
+            name = path.relative_to(source).as_posix()
+            found = path.stat() if LINKED.fullmatch(name) and path.is_dir() else path.lstat()
             if not stat.S_ISDIR(found.st_mode):
+                if path.name in folders:  # a link that is not followed
+                    folders.remove(path.name)
                 size = found.st_size if stat.S_ISREG(found.st_mode) else -1
-                file = File(path.relative_to(source).as_posix(), size, int(found.st_mtime))
-                yield file, partial(read_pieces, partial(path.open, "rb"))
+                yield File(name, size, int(found.st_mtime)), partial(read_pieces, partial(path.open, "rb"))
 
 
 def _walk_zip(source: Path) -> Iterator[Entry]:

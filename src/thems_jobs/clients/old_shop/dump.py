@@ -19,6 +19,7 @@ from thems_jobs.core.importing.old_shop import OPTIONS, Schema, Table
 from thems_jobs.core.importing.sql import NAME, Rows
 
 WPRESS_PREFIX = b"SERVMASK_PREFIX_"
+_NO_SQL = re.compile(rb"\s*<|\xff\xfe|\xfe\xff")
 _VERSIONED = re.compile(rb"/\*M?!\d+ ?| ?\*/")
 _STATEMENTS = {
     "table": rb"CREATE TABLE (?:IF NOT EXISTS )?%s" % NAME,
@@ -94,6 +95,8 @@ class Dump:
         def read(size: int) -> bytes:
             data: bytes = stream.read(size)
             digest.update(data)
+            if not self.header and _NO_SQL.match(data):
+                raise ValueError("it is an HTML page or UTF-16; expected an SQL dump as its exporter wrote it")
             self.header = self.header or data[:4096].decode(errors="replace")
             return data
 

@@ -1,5 +1,6 @@
 """The report for the shop's owner: what is imported, what changes, and what needs a decision."""
 
+import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
@@ -9,11 +10,11 @@ from thems_jobs.core.importing import sql
 from thems_jobs.core.importing.old_shop import UPLOADS, OldShop
 from thems_jobs.core.importing.wp_config import sort_constants
 from thems_jobs.core.shop.known_plugins import KnownPlugins
-from thems_jobs.core.shop.lockfile import summarize_changes
 from thems_jobs.core.shop.manifest import CORE
 
 # A small shop took 15 s in the lab. The two rates are cautious guesses; tests/bench/test_import.py measures them.
 OPENING_S, COMPARED_BYTES_S, LOADED_BYTES_S = 20.0, 20e6, 2e6
+SHORT_TEXT = 500  # characters
 
 Origin = Literal["published", "modified", "premium", "unchecked", "missing"]
 
@@ -67,6 +68,11 @@ class Finding:
     subject: str
     text: str
 
+    @property
+    def short_text(self) -> str:
+        """The text for a terminal: a list of names may be very long."""
+        return textwrap.shorten(self.text, SHORT_TEXT, placeholder=" … (`import assess --report-dir` lists all)")
+
 
 @dataclass(frozen=True)
 class Assessment:
@@ -109,7 +115,7 @@ def review_code(code: Code, known: KnownPlugins, vulnerable: Mapping[str, str] |
         yield from [Finding("note", key, f"Copied for git: {', '.join(files)}.")] if files else ()
     for reason in dict.fromkeys(code.left_out.values()):
         paths = [path for path, why in code.left_out.items() if why == reason]
-        yield Finding("note", "left out", f"{reason}: {summarize_changes(paths)}.")
+        yield Finding("note", "left out", f"{reason}: {', '.join(paths)}.")
     if vulnerable is None:
         yield Finding("note", "vulnerabilities", "Not checked: the platform file has no shop.vulnerability_feed.")
 
@@ -118,7 +124,7 @@ def _review_origin(one: Component, subject: str) -> Finding:
     kept = "It is copied for git, and gets no automatic updates."
     if one.origin == "modified":
         effect = "The published files replace it." if one.key == CORE else kept
-        return Finding("check", subject, f"Modified: {summarize_changes(one.differences)}. {effect}")
+        return Finding("check", subject, f"Modified. {effect} These files differ: {', '.join(one.differences)}.")
     if one.origin == "premium" and one.key == CORE:
         return Finding("check", subject, "Insecure or unknown at wordpress.org. It gets its latest patch release.")
     if one.origin == "missing":
@@ -136,7 +142,7 @@ def review_security(uploads: UploadsSummary, administrators: Sequence[tuple[str,
         (uploads.executable, "They may be malware, and are not imported"),
         (uploads.unusable, "They are symbolic links or have an invalid name, and are not imported"),
     ):
-        names = summarize_changes([path.removeprefix(UPLOADS) for path in paths])
+        names = ", ".join(path.removeprefix(UPLOADS) for path in paths)
         subject = format_count(len(paths), "executable upload" if paths is uploads.executable else "unusable upload")
         yield from [Finding("check", subject, f"{what}: {names}.")] if paths else ()
     if not uploads.executable:
@@ -161,7 +167,7 @@ def review_database(old: OldShop, nodes: int) -> Iterator[Finding]:
         ("check", "stored programs", old.schema.programs, "These are not imported; create them after the cut-over"),
     )
     for level, subject, names, text in rows:
-        yield from [Finding(level, subject, f"{text}: {summarize_changes(names)}.")] if names else ()
+        yield from [Finding(level, subject, f"{text}: {', '.join(names)}.")] if names else ()
     if not engines and not keyless:
         yield Finding("ok", "tables", "Galera can hold all of them as they are.")
     steps = f"They will step by the number of database nodes, now {nodes}: 1001, {1001 + nodes}, {1001 + 2 * nodes}."
@@ -182,5 +188,7 @@ def review_settings(old: OldShop, new_url: str) -> Iterator[Finding]:
         return
     constants = sort_constants(old.config, old.root)
     yield Finding("ok", "constants", f"Kept, with the salts: {', '.join([*constants.plain, *constants.secret])}.")
+    if dropped := [name for name in constants.dropped if not name.startswith(("DB_", "ABSPATH"))]:
+        yield Finding("note", "old constants", f"Left out, as the platform has its own: {', '.join(dropped)}.")
     if constants.manual:
         yield Finding("check", "constants", f"Add these to the site manifest yourself: {', '.join(constants.manual)}.")

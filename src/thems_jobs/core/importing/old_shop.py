@@ -14,7 +14,7 @@ OPTIONS = (
     "woocommerce_custom_orders_table_enabled",
 )  # fmt: skip
 URL = re.compile(r"https?://[\w.-]+(:\d+)?(/[\w.~%-]+)*")
-EXECUTABLE = re.compile(r"\.(ph(p\d?|tml?|t|ar|ps)|cgi|pl|py|sh)$|(^|/)\.user\.ini$", re.IGNORECASE)
+EXECUTABLE = re.compile(r"\.ph(p\d?|tml?|t|ar|ps)(\.\w+)?$|\.(cgi|pl|py|sh)$|(^|/)\.user\.ini$", re.IGNORECASE)
 PLACEHOLDER_BYTES = 64  # "<?php // Silence is golden."
 
 

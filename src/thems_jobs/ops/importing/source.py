@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from thems_jobs.clients.old_shop import Files
-from thems_jobs.clients.old_shop.archives import ARCHIVE, DUMP, LocalFiles, build_source_error, read_pieces
+from thems_jobs.clients.old_shop.archives import ARCHIVE, DUMP, LocalFiles, build_source_error, read_dump
 from thems_jobs.clients.old_shop.dump import Contents, Dump
 from thems_jobs.clients.old_shop.server import ADDRESS, Server
 from thems_jobs.core.importing import old_shop, wp_config
@@ -19,7 +19,9 @@ from thems_jobs.core.roles.database import orders
 from thems_jobs.errors import UsageError
 
 CONFIGS = ("wp-config.php", "../wp-config.php")
-EXPECTED = "[USER@]HOST:DIRECTORY, a directory, an archive (.zip, .tar.gz, .wpress) or an SQL dump (.sql, .sql.gz)"
+EXPECTED = (
+    "[USER@]HOST:DIRECTORY, a directory, an archive (.zip, .tar.gz, .wpress) or an SQL dump (.sql, .sql.gz, .sql.zip)"
+)
 UPDRAFT_HEADER = {"prefix": "Table prefix", "root": "ABSPATH", "version": "WordPress Version"}
 
 
@@ -101,7 +103,7 @@ def open_source(names: Sequence[str], on_progress: Callable[[str], None]) -> Sou
 
 def _find_dump(names: Sequence[str], files: LocalFiles, wpress_prefix: str) -> Dump:
     for name in filter(DUMP.fullmatch, names):
-        return Dump(name, partial(read_pieces, partial(Path(name).open, "rb")))
+        return Dump(name, partial(read_dump, Path(name)))
     found = files.list_dumps()
     if len(found) != 1:
         reason = f"it has {len(found)} SQL dumps{': ' * bool(found)}{', '.join(found)}; expected one"
