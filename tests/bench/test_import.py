@@ -6,10 +6,12 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.bench.bench_lab import Bench, Tell
 from tests.lab.database_shop import with_database
@@ -21,6 +23,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(7200), NEEDS_PARTS]
 
 ORDERS, REAL = int(os.environ.get("ORDERS", 100_000)), 10
 AIM_IMPORT, AIM_STOPPED, AIM_STOPPED_S, NOISE = 1.5, 0.7, 60.0, 1.05
+AIM_MB, DUMP_MB = 200, 2000
 # The tables of an order, each with its ID columns and the condition for the rows of the real orders.
 ORDER_TABLES = {
     "posts": (("ID",), "post_type LIKE 'shop_order%'"), "wc_orders": (("id",), "1"),
@@ -34,9 +37,24 @@ ORDER_TABLES = {
 
 @pytest.fixture(scope="module")
 def new(bench: Bench) -> Iterator[NewShop]:
+    """The lab's database nodes get more memory: their 512 MiB run out once the buffer pool is full."""
     bench.control("latencies", clone_s=0, boot_s=0)
-    with with_database(bench.shop, bench.shop.folder) as shop, with_uploads(shop) as platform:
-        yield platform
+    file = bench.shop.layout.platform
+    document = yaml.safe_load(before := file.read_text())
+    document["tiers"]["db"]["memory_mib"] = 1024
+    file.write_text(yaml.safe_dump(document))
+    try:
+        with with_database(bench.shop, bench.shop.folder) as shop, with_uploads(shop) as platform:
+            yield platform
+    finally:
+        file.write_text(before)
+
+
+@pytest.fixture(autouse=True)
+def _empty_shop(new: NewShop) -> Iterator[None]:
+    yield
+    new.drop_tables()
+    new.shop.forget_shop()
 
 
 def multiply_orders(old: OldSite) -> None:
@@ -55,52 +73,106 @@ def multiply_orders(old: OldSite) -> None:
         )
 
 
-def measure_plain_load_s(new: NewShop, old: OldSite, folder: Path) -> float:
-    """Return the seconds that the client takes for a dump of the InnoDB tables."""
+def measure_plain_load_s(new: NewShop, old: OldSite, folder: Path, tell: Tell) -> float:
+    """Return the seconds that the client takes for a dump of the InnoDB tables. The database is empty afterwards."""
+    new.drop_tables()
     left_out = (f"--ignore-table=old.{PREFIX}{name}" for name in ("visits", "flagged"))
     layout, dump = new.shop.layout, old.dump(folder / "plain.sql", "--skip-add-locks", *left_out)
     client = ["mariadb", "--no-defaults", f"--host={layout.database_vip}", "--user=shop", "--ssl", "shop"]
     environment, began = os.environ | {"MYSQL_PWD": layout.database_passwords[1].read_text().strip()}, time.monotonic()
     with dump.open() as file, network_of(layout.netns):
         subprocess.run(client, stdin=file, env=environment, check=True)
-    return time.monotonic() - began
+    took_s = time.monotonic() - began
+    tell(f"{ORDERS:,} orders, {dump.stat().st_size >> 20} MiB: plain load {took_s:.0f} s")
+    new.drop_tables()
+    return took_s
+
+
+def measure_copies_s(new: NewShop, old: OldSite, folder: Path, tell: Tell) -> dict[str, float]:
+    """Return the seconds of the whole `import copy` command, by format. SSH is the last."""
+    exports = {
+        "mariadb-dump": lambda: [old.root, old.dump(folder / "shop.sql")],
+        "phpMyAdmin": lambda: [old.root, old.export_phpmyadmin(folder / "shop.sql")],
+        "UpdraftPlus": lambda: old.export_updraft(folder),
+        ".wpress": lambda: [old.export_wpress(folder / "shop.wpress")],
+        "SSH": lambda: [old.address],
+    }
+    seconds = {}
+    for name, export in exports.items():
+        folder.mkdir()
+        sources, began = [*map(str, export())], time.monotonic()
+        new.run("import", "copy", *sources, "--skip-staging", "--yes")
+        seconds[name] = time.monotonic() - began
+        tell(f"{name}: {seconds[name]:.0f} s")
+        shutil.rmtree(folder)
+    return seconds
+
+
+def measure_write_stop_s(new: NewShop, old: OldSite, tell: Tell) -> float:
+    """Cut over under buyers, and return for how long neither shop took orders."""
+    orders = list[int]()
+    with buying(old, new.shop.layout.netns, orders):
+        run = new.run("import", "cut-over", "--skip-staging", "--yes")
+    assert orders
+    assert not set(orders) - {one for (one,) in new.query(f"SELECT id FROM {PREFIX}wc_orders")}
+    steps = run.report["steps"]
+    closed = min(one["started_at"] for one in steps if one["action"] == "freeze-shop")
+    opened = max(one["ended_at"] for one in steps if one["action"] == "activate-release")
+    stopped_s = (datetime.fromisoformat(opened) - datetime.fromisoformat(closed)).total_seconds()
+    sync_s = sum(one["seconds"] for one in steps if one["action"] == "verify-shop")
+    tell(f"writes stopped for {stopped_s:.0f} s, of which {sync_s:.0f} s last sync; {len(orders)} new orders")
+    return stopped_s
 
 
 def test_the_import_of_each_format_and_the_cut_over(new: NewShop, tell: Tell, tmp_path: Path) -> None:
-    netns, ratios, orders = new.shop.layout.netns, list[float](), list[int]()
-    with run_old_woocommerce(tmp_path, netns, "mariadb", has_hpos=True) as old:
-        with network_of(netns):
+    with run_old_woocommerce(tmp_path, new.shop.layout.netns, "mariadb", has_hpos=True) as old:
+        with network_of(new.shop.layout.netns):
             assert all(place_order(old.url) for _ in range(REAL - 1))
         multiply_orders(old)
         new.convert(tmp_path / "site", old.address)
-        plain_s = measure_plain_load_s(new, old, tmp_path)
-        tell(f"{ORDERS:,} orders, {(tmp_path / 'plain.sql').stat().st_size >> 20} MiB: plain load {plain_s:.0f} s")
-        new.drop_tables()
-        exports = {
-            "mariadb-dump": lambda folder: [old.root, old.dump(folder / "shop.sql")],
-            "phpMyAdmin": lambda folder: [old.root, old.export_phpmyadmin(folder / "shop.sql")],
-            "UpdraftPlus": old.export_updraft, ".wpress": lambda folder: [old.export_wpress(folder / "shop.wpress")],
-            "SSH": lambda _: [old.address],
-        }  # fmt: skip
-        for name, export in exports.items():
-            (folder := tmp_path / "export").mkdir()
-            sources, began = [*map(str, export(folder))], time.monotonic()
-            run = new.run("import", "copy", *sources, "--skip-staging", "--yes")
-            ratios.append((took_s := time.monotonic() - began) / plain_s)
-            step_s = next(step["seconds"] for step in run.report["steps"] if step["action"] == "sync-shop")
-            tell(f"{name}: {took_s:.0f} s, of which {step_s:.0f} s copy: {ratios[-1]:.2f} ×, aim ≤ {AIM_IMPORT}")
-            shutil.rmtree(folder)
-        with buying(old, netns, orders):
-            run = new.run("import", "cut-over", "--skip-staging", "--yes")
-        steps = {step["action"]: step for step in run.report["steps"]}
-        times = (steps["freeze-shop"]["started_at"], steps["activate-release"]["ended_at"])
-        stopped_s = (datetime.fromisoformat(times[1]) - datetime.fromisoformat(times[0])).total_seconds()
-        tell(
-            f"writes stopped for {stopped_s:.0f} s, of which {steps['verify-shop']['seconds']:.0f} s last sync: "
-            f"{stopped_s / plain_s:.2f} ×, aim ≤ {AIM_STOPPED} and {AIM_STOPPED_S:.0f} s; {len(orders)} new orders"
+        first_s = measure_plain_load_s(new, old, tmp_path, tell)
+        copies_s, stopped_s = (
+            measure_copies_s(new, old, tmp_path / "export", tell),
+            measure_write_stop_s(new, old, tell),
         )
-        print(re.sub(r"\n+", "\n", run.said))
-        assert orders
-        assert not set(orders) - {one for (one,) in new.query(f"SELECT id FROM {PREFIX}wc_orders")}
-    assert max(ratios) <= AIM_IMPORT * NOISE
+        new.shop.forget_shop()
+        plain_s = min(first_s, measure_plain_load_s(new, old, tmp_path, tell))  # the host's load may have changed
+    ratios = ", ".join(f"{name} {seconds / plain_s:.2f} ×" for name, seconds in copies_s.items())
+    tell(f"{ratios}; aim ≤ {AIM_IMPORT}. Write stop {stopped_s / plain_s:.2f} ×; aim ≤ {AIM_STOPPED}")
+    assert max(copies_s.values()) <= AIM_IMPORT * plain_s * NOISE
     assert stopped_s <= min(AIM_STOPPED * plain_s, AIM_STOPPED_S) * NOISE
+
+
+def write_large_dump(old: OldSite, file: Path) -> int:
+    """Write a dump with DUMP_MB more in a plugin's table. Return that table's number of rows."""
+    old.run_sql(f"CREATE TABLE {PREFIX}emails (id INT AUTO_INCREMENT PRIMARY KEY, body TEXT)")
+    start, mark, end = old.dump(file).read_bytes().rpartition(b"/*!40103 SET TIME_ZONE=@OLD")
+    row = f"(NULL,'Thank you for your order at {old.url}/shop/. ".encode().ljust(9997, b"x") + b"')"
+    with file.open("wb") as dump:
+        dump.write(start)
+        dump.writelines(b"INSERT INTO %semails VALUES %s;\n" % (PREFIX.encode(), b",".join([row] * 100))
+                        for _ in range(DUMP_MB))  # fmt: skip
+        dump.write(mark + end)
+    return 100 * DUMP_MB
+
+
+def measure_peak_mb(new: NewShop, *arguments: str) -> float:
+    """Run an import command, and return its peak memory, without children."""
+    run, peak_kib = new.shop.start("import", *arguments, platform=new.platform), 0
+    while run.let_run(0.1).process.poll() is None:
+        with suppress(OSError, IndexError):  # it has just ended
+            peak_kib = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{run.process.pid}/status").read_text())[0])
+    assert run.wait().code == 0, run
+    return peak_kib * 1024 / 1e6
+
+
+def test_memory_with_a_large_dump(new: NewShop, tell: Tell, tmp_path: Path) -> None:
+    with run_old_woocommerce(tmp_path, new.shop.layout.netns, "mariadb", has_hpos=True) as old:
+        rows, sources = write_large_dump(old, tmp_path / "shop.sql"), (str(old.root), str(tmp_path / "shop.sql"))
+    peaks = {"assess": measure_peak_mb(new, "assess", *sources)}
+    peaks["convert"] = measure_peak_mb(new, "convert", *sources, "--output", str(tmp_path / "large"))
+    new.use_manifest(tmp_path / "large")
+    peaks["copy"] = measure_peak_mb(new, "copy", *sources, "--skip-staging", "--yes")
+    tell(f"{DUMP_MB} MB: {', '.join(f'{name} {peak:.0f} MB' for name, peak in peaks.items())}; aim < {AIM_MB}")
+    assert new.query(f"SELECT COUNT(*) FROM {PREFIX}emails") == [(rows,)]
+    assert max(peaks.values()) < AIM_MB

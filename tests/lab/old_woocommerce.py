@@ -122,15 +122,16 @@ class NewShop(ShopWithPlatform):
     def convert(self, output: Path, *sources: str) -> None:
         """Convert the old shop, and name its manifest in the platform file."""
         self.run("import", "convert", *sources, "--output", str(output))
-        self._use_manifest(output)
+        self.use_manifest(output)
 
     def install_empty_shop(self) -> None:
         """Deploy the lab's small shop, as `up` does."""
         assert run_lab("site", "--dir", self.shop.layout.directory).returncode == 0
-        self._use_manifest(self.shop.layout.site)
+        self.use_manifest(self.shop.layout.site)
         self.run("wordpress-update", "--yes")
 
-    def _use_manifest(self, folder: Path) -> None:
+    def use_manifest(self, folder: Path) -> None:
+        """Name the site manifest in `folder` in the platform file."""
         document = yaml.safe_load(self.platform.read_text())
         document["shop"]["manifest"] = str(folder / "site.yaml")
         self.platform.write_text(yaml.safe_dump(document))

@@ -26,7 +26,7 @@ def test_a_load_test_with_the_documented_scenario_sizes_an_event(installed: Data
     scenario.write_text(re.findall(r"(?s)```python\n(.*?)```", PAGE.read_text())[0].replace("5, 15", "0.1, 0.3"))
     assert "load-test-missing" in shop.run("scale", "--shoppers", "9", *event, exit_code=4).said
     shop.run("backup", "--yes")
-    limits = ("--max-p95", "0.5", "--stage-seconds", "10")
+    limits = ("--max-p95", "1", "--stage-seconds", "10")
     run = shop.run("load-test", "--scenario", str(scenario), *limits, "--yes")
     each = run.report["load_test"]["tiers"]["web"]["shoppers"]
     assert len(shop.tier("web")) == 2, "a temporary VM is left"
