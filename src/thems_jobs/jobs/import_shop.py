@@ -29,7 +29,7 @@ from thems_jobs.jobs.purge import clear_caches
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.importing import uploads
 from thems_jobs.ops.importing.checkpoints import Checkpoints
-from thems_jobs.ops.importing.code import fetch_versions
+from thems_jobs.ops.importing.code import fetch_versions, list_uncopied_code
 from thems_jobs.ops.importing.load import load_dump
 from thems_jobs.ops.importing.source import Source, survey_server
 from thems_jobs.ops.importing.staging import compare_shops
@@ -273,8 +273,8 @@ class _Import:
         self.parameters.on_progress(text)
 
 
-def _build_goal(parameters: Parameters, clients: Clients) -> Goal:
-    assert clients.archives  # noqa: S101 - validated
+def _build_goal(platform: Platform, parameters: Parameters, clients: Clients) -> Goal:
+    assert clients.archives and platform.shop  # noqa: S101, PT018 - validated
     closed = clients.archives.build([("index.php", resources.find_resource("import", "closed.php").read_bytes())])
     release, source = parameters.release, parameters.source
     goal = Goal(
@@ -284,9 +284,9 @@ def _build_goal(parameters: Parameters, clients: Clients) -> Goal:
         return goal
     old, versions = source.old, fetch_versions(source.files, source.old)
     refusals = planner.check_manifest(release.site, release.new, old.prefix, versions)
-    if source.server:
-        return replace(goal, url=old.urls[0], server=source.server.address, refusals=refusals)
-    return replace(goal, url=old.urls[0], dump=source.compute_digest(), refusals=refusals)
+    uncopied = list_uncopied_code(source.files, old, versions, release.site, Path(platform.shop.manifest).parent)
+    goal = replace(goal, url=old.urls[0], refusals=refusals, uncopied=tuple(uncopied))
+    return replace(goal, server=source.server.address) if source.server else replace(goal, dump=source.compute_digest())
 
 
 def add_result(platform: Platform, command: str, clients: Clients, outcome: Outcome) -> Outcome:
@@ -326,7 +326,7 @@ def _describe_cut_over(platform: Platform, state: ImportState, steps: Sequence[S
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Build the job for the runner."""
-    work = _Import(platform, parameters, clients, _build_goal(parameters, clients))
+    work = _Import(platform, parameters, clients, _build_goal(platform, parameters, clients))
     plan: Callable[[Facts], Plan] = partial(PLANS[parameters.command], platform, work.goal)
 
     def cancel() -> None:

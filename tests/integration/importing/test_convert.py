@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.importing.conftest import NEW_URL, PUBLISHED
-from tests.support.fake_wordpress_org import WordPressServer, wordpress_server
+from tests.support.fake_wordpress_org import WordPressServer, plugin, wordpress_server
 from tests.support.old_site import PREFIX, OldSite
 from thems_jobs import resources
 from thems_jobs.clients.wordpress_org import WordPressOrg
@@ -17,6 +17,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop.extras import KEYS
 from thems_jobs.errors import UsageError
 from thems_jobs.jobs.import_convert import assess, convert
+from thems_jobs.ops.importing.code import fetch_versions, list_uncopied_code
 from thems_jobs.ops.importing.source import open_source
 from thems_jobs.output.assessment import write_assessment
 
@@ -100,6 +101,27 @@ def test_the_manifest_keeps_own_code_and_settings_and_has_no_secret(
     with pytest.raises(UsageError, match="it has other values of AUTH_KEY"):
         convert(platform, open_source([site.address], print), tmp_path / "elsewhere/site", connect(published), print)
     assert not [*(tmp_path / "elsewhere").iterdir()]
+
+
+@pytest.mark.nightly
+def test_code_that_came_after_the_conversion_is_found(
+    site: OldSite, platform: Platform, published: WordPressServer, tmp_path: Path
+) -> None:
+    def list_uncopied() -> set[str]:
+        source, manifest = open_source([site.address], print), read_manifest(tmp_path / "site/site.yaml")
+        active = fetch_versions(source.files, source.old)
+        return {*list_uncopied_code(source.files, source.old, active, manifest, tmp_path / "site")}
+
+    convert(platform, open_source([site.address], print), tmp_path / "site", connect(published), print)
+    site.write({"wp-content/plugins/bags/error_log": "a new line"})
+    assert not list_uncopied()
+    changed = {"plugins/bags/tweak.php", "plugins/bags/new.js", "mu-plugins/tweaks.php", "mu-plugins/new.php"}
+    site.write({f"wp-content/{name}": "// new" for name in changed})
+    site.write({"wp-content/plugins/belts/belts.php": plugin("belts", "1.0")["belts.php"]})
+    site.run_sql(
+        f"UPDATE {PREFIX}options SET option_value = REPLACE(option_value, '13:\"hats/hats', '15:\"belts/belts')"
+    )
+    assert list_uncopied() == {*changed, "plugins/belts"}
 
 
 @pytest.mark.nightly

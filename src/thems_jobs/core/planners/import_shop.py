@@ -18,7 +18,7 @@ from thems_jobs.core.roles.database import backups
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop import deploy
-from thems_jobs.core.shop.lockfile import Lock
+from thems_jobs.core.shop.lockfile import Lock, summarize_changes
 from thems_jobs.core.shop.manifest import Manifest
 from thems_jobs.core.shop.versions import sort_key
 
@@ -32,6 +32,7 @@ class Goal:
     """What a run works towards. `closed` and `release` are release IDs. `since` is its start, in Unix time.
 
     `url`, `server` and `dump` are as in ImportState. `refusals` are what speaks against the site manifest.
+    `uncopied` is the old shop's code that the manifest lacks or has otherwise.
     """
 
     closed: str
@@ -42,6 +43,16 @@ class Goal:
     since: float = 0.0
     skip_staging: bool = False
     refusals: tuple[Refusal, ...] = ()
+    uncopied: tuple[str, ...] = ()
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """They are no refusals, because the manifest may have been edited on purpose."""
+        warning = (
+            f"The old shop runs code that the site manifest lacks or has otherwise: {summarize_changes(self.uncopied)}."
+            " Unless you intend that, run thems-jobs import convert again."
+        )
+        return (warning,) if self.uncopied else ()
 
 
 @dataclass(frozen=True)
@@ -125,7 +136,8 @@ def _explain_copy(plan: Plan, goal: Goal, state: ImportState | None, warnings: t
     )
     is_copying = any(step.action is Action.SYNC_SHOP for step in plan.steps)
     finding = f"Nothing to do: the copy is ready. Next: {CUT_OVER}"
-    return replace(plan, notes=notes if is_copying else (), finding=finding, warnings=(*plan.warnings, *warnings))
+    warnings = (*plan.warnings, *warnings, *goal.warnings)
+    return replace(plan, notes=notes if is_copying else (), finding=finding, warnings=warnings)
 
 
 def plan_cut_over(platform: Platform, goal: Goal, facts: Facts) -> Plan:
@@ -136,7 +148,7 @@ def plan_cut_over(platform: Platform, goal: Goal, facts: Facts) -> Plan:
     if state.phase is ImportPhase.OPEN:
         return Plan(finding=f"Nothing to do: {state.url} has been imported.")
     opening = deploy.plan(platform, facts, goal.release, "the imported shop opens")
-    opening = _join([opening, Plan((Step(Action.FINISH_IMPORT, NEW),))])
+    opening = _join([opening, Plan((Step(Action.FINISH_IMPORT, NEW),), warnings=goal.warnings)])
     if state.phase is ImportPhase.VERIFIED:
         if seen.is_frozen or not state.server or check_no_new_orders(state, seen.orders):
             return opening
@@ -156,7 +168,8 @@ def plan_cut_over(platform: Platform, goal: Goal, facts: Facts) -> Plan:
         if state.server
         else f"Orders that {state.url} has taken since its export are not in the new shop. It must be closed"
     )
-    return replace(plan, notes=(note, "Until the new shop's first order, thems-jobs import rollback goes back"))
+    notes = (note, "Until the new shop's first order, thems-jobs import rollback goes back")
+    return replace(plan, notes=notes)
 
 
 def plan_rollback(platform: Platform, goal: Goal, facts: Facts) -> Plan:

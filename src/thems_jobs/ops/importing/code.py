@@ -2,7 +2,7 @@
 
 import re
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 
 from thems_jobs.clients.old_shop import Files
@@ -12,8 +12,9 @@ from thems_jobs.clients.wordpress_org import WordPressOrg
 from thems_jobs.core.importing.assessment import Code, Component
 from thems_jobs.core.importing.old_shop import File, OldShop
 from thems_jobs.core.shop import extras
-from thems_jobs.core.shop.manifest import CORE, SLUG
+from thems_jobs.core.shop.manifest import CORE, SLUG, Manifest
 from thems_jobs.errors import Refused, StepFailed, Unreachable, UsageError
+from thems_jobs.ops.shop.known_plugins import read_known_plugins
 
 CONTENT, VERSION_FILE = "wp-content/", "wp-includes/version.php"
 CORE_FILE = re.compile(r"(index|xmlrpc|wp-(?!config)[a-z-]+)\.php")
@@ -24,6 +25,7 @@ IGNORED = re.compile(
     r"|wp-content/(index\.php|package\.json|database\.sql|(plugins|themes|mu-plugins|languages|uploads|upgrade.*|cache)/)"
     r"|wp-content/(plugins|themes)/index\.php"
 )
+CODE = (".php", ".js", ".css")
 CACHE_DROP_INS = ("advanced-cache.php", "object-cache.php")
 EXTRAS = {"mu_plugins": "mu-plugins", "drop_ins": "drop-ins", "root_files": "root"}  # directories, by manifest key
 TRANSLATIONS = "languages"
@@ -48,6 +50,30 @@ def fetch_versions(files: Files, old: OldShop) -> dict[str, str]:
         if version := _read_version(keys[path], {name: b"".join(pieces)}):
             versions[keys[path]] = version
     return versions
+
+
+def list_uncopied_code(files: Files, old: OldShop, active: Collection[str], site: Manifest, home: Path) -> list[str]:
+    """Return the code that the old shop runs, but the site manifest in `home` lacks or has otherwise.
+
+    Those are keys of `active` components, and files of the components that the manifest has as directories.
+    """
+    conflicts = {f"plugins/{slug}" for slug, one in read_known_plugins().plugins.items() if one.conflict}
+    found = [key for key in active if key not in site.components and key.lower() not in conflicts]
+    folders = {key: one.folder for key, one in site.components.items() if one.folder and key != CORE}
+    folders |= {f"mu-plugins/{name}": one.path for name, one in site.mu_plugins.items() if not one.plugin}
+    copies = dict[str, Path]()
+    for file, place in _place_files(files, old, has_core=False):
+        parts = place.split("/")
+        top = "/".join(parts[:2])
+        if place.endswith(CODE) and file.size >= 0 and EXCLUDED_NAMES.isdisjoint(parts):
+            if folder := folders.get(top) or folders.get(top.removesuffix(".php")):
+                copies[file.path] = home.joinpath(folder, *parts[2:])
+            elif parts[0] == "mu-plugins" and parts[1] not in site.mu_plugins:
+                found.append(top)
+    for path, pieces in files.read_files(copies):
+        if b"".join(pieces) != (copies[path].read_bytes() if copies[path].is_file() else None):
+            found.append(path.removeprefix(CONTENT))
+    return [*dict.fromkeys(found)]
 
 
 def _read_version(key: str, content: Content) -> str:
@@ -83,13 +109,13 @@ def copy_code(files: Files, old: OldShop, folder: Path, org: WordPressOrg, on_pr
     return Code(tuple(components), found, left_out)
 
 
-def _place_files(files: Files, old: OldShop) -> Iterator[tuple[File, str]]:
+def _place_files(files: Files, old: OldShop, has_core: bool = True) -> Iterator[tuple[File, str]]:
     """Yield each file with its path in the copy, or "" if it is left out. A left-out directory is one entry."""
     active = {"/".join(main.split("/")[:3]) for main in list_main_files(old).values()}
     for file in [*files.list_files("", deep=False)]:
         is_core, is_extra = CORE_FILE.fullmatch(file.path), ROOT_FILE.fullmatch(file.path)
         yield file, f"{CORE}/{file.path}" if is_core else f"{EXTRAS['root_files']}/{file.path}" if is_extra else ""
-    for name in ("wp-admin/", "wp-includes/"):
+    for name in ("wp-admin/", "wp-includes/") if has_core else ():
         yield from ((file, f"{CORE}/{file.path}") for file in files.list_files(name))
     for file in [*files.list_files(CONTENT, deep=False)]:
         name = file.path.removeprefix(CONTENT)
@@ -133,6 +159,6 @@ def _list_differences(own: Mapping[str, bytes], published: Mapping[str, bytes]) 
     def differs(name: str) -> bool:
         if name in own and name in published:
             return own[name].replace(b"\r\n", b"\n") != published[name].replace(b"\r\n", b"\n")
-        return name.endswith((".php", ".js", ".css")) and EXCLUDED_NAMES.isdisjoint(name.split("/"))
+        return name.endswith(CODE) and EXCLUDED_NAMES.isdisjoint(name.split("/"))
 
     return tuple(name for name in sorted({*own, *published}) if not UNCOMPARED.fullmatch(name) and differs(name))

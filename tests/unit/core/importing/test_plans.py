@@ -89,6 +89,12 @@ def test_a_cut_over_needs_a_complete_and_tested_copy(state: ImportState | None) 
     assert list_references(planner.plan_cut_over(PLATFORM, GOAL, observe(state, CLOSED))) == {"import-order"}
 
 
+def test_code_that_the_manifest_lacks_is_a_warning_of_copy_and_cut_over() -> None:
+    for plan in (planner.plan_copy, planner.plan_cut_over):
+        found = plan(PLATFORM, replace(GOAL, uncopied=("plugins/belts",)), observe(COPIED, CLOSED))
+        assert ["plugins/belts" in one for one in found.warnings] == [True]
+
+
 def test_a_rollback_closes_the_new_shop_first_and_ends_with_its_first_order() -> None:
     plan = planner.plan_rollback(PLATFORM, GOAL, observe(OPEN, NEW, ImportFacts((7, 70), is_frozen=True)))
     expect_order(plan, Action.CLOSE_SHOP, Action.ACTIVATE_RELEASE, Action.THAW_SHOP)
