@@ -68,7 +68,7 @@ class Action(StrEnum):
     LOAD_TEST = "load-test", ActionInfo("compare", "ramping up shoppers", assumed_s=720)
     REPLAY = "replay", ActionInfo("copy", "replaying the binlog", assumed_s=120, note_is_approved=True)
     CLOSE_SHOP = "close-shop", ActionInfo("record", "closing it for the import", "closed for the import")
-    SYNC_SHOP = "sync-shop", ActionInfo("copy", "copying tables and uploads", assumed_s=120)
+    SYNC_SHOP = "sync-shop", ActionInfo("copy", "copying tables and uploads", assumed_s=120, note_is_approved=True)
     FREEZE_SHOP = "freeze-shop", ActionInfo("drain", "turning on maintenance mode", "in maintenance mode")
     VERIFY_SHOP = "verify-shop", ActionInfo("compare", "verifying by checksums", assumed_s=20)
     FINISH_IMPORT = "finish-import", ActionInfo("compare", "checking for late writes", assumed_s=20)

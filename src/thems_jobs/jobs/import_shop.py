@@ -40,13 +40,14 @@ from thems_jobs.ops.roles.web import observe_releases
 from thems_jobs.ops.shop.publish import Release, build_install_settings, publish_release
 from thems_jobs.ops.shop.staging import StagingEnvironment
 
-OLD_REQUESTS_S, NEW_REQUESTS_S = 30.0, 10.0  # for requests in flight; ProxySQL's pooled sessions never end
+OLD_REQUESTS_S, NEW_REQUESTS_S = 120.0, 10.0  # for requests in flight; ProxySQL's pooled sessions never end
 UPLOAD_S = 1800.0
 PLANS = {"copy": planner.plan_copy, "cut-over": planner.plan_cut_over, "rollback": planner.plan_rollback}
 STILL_CLOSED = "The old shop is closed: run this again, or reopen it with thems-jobs import rollback."
 LATE_WRITES = (
     "The old database has changed after the last sync, in {}. Something writes to it without WordPress, or a request "
-    "took very long. Those changes are not in the new shop."
+    "took very long. Those changes are not in the new shop. To get them, do not change DNS yet: run thems-jobs import "
+    "rollback, and cut over again."
 )
 
 
@@ -168,6 +169,7 @@ class _Import:
         web = deploy.list_machines_with_release(self.platform, facts, self.goal.closed)[0]
         write = partial(self._write_uploads, web.name, web.address)
         count = uploads.sync_uploads(source.files, Checkpoints(database), write, self._report)
+        warnings += [] if is_final else uploads.check_media_library(database, source.old.prefix)
         return f"{done}; {format_count(count, 'upload')} copied", tuple(dict.fromkeys(warnings))
 
     def _create_sync(self, database: ShopDatabase) -> DatabaseSync:
@@ -202,7 +204,11 @@ class _Import:
         server, message, warnings = self.parameters.server, "", tuple[str, ...]()
         with self._connect() as database:
             if server:
-                await_requests(server.query, OLD_REQUESTS_S)
+                self._report("Waiting for the old shop's requests in flight")
+                if busy := await_requests(server.query, OLD_REQUESTS_S):
+                    detail = f"its database still has {format_count(busy, 'busy session')}, which may write an order."
+                    remedy = "To find them, run SHOW PROCESSLIST there."
+                    raise StepFailed(server.address, detail, remedy, "import-failed")
                 message, warnings = self._copy(facts, database, is_final=True)
             count, last = database.count_orders()
         record = self._save(facts, phase=ImportPhase.VERIFIED, orders=count, last_order=last)

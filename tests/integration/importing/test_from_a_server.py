@@ -20,7 +20,7 @@ from thems_jobs.errors import StepFailed, Unreachable
 from thems_jobs.ops.importing.checkpoints import Checkpoints
 from thems_jobs.ops.importing.source import survey_server
 from thems_jobs.ops.importing.sync import DatabaseSync, await_requests
-from thems_jobs.ops.importing.uploads import sync_uploads
+from thems_jobs.ops.importing.uploads import check_media_library, sync_uploads
 
 OTHER_COLLATION = "The cluster lacks a collation of the old shop. Those tables use unicode_520_ci."
 
@@ -123,6 +123,10 @@ def test_uploads_follow_the_old_shop_without_its_executable_files(
     site.write({"wp-content/uploads/2019/01/żółć hat.jpg": "a new hat", "wp-content/uploads/empty": ""})
     assert run() == 2
     assert list_copies() == {"2019/01/żółć hat.jpg": "a new hat", "empty": "", **rules}
+    database.execute(f"CREATE TABLE {PREFIX}postmeta (meta_key TEXT, meta_value TEXT CHARSET utf8mb4)")
+    for name, count in (("2019/01/żółć hat.jpg", 0), ("https://cdn.example/a.jpg", 0), ("invoices/1.pdf", 1)):
+        database.execute(f"INSERT INTO {PREFIX}postmeta VALUES ('_wp_attached_file', '{name}')")
+        assert ["lacks 1 of the 2 files" in one for one in check_media_library(database, PREFIX)] == [True] * count
 
 
 @pytest.mark.nightly

@@ -752,6 +752,10 @@ from thems_jobs.cli import app, main
 def broken():
     raise ZeroDivisionError
 
+@app.command()
+def full():
+    open("/dev/full", "wb", 0).write(b"a")
+
 asked = socket.create_connection(("127.0.0.1", int(sys.argv.pop(1))))
 threading.Thread(target=asked.recv, args=(1,)).start()
 main()
@@ -764,6 +768,7 @@ main()
         (["version"], 0, "thems-jobs "),
         (["status", "--platform", "/nowhere"], 2, "/nowhere"),
         (["broken"], 1, "thems-jobs has a bug: ZeroDivisionError"),
+        (["full"], 4, "a disk is full"),
     ],
 )
 def test_a_hanging_request_does_not_keep_a_command_from_exiting(

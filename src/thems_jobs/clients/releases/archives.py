@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import gzip
 import hashlib
 import io
@@ -11,8 +12,8 @@ import tarfile
 import tempfile
 import time
 import zlib
-from collections.abc import Collection, Iterable
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
@@ -42,8 +43,7 @@ class Archives:
 
         The ID is the SHA-256 checksum of the uncompressed archive, so the same files always give the same ID.
         """
-        self.folder.mkdir(parents=True, exist_ok=True)
-        with tempfile.NamedTemporaryFile(dir=self.folder, prefix=NEW, delete=False) as file:
+        with self._create_file() as file:
             packed = gzip.GzipFile(filename="", fileobj=file, mode="wb", compresslevel=COMPRESSION, mtime=0)
             digested = _HashingWriter(packed)
             archive = tarfile.TarFile(fileobj=digested, mode="w", format=tarfile.PAX_FORMAT)  # type: ignore[arg-type]
@@ -55,6 +55,22 @@ class Archives:
         release = digested.digest.hexdigest()
         Path(file.name).replace(self._path(release))
         return release
+
+    @contextmanager
+    def _create_file(self) -> Iterator[IO[bytes]]:
+        """Yield a temporary file in the cache. If the disk is full, delete it and raise StepFailed."""
+        name = ""
+        try:
+            self.folder.mkdir(parents=True, exist_ok=True)
+            with tempfile.NamedTemporaryFile(dir=self.folder, prefix=NEW, delete=False) as file:
+                name = file.name
+                yield file
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise
+            if name:
+                Path(name).unlink()
+            raise StepFailed(str(self.folder), "its disk is full.", "Free some space, and run this again.") from error
 
     def _path(self, release: str) -> Path:
         return self.folder / f"{release}.tar.gz"
@@ -115,8 +131,7 @@ class Archives:
 
     def cache_archive(self, release: str, content: Readable) -> IO[bytes]:
         """Save a release's archive in the local cache and return it as an open file."""
-        self.folder.mkdir(parents=True, exist_ok=True)
-        with tempfile.NamedTemporaryFile(dir=self.folder, prefix=NEW, delete=False) as file:
+        with self._create_file() as file:
             while data := content.read(1 << 20):
                 file.write(data)
         Path(file.name).replace(self._path(release))

@@ -102,7 +102,8 @@ def plan_copy(platform: Platform, goal: Goal, facts: Facts) -> Plan:
         return Plan(refusals=refusals)
     copied_at = _find_copy_time(goal, state)
     is_tested = bool(copied_at and state and state.tested == goal.release)
-    parts = [_plan_close(platform, goal, facts), Plan(() if copied_at else (Step(Action.SYNC_SHOP, NEW),))]
+    sync = Step(Action.SYNC_SHOP, NEW, note=goal.server or f"the export {goal.dump}")
+    parts = [_plan_close(platform, goal, facts), Plan(() if copied_at else (sync,))]
     cluster = get_cluster_config(platform)
     if cluster is None or cluster.backup is None:
         return _explain_copy(_join(parts), goal, state, () if copied_at else (NO_BACKUPS,))

@@ -196,9 +196,12 @@ def _fetch_checksums(query: Query, layout: _Layout, is_needed: bool = True) -> d
 
 def await_requests(query: Query, limit_s: float) -> int:
     """Wait for the database sessions of requests that began before a shop was closed. Return how many remain."""
-    sql = "SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID()"
+    sql = (
+        "SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID()"
+        f" AND NOT (command = 'Sleep' AND time > {IDLE_S})"
+    )
     time.sleep(1)  # a request that has just begun has no session yet
-    left = {row[0] for row in query(f"{sql} AND NOT (command = 'Sleep' AND time > {IDLE_S})")}
+    left = {row[0] for row in query(sql)}
     deadline = time.monotonic() + limit_s
     while left and time.monotonic() < deadline:
         time.sleep(0.2)

@@ -7,8 +7,11 @@ from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import IO
 
+from thems_jobs.clients.mysql.shop_database import ShopDatabase
 from thems_jobs.clients.old_shop import Files
 from thems_jobs.core.importing.old_shop import UPLOADS, is_imported
+from thems_jobs.core.importing.sql import quote_name
+from thems_jobs.core.shop.lockfile import summarize_changes
 from thems_jobs.errors import StepFailed
 from thems_jobs.ops.importing import checkpoints
 from thems_jobs.ops.importing.checkpoints import Checkpoints
@@ -43,6 +46,19 @@ def sync_uploads(files: Files, state: Checkpoints, write: Write, on_progress: Ca
             state.write(checkpoints.UPLOADS, {path: wanted[path] for path in copied})
             on_progress(f"Copying uploads: {(done := done + len(copied)):,} of {len(wanted):,}")
     return done
+
+
+def check_media_library(database: ShopDatabase, prefix: str) -> list[str]:
+    """Return a warning if the media library names files that were not copied, as when an archive was forgotten."""
+    query = f"SELECT meta_value FROM {quote_name(f'{prefix}postmeta')} WHERE meta_key = '_wp_attached_file'"
+    named = {name for (name,) in database.query(query) if name and not name.startswith("/") and "://" not in name}
+    copied = Checkpoints(database).read(checkpoints.UPLOADS)
+    missing = sorted(name for name in named if UPLOADS + name not in copied)
+    warning = (
+        f"The source, and so the copy, lacks {len(missing):,} of the {len(named):,} files in the media library: "
+        f"{summarize_changes(missing)}. If you have left out an archive, add it and run import copy again."
+    )
+    return [warning] if missing else []
 
 
 def _copy(files: Files, paths: Collection[str], write: Write) -> Iterator[list[str]]:
