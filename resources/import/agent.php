@@ -9,7 +9,11 @@ const THEMS_FRAME = 1 << 20;
 // too. Providers repeat a notification after a 503.
 const THEMS_MAINTENANCE = '<?php
 // Written by `thems-jobs import cut-over`: this shop has moved. `thems-jobs import rollback` deletes this file.
-$upgrading = time();
+// WordPress reads this file again at shutdown. A request that began before it was written must end as usual.
+if (isset($GLOBALS["wpdb"])) {
+    $upgrading = 0;
+    return;
+}
 headers_sent() || header("Retry-After: 300", true, 503);
 headers_sent() || header("Cache-Control: no-store");
 echo "<!doctype html><title>Maintenance</title><p>Briefly unavailable for scheduled maintenance. Check back in a minute.\n";

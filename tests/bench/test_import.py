@@ -114,7 +114,8 @@ def measure_write_stop_s(new: NewShop, old: OldSite, tell: Tell) -> float:
     with buying(old, new.shop.layout.netns, orders):
         run = new.run("import", "cut-over", "--skip-staging", "--yes")
     assert orders
-    assert not set(orders) - {one for (one,) in new.query(f"SELECT id FROM {PREFIX}wc_orders")}
+    placed = new.query(f"SELECT id FROM {PREFIX}wc_orders WHERE id >= {min(orders)} AND status = 'wc-processing'")
+    assert {one for (one,) in placed} == set(orders), "an order is lost, or its buyer got an error"
     steps = run.report["steps"]
     closed = min(one["started_at"] for one in steps if one["action"] == "freeze-shop")
     opened = max(one["ended_at"] for one in steps if one["action"] == "activate-release")

@@ -312,7 +312,8 @@ def add_result(platform: Platform, command: str, clients: Clients, outcome: Outc
         message, advice = f"The new shop is closed. {opened}", ("If you have changed DNS, change it back.",)
     else:
         message, advice = _describe_cut_over(platform, state, outcome.steps)
-    return replace(outcome, message=message, advice=advice)
+    first = ("Read the warnings before you go on.",) if outcome.warnings else ()
+    return replace(outcome, message=message, advice=(*first, *advice))
 
 
 def _describe_cut_over(platform: Platform, state: ImportState, steps: Sequence[StepRun]) -> tuple[str, tuple[str, ...]]:

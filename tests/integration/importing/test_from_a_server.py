@@ -16,6 +16,7 @@ from tests.support.local_database import LocalDatabase
 from tests.support.old_site import PREFIX, OldSite
 from thems_jobs.clients.mysql.shop_database import ShopDatabase
 from thems_jobs.clients.old_shop.server import Server
+from thems_jobs.core.roles.database.orders import PREFIX_QUERY
 from thems_jobs.errors import StepFailed, Unreachable
 from thems_jobs.ops.importing.checkpoints import Checkpoints
 from thems_jobs.ops.importing.source import survey_server
@@ -135,6 +136,14 @@ def test_the_agent_cannot_write_to_the_database(server: Server) -> None:
         server.query(f"DELETE FROM {PREFIX}posts")
 
 
+def test_tables_of_an_earlier_prefix_hide_no_order(site: OldSite, server: Server, database: ShopDatabase) -> None:
+    site.run_sql(f"CREATE TABLE wp_usermeta LIKE {PREFIX}usermeta; CREATE TABLE wp_options LIKE {PREFIX}options")
+    site.run_sql("DROP TABLE blog_usermeta")
+    DatabaseSync(server, database, survey_server(server), NEW_URL, lambda _: None).run(is_final=True)
+    assert database.count_orders() == (2, 900000)
+    assert database.query(PREFIX_QUERY) == server.query(PREFIX_QUERY) == [[PREFIX]]
+
+
 def test_maintenance_mode_is_one_file_that_ends_every_request(site: OldSite, server: Server) -> None:
     before = set(site.root.rglob("*"))
     assert [server.set_maintenance(on) for on in (None, True, None)] == [(False, True), (True, True), (True, True)]
@@ -143,6 +152,8 @@ def test_maintenance_mode_is_one_file_that_ends_every_request(site: OldSite, ser
         ["php", "-r", "require '.maintenance'; exit(0);"], cwd=site.root, capture_output=True, check=False
     )
     assert (done.returncode, b"unavailable" in done.stdout) == (1, True)
+    in_flight = "$wpdb = 1; require '.maintenance'; echo $upgrading;"  # WordPress reads it again at shutdown
+    assert subprocess.run(["php", "-r", in_flight], cwd=site.root, capture_output=True, check=True).stdout == b"0"
     server.set_maintenance(False)
     assert set(site.root.rglob("*")) == before
 

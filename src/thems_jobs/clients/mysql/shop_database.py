@@ -7,6 +7,7 @@ from typing import Any
 import pymysql
 
 from thems_jobs.clients.mysql.connection import CONNECT_S, NO_SUCH_TABLE, UNCONNECTED, Account
+from thems_jobs.core.importing.old_shop import list_prefixes
 from thems_jobs.core.roles.database import orders
 from thems_jobs.errors import StepFailed, Transient
 
@@ -46,9 +47,9 @@ class ShopDatabase:
             return [[None if one is None else one.decode(errors="replace") for one in row] for row in cursor]
 
     def count_orders(self) -> tuple[int, int]:
-        """Return the number of orders and the highest order ID."""
-        found = [(0, 0)]
-        for query in orders.list_queries(self.query(orders.PREFIX_QUERY)[0][0]):
+        """Return the number of orders and the highest order ID, of all WordPress installations in the database."""
+        found, prefixes = [(0, 0)], list_prefixes({row[0] for row in self.query("SHOW TABLES")})
+        for query in [query for prefix in prefixes for query in orders.list_queries(prefix)]:
             try:
                 count, last = self.query(orders.SUMMARY.format(query))[0]
             except DatabaseError as error:
@@ -56,7 +57,7 @@ class ShopDatabase:
                     raise
             else:
                 found.append((int(count), int(last)))
-        return max(found)
+        return sum(count for count, _ in found), max(last for _, last in found)
 
 
 @contextmanager

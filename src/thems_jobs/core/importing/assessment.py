@@ -1,5 +1,6 @@
 """The report for the shop's owner: what is imported, what changes, and what needs a decision."""
 
+import math
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -95,8 +96,8 @@ def summarize(old: OldShop, orders: int, uploads: UploadsSummary, is_live: bool)
     downtime_s = OPENING_S + (old.size / COMPARED_BYTES_S if is_live else (old.size + uploads.size) / LOADED_BYTES_S)
     return {
         "Orders": f"{orders:,}",
-        "Database": f"{format_mib(old.size / 2**20)}, {format_count(len(old.schema.tables), 'table')}",
-        "Uploads": f"{format_mib(uploads.size / 2**20)}, {format_count(uploads.count, 'file')}",
+        "Database": f"{format_mib(math.ceil(old.size / 2**20))}, {format_count(len(old.schema.tables), 'table')}",
+        "Uploads": f"{format_mib(math.ceil(uploads.size / 2**20))}, {format_count(uploads.count, 'file')}",
         "Expected downtime": f"{format_seconds(downtime_s)}, plus {'DNS' if is_live else 'export, test and DNS'}",
     }
 

@@ -87,8 +87,8 @@ def check_no_new_orders(state: ImportState | None, orders: tuple[int, int] | Unk
     count, last = (state.orders, state.last_order) if state else (0, 0)
     if orders[0] <= count and orders[1] <= last:
         return ()
-    found = f"{format_count(max(1, orders[0] - count), 'order')} of its own, up to #{orders[1]}"
-    remedy = f"If it is closed, open it again: {CUT_OVER}" if count else "Import into a new platform."
+    found = f"{format_count(max(1, orders[0] - count), 'order')}{' of its own' * bool(count)}, up to #{orders[1]}"
+    remedy = f"Stay with the new shop. If it is closed, run {CUT_OVER}" if count else "Import into a new platform."
     return (Refusal("import-has-orders", NEW, f"it has {found}", "none, because they would be lost", remedy),)
 
 

@@ -32,11 +32,13 @@ _QUERIES = (
     ),
 )
 SUMMARY = "SELECT COUNT(*), COALESCE(MAX(id), 0) FROM ({}) o"  # of a query: the number of orders, and the highest ID
-# The shop's table prefix. Plugins' tables may end in the same word.
+_SHOP_TABLES = "(usermeta|options|posts|wc_orders|woocommerce_order_items|thems_orders)$"
+# The shop's table prefix: the one with most of a shop's tables. Plugins and earlier prefixes leave such tables, too.
 PREFIX_QUERY = (
-    "SELECT IFNULL((SELECT LEFT(table_name, CHAR_LENGTH(table_name) - 8) FROM information_schema.tables WHERE"
-    " table_schema = DATABASE() AND table_name REGEXP '^[a-zA-Z0-9_]+usermeta$' ORDER BY CHAR_LENGTH(table_name)"
-    " LIMIT 1), 'wp_') AS prefix"
+    f"SELECT IFNULL((SELECT found FROM (SELECT REGEXP_REPLACE(table_name, '{_SHOP_TABLES}', '') AS found"  # noqa: S608
+    " FROM information_schema.tables WHERE table_schema = DATABASE()"
+    f" AND table_name REGEXP '^[[:alnum:]_]+{_SHOP_TABLES}') t"
+    " GROUP BY found ORDER BY COUNT(*) DESC, CHAR_LENGTH(found) LIMIT 1), 'wp_') AS prefix"
 )
 
 
