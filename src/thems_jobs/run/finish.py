@@ -18,7 +18,8 @@ STOP_S = 10.0  # for steps that are still running
 RELEASE_TIMEOUT_S = 2.0  # for releasing the lease in the platform's record
 POLL_S = 0.2  # how often to check whether something has ended
 CANCELLED_TO_YIELD = (Action.BACKUP, Action.LOAD_TEST)  # they may take an hour; the next run starts again
-NEEDS_ANOTHER_COMMAND = ("visual-regression",)  # the same command would halt again; the remedy names the option
+# The same command would end the same way; the remedy names another command, or an option.
+NEEDS_ANOTHER_COMMAND = ("visual-regression", "import-has-orders", "import-order")
 
 
 @dataclass(frozen=True)
@@ -54,6 +55,11 @@ def build_aborted_result(run: Run, ending: RunResult | None) -> RunResult:
     return RunResult(ExitCode.ABORTED, text, ending.refusals if ending else ())
 
 
+def is_repeatable(refusals: tuple[Refusal, ...]) -> bool:
+    """Return whether the same command may succeed once the causes of these refusals are gone."""
+    return not any(one.reference in NEEDS_ANOTHER_COMMAND for one in refusals)
+
+
 def build_refused_result(run: Run, plan: Plan) -> RunResult:
     """Return the result of a run whose gates stayed closed."""
     first = plan.refusals[0]
@@ -69,8 +75,7 @@ def build_finished_result(run: Run, plan: Plan) -> RunResult:
     refusals = (*plan.refusals, *(_as_refusal(error) for error in run.failed.values()))
     if run.failed or plan.refusals or plan.steps:
         first = next(iter(run.failed.values()), None) or (plan.refusals[0] if plan.refusals else "")
-        again = not any(one.reference in NEEDS_ANOTHER_COMMAND for one in refusals)
-        return RunResult(ExitCode.HALTED, f"Halted: {first}", refusals, again)
+        return RunResult(ExitCode.HALTED, f"Halted: {first}", refusals, is_repeatable(refusals))
     if run.yielding_to:
         other = run.yielding_to
         message = f"Yielded to {other.holder} ({other.work}). Everything serves; the next run does the rest."

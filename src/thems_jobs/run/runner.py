@@ -21,6 +21,7 @@ from thems_jobs.run.finish import (
     build_finished_result,
     build_outcome,
     build_refused_result,
+    is_repeatable,
     release_lease,
     wait_for_steps,
 )
@@ -114,7 +115,8 @@ def _refused(state: Run, facts: Facts) -> RunResult | None:
     if plan.refusals and not any(map(plan.is_ungated, plan.steps)):
         count = len(plan.refusals)
         gates_closed = "1 gate is" if count == 1 else f"{count} gates are"
-        return RunResult(ExitCode.REFUSED, f"Refused, nothing was changed: {gates_closed} closed.", plan.refusals)
+        message = f"Refused, nothing was changed: {gates_closed} closed."
+        return RunResult(ExitCode.REFUSED, message, plan.refusals, is_repeatable(plan.refusals))
     changed = approval.check_approval(plan, state.options.expect_plan, facts.known_record.approved)
     return RunResult(ExitCode.REFUSED, CHANGED, tuple(changed)) if changed else None
 

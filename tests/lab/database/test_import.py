@@ -105,7 +105,8 @@ def test_a_running_shop_moves_in_over_ssh_and_back_and_in_again(new: NewShop, tm
 
         assert place_order(Browser(new.shop).computer, urlsplit(layout.shop).netloc) > max(orders)
         for command in (("rollback",), ("copy", old.address)):
-            assert "import-has-orders" in new.run("import", *command, "--yes", exit_code=4).said
+            said = new.run("import", *command, "--yes", exit_code=4).said
+            assert ("import-has-orders" in said, "To continue" in said) == (True, False)
         assert not new.run("wordpress-update", "--yes").steps
 
 

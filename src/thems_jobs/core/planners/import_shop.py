@@ -88,7 +88,8 @@ def check_no_new_orders(state: ImportState | None, orders: tuple[int, int] | Unk
     if orders[0] <= count and orders[1] <= last:
         return ()
     found = f"{format_count(max(1, orders[0] - count), 'order')}{' of its own' * bool(count)}, up to #{orders[1]}"
-    remedy = f"Stay with the new shop. If it is closed, run {CUT_OVER}" if count else "Import into a new platform."
+    replacing = "Import into a new platform. To repeat an import, first run thems-jobs import rollback."
+    remedy = f"Stay with the new shop. If it is closed, run {CUT_OVER}" if count else replacing
     return (Refusal("import-has-orders", NEW, f"it has {found}", "none, because they would be lost", remedy),)
 
 
