@@ -13,8 +13,8 @@ from thems_jobs.core.importing.wp_config import sort_constants
 from thems_jobs.core.shop.known_plugins import KnownPlugins
 from thems_jobs.core.shop.manifest import CORE
 
-# A small shop took 15 s in the lab. The two rates are cautious guesses; tests/bench/test_import.py measures them.
-OPENING_S, COMPARED_BYTES_S, LOADED_BYTES_S = 20.0, 20e6, 2e6
+# From tests/bench/test_import.py, on two cores: 300 MB were compared in 17 s and loaded in 111 s.
+OPENING_S, COMPARED_BYTES_S, LOADED_BYTES_S = 10.0, 18e6, 2.7e6
 SHORT_TEXT = 500  # characters
 
 Origin = Literal["published", "modified", "premium", "unchecked", "missing"]
