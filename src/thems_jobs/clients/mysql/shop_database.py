@@ -48,7 +48,8 @@ class ShopDatabase:
 
     def count_orders(self) -> tuple[int, int]:
         """Return the number of orders and the highest order ID, of all WordPress installations in the database."""
-        found, prefixes = [(0, 0)], list_prefixes({row[0] for row in self.query("SHOW TABLES")})
+        found, tables = [(0, 0)], {row[0] for row in self.query("SHOW TABLES")}
+        prefixes = {self.query(orders.PREFIX_QUERY)[0][0], *list_prefixes(tables)}
         for query in [query for prefix in prefixes for query in orders.list_queries(prefix)]:
             try:
                 count, last = self.query(orders.SUMMARY.format(query))[0]

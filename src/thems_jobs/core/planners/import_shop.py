@@ -170,8 +170,7 @@ def plan_cut_over(platform: Platform, goal: Goal, facts: Facts) -> Plan:
         if state.server
         else f"Orders that {state.url} has taken since its export are not in the new shop. It must be closed"
     )
-    notes = (note, "Until the new shop's first order, thems-jobs import rollback goes back")
-    return replace(plan, notes=notes)
+    return replace(plan, notes=(note, "Until the new shop's first order, thems-jobs import rollback goes back"))
 
 
 def plan_rollback(platform: Platform, goal: Goal, facts: Facts) -> Plan:

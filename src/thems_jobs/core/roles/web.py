@@ -76,6 +76,12 @@ def _machine_usage(facts: Facts, machine: Machine) -> MachineUsage:
     return replace(usage, quiet=quiet, health=health, completed_setup=deploy.list_completed_actions(facts, machine))
 
 
+def is_any_saturated(platform: Platform, facts: Facts) -> bool:
+    """Return whether a load balancer has as many requests on a web server as that has PHP workers."""
+    workers, views = platform.tiers[platform.balancing.web_tier].php_workers, facts.get(BalancerFacts).reachable
+    return any(0 < workers <= server.connections for view in views.values() for server in view.servers.values())
+
+
 # Gates
 
 

@@ -25,6 +25,7 @@ from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.reads import is_splitting
 from thems_jobs.core.roles.database.shop_tls import IN_USE, ShopTlsFacts, compute_ca_digest, list_tls_tiers
 from thems_jobs.core.roles.store import get_s3_host, get_s3_proxy_port
+from thems_jobs.core.roles.web import is_any_saturated
 from thems_jobs.core.schema.platform import Platform, is_address, list_addresses
 from thems_jobs.core.schema.shop import ShopConfig
 from thems_jobs.core.shop.backlog import Backlog
@@ -325,10 +326,10 @@ def check_through_vip(platform: Platform, clients: Clients, facts: Facts, _machi
 
     Not while a web server is saturated: that shows that the VIP works, and the request would wait in HAProxy's queue.
     """
-    balancing, views = platform.balancing, facts.get(BalancerFacts).reachable.values()
-    tier = platform.tiers[balancing.web_tier]
-    if not any(0 < tier.php_workers <= server.connections for view in views for server in view.servers.values()):
-        clients.pages.check("VIP", balancing.vip, balancing.port, tier.health.path, tier.health.status)
+    balancing = platform.balancing
+    health = platform.tiers[balancing.web_tier].health
+    if not is_any_saturated(platform, facts):
+        clients.pages.check("VIP", balancing.vip, balancing.port, health.path, health.status)
 
 
 def compare_canary(platform: Platform, clients: Clients, facts: Facts, canary: Machine) -> CanaryComparison:
