@@ -1,7 +1,6 @@
 """The report for the shop's owner: what is imported, what changes, and what needs a decision."""
 
 import math
-import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
@@ -72,7 +71,9 @@ class Finding:
     @property
     def short_text(self) -> str:
         """The text for a terminal: a list of names may be very long."""
-        return textwrap.shorten(self.text, SHORT_TEXT, placeholder=" … (`import assess --report-dir` lists all)")
+        if len(self.text) <= SHORT_TEXT:
+            return self.text
+        return f"{self.text[:SHORT_TEXT].rpartition(' ')[0]} … (`import assess --report-dir` lists all)"
 
 
 @dataclass(frozen=True)
