@@ -48,8 +48,10 @@ def test_the_assessment(site: OldSite, platform: Platform, published: WordPressS
     before = {path: path.stat().st_mtime for path in site.root.rglob("*")}
     found = assess(platform, open_source([site.address], print), connect(published), print)
     rows = {one.subject: f"{one.level}: {one.text}" for findings in found.sections.values() for one in findings}
+    kept = "It is copied for git, and gets no automatic updates."
     expected = {
-        "wordpress 6.9.1": "ok: As published", "hats 1.0": "ok: As published", "bags 2.0": "differ: tweak.php",
+        "wordpress 6.9.1": "ok: As published", "hats 1.0": "ok: As published",
+        "bags 2.0": f"check: Modified. {kept} These files differ: tweak.php",
         "erp 0.3": "note: Premium or custom", "updraftplus 1.0": "check: In conflict", "silk 3.0": "ok: As published",
         "1 executable upload": "imported: 2019/tool.php.", "1 administrator": "check: owner (owner@old.example). ",
         "storage engine": f"{PREFIX}visits (MyISAM).", "primary key": f": {PREFIX}visits.", "other sites": "blog_posts",
