@@ -9,11 +9,12 @@ const THEMS_FRAME = 1 << 20;
 // too. Providers repeat a notification after a 503.
 const THEMS_MAINTENANCE = '<?php
 // Written by `thems-jobs import cut-over`: this shop has moved. `thems-jobs import rollback` deletes this file.
-// WordPress reads this file again at shutdown. A request that began before it was written must end as usual.
-if (isset($GLOBALS["wpdb"])) {
+// WordPress reads this file again at shutdown. By then, the request has got this page, or began before it was written.
+if (isset($GLOBALS["wpdb"]) || defined("THEMS_PAGE_SENT")) {
     $upgrading = 0;
     return;
 }
+define("THEMS_PAGE_SENT", true);
 headers_sent() || header("Retry-After: 300", true, 503);
 headers_sent() || header("Cache-Control: no-store");
 echo "<!doctype html><title>Maintenance</title><p>Briefly unavailable for scheduled maintenance. Check back in a minute.\n";

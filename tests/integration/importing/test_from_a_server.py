@@ -152,6 +152,8 @@ def test_maintenance_mode_is_one_file_that_ends_every_request(site: OldSite, ser
         ["php", "-r", "require '.maintenance'; exit(0);"], cwd=site.root, capture_output=True, check=False
     )
     assert (done.returncode, b"unavailable" in done.stdout) == (1, True)
+    twice = "$file = realpath('.maintenance'); register_shutdown_function(fn() => require $file); require $file;"
+    assert subprocess.run(["php", "-r", twice], cwd=site.root, capture_output=True, check=False).stdout == done.stdout
     in_flight = "$wpdb = 1; require '.maintenance'; echo $upgrading;"  # WordPress reads it again at shutdown
     assert subprocess.run(["php", "-r", in_flight], cwd=site.root, capture_output=True, check=True).stdout == b"0"
     server.set_maintenance(False)
