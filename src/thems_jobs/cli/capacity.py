@@ -20,6 +20,7 @@ from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
     from thems_jobs.core.demand import Demand
+    from thems_jobs.core.facts import Facts
     from thems_jobs.core.load_test import Stage
     from thems_jobs.core.outcome import Outcome
     from thems_jobs.core.planners.autoscaling import Decision
@@ -58,7 +59,7 @@ def autoscale(
     with execute.connect(platform) as (clients, clock), stop_gracefully(clock):
         autoscaler = job.Autoscaler(platform, clients, ends_at, invocation.plan_only, session.show_demand)
         for decision in autoscaler.watch():
-            if session.act(decision, clients) is ExitCode.ABORTED:
+            if session.act(decision, clients, autoscaler.take_observation()) is ExitCode.ABORTED:
                 clock.stop()
         problems = (*session.failures.values(), *filter(None, [autoscaler.problem]))
         code = ExitCode.ABORTED if clock.is_stopping() else ExitCode.DEGRADED if problems else ExitCode.OK
@@ -91,7 +92,7 @@ class _Session:
             tier = self.platform.tiers[self.platform.balancing.web_tier]
             print(f"{time.strftime('%H:%M:%S')} {describe_demand(tier, demand)}", file=sys.stderr, flush=True)
 
-    def act(self, decision: "Decision", clients: "Clients") -> "int | None":
+    def act(self, decision: "Decision", clients: "Clients", observed: "Facts | None") -> "int | None":
         """Carry out a decision. Return the exit code of its run, or None if there was none."""
         from thems_jobs.core.outcome import ExitCode
 
@@ -103,7 +104,7 @@ class _Session:
             if self._is_due(kind, PAUSE_S):
                 self._tell("", f"It would scale {kind}: {reason}.")
         elif self._is_due(kind, PAUSE_S if kind in self.failures or kind == "in" else 0):
-            outcome = self._scale(decision, clients)
+            outcome = self._scale(decision, clients, observed)
             if outcome.exit in (ExitCode.OK, ExitCode.DEGRADED):
                 self.failures.pop(kind, None)
                 if outcome.steps:
@@ -120,22 +121,24 @@ class _Session:
         if not self.invocation.plan_only:
             notify_decision(f"autoscale {title}", text, problem)
 
-    def _scale(self, decision: "Decision", clients: "Clients") -> "Outcome":
+    def _scale(self, decision: "Decision", clients: "Clients", observed: "Facts | None") -> "Outcome":
         """Run `scale`. If the platform has no room for all servers, run it again for as many as fit."""
         from thems_jobs.errors import ThemsError
         from thems_jobs.jobs import scale
 
         assert decision.claim  # noqa: S101 - see Decision
         parameters = scale.request_claim(self.platform, decision.claim, time.time())
-        outcome = self._run_scale(parameters, decision)
+        outcome = self._run_scale(parameters, decision, clients, observed)
         if any(refusal.reference in scale.CAPACITY for refusal in outcome.refusals) and not outcome.steps:
             with suppress(ThemsError):
                 if smaller := scale.shrink_request(self.platform, parameters, clients):
-                    fitted = self._run_scale(smaller, decision)
+                    fitted = self._run_scale(smaller, decision, clients, None)
                     return replace(fitted, message=f"{fitted.message} No more fit: {outcome.refusals[0]}")
         return outcome
 
-    def _run_scale(self, parameters: "Parameters", decision: "Decision") -> "Outcome":
+    def _run_scale(
+        self, parameters: "Parameters", decision: "Decision", clients: "Clients", observed: "Facts | None"
+    ) -> "Outcome":
         from thems_jobs.jobs import scale
 
         self.runs += 1
@@ -145,8 +148,8 @@ class _Session:
             reason=decision.reason, notifies=False,
         )  # fmt: skip
         return execute.run_job(
-            self.platform, partial(scale.job, self.platform, parameters), invocation, scheduled=decision.kind == "in",
-            then=partial(add_event_reports, self.platform, folder),
+            self.platform, partial(scale.job, self.platform, parameters, observed=observed), invocation,
+            scheduled=decision.kind == "in", then=partial(add_event_reports, self.platform, folder), shared=clients,
         )  # fmt: skip
 
 

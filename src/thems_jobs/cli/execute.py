@@ -109,18 +109,20 @@ def run_job(
     scheduled: bool = False,
     first: "Sequence[Callable[[Clients], Job]]" = (),
     then: "Callable[[Clients, Outcome], Outcome]" = lambda _, outcome: outcome,
+    shared: "Clients | None" = None,
 ) -> "Outcome":
     """Preview or run a job, as the invocation says. Print, report and return the outcome.
 
     The jobs in `first` run before it and must succeed. A job's plan depends on the changes of those before it, so a
     preview stops at the first job that has steps, and an approval covers one plan only. `then` may extend the outcome.
+    `shared` are clients whose connections are open already.
     """
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.ops.monitoring.maintenance import MaintenanceWindow
 
     if invocation.report_dir:
         make_report_dir(invocation.report_dir)
-    with connect(platform, invocation.report_dir) as (clients, clock):
+    with connect(platform, invocation.report_dir, shared) as (clients, clock):
         for make in (*first, make_job):
             window = MaintenanceWindow(platform, clients)
             job = window.wrap(warn_if_simulated(make(clients)))
@@ -284,7 +286,9 @@ def report_outcome(outcome: "Outcome", invocation: "Invocation", plan_shown: boo
 
 
 @contextmanager
-def connect(platform: "Platform", logs: Path | None = None) -> "Iterator[tuple[Clients, SystemClock]]":
+def connect(
+    platform: "Platform", logs: Path | None = None, shared: "Clients | None" = None
+) -> "Iterator[tuple[Clients, SystemClock]]":
     """Yield the clients and the clock for one run, in the VMs' network namespace. Ansible's logs go to `logs`."""
     from thems_jobs.clock import SystemClock
     from thems_jobs.config.platform_file import check_files
@@ -298,11 +302,12 @@ def connect(platform: "Platform", logs: Path | None = None) -> "Iterator[tuple[C
     clock = SystemClock()
     remove_stale_dirs()
     with PrivateTempDir() as folder:
-        clients = open_clients(platform, Path(), folder.path, clock, logs)
+        clients = open_clients(platform, Path(), folder.path, clock, logs, shared)
         try:
             yield clients, clock
         finally:
-            clients.ssh.close()
+            if shared is None:
+                clients.ssh.close()
             clock.close()
 
 

@@ -15,8 +15,7 @@ from thems_jobs.errors import Transient
 USER_AGENT = "thems-jobs"  # the load balancers count these requests separately from real traffic
 TIMEOUT_S = 5.0
 WARM_TIMEOUT_S = 30.0  # the first requests to a cold server fill OPcache
-WARM_REQUESTS = 8  # at most
-SETTLED_RATIO = 1.2  # stop once a request is not this much faster than the one before
+WARM_REQUESTS = 2  # the first fills OPcache; the second shows that the cached code works
 # Captures a link's host (if any) and path. Links with a query string are skipped: they may add to the cart.
 LINK = re.compile(r"""<a\s[^>]*?href=["'](?:https?://([^/"']+))?(/(?!/|wp-)[^"'?#]*)["']""", re.IGNORECASE)
 
@@ -51,13 +50,13 @@ class WebCheck:
         return _excerpt(_get(name, address, port, path, TIMEOUT_S).body)
 
     def warm(self, name: str, address: str, port: int, site: str = "") -> tuple[float, ...]:
-        """Request the front page until it stops getting faster. Return each response time in seconds.
+        """Request the front page to fill OPcache. Return each response time in seconds.
 
         All PHP workers share OPcache, so one request at a time is enough. `site` is the public URL; WordPress redirects
         other hosts to it. Raise Transient on a 5xx or no response.
         """
         times: list[float] = []
-        while len(times) < WARM_REQUESTS and (len(times) < 3 or times[-1] * SETTLED_RATIO < times[-2]):
+        for _ in range(WARM_REQUESTS):
             response = _get(name, address, port, "/", WARM_TIMEOUT_S, site)
             if response.status >= 500 and "X-Maintenance" not in response.header_names:
                 detail = f"returned {response.status}: {_excerpt(response.body)}"

@@ -18,7 +18,8 @@ class RefreshScope:
 
     `record` is the platform's record if a step has just written it. `full` observes everything; the facts passed with
     it are only moments old, no other run has held the lease since, and their record is current. `last` marks the final
-    observation for the report, which skips the slow measurements that only gates need.
+    observation for the report, which skips the slow measurements that only gates need. `unmodified` are those of the
+    touched VMs that were only checked, or given another weight: what is installed on them is still known.
     """
 
     touched: frozenset[str] = frozenset()
@@ -26,6 +27,7 @@ class RefreshScope:
     record: Record | None = None
     full: bool = False
     last: bool = False
+    unmodified: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)

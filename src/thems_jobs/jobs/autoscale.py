@@ -29,6 +29,7 @@ RECORD_S = 15.0  # how often the claims are read
 RECONNECT_S, RETRY_S = 30.0, 5.0  # after one load balancer was lost; after all were, or Proxmox
 RECHECK_S = 15.0  # until a bottleneck outside the web tier is examined again
 PROBED, PROBE_TTL_S = 3, 10.0  # web servers whose workers are examined; how long after its start a probe is used
+OBSERVE_S = 30.0  # between two observations for a scale-out that may not come; limits the load on Proxmox
 
 
 def validate(platform: Platform) -> list[str]:
@@ -55,6 +56,8 @@ class Autoscaler:
     _examined_at: float = 0.0
     _probes: list[Future[Workers | None]] = field(default_factory=list)
     _probed_at: float = 0.0
+    _observation: Future[Facts] | None = None
+    _observed_at: float = 0.0
 
     def watch(self) -> Iterator[Decision]:
         """Yield each decision to scale out, to scale in, or to add no server. The caller acts before it resumes."""
@@ -66,6 +69,15 @@ class Autoscaler:
                     log.warning("%s", error)
                 self.problem = str(error)
                 self.clients.clock.wait([], RETRY_S)
+
+    def take_observation(self) -> Facts | None:
+        """Return the full observation that began with the overload, once. None if it has failed, or is not recent."""
+        observation, self._observation = self._observation, None
+        if observation and self.clients.clock.now() < self._observed_at + PROBE_TTL_S:
+            self.clients.clock.wait([observation], PROBE_TTL_S)
+            if observation.done() and not observation.exception():  # otherwise the run meets the error itself
+                return observation.result()
+        return None
 
     def _is_over(self) -> bool:
         return self.clients.clock.now() >= self.ends_at or self.clients.clock.is_stopping()
@@ -82,6 +94,7 @@ class Autoscaler:
                 self._samples.append(watcher.fetch_sample())
                 if is_overloaded(tier, [self._samples[-1]]):
                     self._start_probes(facts)  # they end about when the overload has lasted long enough
+                    self._start_observation()
                 self.on_demand(compute_demand(tier, autoscaling.select_recent(self._samples, autoscaling.SURGE_S)))
                 if clock.now() > read_at + RECORD_S:
                     record, read_at = self.clients.proxmox.read_record()[0], clock.now()
@@ -122,6 +135,13 @@ class Autoscaler:
         if clients.clock.now() > self._probed_at + PROBE_TTL_S:
             self._probes = [clients.clock.detach(partial(fetch, server)) for server in servers[:PROBED]]
             self._probed_at = clients.clock.now()
+
+    def _start_observation(self) -> None:
+        """Observe what the gates of `scale` need, if an overload has just begun. That takes about four seconds."""
+        platform, clock = self.platform, self.clients.clock
+        if autoscaling.has_surge_begun(platform, self._samples) and clock.now() > self._observed_at + OBSERVE_S:
+            self._observation = clock.detach(partial(observe, platform, self.clients, None, RefreshScope()))
+            self._observed_at = clock.now()
 
     def _find_bottleneck(self, facts: Facts) -> Decision | None:
         """Return why more web servers would not help. If no web server can tell, overload is the likely cause."""

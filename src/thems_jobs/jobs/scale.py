@@ -406,8 +406,16 @@ def shrink_request(platform: Platform, parameters: Parameters, clients: Clients)
     )
 
 
-def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
-    """Build the job for the runner."""
+def job(platform: Platform, parameters: Parameters, clients: Clients, observed: Facts | None = None) -> Job:
+    """Build the job for the runner.
+
+    `observed` is a full observation of moments ago. It replaces the first one, but not the one under the run lock.
+    """
+    unused = [observed] if observed else []
+
+    def observe_job(platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope) -> Facts:
+        return unused.pop() if unused else observe(platform, clients, previous, scope)
+
     return build_job(
-        "scale", platform, clients, observe, partial(plan, platform, parameters), partial(_perform, parameters)
+        "scale", platform, clients, observe_job, partial(plan, platform, parameters), partial(_perform, parameters)
     )

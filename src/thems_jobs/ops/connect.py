@@ -25,14 +25,17 @@ from thems_jobs.ops.clients import Clients, DatabaseClients
 from thems_jobs.ops.fake_clients import FakeAnsible, FakeMachines, FakePages, FakeSsh
 
 
-def open_clients(platform: Platform, base: Path, run_dir: Path, clock: Clock, logs: Path | None = None) -> Clients:
+def open_clients(
+    platform: Platform, base: Path, run_dir: Path, clock: Clock, logs: Path | None = None, shared: Clients | None = None
+) -> Clients:
     """Create the platform's clients without connecting.
 
     `base` is the platform file's directory and `run_dir` a private directory for this run. `logs` is the report
-    directory for Ansible logs and screenshots; None discards them. Raise UsageError if a secret cannot be read.
+    directory for Ansible logs and screenshots; None discards them. The connections of `shared`, and its samples of the
+    database, are reused. Raise UsageError if a secret cannot be read.
     """
-    proxmox = Proxmox(platform.proxmox, platform.name, base, platform.timeouts.api_s)
-    ssh, ansible, pages = _machines(platform, base, run_dir, logs)
+    proxmox = shared.proxmox if shared else Proxmox(platform.proxmox, platform.name, base, platform.timeouts.api_s)
+    ssh, ansible, pages = _machines(platform, base, run_dir, logs, shared)
     return Clients(
         proxmox=proxmox,
         ssh=ssh,
@@ -42,7 +45,7 @@ def open_clients(platform: Platform, base: Path, run_dir: Path, clock: Clock, lo
         packages=MachinePackages(ssh),
         clock=clock,
         configurations={name: compute_config_digest(platform, name) for name in platform.tiers},
-        databases=_databases(platform, base, ssh),
+        databases=_databases(platform, base, ssh, shared.databases if shared else None),
         authorities=read_ca_expiries(platform),
         names=_metadata_backups(platform, base),
         log_copies=_log_backups(platform, base),
@@ -52,7 +55,9 @@ def open_clients(platform: Platform, base: Path, run_dir: Path, clock: Clock, lo
     )
 
 
-def _machines(platform: Platform, base: Path, run_dir: Path, logs: Path | None) -> tuple[Ssh, Ansible, WebCheck]:
+def _machines(
+    platform: Platform, base: Path, run_dir: Path, logs: Path | None, shared: Clients | None
+) -> tuple[Ssh, Ansible, WebCheck]:
     """Return the clients that connect to VMs, or fakes for a simulated platform."""
     user, key_file = platform.ssh.user, base / platform.ssh.key_file
     if platform.reach.simulated:
@@ -60,7 +65,7 @@ def _machines(platform: Platform, base: Path, run_dir: Path, logs: Path | None) 
         fake_ssh = FakeSsh(user, key_file, run_dir, states)
         return fake_ssh, FakeAnsible(fake_ssh, states), FakePages(states, platform.balancing.vip)
     old = platform.ssh.old_key_file
-    ssh = Ssh(user, key_file, run_dir, base / old if old else None)
+    ssh = shared.ssh if shared else Ssh(user, key_file, run_dir, base / old if old else None)
     return ssh, Ansible(ssh, logs, platform.timeouts.converge_s), WebCheck()
 
 
@@ -103,12 +108,12 @@ def _log_backups(platform: Platform, base: Path) -> Backups | None:
     return Backups(Folder(base / logs.backup_folder), f"{platform.name}-{logs.tier}-", keep)
 
 
-def _databases(platform: Platform, base: Path, ssh: Ssh) -> DatabaseClients | None:
+def _databases(platform: Platform, base: Path, ssh: Ssh, shared: DatabaseClients | None) -> DatabaseClients | None:
     settings = get_cluster_config(platform)
     if platform.database is None or settings is None:
         return None
     connections = platform.database.max_connections - platform.database.reserved_connections
     proxysql = ProxySql(settings, base, connections, ssh.open_tunnel) if settings.proxy == "proxysql" else None
     machines = GaleraMachines(ssh)
-    members = Databases(settings, base, machines.read_passwords, ssh.open_tunnel)
+    members = shared.members if shared else Databases(settings, base, machines.read_passwords, ssh.open_tunnel)
     return DatabaseClients(members, machines, proxysql, _backups(platform, base))

@@ -320,15 +320,17 @@ def _wait_and_observe(state: Run, facts: Facts, waits: list[Step], later: list[f
     renewal = state.lease.renew_at - now
     state.clock.wait(list(state.calls), max(0.05, min([*polls, renewal, 5.0])))
     _coalesce_results(state)
-    touched, record = set[str](), None
+    touched, modified, record = set[str](), set[str](), None
     machines = dict(facts.machines)
     for step, done in state.collect_finished():
         touched.add(step.target)
+        if done.error or not (step.action is Action.CHECK or step.action.about.changes_backends):
+            modified.add(step.target)
         record = done.record or record
         if step.target in machines and done.learned:
             machines[step.target] = machines[step.target].updated(**done.learned)
     facts = replace(facts, machines=machines)
-    scope = RefreshScope(frozenset(touched), tuple(waits), record)
+    scope = RefreshScope(frozenset(touched), tuple(waits), record, unmodified=frozenset(touched - modified))
     if state.closed_since:
         scope = RefreshScope(frozenset(facts.machines), tuple(waits), record)
     try:

@@ -69,6 +69,12 @@ def select_recent(samples: Sequence[Sample], seconds: float) -> list[Sample]:
     return [*recent][::-1]
 
 
+def has_surge_begun(platform: Platform, samples: Sequence[Sample]) -> bool:
+    """Return whether the last sample is the first of an overload that may cause a scale-out."""
+    *before, last = (is_overloaded(_get_tier(platform), [one]) for one in [*samples][-2:])
+    return last and not any(before) and samples[-1].servers < get_maximum(platform)
+
+
 def decide(platform: Platform, record: Record, samples: Sequence[Sample]) -> Decision | None:
     """Return what to do at the time of the last sample, or None. `samples` are oldest first."""
     tier, now = _get_tier(platform), samples[-1].at

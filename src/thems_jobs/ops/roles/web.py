@@ -192,7 +192,7 @@ def observe_releases(platform: Platform, clients: Clients, facts: Facts, scope: 
     machines = [
         machine for machine in facts.list_machines(web)
         if machine.reachable and machine.converged
-        and (scope is None or machine.name in scope.touched or machine.name not in before)
+        and (scope is None or machine.name in scope.touched - scope.unmodified or machine.name not in before)
     ]  # fmt: skip
     results = clients.clock.map_parallel(lambda machine: _fetch_state(clients, machine), machines)
     gone = {name for name in before if find_tier(platform, name) == web and name not in facts.machines}
