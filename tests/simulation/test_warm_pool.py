@@ -12,12 +12,16 @@ from tests.simulation.schedules_databases import machines, with_databases
 from tests.simulation.session import Faults
 from tests.simulation.world import Vm
 from tests.support.sampling import sample
+from thems_jobs.core.job import Job, RefreshScope
 from thems_jobs.core.machines.identity import read_stamp
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.record import read, write
 from thems_jobs.core.runs.events import Event
+from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop.deploy import mark_published
 from thems_jobs.jobs import scale, warm_pool
+from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.inventory.observe import observe
 
 READY = 3
 HOUR_S = 3600.0
@@ -91,6 +95,23 @@ def with_all_ready() -> Schedule:
     schedule = begin()
     done(schedule, MAKE)
     return schedule
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_an_earlier_observation_does_not_open_a_gate_that_has_closed_since(is_lost: bool) -> None:
+    """The autoscaler observes before it decides. A load balancer is lost in between."""
+    schedule = with_all_ready()
+    request = scale.Parameters({"web": schedule.platform.tiers["web"].baseline + 1}, schedule.clock.now() + HOUR_S)
+
+    def build_job(platform: Platform, clients: Clients) -> Job:
+        observed = observe(platform, clients, None, RefreshScope())
+        if is_lost:
+            schedule.world.power(schedule.in_use("lb")[-1], False)
+        return scale.job(platform, request, clients, observed)
+
+    outcome = schedule.run(Wish("scale", build_job, ("web",)))
+    assert outcome
+    assert (outcome.exit, len(schedule.ready())) == ((ExitCode.REFUSED, READY) if is_lost else (ExitCode.OK, READY - 1))
 
 
 def test_killed_at_any_effect_the_same_command_fills_the_pool() -> None:

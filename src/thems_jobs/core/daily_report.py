@@ -8,12 +8,13 @@ from datetime import date, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 from thems_jobs.core import renamed
-from thems_jobs.core.demand import TARGET_UTILIZATION
+from thems_jobs.core.demand import CLICK_S, TARGET_UTILIZATION
 from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.logs import DISTINCT_REQUESTS, ERROR_LEVEL_FILTER, SHOP_CHECK, Line, deduplicate
 from thems_jobs.core.outages import MIN_FAILED_PAGES, MIN_FAILED_SHARE, Outage, find_outages
-from thems_jobs.core.outcome import Outcome
+from thems_jobs.core.outcome import Outcome, StepRun
 from thems_jobs.core.plan import Action
+from thems_jobs.core.record import AUTOSCALER
 
 # Log entries can be shipped twice, so requests are counted by distinct content.
 REQUESTS = "count_uniq_hash(_time, ip, path, agent, ajax, ms)"
@@ -32,6 +33,7 @@ BARS = 8  # rows in the charts of products, best sellers, slow pages and errors
 MAX_PAGE_TITLES = 60  # page titles to fetch from the shop
 MIN_PAGE_VIEWS = 20  # views needed before a page's response time is rated
 LOG_HEARTBEAT_S = 900  # every VM logs at least once in this interval
+SPIKE_LEAD_S = 15.0  # a traffic spike begins up to this long before the autoscaler's run
 COLUMNS = 30  # maximum per chart
 STEPS_S = (300, 900, 1800, 3600, 10800, 21600, 86400)  # possible column widths
 
@@ -216,14 +218,16 @@ def build_report_queries(span: TimeRange, web: str = "") -> dict[str, str]:
 
 
 def _build_load_queries(span: TimeRange, web: str) -> dict[str, str]:
-    """Return the queries for concurrent PHP requests by minute: one for each column, to limit their memory."""
+    """Return the queries for concurrent PHP requests by minute and server: one for each column, to limit their memory.
+
+    Requests in the waiting room have no web server.
+    """
     interval_s, served = 60 if span.step_s <= 3600 else 600, f'server:="{web}"*'
     return {
         f"work {n}": f"{_request_filter(TimeRange(at, min(at + span.step_s, span.end)))} ({served} or waiting:=1) "
-        f"!{STATIC_FILES_FILTER} {DISTINCT_REQUESTS} | stats by ({_time_buckets(span, interval_s)}) "
-        f"sum(ms) if ({served}) spent, count_uniq(server) if ({served}) machines, count() if ({served}) served, "
-        f"count() requests | filter served:>0 "
-        f"| math spent / {1000 * interval_s} as pages, requests / served - 1 as unserved"
+        f"!{STATIC_FILES_FILTER} {DISTINCT_REQUESTS} | stats by ({_time_buckets(span, interval_s)}, server) "
+        f"sum(ms) spent, count() if ({served}) served, count() requests, min(_time) first "
+        f"| math spent / {1000 * interval_s} as pages"
         for n, at in enumerate(span.columns)
     }
 
@@ -241,17 +245,20 @@ def build_event_query(event: str) -> str:
 
 
 def build_event_entries(outcome: Outcome) -> list[dict[str, str]]:
-    """Return a log entry for each event that the run claimed capacity for, or ended."""
+    """Return a log entry for each event that the run claimed capacity for, or ended.
+
+    An event begins with its claim, and a traffic spike just before the run: its report must include the overload.
+    """
     notes = {step.key: step.note for step in outcome.plan.steps}
-    changed = {
-        run.target: notes.get(run.key, "")
-        for run in outcome.steps
-        if run.action in (Action.CLAIM, Action.DROP_CLAIM) and run.outcome == "ok"
-    }
-    return [
-        {"event": event, "phase": "claimed" if note and not note.startswith("ended") else "over", "_msg":
-         f"{event}: {note or 'over'}"} for event, note in changed.items()
-    ]  # fmt: skip
+
+    def build_entry(run: StepRun) -> dict[str, str]:
+        note = notes.get(run.key, "")
+        began_at = outcome.started_at - SPIKE_LEAD_S if outcome.started_by == AUTOSCALER else run.started_at
+        phase, at = ("claimed", began_at) if note and not note.startswith("ended") else ("over", outcome.ended_at)
+        return {"_time": format_iso(at), "event": run.target, "phase": phase, "_msg": f"{run.target}: {note or 'over'}"}
+
+    done = [run for run in outcome.steps if run.action in (Action.CLAIM, Action.DROP_CLAIM) and run.outcome == "ok"]
+    return [*{run.target: build_entry(run) for run in done}.values()]
 
 
 def find_event_range(lines: Sequence[Line], until: float) -> TimeRange | None:
@@ -321,8 +328,8 @@ def _column(span: TimeRange, line: Line) -> int:
     return int(round(_entry_time(line) - span.start, 2) // span.step_s)
 
 
-def _entry_time(line: Line) -> float:
-    return datetime.fromisoformat(line["_time"]).timestamp()
+def _entry_time(line: Line, name: str = "_time") -> float:
+    return datetime.fromisoformat(line[name]).timestamp()
 
 
 def _numbers(lines: Sequence[Line]) -> dict[str, int]:
@@ -358,16 +365,35 @@ def build_day(span: TimeRange, results: Mapping[str, Sequence[Line]], shop: Shop
     )  # fmt: skip
 
 
-def _peak_loads(span: TimeRange, minutes: Sequence[Line]) -> tuple[PeakLoad, ...]:
-    """Return each column's busiest minute, with the column's highest VM count: a VM can be idle for a minute."""
-    busiest = {n: PeakLoad(at) for n, at in enumerate(span.columns)}
-    for line in minutes:
-        n, pages, machines = _column(span, line), float(line["pages"]), int(line["machines"])
-        if column := busiest.get(n):
-            there = max(column.machines, machines)
-            minute = PeakLoad(_entry_time(line), pages, there, float(line["unserved"]))
-            busiest[n] = minute if minute.demand > column.demand else replace(column, machines=there)
-    return tuple(busiest.values())
+def _peak_loads(span: TimeRange, lines: Sequence[Line]) -> tuple[PeakLoad, ...]:
+    """Return each column's busiest minute.
+
+    Unless visitors had to wait in it, it gets the column's highest VM count: a VM can be idle for a minute.
+    """
+    by_column = [dict[str, list[Line]]() for _ in span.columns]
+    for line in lines:
+        if 0 <= (n := _column(span, line)) < len(by_column):
+            by_column[n].setdefault(line["_time"], []).append(line)
+    peaks = []
+    for at, by_minute in zip(span.columns, by_column, strict=True):
+        minutes = [PeakLoad(at), *filter(None, map(_parse_minute, by_minute.values()))]
+        peak = max(minutes, key=lambda one: (one.demand, -one.at))
+        peaks.append(peak if peak.unserved else replace(peak, machines=max(one.machines for one in minutes)))
+    return tuple(peaks)
+
+
+def _parse_minute(lines: Sequence[Line]) -> PeakLoad | None:
+    """Return a minute's load from its lines by server; None if nothing was served.
+
+    Servers that joined after the waiting room had opened do not count: they were missing.
+    """
+    servers, waiting = ([line for line in lines if bool(int(line["served"])) is kind] for kind in (True, False))
+    if not servers:
+        return None
+    opened_at = min((_entry_time(line, "first") for line in waiting), default=math.inf)
+    machines = sum(_entry_time(line, "first") <= opened_at + CLICK_S for line in servers) or len(servers)
+    unserved = sum(int(line["requests"]) for line in waiting) / sum(int(line["requests"]) for line in servers)
+    return PeakLoad(_entry_time(lines[0]), math.fsum(float(line["pages"]) for line in servers), machines, unserved)
 
 
 def _parse_logged_run(line: Line) -> LoggedRun:

@@ -136,3 +136,15 @@ def test_the_servers_needed_include_the_demand_in_the_waiting_room(store: LogSto
     store.take(refused)
     peak = read_day(store, span).work[0]
     assert (peak.machines, count_machines_needed(peak, 4)) == (3, 22)
+
+
+def test_servers_that_the_autoscaler_added_were_missing_at_the_peak(store: LogStore) -> None:
+    """Two servers are overloaded for 40 s. Then three more join, and nobody waits."""
+    span = compute_day_range(date(2026, 6, 9), ZONE)
+    before = [format_request(span.start + n / 2, ms=4000, server=f"shop-web-{n % 2}") for n in range(80)]
+    refused = [format_request(span.start + n / 2, ms=0, status=429, server="<NOSRV>", waiting="1") for n in range(80)]
+    after = [format_request(span.start + 40 + n / 4, ms=500, server=f"shop-web-{n % 5}") for n in range(600)]
+    later = [format_request(span.start + 3600 + n, server=f"shop-web-{n % 5}") for n in range(5)]
+    store.take([*before, *refused, *after, *later])
+    peak, calm, *_ = read_day(store, span).work
+    assert (peak.at, peak.machines, count_machines_needed(peak, 4), calm.machines) == (span.start, 2, 4, 5)

@@ -61,7 +61,7 @@ def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outco
         logs = open_logs(platform, clients)
         logs.write(build_log_entry(outcome))
         for line in build_event_entries(outcome):
-            logs.write({**RUN_LOG_FIELDS, "_time": humanize.format_iso(outcome.ended_at), **line})
+            logs.write(RUN_LOG_FIELDS | line)
         if outcome.exit is ExitCode.HALTED:
             with parsing_response("VictoriaLogs", "the query for recent errors"):
                 return replace(outcome, lines=_fetch_last_errors(platform, clients, logs, outcome))

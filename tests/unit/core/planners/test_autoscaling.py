@@ -6,7 +6,15 @@ import pytest
 
 from tests.support.sample_platforms import AT, make_platform
 from thems_jobs.core.demand import Sample, Workers
-from thems_jobs.core.planners.autoscaling import GRACE_S, Decision, apply_hold, check_bottleneck, decide, validate
+from thems_jobs.core.planners.autoscaling import (
+    GRACE_S,
+    Decision,
+    apply_hold,
+    check_bottleneck,
+    decide,
+    has_surge_begun,
+    validate,
+)
 from thems_jobs.core.record import AUTOSCALER, Claim, Record, describe_current_event
 from thems_jobs.core.schema.autoscaling import AutoscalingConfig
 
@@ -62,6 +70,13 @@ def test_a_waiting_room_that_keeps_the_servers_idle_is_demand_too() -> None:
 )
 def test_these_need_no_decision(periods: list[tuple[int, Sample]]) -> None:
     assert decide_after(*periods) is None
+
+
+def test_the_platform_is_observed_ahead_only_when_an_overload_begins_that_more_servers_may_end() -> None:
+    assert has_surge_begun(PLATFORM, [QUIET, RUSH])
+    assert has_surge_begun(PLATFORM, [RUSH])
+    for samples in ([QUIET, QUIET], [QUIET, RUSH, RUSH], [QUIET, replace(RUSH, servers=12)]):
+        assert not has_surge_begun(PLATFORM, samples)
 
 
 def test_it_stops_at_the_maximum_and_says_so() -> None:
