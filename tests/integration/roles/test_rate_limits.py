@@ -1,9 +1,12 @@
 """Rate limiting and the waiting room, with a real HAProxy."""
 
+import select
 import socket
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 from itertools import count
 
 import pytest
@@ -290,6 +293,24 @@ def test_client_headers_that_override_the_url_are_removed(balancer: BalancerLab)
     names = ("X-Forwarded-Host", "X-Forwarded-Port", "X-Original-URL", "X-Rewrite-URL", "Forwarded", "Proxy")
     odd = dict.fromkeys(names, "evil")
     assert "evil" not in Visitor(balancer).ask("/headers", **odd).text
+
+
+def test_a_queued_page_and_the_synthetic_check_are_not_overtaken_by_admitted_visitors(balancer: BalancerLab) -> None:
+    """They would starve in a long overload: the visitor got a 503, and the check reported an outage."""
+    with ExitStack() as stack:
+
+        def send(path: str, headers: dict[str, str]) -> HTTPConnection:
+            connection = stack.enter_context(closing(HTTPConnection(balancer.address, balancer.port, timeout=30)))
+            connection.request("GET", path, headers=headers)
+            time.sleep(0.1)
+            return connection
+
+        busy = [send("/slow?seconds=1", {}) for _ in range(AT_ONCE)]
+        queued = [send("/hats/", BROWSER), send("/hats/", {"User-Agent": "thems-shop-check"})]
+        admitted = [send("/slow?seconds=3", {"Cookie": "shop_turn=in"}) for _ in range(AT_ONCE)]
+        assert [one.getresponse().status for one in queued] == [200, 200]
+        assert not select.select([one.sock for one in admitted], [], [], 0)[0], "later requests were answered first"
+        assert {one.getresponse().status for one in (*busy, *admitted)} == {200}
 
 
 def test_under_overload_shoppers_with_carts_skip_the_waiting_room(balancer: BalancerLab) -> None:
