@@ -4,8 +4,10 @@ from dataclasses import replace
 
 from tests.support.canary_samples import ending, soak
 from thems_jobs.core.facts import Counters
+from thems_jobs.core.load_test import Limits, Result, Stage
 from thems_jobs.core.outcome import ExitCode, MachineRow, Outcome, StepRun
 from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait, chain
+from thems_jobs.core.record import Capacity
 from thems_jobs.core.runs.timeline import simulate_timeline
 
 STARTED_AT = 1_796_000_000.0  # 2026-11-30 00:53:20 UTC
@@ -120,6 +122,15 @@ def halted() -> Outcome:
 def upgraded(**worse: float) -> Outcome:
     """Return an upgrade whose canary was worse by these ratios; by default it is as good as the others."""
     return replace(done(1), canary=ending(soak(7, **worse)))
+
+
+def load_tested() -> Outcome:
+    """A load test whose last stage is over the limit."""
+    stages = (
+        Stage(64, 60, 400, 0, 12, 1.5, 0.2, web_cpu=0.9, database_cpu=0.2),
+        Stage(128, 60, 420, 9, 6, 5.4, 0.2, ("POST /wp-json/wc/store/v1/checkout: 503",), web_cpu=1, database_cpu=0.2),
+    )
+    return replace(done(), load_test=Result(stages, Limits(2, 0.01), Capacity(0, 0.2, {})))
 
 
 def lost() -> Outcome:

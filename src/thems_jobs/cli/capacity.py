@@ -2,6 +2,7 @@
 
 import sys
 import time
+from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -63,9 +64,11 @@ def autoscale(
                 clock.stop()
         problems = (*session.failures.values(), *filter(None, [autoscaler.problem]))
         code = ExitCode.ABORTED if clock.is_stopping() else ExitCode.DEGRADED if problems else ExitCode.OK
-        message = " ".join(session.messages) or autoscaler.problem or "Nothing to do: the web servers meet the demand."
-        logged = None if invocation.plan_only else clients
-        execute.exit_with_outcome(platform, invocation, code, message, logged, warnings=problems)
+        message = session.summarize() or autoscaler.problem or "Nothing to do: the web servers meet the demand."
+        execute.exit_with_outcome(
+            platform, invocation, code, message, None if invocation.plan_only else clients, warnings=problems,
+            started_at=session.started_at, advice=tuple(session.decisions), pages=tuple(session.pages),
+        )  # fmt: skip
 
 
 @dataclass
@@ -74,7 +77,10 @@ class _Session:
 
     platform: "Platform"
     invocation: Invocation
-    messages: list[str] = field(default_factory=list)
+    started_at: float = field(default_factory=time.time)
+    decisions: list[str] = field(default_factory=list)  # with their times and reasons
+    titles: Counter[str] = field(default_factory=Counter)  # of the decisions
+    pages: list[str] = field(default_factory=list)  # event reports, relative to the report directory
     failures: dict[str, str] = field(default_factory=dict)  # by kind of decision, if its last run failed
     told_at: dict[str, float] = field(default_factory=dict)  # by cause or kind
     runs: int = 0
@@ -102,7 +108,7 @@ class _Session:
                 self._tell("adds no web server", f"No web server is added. {reason}", decision.cause)
         elif self.invocation.plan_only:
             if self._is_due(kind, PAUSE_S):
-                self._tell("", f"It would scale {kind}: {reason}.")
+                self._tell(f"would scale {kind}", f"It would scale {kind}: {reason}.")
         elif self._is_due(kind, PAUSE_S if kind in self.failures or kind == "in" else 0):
             outcome = self._scale(decision, clients, observed)
             if outcome.exit in (ExitCode.OK, ExitCode.DEGRADED):
@@ -115,9 +121,17 @@ class _Session:
             return outcome.exit
         return None
 
+    def summarize(self) -> str:
+        """Return what was decided, and how often, as one sentence; "" if nothing was."""
+        done = ", ".join(title + (f" ({count} times)" if count > 1 else "") for title, count in self.titles.items())
+        return done and f"The autoscaler {done}."
+
     def _tell(self, title: str, text: str, problem: str = "") -> None:
+        from thems_jobs.core.times import format_time
+
         print(text, file=sys.stderr, flush=True)
-        self.messages.append(text)
+        self.decisions.append(f"{format_time(time.time(), self.platform.time_zone)}: {text}")
+        self.titles[title] += 1
         if not self.invocation.plan_only:
             notify_decision(f"autoscale {title}", text, problem)
 
@@ -147,10 +161,12 @@ class _Session:
             self.invocation, arguments=scale.format_arguments(parameters), report_dir=folder, started_by=parameters.by,
             reason=decision.reason, notifies=False,
         )  # fmt: skip
-        return execute.run_job(
+        outcome = execute.run_job(
             self.platform, partial(scale.job, self.platform, parameters, observed=observed), invocation,
             scheduled=decision.kind == "in", then=partial(add_event_reports, self.platform, folder), shared=clients,
         )  # fmt: skip
+        self.pages += [f"scale-{self.runs}/{page}" for page in outcome.pages]
+        return outcome
 
 
 @app.command("load-test", epilog="Example: thems-jobs load-test --max-p95 1.5 --report-dir report")

@@ -22,7 +22,7 @@ JENKINS_CSP = "sandbox; default-src 'none'; img-src 'self'; style-src 'self';"
 KINDS = {".html": "text/html; charset=utf-8", ".css": "text/css"}
 OUTCOMES = [
     sample_outcomes.done, sample_outcomes.refused, sample_outcomes.halted, sample_outcomes.lost,
-    lambda: sample_outcomes.done(40), sample_outcomes.drift, sample_outcomes.upgraded,
+    lambda: sample_outcomes.done(40), sample_outcomes.drift, sample_outcomes.upgraded, sample_outcomes.load_tested,
 ]  # fmt: skip
 
 
@@ -198,7 +198,8 @@ def test_a_report_without_any_step_can_be_read(opened: Open) -> None:
         measured={},
     )
     page = opened(empty)
-    assert "There was nothing to do." in page.locator("main").inner_text()
+    assert page.locator("h1").inner_text() == "Nothing to do."
+    assert "Plan" not in page.locator("h2").all_inner_texts()
     assert page.locator(".timeline").count() == 0
 
 
