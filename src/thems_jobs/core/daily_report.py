@@ -35,7 +35,7 @@ MIN_PAGE_VIEWS = 20  # views needed before a page's response time is rated
 LOG_HEARTBEAT_S = 900  # every VM logs at least once in this interval
 SPIKE_LEAD_S = 15.0  # a traffic spike begins up to this long before the autoscaler's run
 COLUMNS = 30  # maximum per chart
-STEPS_S = (300, 900, 1800, 3600, 10800, 21600, 86400)  # possible column widths
+STEPS_S = (60, 300, 900, 1800, 3600, 10800, 21600, 86400)  # possible column widths
 
 
 @dataclass(frozen=True)
@@ -103,6 +103,7 @@ class Traffic:
     requests: int = 0
     unlucky: int = 0  # visitors who saw an error
     waited: int = 0  # visitors who were sent to the waiting room
+    arrived: int = 0  # visitors, and those who never got past the waiting room
     by_bots: int = 0
     guesses: int = 0  # brute-force logins and probes for sensitive files
     half_ms: int = 0  # median page response time
@@ -134,6 +135,7 @@ class LoggedRun:
     command: str
     message: str
     outcome: str = "ok"
+    is_automatic: bool = False  # started by the autoscaler
 
 
 @dataclass(frozen=True)
@@ -196,7 +198,8 @@ def build_report_queries(span: TimeRange, web: str = "") -> dict[str, str]:
         "total": f"{requests} | stats {REQUESTS} requests, {REQUESTS} if (robot:=1) by_bots, "
         f"{REQUESTS} if {BRUTE_FORCE_FILTER} guesses, "
         f"count_uniq(ip, agent) if ({HUMAN_FILTER} status:>=500 !maintenance:=1) unlucky, "
-        f"count_uniq(ip, agent) if ({HUMAN_FILTER} status:=429 method:=GET) waited",
+        f"count_uniq(ip, agent) if ({HUMAN_FILTER} status:=429 method:=GET) waited, "
+        f"count_uniq(ip, agent) if (({PAGE_VIEW_FILTER}) or ({HUMAN_FILTER} waiting:=1)) arrived",
         "wanted": f"{views} | stats by (path) count_uniq(ip, agent) people "
         f"| sort by (people desc, path) | limit {MAX_PAGE_TITLES}",
         # Histograms, because quantile() would count duplicate entries.
@@ -401,4 +404,5 @@ def _parse_logged_run(line: Line) -> LoggedRun:
     words, outcome = line.get("command", line["_msg"]).split(), line.get("outcome", "ok")
     message = line["_msg"].partition(f", {outcome}: ")[2] or line["_msg"]
     command = words[1] if len(words) > 1 else ""
-    return LoggedRun(_entry_time(line), renamed.COMMANDS.get(command, command), message, outcome)
+    is_automatic = f"(by {AUTOSCALER})" in line["_msg"]
+    return LoggedRun(_entry_time(line), renamed.COMMANDS.get(command, command), message, outcome, is_automatic)

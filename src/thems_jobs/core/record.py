@@ -16,6 +16,7 @@ from thems_jobs.core.renamed import STEPS
 from thems_jobs.core.times import format_time
 
 LIMIT = 8192
+SPIKE_PREFIX = "autoscale-"  # of the names of the autoscaler's claims
 AUTOSCALER = "autoscaler"  # `Claim.by` of the autoscaler's claim
 HEADING = "Record of platform {name}, kept by thems-jobs. Do not edit: it holds the lease and the claims."
 _REQUIRED_LEASE_KEYS = ("token", "holder", "until")  # written even if empty

@@ -26,6 +26,7 @@ from thems_jobs.core.daily_report import (
 )
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.outages import Outage
+from thems_jobs.core.record import SPIKE_PREFIX
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.output.report import create_environment, write_atomically, write_message
 
@@ -50,6 +51,7 @@ COMMAND_LABELS = {
     "restore": "Database restored from a backup",
     "certificate": "Certificate renewed",
 }
+AUTOSCALING_LABEL = "Servers scaled automatically"
 
 
 @dataclass(frozen=True)
@@ -147,7 +149,11 @@ def format_period(day: Day, zone: str) -> str:
     if not day.event:
         return f"{start:%A, %-d %B %Y}" + ("" if f"{end:%H:%M}" == "00:00" else f", until {end:%H:%M}")
     last = f"{end:%H:%M}" if start.date() == end.date() else f"{end:%-d %B, %H:%M}"
-    return f"{day.event}, {start:%A, %-d %B %Y, %H:%M} to {last}"
+    return f"{_name_event(day)}, {start:%A, %-d %B %Y, %H:%M} to {last}"
+
+
+def _name_event(day: Day) -> str:
+    return "Traffic spike" if day.event.startswith(SPIKE_PREFIX) else day.event
 
 
 def format_revenue(sales: Sales) -> str:
@@ -219,6 +225,9 @@ def list_remarks(day: Day, platform: Platform) -> list[str]:
     if traffic.waited:
         waited = humanize.format_count(traffic.waited, "visitor")
         sentences.append(f"{waited} had to wait because the shop was overloaded or they sent too many requests.")
+    if (lost := traffic.arrived - traffic.visitors) > 0:
+        people = humanize.format_count(lost, "person", "people")
+        sentences.append(f"{people} never got past the waiting room. The number of visitors does not include them.")
     if sales and sales.hanging:
         sentences.append(f"Stuck PayU payments: {sales.hanging}. They are listed on the WordPress dashboard.")
     if sales and sales.foreign:
@@ -401,7 +410,7 @@ def list_changes(day: Day, zone: str) -> list[tuple[str, str, str]]:
 
 
 def _about(change: LoggedRun) -> str:
-    label = COMMAND_LABELS.get(change.command, change.command)
+    label = AUTOSCALING_LABEL if change.is_automatic else COMMAND_LABELS.get(change.command, change.command)
     return label if change.outcome in ("ok", "degraded") else f"Not finished: {label[:1].lower()}{label[1:]}"
 
 
@@ -413,7 +422,7 @@ def build_context(day: Day, earlier: Earlier, platform: Platform, details: str =
     visitors = build_visitors_chart(day, earlier, zone)
     machines = build_machines_chart(day, platform) if any(work.pages for work in day.work) else Chart([], [])
     return {
-        "day": day, "shop": _shop(platform), "date": date, "said": sentence,
+        "day": day, "event": _name_event(day), "shop": _shop(platform), "date": date, "said": sentence,
         "numbers": build_key_figures(day, earlier, zone),
         "downtime": summarize_outages(day), "outages": [describe_outage(one, day.span, zone) for one in day.outages],
         "visitors": visitors.columns, "visitors_scale": visitors.scale, "per": _format_step(day.span),
@@ -429,9 +438,9 @@ def build_context(day: Day, earlier: Earlier, platform: Platform, details: str =
 
 def _format_step(span: TimeRange) -> str:
     """Return what one chart column covers, for example "hour" or "15 minutes"."""
-    if span.step_s < 3600:
+    if 60 < span.step_s < 3600:
         return f"{span.step_s // 60} minutes"
-    return {3600: "hour", 86400: "day"}.get(span.step_s, f"{span.step_s // 3600} hours")
+    return {60: "minute", 3600: "hour", 86400: "day"}.get(span.step_s, f"{span.step_s // 3600} hours")
 
 
 def _shop(platform: Platform) -> str:

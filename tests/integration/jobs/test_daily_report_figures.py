@@ -95,9 +95,9 @@ def test_a_failed_synthetic_check_is_an_error_only_if_it_says_so(store: LogStore
 def test_the_columns_of_an_event_begin_at_its_start(store: LogStore) -> None:
     begin = compute_day_range(date(2026, 9, 15), ZONE).start + 18 * 3600 + 77.123
     store.take(format_request(begin + at, ip=f"10.0.{at}.0", ms=6000) for at in (1, 299, 301, 899))
-    day = read_day(store, TimeRange(begin, begin + 900))
-    assert day.traffic.by_column == (2, 1, 1)
-    assert [work.pages for work in day.work] == [0.1, 0.1, 0.1]
+    day = read_day(store, TimeRange(begin, begin + 2100))
+    assert day.traffic.by_column == (2, 1, 1, 0, 0, 0, 0)
+    assert [work.pages for work in day.work] == [0.1, 0.1, 0.1, 0, 0, 0, 0]
 
 
 def test_the_page_and_the_email_name_each_outage_and_the_best_sellers(store: LogStore, tmp_path: Path) -> None:
@@ -136,6 +136,20 @@ def test_the_servers_needed_include_the_demand_in_the_waiting_room(store: LogSto
     store.take(refused)
     peak = read_day(store, span).work[0]
     assert (peak.machines, count_machines_needed(peak, 4)) == (3, 22)
+
+
+def test_the_report_of_a_spike_shows_each_minute_and_those_who_never_got_in(store: LogStore, tmp_path: Path) -> None:
+    at = compute_day_range(date(2026, 5, 5), ZONE).start
+    held = {"ms": 0, "status": 429, "server": "<NOSRV>", "waiting": "1"}
+    store.take([format_request(at + n, ip=f"10.0.0.{n}", **held) for n in range(5)])
+    store.take([format_request(at + 70 + n, ip=f"10.0.0.{n}") for n in range(3)])
+    day = replace(read_day(store, TimeRange(at, at + 300)), event="autoscale-20260504T220000Z")
+    (tmp_path / "platform.yaml").write_text(whole_example())
+    context = build_context(day, {}, read_platform(tmp_path / "platform.yaml", {}))
+    assert (context["date"].partition(",")[0], context["per"], day.traffic.by_column) == (
+        "Traffic spike", "minute", (0, 3, 0, 0, 0)
+    )  # fmt: skip
+    assert "2 people never got past the waiting room." in " ".join(context["known"])
 
 
 def test_servers_that_the_autoscaler_added_were_missing_at_the_peak(store: LogStore) -> None:

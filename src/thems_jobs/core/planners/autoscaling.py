@@ -9,7 +9,7 @@ from typing import Literal
 from thems_jobs.core.demand import Demand, Sample, Workers, compute_demand, describe_demand, is_overloaded, is_web_bound
 from thems_jobs.core.humanize import format_count
 from thems_jobs.core.machines.capacity import compute_target
-from thems_jobs.core.record import AUTOSCALER, Claim, Record, list_active_claims, set_claim
+from thems_jobs.core.record import AUTOSCALER, SPIKE_PREFIX, Claim, Record, list_active_claims, set_claim
 from thems_jobs.core.schema.autoscaling import AutoscalingConfig
 from thems_jobs.core.schema.platform import ConfigError, Platform, Tier
 
@@ -175,6 +175,6 @@ def _count_own(platform: Platform, record: Record, now: float) -> int:
 
 def _build_claim(platform: Platform, record: Record, count: int, now: float, lasts_s: float) -> Claim:
     """Return the autoscaler's claim. Each traffic spike has its own name, and so its own event report."""
-    name = f"autoscale-{datetime.fromtimestamp(now, UTC):%Y%m%dT%H%M%SZ}"
+    name = f"{SPIKE_PREFIX}{datetime.fromtimestamp(now, UTC):%Y%m%dT%H%M%SZ}"
     own = _find_own(record, now) or Claim(name, {}, 0, AUTOSCALER, "demand needs them")
     return replace(own, tiers={platform.balancing.web_tier: count}, until=float(round(now + lasts_s + GRACE_S)))
