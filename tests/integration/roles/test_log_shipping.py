@@ -46,6 +46,13 @@ SLOW = """\
 SET timestamp=1766527200;
 SELECT *
  FROM wp_users WHERE user_email = 'SECRET';"""
+RELEASE = "/srv/shop/releases/" + 8 * "6d14a9d5"
+SLOW_PAGE = f"""
+[27-Dec-2026 14:02:57]  [pool shop] pid 758
+script_filename = /srv/shop/current/index.php
+[0x00007f50dde144d0] curl_exec() {RELEASE}/wp-includes/Requests/src/Transport/Curl.php:204
+[0x00007f50dde14440] wp_remote_get() {RELEASE}/wp-content/plugins/rates/rates.php:31
+[0x00007f50dde14360] do_action() {RELEASE}/wp-content/themes/storefront/header.php:9"""  # as PHP-FPM 8.4 writes it
 APACHE = "[Wed Dec 23 22:00:0{}.123456 2026] [proxy_fcgi:{}] "
 
 # Ways in which secrets get into logs. The marker keptN must survive the redaction.
@@ -132,6 +139,12 @@ def test_logs_of_every_source_arrive_without_secrets(machines: LogMachines, tmp_
     assert [line["_msg"] for line in machines.logs().find(build_filter(LogQuery(errors=True)))] == [fatal["_msg"]]
     balancer.stop()
     shop.close()
+
+
+def test_a_slow_request_names_the_function_and_the_plugin(machines: LogMachines) -> None:
+    machines.note("php-shop-slow.log", SLOW_PAGE)
+    (entry,) = found(machines, "slow curl_exec")
+    assert entry["_msg"] == "slow request in curl_exec(), called from wp-content/plugins/rates/rates.php:31"
 
 
 def test_secrets_are_redacted_before_they_leave_the_vm(machines: LogMachines, tmp_path: Path) -> None:
