@@ -81,7 +81,7 @@ def decide(platform: Platform, record: Record, samples: Sequence[Sample]) -> Dec
     surge, window = select_recent(samples, SURGE_S), select_recent(samples, WINDOW_S)
     if not samples[-1].servers or sum(one.seconds for one in surge) < SURGE_S - 1:
         return None
-    if is_overloaded(tier, surge[: len(surge) // 2 or 1]) and is_overloaded(tier, surge[len(surge) // 2 :]):
+    if _is_lasting(tier, surge):
         demand = compute_demand(tier, surge)
         if demand.load > FULL * demand.servers:
             return _scale_out(platform, record, demand, now)
@@ -89,6 +89,12 @@ def decide(platform: Platform, record: Record, samples: Sequence[Sample]) -> Dec
         return None
     demand = compute_demand(tier, window)
     return _hold(platform, record, demand, now) or _scale_in(platform, record, demand, now) or _explain_bots(demand)
+
+
+def _is_lasting(tier: Tier, surge: Sequence[Sample]) -> bool:
+    """Return whether an overload was there in the first sample and in each third. A single sample may miss it."""
+    thirds = (surge[n * len(surge) // 3 : (n + 1) * len(surge) // 3] for n in range(3))
+    return all(is_overloaded(tier, part) for part in (surge[:1], *thirds) if part)
 
 
 def _scale_out(platform: Platform, record: Record, demand: Demand, now: float) -> Decision:
