@@ -277,6 +277,21 @@ def test_a_stopping_web_server_finishes_its_requests(roles: Roles) -> None:
     eventually(lambda: get(machine.address, "/healthz")[0] == 200, "not back", within_s=20)
 
 
+def test_responses_to_a_dead_load_balancer_block_no_php_worker(roles: Roles) -> None:
+    server, balancer = roles.web[0], roles.balancers[0]
+    page = "/srv/shop/current/large.php"  # a WooCommerce page has 200 kB
+    roles.does(server, f"""echo '<?php sleep(3); echo str_repeat("a", 1000000);' > {page}""")
+    fetch = f"python3 -c 'import urllib.request as u; u.urlopen(\"http://{server.address}/large.php\").read()'"
+    fetches = f"systemd-run --collect --property=RuntimeMaxSec=60 {fetch}; " * 3  # one for each worker
+    roles.does(balancer, f"{fetches} sleep 2; ip route add blackhole {server.address}")
+    try:
+        assert get(server.address, "/slow.php?seconds=0")[0] == 200
+    finally:
+        roles.does(balancer, f"ip route del blackhole {server.address}")
+        roles.does(server, f"rm {page}")
+    roles.await_all_up()
+
+
 def test_logs_have_the_client_ip_and_ignore_a_forged_header(roles: Roles) -> None:
     machine = roles.web[0]
     roles.give_weight(100, 0)
