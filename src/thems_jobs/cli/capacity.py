@@ -116,7 +116,7 @@ class _Session:
                 if outcome.steps:
                     self._tell(f"has scaled {kind}", f"Scaled {kind}: {reason}. {outcome.message}")
             elif outcome.exit is not ExitCode.ABORTED:
-                self.failures[kind] = " ".join([outcome.message, *map(str, outcome.refusals[:3])])
+                self.failures[kind] = " ".join([outcome.message, *map(str, outcome.refusals[:1])])
                 self._tell(f"could not scale {kind}", f"Could not scale {kind}: {reason}. {self.failures[kind]}", kind)
             return outcome.exit
         return None

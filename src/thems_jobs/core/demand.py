@@ -104,7 +104,8 @@ def is_web_bound(tier: Tier, workers: Workers) -> bool:
 
 def describe_demand(tier: Tier, demand: Demand) -> str:
     """Return the demand in one line, without a full stop."""
-    parts = [f"{demand.busy:.0f} of {demand.servers * tier.php_workers} PHP workers are busy"]
+    workers = demand.servers * tier.php_workers  # `busy` includes the requests on servers that are down
+    parts = [f"{min(demand.busy, workers):.0f} of {workers} PHP workers are busy"]
     parts += [f"{demand.queued:,.0f} requests are queued"] if demand.queued >= 2 else []
     parts += [f"{60 * demand.waiting_s:,.0f} requests a minute get the waiting room"] if demand.waiting_s else []
     return ", ".join(parts)

@@ -53,6 +53,12 @@ def test_it_scales_out_at_once_by_as_many_as_the_unserved_demand_needs() -> None
     )
 
 
+def test_requests_on_a_server_that_is_down_are_no_busy_workers() -> None:
+    decision = decide_after((60, QUIET), (6, replace(RUSH, servers=1)))
+    assert decision
+    assert decision.reason.startswith("16 of 16 PHP workers are busy")
+
+
 def test_a_waiting_room_that_keeps_the_servers_idle_is_demand_too() -> None:
     assert summarize(decide_after((6, replace(QUIET, waiting=110)))) == ("out", 9, 900)
 
