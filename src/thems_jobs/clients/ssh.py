@@ -189,7 +189,7 @@ class Ssh:
             self._drop(address)
             raise Unreachable(address, f"no response to {program!r} within {timeout_s:g} s.") from None
         if done.returncode == 255:  # ssh's own exit code; no remote command uses it
-            raise Unreachable(address, f"ssh: {_last_line(done.stderr) or 'connection lost'}.")
+            raise Unreachable(address, f"ssh: {_last_line(done.stderr).removeprefix('ssh: ') or 'connection lost'}.")
         return CommandResult(done.returncode, done.stdout, done.stderr)
 
     def log_in(self, addresses: Sequence[str]) -> str:

@@ -82,9 +82,7 @@ def decide(platform: Platform, record: Record, samples: Sequence[Sample]) -> Dec
     if not samples[-1].servers or sum(one.seconds for one in surge) < SURGE_S - 1:
         return None
     if _is_lasting(tier, surge):
-        demand = compute_demand(tier, surge)
-        if demand.load > FULL * demand.servers:
-            return _scale_out(platform, record, demand, now)
+        return _scale_out(platform, record, compute_demand(tier, surge), now)
     if sum(one.seconds for one in window) < WINDOW_S / 2:
         return None
     demand = compute_demand(tier, window)
@@ -92,9 +90,13 @@ def decide(platform: Platform, record: Record, samples: Sequence[Sample]) -> Dec
 
 
 def _is_lasting(tier: Tier, surge: Sequence[Sample]) -> bool:
-    """Return whether an overload was there in the first sample and in each third. A single sample may miss it."""
-    thirds = (surge[n * len(surge) // 3 : (n + 1) * len(surge) // 3] for n in range(3))
-    return all(is_overloaded(tier, part) for part in (surge[:1], *thirds) if part)
+    """Return whether an overload was there in the first sample and in each third. A single sample may miss it.
+
+    The waiting room stays open after a burst, so the last third must still have the load.
+    """
+    thirds = [surge[n * len(surge) // 3 : (n + 1) * len(surge) // 3] for n in range(3)]
+    is_full = all(compute_demand(tier, part).load > FULL * part[-1].servers for part in (surge, thirds[-1]))
+    return is_full and all(is_overloaded(tier, part) for part in (surge[:1], *thirds) if part)
 
 
 def _scale_out(platform: Platform, record: Record, demand: Demand, now: float) -> Decision:

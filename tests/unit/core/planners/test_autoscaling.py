@@ -70,6 +70,7 @@ def test_a_waiting_room_that_keeps_the_servers_idle_is_demand_too() -> None:
         [(60, QUIET), (2, RUSH)],
         *([(60, QUIET), (4, RUSH), (after_s, QUIET)] for after_s in range(6)),  # a burst, wherever the window ends
         [(60, replace(QUIET, waiting=1))],  # it is emptying
+        [(60, QUIET), (3, RUSH), (2, QUIET), (1, replace(QUIET, waiting=1))],  # it stays open after a burst
         [(60, replace(RUSH, servers=0))],  # an outage
         [(60, RUSH), (3, replace(RUSH, servers=9))],  # the new servers have only just begun
     ],
