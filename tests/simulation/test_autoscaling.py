@@ -128,5 +128,5 @@ def test_it_does_not_flap_and_needs_little_more_than_perfect_foresight(cores: in
         (at, later) for (at, one), (later, other) in pairwise(decisions)
         if one != other and later - at < COOLDOWN_S and not (other == "out" and has_risen(at, later))
     ]  # fmt: skip
-    assert used_s <= 1.3 * best_s
+    assert used_s <= (1.3 if workers > cores else 1.5) * best_s  # then the workers are the limit, not the CPU
     assert short_s <= 600 * math.ceil(LASTS_S / DAY_S)

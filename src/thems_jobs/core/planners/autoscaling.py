@@ -16,7 +16,7 @@ from thems_jobs.core.schema.platform import ConfigError, Platform, Tier
 SURGE_S = 6.0  # an overload that lasts this long causes a scale-out
 WINDOW_S = 60.0  # scaling in goes by the mean of this long
 STEP_S, STEP_SHARE = 60.0, 4  # after the cooldown, a quarter of the servers may go each minute
-GRACE_S = 300.0  # the claim outlasts the cooldown by this much, so it only expires if the autoscaler has stopped
+GRACE_S = 900.0  # the claim outlasts the cooldown by this: a killed autoscaler is back with the next `routine`
 FULL = 0.9  # utilization below which an open waiting room is just emptying
 
 
