@@ -14,6 +14,7 @@ from thems_jobs.core.schema.autoscaling import AutoscalingConfig
 from thems_jobs.core.schema.platform import ConfigError, Platform, Tier
 
 SURGE_S = 6.0  # an overload that lasts this long causes a scale-out
+WAVES_S = 15.0  # so does one at both ends of this long, which spans a reload of the waiting room
 WINDOW_S = 60.0  # scaling in goes by the mean of this long
 STEP_S, STEP_SHARE = 60.0, 4  # after the cooldown, a quarter of the servers may go each minute
 GRACE_S = 900.0  # the claim outlasts the cooldown by this: a killed autoscaler is back with the next `routine`
@@ -83,6 +84,8 @@ def decide(platform: Platform, record: Record, samples: Sequence[Sample]) -> Dec
         return None
     if _is_lasting(tier, surge):
         return _scale_out(platform, record, compute_demand(tier, surge), now)
+    if _is_recurring(tier, waves := select_recent(samples, WAVES_S)):
+        return _scale_out(platform, record, compute_demand(tier, waves), now)
     if sum(one.seconds for one in window) < WINDOW_S / 2:
         return None
     demand = compute_demand(tier, window)
@@ -94,9 +97,26 @@ def _is_lasting(tier: Tier, surge: Sequence[Sample]) -> bool:
 
     The waiting room stays open after a burst, so the last third must still have the load.
     """
-    thirds = [surge[n * len(surge) // 3 : (n + 1) * len(surge) // 3] for n in range(3)]
-    is_full = all(compute_demand(tier, part).load > FULL * part[-1].servers for part in (surge, thirds[-1]))
-    return is_full and all(is_overloaded(tier, part) for part in (surge[:1], *thirds) if part)
+    thirds = _split_in_thirds(surge)
+    is_full = _is_full(tier, surge) and _is_full(tier, thirds[-1])
+    return is_full and all(is_overloaded(tier, part) for part in (surge[:1], *thirds))
+
+
+def _is_recurring(tier: Tier, waves: Sequence[Sample]) -> bool:
+    """Return whether an overload has come back. Shoppers who were turned away together also reload together."""
+    if sum(one.seconds for one in waves) < WAVES_S - 1:
+        return False
+    thirds = _split_in_thirds(waves)
+    return all(is_overloaded(tier, part) and _is_full(tier, part) for part in (waves, thirds[0], thirds[-1]))
+
+
+def _is_full(tier: Tier, samples: Sequence[Sample]) -> bool:
+    return compute_demand(tier, samples).load > FULL * samples[-1].servers
+
+
+def _split_in_thirds(samples: Sequence[Sample]) -> list[Sequence[Sample]]:
+    """Return the thirds that are not empty."""
+    return [part for n in range(3) if (part := samples[n * len(samples) // 3 : (n + 1) * len(samples) // 3])]
 
 
 def _scale_out(platform: Platform, record: Record, demand: Demand, now: float) -> Decision:

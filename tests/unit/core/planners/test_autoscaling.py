@@ -53,6 +53,11 @@ def test_it_scales_out_at_once_by_as_many_as_the_unserved_demand_needs() -> None
     )
 
 
+def test_a_crowd_that_the_waiting_room_sends_back_in_waves_is_a_spike() -> None:
+    decision = decide_after((60, QUIET), (4, RUSH), (6, QUIET), (3, RUSH))
+    assert summarize(decision) == ("out", 5, 900)
+
+
 def test_requests_on_a_server_that_is_down_are_no_busy_workers() -> None:
     decision = decide_after((60, QUIET), (6, replace(RUSH, servers=1)))
     assert decision
@@ -71,6 +76,7 @@ def test_a_waiting_room_that_keeps_the_servers_idle_is_demand_too() -> None:
         *([(60, QUIET), (4, RUSH), (after_s, QUIET)] for after_s in range(6)),  # a burst, wherever the window ends
         [(60, replace(QUIET, waiting=1))],  # it is emptying
         [(60, QUIET), (3, RUSH), (2, QUIET), (1, replace(QUIET, waiting=1))],  # it stays open after a burst
+        [(60, QUIET), (3, RUSH), (10, replace(QUIET, waiting=1))],
         [(60, replace(RUSH, servers=0))],  # an outage
         [(60, RUSH), (3, replace(RUSH, servers=9))],  # the new servers have only just begun
     ],
