@@ -103,7 +103,7 @@ def _is_lasting(tier: Tier, surge: Sequence[Sample]) -> bool:
 
 
 def _is_recurring(tier: Tier, waves: Sequence[Sample]) -> bool:
-    """Return whether an overload has come back. Shoppers who were turned away together also reload together."""
+    """Return whether an overload has come back. Shoppers who began to wait together also reload together."""
     if sum(one.seconds for one in waves) < WAVES_S - 1:
         return False
     thirds = _split_in_thirds(waves)
