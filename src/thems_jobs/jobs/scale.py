@@ -240,15 +240,18 @@ def _plan_requested(
 ) -> Plan:
     """Plan the tiers to their targets. `named` are the tiers of a manual request.
 
-    Another run's temporary VMs are excluded. If that run abandons them, they are reused where needed. Otherwise a
-    scheduled run removes them without asking for approval.
+    Another run's temporary VMs are excluded. If that run abandons them, they are reused only where the warm pool is
+    not enough. Otherwise a scheduled run removes them without asking for approval.
     """
     facts, approved = exclude_other_runs_vms(facts), facts.known_record.approved
     plan = plan_with_warm_pool(platform, facts, targets, replaced)
-    gone = {change.machine for change in plan.changes if change.kind == "remove"}
-    temporary = {name for name in gone & (approval.list_temporary_vms(approved) | approval.list_leftover_vms(approved))
-             if find_tier(platform, name) in named}  # fmt: skip
-    return plan_with_warm_pool(platform, exclude_unfinished(facts, temporary), targets, replaced) if temporary else plan
+    left = {name for name in approval.list_abandoned_vms(approved) if find_tier(platform, name) in named}
+    for kinds in (("remove", "finish"), ("remove",)):
+        if unwanted := left & {change.machine for change in plan.changes if change.kind in kinds}:
+            without = plan_with_warm_pool(platform, exclude_unfinished(facts, unwanted), targets, replaced)
+            if "finish" not in kinds or unwanted.isdisjoint(change.machine for change in without.changes):
+                return without  # no clone needs their names
+    return plan
 
 
 def _named(parameters: Parameters, record: Record) -> set[str]:

@@ -30,6 +30,12 @@ def list_leftover_vms(approved: Approval | None) -> frozenset[str]:
     return frozenset(approved.changes.get("left", ())) if approved else frozenset()
 
 
+def list_abandoned_vms(approved: Approval | None) -> frozenset[str]:
+    """Return the temporary VMs of this and earlier approvals, except those whose names this one uses for good."""
+    kept = approved.changes.get("up", ()) if approved else ()
+    return list_temporary_vms(approved) | list_leftover_vms(approved).difference(kept)
+
+
 def get_approved_machines(facts: Facts) -> frozenset[str] | None:
     """Return the VMs that the active run may change, or None if no run is active."""
     record = facts.known_record

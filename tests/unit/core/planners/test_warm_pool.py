@@ -13,8 +13,9 @@ from thems_jobs.core.plan import Action, Plan, find_ready_steps
 from thems_jobs.core.planners import predict
 from thems_jobs.core.planners.fleet import plan_tiers
 from thems_jobs.core.planners.warm_pool import plan_warm_pool, plan_with_warm_pool
-from thems_jobs.core.record import Claim, Record
+from thems_jobs.core.record import Approval, Claim, Record
 from thems_jobs.core.runs import approval
+from thems_jobs.jobs import scale
 
 PLAIN = make_platform(maximum=10)
 PLATFORM = replace(PLAIN, tiers={**PLAIN.tiers, "web": replace(PLAIN.tiers["web"], warm_pool=3)})
@@ -32,6 +33,20 @@ def with_ready(count: int, build: str = BUILD, **changes: Any) -> Facts:
         stamp = replace(machine.stamp, image=build, since=AT - 9e5)
         machines[machine.name] = replace(machine, stamp=stamp, **changes)
     return replace(facts, machines=machines, taken_vmids=frozenset(machine.vmid for machine in machines.values()))
+
+
+@pytest.mark.parametrize(("target", "is_reused"), [(3, False), (5, False), (6, True)])
+def test_standby_vms_come_before_the_web_server_of_a_yielded_load_test(target: int, is_reused: bool) -> None:
+    facts, left = with_ready(3), serving(PLATFORM, "web", 6, "pve1", phase=Phase.BUILDING)
+    gala = scale.Parameters({"web": target}, AT + 3600, "gala")
+    shown = scale.plan(PLATFORM, gala, facts)
+    agreed = approval.approve(shown, "anna", AT, shown.digest)
+    load_test = Approval("d", "bert", AT, {"up": (left.name,), "down": (left.name,)})
+    for approved in (load_test, approval.inherit_leftovers(agreed, load_test)):
+        after = replace(facts, machines={**facts.machines, left.name: left}, record=Record(approved=approved))
+        plan = scale.plan(PLATFORM, gala, after)
+        assert approval.covers(agreed, plan)
+        assert [change.machine for change in plan.changes if change.kind == "finish"] == [left.name] * is_reused
 
 
 def actions(plan: Plan) -> set[Action]:
