@@ -156,7 +156,9 @@ def _apply(state: Run, before: Facts) -> RunResult:
         release_lease(state, done=False)
         raise
     wait_for_steps(state)
-    release_lease(state, ending.is_success and approved is not options.within)
+    # The approval tells the next run which VMs are temporary.
+    leaves_vms = state.yielding_to is not None and bool(approval.list_temporary_vms(approved))
+    release_lease(state, ending.is_success and approved is not options.within and not leaves_vms)
     return ending
 
 
