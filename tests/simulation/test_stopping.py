@@ -11,7 +11,7 @@ import pytest
 from tests.simulation.schedules import make_platform
 from tests.support.waiting import eventually
 from thems_jobs.clock import SystemClock
-from thems_jobs.core.facts import Facts
+from thems_jobs.core.facts import Facts, Machine, Phase, Stamp
 from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step
@@ -31,6 +31,7 @@ class Place:
 
     steps: tuple[Step, ...] = (FIRST,)
     refusals: tuple[Refusal, ...] = ()
+    machines: Mapping[str, Machine] = field(default_factory=dict)
     record: Record = field(default_factory=Record)
     hangs: Callable[[str], bool] = lambda _call: False  # called with "look", "record" or "effect"
     fails: ThemsError | None = None  # raised by `observe` once a step has started
@@ -56,7 +57,7 @@ class Place:
         self.call("look")
         if self.fails and self.count("effect"):
             raise self.fails
-        return Facts(self.clock.now(), self.record)
+        return replace(Facts(self.clock.now(), self.record), machines=self.machines)
 
     def plan(self, _facts: Facts) -> Plan:
         landed = {key for key, _ in self.landed}
@@ -260,6 +261,27 @@ def test_a_long_backup_is_cancelled_when_a_manual_run_queues(place: Place, monke
     assert outcome.exit is ExitCode.OK
     assert outcome.message.startswith("Yielded to bert@jenkins (scale)")
     assert place.record.lease is None
+
+
+@pytest.mark.parametrize("action", [Action.CONVERGE, Action.TEST_RELEASE, Action.VERIFY_BACKUP, Action.LOAD_TEST])
+def test_a_run_that_yields_does_not_wait_for_work_on_a_temporary_vm(
+    place: Place, monkeypatch: pytest.MonkeyPatch, action: Action
+) -> None:
+    monkeypatch.setattr(lease, "QUEUE_POLL_S", 0.2)
+    stamp = Stamp("shop", "shop-web-3", 1102, "web", Phase.BUILDING, temporary=True)
+    place.machines = {stamp.machine: Machine(stamp.machine, "web", 1102, "10.77.1.13", exists=True, stamp=stamp)}
+    place.steps, place.hangs = (Step(action, stamp.machine),), lambda what: what == "effect"
+
+    def ask() -> None:
+        eventually(lambda: place.count("effect"), "the step is running", 20)
+        theirs = Lease("theirs", "autoscaler", time.time() + 1000, time.time(), "scale")
+        place.change_record(lambda record: replace(record, asks=(theirs,)))
+
+    threading.Thread(target=ask).start()
+    outcome = place.run(scheduled=True)
+    assert outcome.message.startswith("Yielded to autoscaler (scale)")
+    assert [step.outcome for step in outcome.steps] == ["aborted"]
+    assert (place.cancelled.is_set(), place.landed, place.record.lease) == (True, [], None)
 
 
 def test_a_run_stopped_while_queued_changes_nothing_and_leaves_the_queue(place: Place) -> None:

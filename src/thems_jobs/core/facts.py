@@ -47,6 +47,7 @@ class Stamp:
     since: float = 0.0  # Unix time at which the phase began
     host_key: str = ""  # its SSH host key, read through the guest agent before the first connection
     data: str = ""  # data position of a standby VM (Galera: "uuid:seqno"); "" if it holds no data
+    temporary: bool = False  # it was cloned for one task, and must never serve; see planners/temporary_vms.py
 
 
 # Proxmox locks that mark an incomplete VM. With any other lock, the VM is complete and may be serving.
@@ -172,6 +173,11 @@ class Machine:
     def idle(self) -> bool:
         """True if the VM provides no capacity: it is stopped deliberately, or only ships its remaining logs."""
         return self.phase in IDLE
+
+    @property
+    def temporary(self) -> bool:
+        """True if the VM was cloned for one task, such as a staging test."""
+        return self.stamp is not None and self.stamp.temporary
 
     @property
     def complete(self) -> bool:

@@ -15,7 +15,7 @@ from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.humanize import format_count
 from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.load_test import Limits, Result, Stage
-from thems_jobs.core.outcome import Outcome
+from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.planners import load_test as planner
 from thems_jobs.core.planners import shoppers
@@ -134,10 +134,13 @@ def _read_cpu(clients: Clients, machine: Machine) -> tuple[float, float]:
 def add_result(
     platform: Platform, parameters: Parameters, stages: Sequence[Stage], _clients: Clients, outcome: Outcome
 ) -> Outcome:
-    """Add the stages and what follows from them to the outcome of a run that has measured."""
+    """Add the stages and what follows from them to the outcome. A run that has yielded without a result is degraded."""
     capacity = load_test.compute_capacity(platform, stages, parameters.limits, outcome.ended_at)
     if capacity is None or not any(one.action is Action.LOAD_TEST and one.outcome == "ok" for one in outcome.steps):
-        return outcome
+        if outcome.exit is not ExitCode.OK:
+            return outcome
+        message = f"The load test has no result. {outcome.message}"
+        return replace(outcome, exit=ExitCode.DEGRADED, message=message, next=outcome.command)
     each = [
         f"One {shoppers.NOUNS[platform.tiers[name].role]} handles {format_count(own.shoppers, 'shopper')}"
         + (f" and {own.shoppers * capacity.orders:,.1f} orders a minute." if capacity.orders else ".")

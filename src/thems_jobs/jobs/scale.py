@@ -240,17 +240,18 @@ def _plan_requested(
 ) -> Plan:
     """Plan the tiers to their targets. `named` are the tiers of a manual request.
 
-    Another run's temporary VMs are excluded. If that run abandons them, they are reused only where the warm pool is
-    not enough. Otherwise a scheduled run removes them without asking for approval.
+    The temporary VMs of an active run are excluded. So is one that a run has abandoned before it had a stamp, unless a
+    clone needs its name: the plan stays the one that was approved. A scheduled run removes it.
     """
     facts, approved = exclude_other_runs_vms(facts), facts.known_record.approved
     plan = plan_with_warm_pool(platform, facts, targets, replaced)
-    left = {name for name in approval.list_abandoned_vms(approved) if find_tier(platform, name) in named}
-    for kinds in (("remove", "finish"), ("remove",)):
-        if unwanted := left & {change.machine for change in plan.changes if change.kind in kinds}:
-            without = plan_with_warm_pool(platform, exclude_unfinished(facts, unwanted), targets, replaced)
-            if "finish" not in kinds or unwanted.isdisjoint(change.machine for change in without.changes):
-                return without  # no clone needs their names
+    changed = {change.machine for change in plan.changes if change.kind != "discard"}
+    for name in sorted(changed & approval.list_abandoned_vms(approved)):
+        if find_tier(platform, name) in named:
+            without = exclude_unfinished(facts, {name})
+            other = plan_with_warm_pool(platform, without, targets, replaced)
+            if all(change.machine != name for change in other.changes):
+                facts, plan = without, other
     return plan
 
 
@@ -401,9 +402,8 @@ def format_arguments(parameters: Parameters) -> tuple[str, ...]:
 def shrink_request(platform: Platform, parameters: Parameters, clients: Clients) -> Parameters | None:
     """Return the claim of one tier with as many VMs as fit, or None if none more does. Raise like `observe`."""
     facts, ((name, wanted),) = observe(platform, clients, None, RefreshScope()), (parameters.tiers or {}).items()
-    smaller = (
-        replace(parameters, tiers={name: count}) for count in range(wanted - 1, len(facts.list_machines(name)), -1)
-    )
+    present = sum(not machine.temporary for machine in facts.list_machines(name))
+    smaller = (replace(parameters, tiers={name: count}) for count in range(wanted - 1, present, -1))
     return next(
         (one for one in smaller if not CAPACITY & {r.reference for r in plan(platform, one, facts).refusals}), None
     )

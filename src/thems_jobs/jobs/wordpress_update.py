@@ -238,10 +238,9 @@ def perform_steps(
         except ThemsError as error:
             done = {step.key: StepResult(error) for step in steps}
     for failed in [one.error for one in done.values() if one.error and one.error.reference == "release-failed"]:
+        name = find_faulty_version(parameters.old, parameters.lock, failed.detail)
         try:
-            _block_version(
-                _shop_of(platform), find_faulty_version(parameters.old, parameters.lock, failed.detail), failed
-            )
+            _block_version(_shop_of(platform), clients, facts, name, failed)
         except ThemsError as error:
             failed.remedy += f" The version could not be blocked: {error}"
     return done
@@ -268,14 +267,18 @@ def _test_release(platform: Platform, parameters: Parameters, clients: Clients, 
     if not breaks(suspects):
         return replace(done, error=Transient(failed.subject, f"{failed.detail} The failure was not reproducible."))
     if suspects and not breaks(()):
-        _block_version(shop, format_component(new, bisect(suspects, breaks)), failed)
+        _block_version(shop, clients, facts, format_component(new, bisect(suspects, breaks)), failed)
     return done
 
 
-def _block_version(shop: ShopConfig, name: str, error: ThemsError) -> None:
-    """Block the faulty version, if known, in the lock file, and name it in the error's remedy."""
+def _block_version(shop: ShopConfig, clients: Clients, facts: Facts, name: str, error: ThemsError) -> None:
+    """Block the faulty version, if known, in the lock file, and name it in the error's remedy.
+
+    Raise LeaseLost if the run has yielded: its staging test may have failed only because its VMs were discarded.
+    """
     if not name:
         return
+    guard_by_lease(facts, lambda record: record)(clients.proxmox.read_record()[0])
     files, summary = SiteFiles(shop), name.partition("/")[2] or name
     with files.lock_folder():
         old = read_lock(get_lock_path(files.fetch_manifest()))

@@ -18,7 +18,7 @@ from thems_jobs.core.machines.identity import (
     read_stamp,
     write_stamp,
 )
-from thems_jobs.core.machines.lifecycle import cannot_start
+from thems_jobs.core.machines.lifecycle import TEMPORARY, cannot_start
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.record import Intent, Record
 from thems_jobs.core.roles import registry
@@ -32,6 +32,7 @@ from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effect, Effects
 from thems_jobs.ops.roles.registry import get_effects
 
+TEMPORARY_STOP_S = 1.0  # until a temporary VM is powered off: it has nothing to save
 HELD_FOR_LOGS = "{} has unshipped logs: it keeps running without traffic until a later run finds them shipped."
 
 
@@ -120,8 +121,9 @@ def _clone(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
     unhealthy = {node.name for node in facts.nodes.values() if node.problem}  # their storage may hang
     template = min(facts.templates[machine.tier], key=lambda one: (one.node != step.node, one.node in unhealthy))
     stamp = Stamp(
-        platform.name, machine.name, machine.vmid, machine.tier, Phase.BUILDING, image=template.build, since=facts.at
-    )
+        platform.name, machine.name, machine.vmid, machine.tier, Phase.BUILDING, image=template.build, since=facts.at,
+        temporary=step.note == TEMPORARY,
+    )  # fmt: skip
     try:
         task = clients.proxmox.clone(
             template, vmid=machine.vmid, name=machine.name, pool=platform.proxmox.pool,
@@ -189,7 +191,8 @@ def _stop(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ste
     machine = facts.machines[step.target]
     _verify_unlocked(platform, clients, machine)
     lost = [get_effects(platform, tier).describe_loss(platform, clients, facts, machine) for tier in platform.tiers]
-    task = clients.proxmox.shutdown(machine.node, machine.vmid, platform.timeouts.stop_s / 2)
+    grace_s = TEMPORARY_STOP_S if machine.temporary else platform.timeouts.stop_s / 2
+    task = clients.proxmox.shutdown(machine.node, machine.vmid, grace_s)
     learned = {"power": "stopping", "task": task, "task_at": clients.clock.now()}
     return StepResult(learned=learned, message=" ".join(filter(None, lost)))
 
@@ -233,11 +236,15 @@ def _mark(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
 
 
 def _destroy_idle(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Destroy an idle VM, unless it has been woken or started in the meantime."""
+    """Destroy a temporary VM once it is off, or an idle VM unless it has been woken or started in the meantime."""
     machine = facts.machines[step.target]
     config = clients.proxmox.fetch_config(machine.node, machine.vmid)
     stamp = read_stamp(config.description) if config else None
-    if stamp and (stamp.phase not in IDLE or clients.proxmox.is_running(machine.node, machine.vmid)):
+    is_running = stamp is not None and clients.proxmox.is_running(machine.node, machine.vmid)
+    if stamp and stamp.temporary:
+        if is_running:  # its run has just started it, and Proxmox's list of VMs lags
+            return {"running": True}
+    elif stamp and (stamp.phase not in IDLE or is_running):
         raise IdentityMismatch(machine.name, "it is in use again, so it was not removed.", "Find out who started it.")
     return _destroy(platform, clients, facts, step)
 

@@ -17,7 +17,8 @@ log = logging.getLogger(__name__)
 STOP_S = 10.0  # for steps that are still running
 RELEASE_TIMEOUT_S = 2.0  # for releasing the lease in the platform's record
 POLL_S = 0.2  # how often to check whether something has ended
-CANCELLED_TO_YIELD = (Action.BACKUP, Action.LOAD_TEST)  # they may take an hour; the next run starts again
+YIELDED = "Yielded to"  # the start of the message of a run that has yielded
+CANCELLED_TO_YIELD = (Action.BACKUP,)  # it may take an hour; the next run starts again
 # The same command would end the same way; the remedy names another command, or an option.
 NEEDS_ANOTHER_COMMAND = ("visual-regression", "import-has-orders", "import-order")
 
@@ -78,7 +79,7 @@ def build_finished_result(run: Run, plan: Plan) -> RunResult:
         return RunResult(ExitCode.HALTED, f"Halted: {first}", refusals, is_repeatable(refusals))
     if run.yielding_to:
         other = run.yielding_to
-        message = f"Yielded to {other.holder} ({other.work}). Everything serves; the next run does the rest."
+        message = f"{YIELDED} {other.holder} ({other.work}). Everything serves; the next run does the rest."
         return RunResult(ExitCode.OK, message, (), False)
     text = _describe_tier_sizes(run.before, run.facts) or "everything is as declared"
     warnings = (*plan.warnings, *run.warnings)

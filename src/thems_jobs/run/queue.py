@@ -18,6 +18,8 @@ from thems_jobs.run.run_state import Run
 log = logging.getLogger(__name__)
 
 POLL_S = 3.0  # how often a queued run tries to take the lease
+# On a temporary VM, these take minutes and change nothing else. A run that yields does not wait for them.
+ABANDONED_TO_YIELD = (Action.CONVERGE, Action.TEST_RELEASE, Action.VERIFY_BACKUP, Action.LOAD_TEST)
 
 
 def should_yield(state: Run, plan: Plan) -> bool:
@@ -65,7 +67,6 @@ def build_missed_result(state: Run, lease: Lease) -> RunResult:
 
 def plan_remaining(state: Run, facts: Facts) -> Plan:
     """Return the remaining plan. While the run is yielding, that is only the steps that restore capacity."""
-    in_flight = [step for steps in state.calls.values() for step in steps]
     if not state.yielding_to:
         plan = state.job.plan(facts)
         is_resetting = any(m.run.reset and (m.power == "stopping" or not m.running) for m in facts.machines.values())
@@ -73,6 +74,21 @@ def plan_remaining(state: Run, facts: Facts) -> Plan:
             return plan
         state.yielding_to = state.lease.first_waiter
         state.end_waits(Plan(), "aborted")
-    if in_flight and all(step.action in CANCELLED_TO_YIELD for step in in_flight):
+    _cancel_long_steps(state, facts)
+    busy = frozenset(step.target for steps in state.calls.values() for step in steps)
+    return plan_undrain(state.job.platform, facts, busy)
+
+
+def _cancel_long_steps(state: Run, facts: Facts) -> None:
+    """Cancel the running steps once only long ones are left, and abandon those on temporary VMs."""
+    temporary = {name for name, machine in facts.machines.items() if machine.temporary}
+    abandoned = [
+        call for call, steps in state.calls.items()
+        if all(step.action in ABANDONED_TO_YIELD and step.target in temporary for step in steps)
+    ]  # fmt: skip
+    others = [step for call, steps in state.calls.items() if call not in abandoned for step in steps]
+    if state.calls and all(step.action in CANCELLED_TO_YIELD for step in others):
         state.job.cancel()
-    return plan_undrain(state.job.platform, facts, frozenset(step.target for step in in_flight))
+        for call in abandoned:
+            for step in state.calls.pop(call):
+                state.end(step, None, "aborted")

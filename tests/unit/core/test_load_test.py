@@ -1,6 +1,7 @@
 """The ramp of a load test, its result, and the VMs that `scale --shoppers` derives from that."""
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -11,11 +12,13 @@ from tests.support.sample_platforms import AT
 from thems_jobs.cli.parameters import ScaleOptions, read_scale
 from thems_jobs.core import load_test, record
 from thems_jobs.core.load_test import Limits, Result, Stage
+from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners import load_test as planner
 from thems_jobs.core.record import Capacity, Record, ReleaseState, TierCapacity
 from thems_jobs.core.runs.events import Event
 from thems_jobs.errors import UsageError
+from thems_jobs.jobs import load_test as job
 from thems_jobs.jobs import scale
 from thems_jobs.output.report import build_report_json, render_html
 
@@ -135,3 +138,11 @@ def test_the_number_of_shoppers_is_read_as_people_write_it(text: str, count: int
     else:
         with pytest.raises(UsageError, match="--shoppers: found"):
             read_scale(PLATFORM, options, "anna", AT)
+
+
+def test_a_load_test_that_has_yielded_is_no_success() -> None:
+    yielded = replace(sample_outcomes.done(), command="thems-jobs load-test", message="Yielded to autoscaler (scale).")
+    unused: Any = None
+    outcome = job.add_result(PLATFORM, job.Parameters(None, LIMITS, 90, AT), ramp(500, 900)[:2], unused, yielded)
+    assert (outcome.exit, outcome.next, outcome.load_test) == (ExitCode.DEGRADED, "thems-jobs load-test", None)
+    assert outcome.message == "The load test has no result. Yielded to autoscaler (scale)."

@@ -204,7 +204,7 @@ def test_a_running_restore_test_does_not_change_the_scale_plan(
 
 
 @pytest.mark.parametrize("tiers", ASKED_FOR, ids=str)
-def test_leftovers_of_a_yielded_restore_test_are_reused_or_removed_later(tiers: dict[str, int]) -> None:
+def test_leftovers_of_a_yielded_restore_test_are_discarded(tiers: dict[str, int]) -> None:
     """The approval of the plan above still applies, so there is no second prompt."""
     gala = Parameters(tiers, AT + HOUR, "gala")
     before = scale.plan(WITH_DATABASE, gala, facts_with_databases(WITH_DATABASE))
@@ -217,8 +217,8 @@ def test_leftovers_of_a_yielded_restore_test_are_reused_or_removed_later(tiers: 
         machines = replace(plan, steps=tuple(step for step in plan.steps if step.action is not Action.CLAIM))
         after = predict.predict_plan(WITH_DATABASE, ours, machines)
         assert len([m for m in after.list_machines("db") if m.phase is Phase.SERVING]) == tiers.get("db", 3)
-    over = scale.plan(WITH_DATABASE, Parameters(), ours)  # the scheduled run
-    assert [(change.kind, change.machine) for change in over.changes] == [("remove", "shop-db-4")]
+    assert ("discard", "shop-db-4") in [(change.kind, change.machine) for change in plan.changes]
+    assert not any(machine.temporary for machine in after.machines.values())
 
 
 def test_an_event_and_a_time_change_its_end_and_now_ends_it() -> None:

@@ -58,6 +58,12 @@ def test_vm_stamps_and_tags():
         assert ";".join(build_tags(stamp)) == sample["tags"]
 
 
+def test_the_stamp_of_a_temporary_vm():
+    stamp = Stamp("shop", "shop-web-3", 103, "web", Phase.BUILDING, temporary=True)
+    assert '"temporary": true' in write_stamp(stamp)
+    assert read_stamp(write_stamp(stamp)) == stamp
+
+
 def test_template_stamps_and_tag():
     makings = (TemplateStage.MADE, TemplateStage.BAKED, TemplateStage.SEALING, TemplateStage.SEALED)
     promotions = (Promotion.DONE, Promotion.PENDING, Promotion.REJECTED, Promotion.UNDONE)

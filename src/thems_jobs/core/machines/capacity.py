@@ -53,14 +53,14 @@ def describe_problem(machine: Machine) -> str:
 def sort_for_removal(machines: Sequence[Machine], last: Collection[str] = ()) -> list[Machine]:
     """Return a tier's VMs in the order in which surplus ones are removed. Those in `last` come last.
 
-    First come VMs that are already draining, then those that never served, then those that are down or unhealthy, then
-    the rest. One that Proxmox is backing up comes last, because the run would have to wait for it. Among serving VMs,
-    one on the node with the most of them goes first, so that the others stay spread out. Ties go to the highest
+    First come VMs that are already draining, then those that are only reserved, never served, are down or unhealthy,
+    then the rest. One that Proxmox is backing up comes last, because the run would have to wait for it. Among serving
+    VMs, one on the node with the most of them goes first, so that the others stay spread out. Ties go to the highest
     number. What a plan does to the remaining VMs never changes this order.
     """
     placed = [machine for machine in machines if machine.phase is Phase.SERVING or machine.name in last]
     idle = [machine for machine in machines if machine.phase is not Phase.SERVING and machine.name not in last]
-    order = sorted(idle, key=lambda m: (m.phase is not Phase.DRAINING, -parse_machine_number(m.name)))
+    order = sorted(idle, key=lambda m: (m.phase is not Phase.DRAINING, m.exists, -parse_machine_number(m.name)))
     groups: dict[tuple[bool, bool, bool], dict[str, list[Machine]]] = {}
     for machine in sorted(placed, key=lambda m: parse_machine_number(m.name)):
         group = (machine.name in last, is_serving(machine) and machine.reachable, machine.was_locked)

@@ -117,8 +117,8 @@ def choose_vmids(tier: Tier, taken: Iterable[int], count: int) -> list[int]:
 
 
 def write_stamp(stamp: Stamp) -> str:
-    """Serialize a stamp as a VM description. An empty `data` is omitted."""
-    data = {key: value for key, value in asdict(stamp).items() if value or key != "data"}
+    """Serialize a stamp as a VM description. `data` and `temporary` are omitted unless they are set."""
+    data = {key: value for key, value in asdict(stamp).items() if value or key not in ("data", "temporary")}
     return f"Made by thems-jobs; changed through Jenkins only.\n{json.dumps(data, sort_keys=True)}"
 
 
@@ -130,7 +130,7 @@ def read_stamp(description: str) -> Stamp | None:
         stamp = Stamp(**{**data, "phase": Phase(data["phase"]), "since": float(data.get("since", 0.0))})
     except (ValueError, TypeError, KeyError, RecursionError):
         return None
-    kinds = {"vmid": int, "phase": Phase, "since": float}
+    kinds = {"vmid": int, "phase": Phase, "since": float, "temporary": bool}
     valid = all(type(getattr(stamp, f.name)) is kinds.get(f.name, str) for f in fields(stamp))
     return stamp if valid else None
 

@@ -35,11 +35,11 @@ def idle_vms_removed_by(facts: Facts, steps: Iterable[Step]) -> frozenset[str]:
 
 
 def exclude_idle_vms(platform: Platform, facts: Facts, names: Collection[str]) -> Facts:
-    """Return the facts without the named idle VMs, with their names, VMIDs and disk space free again.
+    """Return the facts without the named idle or temporary VMs, with their names, VMIDs and disk space free again.
 
     A disk counts with its full size, as a new VM's does. The next full observation has the real numbers.
     """
-    gone = [machine for name in names if (machine := facts.machines.get(name)) and machine.idle]
+    gone = [vm for name in names if (vm := facts.machines.get(name)) and (vm.idle or vm.temporary)]
     if not gone:
         return facts
     freed = [get_clone_disk(platform, facts, machine.tier, machine.node) for machine in gone]
@@ -86,8 +86,8 @@ def list_running_idle_vms(platform: Platform, facts: Facts) -> list[Machine]:
 def plan_idle_removal(
     platform: Platform, facts: Facts, uses: TierUsages, machines: Sequence[Machine], why: str
 ) -> PlanFragment:
-    """Plan the removal of idle VMs. `why` is the reason shown in the plan."""
-    steps = [step for machine in machines for step in plan_removal(platform, facts, uses, machine)]
+    """Plan the removal of idle or temporary VMs. `why` is the reason shown in the plan."""
+    steps = [step for machine in machines for step in plan_removal(platform, facts, uses, machine, machine.temporary)]
     return PlanFragment(tuple(steps), changes=tuple(Change("discard", m.name, m.node, why) for m in machines))
 
 

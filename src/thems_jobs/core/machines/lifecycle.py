@@ -10,6 +10,7 @@ from thems_jobs.core.schema.platform import Platform
 DRAIN_QUIET_S = 2.0  # a VM counts as drained once no connection has been seen for this long
 LOG_FLUSH_TIMEOUT_S = 60.0  # a VM's last log entries usually arrive within five seconds
 RESERVE_KEY = f"{Action.RESERVE_VMID} record"
+TEMPORARY = "temporary"  # the note of a clone step whose VM gets a temporary stamp
 ATTEMPTS = 3  # for a clone, start or stop, before giving up on the VM
 # A Proxmox worker that dies leaves its storage locked for two minutes. Each attempt waits ten seconds for the lock.
 LOCK_ATTEMPTS, LOCK_PAUSE_S = 5, 40.0
@@ -287,8 +288,13 @@ def _has_full_weight(use: MachineUsage) -> bool:
 # Removing a VM
 
 
-def plan_removal(platform: Platform, facts: Facts, uses: TierUsages, machine: Machine) -> tuple[Step, ...]:
-    """Return the remaining steps until a VM is destroyed, or only runs to ship its remaining logs."""
+def plan_removal(
+    platform: Platform, facts: Facts, uses: TierUsages, machine: Machine, discard: bool = False
+) -> tuple[Step, ...]:
+    """Return the remaining steps until a VM is destroyed, or only runs to ship its remaining logs.
+
+    With `discard`, the VM provides no capacity, so the steps need no approval.
+    """
     name, steps, tier = machine.name, list[Step](), uses[machine.tier]
     use, cloning = tier.get(name), machine.clone == "cloning" or machine.locked == "clone"
     if cloning:
@@ -303,12 +309,12 @@ def plan_removal(platform: Platform, facts: Facts, uses: TierUsages, machine: Ma
     if steps and steps[-1].action is Action.HOLD_FOR_LOGS:
         return insert_unlock_wait(platform, facts, machine, use, chain(steps))
     if (machine.running or machine.power == "starting") and machine.power != "stopping":
-        steps.append(Step(Action.SWITCH_OFF if machine.phase is Phase.SENDING else Action.STOP, name))
+        steps.append(Step(Action.SWITCH_OFF if machine.phase is Phase.SENDING or discard else Action.STOP, name))
     if machine.running or machine.power in ("starting", "stopping"):
         steps.append(_wait(platform, Action.AWAIT_STOP, name))
     if machine.exists or cloning:
         if not is_being_destroyed(machine):
-            steps.append(Step(Action.DESTROY_IDLE if machine.idle else Action.DESTROY, name))
+            steps.append(Step(Action.DESTROY_IDLE if machine.idle or discard else Action.DESTROY, name))
         steps.append(_wait(platform, Action.AWAIT_DESTROY, name))
     return insert_unlock_wait(platform, facts, machine, use, chain(steps))
 

@@ -343,7 +343,7 @@ def _choose(
 ) -> tuple[list[Machine], list[Machine]]:
     """Return (the VMs to remove, in order; the VMs that remain) for a tier's target size."""
     machines, last = facts.list_machines(name), [key for key, machine in usage.machines.items() if machine.goes_last]
-    gone = {m.name for m in machines if m.name in replaced or is_being_destroyed(m) or cannot_start(m)}
+    gone = {m.name for m in machines if m.name in replaced or m.temporary or is_being_destroyed(m) or cannot_start(m)}
     gone |= _canaries(facts, usage, name)
     leaving = [machine for machine in machines if machine.name in gone]
     rest = [machine for machine in machines if machine.name not in gone]

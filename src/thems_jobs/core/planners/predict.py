@@ -18,7 +18,7 @@ from thems_jobs.core.facts import (
 )
 from thems_jobs.core.machines.identity import choose_vmids, find_tier, get_address
 from thems_jobs.core.machines.idle import exclude_idle_vms
-from thems_jobs.core.machines.lifecycle import DRAIN_QUIET_S, cannot_start
+from thems_jobs.core.machines.lifecycle import DRAIN_QUIET_S, TEMPORARY, cannot_start
 from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
 from thems_jobs.core.planners.external_buckets import predict_bucket
 from thems_jobs.core.record import Intent
@@ -83,7 +83,8 @@ def _predict_machine_facts(facts: Facts, machine: Machine, step: Step) -> Facts:
 def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
     match step.action:
         case Action.CLONE:
-            return replace(machine, clone="cloning", node=step.node)
+            marked = replace(_stamp(machine, facts), temporary=True) if step.note == TEMPORARY else machine.stamp
+            return replace(machine, clone="cloning", node=step.node, stamp=marked)
         case Action.AWAIT_CLONE:
             stamp = machine.stamp or _stamp(machine, facts)
             return replace(machine, exists=True, configured=False, locked="", clone="", stamp=stamp)

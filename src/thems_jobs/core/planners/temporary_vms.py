@@ -1,12 +1,15 @@
-"""Temporary VMs, which never serve: they are created for one task and removed afterwards."""
+"""Temporary VMs, which never serve: they are created for one task and removed afterwards.
 
-from collections.abc import Collection, Mapping, Sequence
+A staging copy has run untested code and keeps its own site and database. So the stamp marks the VM from its clone on.
+"""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 
 from thems_jobs.core.facts import Facts, Machine, Phase
 from thems_jobs.core.machines import gates, idle
 from thems_jobs.core.machines.capacity import relax_placement
-from thems_jobs.core.machines.lifecycle import UNTIL_CONFIGURED, plan_removal, plan_serving
+from thems_jobs.core.machines.lifecycle import TEMPORARY, UNTIL_CONFIGURED, can_retry, plan_removal, plan_serving
 from thems_jobs.core.plan import (
     Action,
     Change,
@@ -23,12 +26,14 @@ from thems_jobs.core.rules import TierUsage, TierUsages
 from thems_jobs.core.runs import approval
 from thems_jobs.core.schema.platform import Platform, Tier
 
+LEFTOVER_REASON = "it is the temporary VM of another run"
+
 
 def plan_temporary_vms(platform: Platform, facts: Facts, tiers: Sequence[str], work: Step | None, reason: str) -> Plan:
     """Return the remaining steps to create a temporary VM in each tier, run the step `work`, and remove the VMs.
 
-    `work` gets the last VM as its target; None means that it is done. An interrupted run leaves unfinished VMs, which
-    the next run of the same job reuses and every other job removes.
+    `work` gets the last VM as its target; None means that it is done. An interrupted run leaves its VMs. The next task
+    reuses them, unless `plan_without_leftovers` has discarded them.
     """
     usages = registry.compute_tier_usages(platform, facts)
     there = {tier: temporary for tier in tiers if (temporary := find_temporary_vm(platform, facts, tier, usages))}
@@ -69,6 +74,27 @@ def find_temporary_vm(platform: Platform, facts: Facts, tier: str, usages: TierU
     return next((machine for machine in facts.list_machines(tier) if is_temporary(machine, usage)), None)
 
 
+def plan_without_leftovers(platform: Platform, facts: Facts, plan: Callable[[Facts], Plan]) -> Plan:
+    """Return what `plan` returns without the temporary VMs of earlier runs, plus the steps that discard these.
+
+    That needs no approval. Only clones wait for it, because they may get the same names. A VM that cannot be removed
+    at present stays in the facts.
+    """
+    left = [m for m in facts.machines.values() if m.temporary and not m.is_locked_by_proxmox and can_retry(m)]
+    if not left:
+        return plan(facts)
+    names = {machine.name for machine in left}
+    found = plan(idle.exclude_idle_vms(platform, facts, names))
+    part = idle.plan_idle_removal(platform, facts, registry.compute_tier_usages(platform, facts), left, LEFTOVER_REASON)
+    gone = frozenset(step.key for step in part.steps if step.action is Action.AWAIT_DESTROY)
+    keys = {step.key for step in part.steps}  # one that is still being cloned shares that wait with its successor
+    steps = [
+        add_predecessors(step, gone) if step.action is Action.RESERVE_VMID or step.target in names else step
+        for step in found.steps if step.key not in keys
+    ]  # fmt: skip
+    return replace(found, steps=(*steps, *part.steps), changes=(*found.changes, *part.changes))
+
+
 def exclude_other_runs_vms(facts: Facts) -> Facts:
     """Return the facts as they will be once the active run, if any, has removed its temporary VMs."""
     temporary = approval.list_temporary_vms(facts.known_record.approved)
@@ -100,7 +126,8 @@ def _plan_create(
         return PlanFragment(plan_serving(platform, facts, usages, temporary), changes=(finished,))
     reserved, count = ([temporary], 0) if temporary else ([], 1)
     made = plan_creation(relax_placement(platform, tier), facts, usages, tier, reserved, count, frozenset(), promised)
-    return replace(made, changes=tuple(replace(change, why=reason) for change in made.changes))
+    steps = tuple(replace(step, note=TEMPORARY) if step.action is Action.CLONE else step for step in made.steps)
+    return replace(made, steps=steps, changes=tuple(replace(change, why=reason) for change in made.changes))
 
 
 def _plan_remove(platform: Platform, facts: Facts, usages: TierUsages, temporary: Machine) -> PlanFragment:
@@ -112,9 +139,9 @@ def _plan_remove(platform: Platform, facts: Facts, usages: TierUsages, temporary
 
 
 def is_temporary(machine: Machine, usage: TierUsage) -> bool:
-    """Return whether the VM is unfinished, and neither a cluster member nor in a backend list."""
+    """Return whether the VM is temporary or has no stamp yet, and is neither a cluster member nor in a backend list."""
     own = usage.get(machine.name)
-    return machine.phase in (None, Phase.BUILDING) and not own.must_leave_cluster and not own.weights
+    return (machine.temporary or machine.stamp is None) and not own.must_leave_cluster and not own.weights
 
 
 def build_gated_plan(platform: Platform, facts: Facts, part: PlanFragment) -> Plan:

@@ -16,7 +16,7 @@ from thems_jobs.core.machines.lifecycle import RESERVE_KEY, plan_standby
 from thems_jobs.core.plan import Action, Change, Dependency, Plan, PlanFragment, Step, estimate_step_s, merge_fragments
 from thems_jobs.core.planners import predict, shoppers
 from thems_jobs.core.planners.fleet import add_wake_steps, count_new_machines, plan_creation, plan_tiers
-from thems_jobs.core.planners.temporary_vms import build_gated_plan
+from thems_jobs.core.planners.temporary_vms import build_gated_plan, plan_without_leftovers
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import TierUsage, TierUsages
 from thems_jobs.core.runs import approval
@@ -66,6 +66,10 @@ def plan_with_warm_pool(
     platform: Platform, facts: Facts, wanted: Mapping[str, int], replaced: frozenset[str] = frozenset()
 ) -> Plan:
     """Return the plan of `plan_tiers`, with missing VMs taken from the warm pool before any are cloned."""
+    return plan_without_leftovers(platform, facts, lambda rest: _plan_waking(platform, rest, wanted, replaced))
+
+
+def _plan_waking(platform: Platform, facts: Facts, wanted: Mapping[str, int], replaced: frozenset[str]) -> Plan:
     tiers = [tier for tier in wanted if facts.list_standby(tier)]
     if not tiers:
         return plan_tiers(platform, facts, wanted, replaced)
@@ -108,6 +112,10 @@ def plan_warm_pool(platform: Platform, facts: Facts, events: Sequence[Event] = (
     Events are evaluated at `at` (Unix time; 0: now), so work that became due during the run is left to the next one.
     Tiers that are scaled out for an event, or have too few serving VMs, are skipped.
     """
+    return plan_without_leftovers(platform, facts, lambda rest: _plan_refill(platform, rest, events, at))
+
+
+def _plan_refill(platform: Platform, facts: Facts, events: Sequence[Event], at: float) -> Plan:
     usages, wanted, later = registry.compute_tier_usages(platform, facts), compute_targets(platform, facts), list[str]()
     events = shoppers.size_events(platform, facts.known_record.capacity, events)
     counts = {name: _compute_pool_size(platform, name, events, at or facts.at) for name in platform.tiers}
@@ -176,7 +184,8 @@ def _plan_tier_pool(platform: Platform, facts: Facts, usages: TierUsages, name: 
 
     They are placed as if all were running, so that they fit when started and the loss of any one node is tolerated.
     """
-    good, making = _list_usable(platform, facts, name), _unfinished(facts, usages[name], name)
+    good = _list_usable(platform, facts, name)
+    making = [machine for machine in _unfinished(facts, usages[name], name) if not machine.temporary]
     there = [machine for machine in making if machine.exists or machine.clone == "cloning"]
     uncreated = [machine for machine in making if machine not in there]
     steps = [step for machine in there for step in plan_standby(platform, facts, usages, machine)]
