@@ -39,7 +39,7 @@ class Action(StrEnum):
     DROP_CLAIM = "drop-claim", ActionInfo("record", "removing an expired claim", needs_no_approval=True)
     RESERVE_VMID = "reserve-vmid", ActionInfo("record", "reserving VMIDs", needs_no_approval=True)
     CLONE = "clone", ActionInfo("clone", "requesting a clone")
-    AWAIT_CLONE = "await-clone", ActionInfo("clone", "cloning", assumed_s=30, needs_no_approval=True)
+    AWAIT_CLONE = "await-clone", ActionInfo("clone", "cloning", assumed_s=30)
     AWAIT_UNLOCK = "await-unlock", ActionInfo(
         "drain", "waiting for Proxmox to unlock it", assumed_s=600, needs_no_approval=True)  # fmt: skip
     SET_HARDWARE = "set-hardware", ActionInfo("boot", "setting CPU, memory and network", blocked_by_lock=True)

@@ -13,7 +13,8 @@ def approve(plan: Plan, by: str, at: float, digest: str) -> Approval:
     down |= {step.target for step in plan.steps if step.action is Action.PARK}  # they do not serve in their tier
     # A created VM may also be in `down`: it reuses the name of a removed VM, or it is temporary.
     made = {change.machine for change in plan.changes if change.kind in ("create", "finish", "renew")}
-    up = ({step.target for step in plan.steps if not step.action.about.needs_no_approval} - down) | made
+    discarded = {change.machine for change in plan.changes if change.kind == "discard"}
+    up = ({step.target for step in plan.steps if not step.action.about.needs_no_approval} - down - discarded) | made
     claims = {f"{step.target}: {step.note}" for step in plan.steps if step.action is Action.CLAIM}
     changes = {"up": tuple(sorted(up)), "down": tuple(sorted(down)), "claims": tuple(sorted(claims))}
     return Approval(digest, by, at, changes)
