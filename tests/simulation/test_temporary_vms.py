@@ -78,6 +78,21 @@ def test_a_scale_out_keeps_its_approved_plan_and_takes_standby_vms_first(after_s
     done(schedule, scale_wish(schedule.platform, scale.Parameters()))
 
 
+@pytest.mark.parametrize("command", ["provision", "warm-pool"])
+def test_a_command_with_nothing_to_do_does_not_interrupt_the_task(command: str) -> None:
+    schedule, task = begin_with_pool(0), Task()
+    stage, wish = Stage(schedule.clock, schedule.chance), provision_wish(schedule.platform)
+    whole = done(begin_with_pool(0), Task().wish)
+    (booted_s,) = [step.started_at - whole.started_at for step in whole.steps if step.action == "converge"]
+    stage.enter(0, lambda clock: schedule.play(task.wish, Faults(), clock, any_plan=True, scheduled=True))
+    idle = MAKE if command == "warm-pool" else wish
+    stage.enter(booted_s, lambda clock: schedule.play(idle, Faults(), clock, any_plan=True))
+    stage.play()
+    results = [one.message.partition(":")[0] for one in schedule.outcomes.values() if one]
+    assert sorted(results) == ["Done", "Nothing to do"]
+    assert task.used
+
+
 @pytest.mark.parametrize("command", ["scale out", "scheduled scale", "provision", "warm-pool"])
 def test_the_next_run_discards_the_vm_of_a_killed_run(command: str) -> None:
     whole, task = begin_with_pool(0), Task()

@@ -240,8 +240,8 @@ def _plan_requested(
 ) -> Plan:
     """Plan the tiers to their targets. `named` are the tiers of a manual request.
 
-    The temporary VMs of an active run are excluded. So is one that a run has abandoned before it had a stamp, unless a
-    clone needs its name: the plan stays the one that was approved. A scheduled run removes it.
+    A temporary VM that is still being cloned has no stamp yet. It is excluded, unless its run has abandoned it and a
+    clone needs its name. So the plan stays the one that was approved.
     """
     facts, approved = exclude_other_runs_vms(facts), facts.known_record.approved
     plan = plan_with_warm_pool(platform, facts, targets, replaced)

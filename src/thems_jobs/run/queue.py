@@ -18,6 +18,7 @@ from thems_jobs.run.run_state import Run
 log = logging.getLogger(__name__)
 
 POLL_S = 3.0  # how often a queued run tries to take the lease
+WATCH_S = 0.5  # how soon a scheduled run acts on its latest poll of the queue
 # On a temporary VM, these take minutes and change nothing else. A run that yields does not wait for them.
 ABANDONED_TO_YIELD = (Action.CONVERGE, Action.TEST_RELEASE, Action.VERIFY_BACKUP, Action.LOAD_TEST)
 
@@ -54,6 +55,20 @@ def wait_for_lease(state: Run, approved: Approval) -> Lease | None:
         state.end_waits(Plan((step,)))
         state.start_waits([step])
         state.clock.wait([], min(POLL_S, end - state.clock.now()))
+
+
+def wait_watching_queue(state: Run, timeout_s: float) -> bool:
+    """Wait until a step ends, and return False. Return True instead if a scheduled run sees another one queue first."""
+    clock, lease, end = state.clock, state.lease, state.clock.now() + timeout_s
+    if not lease.polls_queue or lease.first_waiter:
+        clock.wait(list(state.calls), timeout_s)
+        return False
+    while (left_s := end - clock.now()) > 0 and not lease.first_waiter:
+        clock.wait(list(state.calls), min(left_s, WATCH_S))
+        if clock.is_stopping() or any(call.done() for call in state.calls):
+            return False
+        state.renew_lease()
+    return lease.first_waiter is not None
 
 
 def build_missed_result(state: Run, lease: Lease) -> RunResult:

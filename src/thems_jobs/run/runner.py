@@ -320,7 +320,8 @@ def _wait_and_observe(state: Run, facts: Facts, waits: list[Step], later: list[f
     if state.closed_since:  # each poll then observes everything, so limit the rate
         polls = [max(CLOSED_POLL_S, poll) for poll in (CLOSED_POLL_S, *polls)]
     renewal = state.lease.renew_at - now
-    state.clock.wait(list(state.calls), max(0.05, min([*polls, renewal, 5.0])))
+    if queue.wait_watching_queue(state, max(0.05, min([*polls, renewal, 5.0]))):
+        return facts  # an observation would only delay the run that waits
     _coalesce_results(state)
     touched, modified, record = set[str](), set[str](), None
     machines = dict(facts.machines)

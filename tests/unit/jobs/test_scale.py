@@ -193,14 +193,17 @@ def restore_tests() -> Iterator[tuple[Facts, Plan]]:
 
 
 @pytest.mark.parametrize("tiers", ASKED_FOR, ids=str)
-def test_a_running_restore_test_does_not_change_the_scale_plan(
+def test_a_running_restore_test_only_adds_its_vm_to_the_scale_plan(
     tiers: dict[str, int],
 ) -> None:
     gala = Parameters(tiers, AT + HOUR, "gala")
     before = scale.plan(WITH_DATABASE, gala, facts_with_databases(WITH_DATABASE))
     for facts, _ in restore_tests():
         during = scale.plan(WITH_DATABASE, gala, facts)
-        assert (during.changes, during.refusals, during.digest) == (before.changes, (), before.digest)
+        kept = tuple(change for change in during.changes if change.kind != "discard")
+        assert (kept, during.refusals, during.digest) == (before.changes, (), before.digest)
+    discarded = [change.machine for change in during.changes if change.kind == "discard"]
+    assert discarded == (["shop-db-4"] if before.changes else [])
 
 
 @pytest.mark.parametrize("tiers", ASKED_FOR, ids=str)

@@ -26,7 +26,7 @@ from thems_jobs.core.rules import TierUsage, TierUsages
 from thems_jobs.core.runs import approval
 from thems_jobs.core.schema.platform import Platform, Tier
 
-LEFTOVER_REASON = "it is the temporary VM of another run"
+LEFTOVER_REASON = "temporary, unless its own run removes it first"
 
 
 def plan_temporary_vms(platform: Platform, facts: Facts, tiers: Sequence[str], work: Step | None, reason: str) -> Plan:
@@ -78,13 +78,16 @@ def plan_without_leftovers(platform: Platform, facts: Facts, plan: Callable[[Fac
     """Return what `plan` returns without the temporary VMs of earlier runs, plus the steps that discard these.
 
     That needs no approval. Only clones wait for it, because they may get the same names. A VM that cannot be removed
-    at present stays in the facts.
+    at present stays in the facts. An active run is not interrupted only to discard its VMs.
     """
     left = [m for m in facts.machines.values() if m.temporary and not m.is_locked_by_proxmox and can_retry(m)]
     if not left:
         return plan(facts)
     names = {machine.name for machine in left}
     found = plan(idle.exclude_idle_vms(platform, facts, names))
+    is_in_use = facts.active_lease and names <= approval.list_temporary_vms(facts.known_record.approved)
+    if is_in_use and all(step.action is Action.CLEAR_RESERVATIONS for step in found.steps):
+        return replace(found, steps=())
     part = idle.plan_idle_removal(platform, facts, registry.compute_tier_usages(platform, facts), left, LEFTOVER_REASON)
     gone = frozenset(step.key for step in part.steps if step.action is Action.AWAIT_DESTROY)
     keys = {step.key for step in part.steps}  # one that is still being cloned shares that wait with its successor
@@ -96,8 +99,9 @@ def plan_without_leftovers(platform: Platform, facts: Facts, plan: Callable[[Fac
 
 
 def exclude_other_runs_vms(facts: Facts) -> Facts:
-    """Return the facts as they will be once the active run, if any, has removed its temporary VMs."""
-    temporary = approval.list_temporary_vms(facts.known_record.approved)
+    """Return the facts without the temporary VMs that the active run, if any, is still cloning."""
+    marked = {name for name, machine in facts.machines.items() if machine.temporary and machine.complete}
+    temporary = approval.list_temporary_vms(facts.known_record.approved) - marked
     return exclude_unfinished(facts, temporary) if facts.active_lease else facts
 
 
