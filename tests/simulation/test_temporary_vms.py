@@ -10,7 +10,7 @@ from tests.simulation.concurrent_runs import Stage, Together
 from tests.simulation.schedules import TIMEOUTS, Wish, provision_wish, scale_wish
 from tests.simulation.session import Faults
 from tests.simulation.test_warm_pool import MAKE, begin, done, made, show
-from tests.support.sampling import sample
+from tests.support.sampling import WHOLE
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.outcome import ExitCode
@@ -63,7 +63,7 @@ def list_host_keys(schedule: Together) -> set[str]:
 
 
 @pytest.mark.parametrize("more", [1, STANDBY + 1], ids=["within the warm pool", "beyond it"])
-@pytest.mark.parametrize("after_s", range(0, 100, 4))
+@pytest.mark.parametrize("after_s", range(0, 100, 4 if WHOLE else 8))
 def test_a_scale_out_keeps_its_approved_plan_and_takes_standby_vms_first(after_s: int, more: int) -> None:
     schedule, task = begin_with_pool(after_s), Task()
     stage, wish = Stage(schedule.clock, schedule.chance), show(schedule, more)
@@ -99,7 +99,7 @@ def test_the_next_run_discards_the_vm_of_a_killed_run(command: str) -> None:
     done(whole, task.wish)
     assert whole.last
     left = 0
-    for kill_at in sample(range(1, whole.last.calls), 25):
+    for kill_at in range(whole.last.calls - 1, 0, -1 if WHOLE else -whole.last.calls // 8):
         schedule, task = begin_with_pool(0), Task()
         schedule.run(task.wish, Faults(kill_at=kill_at, kill_how="after"))
         schedule.working.clear()
