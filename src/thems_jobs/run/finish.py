@@ -121,7 +121,7 @@ def wait_for_steps(run: Run, cancel: bool = False) -> None:
     by then are recorded as aborted, and stay in `calls`.
     """
     for call in [call for call in run.calls if call.cancel()]:  # it had not begun
-        _mark_aborted(run, run.calls.pop(call))
+        mark_aborted(run, run.calls.pop(call))
     deadline, hurried = run.clock.now() + run.job.platform.timeouts.converge_s, False
     while has_pending_changes(run) and run.clock.now() < deadline:
         if not hurried and (cancel or run.clock.is_stopping() or run.lease.lost):
@@ -131,8 +131,8 @@ def wait_for_steps(run: Run, cancel: bool = False) -> None:
         run.collect_finished()
         run.lease.keep_alive()
     for steps in run.calls.values():
-        _mark_aborted(run, steps)
-    _mark_aborted(run, tuple(Step(wait.action, wait.target) for wait in run.runs.values()))
+        mark_aborted(run, steps)
+    mark_aborted(run, tuple(Step(wait.action, wait.target) for wait in run.runs.values()))
 
 
 def has_pending_changes(run: Run) -> bool:
@@ -140,7 +140,8 @@ def has_pending_changes(run: Run) -> bool:
     return bool(run.calls) or run.lease.being_taken
 
 
-def _mark_aborted(run: Run, steps: tuple[Step, ...]) -> None:
+def mark_aborted(run: Run, steps: tuple[Step, ...]) -> None:
+    """Record the steps as aborted."""
     for step in steps:
         run.end(step, None, "aborted")
 

@@ -12,7 +12,7 @@ from thems_jobs.core.planners.undrain import plan_undrain
 from thems_jobs.core.record import Approval, Lease
 from thems_jobs.core.runs import queue
 from thems_jobs.errors import Transient, Unreachable
-from thems_jobs.run.finish import CANCELLED_TO_YIELD, RunResult
+from thems_jobs.run.finish import CANCELLED_TO_YIELD, RunResult, mark_aborted
 from thems_jobs.run.run_state import Run
 
 log = logging.getLogger(__name__)
@@ -105,5 +105,4 @@ def _cancel_long_steps(state: Run, facts: Facts) -> None:
     if state.calls and all(step.action in CANCELLED_TO_YIELD for step in others):
         state.job.cancel()
         for call in abandoned:
-            for step in state.calls.pop(call):
-                state.end(step, None, "aborted")
+            mark_aborted(state, state.calls.pop(call))

@@ -222,6 +222,8 @@ def test_leftovers_of_a_yielded_restore_test_are_discarded(tiers: dict[str, int]
         assert len([m for m in after.list_machines("db") if m.phase is Phase.SERVING]) == tiers.get("db", 3)
     assert ("discard", "shop-db-4") in [(change.kind, change.machine) for change in plan.changes]
     assert not any(machine.temporary for machine in after.machines.values())
+    over = scale.plan(WITH_DATABASE, Parameters(), ours)  # the scheduled run
+    assert [(change.kind, change.machine) for change in over.changes] == [("discard", "shop-db-4")]
 
 
 def test_an_event_and_a_time_change_its_end_and_now_ends_it() -> None:

@@ -36,7 +36,7 @@ def with_ready(count: int, build: str = BUILD, **changes: Any) -> Facts:
 
 
 @pytest.mark.parametrize(("target", "is_reused"), [(3, False), (5, False), (6, True)])
-def test_standby_vms_come_before_the_web_server_of_a_yielded_load_test(target: int, is_reused: bool) -> None:
+def test_standby_vms_come_before_a_leftover_that_is_not_marked_temporary(target: int, is_reused: bool) -> None:
     facts, left = with_ready(3), serving(PLATFORM, "web", 6, "pve1", phase=Phase.BUILDING)
     gala = scale.Parameters({"web": target}, AT + 3600, "gala")
     shown = scale.plan(PLATFORM, gala, facts)
