@@ -64,7 +64,7 @@ def log_store(folder: Path, **settings: Any) -> Iterator[LogStore]:
         "monitor", "victoria-logs.service.j2", {**role_defaults("monitor"), "monitor_free_mib": 1, **settings}
     )
     (command,) = re.findall(r"^ExecStart=(.*)", unit.replace("\\\n", " "), re.MULTILINE)
-    words = command.replace("/var/lib/victoria-logs", str(folder)).replace("9428", str(port)).split()[1:]
+    words = command.replace("/var/lib/victoria-logs", str(folder)).replace(":9428", f":{port}").split()[1:]
     with subprocess.Popen([fetch_pinned(VICTORIA_LOGS), *words]) as process:
         store = LogStore(port, process.pid)
         eventually(lambda: store.find("* | limit 1") == [], "VictoriaLogs does not start", 30)

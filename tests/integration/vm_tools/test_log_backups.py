@@ -38,7 +38,7 @@ def _programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def program(folder: Path, store: LogStore) -> str:
     """Return the script, with the paths and ports of this VictoriaLogs instance."""
     text = (ROLES / "monitor" / "files" / "copies.sh").read_text().replace("/var/lib/victoria-logs", f"{folder}/store")
-    return text.replace("9428", store.url.rpartition(":")[2]).replace("9427", str(free_port()))
+    return text.replace("http://127.0.0.1:9428", store.url).replace(":9427", f":{free_port()}")
 
 
 def thems_logs(folder: Path, store: LogStore, *asked: str, given: bytes = b"") -> subprocess.CompletedProcess[bytes]:
