@@ -280,6 +280,7 @@ def test_a_run_that_yields_does_not_wait_for_work_on_a_temporary_vm(
     threading.Thread(target=ask).start()
     outcome = place.run(scheduled=True)
     assert outcome.message.startswith("Yielded to autoscaler (scale)")
+    assert outcome.yielded_to == "autoscaler (scale)"
     assert [step.outcome for step in outcome.steps] == ["aborted"]
     assert (place.cancelled.is_set(), place.landed, place.record.lease) == (True, [], None)
 

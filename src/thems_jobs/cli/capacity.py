@@ -101,7 +101,6 @@ class _Session:
     def act(self, decision: "Decision", clients: "Clients", observed: "Facts | None") -> "int | None":
         """Carry out a decision. Return the exit code of its run, or None if there was none."""
         from thems_jobs.core.outcome import ExitCode
-        from thems_jobs.run.finish import YIELDED
 
         kind, reason = decision.kind, decision.reason
         if decision.claim is None:
@@ -114,7 +113,7 @@ class _Session:
             outcome = self._scale(decision, clients, observed)
             if outcome.exit in (ExitCode.OK, ExitCode.DEGRADED):
                 self.failures.pop(kind, None)
-                if outcome.message.startswith(YIELDED):
+                if outcome.yielded_to:
                     self._tell("has paused scaling in", f"Scaling in has paused. {outcome.message}")
                 elif outcome.steps:
                     self._tell(f"has scaled {kind}", f"Scaled {kind}: {reason}. {outcome.message}")

@@ -108,6 +108,7 @@ class Outcome:
     advice: tuple[str, ...] = ()  # what the user needs to know after the run; an indented line is to be copied
     reason: str = ""  # what the run is for, in the user's words
     approved_by: str = ""  # who approved the plan; "" if the user who started the run did, or none was needed
+    yielded_to: str = ""  # who started the run to which this one has yielded, and its job: "anna (scale)"
     running: bool = False  # not finished: `exit` and `ended_at` apply only if the run reports nothing further
 
 

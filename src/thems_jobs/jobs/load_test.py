@@ -139,8 +139,8 @@ def add_result(
     if capacity is None or not any(one.action is Action.LOAD_TEST and one.outcome == "ok" for one in outcome.steps):
         if outcome.exit is not ExitCode.OK:
             return outcome
-        reason = outcome.message.partition(". ")[0].removesuffix(".")  # the next run does not resume this one
-        message = f"The load test has no result. {reason}."
+        reason = f"Yielded to {outcome.yielded_to}." if outcome.yielded_to else outcome.message
+        message = f"The load test has no result. {reason}"
         return replace(outcome, exit=ExitCode.DEGRADED, message=message, next=outcome.command)
     each = [
         f"One {shoppers.NOUNS[platform.tiers[name].role]} handles {format_count(own.shoppers, 'shopper')}"

@@ -17,7 +17,6 @@ log = logging.getLogger(__name__)
 STOP_S = 10.0  # for steps that are still running
 RELEASE_TIMEOUT_S = 2.0  # for releasing the lease in the platform's record
 POLL_S = 0.2  # how often to check whether something has ended
-YIELDED = "Yielded to"  # the start of the message of a run that has yielded
 CANCELLED_TO_YIELD = (Action.BACKUP,)  # it may take an hour; the next run starts again
 # The same command would end the same way; the remedy names another command, or an option.
 NEEDS_ANOTHER_COMMAND = ("visual-regression", "import-has-orders", "import-order")
@@ -78,14 +77,18 @@ def build_finished_result(run: Run, plan: Plan) -> RunResult:
         first = next(iter(run.failed.values()), None) or (plan.refusals[0] if plan.refusals else "")
         return RunResult(ExitCode.HALTED, f"Halted: {first}", refusals, is_repeatable(refusals))
     if run.yielding_to:
-        other = run.yielding_to
-        message = f"{YIELDED} {other.holder} ({other.work}). Everything serves; the next run does the rest."
+        message = f"Yielded to {_name_successor(run)}. Everything serves; the next run does the rest."
         return RunResult(ExitCode.OK, message, (), False)
     text = _describe_tier_sizes(run.before, run.facts) or "everything is as declared"
     warnings = (*plan.warnings, *run.warnings)
     exit_code = ExitCode.DEGRADED if warnings else ExitCode.OK
     summary = [f"There are {len(warnings)} warnings."] if len(warnings) > 1 else [f"Warning: {one}" for one in warnings]
     return RunResult(exit_code, " ".join([f"Done: {text}.", *filter(None, [plan.later]), *summary]), (), False)
+
+
+def _name_successor(run: Run) -> str:
+    """Return the holder and job of the run that this one yields to; "" if there is none."""
+    return f"{run.yielding_to.holder} ({run.yielding_to.work})" if run.yielding_to else ""
 
 
 def _describe_tier_sizes(before: Facts | None, after: Facts | None) -> str:
@@ -196,4 +199,5 @@ def build_outcome(run: Run, started_at: float, plan: Plan, after: Facts | None, 
         served=count_served(before, after) if before and after else None,
         rate_limited=count_rate_limited(after) if after else {},
         canary=after.get(Soak).verdict if after else None,
+        yielded_to=_name_successor(run),
     )

@@ -141,8 +141,7 @@ def test_the_number_of_shoppers_is_read_as_people_write_it(text: str, count: int
 
 
 def test_a_load_test_that_has_yielded_is_no_success() -> None:
-    message = "Yielded to autoscaler (scale). Everything serves; the next run does the rest."
-    yielded = replace(sample_outcomes.done(), command="thems-jobs load-test", message=message)
+    yielded = replace(sample_outcomes.done(), command="thems-jobs load-test", yielded_to="autoscaler (scale)")
     unused: Any = None
     outcome = job.add_result(PLATFORM, job.Parameters(None, LIMITS, 90, AT), ramp(500, 900)[:2], unused, yielded)
     assert (outcome.exit, outcome.next, outcome.load_test) == (ExitCode.DEGRADED, "thems-jobs load-test", None)
