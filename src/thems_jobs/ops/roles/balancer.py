@@ -30,6 +30,7 @@ from thems_jobs.errors import StepFailed, Unreachable
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import vrrp
+from thems_jobs.ops.roles.stopped_vms import split_stopped
 
 LARGEST_CACHE_MIB = 4095  # the limit of HAProxy's `total-max-size`
 RESERVED_MIB = 192  # for the system and for Ansible, which reloads HAProxy
@@ -194,7 +195,8 @@ def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: Refr
         for machine in facts.list_machines(platform.balancing.balancer_tier)
         if machine.exists and (machine.converged or machine.ssh_open) and machine.host_key and not machine.power
     }
-    views = clients.balancers.fetch_states({name: machine.address for name, machine in hosts.items()})
+    running, stopped = split_stopped(clients, hosts.values())
+    views = {**clients.balancers.fetch_states(running), **stopped}
     serving = {name: view for name, view in views.items() if hosts[name].phase is Phase.SERVING}
     not_serving = {name: view for name, view in views.items() if name not in serving}
     address = platform.balancing.vip

@@ -45,6 +45,7 @@ from thems_jobs.ops.clients import Clients, DatabaseClients, require_database_cl
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import proxy
 from thems_jobs.ops.roles.proxy import query_proxies
+from thems_jobs.ops.roles.stopped_vms import split_stopped
 
 NEW_VIEW_S = 10.0  # for a new cluster view after a member leaves, even if its leave message is lost (5 s)
 POLL_S = 0.2
@@ -106,11 +107,12 @@ def observe_databases(platform: Platform, clients: Clients, facts: Facts, window
     up = [machine for machine in up if machine.converged or (machine.ssh_open and machine.host_key)]
     in_service = {machine.name: machine.address for machine in up if machine.phase is Phase.SERVING}
     moving = {machine.name: machine.address for machine in up if machine.phase is not Phase.SERVING}
-    proxies = {
-        machine.name: machine.address
+    proxies = [
+        machine
         for machine in facts.list_machines(settings.proxy_tier)
         if machine.exists and (machine.converged or machine.ssh_open) and machine.host_key and not machine.power
-    }
+    ]
+    running, stopped = split_stopped(clients, proxies)
     addresses = {machine.name: machine.address for machine in machines}
     copied = _find_backup_sources(databases)
     from_serving, from_others, seen = clients.clock.map_parallel(
@@ -118,7 +120,7 @@ def observe_databases(platform: Platform, clients: Clients, facts: Facts, window
         (
             lambda: databases.members.fetch_members(in_service, window_s),
             lambda: databases.members.fetch_members(moving, 0.0),  # their lag does not matter yet
-            lambda: query_proxies(clients, databases, proxies, addresses),
+            lambda: query_proxies(clients, databases, running, addresses) | stopped,
         ),
     )
     responses = {**from_serving, **from_others}
