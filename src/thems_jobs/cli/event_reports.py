@@ -18,20 +18,23 @@ def add_event_reports(platform: "Platform", folder: Path | None, clients: "Clien
     import logging
 
     from thems_jobs.clock import run_detached
-    from thems_jobs.core.daily_report import build_event_entries
+    from thems_jobs.core.daily_report import build_event_entries, parse_logged_run
     from thems_jobs.errors import ThemsError
     from thems_jobs.jobs.daily_report import collect_event_report, send_report
+    from thems_jobs.ops.monitoring.logs import build_log_entry
     from thems_jobs.output import daily_report as page
 
     ended = [line["event"] for line in build_event_entries(outcome) if line["phase"] == "over"] if platform.logs else []
+    this_run = parse_logged_run(build_log_entry(outcome))  # a report's time range ends just before its entry
     for event in ended:
         try:
             collect = partial(collect_event_report, platform, clients, event, outcome.ended_at)
             report = run_detached(collect).result(EVENT_S)
             if report is None:
                 continue
-            summary = page.format_summary(report.day, platform.time_zone)
-            context = page.build_context(report.day, report.earlier, platform)
+            day = dataclasses.replace(report.day, changes=(*report.day.changes, this_run))
+            summary = page.format_summary(day, platform.time_zone)
+            context = page.build_context(day, report.earlier, platform)
             if folder:
                 page.write_day(context, folder, f"event-{event}")
                 outcome = dataclasses.replace(outcome, pages=(*outcome.pages, f"event-{event}.html"))

@@ -8,13 +8,14 @@ from datetime import date, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 from thems_jobs.core import renamed
-from thems_jobs.core.demand import CLICK_S, TARGET_UTILIZATION
+from thems_jobs.core.demand import CLICK_S, TARGET_UTILIZATION, compute_busy_limit
 from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.logs import DISTINCT_REQUESTS, ERROR_LEVEL_FILTER, SHOP_CHECK, Line, deduplicate
 from thems_jobs.core.outages import MIN_FAILED_PAGES, MIN_FAILED_SHARE, Outage, find_outages
 from thems_jobs.core.outcome import Outcome, StepRun
 from thems_jobs.core.plan import Action
 from thems_jobs.core.record import AUTOSCALER
+from thems_jobs.core.schema.platform import Tier
 
 # Log entries can be shipped twice, so requests are counted by distinct content.
 REQUESTS = "count_uniq_hash(_time, ip, path, agent, ajax, ms)"
@@ -209,13 +210,15 @@ def build_report_queries(span: TimeRange, web: str = "") -> dict[str, str]:
         "errors": f"{during} {ERROR_LEVEL_FILTER} | hash(_msg) as id | {MASK_NUMBERS} "
         f"| stats by (app, _msg) count_uniq_hash(_time, machine, id) times | sort by (times desc, _msg) | limit {BARS}",
         "failed_checks": f'{during} {{app="{SHOP_CHECK}"}} {ERROR_LEVEL_FILTER} '
-        '| extract_regexp "^customers cannot (?P<what>browse|buy)" from _msg | filter what:* '
-        "| stats by (_time:1m, what) min(_time) first, max(_time) last",
+        '| extract_regexp "^customers cannot (?P<what>browse|buy):? ?(?P<why>.*)" from _msg | filter what:* '
+        "| stats by (_time:1m, what, why) min(_time) first, max(_time) last",
         "failed_pages": f"{requests} !{STATIC_FILES_FILTER} !maintenance:=1 | stats by (_time:1m) {REQUESTS} requests, "
         f"{REQUESTS} if (status:>=500) failed, min(_time) if (status:>=500) first, max(_time) if (status:>=500) last "
         f"| filter failed:>={MIN_FAILED_PAGES} | math failed / requests as share | filter share:>={MIN_FAILED_SHARE}",
         "busy": f'{during} {{app="thems-busy"}} | extract "<percent> % busy" from _msg '
         "| stats by (machine) max(percent) most",
+        "checked": f'{during} {{app="request"}} agent:="{SHOP_CHECK}" server:="{web}"* '
+        f"| stats by ({_time_buckets(span, 60)}) count_uniq(server) servers",
         "runs": f'{during} {{app="thems-jobs"}} steps:>0',
     }  # fmt: skip
 
@@ -348,10 +351,12 @@ def is_saturated(percent: int) -> bool:
     return percent > 100 * TARGET_UTILIZATION
 
 
-def count_machines_needed(load: PeakLoad, workers: int) -> int:
-    """Return how many web servers with `workers` PHP workers each the demand needs, including the waiting room's."""
-    unserved = load.unserved * min(load.pages, load.machines * workers)  # the rest of `pages` was queued
-    return max(1, math.ceil((load.pages + unserved) / (TARGET_UTILIZATION * max(1, workers))))
+def count_machines_needed(load: PeakLoad, tier: Tier) -> int:
+    """Return how many web servers the demand needs, including the waiting room's. The limits are the autoscaler's."""
+    busy = min(load.pages, load.machines * tier.php_workers)  # the rest of `pages` was queued
+    served = min(busy / compute_busy_limit(tier), load.machines / TARGET_UTILIZATION)  # a full server is no fuller
+    queued = (load.pages - busy) / (TARGET_UTILIZATION * tier.php_workers)
+    return max(1, math.ceil(round(served * (1 + load.unserved) + queued, 6)))
 
 
 def build_day(span: TimeRange, results: Mapping[str, Sequence[Line]], shop: ShopData, event: str = "") -> Day:
@@ -361,25 +366,27 @@ def build_day(span: TimeRange, results: Mapping[str, Sequence[Line]], shop: Shop
         {line["path"]: int(line["people"]) for line in results["wanted"]},
         find_slow_pages(results["slow"]),
         {f"{line['app']}: {line['_msg']}": int(line["times"]) for line in results["errors"]},
-        _peak_loads(span, [line for n in range(len(span.columns)) for line in results[f"work {n}"]]),
-        tuple(_parse_logged_run(line) for line in deduplicate(results["runs"])),
+        _peak_loads(span, results),
+        tuple(parse_logged_run(line) for line in deduplicate(results["runs"])),
         {line["machine"]: int(line["most"]) for line in results["busy"]},
         find_outages(results["failed_checks"], results["failed_pages"]),
     )  # fmt: skip
 
 
-def _peak_loads(span: TimeRange, lines: Sequence[Line]) -> tuple[PeakLoad, ...]:
+def _peak_loads(span: TimeRange, results: Mapping[str, Sequence[Line]]) -> tuple[PeakLoad, ...]:
     """Return each column's busiest minute.
 
     Unless visitors had to wait in it, it gets the column's highest VM count: a VM can be idle for a minute.
+    The synthetic check also reaches the VMs that get no visitor.
     """
     by_column = [dict[str, list[Line]]() for _ in span.columns]
-    for line in lines:
+    for line in (line for n in range(len(span.columns)) for line in results[f"work {n}"]):
         if 0 <= (n := _column(span, line)) < len(by_column):
             by_column[n].setdefault(line["_time"], []).append(line)
-    peaks = []
-    for at, by_minute in zip(span.columns, by_column, strict=True):
-        minutes = [PeakLoad(at), *filter(None, map(_parse_minute, by_minute.values()))]
+    ascending = sorted(results["checked"], key=lambda line: int(line["servers"]))
+    peaks, checked = [], {_column(span, line): int(line["servers"]) for line in ascending}
+    for n, (at, by_minute) in enumerate(zip(span.columns, by_column, strict=True)):
+        minutes = [PeakLoad(at, machines=checked.get(n, 0)), *filter(None, map(_parse_minute, by_minute.values()))]
         peak = max(minutes, key=lambda one: (one.demand, -one.at))
         peaks.append(peak if peak.unserved else replace(peak, machines=max(one.machines for one in minutes)))
     return tuple(peaks)
@@ -399,8 +406,8 @@ def _parse_minute(lines: Sequence[Line]) -> PeakLoad | None:
     return PeakLoad(_entry_time(lines[0]), math.fsum(float(line["pages"]) for line in servers), machines, unserved)
 
 
-def _parse_logged_run(line: Line) -> LoggedRun:
-    """Parse a run's summary log entry."""
+def parse_logged_run(line: Line) -> LoggedRun:
+    """Parse a run's summary log entry, as `build_log_entry` writes it."""
     words, outcome = line.get("command", line["_msg"]).split(), line.get("outcome", "ok")
     message = line["_msg"].partition(f", {outcome}: ")[2] or line["_msg"]
     command = words[1] if len(words) > 1 else ""

@@ -91,9 +91,14 @@ def compute_demand(tier: Tier, samples: Sequence[Sample]) -> Demand:
     return Demand(samples[-1].servers, busy / seconds, queued / seconds, *rates, load)  # type: ignore[call-arg]
 
 
+def compute_busy_limit(tier: Tier) -> float:
+    """Return the number of busy PHP workers at which a web server is overloaded."""
+    return min(TARGET_UTILIZATION * tier.php_workers, MAX_WORKERS_PER_CORE * tier.cores)
+
+
 def is_overloaded(tier: Tier, samples: Sequence[Sample]) -> bool:
     """Return whether shoppers had to wait during these samples: for a worker, for the CPU or in the waiting room."""
-    limit = min(TARGET_UTILIZATION * tier.php_workers, MAX_WORKERS_PER_CORE * tier.cores)
+    limit = compute_busy_limit(tier)
     return any(one.waiting for one in samples) or sum(one.busy - limit * one.servers for one in samples) >= 0
 
 

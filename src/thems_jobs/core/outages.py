@@ -19,6 +19,7 @@ class Outage:
     start: float  # Unix time, in whole minutes
     end: float
     effect: str
+    reason: str = ""  # what the synthetic check saw when that effect began
 
     @property
     def minutes(self) -> int:
@@ -30,25 +31,25 @@ def find_outages(failed_checks: Iterable[Line], failed_pages: Iterable[Line]) ->
     """Return the outages, oldest first, rounded to minutes.
 
     Each line is one minute with the timestamps of its `first` and `last` failure. A check's line also has `what`
-    customers could not do: "browse" or "buy".
+    customers could not do: "browse" or "buy", and may have `why`.
     """
-    failures = [(*_parse_range(line), line["what"]) for line in failed_checks]
-    failures += [(*_parse_range(line), "errors") for line in failed_pages]
-    merged = list[tuple[float, float, str]]()
-    for first, last, effect in sorted(failures):
+    failures = [(*_parse_range(line), (line["what"], line.get("why", ""))) for line in failed_checks]
+    failures += [(*_parse_range(line), ("errors", "")) for line in failed_pages]
+    merged = list[tuple[float, float, tuple[str, str]]]()
+    for first, last, seen in sorted(failures):
         if merged and first - merged[-1][1] <= MAX_GAP_S:
             start, end, worst = merged[-1]
-            merged[-1] = start, max(end, last), min(worst, effect, key=EFFECTS.index)
+            merged[-1] = start, max(end, last), min(worst, seen, key=lambda one: EFFECTS.index(one[0]))
         else:
-            merged.append((first, last, effect))
-    return tuple(_round_to_minutes(*failure) for failure in merged)
+            merged.append((first, last, seen))
+    return tuple(_round_to_minutes(first, last, *seen) for first, last, seen in merged)
 
 
 def _parse_range(line: Line) -> tuple[float, float]:
     return datetime.fromisoformat(line["first"]).timestamp(), datetime.fromisoformat(line["last"]).timestamp()
 
 
-def _round_to_minutes(first: float, last: float, effect: str) -> Outage:
+def _round_to_minutes(first: float, last: float, effect: str, reason: str) -> Outage:
     """Start in the minute of the first failure, and round the length, so that start, end and length agree."""
     start = first // 60 * 60
-    return Outage(start, start + 60 * max(1, round((last - first) / 60)), effect)
+    return Outage(start, start + 60 * max(1, round((last - first) / 60)), effect, reason)

@@ -107,7 +107,7 @@ def summarize_outages(day: Day) -> str:
 
 
 def describe_outage(outage: Outage, span: TimeRange, zone: str) -> str:
-    """Return an outage's start, end, length and effect as a sentence. It has dates if the span has several."""
+    """Return an outage's start, end, length, effect and reason as a sentence, with dates if the span has several."""
     first, last, start, end = (
         datetime.fromtimestamp(at, ZoneInfo(zone)) for at in (span.start, span.end - 1, outage.start, outage.end)
     )
@@ -115,7 +115,8 @@ def describe_outage(outage: Outage, span: TimeRange, zone: str) -> str:
     begin = start.strftime("%-H:%M" if first.date() == last.date() else dated)
     until = end.strftime("%-H:%M" if first.date() == last.date() or start.date() == end.date() else dated)
     minutes = humanize.format_count(outage.minutes, "minute")
-    return f"From {begin} to {until} ({minutes}), {OUTAGE_EFFECTS[outage.effect]}."
+    reason = outage.reason and f": {outage.reason.removesuffix('.')}"
+    return f"From {begin} to {until} ({minutes}), {OUTAGE_EFFECTS[outage.effect]}{reason}."
 
 
 def _format_headline(day: Day, zone: str) -> str:
@@ -266,13 +267,15 @@ def describe_web_usage(day: Day, platform: Platform) -> str:
     if busiest is None or not busiest.pages:
         return "The web servers were idle."
     tier = platform.tiers[platform.balancing.web_tier]
-    needed = count_machines_needed(busiest, tier.php_workers)
+    needed = count_machines_needed(busiest, tier)
     available = humanize.format_count(busiest.machines, "web server")
     begin = f"At the peak, at {datetime.fromtimestamp(busiest.at, ZoneInfo(platform.time_zone)):%-H:%M},"
     if busiest.unserved and needed <= busiest.machines:  # for less than a minute
         return f"{begin} a short burst overloaded {available}, so some visitors waited."
     if needed > busiest.machines:
-        return f"{begin} {needed} web servers were needed instead of {busiest.machines}, so some visitors waited."
+        has_waited = busiest.unserved or busiest.pages > busiest.machines * tier.php_workers
+        effect = ", so some visitors waited" if has_waited else ""
+        return f"{begin} {needed} web servers were needed instead of {busiest.machines}{effect}."
     if needed < busiest.machines and tier.minimum < busiest.machines:
         return f"{begin} {max(needed, tier.minimum)} of {available} would have been enough."
     return f"{begin} the load on {available} was {'about right' if needed == busiest.machines else 'low'}."
@@ -387,8 +390,8 @@ def _wall_clock_key(at: float, span: TimeRange, zone: str) -> tuple[int, str]:
 
 def build_machines_chart(day: Day, platform: Platform) -> Chart:
     """Return the number of web servers needed over time, against the number available."""
-    workers = platform.tiers[platform.balancing.web_tier].php_workers
-    needed = [count_machines_needed(work, workers) if work.pages else 0 for work in day.work]
+    tier = platform.tiers[platform.balancing.web_tier]
+    needed = [count_machines_needed(work, tier) if work.pages else 0 for work in day.work]
     available = [work.machines for work in day.work]
     return build_chart(day.span, platform.time_zone, needed, available, "{}: {} needed, {} available")
 

@@ -356,5 +356,5 @@ def test_the_command_writes_all_pages_and_says_what_is_missing(
     outcome = replace(sample_outcomes.done(), plan=Plan((claim,)), steps=(run,), ended_at=begin + 7200)
     told = add_event_reports(platform, folder, clients, outcome)
     assert told.pages == ("event-fair.html",)
-    assert (folder / "event-fair.html").exists()
+    assert outcome.message.removeprefix("Done: ") in (folder / "event-fair.html").read_text(), "the last run is missing"
     assert re.search(r"fair, Tuesday, .* At the peak, at .* web server", told.message)

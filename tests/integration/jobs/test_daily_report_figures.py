@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.platform_files import whole_example
 from tests.support.sample_access_log import BusyDay
+from tests.support.sample_database_tier import PLATFORM
 from tests.support.victorialogs_server import LogStore, log_store
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.daily_report import (
@@ -28,6 +29,7 @@ from thems_jobs.core.logs import LogQuery, build_filter, build_page_times_query
 from thems_jobs.output.daily_report import build_context, format_summary, render_email, render_html
 
 ZONE = "Europe/Warsaw"
+SMALL = replace(PLATFORM.tiers["web"], cores=2, php_workers=4)
 
 
 @pytest.fixture(scope="module")
@@ -83,6 +85,17 @@ def test_the_synthetic_check_is_neither_a_visitor_nor_a_bot(store: LogStore) -> 
     assert alone[0].traffic.visitors == 1
 
 
+def test_web_servers_without_a_visitor_are_available(store: LogStore) -> None:
+    at = compute_day_range(date(2026, 4, 7), ZONE).start
+    store.take([format_request(at + 5)])
+    store.take(
+        format_request(at + n, agent="thems-shop-check", server=f"shop-web-{n % (3 if n < 120 else 2)}")
+        for n in range(0, 180, 5)
+    )
+    work = read_day(store, TimeRange(at, at + 180)).work
+    assert [(bool(one.pages), one.machines) for one in work] == [(True, 3), (False, 3), (False, 2)]
+
+
 def test_a_failed_synthetic_check_is_an_error_only_if_it_says_so(store: LogStore) -> None:
     """Its requests also fail while a new platform has no web servers."""
     at = compute_day_range(date(2026, 8, 4), ZONE).start
@@ -116,8 +129,8 @@ def test_the_page_and_the_email_name_each_outage_and_the_best_sellers(store: Log
     (tmp_path / "platform.yaml").write_text(whole_example())
     context = build_context(day, {}, read_platform(tmp_path / "platform.yaml", {}))
     assert context["outages"] == [
-        "From 3:00 to 3:02 (2 minutes), customers could not open the shop.",
-        "From 14:02 to 14:07 (5 minutes), customers could not buy.",
+        "From 3:00 to 3:02 (2 minutes), customers could not open the shop: it returns 500.",
+        "From 14:02 to 14:07 (5 minutes), customers could not buy: it returns 500.",
         "From 20:00 to 20:03 (3 minutes), many pages showed an error.",
     ]
     assert format_summary(day, ZONE).endswith(". There were 3 outages, 10 minutes in all.")
@@ -132,10 +145,10 @@ def test_the_servers_needed_include_the_demand_in_the_waiting_room(store: LogSto
     refused = [format_request(span.start + n / 20, ms=0, status=429, server="<NOSRV>", waiting="1") for n in range(628)]
     limited = [format_request(span.start + n / 20, ms=1, status=429, server="<NOSRV>", waiting="-") for n in range(900)]
     store.take([*served, *limited])
-    assert count_machines_needed(read_day(store, span).work[0], 4) == 3
+    assert count_machines_needed(read_day(store, span).work[0], SMALL) == 3
     store.take(refused)
     peak = read_day(store, span).work[0]
-    assert (peak.machines, count_machines_needed(peak, 4)) == (3, 22)
+    assert (peak.machines, count_machines_needed(peak, SMALL)) == (3, 22)
 
 
 def test_the_report_of_a_spike_shows_each_minute_and_those_who_never_got_in(store: LogStore, tmp_path: Path) -> None:
@@ -161,4 +174,4 @@ def test_servers_that_the_autoscaler_added_were_missing_at_the_peak(store: LogSt
     later = [format_request(span.start + 3600 + n, server=f"shop-web-{n % 5}") for n in range(5)]
     store.take([*before, *refused, *after, *later])
     peak, calm, *_ = read_day(store, span).work
-    assert (peak.at, peak.machines, count_machines_needed(peak, 4), calm.machines) == (span.start, 2, 4, 5)
+    assert (peak.at, peak.machines, count_machines_needed(peak, SMALL), calm.machines) == (span.start, 2, 4, 5)

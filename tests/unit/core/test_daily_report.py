@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from tests.support import sample_outcomes
-from thems_jobs.core.daily_report import TimeRange, _parse_logged_run, build_event_entries, find_event_range
+from thems_jobs.core.daily_report import TimeRange, build_event_entries, find_event_range, parse_logged_run
 from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.outcome import StepRun
 from thems_jobs.core.plan import Action, Step
@@ -58,4 +58,4 @@ def test_an_event_lasts_from_its_first_claim_to_its_end() -> None:
 
 def test_a_run_logged_under_an_old_command_name_is_reported_under_the_new_one() -> None:
     entry = {"_time": format_iso(0), "_msg": "Halted.", "command": "thems-jobs make-ready --yes", "outcome": "halted"}
-    assert _parse_logged_run(entry).command == "warm-pool"
+    assert parse_logged_run(entry).command == "warm-pool"

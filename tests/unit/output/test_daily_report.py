@@ -1,11 +1,13 @@
 """The wording of the shop owner's daily report, which must be grammatical for every number."""
 
+from dataclasses import replace
 from datetime import date
 from pathlib import Path
 
 import pytest
 
 from tests.support.platform_files import whole_example
+from tests.support.sample_database_tier import PLATFORM
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.daily_report import (
     Day,
@@ -17,8 +19,10 @@ from thems_jobs.core.daily_report import (
     TimeRange,
     Traffic,
     compute_day_range,
+    count_machines_needed,
     shift_days_back,
 )
+from thems_jobs.core.demand import Sample, compute_demand, is_overloaded
 from thems_jobs.core.outages import Outage
 from thems_jobs.output.daily_report import (
     build_context,
@@ -102,7 +106,7 @@ def test_an_owner_reads_names_and_only_what_matters(tmp_path: Path) -> None:
     visitors, orders, turnover, _ = shown["numbers"]
     assert visitors.compared == ("100 % more than a week before",)  # Monday's data is incomplete
     assert (orders.compared, turnover.compared) == (("50 % fewer than on Monday",), ("75 % less than on Monday",))
-    assert shown["used"] == "At the peak, at 0:00, 3 of 6 web servers would have been enough."
+    assert shown["used"] == "At the peak, at 0:00, 4 of 6 web servers would have been enough."
     assert [change[1:] for change in shown["changes"]] == [
         ("Servers scaled for an event", "web 2 → 6 serving."), ("Not finished: restore-test", "Halted: no room"),
     ]  # fmt: skip
@@ -111,19 +115,30 @@ def test_an_owner_reads_names_and_only_what_matters(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("pages", "machines", "said"),
     [
-        (70, 6, "5 of 6 web servers would have been enough."), (1, 6, "2 of 6 web servers would have been enough."),
+        (58, 6, "5 of 6 web servers would have been enough."), (1, 6, "2 of 6 web servers would have been enough."),
         (1, 2, "the load on 2 web servers was low."), (1, 1, "the load on 1 web server was about right."),
-        (100, 6, "the load on 6 web servers was about right."),
-        (120, 6, "8 web servers were needed instead of 6, so some visitors waited."),
+        (70, 6, "the load on 6 web servers was about right."), (80, 6, "7 web servers were needed instead of 6."),
+        (170, 6, "11 web servers were needed instead of 6, so some visitors waited."),
     ],
 )  # fmt: skip
 def test_the_report_says_how_many_web_servers_were_needed(pages: int, machines: int, said: str, tmp_path: Path) -> None:
-    """A web server has 24 workers, of which 70 % may be busy. The minimum is two web servers."""
+    """A web server has 24 workers and 4 cores, so 12 workers may be busy. The minimum is two web servers."""
     (tmp_path / "platform.yaml").write_text(whole_example())
     platform = read_platform(tmp_path / "platform.yaml", {})
     day = Day(TUESDAY, Traffic(), work=(PeakLoad(TUESDAY.start, pages, machines),))
     assert describe_web_usage(day, platform) == f"At the peak, at 0:00, {said}"
     assert describe_web_usage(Day(TUESDAY, Traffic()), platform) == "The web servers were idle."
+
+
+@pytest.mark.parametrize(("cores", "workers"), [(2, 4), (2, 16), (4, 4), (4, 24)])
+def test_the_report_and_the_autoscaler_agree_on_the_servers_needed(cores: int, workers: int) -> None:
+    tier = replace(PLATFORM.tiers["web"], cores=cores, php_workers=workers)
+    for busy in range(1, 3 * workers):
+        is_short = count_machines_needed(PeakLoad(0, busy + 0.1, 3), tier) > 3
+        assert is_short == is_overloaded(tier, [Sample(0, 60, 3, busy + 0.1, 0)]), busy
+    for waiting in (10, 100, 650):
+        demand = compute_demand(tier, [Sample(0, 60, 3, 3 * workers, 0, pages=100, waiting=waiting)])
+        assert count_machines_needed(PeakLoad(0, 3 * workers, 3, waiting / 100), tier) == demand.servers_needed
 
 
 @pytest.mark.parametrize(
