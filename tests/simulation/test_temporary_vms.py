@@ -104,7 +104,7 @@ def test_the_next_run_discards_the_vm_of_a_killed_run(command: str) -> None:
         schedule.run(task.wish, Faults(kill_at=kill_at, kill_how="after"))
         schedule.working.clear()
         schedule.clock.pass_by(TIMEOUTS.lease_s + 60)
-        left += bool(task.used & list_host_keys(schedule))
+        left += (is_left := bool(task.used & list_host_keys(schedule)))
         if command == "warm-pool":  # it needs one more VM
             web = replace(schedule.platform.tiers["web"], warm_pool=STANDBY + 1)
             schedule.platform = replace(schedule.platform, tiers={**schedule.platform.tiers, "web": web})
@@ -112,6 +112,7 @@ def test_the_next_run_discards_the_vm_of_a_killed_run(command: str) -> None:
             "scale out": show(schedule, STANDBY + 1), "provision": provision_wish(schedule.platform),
             "scheduled scale": scale_wish(schedule.platform, scale.Parameters()), "warm-pool": MAKE,
         }  # fmt: skip
-        done(schedule, wishes[command])
+        phases = {row.phase for row in done(schedule, wishes[command]).before}
+        assert "temporary" in phases or not is_left
         assert task.used.isdisjoint(list_host_keys(schedule)), kill_at
     assert left, "no kill left a used VM behind"

@@ -17,6 +17,7 @@ from thems_jobs.cli.event_reports import add_event_reports
 from thems_jobs.cli.notify import notify_decision
 from thems_jobs.cli.options import AskedAt, add_shared_options
 from thems_jobs.cli.signals import stop_gracefully
+from thems_jobs.core.humanize import format_utc
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -96,11 +97,11 @@ class _Session:
 
         if self._is_due("demand", SHOW_S if self.invocation.plan_only or sys.stderr.isatty() else SHOW_IN_LOG_S):
             tier = self.platform.tiers[self.platform.balancing.web_tier]
-            print(f"{time.strftime('%H:%M:%S')} {describe_demand(tier, demand)}", file=sys.stderr, flush=True)
+            print(f"{format_utc(time.time())[11:19]} {describe_demand(tier, demand)}", file=sys.stderr, flush=True)
 
     def act(self, decision: "Decision", clients: "Clients", observed: "Facts | None") -> "int | None":
         """Carry out a decision. Return the exit code of its run, or None if there was none."""
-        from thems_jobs.core.outcome import ExitCode
+        from thems_jobs.core.outcome import ExitCode, describe_failed_vms
 
         kind, reason = decision.kind, decision.reason
         if decision.claim is None:
@@ -116,7 +117,8 @@ class _Session:
                 if outcome.yielded_to:
                     self._tell("has paused scaling in", f"Scaling in has paused. {outcome.message}")
                 elif outcome.steps:
-                    self._tell(f"has scaled {kind}", f"Scaled {kind}: {reason}. {outcome.message}")
+                    text = f"Scaled {kind}: {reason}. {outcome.message} {describe_failed_vms(outcome)}"
+                    self._tell(f"has scaled {kind}", text.rstrip())
             elif outcome.exit is not ExitCode.ABORTED:
                 self.failures[kind] = " ".join([outcome.message, *map(str, outcome.refusals[:1])])
                 self._tell(f"could not scale {kind}", f"Could not scale {kind}: {reason}. {self.failures[kind]}", kind)
@@ -129,10 +131,8 @@ class _Session:
         return done and f"The autoscaler {done}."
 
     def _tell(self, title: str, text: str, problem: str = "") -> None:
-        from thems_jobs.core.times import format_time
-
         print(text, file=sys.stderr, flush=True)
-        self.decisions.append(f"{format_time(time.time(), self.platform.time_zone)}: {text}")
+        self.decisions.append(f"{format_utc(time.time())}: {text}")
         self.titles[title] += 1
         if not self.invocation.plan_only:
             notify_decision(f"autoscale {title}", text, problem)

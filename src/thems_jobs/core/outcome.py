@@ -6,8 +6,9 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 
 from thems_jobs.core.canary import Verdict
-from thems_jobs.core.facts import Counters, Facts
+from thems_jobs.core.facts import Counters, Facts, Machine, Phase
 from thems_jobs.core.load_test import Result
+from thems_jobs.core.machines.capacity import describe_problem, is_serving
 from thems_jobs.core.plan import Action, Plan, Refusal
 from thems_jobs.core.roles.balancer import BalancerFacts
 
@@ -67,7 +68,7 @@ class StepRun:
 
 @dataclass(frozen=True)
 class MachineRow:
-    """One VM in the report's before/after table."""
+    """One VM in the report's before/after table. `problem` is why it does not serve although it should, or ""."""
 
     name: str
     tier: str
@@ -76,6 +77,12 @@ class MachineRow:
     phase: str
     connections: int | None
     weight: int | None
+    problem: str = ""
+
+    @property
+    def is_serving(self) -> bool:
+        """True if the VM serves traffic."""
+        return self.phase == Phase.SERVING and not self.problem
 
 
 @dataclass(frozen=True)
@@ -121,13 +128,25 @@ def build_machine_rows(facts: Facts) -> tuple[MachineRow, ...]:
             servers = [view.servers[machine.name] for view in views if machine.name in view.servers]
             rows.append(
                 MachineRow(
-                    machine.name, tier, machine.node, machine.address,
-                    str(machine.phase or ("template" if machine.template else "cloning")),
+                    machine.name, tier, machine.node, machine.address, _describe_phase(machine),
                     sum(server.connections for server in servers) if servers else None,
                     min(server.weight for server in servers) if servers else None,
+                    describe_problem(machine) if machine.phase is Phase.SERVING and not is_serving(machine) else "",
                 )
             )  # fmt: skip
     return tuple(rows)
+
+
+def _describe_phase(machine: Machine) -> str:
+    if machine.temporary:
+        return "temporary"
+    return str(machine.phase or ("template" if machine.template else "cloning"))
+
+
+def describe_failed_vms(outcome: Outcome) -> str:
+    """Return a sentence on the VMs that should serve after the run but do not; "" if there are none."""
+    failed = ", ".join(f"{row.name} ({row.problem})" for row in outcome.after if row.problem)
+    return failed and f"Not serving: {failed}. See: thems-jobs status"
 
 
 def count_rate_limited(after: Facts) -> Counter[str]:

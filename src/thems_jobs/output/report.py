@@ -18,10 +18,9 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined, Template
 
 from thems_jobs import __version__, resources
 from thems_jobs.core import humanize
-from thems_jobs.core.facts import Phase
 from thems_jobs.core.jenkins.definitions import GATES as JOB_GATES
 from thems_jobs.core.jenkins.definitions import list_job_gate_states
-from thems_jobs.core.outcome import ExitCode, MachineRow, Outcome, StepRun, format_outcome
+from thems_jobs.core.outcome import ExitCode, MachineRow, Outcome, StepRun, describe_failed_vms, format_outcome
 from thems_jobs.core.plan import Action, Plan, Refusal, estimate_step_s
 from thems_jobs.core.planners.gate_registry import CONDITIONS, KNOWN, GateState, list_gate_states
 from thems_jobs.core.runs import forecast
@@ -264,6 +263,7 @@ def render_html(outcome: Outcome) -> str:
         load_charts=report_load_test.build_charts(outcome.load_test) if outcome.load_test else (),
         gates=[(gate, _state(gate)) for gate in _gates(outcome) if gate.reference in NAMED_GATES],
         rows=compare_machines(outcome.before, outcome.after),
+        failed_vms=describe_failed_vms(outcome),
         tiers=count_serving_by_tier(outcome.before, outcome.after),
         version=__version__,
         titles=CONDITIONS,
@@ -280,7 +280,7 @@ def compare_machines(
     rows = []
     for name in sorted(names, key=order.__getitem__):
         old, new = first.get(name), last.get(name)
-        changed = (old and (old.phase, old.weight, old.node)) != (new and (new.phase, new.weight, new.node))
+        changed = len({row and (row.phase, row.problem, row.weight, row.node) for row in (old, new)}) > 1
         rows.append((name, old, new, "gone" if new is None else "new" if old is None else "changed" if changed else ""))
     return rows
 
@@ -295,6 +295,6 @@ def count_serving_by_tier(before: Sequence[MachineRow], after: Sequence[MachineR
     tiers = sorted({row.tier for row in (*before, *after)})
 
     def serving(rows: Sequence[MachineRow], tier: str) -> int:
-        return sum(row.tier == tier and row.phase == Phase.SERVING for row in rows)
+        return sum(row.tier == tier and row.is_serving for row in rows)
 
     return {tier: (serving(before, tier), serving(after, tier)) for tier in tiers}
