@@ -65,7 +65,9 @@ def _kind(outcome: Outcome) -> str:
 
 def _reasons(outcome: Outcome) -> Iterator[str]:
     yield from map(str, outcome.refusals)
-    yield from (f"{step.target}: {step.detail}" for step in outcome.steps if step.outcome == "failed" and step.detail)
+    for step in outcome.steps:
+        if step.outcome == "failed" and step.detail:
+            yield f"{step.target}: {step.detail.removeprefix(f'{step.target}: ')}"
     if outcome.exit is ExitCode.DEGRADED:
         yield from outcome.warnings
 

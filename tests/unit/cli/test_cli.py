@@ -527,6 +527,13 @@ def test_errors_and_refusals_point_to_their_runbook(run: Run, platform_file: Pat
     assert "\nRunbook: thems-jobs explain no-quorum\n" in build_notification(refused).text
 
 
+def test_a_notification_names_a_failed_step_once() -> None:
+    done, error = sample_outcomes.done(), "shop-web-5: it does not boot."
+    step = replace(done.steps[0], target="shop-web-5", outcome="failed", detail=error)
+    halted = replace(done, exit=ExitCode.HALTED, message=f"Halted: {error}", steps=(step,))
+    assert build_notification(halted).text.count("shop-web-5") == 1
+
+
 def test_validate_needs_no_secrets_and_lists_every_error(
     run: Run, platform_file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
