@@ -12,6 +12,8 @@ from thems_jobs.core.machines.capacity import describe_problem, is_serving
 from thems_jobs.core.plan import Action, Plan, Refusal
 from thems_jobs.core.roles.balancer import BalancerFacts
 
+TEMPORARY = "temporary"  # shown instead of the phase of a temporary VM
+
 
 class ExitCode(IntEnum):
     """The exit codes of all commands. The Jenkins steps depend on these values."""
@@ -139,7 +141,7 @@ def build_machine_rows(facts: Facts) -> tuple[MachineRow, ...]:
 
 def _describe_phase(machine: Machine) -> str:
     if machine.temporary:
-        return "temporary"
+        return TEMPORARY
     return str(machine.phase or ("template" if machine.template else "cloning"))
 
 

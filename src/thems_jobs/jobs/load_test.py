@@ -15,7 +15,7 @@ from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.humanize import format_count
 from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.load_test import Limits, Result, Stage
-from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.outcome import TEMPORARY, ExitCode, Outcome
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.planners import load_test as planner
 from thems_jobs.core.planners import shoppers
@@ -138,7 +138,9 @@ def add_result(
     capacity = load_test.compute_capacity(platform, stages, parameters.limits, outcome.ended_at)
     if capacity is None or not any(one.action is Action.LOAD_TEST and one.outcome == "ok" for one in outcome.steps):
         if outcome.exit is not ExitCode.OK:
-            return outcome
+            left = " and ".join(row.name for row in outcome.after if row.phase == TEMPORARY)
+            advice = (f"Temporary VMs are left: {left}. To discard them:", " thems-jobs scale --expire") if left else ()
+            return replace(outcome, advice=advice)
         reason = f"Yielded to {outcome.yielded_to}." if outcome.yielded_to else outcome.message
         message = f"The load test has no result. {reason}"
         return replace(outcome, exit=ExitCode.DEGRADED, message=message, next=outcome.command)

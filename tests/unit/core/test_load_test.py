@@ -140,6 +140,14 @@ def test_the_number_of_shoppers_is_read_as_people_write_it(text: str, count: int
             read_scale(PLATFORM, options, "anna", AT)
 
 
+def test_an_aborted_load_test_names_the_vms_that_it_leaves() -> None:
+    rows = (*sample_outcomes.rows(1), replace(sample_outcomes.rows(2)[-1], phase="temporary"))
+    aborted = replace(sample_outcomes.done(), exit=ExitCode.ABORTED, after=rows)
+    unused: Any = None
+    outcome = job.add_result(PLATFORM, job.Parameters(None, LIMITS, 90, AT), [], unused, aborted)
+    assert outcome.advice == ("Temporary VMs are left: shop-web-2. To discard them:", " thems-jobs scale --expire")
+
+
 def test_a_load_test_that_has_yielded_is_no_success() -> None:
     yielded = replace(sample_outcomes.done(), command="thems-jobs load-test", yielded_to="autoscaler (scale)")
     unused: Any = None
