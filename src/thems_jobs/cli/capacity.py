@@ -106,7 +106,8 @@ class _Session:
         kind, reason = decision.kind, decision.reason
         if decision.claim is None:
             if self._is_due(decision.cause, 10 * PAUSE_S):
-                self._tell("has added no web server", f"No web server is added. {reason}", decision.cause)
+                title = "has reached its maximum" if decision.cause == "maximum" else "has added no web server"
+                self._tell(title, f"No web server is added. {reason}", decision.cause)
         elif self.invocation.plan_only:
             if self._is_due(kind, PAUSE_S):
                 self._tell(f"would scale {kind}", f"It would scale {kind}: {reason}.")

@@ -35,6 +35,7 @@ MAX_PAGE_TITLES = 60  # page titles to fetch from the shop
 MIN_PAGE_VIEWS = 20  # views needed before a page's response time is rated
 LOG_HEARTBEAT_S = 900  # every VM logs at least once in this interval
 SPIKE_LEAD_S = 15.0  # a traffic spike begins up to this long before the autoscaler's run
+RETRY_GAP_S = 120.0  # during an overload, the autoscaler tries again within this time
 COLUMNS = 30  # maximum per chart
 STEPS_S = (60, 300, 900, 1800, 3600, 10800, 21600, 86400)  # possible column widths
 
@@ -268,17 +269,35 @@ def build_event_entries(outcome: Outcome) -> list[dict[str, str]]:
 
 
 def find_event_range(lines: Sequence[Line], until: float) -> TimeRange | None:
-    """Return the last range before `until` (Unix time) in which an event held a claim, or None if it never did."""
+    """Return the last range before `until` (Unix time) in which an event held a claim, or None if it never did.
+
+    It begins on a full minute, so that a chart's columns are those of the clock.
+    """
     begun, span = 0.0, None
     for line in deduplicate(lines):
         at = _entry_time(line)
         if at >= until:
             break
         if line["phase"] == "claimed":
-            begun = begun or at
+            begun = begun or at // 60 * 60
         elif begun:
             begun, span = 0.0, TimeRange(begun, at)
     return TimeRange(begun, until) if begun else span
+
+
+def build_failed_scale_outs_query(span: TimeRange) -> str:
+    """Return the query for the autoscaler's failed runs in the day before a traffic spike's claim."""
+    before = TimeRange(span.start - 86400, span.start + 60)
+    return f'{_time_filter(before)} {{app="thems-jobs"}} "(by {AUTOSCALER})" outcome:in(refused,halted) | fields _time'
+
+
+def extend_to_first_attempt(span: TimeRange, failed_runs: Sequence[Line]) -> TimeRange:
+    """Return a traffic spike's range from its first attempt to scale out. Only a successful one stores a claim."""
+    start = span.start
+    for ended_at in sorted(map(_entry_time, failed_runs), reverse=True):
+        if start - ended_at < RETRY_GAP_S:
+            start = min(start, (ended_at - 2 * SPIKE_LEAD_S) // 60 * 60)  # being refused takes about as long again
+    return TimeRange(start, span.end)
 
 
 def _time_filter(span: TimeRange) -> str:

@@ -15,15 +15,18 @@ from thems_jobs.core.daily_report import (
     Traffic,
     build_day,
     build_event_query,
+    build_failed_scale_outs_query,
     build_report_queries,
     build_traffic_queries,
     build_visits_query,
+    extend_to_first_attempt,
     find_event_range,
     find_slow_pages,
     parse_traffic,
     shift_days_back,
 )
 from thems_jobs.core.logs import Line
+from thems_jobs.core.record import SPIKE_PREFIX
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import SHAPE_ERRORS, ThemsError, parsing_response
 from thems_jobs.ops.clients import Clients
@@ -70,9 +73,11 @@ def collect_event_report(platform: Platform, clients: Clients, event: str, until
 
     Return None if the logs have no such event. Raise ThemsError if the log server is unreachable.
     """
-    lines = open_logs(platform, clients).find(build_event_query(event))
+    logs = open_logs(platform, clients)
     with parsing_response("VictoriaLogs", f"the query for event {event}"):
-        span = find_event_range(lines, until)
+        span = find_event_range(logs.find(build_event_query(event)), until)
+        if span and event.startswith(SPIKE_PREFIX):
+            span = extend_to_first_attempt(span, logs.find(build_failed_scale_outs_query(span)))
     return collect_report(platform, clients, span, event) if span else None
 
 

@@ -393,7 +393,9 @@ def build_machines_chart(day: Day, platform: Platform) -> Chart:
     tier = platform.tiers[platform.balancing.web_tier]
     needed = [count_machines_needed(work, tier) if work.pages else 0 for work in day.work]
     available = [work.machines for work in day.work]
-    return build_chart(day.span, platform.time_zone, needed, available, "{}: {} needed, {} available")
+    chart = build_chart(day.span, platform.time_zone, needed, available, "{}: {} needed, {} available")
+    is_pending = day.event and not available[-1]  # the last seconds of an event have not reached the log server
+    return Chart(chart.columns[:-1], chart.scale) if is_pending else chart
 
 
 # Rendering

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.support import sample_outcomes
 from tests.support.platform_files import whole_example
 from tests.support.sample_access_log import BusyDay
 from tests.support.sample_database_tier import PLATFORM
@@ -20,12 +21,17 @@ from thems_jobs.core.daily_report import (
     ShopData,
     TimeRange,
     build_day,
+    build_failed_scale_outs_query,
     build_report_queries,
     build_visits_query,
     compute_day_range,
     count_machines_needed,
+    extend_to_first_attempt,
 )
 from thems_jobs.core.logs import LogQuery, build_filter, build_page_times_query
+from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.record import AUTOSCALER
+from thems_jobs.ops.monitoring.logs import build_log_entry
 from thems_jobs.output.daily_report import build_context, format_summary, render_email, render_html
 
 ZONE = "Europe/Warsaw"
@@ -163,6 +169,17 @@ def test_the_report_of_a_spike_shows_each_minute_and_those_who_never_got_in(stor
         "Traffic spike", "minute", (0, 3, 0, 0, 0)
     )  # fmt: skip
     assert "2 people never got past the waiting room." in " ".join(context["known"])
+    assert len(context["machines"]) == len(context["visitors"]) - 1, "the last minute is not logged yet"
+
+
+def test_a_spike_begins_with_the_first_of_the_refused_attempts_that_led_to_it(store: LogStore) -> None:
+    at = compute_day_range(date(2026, 3, 3), ZONE).start + 7200
+    runs = [(-3000, AUTOSCALER), (-330, "anna"), (-200, AUTOSCALER), (-125, AUTOSCALER), (-50, AUTOSCALER)]
+    refused = replace(sample_outcomes.done(), exit=ExitCode.REFUSED)
+    store.take(json.dumps(build_log_entry(replace(refused, started_by=by, ended_at=at + s))) for s, by in runs)
+    span = TimeRange(at, at + 600)
+    failed_runs = store.find(build_failed_scale_outs_query(span))
+    assert extend_to_first_attempt(span, failed_runs) == TimeRange(at - 240, at + 600)
 
 
 def test_servers_that_the_autoscaler_added_were_missing_at_the_peak(store: LogStore) -> None:

@@ -35,9 +35,9 @@ def test_a_run_logs_which_events_were_claimed_and_which_are_over() -> None:
 
 def test_the_report_of_a_traffic_spike_includes_the_overload_before_the_servers_were_added() -> None:
     step, outcome = Step(Action.CLAIM, "spike", note="web=6 until 2026-12-24 23:00 UTC"), sample_outcomes.done()
-    claimed = StepRun(step.key, step.action, step.target, "", 1, False, 1002, 1003, "ok")
-    outcome = replace(outcome, plan=replace(outcome.plan, steps=(step,)), steps=(claimed,), started_at=1000)
-    for by, began_at in (("anna", 1002), (AUTOSCALER, 985)):
+    claimed = StepRun(step.key, step.action, step.target, "", 1, False, 1032, 1033, "ok")
+    outcome = replace(outcome, plan=replace(outcome.plan, steps=(step,)), steps=(claimed,), started_at=1030)
+    for by, began_at in (("anna", 1020), (AUTOSCALER, 960)):
         lines = build_event_entries(replace(outcome, started_by=by, ended_at=1040))
         assert find_event_range(lines, 2000) == TimeRange(began_at, 2000)
 
