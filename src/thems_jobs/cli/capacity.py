@@ -2,10 +2,10 @@
 
 import sys
 import time
-from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -80,7 +80,7 @@ class _Session:
     invocation: Invocation
     started_at: float = field(default_factory=time.time)
     decisions: list[str] = field(default_factory=list)  # with their times and reasons
-    titles: Counter[str] = field(default_factory=Counter)  # of the decisions
+    titles: list[str] = field(default_factory=list)  # of the decisions
     pages: list[str] = field(default_factory=list)  # event reports, relative to the report directory
     failures: dict[str, str] = field(default_factory=dict)  # by kind of decision, if its last run failed
     told_at: dict[str, float] = field(default_factory=dict)  # by cause or kind
@@ -127,14 +127,15 @@ class _Session:
         return None
 
     def summarize(self) -> str:
-        """Return what was decided, and how often, as one sentence; "" if nothing was."""
-        done = ", ".join(title + (f" ({count} times)" if count > 1 else "") for title, count in self.titles.items())
+        """Return what was decided, in order, as one sentence; "" if nothing was."""
+        counts = [(title.removeprefix("has "), len([*same])) for title, same in groupby(self.titles)]
+        done = ", then ".join(title + (f" {count} times" if count > 1 else "") for title, count in counts)
         return done and f"The autoscaler {done}."
 
     def _tell(self, title: str, text: str, problem: str = "") -> None:
         print(text, file=sys.stderr, flush=True)
         self.decisions.append(f"{format_utc(time.time())}: {text}")
-        self.titles[title] += 1
+        self.titles.append(title)
         if not self.invocation.plan_only:
             notify_decision(f"autoscale {title}", text, problem)
 

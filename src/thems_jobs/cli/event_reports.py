@@ -38,7 +38,7 @@ def add_event_reports(platform: "Platform", folder: Path | None, clients: "Clien
             if folder:
                 page.write_day(context, folder, f"event-{event}")
                 outcome = dataclasses.replace(outcome, pages=(*outcome.pages, f"event-{event}.html"))
-            zone = "" if platform.time_zone == "UTC" else f" Its times are in {platform.time_zone}."
+            zone = "" if platform.time_zone == "UTC" else f" The event's times are in {platform.time_zone}."
             outcome = dataclasses.replace(outcome, message=f"{outcome.message} {summary}{zone} {context['used']}")
             send = partial(send_report, platform, clients, summary, page.render_email(context, ""))
             failure = run_detached(send).result(EVENT_S)

@@ -287,7 +287,7 @@ def describe_other_usage(day: Day, platform: Platform) -> str:
     In these tiers one VM does all the work and the others are on standby, so adding VMs does not add speed.
     """
     cluster = platform.database.cluster if platform.database else None
-    names = {cluster.tier: "the database", cluster.proxy_tier: "its proxies"} if cluster else {}
+    names = {cluster.tier: "the database", cluster.proxy_tier: "the database proxies"} if cluster else {}
     names[platform.balancing.balancer_tier] = "the load balancers"
     busy = {tier: [day.busy[name] for name in day.busy if find_tier(platform, name) == tier] for tier in names}
     most = {names[tier]: max(percents) for tier, percents in busy.items() if percents}
@@ -391,7 +391,10 @@ def _wall_clock_key(at: float, span: TimeRange, zone: str) -> tuple[int, str]:
 def build_machines_chart(day: Day, platform: Platform) -> Chart:
     """Return the number of web servers needed over time, against the number available."""
     tier = platform.tiers[platform.balancing.web_tier]
-    needed = [count_machines_needed(work, tier) if work.pages else 0 for work in day.work]
+    needed = [  # while visitors waited, no server was spare, even if the rest of that minute was quiet
+        max(count_machines_needed(work, tier), work.machines if work.unserved else 0) if work.pages else 0
+        for work in day.work
+    ]
     available = [work.machines for work in day.work]
     chart = build_chart(day.span, platform.time_zone, needed, available, "{}: {} needed, {} available")
     is_pending = day.event and not available[-1]  # the last seconds of an event have not reached the log server

@@ -26,6 +26,7 @@ from thems_jobs.core.demand import Sample, compute_demand, is_overloaded
 from thems_jobs.core.outages import Outage
 from thems_jobs.output.daily_report import (
     build_context,
+    build_machines_chart,
     build_scale,
     describe_outage,
     describe_web_usage,
@@ -128,6 +129,14 @@ def test_the_report_says_how_many_web_servers_were_needed(pages: int, machines: 
     day = Day(TUESDAY, Traffic(), work=(PeakLoad(TUESDAY.start, pages, machines),))
     assert describe_web_usage(day, platform) == f"At the peak, at 0:00, {said}"
     assert describe_web_usage(Day(TUESDAY, Traffic()), platform) == "The web servers were idle."
+
+
+def test_the_chart_shows_no_spare_server_in_a_minute_in_which_visitors_waited() -> None:
+    span = TimeRange(TUESDAY.start, TUESDAY.start + 120)
+    work = (PeakLoad(span.start, 0.5, 3, unserved=0.5), PeakLoad(span.start + 60, 0.5, 3))
+    platform = replace(PLATFORM, tiers={"web": replace(PLATFORM.tiers["web"], cores=2, php_workers=4)})
+    columns = build_machines_chart(Day(span, Traffic(), work=work), platform).columns
+    assert [one.tooltip.partition(": ")[2] for one in columns] == ["3 needed, 3 available", "1 needed, 3 available"]
 
 
 @pytest.mark.parametrize(("cores", "workers"), [(2, 4), (2, 16), (4, 4), (4, 24)])
