@@ -8,7 +8,6 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
 
 import pymysql
 
@@ -58,9 +57,6 @@ class DatabaseCluster:
         vms = Shop(self.lab.layout, self.lab.client, self.logs).vms()
         template = next(vm for vm in vms if vm.template and vm.name == wanted)
         machines = [self.lab.clone(template.vmid, name, node=template.node) for name in names]
-        key = quote(self.ssh.public_key, safe="")
-        for machine in machines:  # the templates have no authorized keys
-            self.lab.client.call("PUT", f"{machine.path}/config", ciuser=self.ssh.user, sshkeys=key)
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(Machine.boot, machines))
         self.keys |= {machine.name: " ".join(machine.read(HOST_KEY_PATH).split()[:2]) for machine in machines}

@@ -117,7 +117,9 @@ class Lab:
             "POST", f"/nodes/{node}/qemu/{source}/clone", newid=machine.vmid, name=name, full=int(full), target="pve1"
         )
         self.client.await_task(upid)
-        self.client.call("PUT", f"{machine.path}/config", ipconfig0=f"ip={machine.address}/16,gw=10.77.0.1")
+        key = quote(self.layout.ssh_key.with_suffix(".pub").read_text().strip(), safe="")
+        address = f"ip={machine.address}/16,gw=10.77.0.1"
+        self.client.call("PUT", f"{machine.path}/config", ipconfig0=address, ciuser="thems", sshkeys=key)
         return machine
 
     def remove(self, machine: Machine) -> None:
@@ -149,11 +151,10 @@ def a_lab(directory: Path, *options: str) -> Iterator[Lab]:
     assert up.returncode == 0, up.stderr
     try:
         lab = Lab(layout, connect(layout))
-        key = layout.ssh_key.with_suffix(".pub").read_text().strip()
         config: dict[str, str | int] = {
-            "vmid": BASE_VMID, "name": "base", "memory": 512, "cores": 1, "agent": 1, "ciuser": "thems",
+            "vmid": BASE_VMID, "name": "base", "memory": 512, "cores": 1, "agent": 1, "ciupgrade": 0,
             "scsi0": "shared:0,import-from=local:import/debian.qcow2", "ide2": "shared:cloudinit",
-            "net0": "virtio,bridge=vmbr0", "sshkeys": quote(key, safe=""),
+            "net0": "virtio,bridge=vmbr0",
         }  # fmt: skip
         lab.client.await_task(lab.client.call("POST", "/nodes/pve1/qemu", **config))
         lab.client.await_task(lab.client.call("POST", f"/nodes/pve1/qemu/{BASE_VMID}/template"))

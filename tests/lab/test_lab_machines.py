@@ -13,6 +13,7 @@ from tests.lab.real_lab import BASE_VMID, Lab, Machine, NewMachine, run_lab
 from tests.support.waiting import eventually
 from thems_jobs.lab import faults
 from thems_jobs.lab.errors import LabError
+from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
@@ -50,6 +51,19 @@ def test_two_clones_share_neither_host_key_nor_machine_id(machine: Machine, new_
     other = new_machine("other").boot()
     for file in ("/etc/ssh/ssh_host_ed25519_key.pub", "/etc/machine-id"):
         assert machine.read(file) != other.read(file)
+
+
+def test_cloud_init_takes_a_vm_for_new_when_its_node_gets_another_search_domain(
+    lab: Lab, new_machine: NewMachine
+) -> None:
+    machine = new_machine("unpinned").boot()
+    keys = [machine.read(HOST_KEY_PATH)]
+    for domain in ("example.com", "other.example"):
+        faults.send_control_command(lab.layout.control, {"do": "search-domain", "domain": domain})
+        machine.do("shutdown")
+        (lab.layout.directory / f"known-{machine.vmid}").unlink()
+        keys.append(machine.boot().read(HOST_KEY_PATH))
+    assert keys[0] == keys[1] != keys[2]
 
 
 def test_ssh_refuses_a_vm_with_another_host_key(new_machine: NewMachine) -> None:

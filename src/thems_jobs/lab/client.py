@@ -52,14 +52,19 @@ class RootClient:
         except (OSError, ValueError) as error:
             raise LabError(f"the lab's API at {self._endpoint} is unreachable: {error}") from error
 
-    def run_in_guest(self, vm_path: str, argv: list[str]) -> str:
-        """Run a command through a VM's guest agent and return its output. Raise LabError if it fails or times out."""
+    def execute_in_guest(self, vm_path: str, argv: list[str]) -> dict[str, Any]:
+        """Run a command through a VM's guest agent. Return the agent's exec-status. Raise LabError if it times out."""
         pid = self.call("POST", f"{vm_path}/agent/exec", command=argv)["pid"]
         deadline = time.monotonic() + TASK_TIMEOUT_S
         while not (result := self.call("GET", f"{vm_path}/agent/exec-status", pid=pid))["exited"]:
             if time.monotonic() > deadline:
                 raise LabError(f"`{' '.join(argv)}` did not end within {TASK_TIMEOUT_S:g} s")
             time.sleep(0.05)
+        return dict(result)
+
+    def run_in_guest(self, vm_path: str, argv: list[str]) -> str:
+        """Run a command through a VM's guest agent and return its output. Raise LabError if it fails or times out."""
+        result = self.execute_in_guest(vm_path, argv)
         if result.get("exitcode") != 0:
             raise LabError(f"`{' '.join(argv)}` failed: {result.get('err-data', '').strip()}")
         return str(result.get("out-data", ""))

@@ -5,6 +5,7 @@ import os
 import struct
 import threading
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
@@ -24,10 +25,7 @@ class GuestSpec:
     addresses: tuple[str, ...]  # CIDR per NIC, e.g. ("10.77.1.11/16",)
     gateway: str | None
     mac: str
-    user: str  # cloud-init ciuser
-    ssh_keys: tuple[str, ...]
-    instance_id: str  # if it differs from the one on the disk, this is a first boot
-    upgrade_s: float | None = None  # duration of the package upgrade at first boot; None: no upgrade
+    seed: Mapping[str, str]  # the files of its cloud-init drive (NoCloud) by name; empty without a drive
 
 
 class GuestError(Exception):

@@ -4,6 +4,7 @@ This code runs only inside the lab's namespaces (see supervisor.py), so killing 
 """
 
 import os
+import shutil
 import signal
 import subprocess
 import threading
@@ -12,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from thems_jobs.lab import disks, first_boot, guest_agent, network
+from thems_jobs.lab import disks, guest_agent, network
 from thems_jobs.lab.cgroups import LabGroups
 from thems_jobs.lab.hypervisor import GuestError, GuestSpec
 from thems_jobs.lab.layout import FUSE
@@ -20,6 +21,7 @@ from thems_jobs.lab.layout import FUSE
 REBOOT_STATUS = 133  # exit status of systemd-nspawn --keep-unit when the guest reboots
 POWER_OFF_SIGNAL = signal.SIGRTMIN + 4  # systemd as pid 1: clean power off, as after an ACPI power button
 START_TIMEOUT_S = 30.0
+SEED = "/var/lib/cloud/seed/nocloud"  # a container has no CD drive; cloud-init reads the same files from here
 
 
 @dataclass
@@ -32,6 +34,11 @@ class _Machine:
     killed: bool = False
     frozen: bool = False
     off: threading.Event = field(default_factory=threading.Event)
+
+    @property
+    def seed(self) -> Path:
+        """The directory that stands for its cloud-init drive."""
+        return self.root.with_suffix(".seed")
 
 
 class NspawnHypervisor:
@@ -66,7 +73,7 @@ class NspawnHypervisor:
             self._machines[spec.vmid] = machine
         try:
             disks.mount_disk(disk, machine.root)
-            first_boot.prepare(machine.root, spec)
+            _write_seed(machine)
             network.plug(spec)
             self._groups.make(machine.leaf)
             self._groups.limit_memory(machine.leaf, spec.memory_mib)
@@ -184,6 +191,7 @@ class NspawnHypervisor:
             f"--network-namespace-path=/run/netns/{network.format_namespace_name(machine.spec.vmid)}",
             "--capability=CAP_NET_ADMIN",  # keepalived adds and removes VIPs
             *([f"--bind={FUSE}:/dev/fuse"] if FUSE.exists() else []),
+            f"--bind-ro={machine.seed}:{SEED}",
             "--resolv-conf=off", "--timezone=off", "--link-journal=no",
         ]  # fmt: skip
 
@@ -211,6 +219,14 @@ class NspawnHypervisor:
 
     def _console(self, machine: _Machine) -> Path:
         return self._logs / f"console-{machine.spec.vmid}.log"
+
+
+def _write_seed(machine: _Machine) -> None:
+    """Write the cloud-init drive. Like Proxmox, the lab does so at each start, but not at a reboot inside the guest."""
+    shutil.rmtree(machine.seed, ignore_errors=True)
+    machine.seed.mkdir()
+    for name, text in machine.spec.seed.items():
+        (machine.seed / name).write_text(text)
 
 
 def _is_guest_init(process: Path) -> bool:

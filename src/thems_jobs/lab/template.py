@@ -19,6 +19,7 @@ SUITES = {"debian": "trixie", "debian-previous": "bookworm"}
 BASE_PACKAGES = (
     "systemd", "systemd-sysv", "dbus", "openssh-server", "sudo", "python3", "ca-certificates", "curl",
     "iproute2", "iptables", "iputils-ping", "procps", "less", "nano", "rsync", "socat", "rsyslog", "cron", "logrotate",
+    "cloud-init",
 )  # fmt: skip
 SHOP_PACKAGES = (
     "apache2", "php-fpm", "php-mysql", "php-curl", "php-gd", "php-mbstring", "php-xml", "php-zip", "php-intl",
@@ -54,6 +55,15 @@ ExecStart=/bin/true
 WantedBy=multi-user.target
 """
 
+# As in Debian's cloud image, APT's sources are kept. The lab sets the IP address from outside: cloud-init writes the
+# network configuration, but systemd-networkd is off. An RSA host key would cost each first boot another second.
+CLOUD_CONFIG = """\
+datasource_list: [NoCloud, None]
+apt: {preserve_sources_list: true}
+ssh_genkeytypes: [ed25519]
+system_info: {network: {renderers: [networkd]}}
+"""
+
 # Runs inside the finished tree (chroot). Each VM creates its host keys and machine-id at its first boot.
 # Manuals and locales are removed here: with path-exclude, mmdebstrap filters each package in Python (20 s).
 FINISH_SCRIPT = f"""\
@@ -71,7 +81,8 @@ rm -f /etc/ssh/ssh_host_* /etc/apt/apt.conf.d/99mmdebstrap /etc/resolv.conf /etc
 : > /etc/resolv.conf
 : > /etc/machine-id
 printf 'UseDNS no\\nPasswordAuthentication no\\n' > /etc/ssh/sshd_config.d/10-lab.conf
-mkdir -p /var/lib/cloud/data
+cat > /etc/cloud/cloud.cfg.d/90-lab.cfg <<'CONFIG'
+{CLOUD_CONFIG}CONFIG
 rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin /usr/share/doc/* /usr/share/man/* /usr/share/locale/*
 """
 

@@ -5,6 +5,7 @@ import time
 from pathlib import Path
 
 import pytest
+import yaml
 from proxmoxer import ResourceException
 
 from tests.support.lab_api import KEYS, TEMPLATE, Lab, running_lab
@@ -21,8 +22,9 @@ def test_a_clone_is_configured_started_and_known_by_its_host_key(lab: Lab) -> No
     names = [nic["name"] for nic in vm.agent("network-get-interfaces").get()["result"]]
     assert names == ["lo", "eth0"]
     spec = lab.hypervisor.get_spec(201)
-    assert (spec.name, spec.user, spec.addresses) == ("shop-web-1", "thems", ("10.77.1.11/16",))
-    assert (spec.gateway, spec.ssh_keys) == ("10.77.0.1", tuple(KEYS.splitlines()))
+    assert (spec.name, spec.addresses, spec.gateway) == ("shop-web-1", ("10.77.1.11/16",), "10.77.0.1")
+    user_data = yaml.safe_load(spec.seed["user-data"])
+    assert (user_data["user"], user_data["ssh_authorized_keys"]) == ("thems", KEYS.splitlines())
 
 
 def test_a_clone_copies_all_options_of_its_source_except_its_identity(lab: Lab) -> None:

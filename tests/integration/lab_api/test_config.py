@@ -2,11 +2,12 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import quote
 
 import pytest
 from proxmoxer import ResourceException
 
-from tests.support.lab_api import Lab
+from tests.support.lab_api import KEYS, Lab
 from tests.support.waiting import eventually
 
 
@@ -190,7 +191,7 @@ def test_cloud_init_texts(lab: Lab) -> None:
     vm.config.put(ipconfig0="ip=10.77.1.11/16,gw=10.77.0.1", cipassword="secret")
     assert vm.config.get()["cipassword"] == "**********"
     assert "hostname: shop-web-1" in vm.cloudinit.dump.get(type="user")
-    assert "address: '10.77.1.11/16'" in vm.cloudinit.dump.get(type="network")
+    assert "address: 10.77.1.11\n    netmask: 255.255.0.0" in vm.cloudinit.dump.get(type="network")
     assert vm.cloudinit.put() is None
     assert {"key": "ciuser", "value": "thems"} in vm.cloudinit.get()
 
@@ -201,5 +202,28 @@ def test_the_hypervisor_gets_another_instance_when_name_or_address_change(lab: L
     for newid, address in ((201, "10.77.1.11/16"), (202, "10.77.1.12/16")):
         lab.clone(newid, f"web-{newid}")
         lab.start(newid, address)
-        seen.append(lab.hypervisor.get_spec(newid).instance_id)
+        seen.append(lab.hypervisor.get_spec(newid).seed["meta-data"])
     assert len(set(seen)) == 2
+
+
+@pytest.mark.parametrize(
+    ("option", "changes"),
+    [
+        ({"name": "other"}, True), ({"ciuser": "other"}, True), ({"cipassword": "secret"}, True),
+        ({"sshkeys": quote(KEYS.splitlines()[0] + " other", safe="")}, True), ({"ciupgrade": 0}, True),
+        ({"net0": "virtio=BC:24:11:00:00:01,bridge=vmbr0"}, True), ({"nameserver": "192.0.2.53"}, True),
+        ({"searchdomain": "other.example"}, True), ({"cores": 3}, False), ({"description": "a note"}, False),
+    ],
+    ids=str,
+)  # fmt: skip
+def test_the_instance_id_follows_the_settings_that_it_does_on_proxmox(
+    lab: Lab, option: dict[str, str | int], changes: bool
+) -> None:
+    """Source: qemu-server 9, PVE::QemuServer::Cloudinit."""
+    lab.template()
+    lab.clone(201, "shop-web-1")
+    vm = lab.user.nodes("pve1").qemu(201)
+    vm.config.put(ipconfig0="ip=10.77.1.11/16,gw=10.77.0.1")
+    before = vm.cloudinit.dump.get(type="meta")
+    vm.config.put(**option)
+    assert (vm.cloudinit.dump.get(type="meta") != before) is changes

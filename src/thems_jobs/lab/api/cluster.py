@@ -45,6 +45,7 @@ class Cluster:
         self.guests = Guests(hypervisor, latencies, self.faults)
         self.stats = Stats(self.configs, self.guests, settings, self.faults)
         self.booted_at = dict.fromkeys((node.name for node in settings.nodes), time.time())
+        self.dns = {node.name: {"dns1": settings.dns_server, "search": "example.com"} for node in settings.nodes}
         self.contents = {spec.name: spec.content for spec in settings.storages}  # the content types, by storage
         self.downloads: dict[tuple[str, str], Image] = {}  # by node and file name
         self._ha_file = state_dir / "ha.json"

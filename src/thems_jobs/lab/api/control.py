@@ -142,6 +142,12 @@ class Control:
         self._cluster.stats.collect()
         return {}
 
+    def search_domain(self, domain: str) -> Reply:
+        """Set the DNS search domain of all nodes. A VM without its own gets a new instance ID at its next start."""
+        for settings in self._cluster.dns.values():
+            settings["search"] = domain
+        return {}
+
     def agent(self, vm: int | str, *, silent: bool) -> Reply:
         """Make the guest agent of a VM (VMID or name) unresponsive, or restore it."""
         _set_membership(self._cluster.faults.silent_agents, str(vm), silent)

@@ -1,15 +1,13 @@
 """API handlers for power operations. All run as tasks. A successful start does not mean that the guest has booted."""
 
-import hashlib
-import json
 import re
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 
 from thems_jobs.lab.api.access import ROOT
+from thems_jobs.lab.api.cloudinit import build_seed
 from thems_jobs.lab.api.cluster import Call, Cluster
 from thems_jobs.lab.api.configs import Values, Vm
 from thems_jobs.lab.api.errors import ApiError, make_server_error
@@ -23,7 +21,6 @@ from thems_jobs.lab.api.values import (
     parse_addresses,
     parse_drives,
     parse_nics,
-    parse_ssh_keys,
 )
 from thems_jobs.lab.hypervisor import GuestError, GuestSpec
 
@@ -135,39 +132,27 @@ def switch_on(cluster: Cluster, vm: Vm, task: Task) -> None:
         task.log("generating cloud-init ISO")
     disk = cluster.volumes.get_path(volume) if boots and volume else None
     try:
-        cluster.guests.power_on(vm, replace(build_guest_spec(vm), upgrade_s=_upgrade_s(cluster, vm)), disk)
+        cluster.guests.power_on(vm, _build_guest_spec(cluster, vm), disk)
     except GuestError as error:
         task.log(str(error))
         raise make_server_error("start failed: QEMU exited with code 1") from error
 
 
-def _upgrade_s(cluster: Cluster, vm: Vm) -> float | None:
-    """Return the duration of cloud-init's package upgrade at first boot, or None if there is no upgrade."""
-    upgrades = has_cloudinit_drive(vm.values) and bool(vm.values.get("ciupgrade", 1))
-    return cluster.latencies.upgrade_s if upgrades else None
-
-
-def build_guest_spec(vm: Vm) -> GuestSpec:
+def _build_guest_spec(cluster: Cluster, vm: Vm) -> GuestSpec:
     """Return the guest settings of a config. Without a cloud-init drive, there is no IP address, user or key."""
     values = vm.values
     nic = next(iter(parse_nics(values).values()), {})
-    name = values.get("name", f"VM{vm.vmid}")
     initialised = has_cloudinit_drive(values)
     addresses, gateway = parse_addresses(values) if initialised else ((), None)
-    keys = parse_ssh_keys(values) if initialised else ()
-    user = str(values.get("ciuser", "root")) if initialised else ""
-    data = [name, addresses, gateway, keys, user, values.get("cipassword"), values.get("searchdomain")]
     return GuestSpec(
         vmid=vm.vmid,
-        name=name,
+        name=values.get("name", f"VM{vm.vmid}"),
         cores=count_cores(values),
         memory_mib=get_memory_mib(values),
         addresses=addresses,
         gateway=gateway,
         mac=nic.get("macaddr", ""),
-        user=user,
-        ssh_keys=keys,
-        instance_id=hashlib.sha1(json.dumps(data).encode(), usedforsecurity=False).hexdigest(),
+        seed=build_seed(cluster, vm, values) if initialised else {},
     )
 
 

@@ -16,7 +16,6 @@ class Latencies:
     boot_s: float = 0.0
     clone_slots_per_storage: int = 0
     api_s: float = 0.0
-    upgrade_s: float = 0.0  # cloud-init's package upgrade at first boot, during which apt is locked
     dead_lock_s: float = 120.0  # how long a storage lock outlives a killed worker
     ha_s: float = 10.0  # from a start or stop request until HA acts on it
     fence_s: float = 120.0  # from a node failure until HA has relocated its resources

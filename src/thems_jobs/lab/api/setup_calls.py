@@ -25,7 +25,7 @@ NETWORK_FAILURE, SERVER_ERROR = 4, 8  # exit codes of wget, which Proxmox runs
 
 def get_dns(call: Call) -> dict[str, str]:
     """GET nodes/{node}/dns."""
-    return {"dns1": call.cluster.settings.dns_server, "search": "example.com"}
+    return call.cluster.dns[call.node]
 
 
 def list_certificates(call: Call) -> list[dict[str, Any]]:

@@ -35,6 +35,7 @@ from thems_jobs.lab.cli.common import (  # fmt: skip
 )
 from thems_jobs.lab.cli.fault import fault
 from thems_jobs.lab.cli.monitoring import monitoring
+from thems_jobs.lab.cli.qm import qm
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
@@ -48,6 +49,7 @@ SHOPPERS_PAUSE_S = 2.0  # between two orders of one shopper
 app = typer.Typer(name="lab", rich_markup_mode=None)
 app.add_typer(fault)
 app.add_typer(monitoring)
+app.add_typer(qm)
 
 
 @app.callback(invoke_without_command=True)
@@ -334,7 +336,6 @@ def latencies(
     boot: Annotated[float | None, typer.Option(min=0, help="Seconds before a started guest begins to boot.")] = None,
     clone_slots: Annotated[int | None, typer.Option(min=0, help="Parallel clones per storage; 0: no limit.")] = None,
     api: Annotated[float | None, typer.Option(min=0, help="Seconds before each API response.")] = None,
-    upgrade: Annotated[float | None, typer.Option(min=0, help="Seconds a first boot spends on upgrades.")] = None,
     fence: Annotated[float | None, typer.Option(min=0, help="Seconds until HA moves a dead node's VMs.")] = None,
     dead_lock: Annotated[float | None, typer.Option(min=0, help="Seconds a lost clone's storage stays locked.")] = None,
     directory: DirOption = DEFAULT_DIRECTORY,
@@ -344,8 +345,8 @@ def latencies(
     Example: thems-jobs lab latencies --clone 20 --boot 15 --clone-slots 4
     """
     wanted = {
-        "clone_s": clone, "boot_s": boot, "clone_slots_per_storage": clone_slots, "api_s": api, "upgrade_s": upgrade,
-        "fence_s": fence, "dead_lock_s": dead_lock,
+        "clone_s": clone, "boot_s": boot, "clone_slots_per_storage": clone_slots, "api_s": api, "fence_s": fence,
+        "dead_lock_s": dead_lock,
     }  # fmt: skip
     run_control_command(
         directory, {"do": "latencies", **{name: value for name, value in wanted.items() if value is not None}}

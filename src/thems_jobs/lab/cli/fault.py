@@ -242,6 +242,17 @@ def degraded_node(
     run_control_command(directory, {"do": "half-node", "node": node, "lost": lost, "back": off})
 
 
+@fault.command("search-domain")
+def change_search_domain(
+    domain: Annotated[str, typer.Argument(help="The new domain.")], directory: DirOption = DEFAULT_DIRECTORY
+) -> None:
+    """Change the nodes' DNS search domain, and with it every VM's instance ID at its next start.
+
+    Example: thems-jobs lab fault search-domain new.example
+    """
+    run_control_command(directory, {"do": "search-domain", "domain": domain})
+
+
 @fault.command("list")
 def list_faults(directory: DirOption = DEFAULT_DIRECTORY) -> None:
     """Show the active faults and the latencies. Example: thems-jobs lab fault list"""
