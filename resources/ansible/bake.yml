@@ -1,9 +1,15 @@
-# Installs the contents of a template: packages and the configuration that all VMs of a role share. Also safe on a
-# VM in service: services are reloaded, never restarted. The caller passes the hosts and thems_role, the tier's role.
+# Installs the contents of a template: upgrades, packages and the configuration that all VMs of a role share.
+# The caller passes the hosts and thems_role, the tier's role.
 - name: Bake
   hosts: all
   become: true
   gather_facts: false
   tasks:
+    - name: Upgrade the image's packages
+      ansible.builtin.import_tasks: tasks/upgrade.yml
+
     - name: Bake the role into the VM
       ansible.builtin.include_tasks: tasks/bake.yml
+
+    - name: Install the upgrades that were published meanwhile
+      ansible.builtin.import_tasks: tasks/upgrade.yml

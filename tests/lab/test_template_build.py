@@ -1,4 +1,4 @@
-"""Template builds on lab VMs, in which every run but the last is killed."""
+"""Template builds on lab VMs: with killed runs, without a mirror, and with a mirror that is behind."""
 
 import json
 import signal
@@ -11,25 +11,16 @@ import pytest
 
 from tests.lab.real_lab import Lab, Machine
 from tests.support.waiting import eventually
-from thems_jobs.lab import faults
+from thems_jobs.lab.apt_repository import UPDATE_PACKAGE, AptRepository, Package, publish_update
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
 
-UPGRADE_S = 30
 TIERS = {"balancer": (9010, 1019), "proxy": (9013, 1319)}  # with the ids of each template and its copy
 
 
-def build(lab: Lab, log: Path) -> subprocess.Popen[bytes]:
-    command = [
-        sys.executable,
-        "-c",
-        "from thems_jobs.cli import main; main()",
-        "template",
-        "build",
-        *TIERS,
-        "--yes",
-    ]
+def build(lab: Lab, log: Path, job: tuple[str, ...] = ("template", "build", *TIERS)) -> subprocess.Popen[bytes]:
+    command = [sys.executable, "-c", "from thems_jobs.cli import main; main()", *job, "--yes"]
     with log.open("wb") as out:
         return subprocess.Popen(
             [*command, "--platform", str(lab.layout.directory / "platform.yaml")], stdout=out, stderr=out
@@ -44,9 +35,7 @@ def packages(machine: Machine, command: str) -> Any:
 def test_a_build_that_is_killed_again_and_again_ends_with_both_templates_on_two_nodes(
     fresh_lab: Lab, tmp_path: Path
 ) -> None:
-    """The first boot upgrades packages and holds apt's lock for longer than baking and sealing take."""
     lab = fresh_lab  # the templates must not exist yet
-    faults.send_control_command(lab.layout.control, {"do": "latencies", "upgrade_s": UPGRADE_S})
     for number, (line, how) in enumerate([("create ok", signal.SIGKILL), ("await-boot ok", signal.SIGTERM)]):
         log = tmp_path / f"{number}.log"
         run = build(lab, log)
@@ -55,7 +44,6 @@ def test_a_build_that_is_killed_again_and_again_ends_with_both_templates_on_two_
         assert run.wait(20) == (-9 if how is signal.SIGKILL else 143), log.read_text()
     last = tmp_path / "last.log"
     assert build(lab, last).wait(280) == 0, last.read_text()
-    assert "await-upgrade ok" in last.read_text()
     nodes = {vm["vmid"]: vm["node"] for vm in lab.client.call("GET", "/cluster/resources", type="vm")}
     assert set(nodes) - {9000, 9100} == {vmid for pair in TIERS.values() for vmid in pair}
     for tier, copies in TIERS.items():
@@ -72,8 +60,46 @@ def test_a_build_that_is_killed_again_and_again_ends_with_both_templates_on_two_
         lists, has = ([packages(machine, command) for machine in pair] for command in ("template", "show"))
         assert lists[0] == lists[1], "one template, one list of packages"
         assert {name: entry["version"] for name, entry in lists[0]["packages"].items()} == has[0]["installed"]
+        assert [len(machine.says("cat .ssh/authorized_keys").splitlines()) for machine in pair] == [1, 1]
         for secret in ("/etc/machine-id", "/etc/ssh/ssh_host_ed25519_key.pub"):
             assert len({machine.read(secret) for machine in pair}) == 2
     finally:
         for machine in pair:
             lab.remove(machine)
+
+
+def list_templates(lab: Lab) -> list[dict[str, Any]]:
+    rows = lab.client.call("GET", "/cluster/resources", type="vm")
+    return [row for row in rows if row.get("template") and row["name"] == "shop-balancer"]
+
+
+def test_a_template_is_patched_or_not_built(fresh_lab: Lab, tmp_path: Path) -> None:
+    lab, log, job = fresh_lab, tmp_path / "log", ("template", "build", "balancer")
+    publish_update(AptRepository(lab.layout.apt_repository))
+    indexes = lab.layout.apt_repository / "dists"
+    hidden = indexes.rename(indexes.with_name("hidden"))
+    assert build(lab, log, job).wait(600) == 6, log.read_text()
+    assert "404" in log.read_text()
+    assert not list_templates(lab)
+
+    run = build(lab, log, job)
+    eventually(lambda: "still running" in log.read_text(), "the build does not retry", 120)
+    hidden.rename(indexes)  # the mirror is back while the build retries
+    assert run.wait(600) == 0, log.read_text()
+    template = list_templates(lab)[0]
+    clone = lab.clone(template["vmid"], "patched", node=template["node"]).boot()
+    shown = packages(clone, "show")
+    assert (shown["installed"][UPDATE_PACKAGE], shown["pending"]) == ("2", {})
+
+
+def test_an_os_upgrade_builds_no_template_that_would_lower_a_version(fresh_lab: Lab, tmp_path: Path) -> None:
+    lab, log = fresh_lab, tmp_path / "log"
+    mirror = AptRepository(lab.layout.apt_repository)
+    mirror.publish(Package(UPDATE_PACKAGE, "3"))
+    for job in (("template", "build", "balancer"), ("provision", "balancer")):
+        assert build(lab, log, job).wait(600) == 0, log.read_text()
+    templates = {row["vmid"] for row in list_templates(lab)}
+    mirror.publish(Package(UPDATE_PACKAGE, "2"), Package("nano", "99"))  # behind on one package, ahead on another
+    assert build(lab, log, ("os-upgrade", "balancer")).wait(600) == 6, log.read_text()
+    assert f"{UPDATE_PACKAGE} 2 instead of 3" in " ".join(log.read_text().split())
+    assert {row["vmid"] for row in list_templates(lab)} == templates

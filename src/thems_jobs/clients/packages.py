@@ -60,6 +60,11 @@ class MachinePackages:
         with self._calling(name, address, "offered", SHOW_S) as result:
             return _list(result)
 
+    def list_downgrades(self, name: str, address: str, other: Packages) -> list[str]:
+        """Return "PACKAGE VERSION instead of VERSION" for each package that is older on this VM than on the `other`."""
+        with self._calling(name, address, "compare", RECORD_S, json.dumps({"installed": other.installed})) as result:
+            return [expect(line, str) for line in result["downgrades"]]
+
     def prepare(self, name: str, address: str, wanted: TemplatePackages) -> None:
         """Download the packages for `upgrade`. Raise Refused if the VM cannot be upgraded to this list."""
         self._run(name, address, "prepare", UPGRADE_S, wanted.text)

@@ -55,7 +55,7 @@ from thems_jobs.ops.inventory.templates import (
     find_old_templates,
     select_newest_templates,
 )
-from thems_jobs.ops.packages import distribute_package_list, fetch_latest_update_time
+from thems_jobs.ops.packages import check_no_downgrades, distribute_package_list, fetch_latest_update_time
 
 IN_USE = re.compile(r"base volume '.*' is still in use")  # Proxmox's error; nothing has been removed yet
 
@@ -307,7 +307,7 @@ def _create(platform: Platform, clients: Clients, facts: Facts, step: Step) -> M
         **build_address_options(tier.network, machine.address),
         "ciuser": platform.ssh.user,
         "sshkeys": clients.ssh.public_key,
-        "ciupgrade": 1,
+        "ciupgrade": 0,  # bake.yml upgrades: cloud-init reports "done" even without a mirror
     }
 
     def begin(vmid: int) -> str:
@@ -391,13 +391,15 @@ def _install_agent(platform: Platform, clients: Clients, facts: Facts, step: Ste
 
 
 def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Install everything that the tier's VMs have in common."""
+    """Install all upgrades, and everything that the tier's VMs have in common."""
     machine, roles = facts.machines[step.target], facts.configurations[facts.machines[step.target].tier]
     variables = {
         **collect_variables(platform, machine.tier), **collect_secrets(platform, machine.tier),
         **provide_binaries(platform, machine.tier, clients.binaries, baking=True), "thems_roles_digest": roles,
     }  # fmt: skip
     _expect_done(clients, step, clients.ansible.bake({machine.name: (machine.address, machine.host_key)}, variables))
+    if machine.image and machine.image.promotion is Promotion.PENDING:
+        check_no_downgrades(platform, clients, machine)
     _stamp(clients, machine, TemplateStage.BAKED, roles=roles)
     return {}
 
@@ -424,7 +426,7 @@ def _stamp(clients: Clients, machine: Machine, stage: TemplateStage, **changes: 
     """Store the build stage in the VM's description and return the new stamp."""
     config, stamp = _verify_identity(clients, machine)
     stamp = replace(stamp, making=stage, **changes)
-    inherited = sorted({"ipconfig0", "nameserver"} & config.options.keys())  # a clone must not start with these
+    inherited = sorted({"ipconfig0", "nameserver", "sshkeys"} & config.options.keys())  # not for clones
     clients.proxmox.configure(
         machine.node, machine.vmid, config.digest, {"description": write_image_stamp(stamp)},
         delete=inherited if stage is TemplateStage.SEALED else (),

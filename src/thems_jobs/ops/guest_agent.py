@@ -24,7 +24,7 @@ sudo -n flock /run/thems-guest-agent.lock sh -ec '
   exec >{LOG} 2>&1 </dev/null
   export DEBIAN_FRONTEND=noninteractive
   apt="apt-get -q -y -o DPkg::Lock::Timeout=300"
-  for attempt in 1 2 3 4 5 6; do $apt update && break; sleep 5; done
+  for attempt in $(seq 12); do $apt --error-on=any update && break; sleep 5; done
   $apt check || dpkg --force-confold --configure -a
   $apt --no-install-recommends install qemu-guest-agent
   systemctl start qemu-guest-agent.service

@@ -82,6 +82,21 @@ def distribute_package_list(platform: Platform, clients: Clients, machine: Machi
         raise errors[0]
 
 
+def check_no_downgrades(platform: Platform, clients: Clients, machine: Machine) -> None:
+    """Raise StepFailed if a template being built has an older package than a serving VM that it is meant to upgrade."""
+    release = clients.packages.show(machine.name, machine.address).release
+    for other in _serving(platform, machine.tier, clients, clients.proxmox.fetch_resources()):
+        clients.ssh.trust_host_keys({other.address: other.host_key})
+        try:
+            has = clients.packages.show(other.name, other.address)
+        except Unreachable:  # the rollout's gates report it
+            continue
+        if has.release == release and (lower := clients.packages.list_downgrades(machine.name, machine.address, has)):
+            detail = f"it would lower versions on {other.name}: it has {', '.join(lower)}."
+            remedy = "Check that the package mirror is up to date, then run the same command again."
+            raise StepFailed(machine.name, detail, remedy, "package-downgrade")
+
+
 def download_packages(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
     """Download the template's packages to a VM while it is still serving."""
     del platform

@@ -75,7 +75,7 @@ class Root:
         )  # fmt: skip
 
     def upgrade_all(self) -> None:
-        """Install all available upgrades, as a template's first boot does."""
+        """Install all available upgrades, as a template build does."""
         self.apt("update")
         self.apt("dist-upgrade")
 
@@ -315,6 +315,23 @@ def test_old_kernels_do_not_fill_the_disk(tier: Tier) -> None:
     assert "linux-image-6.1.0-4-amd64" in kernels
     assert "linux-image-6.1.0-3-amd64" in kernels, "needed for rollback"
     assert len(kernels) < 4
+
+
+def test_an_upgrade_never_lowers_a_version(tier: Tier) -> None:
+    tier.begin(Package("libdemo", "1.9"), Package("web", "1.0"))
+    stale = tier.bake(Package("web", "1.1"))
+    tier.archive.publish(Package("libdemo", "1.10"))  # higher for dpkg, but lower as text
+    tier.serving.apt("update")
+    tier.serving.apt("install", "libdemo")
+    for command in ("prepare", "upgrade"):
+        with pytest.raises(
+            Refused, match=r"never lowers a version, but the template has libdemo 1\.9 instead of 1\.10"
+        ):
+            tier.serving.ask(command, stale)
+    assert tier.serving.versions == {"libdemo": "1.10", "web": "1.0"}
+    assert tier.next.ask("list_downgrades", tier.serving.ask("show")) == ["libdemo 1.9 instead of 1.10"]
+    assert tier.serving.ask("upgrade", tier.bake()).changed == {"web": ("1.0", "1.1")}
+    assert tier.next.ask("list_downgrades", tier.serving.ask("show")) == []
 
 
 def test_a_template_of_another_release_is_refused(tier: Tier) -> None:

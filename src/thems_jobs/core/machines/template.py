@@ -321,7 +321,7 @@ def _steps_to_seal(platform: Platform, machine: Machine, roles: str) -> list[Ste
         steps.append(_wait(Action.AWAIT_BOOT, name, describe_boot_wait(machine), limits.boot_s))
     if not baked:
         if not booted or machine.first_boot:
-            why = machine.first_boot or "cloud-init is upgrading its packages"
+            why = machine.first_boot or "cloud-init is still running"
             steps.append(_wait(Action.AWAIT_UPGRADE, name, why, limits.converge_s))
         steps += [Step(Action.INSTALL_AGENT, name)] if machine.lacks_agent else []
         steps.append(Step(Action.BAKE, name))

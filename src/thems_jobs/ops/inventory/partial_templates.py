@@ -109,10 +109,10 @@ def _first_boot(clients: Clients, machine: Machine) -> str:
 def _describe_cloud_init(status: str) -> str:
     """Return what cloud-init is still doing; "" if it has finished or is not installed.
 
-    SSH is available long before the end. The last stage is the package upgrade, which blocks other installations.
+    SSH is available before the end, and the last stage may still run an image's own scripts.
     """
     busy = re.search(r"^status: (running|not run|not started)", status, re.MULTILINE)
-    return "cloud-init is upgrading its packages" if busy else ""
+    return "cloud-init is still running" if busy else ""
 
 
 def _disk_gib(config: VmConfig) -> int:
