@@ -12,22 +12,17 @@
       changed_when: false
       failed_when: "' inet ' not in thems_machine.stdout"
 
-    # Both are public keys. The old one is removed at once: this connection stays open, and the next uses the new key.
-    - name: Rotate the authorized SSH key
-      ansible.builtin.shell: |
-        set -eu
-        entry=$(getent passwd "$user")
-        home=${entry%:*}
-        cd "${home##*:}/.ssh"
-        grep -vF -e "$old" -e "$known" authorized_keys > authorized_keys.new || true
-        echo "$new" >> authorized_keys.new
-        chown "$user": authorized_keys.new
-        chmod 0600 authorized_keys.new
-        sync authorized_keys.new
-        mv authorized_keys.new authorized_keys
-      environment: "{{ thems_ssh_keys | combine({'user': ansible_user}) }}"
-      changed_when: true
-      when: thems_ssh_keys is defined
+    # Proxmox derives the instance ID from settings that others change, such as the node's DNS search domain. With a
+    # new ID, cloud-init would replace the host keys and authorize the SSH key of the VM's first day again.
+    - name: Disable cloud-init, which has done its work at the first boot
+      ansible.builtin.raw: |
+        marker=/etc/cloud/cloud-init.disabled
+        [ -e $marker ] || { mkdir -p /etc/cloud && touch $marker && sync $marker /etc/cloud && echo changed; }
+      register: thems_pinned
+      changed_when: "'changed' in thems_pinned.stdout"
+
+    - name: Authorize the current SSH key
+      ansible.builtin.import_tasks: tasks/authorize.yml
 
     - name: Bake the role again if the VM has another version
       ansible.builtin.include_tasks: tasks/bake.yml

@@ -4,6 +4,9 @@
   become: true
   gather_facts: false
   tasks:
+    - name: Authorize the current SSH key
+      ansible.builtin.import_tasks: tasks/authorize.yml
+
     - name: Install and configure the edge
       ansible.builtin.include_tasks: tasks/bake.yml
 

@@ -24,7 +24,8 @@
         done
         rm -f /var/lib/systemd/random-seed
         ! command -v cloud-init >/dev/null || cloud-init clean --logs
-        rm -f /etc/ssh/ssh_host_* /var/lib/dbus/machine-id
+        rm -f /etc/cloud/cloud-init.disabled /etc/ssh/ssh_host_* /var/lib/dbus/machine-id
+        rm -f /home/*/.ssh/authorized_keys  # cloud-init only appends to it, so clones would accept a revoked key
         : > /etc/machine-id
         sync
       changed_when: true

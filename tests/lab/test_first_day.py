@@ -1,31 +1,41 @@
-"""From an empty Proxmox cluster through `init` and `up` to a paid order, with the commands that the lab prints."""
+"""From an empty Proxmox cluster through `init` and `up` to a paid order, with the commands that the lab prints.
+
+The same platform then goes through the days after: key rotation, a power cut, a changed host key and a lost key.
+"""
 
 import json
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs, unquote, urlsplit
 
 import pytest
 import requests
 import yaml
 
 from tests.lab.inside import network_of
-from tests.lab.real_lab import CACHE
+from tests.lab.real_lab import CACHE, connect
+from tests.lab.shop import Shop, Vm
+from tests.lab.tutorials import FENCE, TUTORIALS
 from tests.payu.fake_payu import PayU, payu_server
 from tests.payu.shops import describe_keys
 from tests.support.waiting import eventually
+from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.first_day import ANSWERS
+from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import ROUTER_ADDRESS, LabLayout
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(2700)]
 
+DOCS = TUTORIALS.parent
 PAYU_SETTINGS = """<?php define('THEMS_PAYU_URL', '{url}');
 add_filter('pre_option_woocommerce_thems_payu_settings', fn() => json_decode('{settings}', true));"""
 
@@ -37,17 +47,21 @@ class Terminal:
     layout: LabLayout
     typed: list[str] = field(default_factory=list)
 
-    def run(self, line: str, exit_code: int = 0) -> str:
+    def run(self, line: str, exit_code: int | None = 0) -> str:
+        """Run a command and return its output. With `exit_code` None, any is accepted."""
         environment = {**os.environ, "THEMS_LAB_DIR": str(self.layout.directory), "COLUMNS": "200"}
         environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"
         done = subprocess.run(
             shlex.split(line), cwd=self.layout.directory, env=environment, stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False,
         )  # fmt: skip
-        assert done.returncode == exit_code, done.stdout
+        assert exit_code in (done.returncode, None), done.stdout
         if not (own := line.removeprefix("thems-jobs lab enter ")).startswith("thems-jobs lab "):
             self.typed.append(own.split()[1])
         return done.stdout
+
+    def run_script(self, script: str) -> str:
+        return self.run(f"bash -ec {shlex.quote(script)}")
 
     def init(self) -> str:
         return self.run(f"thems-jobs lab enter thems-jobs init --parameters init.json {ANSWERS} --yes")
@@ -101,23 +115,139 @@ def buy_and_pay(shop: str, payu: PayU) -> None:
     assert payu.send(target, body, {**payu.signed("300746", body), "Host": urlsplit(shop).netloc}) == 200
 
 
-@pytest.mark.parametrize("storage", ["shared", pytest.param("local", marks=pytest.mark.nightly)])
-def test_two_commands_lead_from_an_empty_cluster_to_a_paid_order(tmp_path: Path, storage: str) -> None:
-    """The third command, `jobs-sync apply`, needs a Jenkins: see tests/integration/jobs/test_jobs_sync.py."""
-    with empty_cluster(tmp_path, storage) as terminal, taking_payments(terminal.layout) as payu:
-        assert terminal.init().endswith("Next step: thems-jobs up\n")
-        said = terminal.run("thems-jobs up --yes")
-        assert said.count(" in all") == 1, "one plan"
-        assert f"  thems-jobs jobs-sync apply\nThe shop is open: {terminal.layout.shop} (" in said
-        buy_and_pay(terminal.layout.shop, payu)
-        eventually(lambda: " is paid" in terminal.run("thems-jobs lab mail"), "no email on the payment", 90)
+@dataclass
+class OpenShop:
+    """A platform after `init` and `up`, and what they printed."""
 
-        lines = len(terminal.layout.platform.read_text().splitlines())
-        print(f"{storage} storage: {len(terminal.typed)} commands, a platform file of {lines} lines")
-        assert (terminal.typed, lines <= 60) == (["init", "up"], True)
-        assert terminal.list_nodes("db") == ["pve1", "pve2", "pve3"]
-        assert "nothing is missing" in terminal.init()
-        assert " in all" not in terminal.run("thems-jobs up"), "a second run has no plan, and needs no approval"
+    terminal: Terminal
+    payu: PayU
+    init_said: str
+    up_said: str
+
+
+@pytest.fixture(scope="module", params=["shared", pytest.param("local", marks=pytest.mark.nightly)])
+def opened(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[OpenShop]:
+    if os.geteuid() != 0:
+        pytest.skip("lab VMs need root: mounts, network namespaces, control groups")
+    folder = tmp_path_factory.mktemp("first")
+    with empty_cluster(folder, request.param) as terminal, taking_payments(terminal.layout) as payu:
+        yield OpenShop(terminal, payu, terminal.init(), terminal.run("thems-jobs up --yes"))
+
+
+def test_two_commands_lead_from_an_empty_cluster_to_a_paid_order(opened: OpenShop) -> None:
+    """The third command, `jobs-sync apply`, needs a Jenkins: see tests/integration/jobs/test_jobs_sync.py."""
+    terminal, said = opened.terminal, opened.up_said
+    assert opened.init_said.endswith("Next step: thems-jobs up\n")
+    assert said.count(" in all") == 1, "one plan"
+    assert f"  thems-jobs jobs-sync apply\nThe shop is open: {terminal.layout.shop} (" in said
+    buy_and_pay(terminal.layout.shop, opened.payu)
+    eventually(lambda: " is paid" in terminal.run("thems-jobs lab mail"), "no email on the payment", 90)
+
+    lines = len(terminal.layout.platform.read_text().splitlines())
+    print(f"{len(terminal.typed)} commands, a platform file of {lines} lines")
+    assert (terminal.typed, lines <= 60) == (["init", "up"], True)
+    assert terminal.list_nodes("db") == ["pve1", "pve2", "pve3"]
+    assert "nothing is missing" in terminal.init()
+    assert " in all" not in terminal.run("thems-jobs up"), "a second run has no plan, and needs no approval"
+
+
+def read_commands(page: str, heading: str) -> list[str]:
+    """Return the blocks of shell commands in a section of the documentation."""
+    section = (DOCS / page).read_text().split(f"# {heading}\n")[1].split("\n## ")[0]
+    return [text for kind, text in FENCE.findall(section) if kind == "sh"]
+
+
+def read_host_keys(shop: Shop) -> dict[str, str]:
+    running = [vm for vm in shop.vms() if vm.status == "running"]
+    return {
+        vm.name: shop.client.run_in_guest(f"/nodes/{vm.node}/qemu/{vm.vmid}", ["cat", HOST_KEY_PATH]) for vm in running
+    }
+
+
+def list_opened_by(shop: Shop, key: Path) -> list[str]:
+    """Return USER@VM for each running VM and account that accepts the private key."""
+    login = [
+        "nsenter", f"--net={shop.layout.netns}", "ssh", "-F", "none", "-i", str(key), "-o", "IdentitiesOnly=yes",
+        "-o", "BatchMode=yes", "-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null",
+    ]  # fmt: skip
+
+    def is_denied(user: str, address: str) -> bool:
+        done = subprocess.run([*login, f"{user}@{address}", "true"], capture_output=True, text=True, check=False)
+        return "Permission denied" in done.stderr
+
+    running = [vm for vm in shop.vms() if vm.status == "running"]
+    return [f"{user}@{vm.name}" for vm in running for user in ("thems", "root") if not is_denied(user, vm.address)]
+
+
+def cut_power(shop: Shop) -> None:
+    """Power all nodes off and on, and wait until their VMs have booted."""
+    running = [vm for vm in shop.vms() if vm.status == "running"]
+    for offline in (True, False):
+        for node in sorted({vm.node for vm in running}):
+            shop.fault(do="node", node=node, offline=offline)
+
+    def has_booted(vm: Vm) -> bool:
+        with suppress(LabError):
+            return shop.ssh(vm, "true") == ""
+        return False
+
+    for vm in running:
+        eventually(partial(has_booted, vm), f"{vm.name} does not boot", 300)
+
+
+def test_vms_keep_their_identity_through_a_key_rotation_new_dns_settings_and_a_power_cut(
+    opened: OpenShop, tmp_path: Path
+) -> None:
+    terminal, layout = opened.terminal, opened.terminal.layout
+    shop = Shop(layout, connect(layout), tmp_path)
+    host_keys, revoked, before = read_host_keys(shop), tmp_path / "revoked", layout.platform.read_text()
+    terminal.run_script("cd secrets\n" + read_commands("how-to/rotate-secrets.md", "SSH key")[0])
+    layout.platform.write_text(before + "ssh: {old_key_file: secrets/ssh_key.old}\n")
+    terminal.run("thems-jobs provision --yes")
+    shutil.move(layout.ssh_key.with_suffix(".old"), revoked)
+    layout.platform.write_text(before)
+    public = layout.ssh_key.with_suffix(".pub").read_text().split()[1]
+    assert all(public in unquote(vm.config["sshkeys"]) for vm in shop.vms() if vm.status == "running")
+
+    terminal.run("thems-jobs lab fault search-domain other.example")
+    cut_power(shop)
+    assert read_host_keys(shop) == host_keys
+    advice = re.search(
+        r"thems-jobs galera-recover --bootstrap shop-db-\d", terminal.run("thems-jobs galera-recover", 4)
+    )
+    assert advice
+    terminal.run(f"{advice[0]} --yes")
+    terminal.run("thems-jobs scale --tier web=3 --event gala --until '1 hour' --yes")
+    buy_and_pay(layout.shop, opened.payu)
+    assert len(shop.tier("web")) == 3
+    assert list_opened_by(shop, revoked) == []
+
+
+def test_the_runbooks_lead_back_in_after_a_changed_host_key_and_a_lost_ssh_key(
+    opened: OpenShop, tmp_path: Path
+) -> None:
+    terminal, layout = opened.terminal, opened.terminal.layout
+    shop, lost = Shop(layout, connect(layout), tmp_path), tmp_path / "lost"
+    shutil.copy(layout.ssh_key, lost)
+    web = shop.tier("web")[0]
+    shop.ssh(web, "sudo rm /etc/cloud/cloud-init.disabled")  # as on a platform of an earlier version
+    terminal.run("thems-jobs lab fault search-domain third.example")
+    shop.client.reboot(f"/nodes/{web.node}/qemu/{web.vmid}", lambda: None)
+    eventually(lambda: "host key has changed" in terminal.run("thems-jobs status", None), "status does not say it", 60)
+    assert "thems-jobs accept-host-keys" in terminal.run("thems-jobs provision --yes", 4)
+    fingerprint = shop.ssh(web, f"ssh-keygen -lf {HOST_KEY_PATH}").split()[1]
+    assert fingerprint in terminal.run("thems-jobs accept-host-keys --dry-run")
+    terminal.run_script(read_commands("runbooks/host-key-changed.md", "Fix")[0].replace("\n", " --yes\n"))
+    assert "Nothing to do" in terminal.run("thems-jobs accept-host-keys")
+    shop.ssh(web, "test -e /etc/cloud/cloud-init.disabled")
+
+    new_key, on_each_node = read_commands("runbooks/ssh-key-refused.md", "If the key is lost")
+    key = terminal.run_script(new_key).strip()
+    assert "explain ssh-key-refused" in terminal.run("thems-jobs provision --yes", 4)
+    terminal.run_script(f'qm() {{ thems-jobs lab qm "$@"; }}\nkey={shlex.quote(key)}\n{on_each_node}')
+    terminal.run("thems-jobs provision web --yes")
+    assert list_opened_by(shop, lost) == []
+    buy_and_pay(layout.shop, opened.payu)
 
 
 @pytest.mark.nightly

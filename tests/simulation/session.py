@@ -179,7 +179,7 @@ class ProxmoxOfRun:
 class SshOfRun:
     """A fake of `clients.ssh.Ssh`."""
 
-    public_key, old_public_key = "ssh-ed25519 AAAA operators", ""
+    public_key = "ssh-ed25519 AAAA"
 
     def __init__(self, session: Session) -> None:
         self._session, self._machines = session, Machines(session.world)
@@ -216,6 +216,9 @@ class SshOfRun:
 
     def trust_host_keys(self, keys: Mapping[str, str]) -> None:
         self.known.update(keys)
+
+    def has_other_host_key(self, _address: str) -> bool:
+        return False
 
     def log_in(self, addresses: Sequence[str]) -> str:
         return next(iter(addresses), "")

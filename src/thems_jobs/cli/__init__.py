@@ -51,7 +51,7 @@ SECTIONS = {
     "Daily tasks": ("wp COMMAND", "ssh NAME", "db shell|dump", "maintenance on|off", "purge"),
     "Backup and recovery": (
         "backup", "restore", "binlog list|collect", "restore-test", "store-replicate", "galera-health",
-        "galera-recover",
+        "galera-recover", "accept-host-keys",
     ),
     "Observe": (
         "status", "dashboard", "logs", "daily-report", "node-check", "zabbix-sync", "alert", "explain REFERENCE",

@@ -122,6 +122,23 @@ def warm_pool(
     execute.execute_job(platform, partial(job.job, platform, events or ()), invocation, scheduled=scheduled)
 
 
+@app.command("accept-host-keys", epilog="Example: thems-jobs accept-host-keys shop-db-1 --dry-run")
+@add_shared_options()
+def accept_host_keys(
+    invocation: Invocation,
+    names: Annotated[list[str] | None, typer.Argument(help="The VMs. [default: all whose key has changed]")] = None,
+) -> None:
+    """Trust changed SSH host keys.
+
+    The keys are read through the guest agent, and the plan shows their fingerprints.
+    """
+    from thems_jobs.jobs import accept_host_keys as job
+
+    platform = execute.load_platform(invocation)
+    execute.raise_usage_errors(job.validate(platform, names or ()))
+    execute.execute_job(platform, partial(job.job, platform, names or ()), invocation)
+
+
 @template.command("build", epilog="Example: thems-jobs template build web db --dry-run")
 @add_shared_options()
 def template_build(

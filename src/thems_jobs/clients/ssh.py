@@ -30,6 +30,7 @@ ARP_POLL_S = 0.5
 MAX_ADDRESSES_PER_HOST = 4  # a MAC address with more belongs to a router that replies for unused ones too
 TRIES = 3  # hosts to try before reporting a rejected key
 DENIED = "Permission denied"
+OTHER_HOST_KEY = "Host key verification failed"
 UNVERIFIED = ("ControlPath=none", "StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null")
 PERSIST_S = 60  # an idle connection is closed after this time, even if thems-jobs has exited
 
@@ -56,6 +57,7 @@ class Ssh:
         self._old_key_file = old_key_file.absolute() if old_key_file else None
         self._known_hosts = run_dir.absolute() / "known_hosts"
         self._keys: dict[str, str] = {}
+        self._mismatches: set[str] = set()  # hosts that presented another key since they were last asked about
         self._lock = threading.Lock()
         # A socket's path may have at most 107 bytes, and ssh appends a random suffix, so it cannot be in run_dir.
         self._sockets = PrivateTempDir()
@@ -63,16 +65,11 @@ class Ssh:
 
     @property
     def public_key(self) -> str:
-        """The public key to authorize on the VMs. Raise UsageError if the private key cannot be read.
+        """The public key to authorize on the VMs, as "TYPE BASE64". Raise UsageError if it cannot be read.
 
         It is always derived from the private key, because a key that Jenkins binds to a file has no .pub beside it.
         """
-        return derive_public_key(self.key_file)
-
-    @property
-    def old_public_key(self) -> str:
-        """The previous public key, or "" if there is none."""
-        return derive_public_key(self._old_key_file) if self._old_key_file else ""
+        return " ".join(derive_public_key(self.key_file).split()[:2])
 
     @property
     def options(self) -> tuple[str, ...]:
@@ -119,6 +116,7 @@ class Ssh:
                 written = self._known_hosts.with_suffix(".new")
                 written.write_text("".join(lines))
                 written.rename(self._known_hosts)
+        self._mismatches -= changed
         for address in changed:
             self._drop(address)
 
@@ -188,6 +186,10 @@ class Ssh:
         except subprocess.TimeoutExpired:
             self._drop(address)
             raise Unreachable(address, f"no response to {program!r} within {timeout_s:g} s.") from None
+        if done.returncode == 255 and OTHER_HOST_KEY in done.stderr:
+            self._mismatches.add(address)
+            remedy = "Find out why, then run: thems-jobs accept-host-keys"
+            raise Unreachable(address, "its SSH host key has changed.", remedy, "host-key-changed")
         if done.returncode == 255:  # ssh's own exit code; no remote command uses it
             raise Unreachable(address, f"ssh: {_last_line(done.stderr).removeprefix('ssh: ') or 'connection lost'}.")
         return CommandResult(done.returncode, done.stdout, done.stderr)
@@ -208,9 +210,22 @@ class Ssh:
         if denied:
             raise Refused(
                 "ssh-key-refused", str(self.key_file), f"{denied} of the VMs rejected this SSH key; none accepted it.",
-                "If the key is new, also set the previous key as ssh.old_key_file in the platform file.",
+                "If the key is new, also set the previous key as ssh.old_key_file in the platform file. "
+                "If that is lost: thems-jobs explain ssh-key-refused",
             )  # fmt: skip
         return ""
+
+    def has_other_host_key(self, address: str) -> bool:
+        """Return whether the host presents another key than the trusted one. False if no call has got that far.
+
+        A recent failed call counts, so that sshd's PerSourcePenalties is not provoked further.
+        """
+        if address not in self._mismatches:
+            with suppress(Unreachable):
+                self.run(address, ["true"], timeout_s=3 * CONNECT_TIMEOUT_S)
+        found = address in self._mismatches
+        self._mismatches.discard(address)
+        return found
 
     def run_json(
         self, name: str, address: str, command: Sequence[str], given: str | IO[bytes] = "", timeout_s: float = 30.0

@@ -145,6 +145,7 @@ class Machine:
     clone: str = ""
     power: str = ""
     host_key: str = ""
+    host_key_changed: bool = False  # its SSH server does not have the key of its stamp; `host_key` is then ""
     ssh_open: bool = False
     hung: bool = False  # it runs and has had time to boot, but responds to nothing; see machines/hung.py
     converged: str = ""  # digest of its configuration, from its stamp or from this run

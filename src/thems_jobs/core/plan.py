@@ -46,6 +46,8 @@ class Action(StrEnum):
     RESET = "reset", ActionInfo("boot", "powering off because it hangs", "powered off", blocked_by_lock=True)
     START = "start", ActionInfo("boot", "starting", blocked_by_lock=True)
     AWAIT_BOOT = "await-boot", ActionInfo("boot", "booting", assumed_s=30, runbook="boot-timeout")
+    ACCEPT_HOST_KEY = "accept-host-key", ActionInfo(
+        "boot", "accepting its SSH host key", "host key accepted", note_is_approved=True)  # fmt: skip
     ADD_PASSWORD = "add-password", ActionInfo(
         "configure", "adding the new password", "new password added", needs_no_approval=True)  # fmt: skip
     CONVERGE = "converge", ActionInfo("configure", "configuring", assumed_s=30)
@@ -141,10 +143,10 @@ class Action(StrEnum):
     AWAIT_RESIZE = "await-resize", ActionInfo("clone", "resizing the disk", assumed_s=2)
     AWAIT_UPGRADE = (
         "await-upgrade",
-        ActionInfo("boot", "upgrading packages", assumed_s=60, runbook="first-boot-timeout"),
+        ActionInfo("boot", "waiting for cloud-init", assumed_s=10, runbook="first-boot-timeout"),
     )
     INSTALL_AGENT = "install-agent", ActionInfo("boot", "installing the guest agent", assumed_s=20)
-    BAKE = "bake", ActionInfo("configure", "installing its role", assumed_s=180)
+    BAKE = "bake", ActionInfo("configure", "installing upgrades and its role", assumed_s=230)
     SEAL = "seal", ActionInfo("configure", "sealing the template", assumed_s=10)
     CONVERT = "convert", ActionInfo("configure", "converting to a template")
     AWAIT_CONVERT = "await-convert", ActionInfo("configure", "converting to a template", "is a template", assumed_s=5)

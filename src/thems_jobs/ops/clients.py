@@ -22,6 +22,7 @@ from thems_jobs.clients.web_releases import WebReleases
 from thems_jobs.clock import Clock
 from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.job import Job, RefreshScope, StepResult
+from thems_jobs.core.machines.gates import refuse_changed_host_keys
 from thems_jobs.core.plan import Plan, Step
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
@@ -123,8 +124,11 @@ def build_job(
             return replace(facts, storages=query_unreported(platform, clients.proxmox, facts.nodes, facts.storages))
         return facts
 
+    def plan_job(facts: Facts) -> Plan:
+        return refuse_changed_host_keys(facts, plan(facts))
+
     perform_steps = partial(perform, platform, clients)
-    return Job(name, platform, observe_job, plan, perform_steps, clients.proxmox.change_record, clients.cancel)
+    return Job(name, platform, observe_job, plan_job, perform_steps, clients.proxmox.change_record, clients.cancel)
 
 
 def require_database_clients(clients: Clients) -> DatabaseClients:

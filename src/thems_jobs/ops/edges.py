@@ -70,6 +70,10 @@ def build_variables(platform: Platform) -> dict[str, Any]:
     }
 
 
+def _add_ssh_key(clients: Clients, variables: Mapping[str, Any]) -> dict[str, Any]:
+    return {**variables, "thems_ssh_key": clients.ssh.public_key}
+
+
 def _dns(platform: Platform) -> dict[str, Any]:
     """Return the variables for PowerDNS on the edges; {} if an external DNS provider is used."""
     edges = platform.edges
@@ -146,7 +150,7 @@ def observe_edges(platform: Platform, clients: Clients, facts: Facts, scope: Ref
             return Unknown(f"is unreachable: {error.detail}")
 
     seen = dict(zip(hosts, clients.clock.map_parallel(query, [*hosts]), strict=True))
-    wanted = known.wanted or compute_role_digest(EDGE, build_variables(platform))
+    wanted = known.wanted or compute_role_digest(EDGE, _add_ssh_key(clients, build_variables(platform)))
     return facts.updated(replace(known, wanted=wanted, machines={**known.machines, **seen}))
 
 
@@ -172,7 +176,7 @@ def observe_updates(platform: Platform, clients: Clients, facts: Facts) -> Facts
 def _configure(platform: Platform, clients: Clients, facts: Facts, name: str, host: Host) -> None:
     """Configure an edge with Ansible and wait until it serves requests."""
     dns = platform.edges.dns if platform.edges else None
-    given = {**build_variables(platform), "thems_roles_digest": facts.get(EdgeFacts).wanted}
+    given = {**_add_ssh_key(clients, build_variables(platform)), "thems_roles_digest": facts.get(EdgeFacts).wanted}
     given |= {"edge_countries_file": dns.geoip_file} if dns else {}  # the path varies, so it is not in the digest
     errors = clients.ansible.play(PLAYBOOK, {name: (host.address, host.host_key)}, given)
     if error := errors.get(name):

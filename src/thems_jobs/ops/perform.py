@@ -235,6 +235,17 @@ def _mark(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
     return {**marked, "data": ""}
 
 
+def _accept_host_key(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+    """Store the host key in the step's note in the VM's stamp, if the SSH server at the VM's IP address has it."""
+    machine = replace(facts.machines[step.target], host_key=step.note)
+    clients.ssh.trust_host_keys({machine.address: step.note})
+    if machine.phase is None or clients.ssh.has_other_host_key(machine.address):
+        detail = f"the SSH server at {machine.address} does not have the host key that the VM's guest agent reports."
+        raise IdentityMismatch(machine.name, detail, "Nothing was accepted. Check whether another host has this IP.")
+    stamped = _enter_phase(platform, clients, facts, machine, machine.phase)
+    return {**stamped, "host_key": step.note, "host_key_changed": False}
+
+
 def _destroy_idle(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
     """Destroy a temporary VM once it is off, or an idle VM unless it has been woken or started in the meantime."""
     machine = facts.machines[step.target]
@@ -301,6 +312,8 @@ def _enter_phase(
         }  # fmt: skip
         if phase in SWITCHED_OFF or old.phase in SWITCHED_OFF:
             options["onboot"] = int(phase not in SWITCHED_OFF)
+        if machine.run.renewed:  # only now is cloud-init known to be disabled: this changes the instance ID
+            options["sshkeys"] = quote(clients.ssh.public_key, safe="")
         _check_unlocked(machine, config)
         clients.proxmox.configure(machine.node, machine.vmid, config.digest, options)
     return {"stamp": stamp, "digest": "", "renewed": False}
@@ -328,10 +341,8 @@ def _converge(platform: Platform, clients: Clients, facts: Facts, steps: Sequenc
         **collect_variables(platform, tier), **collect_secrets(platform, tier),
         **get_effects(platform, tier).observed_variables(facts),
         "thems_roles_digest": get_roles_digest(facts.configurations.get(tier, "")),
+        "thems_ssh_key": clients.ssh.public_key,
     }  # fmt: skip
-    if old := clients.ssh.old_public_key:
-        new = clients.ssh.public_key
-        variables["thems_ssh_keys"] = {"old": old.split()[1], "known": new.split()[1], "new": new}
     template = facts.get_template(tier)
     baked_from = {get_roles_digest(machine.converged) or (template.roles if template else "") for machine in machines}
     rebake = bool(baked_from - {variables["thems_roles_digest"]})
@@ -448,6 +459,7 @@ _SINGLE: Mapping[Action, Effect] = {
     Action.SET_HARDWARE: _configure,
     Action.RESET: _reset,
     Action.START: _start,
+    Action.ACCEPT_HOST_KEY: _accept_host_key,
     Action.CHECK: _check,
     Action.FLUSH_LOGS: _flush_logs,
     Action.DESTROY: _destroy,

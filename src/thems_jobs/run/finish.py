@@ -107,6 +107,8 @@ def _describe_tier_sizes(before: Facts | None, after: Facts | None) -> str:
             parts.append(f"{tier} {count} serving")
         elif upgraded := [name for name in last if after.machines[name].build != before.machines[name].build]:
             parts.append(f"{tier} {len(upgraded)} upgraded")
+        elif rekeyed := [n for n in last if before.machines[n].host_key_changed and after.machines[n].host_key]:
+            parts.append(f"{tier} {len(rekeyed)} with a new host key")
     return ", ".join(parts)
 
 

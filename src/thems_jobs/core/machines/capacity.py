@@ -45,6 +45,8 @@ def describe_problem(machine: Machine) -> str:
     """Return why a VM cannot serve now, or "" if no problem is known."""
     if not machine.running:
         return "switched off"
+    if machine.host_key_changed:
+        return "unreachable: its SSH host key has changed"
     if not machine.reachable:
         return "hung" if machine.hung else "unreachable"
     return "" if machine.health == "ok" else machine.health

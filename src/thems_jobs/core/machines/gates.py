@@ -1,6 +1,7 @@
 """The gates common to all roles. Each check returns its refusals; a missing fact closes the gate."""
 
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from thems_jobs.core.facts import Facts, Machine, Node, NodeDegradation, Unknown, UnmanagedVm
@@ -14,7 +15,7 @@ from thems_jobs.core.machines.identity import (
     unnamed_offline_vms,
 )
 from thems_jobs.core.machines.storage import Disk, check_free_space
-from thems_jobs.core.plan import Action, Refusal, Step
+from thems_jobs.core.plan import Action, Plan, Refusal, Step
 from thems_jobs.core.record import Lease
 from thems_jobs.core.rules import TRAFFIC_ACTIONS, TierUsages, list_all_backends
 from thems_jobs.core.runs import queue
@@ -80,6 +81,24 @@ def check_unmanaged_vms(facts: Facts) -> list[Refusal]:
         )
         for vm in facts.unmanaged_vms
     ]  # fmt: skip
+
+
+def refuse_changed_host_keys(facts: Facts, plan: Plan) -> Plan:
+    """Return the plan with a refusal for each VM whose host key has changed, if the plan needs to log in to it.
+
+    A plan that is refused anyway gets them all, and first: that the VM is unreachable may be its only problem.
+    """
+    awaited = {step.target for step in plan.steps if step.action is Action.AWAIT_BOOT}
+    accepted = {step.target for step in plan.steps if step.action is Action.ACCEPT_HOST_KEY}
+    refusals = tuple(
+        Refusal(
+            "host-key-changed", name, "its SSH host key has changed", "the key that it had on its first day",
+            "Find out why. To accept the key that its guest agent reports: thems-jobs accept-host-keys",
+        )
+        for name, machine in sorted(facts.machines.items())
+        if machine.host_key_changed and name not in accepted and (name in awaited or plan.refusals)
+    )  # fmt: skip
+    return replace(plan, refusals=(*refusals, *plan.refusals)) if refusals else plan
 
 
 def check_template(name: str, tier: Tier, facts: Facts) -> list[Refusal]:

@@ -54,6 +54,8 @@ def is_task_failed(state: str) -> bool:
 
 def describe_boot_wait(machine: Machine) -> str:
     """Return the reason why a booting VM cannot be configured yet."""
+    if machine.host_key_changed:
+        return "its SSH host key has changed"
     if machine.ssh_open and not machine.host_key:
         return "SSH responds, but its guest agent does not"
     if machine.phase is Phase.SERVING and machine.running and machine.health == "ok":

@@ -108,6 +108,8 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
             health = NOT_ASKED if served else machine.health
             booted = replace(machine, running=True, power="", host_key="known", ssh_open=True)
             return booted.updated(warm=False, renewed=False, health=health)
+        case Action.ACCEPT_HOST_KEY:
+            return replace(machine, host_key=step.note, host_key_changed=False)
         case Action.CONVERGE:
             converged = facts.configurations.get(machine.tier, "as declared")
             return machine.updated(renewed=True, warm=False, converged=converged, certified_until=0.0)

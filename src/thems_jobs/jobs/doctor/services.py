@@ -96,6 +96,9 @@ def _check_login(ssh: Ssh, addresses: list[str]) -> Check:
         there = ssh.log_in(addresses)
     except Refused as error:
         return Check(name, False, describe_error(error), required, error.remedy)
+    if changed := [address for address in addresses if ssh.has_other_host_key(address)]:
+        found, remedy = f"The host key of {', '.join(changed)} has changed.", "thems-jobs explain host-key-changed"
+        return Check(name, False, found, "the host keys that the VMs had on their first day", remedy)
     if there:
         return Check(name, True, f"The control node logged in to {there}.", required)
     remedy = "Check the route from the control node to the VMs, and: thems-jobs status."

@@ -217,6 +217,9 @@ def _observe_guests(platform: Platform, clients: Clients, facts: Facts, roles: C
             lambda: fetch_certificate_expiries(platform, clients, facts) if roles is None else {},
         ),
     )
+    asked = [m for m in seen.machines.values() if roles is None or platform.tiers[m.tier].role in roles]
+    verified = clients.clock.map_parallel(lambda machine: _verify_host_key(clients, machine), asked)
+    seen = replace(seen, machines={**seen.machines, **{machine.name: machine for machine in verified}})
     return add_certificate_expiries(mark_hung_vms(platform, clients, seen) if roles is None else seen, ends)
 
 
@@ -275,9 +278,18 @@ def _apply_ssh_probe(clients: Clients, machine: Machine, ssh_open: bool) -> Mach
 
 def _with_host_key(clients: Clients, machine: Machine) -> Machine:
     """Return a reachable VM with its host key, read through the guest agent if necessary."""
-    if machine.host_key:
+    if machine.host_key or machine.host_key_changed:
         return machine
     return replace(machine, host_key=clients.read_host_key(machine.node, machine.vmid))
+
+
+def _verify_host_key(clients: Clients, machine: Machine) -> Machine:
+    """Return the VM, marked and without a host key if its SSH server does not have the key of its stamp."""
+    if not (machine.ssh_open and machine.stamp and (known := machine.stamp.host_key)):
+        return machine
+    clients.ssh.trust_host_keys({machine.address: known})
+    changed = clients.ssh.has_other_host_key(machine.address)
+    return replace(machine, host_key="" if changed else known, host_key_changed=changed)
 
 
 # Operations in progress
@@ -460,7 +472,8 @@ def _probe_ssh(clients: Clients, machine: Machine) -> Machine:
     if not clients.ssh.is_reachable(machine.address, PROBE_TIMEOUT_S):
         return replace(machine, ssh_open=False)
     try:
-        return _with_host_key(clients, machine.updated(ssh_open=True, running=True, power="", task=""))
+        booted = machine.updated(ssh_open=True, running=True, power="", task="")
+        return _verify_host_key(clients, _with_host_key(clients, booted))
     except ThemsError:
         return machine  # the agent is not up yet or the VM is gone; the wait has a timeout
 

@@ -1,14 +1,11 @@
-# cloud-init regenerates /etc/hosts from its template at each boot.
 - name: Add the shop's domain to the hosts file
   ansible.builtin.raw: |
     line='{{ web_own_address.address | default }} {{ web_own_address.host | default }} # the shop'
-    for file in /etc/hosts /etc/cloud/templates/hosts.debian.tmpl; do
-        if [ -e "$file" ] && [ "$(grep ' # the shop$' "$file")" != "$line" ]; then
-            others=$(grep -v ' # the shop$' "$file")
-            printf '%s\n' "$others" "$line" > "$file"
-            echo changed
-        fi
-    done
+    if [ "$(grep ' # the shop$' /etc/hosts)" != "$line" ]; then
+        others=$(grep -v ' # the shop$' /etc/hosts)
+        printf '%s\n' "$others" "$line" > /etc/hosts
+        echo changed
+    fi
   register: web_hosts
   changed_when: web_hosts.stdout | length > 0
 
