@@ -71,6 +71,7 @@ nav:
       - reference/http.md
       - reference/vm-tools.md
       - reference/database.md
+      - reference/destructive-steps.md
       - reference/plugin-compatibility.md
       - reference/glossary.md
   - Troubleshooting:

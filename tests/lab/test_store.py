@@ -338,7 +338,7 @@ def let_old_versions_expire(store: StoreShop, objects: Objects) -> None:
     assert versions() == [b"new", b"old"]
     store.do("backup", "--yes")
     *_, saved = sorted((store.shop.folder / "names").glob("*.tar.gz"))
-    store.shop.ssh(first, "sudo", "thems-store", "load-names", given=a_month_older(saved))
+    store.shop.ssh(first, "sudo", "thems-store", "load-names", "--force", given=a_month_older(saved))
     assert versions() == [b"new"]
     objects.expect_all()
 

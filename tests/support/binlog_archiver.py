@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from tests.support.sample_backups import pack_backup, send_backup
 from thems_jobs import resources
 from thems_jobs.clients.backups import Backups
 from thems_jobs.core.roles.database.archive import Segment, parse_segment
@@ -96,6 +97,5 @@ class Archiver:
 def save_backup(backups: Backups, uuid: str, gtid: int, at: str) -> None:
     """Save a backup without data, as if it was completed at this time (ISO 8601)."""
     metadata = {"member": "shop-db-1", "uuid": uuid, "seqno": gtid, "gtid": gtid, "stopped": False, "version": "1"}
-    command = ["sh", "-c", 'echo data; echo "$0" >&2', json.dumps(metadata)]
-    saved = backups.save("shop-db-1", lambda: subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE))
+    saved = backups.save("shop-db-1", send_backup(pack_backup(uuid, gtid), **metadata))
     backups.annotate(saved, {"at": at})

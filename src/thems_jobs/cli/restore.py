@@ -42,7 +42,7 @@ def restore(
 ) -> None:
     """Restore the database to a backup or a point in time.
 
-    Shows which orders are lost, and backs up the current data first. The shop is down during the restore.
+    Verifies the backup, shows which orders are lost, and backs up the current data first. The shop is down meanwhile.
     """
     from thems_jobs.jobs import replay
     from thems_jobs.jobs import restore as job

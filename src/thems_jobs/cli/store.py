@@ -27,6 +27,9 @@ def store_replicate(
     from_replica: Annotated[
         bool, typer.Option("--from-replica", help="Restore missing objects from the replica. Deletes nothing.")
     ] = False,
+    take_over: Annotated[
+        bool, typer.Option("--take-over", help="Restore missing objects, and make this site the replica's only writer.")
+    ] = False,
 ) -> None:
     """Replicate object storage offsite."""
     from thems_jobs.clock import Stopped, call_interruptibly
@@ -35,7 +38,7 @@ def store_replicate(
     from thems_jobs.jobs import store_replicate as job
 
     platform = execute.load_platform(invocation)
-    parameters = job.Parameters(incremental, from_replica, max_delete, invocation.plan_only)
+    parameters = job.Parameters(incremental, from_replica, max_delete, invocation.plan_only, take_over)
     if incremental and (problems := job.validate(platform)):
         execute.skip_unconfigured(platform, invocation, problems)
     execute.raise_usage_errors(job.validate(platform, parameters))

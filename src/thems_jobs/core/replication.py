@@ -6,6 +6,7 @@ from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime, timedelta
 from zoneinfo import ZoneInfo
 
+from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.plan import Refusal
 from thems_jobs.core.roles.database.archive import format_folder
@@ -13,9 +14,13 @@ from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.store import get_binlog_prefix
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
+from thems_jobs.errors import Refused
 
-METADATA_PREFIX = "thems-copy/"  # key prefix of thems-jobs' own objects in the replica
+METADATA_PREFIX = "thems-copy/"  # key prefix of thems-jobs' own objects, which are never replicated
 SYNC_MARKER_KEY = f"{METADATA_PREFIX}whole.json"  # time and object counts of the last full sync
+# Two sites may have the same platform file and secrets, so a site's ID is kept with its data.
+SITE_KEY = f"{METADATA_PREFIX}site"  # in the site's own object storage: its random ID
+WRITER_KEY = f"{METADATA_PREFIX}writer.json"  # in each bucket of the replica: the only site that may change it
 METADATA_BACKUP_PREFIX = f"{METADATA_PREFIX}names/"  # object metadata backups; see docs/how-to/object-store.md
 DELETE_LIMIT_DIVISOR, DELETE_LIMIT_MIN = 20, 3  # 5 % of a bucket, or 3 objects, may be deleted without confirmation
 MAX_FAILURES_LISTED = 5  # distinct failures; most are alike
@@ -127,6 +132,45 @@ def read_sync_marker(text: bytes) -> SyncMarker:
         raise ValueError("not a valid sync marker") from error
 
 
+@dataclass(frozen=True)
+class Writer:
+    """The site that may change the replica, since `at` (Unix time). The field names are the stored JSON keys."""
+
+    site: str
+    at: int
+    ready: bool = True  # False during a takeover: the site lacks objects, and would delete them from the replica
+
+
+def serialize_writer(writer: Writer) -> bytes:
+    """Serialize a writer as JSON."""
+    return json.dumps(asdict(writer)).encode()
+
+
+def parse_writer(text: bytes) -> Writer | None:
+    """Parse a writer; None if it is invalid."""
+    try:
+        data = json.loads(text)
+        return Writer(str(data["site"]), int(data["at"]), bool(data["ready"]))
+    except (ValueError, TypeError, KeyError, OverflowError):
+        return None
+
+
+def expect_writer(bucket: str, text: bytes | None, site: str) -> None:
+    """Raise Refused unless `site` may change a bucket of the replica with this WRITER_KEY; None: it has none."""
+    writer = parse_writer(text) if text is not None else None
+    if text is None or (writer and writer.site == site and writer.ready):
+        return
+    remedy = "If the shop is to run at this site: thems-jobs store-replicate --take-over"
+    if writer is None:
+        found = f"its {WRITER_KEY} is invalid, so its writer is unknown."
+    elif writer.site == site:
+        found, remedy = "this site's takeover has not finished.", "Finish it: thems-jobs store-replicate --take-over"
+    else:
+        own = f"site {site[:8]}" if site else "a site that has never replicated"
+        found = f"site {writer.site[:8]} is its writer since {format_iso(writer.at)}, and this is {own}."
+    raise Refused("replica-other-writer", f"bucket {bucket} of the offsite replica", found, remedy)
+
+
 def is_full_sync_due(marker: SyncMarker | None, now: float, zone: str) -> bool:
     """Return whether there has been no full sync since the most recent `FULL_SYNC_HOUR`."""
     here = datetime.fromtimestamp(now, ZoneInfo(zone))
@@ -136,7 +180,12 @@ def is_full_sync_due(marker: SyncMarker | None, now: float, zone: str) -> bool:
 
 def select_marker_bucket(store: Store) -> str:
     """Return the bucket for the sync marker and metadata backups: a private one if there is any."""
-    return min(store.buckets, key=lambda name: (store.buckets[name].public, name))
+    return sort_buckets(store)[0]
+
+
+def sort_buckets(store: Store) -> list[str]:
+    """Return the names of the buckets, private ones first."""
+    return sorted(store.buckets, key=lambda name: (store.buckets[name].public, name))
 
 
 def list_expired_binlogs(platform: Platform, source: Listing, extra: Iterable[str], now: float) -> set[str]:

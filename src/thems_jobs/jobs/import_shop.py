@@ -21,12 +21,13 @@ from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.planners import import_shop as planner
 from thems_jobs.core.planners.import_shop import Goal, ImportFacts
 from thems_jobs.core.record import ImportPhase, ImportState, Record, ReleaseState
+from thems_jobs.core.roles.database.facts import Backup
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop import deploy
 from thems_jobs.errors import StepFailed, ThemsError, Unreachable
 from thems_jobs.jobs.purge import clear_caches
-from thems_jobs.ops.clients import Clients, build_job
+from thems_jobs.ops.clients import Clients, build_job, require_database_clients
 from thems_jobs.ops.importing import uploads
 from thems_jobs.ops.importing.checkpoints import Checkpoints
 from thems_jobs.ops.importing.code import fetch_versions, list_uncopied_code
@@ -135,6 +136,8 @@ class _Import:
         """Make the maintenance page the platform's release, so that new web servers get it too."""
         assert self.clients.archives  # noqa: S101 - validated
         had, state = facts.known_record.delivered, facts.known_record.imported
+        if had.release and self.parameters.command == "copy" and (state is None or state.phase is ImportPhase.OPEN):
+            self._expect_intact_backup()
         self.clients.archives.upload(self.goal.closed, (had.release, self.goal.release))
         if self.parameters.command == "rollback" and state:
             state = replace(state, phase=ImportPhase.VERIFIED)
@@ -142,6 +145,14 @@ class _Import:
             state = ImportState(ImportPhase.CLOSING, self.goal.url, self.goal.server)
         change = partial(replace, delivered=ReleaseState(self.goal.closed), imported=state)
         return StepResult(record=self.clients.proxmox.change_record(guard_by_lease(facts, change)))
+
+    def _expect_intact_backup(self) -> None:
+        """Read the backup that was just taken of the platform's own shop. Raise StepFailed if it is unusable."""
+        if backups := require_database_clients(self.clients).backups:
+            latest = backups.find_latest()
+            if damage := backups.find_damage(latest) if isinstance(latest, Backup) else "it cannot be found":
+                remedy = "The shop is still open. Run the same command again: it takes a new backup."
+                raise StepFailed("the backup of the present shop", f"{damage}.", remedy, "backup-unreadable")
 
     def _sync(self, facts: Facts, _step: Step) -> StepResult:
         goal, state = self.goal, facts.known_record.imported

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from urllib.parse import quote, unquote, urlsplit
 
 from thems_jobs.clients.haproxy import Balancers
-from thems_jobs.clients.s3 import Objects, ReplicationEndpoint
+from thems_jobs.clients.s3 import Objects
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.roles.balancer import list_certificate_domains
@@ -20,6 +20,7 @@ from thems_jobs.errors import ThemsError, UsageError
 from thems_jobs.ops import edges
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.monitoring.logs import find_reachable
+from thems_jobs.ops.replica_writer import ReplicationPair
 
 URL_SAFE_CHARACTERS = "/~!$&'()*+,;=:@"  # not percent-encoded in a path (RFC 3986, section 3.3)
 
@@ -134,16 +135,17 @@ def purge_at(
 
 
 def _purge_replica(platform: Platform, found: ObjectVersions) -> list[PurgeResult]:
-    """Delete the objects from the offsite replica, if any. Its key cannot delete noncurrent versions."""
+    """Delete the objects from the replica, if this site is its writer. Its key cannot delete old versions."""
     replica = get_replica(platform.store) if platform.store else None
     media = [one for one in found.wanted if one.bucket]
     if replica is None or not media:
         return []
     try:
-        side = ReplicationEndpoint(replica, [replica.endpoint])
+        pair = ReplicationPair(platform)
+        pair.expect_writer()
         for one in media:
-            for name in filter(one.includes, side.list_objects(one.bucket, [one.stem]) or {}):
-                side.remove(one.bucket, name)
+            for name in filter(one.includes, pair.replica.list_objects(one.bucket, [one.stem]) or {}):
+                pair.replica.remove(one.bucket, name)
     except ThemsError as error:
         return [PurgeResult("the replica", "", None, f"may still have it: {error.detail}")]
     return [PurgeResult("the replica", "", False)]

@@ -44,11 +44,15 @@ class Parameters:
 def prepare(platform: Platform, parameters: Parameters, clients: Clients, progress: Progress) -> Replay | None:
     """Verify all that the replay needs. Return None if an earlier run has saved its result.
 
-    Raise UsageError if the source does not exist or is outside the recovery window, and Refused for a broken chain.
+    Raise UsageError if the source does not exist or is outside the recovery window, and Refused for a broken chain
+    or an unreadable backup.
     """
     backups, source = _require_backups(clients), parameters.source
     if known := find_backup(backups.list_backups(), source):
-        return Replay(known, BytesIO(), 0, known.at) if parameters.export else None
+        if not parameters.export:
+            return None
+        binlog_archive.expect_intact(backups, known)
+        return Replay(known, BytesIO(), 0, known.at)
     if isinstance(source, str):
         raise UsageError("usage", "BACKUP", [f"there is no backup {source}."], "See: thems-jobs restore --list")
     facts = observe(platform, clients, None, RefreshScope(), roles=())

@@ -148,6 +148,28 @@ def observe_job(
     return facts.updated(replace(known, loss=previous.get(DatabaseFacts).loss)) if previous else facts
 
 
+def observe_backups(
+    parameters: Parameters,
+    damage: dict[str, str],
+    platform: Platform,
+    clients: Clients,
+    previous: Facts | None,
+    scope: RefreshScope,
+) -> Facts:
+    """Return the facts of `observe_job`, having read the backups that the plan relies on.
+
+    `damage` keeps the results by backup name, so that a run reads each backup once.
+    """
+    facts = observe_job(parameters.source, platform, clients, previous, scope)
+    backups = require_database_clients(clients).backups
+    while True:
+        facts = facts.updated(replace(facts.get(DatabaseFacts), damage=dict(damage)))
+        unread = restore.find_unread_backup(platform, facts, parameters.source, parameters.since)
+        if unread is None or backups is None:
+            return facts
+        damage[unread.name] = backups.find_damage(unread)
+
+
 def _fetch_loss(platform: Platform, clients: Clients, facts: Facts, backup: Backup) -> list[Order] | None:
     last_kept = backup.recovery.last_order if backup.recovery and backup.recovery.orders is not None else None
     return fetch_lost_orders(platform, clients, facts, backup.data_at, last_kept)
@@ -178,7 +200,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
 def job(platform: Platform, parameters: Parameters, clients: Clients, loss: Loss | None = None) -> Job:
     """Build the job for the runner. It fills in `loss`."""
     observing, performing = (
-        partial(observe_job, parameters.source),
+        partial(observe_backups, parameters, {}),
         partial(perform_steps, parameters.source, loss or Loss()),
     )
     return build_job("restore", platform, clients, observing, partial(plan, platform, parameters), performing)

@@ -1,7 +1,7 @@
 """The `store-replicate` command: replicate object storage to the offsite replica and report whether it is in sync.
 
 Each pass lists both sides and copies the differences, so an interrupted run is completed by the next one. It does not
-take the run lock, because other runs do not depend on what it changes.
+take the run lock, because other runs do not depend on what it changes. Only the replica's writer changes it.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -17,10 +17,11 @@ from thems_jobs.clock import Clock, Stopped
 from thems_jobs.core import replication
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.replication import BucketResult, Listing, ReplicationResult, SyncMarker
-from thems_jobs.core.roles.store import get_binlog_prefix, get_replica, get_store_cluster, list_endpoints
+from thems_jobs.core.roles.store import get_binlog_prefix, get_replica, get_store_cluster
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import Store
-from thems_jobs.errors import ThemsError
+from thems_jobs.errors import Refused, ThemsError, Transient, Unreachable
+from thems_jobs.ops.replica_writer import ReplicationPair
 
 CONCURRENCY, LARGE, LARGE_CONCURRENCY = 16, 8 << 20, 2  # parallel transfers; fewer for objects over LARGE bytes
 PAUSE_S = 60.0  # from the start of one pass to the start of the next
@@ -29,41 +30,33 @@ MAX_FAILURES = 10  # consecutive failures after which the target is considered d
 
 @dataclass(frozen=True)
 class Parameters:
-    """Options: only recent objects unless a full sync is due; failback; the deletion limit; a dry run."""
+    """Options: only recent objects unless a full sync is due; failback; the deletion limit; a dry run; a takeover."""
 
     incremental: bool = False
     from_replica: bool = False
     max_delete: int = 0
     dry_run: bool = False
+    take_over: bool = False
 
 
 def validate(platform: Platform, parameters: Parameters = Parameters()) -> list[str]:
     """Return an error message if there is no replica or the options conflict."""
     if platform.store is None or platform.store.replica is None:
         return ["The platform file has no store.replica, so there is nowhere to replicate to."]
-    if parameters.from_replica and (parameters.incremental or parameters.max_delete):
-        return ["--from-replica copies everything and deletes nothing: omit --incremental and --max-delete."]
+    option = "--take-over" if parameters.take_over else "--from-replica" if parameters.from_replica else ""
+    if option and (parameters.incremental or parameters.max_delete):
+        return [f"{option} copies everything and deletes nothing: omit --incremental and --max-delete."]
     return []
-
-
-class ReplicationPair:
-    """The endpoints of the primary object storage and its replica. Raise Unreachable if either is down."""
-
-    def __init__(self, platform: Platform) -> None:
-        store = platform.store
-        replica = get_replica(store) if store else None
-        if store is None or replica is None:
-            raise ValueError("replication on a platform without a replica")
-        self.platform, self.store = platform, store
-        self.primary = ReplicationEndpoint(store, list_endpoints(platform))
-        self.replica = ReplicationEndpoint(replica, [replica.endpoint])
 
 
 def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: float = 0.0) -> ReplicationResult:
     """Replicate and return the result. Repeat every minute for `for_s` seconds, or until a pass has a problem.
 
-    A dry run compares once and writes nothing. Raise Unreachable if either side is down, and Stopped on a stop request.
+    A dry run compares once and writes nothing. Raise Unreachable if either side is down, Refused if another site is the
+    replica's writer, and Stopped on a stop request.
     """
+    if options.take_over:
+        return _take_over(platform, options, clock)
     until, done = clock.now() + for_s, list[BucketResult]()
     while True:
         began = clock.now()
@@ -79,6 +72,24 @@ def replicate(platform: Platform, options: Parameters, clock: Clock, for_s: floa
         clock.wait((), max(0.0, began + PAUSE_S - clock.now()))
 
 
+def _take_over(platform: Platform, options: Parameters, clock: Clock) -> ReplicationResult:
+    """Shut the other site out, copy what this site lacks, and only then let it write."""
+    pair, copying = ReplicationPair(platform), replace(options, from_replica=True, take_over=False)
+    if options.dry_run:
+        return replicate(platform, copying, clock)
+    pair.name_writer(pair.store.buckets, clock.now(), ready=False)
+    try:
+        result = replicate(platform, copying, clock)
+        if result.exit is ExitCode.OK:
+            # The marker is the other site's. Without it, the next run is a full sync.
+            pair.replica.remove(replication.select_marker_bucket(pair.store), replication.SYNC_MARKER_KEY)
+            pair.name_writer(pair.store.buckets, clock.now())
+            return replace(result, message=f"{result.message} This site is now the replica's writer.")
+    except (Transient, Unreachable) as error:
+        result = ReplicationResult(ExitCode.HALTED, str(error))
+    return replace(result, message=f"{result.message} No site replicates until --take-over has finished.")
+
+
 def _replicate_once(
     pair: ReplicationPair, options: Parameters, now: float, stopping: Callable[[], bool], is_first: bool
 ) -> tuple[list[BucketResult], bool]:
@@ -86,6 +97,8 @@ def _replicate_once(
 
     The first pass of a run compares all binlogs since the last full sync: an outage may have delayed some.
     """
+    unnamed = [] if options.from_replica else pair.expect_writer()
+    pair.name_writer([] if options.dry_run else unnamed, now)
     marker_bucket = replication.select_marker_bucket(pair.store)
     marker = _read_marker(pair.replica, pair.store) if options.incremental else None
     everything = replication.is_full_sync_due(marker, now, pair.platform.time_zone)
@@ -99,6 +112,7 @@ def _replicate_once(
         replace(one, unguarded=pair.replica.find_protection_gap(one.bucket)) if one.there else one for one in results
     ]
     if pair.replica.list_objects(marker_bucket, [replication.METADATA_PREFIX]) is not None:
+        pair.expect_writer([marker_bucket])
         _replicate_metadata(pair, marker_bucket)
         text = replication.write_sync_marker(replication.build_sync_marker(results, now))
         pair.replica.write_internal(marker_bucket, replication.SYNC_MARKER_KEY, BytesIO(text), len(text))
@@ -106,15 +120,20 @@ def _replicate_once(
 
 
 def fetch_sync_marker(platform: Platform) -> SyncMarker | str | None:
-    """Return the replica's sync marker, or the reason why it is unavailable; None if there is no replica."""
+    """Return the replica's sync marker, or why it is unavailable or another site's; None if there is no replica."""
     store = platform.store
     replica = get_replica(store) if store else None
     if store is None or replica is None:
         return None
     try:
-        return _read_marker(ReplicationEndpoint(replica, [replica.endpoint]), store) or "no full sync has completed yet"
+        marker = _read_marker(ReplicationEndpoint(replica, [replica.endpoint]), store)
+        with suppress(Transient, Unreachable):  # the marker matters most when the primary is down
+            ReplicationPair(platform).expect_writer()
+    except Refused as error:
+        return f"{error.detail} See: thems-jobs explain {error.reference}"
     except ThemsError as error:
         return error.detail
+    return marker or "no full sync has completed yet"
 
 
 def _read_marker(replica: ReplicationEndpoint, store: Store) -> SyncMarker | None:
@@ -142,6 +161,8 @@ def _replicate_bucket(
         return BucketResult(
             bucket, len(at_source or {}), 0, failures=(f"there is no bucket {bucket} at {target.endpoint}: create it.",)
         )
+    if not options.from_replica:  # again: the listing may have objects of a site that has taken over meanwhile
+        pair.expect_writer([bucket])
     at_source = {
         name: entry for name, entry in (at_source or {}).items() if not name.startswith(replication.METADATA_PREFIX)
     }

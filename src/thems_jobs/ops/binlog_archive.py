@@ -15,8 +15,9 @@ from thems_jobs.core.roles.database.binlog import MAGIC
 from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts
 from thems_jobs.core.roles.database.members import list_database_machines
 from thems_jobs.core.roles.database.replay import Content, Route, Target
+from thems_jobs.core.roles.database.restore import UNREADABLE_REMEDY
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import StepFailed, ThemsError
+from thems_jobs.errors import Refused, StepFailed, ThemsError
 from thems_jobs.ops.clients import Clients
 
 log = logging.getLogger(__name__)
@@ -135,7 +136,7 @@ def _fetch_status(platform: Platform, clients: Clients, facts: Facts) -> Archive
 def prepare_replay(platform: Platform, backups: Backups, target: Target, progress: Progress) -> Replay:
     """Read and verify all that leads to the target.
 
-    Raise UsageError if it is outside the recovery window, and Refused if a segment is missing or damaged.
+    Raise UsageError if it is outside the recovery window, and Refused if the backup or a segment is unusable.
     """
     assert backups.binlogs  # noqa: S101 - see get_backups
     present, zone, route = backups.list_backups(), platform.time_zone, None
@@ -143,7 +144,14 @@ def prepare_replay(platform: Platform, backups: Backups, target: Target, progres
         route = replay.find_route(*start, backups.binlogs.list_segments(archive.compute_listing_start(*start)), target)
     if route is None:
         raise replay.explain_no_route(present, backups.binlogs.list_segments(), target, zone)
+    expect_intact(backups, route.backup)
     return read_route(backups, route, target, zone, progress)
+
+
+def expect_intact(backups: Backups, backup: Backup) -> None:
+    """Read a whole backup. Raise Refused if it is damaged or cannot be decrypted."""
+    if damage := backups.find_damage(backup):
+        raise Refused("backup-unreadable", backup.name, f"{damage}.", f"Nothing was changed. {UNREADABLE_REMEDY}")
 
 
 def read_route(backups: Backups, route: Route, target: Target, zone: str, progress: Progress) -> Replay:

@@ -3,6 +3,7 @@
 The data comes from a real process. Only SSH is omitted.
 """
 
+import gzip
 import hashlib
 import json
 import os
@@ -18,6 +19,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.sample_backups import flip_bit, pack_backup, send_backup
 from tests.support.waiting import eventually
 from thems_jobs.clients.backups import Backups, Folder
 from thems_jobs.core.facts import Unknown
@@ -271,3 +273,21 @@ def test_a_full_disk_is_reported_and_nothing_remains(folder: Path) -> None:
         assert names(folder) == []
     finally:
         subprocess.run(["umount", folder], check=True)
+
+
+WHOLE = pack_backup(UUID, 41)
+DAMAGED = {
+    "changed data": (flip_bit(WHOLE, 150_000), "CRC check failed"),
+    "changed checksum": (flip_bit(WHOLE, -6), "CRC check failed"),
+    "truncated": (WHOLE[:-4], "ended before"),
+    "truncated before compression": (gzip.compress(gzip.decompress(WHOLE)[:150_000]), "unexpected end"),
+    "no archive": (b"text", "Not a gzipped file"),
+    "another backup": (pack_backup(UUID, 40), f"not the data at {UUID}:41"),
+    "no database": (pack_backup(UUID, 41, ("./notes",)), "no database"),
+}
+
+
+@pytest.mark.parametrize("kind", DAMAGED)
+def test_reading_a_backup_finds_its_damage(folder: Path, kind: str) -> None:
+    content, words = DAMAGED[kind]
+    assert words in backups(folder).find_damage(backups(folder).save("shop-db-3", send_backup(content, **METADATA)))

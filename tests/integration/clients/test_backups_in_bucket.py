@@ -1,5 +1,6 @@
 """Backups in a bucket of a real S3 server: encrypted on upload, decrypted on download."""
 
+import io
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -9,8 +10,9 @@ from pathlib import Path
 import pyrage
 import pytest
 
-from tests.integration.clients.test_backups import KEEP, UUID, complete_backup, source
+from tests.integration.clients.test_backups import KEEP, METADATA, UUID, complete_backup, source
 from tests.support.s3_server import login, s3_server, store_in
+from tests.support.sample_backups import flip_bit, pack_backup, send_backup
 from thems_jobs.clients.backups import Backups, Bucket
 from thems_jobs.clients.s3 import Objects
 from thems_jobs.core.facts import Unknown
@@ -136,3 +138,17 @@ def test_an_unreachable_store_is_reported_when_listing_and_when_saving(tmp_path:
         setup.backups().save("shop-db-3", source(complete_backup()))
     assert caught.value.reference == "backup-bucket"
     assert not isinstance(latest, Backup)
+
+
+def test_reading_a_backup_finds_a_wrong_key_and_a_changed_bit(endpoint: str, tmp_path: Path) -> None:
+    setup, s3 = BucketSetup(endpoint, tmp_path, "verified"), login(endpoint, "thems")
+    saved = setup.backups().save("shop-db-3", send_backup(pack_backup(UUID, 41), **METADATA))
+    assert setup.backups().find_damage(saved) == ""
+    key, name = (tmp_path / "key").read_text(), f"{saved.name}.tar.gz.age"
+    setup.new_key()
+    assert "No matching keys" in setup.backups().find_damage(saved)
+    (tmp_path / "key").write_text(key)
+    whole = s3.get_object("verified", name).read()
+    for content in (flip_bit(whole, 100_000), flip_bit(whole, -1), whole[:-1]):
+        s3.put_object("verified", name, io.BytesIO(content), len(content))
+        assert "it cannot be read" in setup.backups().find_damage(saved)

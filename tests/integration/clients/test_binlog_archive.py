@@ -218,6 +218,21 @@ def test_a_damaged_segment_is_refused_unless_another_member_has_its_transactions
     assert (prepared.transactions, len(prepared.warnings)) == (3, contents[second] is not None)
 
 
+def test_a_wrong_key_is_refused_as_such_before_a_replay(
+    service: Service, spools: list[dict[Segment, bytes]], tmp_path: Path
+) -> None:
+    uuid, prefix = next(iter(spools[0])).uuid, f"{uuid4()}/"
+    open_new_archive(service, "plain", uuid)
+    binlogs = service.open_backups("plain", prefix=prefix).binlogs
+    assert binlogs
+    for segment, content in spools[0].items():
+        binlogs.add(segment, BytesIO(content))
+    (tmp_path / "age-key").write_text(str(pyrage.x25519.Identity.generate()))
+    with pytest.raises(Refused, match="encryption_key_file") as caught:
+        prepare(replace(service, folder=tmp_path).open_backups("plain", prefix=prefix), AT + 35)
+    assert caught.value.reference == "backup-unreadable"
+
+
 def test_an_overwritten_segment_is_read_from_its_older_version(
     service: Service, spools: list[dict[Segment, bytes]]
 ) -> None:

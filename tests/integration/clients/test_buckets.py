@@ -118,7 +118,8 @@ def test_a_hundred_releases_leave_the_newest_and_those_that_the_platform_needs(e
     left = {str(found.object_name) for found in own.list_objects("shop")} - {"notes.txt", "by-hand.tar.gz"}
     assert len(left) <= RETAINED_IN_BUCKET + 2
     assert {f"{name}.tar.gz" for name in [*made[:2], *made[-5:]]} <= left
-    assert len(list((tmp_path / "releases").glob("*.tar.gz"))) == RETAINED
+    assert len(list((tmp_path / "releases").glob("*.tar.gz"))) == RETAINED + 2
+    assert all(map(archives.is_cached, made[:2])), "without a bucket, the cache is all that the control node has"
     with archives.open(made[0]) or io.BytesIO() as first:  # as in a rollback
         assert first.read()
     assert {"notes.txt", "by-hand.tar.gz"} <= {str(found.object_name) for found in own.list_objects("shop")}

@@ -12,9 +12,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
+from tests.support.fake_galera import UUID
+from tests.support.sample_backups import flip_bit, pack_backup, send_backup
 from tests.support.simulated_platforms import World, running
 from tests.support.waiting import eventually
+from thems_jobs.clients.backups import Backups, Folder
+from thems_jobs.core.roles.database.retention import RetentionPolicy
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root"),
@@ -78,6 +83,21 @@ FIVE = [*THREE, "10.77.3.14", "10.77.3.15"]
 def test_the_tier_is_provisioned_and_a_second_run_has_no_steps(world: Running) -> None:
     world.expect_tables(PAIR, THREE)
     assert world.run("provision", "db", "proxy")["steps"] == []
+
+
+def test_a_damaged_backup_is_refused_while_all_members_still_run(world: Running, tmp_path: Path) -> None:
+    document, platform = yaml.safe_load(world.layout.platform.read_text()), world.layout.directory / "backed-up.yaml"
+    document["database"]["cluster"]["backup"] = {"folder": str(tmp_path)}
+    platform.write_text(yaml.safe_dump(document))
+    content = send_backup(pack_backup(UUID, 41), member="shop-db-3", uuid=UUID, seqno=41, stopped=False, version="8.4")
+    saved = Backups(Folder(tmp_path), "shop-db-", RetentionPolicy()).save("shop-db-3", content)
+    assert not world.run("restore", saved.name, "--platform", str(platform), "--dry-run")["refusals"]
+    Path(saved.path).write_bytes(flip_bit(Path(saved.path).read_bytes(), 150_000))
+    process = world.start("restore", saved.name, "--platform", str(platform))
+    report = json.loads(process.communicate()[0])
+    assert (process.returncode, report["steps"]) == (4, [])
+    assert [one["reference"] for one in report["refusals"]] == ["backup-unreadable"]
+    world.expect_tables(PAIR, THREE)
 
 
 def test_each_node_may_be_rebooted_if_it_has_one_member(world: Running) -> None:

@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 from uuid import uuid4
 
 import pytest
@@ -25,15 +26,18 @@ from tests.support.sample_clusters import SETTINGS
 from tests.support.sample_database_tier import PLATFORM
 from tests.support.sampling import WHOLE
 from thems_jobs.clients.s3 import Buckets
-from thems_jobs.clock import SystemClock
+from thems_jobs.clock import Stopped, SystemClock
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.replication import SITE_KEY, WRITER_KEY, ReplicationResult, SyncMarker
 from thems_jobs.core.roles.database.archive import format_folder
 from thems_jobs.core.schema.database import BackupConfig, Database
+from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.core.shop.purge import PurgeResult
+from thems_jobs.errors import Refused
 from thems_jobs.jobs.purge import find_versions, purge_at, read
-from thems_jobs.jobs.store_replicate import Parameters, replicate
+from thems_jobs.jobs.store_replicate import Parameters, fetch_sync_marker, replicate
 
 pytestmark = pytest.mark.timeout(300)
 nightly_only = pytest.mark.skipif(not WHOLE, reason="takes a minute, so it runs only in the nightly tests")
@@ -143,32 +147,6 @@ def test_the_replica_follows_the_store_and_is_reported_in_sync(places: Places) -
     kept = places.away.list_objects("uploads", f"{month}/film", include_version=True)
     (version,) = [one.version_id for one in kept if not one.is_delete_marker]
     assert content(places.away, "uploads", f"{month}/film.mp4", version) == FILM, "the deleted version is lost"
-
-
-@nightly_only
-def test_failover_and_failback_lose_no_upload_at_either_site(places: Places, tmp_path: Path) -> None:
-    """Follows docs/how-to/disaster-recovery.md: both sites exchange uploads through the replica."""
-    put(places.home, "uploads", "2026/11/old.jpg")
-    places.run()
-    put(places.home, "uploads", "2026/12/last-minute.jpg")  # the primary fails before this is replicated
-    with s3_server(tmp_path) as endpoint:
-        Buckets(store_in(tmp_path), f"http://{endpoint}").ensure(BUCKETS)
-        (tmp_path / "copy-key").write_text(key_of("shop"))
-        copy = yaml.safe_load(places.platform.read_text())["store"]["replica"]["endpoint"]
-        platform = platform_with(tmp_path, endpoint, copy.removeprefix("http://"))
-        second = Places(login(endpoint, "thems"), places.away, platform)
-        second.run("--from-replica")
-        assert "2026/11/old.jpg" in names(second.home, "uploads")
-        put(second.home, "uploads", "2026/12/from-there.jpg")
-        second.run()
-        places.run("--from-replica")  # the primary is back, while uploads continue at the DR site
-        put(second.home, "uploads", "2026/12/from-there-too.jpg")
-        second.run()
-    places.run("--from-replica")
-    assert "The replica is in sync" in places.run()
-    uploaded = {"last-minute.jpg", "from-there.jpg", "from-there-too.jpg"}
-    for place in (places.home, places.away):
-        assert names(place, "uploads", "2026/12/") >= {f"2026/12/{name}" for name in uploaded}
 
 
 def test_a_lost_store_deletes_nothing_in_its_replica_and_is_restored_from_it(places: Places) -> None:
@@ -314,3 +292,128 @@ def test_a_full_replica_is_reported_and_replication_resumes_when_there_is_space(
             assert "The replica is in sync" in copy.run()
     finally:
         subprocess.run(["umount", "--lazy", tmp_path], check=True)
+
+
+@dataclass
+class Sites:
+    """Two sites with the same bucket and the same secrets. Each has its own object storage."""
+
+    old: Platform
+    new: Platform
+    old_s3: Minio
+    new_s3: Minio
+    replica: Minio
+    bucket: str
+
+    def list_versions(self) -> set[tuple[str | None, str | None]]:
+        """Return every version and delete marker in the replica."""
+        found = self.replica.list_objects(self.bucket, recursive=True, include_version=True)
+        return {(one.object_name, one.version_id) for one in found}
+
+    def expect_refusal(self, site: Platform, words: str, **options: Any) -> None:
+        """Assert that a run of this site is refused, and changes nothing in the replica."""
+        before = self.list_versions()
+        with pytest.raises(Refused, match=words) as caught:
+            run_at(site, **options)
+        assert (caught.value.reference, self.list_versions()) == ("replica-other-writer", before)
+
+
+def run_at(site: Platform, **options: Any) -> ReplicationResult:
+    return replicate(site, Parameters(**options), SystemClock())
+
+
+@pytest.fixture(scope="module")
+def third_store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with s3_server(tmp_path_factory.mktemp("third")) as endpoint:
+        yield endpoint
+
+
+@pytest.fixture
+def sites(places: Places, third_store: str, tmp_path: Path) -> Sites:
+    """The old site has replicated a.jpg."""
+    store, bucket = read_platform(places.platform, {}).store, f"media-{uuid4().hex[:8]}"
+    assert store
+    assert store.replica
+    buckets = {bucket: BucketConfig(public=True, path="/pictures/", version_retention_days=9)}
+    store = replace(store, buckets=buckets, replica=replace(store.replica, user="thems", key_file=store.key_file))
+    assert store.replica
+    for endpoint in (store.endpoint, store.replica.endpoint, f"http://{third_store}"):
+        Buckets(store, endpoint).ensure(buckets)
+    (tmp_path / "platform.yaml").write_text(whole_example())
+    old = replace(read_platform(tmp_path / "platform.yaml", {}), store=store)
+    put(places.home, bucket, "a.jpg")
+    run_at(old)
+    new = replace(old, store=replace(store, endpoint=f"http://{third_store}"))
+    return Sites(old, new, places.home, login(third_store, "thems"), places.away, bucket)
+
+
+def test_a_returning_site_changes_nothing_in_the_replica_until_it_fails_back(sites: Sites, tmp_path: Path) -> None:
+    """Follows docs/how-to/disaster-recovery.md: no upload is lost at either site."""
+    put(sites.old_s3, sites.bucket, "last-minute.jpg")  # the primary fails before this is replicated
+    sites.expect_refusal(sites.new, "never replicated")
+    assert "This site is now the replica's writer" in run_at(sites.new, take_over=True).message
+    put(sites.new_s3, sites.bucket, "from-there.jpg")
+    run_at(sites.new)
+    assert isinstance(fetch_sync_marker(sites.new), SyncMarker)
+
+    for options in ({}, {"incremental": True}, {"max_delete": 1000}, {"dry_run": True}):
+        sites.expect_refusal(sites.old, "is its writer since .* --take-over", **options)
+    assert "replica-other-writer" in str(fetch_sync_marker(sites.old))
+    found = find_versions(sites.old, read(sites.old, ["/pictures/from-there.jpg"]))
+    assert "may still have it" in str(purge_at(sites.old, log_in_to([], tmp_path), {}, found))
+    assert names(sites.replica, sites.bucket) == {"a.jpg", "from-there.jpg"}
+
+    run_at(sites.old, from_replica=True)
+    put(sites.new_s3, sites.bucket, "from-there-too.jpg")
+    run_at(sites.new)
+    run_at(sites.old, take_over=True)
+    sites.expect_refusal(sites.new, "is its writer")
+    assert "The replica is in sync: 4 of 4; 1 copied." in run_at(sites.old, incremental=True).message
+
+
+def test_a_drill_and_a_dry_run_leave_the_writer_alone(sites: Sites) -> None:
+    before = sites.list_versions()
+    assert "1 to copy" in run_at(sites.new, take_over=True, dry_run=True).message
+    run_at(sites.new, from_replica=True)
+    assert (sites.list_versions(), names(sites.new_s3, sites.bucket)) == (before, {"a.jpg"})
+    sites.expect_refusal(sites.new, "is its writer")
+    assert "in sync" in run_at(sites.old).message
+
+
+def test_during_an_interrupted_takeover_no_site_writes(sites: Sites) -> None:
+    clock = SystemClock()
+    clock.stop()
+    with pytest.raises(Stopped):
+        replicate(sites.new, Parameters(take_over=True), clock)
+    sites.expect_refusal(sites.new, "has not finished", max_delete=1000)
+    sites.expect_refusal(sites.old, "is its writer")
+    run_at(sites.new, take_over=True)
+    assert "in sync: 1 of 1." in run_at(sites.new).message
+
+
+def test_a_replica_of_an_earlier_version_is_adopted_by_the_site_that_replicates(sites: Sites) -> None:
+    sites.replica.remove_object(sites.bucket, WRITER_KEY)
+    sites.old_s3.remove_object(sites.bucket, SITE_KEY)
+    run_at(sites.new, dry_run=True)
+    assert "Object storage has 1" in run_at(sites.new, from_replica=True).message
+    assert run_at(sites.old, incremental=True).exit is ExitCode.OK
+    sites.expect_refusal(sites.new, "is its writer")
+
+
+def test_a_new_bucket_changes_neither_the_site_nor_the_writer(sites: Sites) -> None:
+    def add_bucket(site: Platform) -> Platform:
+        assert site.store
+        return replace(site, store=replace(site.store, buckets={"added": BucketConfig(), **site.store.buckets}))
+
+    for s3 in (sites.old_s3, sites.new_s3, sites.replica):
+        s3.make_bucket("added")
+    sites.expect_refusal(add_bucket(sites.new), "is its writer")
+    assert not [*sites.replica.list_objects("added")]
+    assert "in sync" in run_at(add_bucket(sites.old)).message
+
+
+def test_a_refused_site_exits_with_4_and_takes_over_by_the_named_option(places: Places) -> None:
+    put(places.away, "uploads", WRITER_KEY, b"[]")
+    refused = subprocess.run(places.command("--incremental"), capture_output=True, text=True, check=False)
+    assert (refused.returncode, "--take-over" in refused.stderr) == (4, True), refused.stderr
+    assert "now the replica's writer" in " ".join(places.run("--take-over").split())

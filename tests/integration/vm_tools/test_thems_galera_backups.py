@@ -288,6 +288,7 @@ def test_a_backup_saved_by_the_jobs_can_be_restored(
     saved = backups.save("shop-db-3", lambda: machines.start_backup("10.77.3.13", stopped))
     assert (saved.member, saved.uuid, saved.seqno) == ("shop-db-3", UUID, 41)
     assert [(one.uuid, one.gtid) for one in saved.positions] == [(UUID, 37)]
+    assert backups.find_damage(saved) == ""
     result = empty.run("restore", "--keep-uuid", given=Path(saved.path).read_bytes())[1]
     assert (result["uuid"], result["seqno"]) == (saved.uuid, saved.seqno)
     with pytest.raises(Transient, match="the database is running" if not stopped else "hot backup is not possible"):

@@ -156,6 +156,12 @@ def test_replica_marker():
     assert SOURCE_ETAG_HEADER == "x-amz-meta-thems-etag"
 
 
+def test_replica_writer():
+    text, expected = b'{"site": "3f2a", "at": 1798000000, "ready": true}', replication.Writer("3f2a", 1798000000)
+    assert (replication.parse_writer(text), replication.serialize_writer(expected)) == (expected, text)
+    assert (replication.SITE_KEY, replication.WRITER_KEY) == ("thems-copy/site", "thems-copy/writer.json")
+
+
 def test_run_log_fields_and_outcomes():
     for sample in load_samples("run-log-entries.json"):
         code, entry = ExitCode(sample["exit"]), sample["entry"]

@@ -11,6 +11,7 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import IO, TYPE_CHECKING, Any, Protocol
 
+from thems_jobs.clients.backups import integrity
 from thems_jobs.clients.backups.binlogs import BinlogArchive
 from thems_jobs.clients.backups.bucket import Bucket
 from thems_jobs.clients.backups.folder import Folder
@@ -187,6 +188,19 @@ class Backups:
         """Open a backup as input for `thems-galera restore`. Raise StepFailed if it cannot be read."""
         return self._storage.open_backup(backup.name)
 
+    def find_damage(self, backup: Backup) -> str:
+        """Read and decrypt a whole database backup. Return why it cannot be restored, or "" if it is intact.
+
+        Raise UsageError if the key file is invalid, and Transient or Unreachable if the bucket does not respond.
+        """
+        try:
+            with self.open_backup(backup) as content:
+                return integrity.find_damage(content, backup)
+        except StepFailed as error:
+            return error.detail.rstrip(".")
+        except OSError as error:
+            return f"it cannot be read: {error.strerror}"
+
     def _list_complete(self) -> list[Backup]:
         """Return all complete backups, newest first. Those dated in the future (wrong clock) come last."""
         found = list[Backup]()
@@ -207,6 +221,7 @@ def _parse_backup(metadata: Mapping[str, Any], path: str) -> Backup:
         _parse_time(metadata["proved_at"]) if "proved_at" in metadata else None, int(metadata.get("bytes", 0)),
         (*own, *(Position(**one) for one in metadata.get("restored_as", ()))), float(metadata.get("seconds", 0)),
         metadata.get("recoverable_from"), Recovery(**metadata["recovery"]) if "recovery" in metadata else None,
+        str(metadata.get("version", "")),
     )  # fmt: skip
 
 

@@ -26,8 +26,7 @@ if TYPE_CHECKING:
 COMPRESSION = 6  # gzip level; higher levels take three times as long and save 2 %
 COMPONENT_PATH = re.compile(r"wp-content/((?:plugins|themes)/[^/]+)/")
 LANGUAGES, SETTINGS = "wp-content/languages/", ".release.json"
-RETAINED = 5  # archives in the local cache
-RETAINED_IN_BUCKET = 20  # in addition to those that the platform's record refers to
+RETAINED, RETAINED_IN_BUCKET = 5, 20  # in the local cache and the bucket, besides those that the record refers to
 NEW, NEW_S = ".new-", 86400.0  # prefix of temporary files, and the age at which they are deleted
 ARCHIVE_NAME = re.compile(r"([0-9a-f]{64})\.tar\.gz")
 
@@ -80,7 +79,7 @@ class Archives:
         return self._path(release).exists()
 
     def upload(self, release: str, needed: Collection[str] = ()) -> None:
-        """Upload a release unless the bucket has it, then prune old archives. The bucket retains those in `needed`."""
+        """Upload a release unless the bucket has it, then prune old archives, except those in `needed`."""
         if self._objects and self.is_cached(release) and not self._objects.list_sizes(release):
             self._objects.ensure_bucket()
             with self._path(release).open("rb") as file:
@@ -95,7 +94,8 @@ class Archives:
                     self._objects.remove(name)
         old = sorted(self.folder.glob("*.tar.gz"), key=lambda path: path.stat().st_mtime, reverse=True)
         for path in old[RETAINED:]:
-            path.unlink(missing_ok=True)
+            if path.name.partition(".")[0] not in (release, *needed):
+                path.unlink(missing_ok=True)
         for path in self.folder.glob(f"{NEW}*"):  # left by a killed run
             if path.stat().st_mtime < time.time() - NEW_S:
                 path.unlink(missing_ok=True)

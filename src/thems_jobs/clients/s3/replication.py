@@ -110,6 +110,11 @@ class ReplicationEndpoint:
             metadata = self._s3.stat_object(bucket, name).metadata or {}
         return next((str(value) for key, value in metadata.items() if key.lower() == SOURCE_ETAG_HEADER), "")
 
+    def has_bucket(self, bucket: str) -> bool:
+        """Return whether a bucket exists."""
+        with self._translate_errors(bucket, "it cannot be found"):
+            return self._s3.bucket_exists(bucket)
+
     def has_object(self, bucket: str, name: str) -> bool:
         """Return whether an object currently exists."""
         with self._translate_errors(bucket, f"{name} cannot be inspected"):

@@ -89,6 +89,23 @@ def test_a_dead_node_is_replaced_once_its_objects_are_replicated_again(seed: int
     )
 
 
+def test_of_two_dead_nodes_neither_is_destroyed_because_they_may_share_a_volume() -> None:
+    """The other nodes report only their own volumes, so nothing shows that one is on these two alone."""
+    facts, names = with_store(5), ("shop-store-2", "shop-store-3")
+    copies = {"shop-store-1": ("1", "2"), "shop-store-4": ("2", "3"), "shop-store-5": ("3", "1")}
+    seen = {
+        name: replace(node, copies=dict.fromkeys(copies[name], 2)) if isinstance(node, StoreNode) and name in copies
+        else Unknown("no route to host")
+        for name, node in get_store_nodes(facts).items()
+    }  # fmt: skip
+    dead = {name: replace(facts.machines[name], ssh_open=False) for name in names}
+    facts = seeing(facts, store_nodes=seen, machines={**facts.machines, **dead})
+    platform = replace(PLATFORM, tiers={**PLATFORM.tiers, "store": replace(STORE, maximum=7)})
+    for replaced in (names, names[:1]):
+        refusals = plan_tiers(platform, facts, {"store": 5}, frozenset(replaced)).refusals
+        assert ("store-node-down", ", ".join(names)) in {(one.reference, one.subject) for one in refusals}
+
+
 def test_a_node_keeps_its_data_during_a_package_upgrade() -> None:
     facts = with_store()
     steps = plan_tiers(PLATFORM, facts, {"store": 3}, changed={"shop-store-2": Action.UPGRADE}).steps

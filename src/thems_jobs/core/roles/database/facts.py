@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 
 from thems_jobs.core.facts import Unknown
 
+NO_DATABASE = "it contains no database"  # the damage of a backup that is otherwise whole
+
 
 @dataclass(frozen=True)
 class Member:
@@ -90,6 +92,7 @@ class Backup:
     seconds: float = field(default=0.0, compare=False)  # how long it took
     recoverable_from: float | None = None  # Unix time since which the archive was without a gap, when last checked
     recovery: Recovery | None = None  # set if it is the result of a replay
+    version: str = field(default="", compare=False)  # of the database server that wrote it
 
     @property
     def data_at(self) -> float:
@@ -152,7 +155,7 @@ class PasswordState:
 class DatabaseFacts:
     """The observed state of the database and its backups.
 
-    `read_problems`, `all_member_states`, `backups` and `loss` are filled only if the job requests them.
+    `read_problems`, `all_member_states`, `backups`, `damage` and `loss` are filled only if the job requests them.
     """
 
     cluster: Cluster | None = None  # None: not queried, or the platform runs no cluster
@@ -163,4 +166,5 @@ class DatabaseFacts:
     backup: Backup | Unknown | None = None  # the latest; Unknown: the backup storage is unusable
     all_member_states: Mapping[str, MemberState | Unknown] = field(default_factory=dict)
     backups: tuple[Backup, ...] = ()  # newest first
+    damage: Mapping[str, str] = field(default_factory=dict)  # by name of each backup that was read; "": it is intact
     loss: tuple[str, ...] = ()  # sentences on the orders that a restore would lose

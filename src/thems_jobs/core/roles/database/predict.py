@@ -75,12 +75,14 @@ def _predict_member_states(facts: Facts, step: Step) -> Facts:
     if not isinstance(now, MemberState):
         return facts
     loaded = next((backup for backup in backups if backup.name == step.note), None)
+    damage = known.damage
     running = next((s for s in seen.values() if isinstance(s, MemberState) and s.running), now)
     match step.action:
         case Action.STOP_DB:
             now = replace(now, running=False, view="none")
         case Action.BACKUP:
             backups = (Backup(facts.at, step.target, now.uuid, now.seqno, f"/{step.target}-now.tar.gz"), *backups)
+            damage = {**damage, backups[0].name: ""}
         case Action.WIPE_DB:
             backup = step.note.partition(" for ")[2]
             now = replace(now, uuid=NIL_UUID, seqno=-1, emptied_for=backup, emptied_at=facts.at)
@@ -88,7 +90,7 @@ def _predict_member_states(facts: Facts, step: Step) -> Facts:
             now = replace(now, uuid=loaded.uuid, seqno=loaded.seqno)
         case Action.BOOTSTRAP | Action.AWAIT_SYNC:
             now = replace(now, running=True, view="member", uuid=running.uuid, seqno=running.seqno)
-    return facts.updated(replace(known, all_member_states={**seen, step.target: now}, backups=backups))
+    return facts.updated(replace(known, all_member_states={**seen, step.target: now}, backups=backups, damage=damage))
 
 
 def _predict_backup(facts: Facts, name: str) -> Backup:

@@ -1,7 +1,8 @@
 """Database restore: the steps that replace the data of all members with that of one backup.
 
-The current data is backed up first. Each node records the backup for which it was last wiped. An interrupted restore
-therefore resumes where it stopped, and never deletes what was written after the cluster came back.
+The backup is read to its end before anything stops. The current data is backed up, and that backup is read too, before
+anything is wiped. Each node records the backup for which it was last wiped. An interrupted restore therefore resumes
+where it stopped, and never deletes what was written after the cluster came back.
 """
 
 import math
@@ -13,7 +14,7 @@ from thems_jobs.core.machines import gates, idle
 from thems_jobs.core.machines.identity import find_tier, list_unreachable_vms
 from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait, add_predecessors, chain
 from thems_jobs.core.roles.database import members
-from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts, MemberState
+from thems_jobs.core.roles.database.facts import NO_DATABASE, Backup, DatabaseFacts, MemberState
 from thems_jobs.core.roles.database.recovery import NOT_RUNNING
 from thems_jobs.core.roles.database.replay import Target
 from thems_jobs.core.rules import TierUsage
@@ -21,6 +22,11 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import format_local_iso
 
 MAX_BACKUPS_LISTED = 10  # in a refusal, newest first
+UNREAD = "it has not been read"
+UNREADABLE_REMEDY = (
+    "If it is encrypted, its key must be in database.cluster.backup.encryption_key_file. "
+    "If it is damaged, choose another: thems-jobs restore --list"
+)
 
 
 def find_backup(backups: Sequence[Backup], source: Target | str) -> Backup | None:
@@ -72,7 +78,7 @@ def plan(platform: Platform, facts: Facts, source: Target | str, since: float) -
     seen = {name: state for name, state in reported.items() if isinstance(state, MemberState)}
     refusals = _check_gates(platform, facts, settings.tier, reported)
     old = {name: s for name, s in seen.items() if s.emptied_for != wanted or s.emptied_at < since}
-    emptied = _plan_wipe(backup, old, known.backups)
+    emptied = _plan_wipe(backup, old, known)
     new = {name: state for name, state in seen.items() if name not in old}
     started = _steps_to_start(facts, backup, new, next(iter(seen), ""))
     steps = [*emptied, *chain(started, frozenset(step.key for step in emptied))]
@@ -81,6 +87,8 @@ def plan(platform: Platform, facts: Facts, source: Target | str, since: float) -
         name for name in seen if name not in bootstrapped and (name in old or not members.has_joined(facts, name))
     ]
     steps += chain(_joins(platform, facts, waiting, old), frozenset(step.key for step in steps))
+    if _needs_backup(steps):
+        refusals += _check_restorable(backup, known.damage.get(wanted, UNREAD), seen)
     if not steps and not refusals:
         again = "To restore it again: --force."
         return Plan(finding=f"Nothing to do: all members are already restored from {wanted}. {again}")
@@ -91,6 +99,41 @@ def plan(platform: Platform, facts: Facts, source: Target | str, since: float) -
     steps = [*gone.steps, *(add_predecessors(step, first) if step.action is Action.WIPE_DB else step for step in steps)]
     notes = _describe_result(backup, known.loss, platform.time_zone) if old else ()
     return Plan(tuple(steps), tuple(refusals), (*gone.changes, *changes), notes=notes)
+
+
+def find_unread_backup(platform: Platform, facts: Facts, source: Target | str, since: float) -> Backup | None:
+    """Return the next backup that the plan relies on and that has not been read; None if there is none.
+
+    That is the one to restore and, once the nodes have stopped, the one that has their data.
+    """
+    known, steps = facts.get(DatabaseFacts), plan(platform, facts, source, since).steps
+    backup = find_backup(known.backups, source)
+    if backup is None or not _needs_backup(steps) or known.damage.get(backup.name):
+        return None
+    needed = [backup]
+    for step in (step for step in steps if step.action is Action.BACKUP and not step.after):
+        if isinstance(state := known.all_member_states[step.target], MemberState):
+            needed += _list_backups_of(state, known.backups)
+    return next((one for one in needed if one.name not in known.damage), None)
+
+
+def _needs_backup(steps: Sequence[Step]) -> bool:
+    return any(step.action in (Action.WIPE_DB, Action.RESTORE_DB) for step in steps)
+
+
+def _check_restorable(backup: Backup, damage: str, states: Mapping[str, MemberState]) -> list[Refusal]:
+    """Refuse a backup that is not intact, or that the nodes' database is too old to read."""
+    required, series = "a backup that can be read to its end", members.parse_release_series(backup.version)
+    refusals = [Refusal("backup-unreadable", backup.name, damage, required, UNREADABLE_REMEDY)] if damage else []
+    return refusals + [
+        Refusal(
+            "database-version-mismatch", name, f"its database is {state.version}",
+            f"the release series of the backup ({backup.version}), or a newer one",
+            "Upgrade the database nodes, or choose an older backup.",
+        )
+        for name, state in states.items()
+        if state.version and members.parse_release_series(state.version) < series
+    ]  # fmt: skip
 
 
 def _check_gates(
@@ -118,7 +161,7 @@ def _describe_result(backup: Backup, loss: Sequence[str], zone: str) -> tuple[st
     return (*notes, *loss)
 
 
-def _plan_wipe(backup: Backup, old: Mapping[str, MemberState], backups: Sequence[Backup]) -> list[Step]:
+def _plan_wipe(backup: Backup, old: Mapping[str, MemberState], known: DatabaseFacts) -> list[Step]:
     """Return the steps that stop the nodes in `old`, back up their data, and wipe them.
 
     The node with the newest data is wiped last, so that a resumed run can still check whether that data is backed up.
@@ -127,7 +170,7 @@ def _plan_wipe(backup: Backup, old: Mapping[str, MemberState], backups: Sequence
     filled = {name: state for name, state in old.items() if state.uuid != members.NIL_UUID}
     newest = max(filled, key=lambda name: filled[name].seqno, default="")
     steps = [*halts]
-    if newest and (halts or not _is_backed_up(filled[newest], backups)):
+    if newest and (halts or not _is_backed_up(filled[newest], known)):
         steps.append(Step(Action.BACKUP, newest, frozenset(step.key for step in halts)))
     before = frozenset(step.key for step in steps)
     for name in sorted(old, key=lambda name: name == newest):
@@ -137,13 +180,15 @@ def _plan_wipe(backup: Backup, old: Mapping[str, MemberState], backups: Sequence
     return steps
 
 
-def _is_backed_up(state: MemberState, backups: Sequence[Backup]) -> bool:
-    """Return whether a backup has exactly this data. It must postdate the last wipe, because restores reuse seqnos."""
-    return any(
-        (backup.uuid, backup.seqno) == (state.uuid, state.seqno) and backup.at > state.emptied_at
-        for backup in backups
-        if not backup.recovery
-    )
+def _is_backed_up(state: MemberState, known: DatabaseFacts) -> bool:
+    """Return whether a backup that was read has this data. A node that has lost files needs a restore all the more."""
+    return any(known.damage.get(one.name) in ("", NO_DATABASE) for one in _list_backups_of(state, known.backups))
+
+
+def _list_backups_of(state: MemberState, backups: Sequence[Backup]) -> list[Backup]:
+    """Return the backups of exactly this data. They must postdate the last wipe, because restores reuse seqnos."""
+    same = (one for one in backups if (one.uuid, one.seqno) == (state.uuid, state.seqno))
+    return [one for one in same if one.at > state.emptied_at and not one.recovery]
 
 
 def _steps_to_start(facts: Facts, backup: Backup, new: Mapping[str, MemberState], first: str) -> list[Step]:

@@ -3,11 +3,13 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from itertools import accumulate
 
 from thems_jobs.core.roles.database.facts import Backup
 from thems_jobs.core.schema.database import BackupConfig
 
 FORECAST_NIGHTS = 14  # horizon of the storage forecast
+SHRUNK_S = 30 * 86400.0  # how long a backup is retained if all newer ones are less than half its size
 MAX_CLOCK_SKEW_S = 60.0  # generous with NTP; a backup dated further ahead was made with a wrong clock
 
 
@@ -37,6 +39,7 @@ def expired_backups(backups: Sequence[Backup], policy: RetentionPolicy, now: flo
     """Return the backups that the retention policy allows to be deleted. `now` is Unix time in seconds.
 
     Pass only complete backups. The latest one that passed a restore test is always retained: newer ones may be corrupt.
+    So is, for SHRUNK_S, the last one before its source lost most of its data.
     """
     dated = sorted(
         (backup for backup in backups if backup.at <= now + MAX_CLOCK_SKEW_S), key=lambda one: one.at, reverse=True
@@ -45,9 +48,16 @@ def expired_backups(backups: Sequence[Backup], policy: RetentionPolicy, now: flo
     staying = [*dated, *misdated][: max(1, policy.latest)]
     staying += sorted((backup for backup in backups if backup.proved_at), key=lambda one: one.proved_at or 0.0)[-1:]
     staying += [backup for backup in dated if backup.proved_at][:1]
+    staying += [backup for backup in _list_before_shrinking(dated) if now - backup.at <= SHRUNK_S]
     for name, period in PERIODS.items():
         staying += _select_per_period(dated, period, getattr(policy, name))
     return [backup for backup in backups if backup not in staying]
+
+
+def _list_before_shrinking(dated: Sequence[Backup]) -> list[Backup]:
+    """Return the backups that are more than twice as large as every newer one. Input: newest first."""
+    largest = accumulate((backup.size for backup in dated), max)
+    return [backup for backup, newer in zip(dated[1:], largest, strict=False) if backup.size > 2 * newer]
 
 
 def find_binlog_horizon(backups: Sequence[Backup], policy: RetentionPolicy, now: float) -> float | None:

@@ -91,7 +91,7 @@ def plan_additions(
 ) -> PlanFragment:
     """Return the evacuation of VMs that are removed and the health gate's refusals.
 
-    An unreachable VM may always be removed; the removal waits until its objects have two replicas again.
+    A single unreachable VM may always be removed; the removal waits until its objects have two replicas again.
     """
     cluster = get_store_cluster(platform)
     if cluster is None:
@@ -102,8 +102,23 @@ def plan_additions(
     refusals = (
         _check_store_health(platform, facts, gone) if any(get_store_node(facts, name) for name in leaving) else []
     )
+    refusals += _check_one_unreachable(facts, cluster.tier, gone)
     parts = [_plan_evacuation(platform, facts, name, own) for name in sorted(gone)]
     return replace(merge_fragments(parts), refusals=tuple(refusals))
+
+
+def _check_one_unreachable(facts: Facts, tier: str, gone: Collection[str]) -> list[Refusal]:
+    """Refuse to remove one of several unreachable VMs: no other VM reports a volume that only they have."""
+    serving = (m.name for m in facts.list_machines(tier) if m.exists and m.phase is Phase.SERVING)
+    down = sorted(name for name in serving if get_store_node(facts, name) is None)
+    if len(down) < 2 or not any(name in gone for name in down):
+        return []
+    return [
+        Refusal(
+            "store-node-down", ", ".join(down), "they are unreachable, and may have both replicas of a volume",
+            "at most one unreachable VM", "Bring one of them back, and run the same command again.",
+        )
+    ]  # fmt: skip
 
 
 def _plan_evacuation(platform: Platform, facts: Facts, name: str, steps: Sequence[Step]) -> PlanFragment:

@@ -11,7 +11,7 @@ from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
 from thems_jobs.core.planners import predict
 from thems_jobs.core.roles.database import restore
-from thems_jobs.core.roles.database.facts import Backup, DatabaseFacts, MemberState, Recovery
+from thems_jobs.core.roles.database.facts import NO_DATABASE, Backup, DatabaseFacts, MemberState, Recovery
 from thems_jobs.core.roles.database.members import NIL_UUID
 from thems_jobs.core.roles.database.replay import Target
 from thems_jobs.core.runs import approval
@@ -26,8 +26,8 @@ def damaged(*seqnos: int, running: bool = True, copies: tuple[Backup, ...] = (CO
     states = {name: MemberState(running, UUID, seqno, "member") for name, seqno in zip(NAMES, seqnos, strict=True)}
     facts = facts_with_databases(PLATFORM)
     down = replace(cluster_in(facts), members=dict.fromkeys(NAMES, Unknown("connection refused")))
-    databases = cluster_in(facts) if running else down
-    return seeing(facts, cluster=databases, all_member_states=states, backups=copies)
+    databases, intact = cluster_in(facts) if running else down, {one.name: "" for one in copies}
+    return seeing(facts, cluster=databases, all_member_states=states, backups=copies, damage=intact)
 
 
 def plan(facts: Facts, name: str = OLD, since: float = 0.0) -> Plan:
@@ -122,3 +122,56 @@ def test_without_database_nodes_the_restore_is_refused() -> None:
     others = {name: machine for name, machine in facts.machines.items() if machine.tier != "db"}
     (refusal,) = plan(replace(facts, machines=others)).refusals
     assert "thems-jobs provision db" in refusal.remedy
+
+
+def half_wiped() -> Facts:
+    """Return the facts after a run that was killed when it had wiped one node."""
+    now = Backup(5000.0, "shop-db-1", UUID, 90, "/srv/backups/shop-db-1-20261202T010000Z.tar.gz")
+    facts = damaged(90, 90, 88, running=False, copies=(now, COPY))
+    return seeing(
+        facts, all_member_states=standings(facts) | {"shop-db-3": MemberState(False, NIL_UUID, -1, "none", "", OLD)}
+    )
+
+
+@pytest.mark.parametrize("facts", [damaged(90, 90, 90), half_wiped()], ids=["new", "resumed"])
+@pytest.mark.parametrize("damage", [{OLD: "it cannot be decrypted"}, {}], ids=["damaged", "not read"])
+def test_nothing_starts_unless_the_whole_backup_was_read(facts: Facts, damage: dict[str, str]) -> None:
+    found = plan(seeing(facts, damage=damage))
+    assert [(one.reference, one.subject, one.machine) for one in found.refusals] == [("backup-unreadable", OLD, "")]
+    assert not any(map(found.is_ungated, found.steps))
+
+
+def test_the_backup_of_the_current_data_is_read_too_and_taken_again_if_it_is_damaged() -> None:
+    facts = seeing(half_wiped(), damage={})
+    safety = facts.get(DatabaseFacts).backups[0].name
+
+    def after_reading(damage: dict[str, str]) -> tuple[str, bool]:
+        """Return the next backup to read, and whether the current data is backed up again."""
+        seen = seeing(facts, damage=damage)
+        unread = restore.find_unread_backup(PLATFORM, seen, OLD, 0.0)
+        return unread.name if unread else "", Action.BACKUP in {step.action for step in plan(seen).steps}
+
+    assert after_reading({}) == (OLD, True)
+    assert after_reading({OLD: ""}) == (safety, True)
+    assert after_reading({OLD: "", safety: ""}) == ("", False)
+    assert after_reading({OLD: "", safety: "it is truncated"}) == ("", True)
+    assert after_reading({OLD: "", safety: NO_DATABASE}) == ("", False), "the node had lost that file itself"
+
+
+def test_a_restore_that_only_has_to_join_nodes_does_not_need_its_backup() -> None:
+    facts = damaged(60, 55, 50, running=False)
+    states = {name: replace(s, emptied_for=OLD, emptied_at=2000.0) for name, s in standings(facts).items()}
+    facts = seeing(facts, all_member_states=states, damage={})
+    assert plan(facts).steps
+    assert not plan(facts).refusals
+    assert restore.find_unread_backup(PLATFORM, facts, OLD, 0.0) is None
+
+
+@pytest.mark.parametrize(
+    ("version", "refused"), [("11.8.3", True), ("10.11.19", False), ("10.6.1", False), ("", False)]
+)
+def test_a_backup_of_a_newer_release_series_is_refused(version: str, refused: bool) -> None:
+    facts = damaged(90, 90, 90, copies=(replace(COPY, version=version),))
+    states = {name: replace(s, version="10.11.6-MariaDB") for name, s in standings(facts).items()}
+    references = {one.reference for one in plan(seeing(facts, all_member_states=states)).refusals}
+    assert references == ({"database-version-mismatch"} if refused else set())

@@ -105,3 +105,14 @@ def test_the_newest_and_the_last_verified_backup_always_stay_and_the_total_is_bo
     assert expired_backups(left, keep, now) == [], "applying the policy again deletes more"
     days = sorted({datetime.fromtimestamp(one.at, UTC).date() for one in copies}, reverse=True)[: keep.daily]
     assert {*days} <= {datetime.fromtimestamp(one.at, UTC).date() for one in left}
+
+
+def test_backups_of_an_emptied_source_do_not_replace_the_last_full_one_for_a_month() -> None:
+    """A replaced log server has few logs, and only the latest two log backups are retained."""
+    keep, there, sizes = RetentionPolicy(2, 0, 0, 0), list[Backup](), list[list[int]]()
+    for night, size in enumerate([900, 1000, 990, *[10] * 40]):
+        there = [replace(copy(BEGIN + night * DAY), size=size), *there]
+        gone = expired_backups(there, keep, there[0].at)
+        there = [one for one in there if one not in gone]
+        sizes.append([one.size for one in there])
+    assert (sizes[2], sizes[4], sizes[31], sizes[-1]) == ([990, 1000], [10, 10, 990], [10, 10, 990], [10, 10])
