@@ -189,7 +189,7 @@ def test_purge_deletes_from_the_replica_too(places: Places, tmp_path: Path) -> N
     (tmp_path / "platform.yaml").write_text(whole_example())
     store, buckets = read_platform(places.platform, {}).store, {"uploads": BucketConfig(public=True, path="/pictures/")}
     assert store
-    platform = replace(read_platform(tmp_path / "platform.yaml", {}), store=replace(store, buckets=buckets))
+    platform = replace(read_platform(tmp_path / "platform.yaml", {}), store=replace(store, buckets=BUCKETS | buckets))
     found = find_versions(platform, read(platform, ["/pictures/2023/01/hat.jpg"]))
     assert purge_at(platform, log_in_to([], tmp_path), {}, found) == [PurgeResult("the replica", "", False)]
     for s3 in (places.home, places.away):
