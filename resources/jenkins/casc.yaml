@@ -1,3 +1,7 @@
+# FOR A NEW CONTROLLER ONLY. On one that is in use, this file REPLACES the agents, views, roles, security realm, global
+# variables, executors and URL. For such a controller, see "A controller that is in use" in
+# docs/getting-started/jenkins.md.
+#
 # A Jenkins controller for thems-jobs, for the configuration-as-code plugin (point CASC_JENKINS_CONFIG at this file).
 # It contains no secrets. At startup, Jenkins reads two passwords from files that only its account may read. The entire
 # file is the password, including a trailing newline.
@@ -45,7 +49,7 @@ jenkins:
             permissions: [Job/Read, Job/Build]
             entries: [] # such as [{user: anna}, {user: ben}]
           - name: approve
-            description: Also approve plans and abort builds. Add the same people to THEMS_APPROVERS
+            description: Also approve plans and abort builds. Add the same people to jenkins.approvers in the platform file
             pattern: "shop(/.*)?"
             permissions: [Job/Read, Job/Build, Job/Cancel]
             entries: []
@@ -58,7 +62,7 @@ jenkins:
   globalNodeProperties:
     - envVars:
         env:
-          # Who may approve a plan: users and groups, separated by commas. Administrators always may.
+          # Who may approve a plan while the platform file has no jenkins.approvers. Administrators always may.
           - key: THEMS_APPROVERS
             value: admin
           # Builds that a timer starts run on agents with this label, so that a person's build never waits for them.

@@ -4,6 +4,7 @@ import json
 import logging
 import os
 import shlex
+import socket
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from thems_jobs.run.invocation import Invocation
 
 log = logging.getLogger(__name__)
+SHARE_S = 5.0  # for `audit_folder` to respond
 
 
 @dataclass
@@ -92,20 +94,39 @@ def get_audit_file(platform: "Platform") -> Path:
 
 
 def read_audit_log(platform: "Platform") -> "list[Line]":
-    """Return the last entry of each command in the control node's file."""
+    """Return the last entry of each command in the control node's file and in those of `audit_folder`."""
     found: dict[str, Line] = {}
-    with suppress(FileNotFoundError), get_audit_file(platform).open(errors="replace") as file:
-        for text in file:
+    shared = Path(platform.audit_folder).glob(f"audit-{platform.name}.*.jsonl") if platform.audit_folder else ()
+    for path in (*shared, get_audit_file(platform)):
+        try:
+            texts = path.read_text(errors="replace").splitlines() if path.exists() else []
+        except OSError as error:
+            log.warning("The audit log %s cannot be read: %s.", path, error.strerror)
+            continue
+        for text in texts:
             with suppress(ValueError):  # cut off by a full disk
                 line = json.loads(text)
                 found[line["run"]] = line
-    return list(found.values())
+    return sorted(found.values(), key=lambda line: line["_time"])
 
 
 def _append(platform: "Platform", entry: Mapping[str, str]) -> None:
-    path = get_audit_file(platform)
+    """Add an entry to this user's file, and to one in `audit_folder`. A share that hangs does not stop the command."""
+    from thems_jobs.clock import run_detached
+
+    _write(get_audit_file(platform), entry, creates_folder=True)
+    if platform.audit_folder:  # a file for each writer: appending over NFS is not atomic
+        path = Path(platform.audit_folder) / f"audit-{platform.name}.{socket.gethostname()}-{os.geteuid()}.jsonl"
+        try:
+            run_detached(lambda: _write(path, entry, creates_folder=False)).result(SHARE_S)
+        except TimeoutError:
+            log.warning("The audit log %s cannot be written: no response within %g s.", path, SHARE_S)
+
+
+def _write(path: Path, entry: Mapping[str, str], *, creates_folder: bool) -> None:
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
+        if creates_folder:
+            path.parent.mkdir(parents=True, exist_ok=True)
         with os.fdopen(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "w") as file:
             file.write(json.dumps(entry) + "\n")
     except OSError as error:

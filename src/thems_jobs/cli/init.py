@@ -47,6 +47,7 @@ def init(
     addresses: Annotated[str, _text("BLOCK", "Question 3: at least 32 free IP addresses.")] = "",
     size: Annotated[str, _text("small|large", "Question 4: the size of the VMs.")] = "",
     storage: Annotated[str, _text("NAME", "Question 5: the storage. [default: shared, with most room]")] = "",
+    backups: Annotated[str, _text("DIR", "Question 6: a mounted share for backups and the audit log.")] = "",
     name: Annotated[str, _text("PREFIX", "Name of the pool and prefix of the VMs. [default: shop]")] = "",
     bridge: Annotated[str, _text("NAME", "Bridge or VNet. [default: the one with the block's subnet]")] = "",
     node: Annotated[list[str] | None, _text("NAME", "Use only this node; repeatable. [default: all]")] = None,
@@ -59,12 +60,12 @@ def init(
     ] = None,
     no_ha: Annotated[bool, typer.Option("--no-ha", help="Do not put the record VM under Proxmox HA.")] = False,
     new_secrets: Annotated[
-        bool, typer.Option("--new-secrets", help="Create missing secrets although the platform has VMs.")
+        bool, typer.Option("--new-secrets", help="Create missing secrets for an existing platform file.")
     ] = False,
 ) -> None:
     """Set up a new platform in this directory.
 
-    Logs in to Proxmox, asks five questions and shows a plan. It creates no VM that runs: `up` does that.
+    Logs in to Proxmox, asks six questions and shows a plan. It creates no VM that runs: `up` does that.
     Run it again to create whatever an existing platform file still needs. It never overwrites a secret.
     """
     from thems_jobs.clients.cloud_images import MIRROR
@@ -73,7 +74,9 @@ def init(
     from thems_jobs.ops.init.discovery import discover
 
     nodes, servers, parts, keys = (tuple(values or ()) for values in (node, dns, without, settings))
-    answers = job.Answers(domain, email, addresses, size, storage, name, bridge, nodes, servers, image, parts, keys)
+    answers = job.Answers(
+        domain, email, addresses, size, storage, backups, name, bridge, nodes, servers, image, parts, keys
+    )
     path, mirror = (invocation.platform_file or DEFAULT_PLATFORM).absolute(), (image_mirror or MIRROR).rstrip("/")
     login = prompts.LoginOptions(url, user, password_file, fingerprint, ca_file)
     existing = job.read_draft(path, answers) if path.exists() else None
@@ -93,7 +96,7 @@ def init(
 def _ask(answers: "Answers", cluster: "Cluster") -> "Answers":
     """Return the answers with those to the open questions. Without a terminal, only the storage can be open."""
     from thems_jobs.core import init_choices as choices
-    from thems_jobs.jobs.init import choose_free_network
+    from thems_jobs.jobs.init import choose_free_network, parse_backups
     from thems_jobs.output import init as output
 
     usable = choices.list_storages(cluster.resources.storages, cluster.nodes)
@@ -110,7 +113,10 @@ def _ask(answers: "Answers", cluster: "Cluster") -> "Answers":
             "Storage", lambda text: choices.choose_storage(text, usable), output.describe_storages(usable),
             usable[0].name,
         )  # fmt: skip
-    return replace(answers, domain=domain, email=email, addresses=addresses, size=size, storage=storage)
+    backups = answers.backups or prompts.ask("Directory for backups", parse_backups, output.BACKUPS_QUESTION)
+    return replace(
+        answers, domain=domain, email=email, addresses=addresses, size=size, storage=storage, backups=backups
+    )
 
 
 def _apply(draft: "Draft", steps: "Sequence[SetupStep]", invocation: Invocation) -> None:
@@ -146,7 +152,7 @@ def _finish(draft: "Draft") -> None:
 
     platform, console = draft.platform, errors.create_console(sys.stdout)
     with prompts.show_progress("Running doctor"), execute.connect(platform) as (clients, _):
-        checks = run_checks(platform, Path(), clients.proxmox, clients)
+        checks = run_checks(platform, draft.path.resolve().parent, clients.proxmox, clients)
     if draft.path in draft.files:
         secrets = format_path(Path(platform.ssh.key_file).parent)
         console.print(terminal.make_text("\n".join(["", *first_day.describe_setup(platform, secrets)])))

@@ -124,19 +124,26 @@ def _prepare(
     from thems_jobs.clients.job_builder import read_defaults, read_definitions
     from thems_jobs.config.platform_file import read_platform
     from thems_jobs.jobs import jobs_sync as job
-    from thems_jobs.jobs.jenkins_setup import build_fork_setup, build_setup
+    from thems_jobs.jobs.jenkins_setup import (
+        NO_APPROVERS,
+        build_fork_setup,
+        build_setup,
+        describe_backup_risks,
+        set_approvers,
+    )
 
-    directory, config = directory or resources.find_jobs_dir(), None
+    directory, config, risks = directory or resources.find_jobs_dir(), None, tuple[str, ...]()
     if setup := build_fork_setup(read_defaults(directory)):
         with suppress(UsageError):
             config = read_platform(platform_file).jenkins
     else:
         platform = read_platform(platform_file)
-        config = platform.jenkins
+        config, risks = platform.jenkins, describe_backup_risks(platform, platform_file)
         setup = build_setup(platform, platform_file, os.environ)
-    jenkins = job.open_jenkins(url, ca_file, os.environ, config)
+    jenkins, setup = job.open_jenkins(url, ca_file, os.environ, config), set_approvers(setup, config)
     definitions = replace(read_definitions(directory, setup), credentials=job.read_credentials(setup.secrets))
-    return jenkins, job.Parameters(definitions, skipped=config.skip if config else ())
+    warnings = (NO_APPROVERS,) if config and not config.approvers else ()
+    return jenkins, job.Parameters(definitions, skipped=config.skip if config else (), risks=risks, warnings=warnings)
 
 
 def _log_outcome(platform_file: Path | None, outcome: "Outcome") -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from thems_jobs.cli import errors, execute
-from thems_jobs.cli.options import add_shared_options
+from thems_jobs.cli.options import DEFAULT_PLATFORM, add_shared_options
 from thems_jobs.cli.signals import stop_gracefully
 from thems_jobs.run.invocation import Invocation
 
@@ -82,8 +82,9 @@ def doctor(invocation: Invocation) -> None:
     from thems_jobs.output import terminal
 
     platform = execute.load_platform(invocation)
+    base = (invocation.platform_file or DEFAULT_PLATFORM).resolve().parent
     with execute.connect(platform) as (clients, _):
-        checks = run_checks(platform, Path(), clients.proxmox, clients)
+        checks = run_checks(platform, base, clients.proxmox, clients)
     if invocation.as_json:
         print(json.dumps(terminal.build_checks_json(checks), indent=2))
     else:

@@ -1,4 +1,4 @@
-"""What `init` derives from its five answers and the cluster: network, storage, VMIDs and the platform file's keys.
+"""What `init` derives from its answers and the cluster: network, storage, VMIDs and the platform file's keys.
 
 Each `parse_…` and `choose_…` function raises ValueError with a sentence that says what is expected.
 """

@@ -15,7 +15,7 @@ Settings = dict[str, Any]  # a platform file, or one of its sections, as parsed 
 
 MIN_ADDRESSES = 32  # the VIPs and the other tiers take 25; the web tier gets the rest
 VMID_COUNT = 700  # 100 for each tier: on local storage, its templates take three for each node
-SECRETS, CERTIFICATES = "secrets", "certs"  # directories beside the platform file
+SECRETS, CERTIFICATES, BACKUPS = "secrets", "certs", "backups"  # directories beside the platform file
 
 
 @dataclass(frozen=True)
@@ -107,6 +107,8 @@ def validate(preset: Preset) -> list[ConfigError]:
     if not 100 <= preset.first_vmid <= 999_999_999 - VMID_COUNT:
         expected = f"a VMID from 100 up, the first of {VMID_COUNT}"
         found.append(ConfigError("preset.first_vmid", repr(preset.first_vmid), expected))
+    if not preset.backup_folder:  # it would turn backups off
+        found.append(ConfigError("preset.backup_folder", "''", "a directory"))
     return found
 
 
@@ -151,8 +153,9 @@ def merge(defaults: Settings, given: Settings) -> Settings:
 
 def _build_defaults(preset: Preset, name: str, node_count: int) -> Settings:
     size, (shop_vip, database_vip, logs_vip, *_) = SIZES[preset.size], list_addresses(preset.network)
+    folder = preset.backup_folder
     defaults: Settings = {
-        "name": name,
+        "name": name, **({} if folder == BACKUPS else {"audit_folder": folder}),
         "proxmox": {
             "token_id": f"thems-{name}@pve!jobs", "token_file": f"{SECRETS}/token", "pool": name,
             "record_vmid": preset.first_vmid, "memory_reserve_mib": size.memory_reserve_mib,
@@ -163,7 +166,7 @@ def _build_defaults(preset: Preset, name: str, node_count: int) -> Settings:
             "tier": "db", "proxy_tier": "proxy", **_name_vip(database_vip), **_name_ca("database"),
             "password_file": f"{SECRETS}/database-password",
             "application": {"database": "shop", "user": "shop", "password_file": f"{SECRETS}/shop-database-password"},
-            "backup": {"folder": "backups"} if "store" in preset.without else {},
+            "backup": {"folder": folder} if "store" in preset.without else {},
         }},
         "shop": {
             "manifest": "site.yaml", "key_file": f"{SECRETS}/shop-key", "cache_folder": "releases",
@@ -173,9 +176,9 @@ def _build_defaults(preset: Preset, name: str, node_count: int) -> Settings:
     }  # fmt: skip
     parts: dict[str, Settings] = {
         "https": {"balancing": {"https": {"acme": {"account_key_file": f"{SECRETS}/acme-key"}}}},
-        "store": _build_store(),
+        "store": _build_store(folder),
         "monitoring": {
-            "logs": {"tier": "monitor", **_name_vip(logs_vip), **_name_ca("logs"), "backup_folder": "backups"},
+            "logs": {"tier": "monitor", **_name_vip(logs_vip), **_name_ca("logs"), "backup_folder": folder},
             "zabbix": {"key_file": f"{SECRETS}/zabbix-key"},
         },
     }
@@ -184,7 +187,7 @@ def _build_defaults(preset: Preset, name: str, node_count: int) -> Settings:
     return defaults
 
 
-def _build_store() -> Settings:
+def _build_store(backup_folder: str) -> Settings:
     """Return the object storage cluster, and the settings that keep uploads, releases and backups there."""
     return {
         "store": {
@@ -197,7 +200,7 @@ def _build_store() -> Settings:
             },
             "cluster": {
                 "tier": "store", **_name_ca("store"), "users": {"shop": ["uploads", "shop-files"]},
-                "metadata_backup_folder": "backups",
+                "metadata_backup_folder": backup_folder,
             },
         },
         "database": {"cluster": {"backup": {"bucket": "backups", "encryption_key_file": f"{SECRETS}/backup-key"}}},

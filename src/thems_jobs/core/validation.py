@@ -91,6 +91,9 @@ def validate(platform: Platform) -> list[ConfigError]:
     expect(bool(NAME.fullmatch(name)), "name", name, "lower-case letters, digits and dashes, at most 30")
     zone = platform.time_zone
     expect(is_zone(zone), "time_zone", zone, "the name of a time zone, for example Europe/Warsaw")
+    for index, approver in enumerate(platform.jenkins.approvers):  # for Jenkins, a blank list means everyone
+        is_name = bool(approver.strip()) and approver.isprintable() and "," not in approver
+        expect(is_name, f"jenkins.approvers[{index}]", approver, "the name of one user or group")
     proxmox = platform.proxmox
     expect(bool(proxmox.endpoints), "proxmox.endpoints", proxmox.endpoints, "at least one https:// URL")
     for index, endpoint in enumerate(proxmox.endpoints):

@@ -1,6 +1,7 @@
 """The `init` command: write a new platform's directory, and set up Proxmox for it.
 
-The platform file is written first. Everything else follows from it, so a second run creates only what is missing.
+The secrets are written first, then the platform file: a secret that an existing file lacks has thus been lost.
+Everything else follows from the file, so a second run creates only what is missing.
 """
 
 import os
@@ -20,12 +21,14 @@ from thems_jobs import resources
 from thems_jobs.clients import cloud_images
 from thems_jobs.clients.proxmox.admin import PORT, ProxmoxAdmin
 from thems_jobs.clock import Clock
+from thems_jobs.config.backup_folders import list_backup_folders
 from thems_jobs.config.jenkins_files import build_jenkins_files
 from thems_jobs.config.platform_file import parse_platform, read_platform
 from thems_jobs.config.yaml_loader import parse_document
 from thems_jobs.core import init_choices as choices
 from thems_jobs.core import preset
 from thems_jobs.core.machines.sizing import check_totals
+from thems_jobs.core.roles.web import warn_local_uploads
 from thems_jobs.core.schema.platform import Network, Platform, list_addresses
 from thems_jobs.core.times import is_zone
 from thems_jobs.core.validation import ENDPOINT
@@ -36,7 +39,7 @@ from thems_jobs.ops.init.steps import SetupStep
 
 DEFAULT_NAME = "shop"
 PROXMOX_CA = f"{preset.CERTIFICATES}/proxmox-ca.pem"
-IGNORED = (f"/{preset.SECRETS}/", "/backups/", "/releases/")
+IGNORED = (f"/{preset.SECRETS}/", f"/{preset.BACKUPS}/", "/releases/")
 HEADER = """\
 # A thems-jobs platform. `preset` supplies every key that is not here: thems-jobs validate --print
 # To override one, add it. All keys are described in docs/reference/configuration.md. Apply with: thems-jobs up
@@ -46,7 +49,7 @@ EXAMPLES = """\
 # Alerts:
 # zabbix:
 #   telegram: {token_file: secrets/telegram-token, chat: -1001234567890}
-# jenkins: {url: "https://jenkins.example.com/"}
+# jenkins: {url: "https://jenkins.example.com/", approvers: [anna, ben]}
 # Other sizes:
 # tiers:
 #   web: {baseline: 4, memory_mib: 4096, warm_pool: 2}
@@ -55,13 +58,14 @@ EXAMPLES = """\
 
 @dataclass(frozen=True)
 class Answers:
-    """The unparsed options that describe a new platform. The first five are the questions; "" is no answer."""
+    """The unparsed options that describe a new platform. The first six are the questions; "" is no answer."""
 
     domain: str = ""
     email: str = ""
     addresses: str = ""
     size: str = ""
     storage: str = ""
+    backups: str = ""
     name: str = ""
     bridge: str = ""
     node: tuple[str, ...] = ()
@@ -81,9 +85,18 @@ class Draft:
     warnings: tuple[str, ...] = ()
 
 
+def parse_backups(text: str) -> str:
+    """Return a directory for backups: an existing one, or the preset's default. Raise ValueError."""
+    if text != preset.BACKUPS and not Path(text).is_absolute():
+        raise ValueError(f"found {text!r}, expected the absolute path of a mounted share, or `backups` for a trial.")
+    if text != preset.BACKUPS and not os.path.isdir(text):  # noqa: PTH112 - must not raise
+        raise ValueError(f"{text} is not a directory on this host; mount the share and create it first.")
+    return text
+
+
 PARSERS: Mapping[str, Callable[[str], object]] = {
     "domain": choices.parse_domain, "email": choices.parse_email, "addresses": choices.parse_block,
-    "size": choices.parse_size,
+    "size": choices.parse_size, "backups": parse_backups,
 }  # fmt: skip
 
 
@@ -162,6 +175,7 @@ def read_draft(path: Path, answers: Answers) -> Draft:
         "addresses": lambda: IPv4Address(platform.balancing.vip) in choices.parse_block(answers.addresses),
         "size": lambda: chosen and answers.size == chosen.size,
         "storage": lambda: chosen and answers.storage == chosen.storage,
+        "backups": lambda: chosen and answers.backups == chosen.backup_folder,
     }
     differing = [] if validate(answers) else [key for key in agrees if getattr(answers, key) and not agrees[key]()]
     if differing:
@@ -199,7 +213,8 @@ def draft_platform(answers: Answers, cluster: Cluster, path: Path, mirror: str) 
         problems = [re.sub(r"^line \d+, ", "", problem) for problem in error.problems]
         raise UsageError("init-input", "the new platform file", problems, error.remedy) from error
     files = {**({path.parent / PROXMOX_CA: cluster.ca} if cluster.ca else {}), path: text}
-    return Draft(platform, path, files, (*_check_room(platform, cluster), *_list_warnings(cluster)))
+    warnings = (*_check_room(platform, cluster), *_list_warnings(cluster), *warn_local_uploads(platform))
+    return Draft(platform, path, files, warnings)
 
 
 def _build_settings(answers: Answers, cluster: Cluster, network: Network, mirror: str) -> preset.Settings:
@@ -217,7 +232,7 @@ def _build_settings(answers: Answers, cluster: Cluster, network: Network, mirror
         "preset": {
             "size": answers.size, **({"without": without} if without else {}), "storage": storage, "image": image,
             "first_vmid": choices.choose_first_vmid([vm.vmid for vm in cluster.resources.vms]),
-            "network": preset.format_network(network),
+            "backup_folder": answers.backups, "network": preset.format_network(network),
         },
         "proxmox": {
             "endpoints": [*cluster.endpoints], "nodes": [*cluster.nodes],
@@ -286,24 +301,25 @@ def _list_warnings(cluster: Cluster) -> list[str]:
 def plan(
     draft: Draft, admin: ProxmoxAdmin, clock: Clock, *, mirror: str, with_ha: bool, new_secrets: bool
 ) -> list[SetupStep]:
-    """Return the steps for all that is missing. Raise UsageError if a platform with VMs has lost secrets."""
+    """Return the steps for all that is missing. Raise UsageError if an existing platform has lost secrets."""
     platform, found = draft.platform, fetch_resources(admin)
     has_vms = any(vm.pool == platform.proxmox.pool and vm.vmid != platform.proxmox.record_vmid for vm in found.vms)
-    if has_vms and not new_secrets and (lost := steps.list_lost_secrets(platform)):
+    is_new = draft.path in draft.files
+    if not is_new and not new_secrets and (lost := steps.list_lost_secrets(platform, with_token=has_vms)):
         raise UsageError(
-            "init-input", "secrets", [f"the platform has VMs, but {_list_paths(lost)} missing."],
-            "Restore from your copy. For a part that you are adding, or if there is no copy, use --new-secrets. "
-            "Nothing was changed.",
+            "init-input", "secrets", [f"the platform file exists, but {_list_paths(lost)} missing."],
+            "Restore from your copy: new secrets open no existing backup or VM, and end all logins. For a new "
+            "platform or part, or if there is no copy, use --new-secrets. Nothing was changed.",
         )  # fmt: skip
     others = _build_files(draft) if platform.preset else {}
     if (ca_file := platform.proxmox.ca_file) and not draft.files and not Path(ca_file).exists():
         others[Path(ca_file)] = admin.fetch_certificates("localhost")[0]
     return [
         *(steps.plan_ignore_file(draft.path.with_name(".gitignore"), IGNORED) if platform.preset else ()),
-        *steps.plan_files(draft.files),
         *steps.plan_secrets(platform),
+        *steps.plan_files(draft.files),
         *steps.plan_files({path: text for path, text in others.items() if not path.exists()}),
-        *steps.plan_directories(platform),
+        *steps.plan_directories(list_backup_folders(platform).values()),
         *steps.plan_access(platform, admin),
         *steps.plan_record(platform, admin, found, clock, with_ha=with_ha),
         *steps.plan_images(platform, admin, found, clock, mirror),

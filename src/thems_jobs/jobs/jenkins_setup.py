@@ -3,11 +3,13 @@
 import logging
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from thems_jobs import __version__, resources
 from thems_jobs.clients.git import query_checkout
+from thems_jobs.config import backup_folders
 from thems_jobs.config.jenkins_files import get_credential_id, list_secret_files
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.jenkins.pipeline import Setup
@@ -19,6 +21,10 @@ EXAMPLE_GIT = "//git.example.com/"  # the placeholder in jobs/defaults.yaml
 LOCK_ON_AGENT = (
     "Hourly updates will write site.lock.json only on the agent, so that in git falls behind. To have them push it, "
     "set shop.repository: docs/how-to/deploy-wordpress.md."
+)
+NO_APPROVERS = (
+    "jenkins.approvers is not set. Unless the controller sets THEMS_APPROVERS, everyone who may start a job may also "
+    "approve its plan, even a restore."
 )
 FOLDER_NAME = re.compile(r"[A-Za-z0-9][\w.-]*", re.ASCII)
 
@@ -37,6 +43,19 @@ def build_fork_setup(defaults: Mapping[str, str]) -> Setup | None:
         "THEMS_REPOSITORY_CREDENTIALS": defaults.get("git-credentials", ""),
     }  # fmt: skip
     return Setup(variables)
+
+
+def set_approvers(setup: Setup, config: JenkinsConfig | None) -> Setup:
+    """Return the setup with the platform file's approvers. Without any, leave the controller's variable in effect."""
+    if config is None or not config.approvers:
+        return setup
+    return replace(setup, variables={**setup.variables, "THEMS_APPROVERS": ",".join(config.approvers)})
+
+
+def describe_backup_risks(platform: Platform, platform_file: Path) -> tuple[str, ...]:
+    """Return a sentence if the jobs would keep backups or the audit log only on the agent."""
+    names = ", ".join(backup_folders.list_agent_only(platform, platform_file.resolve().parent))
+    return (f"Only on the Jenkins agent, and lost with it: {names}. {backup_folders.REMEDY}",) if names else ()
 
 
 def build_setup(platform: Platform, platform_file: Path, environment: Mapping[str, str]) -> Setup:

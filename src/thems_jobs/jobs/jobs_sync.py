@@ -46,6 +46,8 @@ class Parameters:
     definitions: Definitions
     disable_orphans: bool = False
     skipped: tuple[str, ...] = ()  # jenkins.skip in the platform file
+    risks: tuple[str, ...] = ()  # sentences on how the jobs could lose data; the run then ends DEGRADED
+    warnings: tuple[str, ...] = ()  # other sentences on the platform file
 
 
 @dataclass(frozen=True)
@@ -163,7 +165,9 @@ def plan(parameters: Parameters, live: LiveJobs) -> SyncPlan:
             "config-invalid", ", ".join(stopped), "disabled in Jenkins, but the new job Routine would run it.",
             f"Enable it, or put this into the platform file: jenkins: {{skip: [{', '.join(stopped)}]}}",
         )  # fmt: skip
-    return plan_sync(parameters.definitions, live, parameters.disable_orphans)
+    sync = plan_sync(parameters.definitions, live, parameters.disable_orphans)
+    warnings = (*sync.plan.warnings, *parameters.warnings, *parameters.risks)
+    return replace(sync, plan=replace(sync.plan, warnings=warnings), risks=(*sync.risks, *parameters.risks))
 
 
 # Steps
@@ -322,9 +326,9 @@ def _comparison_result(state: _Run) -> tuple[ExitCode, str]:
         words = [
             "No drift: all jobs match git.",
             *describe_disabled_jobs(state.sync.disabled),
-            *state.sync.expiring_tokens,
+            *state.sync.risks,
         ]
-        return (ExitCode.DEGRADED if state.sync.expiring_tokens else ExitCode.OK), " ".join(words)
+        return (ExitCode.DEGRADED if state.sync.risks else ExitCode.OK), " ".join(words)
     return (ExitCode.CHANGES if state.options.detailed else ExitCode.OK), (
         f"Drift: {', '.join([*steps, *others])}. Nothing was changed."
     )
@@ -358,11 +362,11 @@ def _counted(steps: Sequence[Step], to: str = "") -> list[str]:
 
 
 def _items(state: _Run) -> str:
-    """Describe skipped, altered and orphaned jobs, required manual fixes, and expiring tokens."""
+    """Describe skipped, altered and orphaned jobs, required manual fixes, and risks."""
     parts = [f"{refusal.subject} was skipped: {refusal.measured}" for refusal in state.sync.plan.refusals]
     parts += [f"{name} differs from what was sent: Jenkins dropped some settings" for name in state.not_kept]
     parts += [f"{name} is no longer in git, but still enabled" for name in _remaining_orphans(state)]
-    parts += [*state.sync.manual_fixes, *state.sync.expiring_tokens]
+    parts += [*state.sync.manual_fixes, *state.sync.risks]
     return " ".join(f"{part.rstrip('.')}." for part in parts)
 
 

@@ -24,6 +24,7 @@ def write_init_options(layout: LabLayout, example: str, endpoint: str) -> None:
         "password-file": str(layout.root_password),
         "fingerprint": hashlib.sha256(certificate).digest().hex(":").upper(),
         "without": ["store", "monitoring"],
+        "backups": "backups",
     }
     if layout.fake_machines.is_dir():  # simulated VMs can be load balancers and web servers only
         absent = [f"{key}=null" for key in ("database", "shop", "tiers.db", "tiers.proxy")]

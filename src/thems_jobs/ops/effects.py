@@ -83,6 +83,8 @@ class Effects:
     check: Callable[[Platform, Clients, Facts, Machine], None] = _do_nothing
     # Make a VM of any tier write final log entries before its removal. Return their markers.
     flush_logs: Callable[[Platform, Clients, Facts, Machine], tuple[str, ...]] = _no_final_entries
+    # Copy the data that only this VM holds to its peers, before it is stopped. Return a message for the user, or "".
+    save_data: Callable[[Platform, Clients, Facts, Machine], str] = _no_loss
     # Describe the data that will be lost by stopping a VM, or return "".
     describe_loss: Callable[[Platform, Clients, Facts, Machine], str] = _no_loss
     # Set the backend weight of the steps' VMs; None removes them. Return a message for the user, or "".

@@ -189,12 +189,13 @@ def _hold_for_logs(platform: Platform, clients: Clients, facts: Facts, step: Ste
 
 def _stop(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
     machine = facts.machines[step.target]
+    saved = get_effects(platform, machine.tier).save_data(platform, clients, facts, machine)
     _verify_unlocked(platform, clients, machine)
     lost = [get_effects(platform, tier).describe_loss(platform, clients, facts, machine) for tier in platform.tiers]
     grace_s = TEMPORARY_STOP_S if machine.temporary else platform.timeouts.stop_s / 2
     task = clients.proxmox.shutdown(machine.node, machine.vmid, grace_s)
     learned = {"power": "stopping", "task": task, "task_at": clients.clock.now()}
-    return StepResult(learned=learned, message=" ".join(filter(None, lost)))
+    return StepResult(learned=learned, message=" ".join(filter(None, (saved, *lost))))
 
 
 def _reset(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:

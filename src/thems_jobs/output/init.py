@@ -15,6 +15,11 @@ from thems_jobs.core.preset import MIN_ADDRESSES
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.output.terminal import make_table, make_text
 
+BACKUPS_QUESTION = (
+    "Backups that are not in object storage, and the audit log, need a directory that outlives this host and Jenkins'\n"
+    "agents: a share that all of them mount at the same path, such as /mnt/backups/shop. For a trial, enter: backups"
+)
+
 
 def describe_block_question(bridges: Sequence[Bridge]) -> str:
     """Return what the address block is for, and the subnets of the nodes."""

@@ -13,13 +13,17 @@ import pytest
 from tests.integration.clients.test_backups import KEEP, METADATA, UUID, complete_backup, source
 from tests.support.s3_server import login, s3_server, store_in
 from tests.support.sample_backups import flip_bit, pack_backup, send_backup
+from thems_jobs import resources
 from thems_jobs.clients.backups import Backups, Bucket
 from thems_jobs.clients.s3 import Objects
+from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.checks import Result
 from thems_jobs.core.facts import Unknown
 from thems_jobs.core.roles.database.facts import Backup
 from thems_jobs.core.roles.database.retention import RetentionPolicy
 from thems_jobs.core.schema.store import BucketConfig as Declared
 from thems_jobs.errors import StepFailed
+from thems_jobs.jobs.doctor.backup_key import check_backup_key
 
 
 @pytest.fixture(scope="module")
@@ -152,3 +156,22 @@ def test_reading_a_backup_finds_a_wrong_key_and_a_changed_bit(endpoint: str, tmp
     for content in (flip_bit(whole, 100_000), flip_bit(whole, -1), whole[:-1]):
         s3.put_object("verified", name, io.BytesIO(content), len(content))
         assert "it cannot be read" in setup.backups().find_damage(saved)
+def test_doctor_checks_the_key_against_the_newest_backup(endpoint: str, tmp_path: Path) -> None:
+    setup, key = BucketSetup(endpoint, tmp_path, "checked"), tmp_path / "key"
+    lab = resources.find_resource("platforms", "lab.yaml").read_text()
+    store = "store: {endpoint: 'https://s3.shop.test', key_file: s3-key, buckets: {checked: {}}}\n"
+    text = lab.replace("{folder: backups}", "{bucket: checked, encryption_key_file: key}") + store
+    (tmp_path / "platform.yaml").write_text(text)
+    platform = read_platform(tmp_path / "platform.yaml", {})
+
+    def check() -> list[Result]:
+        return [one.result for one in check_backup_key(platform, "key", store_in(tmp_path), [f"http://{endpoint}"])]
+
+    assert check() == []
+    setup.backups().save("shop-db-3", source(complete_backup()))
+    assert check() == [Result.OK]
+    old = key.read_text()
+    setup.new_key()
+    assert check() == [Result.FAILED]
+    key.write_text(key.read_text() + old)
+    assert check() == [Result.OK]

@@ -90,3 +90,15 @@ def test_a_backup_directory_must_exist_and_have_room(platform: Platform) -> None
         assert get_result() is Result.FAILED
     finally:
         (folder / "earlier.tar.gz").unlink()
+
+
+def test_backups_beside_the_platform_file_are_objected_to(platform: Platform, tmp_path: Path) -> None:
+    def check(base: Path) -> list[Check]:
+        return [one for one in check_prerequisites(platform, base) if one.name == "backup location"]
+
+    (found,) = check(tmp_path)
+    assert (found.result, "log backups" in found.measured) == (Result.WARNING, True)
+    assert check(tmp_path / "elsewhere") == []
+    assert platform.logs
+    Path(platform.logs.backup_folder).mkdir(parents=True)
+    assert bool(check(tmp_path / "elsewhere")) == (tmp_path.stat().st_dev == Path("/").stat().st_dev), "not a share"

@@ -19,8 +19,9 @@ from tests.support.lab_api import make_certificates
 from tests.support.waiting import eventually
 from thems_jobs.clients.proxmox.admin import ProxmoxAdmin, fetch_fingerprint
 from thems_jobs.clock import SystemClock
+from thems_jobs.config.backup_folders import list_agent_only, list_backup_folders
 from thems_jobs.config.platform_file import check_files, read_platform
-from thems_jobs.errors import StepFailed
+from thems_jobs.errors import StepFailed, UsageError
 from thems_jobs.jobs import init
 from thems_jobs.lab import apt_repository
 from thems_jobs.lab.api import Latencies, NodeSpec, Settings, create_api_server
@@ -34,7 +35,10 @@ from thems_jobs.tls import create_context
 
 MAIN = [sys.executable, "-c", "from thems_jobs.cli import main; main()"]
 SIMULATED = "reach.simulated=."
-ANSWERS = {"domain": "shop.example.com", "email": "anna@example.com", "addresses": "10.77.1.0/26", "size": "small"}
+ANSWERS = {
+    "domain": "shop.example.com", "email": "anna@example.com", "addresses": "10.77.1.0/26", "size": "small",
+    "backups": "backups",
+}  # fmt: skip
 
 
 @dataclass
@@ -163,10 +167,34 @@ def test_it_finishes_after_a_kill_at_any_step_and_never_changes_a_secret(site: S
         secrets = now
     assert len(done) > 20
 
-    for lost in ("secrets/token", "secrets/database-ca.key", "certs/logs-ca.pem", "certs/proxmox-ca.pem"):
+    for lost in ("secrets/token", "certs/logs-ca.pem", "certs/proxmox-ca.pem"):
         (site.folder / lost).unlink()  # as if killed inside a step
     assert site.init().endswith("Next step: thems-jobs up\n"), "doctor logs in with the regenerated token"
     assert (site.folder / "secrets/logs-ca.key").read_bytes() == secrets["secrets/logs-ca.key"]
+
+
+def test_an_old_directory_gets_no_new_secrets_on_a_cluster_without_vms(site: Site, tmp_path: Path) -> None:
+    for step in site.plan():
+        step.perform()
+    secrets, aside = site.folder / "secrets", tmp_path / "aside"
+    for path in [path for path in secrets.iterdir() if path.name != "token" and "jenkins" not in path.name]:
+        path.rename(aside)
+        with pytest.raises(UsageError, match=f"{path.name} is missing"):
+            site.plan()
+        aside.rename(path)
+    secrets.rename(aside)  # a clone of the repository
+    before = site.read_files()
+    assert "--new-secrets" in site.init(exit_code=2)
+    assert site.read_files() == before
+
+
+def test_all_backups_and_the_audit_log_go_to_the_directory_that_was_named(site: Site, tmp_path: Path) -> None:
+    (share := tmp_path / "share").mkdir()
+    said = site.init("--without", "store", backups=share)
+    assert "in no backup" in " ".join(said.split("Running doctor")[0].split()), "it is said before the approval"
+    platform = read_platform(site.folder / "platform.yaml", {})
+    assert list_backup_folders(platform) == dict.fromkeys(("database backups", "log backups", "audit log"), str(share))
+    assert list_agent_only(platform, site.folder) == []
 
 
 def test_a_secret_is_never_replaced(tmp_path: Path) -> None:
@@ -189,6 +217,9 @@ def test_bad_input_is_one_sentence_and_creates_nothing(site: Site, tmp_path: Pat
         ({"size": "large"}, "15 new VMs need 164.0 GiB of memory, but only 112.0 GiB is free"),
         ({"storage": "ceph"}, "expected a storage for disk images on all nodes: local-lvm."),
         ({"name": "Shop_X"}, "--name: found 'Shop_X'"),
+        ({"backups": "mine"}, "--backups: found 'mine', expected the absolute path"),
+        ({"backups": tmp_path / "unmounted"}, "unmounted is not a directory on this host"),
+        ({"backups": None}, "--backups: found nothing"),
         ({"email": None}, "--email: found nothing, and there is no terminal to ask on."),
     ]
     for changed, sentence in cases:
@@ -225,7 +256,7 @@ def test_a_running_platform_is_protected_from_a_second_init(site: Site, tmp_path
     assert read_platform(other.folder / "platform.yaml", {}).proxmox.record_vmid == 10000
 
     (site.folder / "secrets/backup-key").unlink()
-    assert "the platform has VMs, but secrets/backup-key is missing." in site.init(exit_code=2)
+    assert "secrets/backup-key is missing." in site.init(exit_code=2)
     site.init("--new-secrets")
 
     (site.folder / "certs/proxmox-ca.pem").write_bytes((make_certificates(other.folder) / "ca.pem").read_bytes())
@@ -261,14 +292,15 @@ def test_an_administrators_token_can_log_in_but_not_another_users(site: Site, tm
         assert sentence in site.init("--dry-run", exit_code=exit_code, **login)
 
 
-def test_a_terminal_gets_five_questions_and_a_second_try(tmp_path: Path, certificates: Path) -> None:
+def test_a_terminal_gets_six_questions_and_a_second_try(tmp_path: Path, certificates: Path) -> None:
     storages = (replace(LOCAL, content="iso"), DISK_STORAGES["local"], DISK_STORAGES["shared"])
     with running_site(tmp_path, certificates, storages=storages) as site:
         dialogue = [
             ("name or URL: ", f"{site.url}/#v1:0:18"), ("Is it the same? Type yes: ", "yes"),
             ("not stored): ", site.password_file.read_text().strip()), ("domain: ", "shop.example.com"),
             ("administrator: ", "anna@example.com"), ("addresses: ", "10.77.1.0/29"), ("addresses: ", "10.77.1.0/26"),
-            ("Size [small]: ", ""), ("Storage [shared]: ", "local-lvm"), ("plan? Type yes: ", "no"),
+            ("Size [small]: ", ""), ("Storage [shared]: ", "local-lvm"), ("for backups: ", str(tmp_path)),
+            ("plan? Type yes: ", "no"),
         ]  # fmt: skip
         ours, theirs = pty.openpty()
         command = [*MAIN, "init", f"--image-mirror={site.mirror}", f"--set={SIMULATED}"]

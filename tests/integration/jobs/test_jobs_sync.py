@@ -202,7 +202,8 @@ def directory(tmp_path: Path, jenkins: JenkinsServer, definitions: Path, monkeyp
     (here / "secrets").mkdir(parents=True)
     package = "package_repository: https://git.shop.test/thems-jobs.git, package_version: v1"
     section = f"jenkins: {{url: '{jenkins.url}', user: {USER}, folder_name: mine, {package}}}\n"
-    (here / "platform.yaml").write_text(resources.find_resource("platforms", "lab.yaml").read_text() + section)
+    lab = resources.find_resource("platforms", "lab.yaml").read_text().replace("folder: backups", "folder: /mnt/share")
+    (here / "platform.yaml").write_text(f"{lab}audit_folder: /mnt/share\n{section}")
     for variable, path in list_secret_files(read_platform(here / "platform.yaml", {})).items():
         Path(path).write_text(f"s3cr3t of {variable}\n")
     (here / "secrets" / "jenkins-token").write_text(TOKEN)
@@ -246,6 +247,37 @@ def test_one_command_makes_the_jobs_and_uploads_the_secrets(
     git(directory, "remote", "remove", "origin")
     code, _, printed = sync("plan", "--detailed-exitcode", **variables, **NO_LOGIN)
     assert code == 0, printed
+
+
+def test_approvers_come_from_the_platform_file(sync: Sync, jenkins: JenkinsServer, directory: Path) -> None:
+    path = directory / "platform.yaml"
+    text = path.read_text()
+    code, report, printed = sync("apply", "--yes")
+    assert (code, len(report["warnings"]), "jenkins.approvers is not set" in printed) == (0, 1, True)
+    assert "THEMS_APPROVERS=" not in jenkins.items["mine/restore"], "an empty value would unset the controller's"
+    for wrong in ("' '", "'anna,ben'"):
+        path.write_text(text.replace("jenkins: {", f"jenkins: {{approvers: [{wrong}], "))
+        assert sync("apply", "--yes")[0] == 2
+    path.write_text(text.replace("jenkins: {", "jenkins: {approvers: [anna, Shop Leads], "))
+    code, report, _ = sync("apply", "--yes")
+    assert (code, report["warnings"]) == (0, [])
+    script = read(jenkins.items["mine/restore"]).findtext("definition/script", "")
+    assert "'THEMS_APPROVERS=anna,Shop Leads'," in script.split("]) {")[0]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "named"),
+    [("{folder: /mnt/share", "{folder: ../backups", "database backups"), ("audit_folder: /mnt/share", "", "audit log")],
+)
+def test_what_would_exist_only_on_the_agent_is_objected_to_every_time(
+    sync: Sync, jenkins: JenkinsServer, directory: Path, old: str, new: str, named: str
+) -> None:
+    path = directory / "platform.yaml"
+    path.write_text(path.read_text().replace(old, new))
+    for arguments in (("apply", "--yes"), ("plan", "--detailed-exitcode")):
+        code, report, _ = sync(*arguments)
+        assert (code, f"lost with it: {named}." in report["message"]) == (5, True)
+    assert "mine/backup" in jenkins.items, "backups on the agent are better than none"
 
 
 def test_another_platform_cannot_take_over_the_folder_but_this_one_may_move(

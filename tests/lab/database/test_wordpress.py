@@ -86,3 +86,15 @@ def test_an_update_is_tested_on_staging_and_rolled_back_while_customers_order(sh
     assert order["page"] == "an order"
     refused = shop.do("wordpress-update", "--yes", exit_code=4)
     assert "it was rolled back, and plugins/thems-shop would be deployed again" in " ".join(refused.said.split())
+
+
+@pytest.mark.nightly
+def test_without_object_storage_an_upload_outlives_all_web_servers(shop: DatabaseShop) -> None:
+    editor = Browser(shop)
+    editor.log_in(shop)
+    path = urlsplit(upload(editor, "coat.png", picture(600, 400)).json()["source_url"]).path
+    for vm in shop.tier("web"):
+        shop.do("provision", "--replace", vm.name, "--yes")
+    asked = f"curl -s -o /dev/null -w '%{{http_code}}' http://127.0.0.1{path}"
+    assert {shop.ssh(vm, asked) for vm in shop.tier("web")} == {"200"}
+    shop.do("provision", "--replace", shop.tier("web")[-1].name, "--yes")  # later tests expect the first names

@@ -885,3 +885,15 @@ def test_a_refused_command_is_audited_without_its_values(
     assert re.fullmatch(r".* thems-jobs wp --quiet config set … … \(by ann\) ended .* refused: .*\n", output)
     assert "secret" not in (tmp_path / "thems-jobs" / "audit-shop.jsonl").read_text()
     assert "expected either PATH or --all" in run("purge")[2]
+
+
+def test_the_audit_log_outlives_the_control_node(
+    run: Run, platform_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (share := tmp_path / "share").mkdir()
+    platform_file.write_text(f"{platform_file.read_text()}audit_folder: {share}\n")
+    monkeypatch.setenv("THEMS_PLATFORM", str(platform_file))
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "old agent"))
+    run("wp", "--started-by", "ann", "config", "set", "KEY", "value")
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "new agent"))
+    assert run("logs", "--machine", "jobs")[1].count("(by ann) ended") == 1

@@ -35,6 +35,16 @@ def test_a_platform_gets_its_own_names_and_only_the_credentials_that_it_uses(tmp
     assert re.fullmatch(loaded["jenkins"]["views"][1]["list"]["includeRegex"], "my-shop/provision")
 
 
+def test_the_guide_for_a_controller_in_use_grants_what_the_file_for_a_new_one_does() -> None:
+    assert TEXT.startswith("# FOR A NEW CONTROLLER ONLY.")
+    page = (CHECKOUT / "docs" / "getting-started" / "jenkins.md").read_text()
+    section = page.split("### A controller that is in use\n")[1].split("### A new controller")[0]
+    roles = JENKINS["authorizationStrategy"]["roleBased"]["roles"]["items"]
+    granted = {permission for role in roles for permission in role["permissions"]}
+    assert {*re.findall(r"\b[A-Z]\w+/[A-Z]\w+", section)} == granted | {"Overall/Read"}
+    assert f"{sum(node['permanent']['numExecutors'] for node in JENKINS['nodes'])} executors" in section
+
+
 def test_credentials_keep_their_documented_ids() -> None:
     page = (CHECKOUT / "docs" / "reference" / "environment.md").read_text()
     for variable in {mark.variable for _, mark in fields() if mark and mark.label} - {""}:

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
 BACKUP_SUFFIX, METADATA_SUFFIX = ".tar.gz.age", ".json"
 AGE_KEY_PREFIX = "AGE-SECRET-KEY-"
+PROBE_BYTES = 256 * 1024  # age's header and a few of its chunks of 64 KiB, each of which is authenticated
 
 
 class Bucket:
@@ -102,6 +103,15 @@ class Bucket:
                     "Its key must be in database.cluster.backup.encryption_key_file, below any newer key.",
                     "backup-bucket",
                 )  # fmt: skip
+
+    def can_decrypt(self, name: str) -> bool:
+        """Return whether one of the keys decrypts the start of a backup. Raise ThemsError if it cannot be read."""
+        keys, plain = self._keys(), BytesIO()
+        with self._objects.open_object(f"{name}{BACKUP_SUFFIX}") as content:
+            start = content.read(PROBE_BYTES)
+        with suppress(pyrage.DecryptError, OSError):  # also raised where `start` is cut off
+            pyrage.decrypt_io(BytesIO(start), plain, keys)
+        return plain.tell() > 0
 
     def remove(self, name: str) -> None:
         """Delete a backup and its metadata, unless Object Lock protects them."""

@@ -83,7 +83,7 @@ class SyncPlan:
     """The plan, and a diff for each job that has drifted. `orphans` are enabled jobs that are no longer in git.
 
     `manual_fixes` describes drift that an operator must correct. `disabled` are jobs that are enabled in git but were
-    disabled in Jenkins; they stay disabled. `expiring_tokens` has a warning for each API token that expires soon.
+    disabled in Jenkins; they stay disabled. `risks` are warnings that make the run DEGRADED: an expiring token, say.
     """
 
     plan: Plan
@@ -91,7 +91,7 @@ class SyncPlan:
     orphans: tuple[str, ...]
     manual_fixes: tuple[str, ...] = ()
     disabled: tuple[str, ...] = ()
-    expiring_tokens: tuple[str, ...] = ()
+    risks: tuple[str, ...] = ()
 
 
 def plan_sync(definitions: Definitions, live: LiveJobs, disable_left: bool) -> SyncPlan:

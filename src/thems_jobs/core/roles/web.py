@@ -108,7 +108,29 @@ def plan_additions(
             refusals += _check_backend_consistency(facts, balancing.web_tier, {step.target for step in steps})
         refusals += _too_many_connections(platform, count)
     warnings = warn_low_memory(platform) + (_warn_few_connections(platform, count) if made and not refusals else ())
+    warnings += _warn_lost_uploads(platform, facts, own)
     return PlanFragment(refusals=tuple(refusals), redundant_steps=redundant, warnings=warnings)
+
+
+def warn_local_uploads(platform: Platform) -> tuple[str, ...]:
+    """Return a warning if the shop's uploads are not in object storage. Its last sentence is the remedy."""
+    warning = (
+        "Without object storage, an upload is on one web server only and in no backup: other web servers return 404 "
+        "for it, and it is lost if that VM dies. Before the shop gets media, set shop.uploads or add the part `store`."
+    )
+    return (warning,) if platform.shop and not platform.shop.uploads else ()
+
+
+def _warn_lost_uploads(platform: Platform, facts: Facts, steps: Sequence[Step]) -> tuple[str, ...]:
+    """Return a warning for each web server that is removed while its uploads cannot be copied from it."""
+    if platform.shop is None or platform.shop.uploads:
+        return ()
+    removed = {step.target for step in steps if step.action in (Action.DESTROY, Action.RETAIN)}
+    return tuple(
+        f"{machine.name} is unreachable, so uploads that only it holds will be lost. To keep them, start it first"
+        for machine in facts.list_machines(platform.balancing.web_tier)
+        if machine.name in removed and machine.phase is Phase.SERVING and not machine.reachable
+    )
 
 
 def warn_low_memory(platform: Platform) -> tuple[str, ...]:

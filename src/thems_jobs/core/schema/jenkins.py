@@ -34,6 +34,9 @@ class JenkinsConfig:
     """Branch, tag or commit of `package_repository`. If omitted, the commit from which `jobs-sync` runs."""
     git_credentials: str = ""
     """Id of a Jenkins credential that can read both repositories. If omitted, the agent's account needs access."""
+    approvers: tuple[str, ...] = ()
+    """Jenkins users and groups who may approve a plan, besides administrators. If omitted, the controller's
+    `THEMS_APPROVERS`; if that is not set either, everyone who may build."""
     skip: tuple[RoutineJob, ...] = ()
     """Jobs that `routine` does not run."""
     __pydantic_config__ = STRICT

@@ -135,6 +135,9 @@ class Preset:
     web tier gets the end of the range, so extending it allows more web servers."""
     without: tuple[Literal["https", "store", "monitoring"], ...] = ()
     """Parts to leave out: Let's Encrypt, object storage, or the log server with Zabbix."""
+    backup_folder: str = "backups"
+    """Directory for all backups that are not in a bucket, and for the audit log. Name a share that every control node
+    mounts: a relative path is lost with the Jenkins agent."""
     __pydantic_config__ = STRICT
 
 
@@ -361,6 +364,8 @@ class Platform:
     """Who may reach SSH, and extra open ports. Every VM rejects all but the [listed ports](ports.md)."""
     jenkins: JenkinsConfig = field(default_factory=JenkinsConfig)
     """The Jenkins controller, for `jobs-sync`."""
+    audit_folder: Annotated[str, LocalFile()] = ""
+    """Directory to which every control node also writes its audit log. Without `logs`, name a mounted share."""
     timeouts: Timeouts = field(default_factory=Timeouts)
     """Timeouts, each at most a week. When one expires, the run halts and names the VM. It is safe to run it again."""
     time_zone: str = "UTC"

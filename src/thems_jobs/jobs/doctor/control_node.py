@@ -13,13 +13,12 @@ from queue import Empty, SimpleQueue
 from thems_jobs.clients import browser, git
 from thems_jobs.clients.backups.folder import BACKUP_SUFFIX, Folder
 from thems_jobs.clients.ssh import derive_public_key
+from thems_jobs.config import backup_folders
 from thems_jobs.config.platform_file import SECRET_LIMIT, read_ca_expiries, walk_secret_files
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.checks import Check, report_unknown, run_guarded
 from thems_jobs.core.humanize import format_mib
 from thems_jobs.core.machines.expiry import describe_ca_expiry
-from thems_jobs.core.roles.database.members import get_cluster_config
-from thems_jobs.core.roles.store import get_store_cluster
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import format_time
 from thems_jobs.errors import UsageError
@@ -49,8 +48,7 @@ def check_prerequisites(platform: Platform, base: Path) -> Iterator[Check]:
         measured = "Chromium is installed." if found else "Chromium is not installed, so staging tests use no browser."
         yield Check("browser", found, measured, "Chromium or Chrome", "apt install chromium", needed=False)
     yield from _check_ca_expiries(platform)
-    for name, folder in _list_backup_folders(platform).items():
-        yield _check_folder_in_time(name, base / folder)
+    yield from _check_backup_folders(platform, base)
     for text in list_token_warnings(os.environ, time.time()):
         message, _, remedy = text.partition(". ")
         yield Check("Jenkins token", False, f"{message}.", "valid for two more weeks", remedy, needed=False)
@@ -169,14 +167,17 @@ def _check_programs(programs: dict[str, str], name: str) -> list[Check]:
 # Backup directories
 
 
-def _list_backup_folders(platform: Platform) -> dict[str, str]:
-    database, store = get_cluster_config(platform), get_store_cluster(platform)
-    folders = {
-        "database backups": database.backup.folder if database and database.backup else "",
-        "metadata backups": store.metadata_backup_folder if store else "",
-        "log backups": platform.logs.backup_folder if platform.logs else "",
-    }
-    return {name: folder for name, folder in folders.items() if folder}
+def _check_backup_folders(platform: Platform, base: Path) -> Iterator[Check]:
+    """Check each directory, and warn about those that would be lost with this host."""
+    local, own_disk = backup_folders.list_agent_only(platform, base), Path("/").stat().st_dev
+    for name, folder in backup_folders.list_backup_folders(platform).items():
+        yield (check := _check_folder_in_time(name, base / folder))
+        if check.ok and name not in local and (base / folder).stat().st_dev == own_disk:
+            local.append(name)
+    if local:
+        measured = f"Only on the control node or Jenkins agent that writes them, and lost with it: {', '.join(local)}."
+        required = "a directory that outlives every control node"
+        yield Check("backup location", False, measured, required, backup_folders.REMEDY, needed=False)
 
 
 def _check_folder_in_time(name: str, path: Path) -> Check:

@@ -16,11 +16,13 @@ from thems_jobs.core.checks import Check, describe_error, has_passed, report_nex
 from thems_jobs.core.facts import Phase
 from thems_jobs.core.machines.expiry import describe_mtls_expiry
 from thems_jobs.core.machines.identity import get_address, read_stamp
-from thems_jobs.core.roles.store import get_store_cluster
+from thems_jobs.core.roles.store import get_replica, get_store_cluster, list_endpoints
+from thems_jobs.core.roles.web import warn_local_uploads
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import format_time
 from thems_jobs.errors import Refused, ThemsError
 from thems_jobs.jobs.alert import check_telegram
+from thems_jobs.jobs.doctor.backup_key import check_backup_key
 from thems_jobs.jobs.doctor.cluster import View
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.edge_checks import check_edges
@@ -46,6 +48,11 @@ def check_services(view: View) -> Iterator[Check]:
     if platform.balancing.https and not view.list_vms(balancer_tier):
         yield report_next_step("certificate", "It is not installed yet.", CERTIFICATE)
     yield from run_guarded("object storage", partial(_check_store, view))
+    if replica := platform.store and get_replica(platform.store):  # on a new cluster, only it has backups
+        yield from check_backup_key(platform, "backup key: replica", replica, [replica.endpoint])
+    for warning in warn_local_uploads(platform):
+        measured, _, remedy = warning.rpartition(". ")
+        yield Check("uploads", False, f"{measured}.", "uploads in object storage", remedy, needed=False)
     if platform.zabbix and not platform.zabbix.url and platform.logs and not view.list_vms(platform.logs.tier):
         yield report_next_step("Zabbix", "It is not installed yet.", "the monitoring VM")
     yield from check_mail(platform)
@@ -145,6 +152,8 @@ def _check_store(view: View) -> Iterator[Check]:
     if has_passed(found):
         yield from check_balancers_reach_store(platform, _list_running(view, platform.balancing.balancer_tier))
         yield from check_shop_key(platform)
+        if platform.store:
+            yield from check_backup_key(platform, "backup key", platform.store, list_endpoints(platform))
 
 
 def check_mail(platform: Platform) -> list[Check]:

@@ -1,6 +1,6 @@
 """The steps of `init`: each creates one thing that the platform file needs and that does not exist yet."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -11,8 +11,6 @@ from thems_jobs.clients.proxmox.admin import ProxmoxAdmin
 from thems_jobs.clock import Clock
 from thems_jobs.core.humanize import format_count
 from thems_jobs.core.machines.privileges import ROLE, list_granted_paths
-from thems_jobs.core.roles.database.members import get_cluster_config
-from thems_jobs.core.roles.store import get_store_cluster
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, UsageError
 from thems_jobs.ops.init.secrets import (
@@ -45,14 +43,9 @@ def plan_files(files: Mapping[Path, str]) -> list[SetupStep]:
     ]
 
 
-def plan_directories(platform: Platform) -> list[SetupStep]:
+def plan_directories(folders: Iterable[str]) -> list[SetupStep]:
     """Return a step for each backup directory that does not exist."""
-    database, store = get_cluster_config(platform), get_store_cluster(platform)
-    named = {
-        database.backup.folder if database and database.backup else "", store.metadata_backup_folder if store else "",
-        platform.logs.backup_folder if platform.logs else "",
-    }  # fmt: skip
-    missing = sorted(Path(name) for name in named if name and not Path(name).exists())
+    missing = sorted({Path(name) for name in folders if not Path(name).exists()})
     return [SetupStep(f"{format_path(path)}/", "for backups", partial(make_directory, path)) for path in missing]
 
 
@@ -69,9 +62,10 @@ def format_path(path: Path) -> str:
     return str(path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path)
 
 
-def list_lost_secrets(platform: Platform) -> list[Path]:
-    """Return the missing files among the secrets that `init` creates."""
-    paths = [*(secret.path for secret in list_secrets(platform)), Path(platform.proxmox.token_file)]
+def list_lost_secrets(platform: Platform, *, with_token: bool) -> list[Path]:
+    """Return the missing files among the secrets that `init` creates. A new cluster needs a new Proxmox token."""
+    paths = [secret.path for secret in list_secrets(platform)]
+    paths += [Path(platform.proxmox.token_file)] if with_token else []
     return [path for path in paths if not path.exists()]
 
 

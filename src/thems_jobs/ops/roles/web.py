@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import IO, Any
 from urllib.parse import urlsplit
 
+from thems_jobs.clients import local_uploads
 from thems_jobs.clients.certificates import fetch_shop_ca
 from thems_jobs.clients.haproxy_stats import fetch_response_stats
 from thems_jobs.clients.releases.archives import read_release_settings
@@ -15,7 +16,8 @@ from thems_jobs.config.site_file import read_secret
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.canary import CanaryResult, count_synthetic_requests, evaluate_canary
 from thems_jobs.core.config_digest import set_trusted_cas
-from thems_jobs.core.facts import PASSED, SOAK_OK_SO_FAR, Facts, Machine, Unknown
+from thems_jobs.core.facts import PASSED, SERVED, SOAK_OK_SO_FAR, Facts, Machine, Phase, Unknown
+from thems_jobs.core.humanize import format_count
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.plan import Action, Step
@@ -358,8 +360,34 @@ def compare_canary(platform: Platform, clients: Clients, facts: Facts, canary: M
     return CanaryComparison(found, verdict)
 
 
+def save_uploads(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> str:
+    """Copy the uploads on a web server's own disk to all that keep serving. Return what was copied or is lost, or "".
+
+    Raise StepFailed if it responds but that fails, so that it is not stopped. A shop that has got object storage
+    may still have older files there.
+    """
+    if platform.shop is None or platform.reach.simulated or machine.temporary or not machine.converged:
+        return ""
+    may_hold = not platform.shop.uploads and machine.phase in SERVED
+    lost = f"{machine.name} is unreachable: uploads that only it holds are lost." if may_hold else ""
+    if not machine.reachable or machine.hung:
+        return lost
+    try:
+        files = local_uploads.list_files(clients.ssh, machine.name, machine.address)
+    except ThemsError:
+        if may_hold and clients.ssh.is_reachable(machine.address):
+            raise
+        return lost
+    if not files:
+        return ""
+    others = [one for one in facts.list_machines(machine.tier) if one.name != machine.name]
+    peers = {one.name: one.address for one in others if one.phase is Phase.SERVING and one.reachable and not one.hung}
+    copied = local_uploads.copy_to_peers(clients.ssh, machine.name, machine.address, files, peers)
+    return f"{format_count(copied, 'upload')} copied from {machine.name} to the other web servers." if copied else ""
+
+
 EFFECTS = Effects(
     observe=observe_role, variables=build_variables, secrets=list_secrets, check=warm, set_weight=set_weight,
-    observed_variables=build_ca_variables, prepare=check_through_vip, compare=compare_canary,
+    observed_variables=build_ca_variables, prepare=check_through_vip, compare=compare_canary, save_data=save_uploads,
     steps={Action.UNPACK_RELEASE: unpack_release, Action.ACTIVATE_RELEASE: activate_release},
 )  # fmt: skip
