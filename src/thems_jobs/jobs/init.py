@@ -175,7 +175,7 @@ def read_draft(path: Path, answers: Answers) -> Draft:
         "addresses": lambda: IPv4Address(platform.balancing.vip) in choices.parse_block(answers.addresses),
         "size": lambda: chosen and answers.size == chosen.size,
         "storage": lambda: chosen and answers.storage == chosen.storage,
-        "backups": lambda: chosen and answers.backups == chosen.backup_folder,
+        "backups": lambda: chosen and path.resolve().parent / answers.backups == Path(chosen.backup_folder),
     }
     differing = [] if validate(answers) else [key for key in agrees if getattr(answers, key) and not agrees[key]()]
     if differing:

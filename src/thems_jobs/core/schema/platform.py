@@ -135,7 +135,7 @@ class Preset:
     web tier gets the end of the range, so extending it allows more web servers."""
     without: tuple[Literal["https", "store", "monitoring"], ...] = ()
     """Parts to leave out: Let's Encrypt, object storage, or the log server with Zabbix."""
-    backup_folder: str = "backups"
+    backup_folder: Annotated[str, LocalFile()] = "backups"
     """Directory for all backups that are not in a bucket, and for the audit log. Name a share that every control node
     mounts: a relative path is lost with the Jenkins agent."""
     __pydantic_config__ = STRICT
