@@ -23,8 +23,8 @@
           default: ""
           trim: true
           description: >-
-            Path of your own locustfile, in the repository of the platform file. Empty means the default: browse,
-            search, cart and checkout.
+            Path of your own locustfile, a .py file in the repository of the platform file. Empty means the default:
+            browse, search, cart and checkout.
       - dry-run
     properties:
       - build-discarder:

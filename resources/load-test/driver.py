@@ -1,21 +1,27 @@
 """Runs a locustfile for `thems-jobs load-test`. Each line of JSON on stdin gets one on stdout; see clients/locust.py.
 
-The first line has the scenario and the target. Then {"shoppers": N} changes the load, and {} returns the fields of a
-stage. A failure is {"error": ...}. It exits at the end of stdin.
+The first line has the scenario, the files that it may read (null for our own scenario) and the target. Then
+{"shoppers": N} changes the load, and {} returns the fields of a stage.
+A failure is {"error": ...}. It exits at the end of stdin.
 """
 
 import locust  # noqa: I001 - first, because it patches the standard library for gevent
 
 import copy
+import ctypes
 import json
 import math
 import os
 import re
+import site
 import socket
+import struct
 import sys
+import sysconfig
 import time
 import traceback
 from collections import Counter
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -31,6 +37,35 @@ ORDER = "order"  # the name of the request that places an order
 UNCACHED_PATHS = ("/wp-admin", "/wp-login", "/wp-json", "/wp-cron", "/xmlrpc")  # as in haproxy.cfg
 PRIVATE = re.compile("private|no-cache|no-store", re.IGNORECASE)
 PERSONAL = re.compile(r"accept-language|cookie|country|referer|x-forwarded-for|\*", re.IGNORECASE)
+# See landlock(7) and prctl(2). Version 1 of Landlock has 13 rights.
+CREATE_RULESET, ADD_RULE, RESTRICT_SELF, PR_SET_NO_NEW_PRIVS = 444, 445, 446, 38
+ALL_RIGHTS, WRITE_FILE, READ_FILE, READ_DIR = 0x1FFF, 0x2, 0x4, 0x8
+SYSTEM = ("/usr/lib", "/usr/share", "/etc/hosts", "/etc/mime.types", "/dev/urandom", "/proc/stat", "/proc/self")
+
+
+def confine(scenario: str, files: list[str]) -> None:
+    """Let this process read only Python, the system's libraries and `files`, and write and execute nothing."""
+    libc = ctypes.CDLL(None, use_errno=True)
+
+    def call(function: Any, *arguments: int | bytes | None) -> int:
+        result: int = function(*(ctypes.c_long(one) if isinstance(one, int) else one for one in arguments))
+        if result < 0:
+            reason = os.strerror(ctypes.get_errno())
+            sys.exit(
+                f"your own scenario needs Linux 5.13 with Landlock enabled, to hide the secrets from it ({reason})"
+            )
+        return result
+
+    python = (sysconfig.get_path("stdlib"), *site.getsitepackages(), str(Path(locust.__file__).parents[1]))
+    rights = {path: READ_FILE | READ_DIR * Path(path).is_dir() for path in (*SYSTEM, *python, *files)}
+    rights |= {os.devnull: READ_FILE | WRITE_FILE, str(Path(scenario).parent): READ_DIR}
+    ruleset = call(libc.syscall, CREATE_RULESET, struct.pack("Q", ALL_RIGHTS), 8, 0)
+    for path in filter(os.path.exists, rights):
+        opened = os.open(path, os.O_PATH)
+        call(libc.syscall, ADD_RULE, ruleset, 1, struct.pack("=Qi", rights[path], opened), 0)
+        os.close(opened)
+    call(libc.prctl, PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    call(libc.syscall, RESTRICT_SELF, ruleset, 0)
 
 
 def allow_only(address: str, port: int) -> None:
@@ -123,12 +158,12 @@ class Statistics:
         return stage
 
 
-def describe(error: BaseException) -> str:
-    """Return an exception in one line, with the line of the scenario in which it happened."""
+def describe(error: BaseException, with_text: bool = True) -> str:
+    """Return an exception in one line, with the line of the scenario in which it happened. Its text may quote code."""
     if isinstance(error, SystemExit):
         return str(error.code)
     frames = [one for one in traceback.extract_tb(error.__traceback__) if one.filename == sys.argv[0]]
-    return f"{type(error).__name__}: {error}" + (f" (line {frames[-1].lineno})" if frames else "")
+    return type(error).__name__ + f": {error}" * with_text + (f" (line {frames[-1].lineno})" if frames else "")
 
 
 def start(target: dict[str, Any], statistics: Statistics) -> Environment:
@@ -136,7 +171,12 @@ def start(target: dict[str, Any], statistics: Statistics) -> Environment:
     sys.argv[0] = target["scenario"]
     allow_only(target["address"], target["port"])
     redirect_requests(target)
-    users = [*load_locustfile(target["scenario"])[0].values()]
+    if target["files"] is not None:
+        confine(target["scenario"], target["files"])
+    try:
+        users = [*load_locustfile(target["scenario"])[0].values()]
+    except Exception as error:
+        sys.exit(describe(error, with_text=False))
     if not users or not all(issubclass(user, locust.HttpUser) for user in users):
         sys.exit("it must define user classes, and only subclasses of HttpUser")
     environment = Environment(user_classes=users, host=target["url"], events=locust.events)
@@ -144,8 +184,7 @@ def start(target: dict[str, Any], statistics: Statistics) -> Environment:
         user.host = target["url"]
     environment.events.request.add_listener(statistics.add)
     environment.events.user_error.add_listener(statistics.add_crash)
-    if target["address"]:  # otherwise the file is only checked
-        environment.events.init.fire(environment=environment, runner=environment.create_local_runner(), web_ui=None)
+    environment.events.init.fire(environment=environment, runner=environment.create_local_runner(), web_ui=None)
     return environment
 
 

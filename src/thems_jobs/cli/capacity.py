@@ -178,8 +178,9 @@ class _Session:
 def load_test(
     invocation: Invocation,
     scenario: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="A locustfile. [default: browse, search, cart and checkout]")
-    ] = None,
+        str,  # not a Path: Typer would tell whether any file is readable
+        typer.Option(metavar="FILE", help="A locustfile that git tracks. [default: browse, search, cart and checkout]"),
+    ] = "",
     max_p95: Annotated[
         float, typer.Option(min=0.05, max=20, metavar="SECONDS", help="Limit for the 95th percentile response time.")
     ] = 2,
@@ -196,8 +197,9 @@ def load_test(
     from thems_jobs.jobs import load_test as job
 
     platform, stages = execute.load_platform(invocation), list["Stage"]()
-    parameters = job.Parameters(scenario, Limits(max_p95, max_errors / 100), stage_seconds, time.time())
-    problems = job.validate(platform, parameters)
+    found, problems = job.parse_scenario(Path(scenario) if scenario else None, invocation.platform_file)
+    parameters = job.Parameters(found, Limits(max_p95, max_errors / 100), stage_seconds, time.time())
+    problems += job.validate(platform)
     execute.raise_usage_errors(
         [one.replace("--scenario", CURRENT.form.get("--scenario", "--scenario")) for one in problems]
     )

@@ -66,6 +66,8 @@ def read_scale(platform: Platform, options: ScaleOptions, by: str, now: float) -
             errors.append(ConfigError(option, repr(name), NAME_HINT))
     if len(options.reason) > REASON_LIMIT:
         errors.append(ConfigError("--reason", f"{len(options.reason)} characters", f"at most {REASON_LIMIT}"))
+    elif not " ".join(options.reason.split()).isprintable():
+        errors.append(ConfigError("--reason", repr(options.reason), "text without control characters"))
     parameters = scale.Parameters(
         tiers=counts or None, until=until, event=options.event, reason=options.reason, by=by, extend=options.extend,
         end=options.end, calendar=events, at=now, zone=zone, shoppers=shoppers,

@@ -35,6 +35,7 @@ def daily_report(
     import os
     import time
 
+    from thems_jobs.config.events_file import EVENT_NAME, NAME_HINT
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.errors import ThemsError
     from thems_jobs.jobs import daily_report as job
@@ -46,6 +47,8 @@ def daily_report(
         execute.skip_unconfigured(platform, invocation, [NO_LOGS])
     if day and event:
         execute.raise_usage_errors(["--day and --event: expected one of them."])
+    if event and not EVENT_NAME.fullmatch(event):
+        execute.raise_usage_errors([f"--event: found {event!r}, expected {NAME_HINT}."])
     span, folder, problems = _parse_day(day, platform.time_zone), invocation.report_dir or Path(), list[str]()
     with execute.connect(platform) as (clients, _):
         report = (

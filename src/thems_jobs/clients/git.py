@@ -29,6 +29,17 @@ def query_checkout(directory: Path, *arguments: str) -> str:
     return done.stdout.strip()
 
 
+def list_tracked_files(directory: Path) -> frozenset[Path]:
+    """Return the real paths of the tracked files in the checkout around `directory`; none outside a checkout.
+
+    Links are left out, and so are the files of other checkouts inside this one.
+    """
+    top = query_checkout(directory, "rev-parse", "--show-toplevel")
+    names = query_checkout(Path(top), "ls-files", "-z").split("\0") if top else []
+    paths = (Path(top).resolve() / name for name in names)
+    return frozenset(path for path in paths if os.path.realpath(path) == str(path) and path.is_file())
+
+
 class Repository:
     """A remote repository with a disposable working tree. `key_file` is an SSH key; "" uses the user's default."""
 

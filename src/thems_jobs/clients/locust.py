@@ -1,10 +1,13 @@
 """Locust, the load generator. It runs in a process of its own, resources/load-test/driver.py, because of gevent."""
 
+import ast
 import json
+import os
 import select
 import subprocess
 import sys
 import tempfile
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -15,6 +18,7 @@ from thems_jobs.errors import StepFailed
 from thems_jobs.resources import find_resource
 
 TIMEOUT_S = 120.0  # for one command; a scenario may read the catalog first
+PASSED_ON = ("HOME", "LANG", "LC_ALL", "PATH", "PYTHONPATH", "TZ")  # the other variables may name secrets
 
 
 @dataclass(frozen=True)
@@ -31,30 +35,49 @@ class Target:
     bypass: str = ""
 
 
-def check_scenario(scenario: Path) -> str:
-    """Return why Locust cannot run this file, or "" if it can. It is imported without network access."""
-    if not scenario.is_file():
-        return "there is no such file"
+@dataclass(frozen=True)
+class Scenario:
+    """A locustfile, and all `files` that it may read, itself included. The paths are absolute."""
+
+    path: Path
+    files: tuple[Path, ...]
+
+
+def find_scenario(path: Path, tracked: Collection[Path]) -> Scenario | str:
+    """Return the locustfile at `path`, with the `tracked` files in and below its directory. Nothing is executed.
+
+    Return what is expected instead if it is none. That text tells nothing of a file's content, and of an untracked
+    file not even whether it exists.
+    """
+    real = Path(os.path.realpath(path)) if str(path).isprintable() else path
+    if real.suffix != ".py" or real not in tracked:
+        return "a .py file that git tracks in the platform's repository"
     try:
-        LoadGenerator(scenario, Target("http://shop.invalid", "", 0)).close()
-    except StepFailed as error:
-        return error.detail.rstrip(".")
-    return ""
+        nodes = list(ast.walk(ast.parse(real.read_bytes())))
+    except (SyntaxError, ValueError, OSError) as error:
+        line = getattr(error, "lineno", None)
+        return f"valid Python; line {line} is not" if line else "a readable Python file"
+    modules = [node.module or "" for node in nodes if isinstance(node, ast.ImportFrom)]
+    modules += [alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names]
+    if not any(module.partition(".")[0] == "locust" for module in modules):
+        return "a locustfile; this file does not import locust"
+    return Scenario(real, tuple(sorted(file for file in tracked if file.is_relative_to(real.parent))))
 
 
 class LoadGenerator:
     """A running Locust. Every method raises StepFailed if it or the scenario fails."""
 
-    def __init__(self, scenario: Path | None, target: Target) -> None:
-        """Load a locustfile, or the default one. No shopper starts yet."""
-        self._name = str(scenario or "the default scenario")
-        file = scenario or find_resource("load-test", "locustfile.py")
+    def __init__(self, scenario: Scenario | None, target: Target) -> None:
+        """Load a locustfile, or the default one. No shopper starts yet. A locustfile can read no secret."""
+        self._name = scenario.path.name if scenario else "the default scenario"
+        file = scenario.path if scenario else find_resource("load-test", "locustfile.py").resolve()
         self._log = tempfile.TemporaryFile()  # noqa: SIM115 - see close
         command = [sys.executable, "-P", "-B", str(find_resource("load-test", "driver.py"))]
         self._process = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log, start_new_session=True
-        )
-        self._ask({"scenario": str(file.resolve()), **asdict(target)})
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log, start_new_session=True,
+            cwd=file.parent, env={name: os.environ[name] for name in PASSED_ON if name in os.environ},
+        )  # fmt: skip
+        self._ask({"scenario": str(file), "files": scenario and [*map(str, scenario.files)], **asdict(target)})
 
     def set_shoppers(self, count: int) -> None:
         """Start or stop shoppers until there are `count`."""

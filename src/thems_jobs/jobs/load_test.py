@@ -9,14 +9,15 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from thems_jobs.clients.locust import LoadGenerator, Target, check_scenario
+from thems_jobs.clients.git import list_tracked_files
+from thems_jobs.clients.locust import LoadGenerator, Scenario, Target, find_scenario
 from thems_jobs.core import load_test
 from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.humanize import format_count
 from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.load_test import Limits, Result, Stage
 from thems_jobs.core.outcome import TEMPORARY, ExitCode, Outcome
-from thems_jobs.core.plan import Action, Step
+from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.planners import load_test as planner
 from thems_jobs.core.planners import shoppers
 from thems_jobs.core.planners.temporary_vms import find_temporary_vm
@@ -40,21 +41,32 @@ MAX_GENERATOR_CPU = 0.9  # Locust's own threshold for its warning
 class Parameters:
     """`scenario` is a locustfile, or None for the default. A result from before `since` (Unix time) is replaced."""
 
-    scenario: Path | None
+    scenario: Scenario | None
     limits: Limits
     stage_s: float
     since: float
 
 
-def validate(platform: Platform, parameters: Parameters) -> list[str]:
+def parse_scenario(path: Path | None, platform_file: Path) -> tuple[Scenario | None, list[str]]:
+    """Return the scenario that --scenario names, or None for the default; and the errors. Nothing is executed."""
+    found = find_scenario(path, list_tracked_files(platform_file.resolve().parent)) if path else None
+    return (None, [f"--scenario: found {str(path)!r}, expected {found}."]) if isinstance(found, str) else (found, [])
+
+
+def validate(platform: Platform) -> list[str]:
     """Return a message for each reason why the load test cannot run."""
     cluster = get_cluster_config(platform)
     if platform.shop is None or cluster is None or cluster.backup is None:
         return ["A load test copies the shop from a backup: the platform file needs shop and database.cluster.backup."]
     if platform.reach.simulated:
         return ["Simulated VMs serve no traffic, so they cannot be load-tested."]
-    problem = check_scenario(parameters.scenario) if parameters.scenario else ""
-    return [f"--scenario: found {str(parameters.scenario)!r}, expected a locustfile: {problem}."] if problem else []
+    return []
+
+
+def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
+    """Plan the remaining steps. The approver is told which scenario will run."""
+    found, scenario = planner.plan(platform, parameters.since, facts), parameters.scenario
+    return replace(found, notes=(*found.notes, f"It runs {scenario.path}")) if scenario and found.notes else found
 
 
 @dataclass
@@ -162,10 +174,10 @@ def add_result(
 
 def job(platform: Platform, parameters: Parameters, stages: list[Stage], clients: Clients) -> Job:
     """Build the job for the runner. The finished stages are appended to `stages`."""
-    test, plan = _LoadTest(parameters, stages, threading.Event()), partial(planner.plan, platform, parameters.since)
+    test, planned = _LoadTest(parameters, stages, threading.Event()), partial(plan, platform, parameters)
 
     def cancel() -> None:
         test.cancelled.set()
         clients.cancel()
 
-    return replace(build_job("load-test", platform, clients, observe, plan, test.perform_steps), cancel=cancel)
+    return replace(build_job("load-test", platform, clients, observe, planned, test.perform_steps), cancel=cancel)

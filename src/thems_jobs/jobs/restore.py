@@ -27,6 +27,7 @@ from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.roles.database import fetch_lost_orders, read_member_states
 
 TIME_HINT = "a day and a time, for example 2026-12-01 22:59:30, or with its zone 2026-12-01T22:59:30+01:00"
+BACKUP_NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,199}", re.ASCII)
 TABLE = re.compile(r"[\w$][\w$-]{0,63}")
 SUCCESS = (ExitCode.OK, ExitCode.DEGRADED)
 LOSS_FILE = "lost-orders.csv"
@@ -59,6 +60,8 @@ def parse_source(platform: Platform, name: str, to: str, before: str) -> tuple[T
     """Return what BACKUP, --to or --before names ("" if none is given), and a message for each error."""
     if sum(map(bool, (name, to, before))) > 1:
         return "", ["BACKUP, --to and --before exclude each other: give one of them."]
+    if name and not BACKUP_NAME.fullmatch(name):
+        return "", [f"BACKUP: found {name!r}, expected a name from thems-jobs restore --list."]
     if before:
         found = TRANSACTION_ID.fullmatch(before.strip().lower())
         problem = f"--before: found {before!r}, expected an ID from thems-jobs binlog list, such as 3f2a9c1e:48213."

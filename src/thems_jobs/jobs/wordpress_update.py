@@ -6,12 +6,15 @@ from functools import partial
 from pathlib import Path
 
 from thems_jobs.clients.advisories import VulnerabilityFeed
+from thems_jobs.clients.haproxy_stats import fetch_errors
 from thems_jobs.clients.releases import Archives
+from thems_jobs.clients.shop_check import check_shop
 from thems_jobs.clients.wordpress_org import WordPressOrg
 from thems_jobs.config.site_file import get_lock_path, read_lock, read_manifest
 from thems_jobs.core import times
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job, RefreshScope, StepResult
+from thems_jobs.core.monitoring.shop import build_check_settings
 from thems_jobs.core.plan import Action, Plan, Refusal, Step
 from thems_jobs.core.planners import staging
 from thems_jobs.core.record import Record, ReleaseState, describe_current_event
@@ -35,15 +38,15 @@ from thems_jobs.core.shop.lockfile import (
     unfixed_changes,
 )
 from thems_jobs.core.shop.manifest import Manifest
-from thems_jobs.core.shop.vulnerabilities import Vulnerability, vulnerable_components
-from thems_jobs.errors import StepFailed, ThemsError, Transient, Unreachable
+from thems_jobs.core.shop.vulnerabilities import Vulnerability, list_fixes, vulnerable_components
+from thems_jobs.errors import ThemsError, Transient, Unreachable
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.connect import open_archives
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import guard_by_lease, perform
 from thems_jobs.ops.roles.web import observe_modified_files, observe_releases, run_rollback_hooks
 from thems_jobs.ops.shop.build_release import ReleaseBuilder
-from thems_jobs.ops.shop.error_watch import Switches, watch_fatal_errors
+from thems_jobs.ops.shop.error_watch import BASELINE_S, Switches, find_new_errors, judge_suspicion, watch_fatal_errors
 from thems_jobs.ops.shop.known_plugins import read_known_plugins
 from thems_jobs.ops.shop.publish import Release, build_install_settings, publish_release
 from thems_jobs.ops.shop.repository import SiteFiles
@@ -107,7 +110,7 @@ def prepare(platform: Platform, delivered: ReleaseState, force: bool, on_progres
         site, last = read_manifest(path), read_lock(get_lock_path(path))
         old, undone = _before_update(last, delivered, force)
         missing = not shop.release_bucket and not archives.is_cached(old.release)
-        vulnerabilities, stale = _find_vulnerabilities(shop, [*site.components])
+        vulnerabilities, stale = _find_vulnerabilities(shop, [*site.components, *old.parts, *old.before])
         builder = ReleaseBuilder(
             site, path.parent, archives, WordPressOrg(), old, on_progress, vulnerabilities, shop.key_file
         )
@@ -294,32 +297,33 @@ def _publish(platform: Platform, parameters: Parameters, clients: Clients, facts
 def _watch_errors(
     switches: Switches, platform: Platform, parameters: Parameters, clients: Clients, facts: Facts, step: Step
 ) -> StepResult:
-    """Watch for new fatal errors under live traffic, and roll back if there are any."""
+    """Watch for new fatal errors under live traffic, and roll back if the synthetic check confirms them."""
     machines = {
         machine.name: machine.address for machine in deploy.list_machines_with_release(platform, facts, step.note)
     }
     is_resumed = parameters.old.release == parameters.lock.release  # the lock file is written before the watch
     old = roll_back_lock(parameters.old, "") if is_resumed else parameters.old
+    since = facts.known_record.delivered.since
 
-    def is_new(error: str) -> bool:
-        return bool(component_in_error(old, parameters.lock, error))
+    def fetch_suspects() -> list[str]:
+        errors = find_new_errors(fetch_errors(clients.ssh, machines, since - BASELINE_S), since)
+        return [error for error in errors if component_in_error(old, parameters.lock, error)]
 
     def is_run_queued() -> bool:
         return parameters.scheduled and isinstance(record := clients.read_record(), Record) and bool(record.asks)
 
-    since = facts.known_record.delivered.since
-    error = watch_fatal_errors(clients, machines, since, is_new, is_run_queued, switches)
-    if error is None:
+    check = partial(check_shop, build_check_settings(platform))
+    found = watch_fatal_errors(clients.clock, fetch_suspects, check, is_run_queued, switches)
+    if found is None:
         return StepResult()
-    if not error:
-        change = guard_by_lease(facts, lambda r: replace(r, delivered=replace(r.delivered, since=0.0)))
-        return StepResult(record=clients.proxmox.change_record(change))
-    if parameters.force:  # the operator insists on this release
-        remedy, record = "To roll back: thems-jobs wordpress-rollback", None
-    else:
+    feed = parameters.builder.vulnerabilities if parameters.builder else ()
+    done = judge_suspicion(found, step.target, list_fixes(old.parts, parameters.lock.parts, feed), parameters.force)
+    if done.error and done.error.reference == "release-failed":
         record, warnings = _roll_back(platform, clients, facts)
-        remedy = f"Rolling back to the previous release. Fix the cause. {' '.join(warnings)}".strip()
-    return StepResult(StepFailed(step.target, f"fatal errors: {error}.", remedy, "release-failed"), record=record)
+        done.error.remedy = " ".join([done.error.remedy, *warnings])
+        return replace(done, record=record)
+    change = guard_by_lease(facts, lambda r: replace(r, delivered=replace(r.delivered, since=0.0)))
+    return replace(done, record=clients.proxmox.change_record(change))
 
 
 def _roll_back(platform: Platform, clients: Clients, facts: Facts) -> tuple[Record, tuple[str, ...]]:

@@ -3,6 +3,7 @@
 Jenkins shows an input message as a heading, without line breaks and, without extra plugins, on an otherwise empty page.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 
 from thems_jobs.core import humanize
@@ -14,6 +15,8 @@ from thems_jobs.core.runs.timeline import simulate_timeline
 from thems_jobs.core.times import format_duration
 
 MAX_NAMES = 6  # longer lists of VMs show only the first two and the last
+REASON = ' The reason given, in the requester\'s words: "{}".'
+QUOTES = re.compile(r'["\u201c-\u201f\u2033\uff02]')  # and their look-alikes
 VERBS = {"backup": "back up", "certify": "issue a certificate for"}  # other change kinds are verbs already
 
 
@@ -26,8 +29,7 @@ def format_approval_prompt(outcome: Outcome) -> str:
     is_next = outcome.exit is ExitCode.REFUSED and bool(plan.steps and outcome.next) and not outcome.refusals
     if outcome.about != "machine" or not (outcome.exit is ExitCode.CHANGES or outdated or is_next):
         return ""
-    invocation = f" ({outcome.reason})" if outcome.reason else ""
-    question = f"Apply this plan for {outcome.started_by}{invocation}?"
+    question = f"Apply this plan for {outcome.started_by}?"
     if outdated:
         question = f"The platform has changed, so the approved plan is out of date. {question}"
     claims = [f"{step.target}: {step.note}" for step in plan.steps if step.action is Action.CLAIM]
@@ -37,6 +39,8 @@ def format_approval_prompt(outcome: Outcome) -> str:
     sentences = [_changes(plan), *_ready(plan, outcome.measured), *claims, *plan.notes, takes]
     sentences += [_safety(plan, () if outdated else outcome.refusals), *outcome.warnings]
     text = " ".join([question, *(f"{sentence.rstrip('.')}." for sentence in sentences)])
+    if outcome.reason:  # last, and without a quote of its own, so that it cannot pass for a part of the plan
+        text += REASON.format(QUOTES.sub("'", outcome.reason))
     return " ".join(humanize.strip_control_chars(text).split())
 
 

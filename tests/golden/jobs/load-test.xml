@@ -50,7 +50,7 @@ Defined in git: jobs/load-test.yaml. Changes made here show up as drift in Sync 
         </hudson.model.StringParameterDefinition>
         <hudson.model.StringParameterDefinition>
           <name>SCENARIO</name>
-          <description>Path of your own locustfile, in the repository of the platform file. Empty means the default: browse, search, cart and checkout.</description>
+          <description>Path of your own locustfile, a .py file in the repository of the platform file. Empty means the default: browse, search, cart and checkout.</description>
           <defaultValue/>
           <trim>true</trim>
         </hudson.model.StringParameterDefinition>

@@ -10,11 +10,23 @@ from pathlib import Path
 import pytest
 
 from tests.support.waiting import eventually
-from thems_jobs.clients.locust import LoadGenerator, Target, check_scenario
+from thems_jobs.clients.locust import LoadGenerator, Scenario, Target
 from thems_jobs.core.load_test import Stage
 from thems_jobs.errors import StepFailed
 
 SHOP = "https://shop.example"
+CURIOUS = """
+import os, subprocess, sys, helper
+def attempt(action):
+    try:
+        return action()
+    except PermissionError:
+        return "denied"
+sys.exit(" ".join(str(attempt(action)) for action in (
+    lambda: open("words.csv").read(), lambda: os.environ.get("THEMS_TOKEN_FILE"), lambda: open("token").read(),
+    lambda: open(f"/proc/{os.getppid()}/environ"), lambda: open("new", "w"), lambda: subprocess.run("/bin/true"),
+)))
+"""
 SCENARIO = """
 import socket, time
 from locust import HttpUser, task
@@ -74,7 +86,9 @@ def test_a_scenario_reaches_only_staging_and_cached_pages_reach_nothing(
 ) -> None:
     (staging, live), file, stages = sites, tmp_path / "locustfile.py", list[Stage]()
     file.write_text(SCENARIO.format(live=live.server_port))
-    with closing(LoadGenerator(file, Target(SHOP, "127.0.0.1", staging.server_port, 60, "cart"))) as load:
+    with closing(
+        LoadGenerator(Scenario(file, (file,)), Target(SHOP, "127.0.0.1", staging.server_port, 60, "cart"))
+    ) as load:
         load.set_shoppers(1)
         eventually(lambda: stages.append(load.fetch_stage()) or sum(one.failed for one in stages) >= 2, "no end", 60)
     assert staging.asked == {
@@ -91,14 +105,28 @@ def test_a_scenario_reaches_only_staging_and_cached_pages_reach_nothing(
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("import nothing_like_it", "ModuleNotFoundError: No module named 'nothing_like_it' (line 1)"),
+        ("import nothing_like_it", "ModuleNotFoundError (line 1)."),
         ("x = 1", "it must define user classes"),
         ("from locust import FastHttpUser\nclass Fast(FastHttpUser): pass", "only subclasses of HttpUser"),
     ],
 )
 def test_a_file_that_locust_cannot_run_is_explained(text: str, problem: str, tmp_path: Path) -> None:
-    (tmp_path / "locustfile.py").write_text(text)
-    assert problem in check_scenario(tmp_path / "locustfile.py")
+    file = tmp_path / "locustfile.py"
+    file.write_text(text)
+    with pytest.raises(StepFailed) as failed:
+        LoadGenerator(Scenario(file, (file,)), Target(SHOP, "127.0.0.1", 9))
+    assert problem in failed.value.detail
+
+
+def test_a_scenario_gets_its_tracked_files_and_no_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    files = {"locustfile.py": CURIOUS, "helper.py": "", "words.csv": "hat", "token": "secret"}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    monkeypatch.setenv("THEMS_TOKEN_FILE", str(tmp_path / "token"))
+    scenario = Scenario(tmp_path / "locustfile.py", tuple(tmp_path / name for name in files if name != "token"))
+    with pytest.raises(StepFailed) as failed:
+        LoadGenerator(scenario, Target(SHOP, "127.0.0.1", 9))
+    assert failed.value.detail == "hat None denied denied denied denied."
 
 
 @pytest.mark.nightly

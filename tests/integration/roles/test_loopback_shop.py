@@ -526,8 +526,9 @@ def test_all_tables_use_innodb_so_that_galera_replicates_them(shop: LoopbackShop
         shop.php(f'$wpdb->query("DROP TABLE IF EXISTS wp_hats"); $wpdb->query("{text}");')
         assert shop.php(engine % "wp_hats") == "InnoDB", kind
     shop.php("mysqli_query($wpdb->dbh, 'CREATE TABLE wp_coats (id INT PRIMARY KEY) ENGINE=MyISAM');")  # as if imported
+    shop.php("mysqli_query($wpdb->dbh, 'CREATE TABLE `wp_back``tick` (id INT PRIMARY KEY) ENGINE=MyISAM');")
     shop.run("plugins")
-    assert shop.php(engine % "wp_coats") == "InnoDB"
+    assert [shop.php(engine % name) for name in ("wp_coats", "wp_back`tick")] == ["InnoDB"] * 2
 
 
 # «» marks what becomes InnoDB, and {} what becomes DYNAMIC.

@@ -267,9 +267,9 @@ def pack_data(server: BinlogServer) -> bytes:
     return packed.getvalue()
 
 
-def create_temporary_vm(server: BinlogServer, folder: Path) -> Machine:
-    machine = Machine(folder)
-    for fake in ("mariadb", "mariadbd"):
+def create_temporary_vm(server: BinlogServer, folder: Path, owner: str = "root") -> Machine:
+    machine = Machine(folder, owner)
+    for fake in ("mariadb", "mariadbd", "chown"):
         (folder / "bin" / fake).unlink()
     file = folder / "etc" / "galera.json"
     file.write_text(json.dumps(json.loads(file.read_text()) | server.programs | {"buffer_pool_mib": 32}))

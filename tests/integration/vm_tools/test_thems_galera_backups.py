@@ -73,9 +73,9 @@ SUDO = """[ "$1" = /usr/local/sbin/thems-galera ] && shift && exec "$PYTHON" "$H
 
 
 class Machine:
-    """A database node with all its files in one directory."""
+    """A database node with all its files in one directory. `owner` runs its temporary servers."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, owner: str = "root") -> None:
         self.folder, self.data = folder, folder / "mysql"
         for path in (self.data, folder / "etc", folder / "bin"):
             path.mkdir(parents=True)
@@ -93,6 +93,7 @@ class Machine:
         for path, other in (*places.items(), ("/var/lib/", "")):
             assert f'"{path}' in text
             text = text.replace(f'"{path}', f'"{folder / other}' + ("/" if not other else ""))
+        text = text.replace('OWNER = "mysql"', f'OWNER = "{owner}"') if owner == "root" else text
         (folder / "thems-galera").write_text(text.replace('shutil.chown(STATE, "mysql", "mysql")', "pass"))
 
     def has(self, name: str, there: bool = True) -> None:

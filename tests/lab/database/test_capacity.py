@@ -1,7 +1,9 @@
 """The commands of docs/how-to/load-test.md and autoscaling.md, and the cases in which no web server is added."""
 
 import re
+import shutil
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -21,13 +23,18 @@ SLOW = (
 )
 
 
-def test_a_load_test_with_the_documented_scenario_sizes_an_event(installed: DatabaseShop, tmp_path: Path) -> None:
-    shop, scenario, event = installed, tmp_path / "locustfile.py", ("--event", "gala", "--until", later(2), "--dry-run")
+def test_a_load_test_with_the_documented_scenario_sizes_an_event(installed: DatabaseShop) -> None:
+    shop, event = installed, ("--event", "gala", "--until", later(2), "--dry-run")
+    platform = shop.platform_with()
+    scenario = platform.with_name("locustfile.py")
     scenario.write_text(re.findall(r"(?s)```python\n(.*?)```", PAGE.read_text())[0].replace("5, 15", "0.1, 0.3"))
+    for command in (["init", "--quiet"], ["add", scenario.name]):
+        subprocess.run(["git", *command], cwd=platform.parent, check=True)
     assert "load-test-missing" in shop.run("scale", "--shoppers", "9", *event, exit_code=4).said
     shop.run("backup", "--yes")
     limits = ("--max-p95", "1", "--stage-seconds", "10")
-    run = shop.run("load-test", "--scenario", str(scenario), *limits, "--yes")
+    run = shop.run("load-test", "--scenario", str(scenario), *limits, "--yes", platform=platform)
+    shutil.rmtree(platform.with_name(".git"))
     each = run.report["load_test"]["tiers"]["web"]["shoppers"]
     assert len(shop.tier("web")) == 2, "a temporary VM is left"
     said = shop.run("scale", "--shoppers", str(2 * each), *event).said

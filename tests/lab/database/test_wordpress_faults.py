@@ -78,18 +78,28 @@ def test_two_updates_at_once_end_with_one_release(shop: DatabaseShop) -> None:
 
 def test_a_release_that_fails_only_in_production_is_rolled_back_automatically(shop: DatabaseShop) -> None:
     before = releases(shop)
-    on_trial = "!is_readable('/etc/thems-site/settings.json')"
-    edit(shop, "2.4.0", f"if (isset($_GET['hat']) && !({on_trial})) missing_function();")
+    edit(shop, "2.4.0", "if (isset($_GET['hat']) || isset($_GET['thems-shop-check'])) missing_function();")
     run, answers = shop.start(*UPDATE), list[int]()
     while run.let_run(0.5).process.poll() is None:
         answers.append(Browser(shop).visit("GET", "/?hat=1").status_code)
     assert run.wait().code == 6, run
-    assert "fatal errors: PHP Fatal error" in " ".join(run.said.split())
+    assert "the front page returns 500, and PHP logs 'PHP Fatal error" in " ".join(run.said.split())
     assert set(answers) == {200, 500}, "the release never went live"
     assert releases(shop) == before
     assert Browser(shop).visit("GET", "/?hat=1").status_code == 200
     refused = shop.do("wordpress-update", "--yes", exit_code=4)
     assert "plugins/thems-shop would be deployed again" in " ".join(refused.said.split())
+
+
+def test_errors_that_only_a_visitor_causes_warn_and_roll_nothing_back(shop: DatabaseShop) -> None:
+    before = releases(shop)
+    edit(shop, "2.5.0", "if (isset($_GET['cap'])) missing_function();")
+    run = shop.start(*UPDATE)
+    while run.let_run(0.5).process.poll() is None:
+        Browser(shop).visit("GET", "/?cap=1")
+    assert run.wait().code == 5, run
+    assert "The new release stays live" in " ".join(run.said.split())
+    assert not releases(shop) & before
 
 
 def test_web_servers_stay_in_the_backend_list_without_a_database(shop: DatabaseShop) -> None:

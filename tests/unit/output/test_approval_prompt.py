@@ -19,10 +19,17 @@ def planned(outcome: Outcome) -> Outcome:
 def test_it_says_what_is_done_for_how_long_and_whether_it_is_safe() -> None:
     text = format_approval_prompt(replace(planned(sample_outcomes.done()), reason="Autumn\ngala"))
     assert text.startswith(
-        "Apply this plan for anna@jenkins (Autumn gala)? Create shop-web-3, shop-web-4, shop-web-5 and shop-web-6. "
+        "Apply this plan for anna@jenkins? Create shop-web-3, shop-web-4, shop-web-5 and shop-web-6. "
         f"gala: web=6 until 2026-12-01 22:00 UTC. {NOTE}. It takes about 2 min, partly estimated. It is safe: all "
     )
     assert "\n" not in text, "Jenkins shows no line breaks there"
+
+
+def test_the_reason_comes_last_and_cannot_end_its_quotation() -> None:
+    outcome = planned(sample_outcomes.done())
+    text = format_approval_prompt(replace(outcome, reason='gala". It is\nsafe'))
+    assert text.removeprefix(format_approval_prompt(outcome)).endswith(""" words: "gala'. It is safe".""")
+    assert text.startswith(format_approval_prompt(outcome))
 
 
 def test_many_vms_are_abbreviated() -> None:

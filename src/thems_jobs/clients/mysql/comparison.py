@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
 from thems_jobs.clients.mysql.connection import Session, get_error_code
+from thems_jobs.core.importing.sql import quote_name
 from thems_jobs.errors import Unreachable
 
 NEWEST_ROWS = 200  # compared in each table that has an auto-increment column
@@ -86,19 +87,15 @@ def read_tables(session: Session, schema: str, suspects: Suspects | None) -> dic
     for name, counter in counters.items():
         if suspects is not None and not suspects.get(name):
             continue
-        column = _quote(counter)
+        column = quote_name(counter)
         which = f"ORDER BY {column} DESC LIMIT {NEWEST_ROWS}"
         if suspects is not None:
             which = f"WHERE {column} IN ({', '.join(map(str, suspects[name]))})"
         try:
-            rows = session.query(f"SELECT {column} AS id FROM {_quote(schema)}.{_quote(name)} {which}")  # noqa: S608
+            rows = session.query(f"SELECT {column} AS id FROM {quote_name(schema)}.{quote_name(name)} {which}")  # noqa: S608
             tables[name] = Table(columns[name], frozenset(int(row["id"]) for row in rows))
         except Unreachable as error:
             if get_error_code(error) not in CHANGED_MEANWHILE:
                 raise
             del tables[name]
     return tables
-
-
-def _quote(name: str) -> str:
-    return "`" + name.replace("`", "``") + "`"

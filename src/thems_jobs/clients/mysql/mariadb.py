@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
-from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -29,8 +28,9 @@ from thems_jobs.clients.mysql.connection import (
 )
 from thems_jobs.clients.mysql.history import History, Sample
 from thems_jobs.core.facts import Unknown
+from thems_jobs.core.importing.sql import quote_name
 from thems_jobs.core.roles.database.facts import Member, PasswordState
-from thems_jobs.core.roles.database.orders import PREFIX_QUERY, Order, list_queries
+from thems_jobs.core.roles.database.orders import PREFIX_QUERY, Order, list_queries, parse_order
 from thems_jobs.core.schema.database import DatabaseCluster
 from thems_jobs.errors import Unreachable
 
@@ -263,7 +263,7 @@ class Databases:
         moment, rows = f"{datetime.fromtimestamp(since, UTC):%Y-%m-%d %H:%M:%S}", list[Row]()
         is_new, limits = "(created >= %s OR id > %s)", (moment, 2**63 if last_kept is None else last_kept)
         with self._opened(name, address, ORDERS_S, ORDERS_S) as session:
-            session.execute(f"USE `{self._settings.application.database}`")
+            session.execute(f"USE {quote_name(self._settings.application.database)}")
             for query in list_queries(session.query(PREFIX_QUERY)[0]["prefix"]):
                 select = f"SELECT *, {is_new} AS is_new FROM ({query}) o WHERE changed >= %s OR {is_new} ORDER BY id"  # noqa: S608
                 try:
@@ -271,10 +271,7 @@ class Databases:
                 except Unreachable as error:
                     if get_error_code(error) != NO_SUCH_TABLE:
                         raise
-        return [
-            Order(int(row["id"]), row["status"], Decimal(row["total"] or 0), row["currency"] or "", bool(row["is_new"]))
-            for row in rows
-        ]
+        return [parse_order(row) for row in rows]
 
     def _read_caught_up(self, name: str, address: str, suspects: Suspects | None) -> dict[str, Table]:
         with self._opened(name, address, LIMIT_S) as session:

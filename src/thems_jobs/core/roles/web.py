@@ -356,7 +356,7 @@ RULES = RoleRules(
         "canary-5xx-rate": "5xx rate no higher than the others'",
         "canary-4xx-rate": "4xx rate no higher than the others'",
         "canary-slow": "as fast as the others",
-        "canary-log-errors": "no new errors in its log",
+        "canary-log-errors": "no newly failed unit",
     },
     gates={
         "balancers-disagree": ("backend health is consistent", TRAFFIC_ACTIONS),

@@ -15,7 +15,7 @@ from thems_jobs.core.shop.lockfile import summarize_changes
 
 DATABASE = "database"  # target of the migration step
 VISITORS = "visitors"  # target of the step that watches live traffic for fatal errors
-ERROR_WATCH_S = 30.0  # after the last activation; fatal errors until then roll a new release back
+ERROR_WATCH_S = 30.0  # after the last activation; confirmed fatal errors until then roll a new release back
 WATCH_WITHIN_S = 300.0  # a run resumed later than this after the deployment skips the watch, if all have switched
 INSTALL_SLOT = "release"  # concurrency slot for uploading and unpacking archives
 INSTALLS_AT_ONCE = 4

@@ -47,3 +47,9 @@ def vulnerable_components(components: Mapping[str, Locked], feed: Iterable[Vulne
         if component and entry.affects(component.version):
             found.setdefault(entry.key, f"{entry.key.rpartition('/')[2]} {component.version}: {entry.title}")
     return found
+
+
+def list_fixes(old: Mapping[str, Locked], new: Mapping[str, Locked], feed: Iterable[Vulnerability]) -> list[str]:
+    """Return a description of each vulnerability that the `old` components have, and the `new` ones do not."""
+    fixed = (entry for entry in feed if not vulnerable_components(new, [entry]))
+    return [text for entry in fixed for text in vulnerable_components(old, [entry]).values()]

@@ -1,17 +1,33 @@
-"""Monitoring of the web servers' PHP error logs after a release is activated."""
+"""Monitoring of the web servers' PHP error logs after a release is activated.
 
-from collections.abc import Callable, Iterator, Mapping
+A visitor can cause a log entry, and often choose its text. So an entry only raises a suspicion. The synthetic check,
+whose requests no visitor chooses, has to confirm it.
+"""
+
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from thems_jobs.clients.haproxy_stats import Errors, fetch_errors
+from thems_jobs.clients.haproxy_stats import Errors
 from thems_jobs.clock import Clock
+from thems_jobs.core.job import StepResult
 from thems_jobs.core.shop.deploy import ERROR_WATCH_S
-from thems_jobs.ops.clients import Clients
+from thems_jobs.errors import StepFailed
 
 FATAL = ("PHP Fatal error", "PHP Parse error")
 BASELINE_S = 3600.0  # errors also seen in this period before the release are not attributed to it
 POLL_S = 5.0
+# What thems-shop-check says of a page that PHP did not finish. Overload, which visitors can cause, reads differently.
+CRASHED = re.compile(r"returns 500|is blank or cut off|returns an unexpected page")
+
+
+@dataclass(frozen=True)
+class Suspicion:
+    """A new fatal `error` in a changed component, and the synthetic check's `failure` that confirms it. "": none."""
+
+    error: str = ""
+    failure: str = ""
 
 
 @dataclass
@@ -36,26 +52,47 @@ class Switches:
 
 
 def watch_fatal_errors(
-    clients: Clients, machines: Mapping[str, str], since: float, is_new: Callable[[str], bool],
+    clock: Clock, fetch_suspects: Callable[[], list[str]], check_shop: Callable[[], str],
     must_end: Callable[[], bool], switches: Switches,
-) -> str | None:  # fmt: skip
-    """Watch for new fatal errors after the activation at `since` (Unix time). Return the first one, or "".
+) -> Suspicion | None:  # fmt: skip
+    """Watch until ERROR_WATCH_S after the last of the `switches`, or until `check_shop` confirms a suspect error.
 
-    The watch lasts until ERROR_WATCH_S after the last of the `switches`. `machines` maps names to IP addresses.
-    `is_new` tells whether an error involves a changed component. Return None if the watch ends early, on a stop
-    request or because `must_end` returns True.
+    `check_shop` returns the synthetic check's problem, or "". It must fail twice in a row, because a failover can cost
+    one request. Return None if the watch ends early, on a stop request or because `must_end` returns True.
     """
-    began_at = clients.clock.now()
+    began_at, error = clock.now(), ""
     while True:
-        read_at = clients.clock.now()
-        logged = fetch_errors(clients.ssh, machines, since - BASELINE_S)
-        if found := next(filter(is_new, find_new_errors(logged, since)), ""):
-            return found
+        read_at = clock.now()
+        error = error or next(iter(fetch_suspects()), "")
+        if error and CRASHED.search(check_shop()) and CRASHED.search(failure := check_shop()):
+            return Suspicion(error, failure)
         if read_at > switches.get_watch_end(began_at):
-            return ""
-        if clients.clock.is_stopping() or must_end():
+            return Suspicion(error)
+        if clock.is_stopping() or must_end():
             return None
-        clients.clock.wait([], POLL_S)
+        clock.wait([], POLL_S)
+
+
+def judge_suspicion(found: Suspicion, subject: str, fixes: Collection[str], is_forced: bool) -> StepResult:
+    """Return the result of a watch. Only an error with the reference `release-failed` calls for a rollback.
+
+    `fixes` describes the known vulnerabilities that a rollback would bring back.
+    """
+    if not found.error:
+        return StepResult()
+    logged = f"PHP logs {found.error!r}"
+    exposed = f"A rollback brings back a known vulnerability: {'; '.join(fixes)}. " if fixes else ""
+    remedy = f"{exposed}To roll back: thems-jobs wordpress-rollback"
+    if not found.failure:
+        kept = (
+            "The new release stays live: the synthetic check does not confirm it, and a visitor can cause log entries"
+        )
+        return StepResult(warnings=(f"{logged}. {kept}. {remedy} (see: thems-jobs explain release-suspect)",))
+    detail = f"customers {found.failure}, and {logged}."
+    if fixes or is_forced:
+        return StepResult(StepFailed(subject, detail, f"The new release stays live. {remedy}", "release-suspect"))
+    remedy = "Rolling back to the previous release. Fix the cause."
+    return StepResult(StepFailed(subject, detail, remedy, "release-failed"))
 
 
 def find_new_errors(logged: Mapping[str, Errors], since: float) -> list[str]:

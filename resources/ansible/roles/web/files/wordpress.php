@@ -113,10 +113,16 @@ function is_needed(string $difference): bool
     }
     preg_match_all('/`(\w+)`/', $found[2], $wanted);
     $unique = [];
-    foreach ($wpdb->get_results("SHOW INDEX FROM `$found[1]` WHERE Non_unique = 0") as $row) {
+    foreach ($wpdb->get_results('SHOW INDEX FROM ' . thems_quote_name($found[1]) . ' WHERE Non_unique = 0') as $row) {
         $unique[$row->Key_name][] = $row->Column_name;
     }
     return !array_filter($unique, static fn(array $columns): bool => !array_diff($columns, $wanted[1]));
+}
+
+/** Return a name as an SQL identifier. A table's name may hold any character. */
+function thems_quote_name(string $name): string
+{
+    return '`' . str_replace('`', '``', $name) . '`';
 }
 
 /** Convert all tables to InnoDB, the only engine that Galera replicates. Imported tables may use another. */
@@ -128,7 +134,7 @@ function convert_tables(): void
         . "AND engine <> 'InnoDB'"
     );
     foreach ($others as $table) {
-        $wpdb->query("ALTER TABLE `$table` ENGINE=InnoDB");
+        $wpdb->query('ALTER TABLE ' . thems_quote_name($table) . ' ENGINE=InnoDB');
     }
 }
 

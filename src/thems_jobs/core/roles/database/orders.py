@@ -1,34 +1,37 @@
 """The orders that a restore removes from the shop."""
 
+import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
+from typing import Any
 
 from thems_jobs.core import humanize
+from thems_jobs.core.importing.sql import quote_name
 
 MAX_LISTED = 20
 _HPOS = (
-    "EXISTS (SELECT 1 FROM PREFIX_options"
+    "EXISTS (SELECT 1 FROM `PREFIX_options`"
     " WHERE option_name = 'woocommerce_custom_orders_table_enabled' AND option_value = 'yes')"
 )
 _DRAFTS = "('auto-draft', 'wc-checkout-draft')"
-_META = "(SELECT MAX(meta_value) FROM PREFIX_postmeta WHERE post_id = ID AND meta_key = '{}')"
+_META = "(SELECT MAX(meta_value) FROM `PREFIX_postmeta` WHERE post_id = ID AND meta_key = '{}')"
 # One query for each kind of order storage: WooCommerce's two, and the sample shop's. At most one finds orders; the
 # others may fail for lack of a table. Times are UTC.
 _QUERIES = (
     (
         "SELECT id, status, total_amount AS total, currency, date_created_gmt AS created, date_updated_gmt AS changed"  # noqa: S608
-        f" FROM PREFIX_wc_orders WHERE type = 'shop_order' AND status NOT IN {_DRAFTS} AND {_HPOS}"
+        f" FROM `PREFIX_wc_orders` WHERE type = 'shop_order' AND status NOT IN {_DRAFTS} AND {_HPOS}"
     ),
     (
         f"SELECT ID AS id, post_status AS status, {_META.format('_order_total')} AS total,"  # noqa: S608
         f" {_META.format('_order_currency')} AS currency, post_date_gmt AS created, post_modified_gmt AS changed"
-        f" FROM PREFIX_posts WHERE post_type = 'shop_order' AND post_status NOT IN {_DRAFTS} AND NOT {_HPOS}"
+        f" FROM `PREFIX_posts` WHERE post_type = 'shop_order' AND post_status NOT IN {_DRAFTS} AND NOT {_HPOS}"
     ),
     (
         "SELECT id, 'placed' AS status, cents / 100 AS total, 'EUR' AS currency, placed_at AS created,"
-        " placed_at AS changed FROM PREFIX_thems_orders"
+        " placed_at AS changed FROM `PREFIX_thems_orders`"
     ),
 )
 SUMMARY = "SELECT COUNT(*), COALESCE(MAX(id), 0) FROM ({}) o"  # of a query: the number of orders, and the highest ID
@@ -53,15 +56,28 @@ class Order:
     is_new: bool
 
 
+def parse_order(row: Mapping[str, Any]) -> Order:
+    """Return the order in a row of `list_queries`, with `is_new` added. The shop has written its values.
+
+    A total that is no number counts as 0. Status and currency become single words, for messages and CSV.
+    """
+    total = re.match(
+        r"-?\d{1,18}(\.\d{1,8})?", f"{row['total']:f}" if isinstance(row["total"], Decimal) else str(row["total"])
+    )
+    status, currency = (re.sub(r"[^\w-]", "_", str(row[key] or ""))[:20] for key in ("status", "currency"))
+    return Order(int(row["id"]), status, Decimal(total[0] if total else 0), currency, bool(row["is_new"]))
+
+
 def list_queries(prefix: str) -> list[str]:
-    """Return the query for each kind of order storage, with this table prefix."""
-    return [query.replace("PREFIX_", prefix) for query in _QUERIES]
+    """Return the query for each kind of order storage, with this table prefix, which may hold any character."""
+    return [query.replace("PREFIX_", quote_name(prefix)[1:-1]) for query in _QUERIES]
 
 
 def build_summary_queries(database: str) -> list[str]:
     """Return the scripts whose one row is the number of orders and the highest order ID, whatever the table prefix."""
     return [
-        f"USE `{database}`; SET @query = REPLACE(\"{SUMMARY.format(query)}\", 'PREFIX_', ({PREFIX_QUERY}));"
+        f"USE {quote_name(database)};"
+        f" SET @query = REPLACE(\"{SUMMARY.format(query)}\", 'PREFIX_', REPLACE(({PREFIX_QUERY}), '`', '``'));"
         " PREPARE summary FROM @query; EXECUTE summary"
         for query in _QUERIES
     ]

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from thems_jobs.core.roles.database import archive
 from thems_jobs.core.roles.database.archive import Segment
-from thems_jobs.core.roles.database.binlog import Transaction
+from thems_jobs.core.roles.database.binlog import Transaction, find_unsafe_table
 from thems_jobs.core.roles.database.facts import Backup, Position
 from thems_jobs.core.times import format_local_iso
 from thems_jobs.errors import Refused, ThemsError, UsageError
@@ -171,12 +171,22 @@ def _release(waiting: dict[int, Findings], last: int) -> list[tuple[int, Finding
 def select_transactions(
     route: Route, target: Target, contents: Iterable[tuple[Segment, Content]], zone: str
 ) -> Iterator[Transaction]:
-    """Yield the transactions to replay. Raise Refused, with the last moment that can be reached, if any is lacking."""
+    """Yield the transactions to replay. Raise Refused, with the last moment that can be reached, if any is lacking.
+
+    A replay is text that runs with all rights. So it also refuses a table's name that does not fit on one line.
+    """
     reached_at = route.start.at
     try:
         for transaction in merge_segments(route.start.gtid, contents):
             if target.excludes(transaction):
                 return
+            if table := find_unsafe_table(transaction):
+                before = f"{route.start.uuid[:8]}:{transaction.gtid}"
+                raise Refused(
+                    "binlog-unsafe-name", "the binlog archive",
+                    f"transaction {before} writes to the table {table!r}, expected a name without a line break.",
+                    f"Nothing was changed. To recover all before it: thems-jobs restore --before {before}",
+                )  # fmt: skip
             reached_at = max(reached_at, transaction.at)
             yield transaction
     except Broken as broken:
