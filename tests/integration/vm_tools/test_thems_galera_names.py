@@ -56,10 +56,8 @@ def machine(server: BinlogServer) -> Iterator[Machine]:
         (machine.folder / "users").touch()
         (machine.folder / "users").chmod(0o666)
         for name in PROGRAMS:
-            write_script(
-                machine.folder / "bin" / name,
-                f'echo {name} "$(id -un)" >> "$HERE/users"; exec {shutil.which(name)} "$@"',
-            )
+            note = f'[ "$1" = --version ] || echo {name} "$(id -un)" >> "$HERE/users"'
+            write_script(machine.folder / "bin" / name, f'{note}; exec {shutil.which(name)} "$@"')
         yield machine
 
 
