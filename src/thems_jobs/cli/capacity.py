@@ -197,6 +197,7 @@ def load_test(
     from thems_jobs.jobs import load_test as job
 
     platform, stages = execute.load_platform(invocation), list["Stage"]()
+    assert invocation.platform_file  # noqa: S101 - load_platform has read it
     found, problems = job.parse_scenario(Path(scenario) if scenario else None, invocation.platform_file)
     parameters = job.Parameters(found, Limits(max_p95, max_errors / 100), stage_seconds, time.time())
     problems += job.validate(platform)
