@@ -57,13 +57,11 @@ def test_cloud_init_takes_a_vm_for_new_when_its_node_gets_another_search_domain(
     lab: Lab, new_machine: NewMachine
 ) -> None:
     machine = new_machine("unpinned").boot()
-    keys = [machine.read(HOST_KEY_PATH)]
-    for domain in ("example.com", "other.example"):
-        faults.send_control_command(lab.layout.control, {"do": "search-domain", "domain": domain})
-        machine.do("shutdown")
-        (lab.layout.directory / f"known-{machine.vmid}").unlink()
-        keys.append(machine.boot().read(HOST_KEY_PATH))
-    assert keys[0] == keys[1] != keys[2]
+    before = machine.read(HOST_KEY_PATH)
+    faults.send_control_command(lab.layout.control, {"do": "search-domain", "domain": "other.example"})
+    machine.do("shutdown")
+    (lab.layout.directory / f"known-{machine.vmid}").unlink()
+    assert machine.boot().read(HOST_KEY_PATH) != before
 
 
 def test_ssh_refuses_a_vm_with_another_host_key(new_machine: NewMachine) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.lab.real_lab import Lab, Machine
+from tests.lab.shop import Shop, Vm
 from tests.support.waiting import eventually
 from thems_jobs.lab.apt_repository import UPDATE_PACKAGE, AptRepository, Package, publish_update
 
@@ -68,9 +69,8 @@ def test_a_build_that_is_killed_again_and_again_ends_with_both_templates_on_two_
             lab.remove(machine)
 
 
-def list_templates(lab: Lab) -> list[dict[str, Any]]:
-    rows = lab.client.call("GET", "/cluster/resources", type="vm")
-    return [row for row in rows if row.get("template") and row["name"] == "shop-balancer"]
+def list_templates(lab: Lab, folder: Path) -> list[Vm]:
+    return [vm for vm in Shop(lab.layout, lab.client, folder).vms() if vm.template and vm.name == "shop-balancer"]
 
 
 def test_a_template_is_patched_or_not_built(fresh_lab: Lab, tmp_path: Path) -> None:
@@ -80,14 +80,14 @@ def test_a_template_is_patched_or_not_built(fresh_lab: Lab, tmp_path: Path) -> N
     hidden = indexes.rename(indexes.with_name("hidden"))
     assert build(lab, log, job).wait(600) == 6, log.read_text()
     assert "404" in log.read_text()
-    assert not list_templates(lab)
+    assert not list_templates(lab, tmp_path)
 
     run = build(lab, log, job)
     eventually(lambda: "still running" in log.read_text(), "the build does not retry", 120)
     hidden.rename(indexes)  # the mirror is back while the build retries
     assert run.wait(600) == 0, log.read_text()
-    template = list_templates(lab)[0]
-    clone = lab.clone(template["vmid"], "patched", node=template["node"]).boot()
+    template = list_templates(lab, tmp_path)[0]
+    clone = lab.clone(template.vmid, "patched", node=template.node).boot()
     shown = packages(clone, "show")
     assert (shown["installed"][UPDATE_PACKAGE], shown["pending"]) == ("2", {})
 
@@ -98,8 +98,8 @@ def test_an_os_upgrade_builds_no_template_that_would_lower_a_version(fresh_lab: 
     mirror.publish(Package(UPDATE_PACKAGE, "3"))
     for job in (("template", "build", "balancer"), ("provision", "balancer")):
         assert build(lab, log, job).wait(600) == 0, log.read_text()
-    templates = {row["vmid"] for row in list_templates(lab)}
+    templates = {vm.vmid for vm in list_templates(lab, tmp_path)}
     mirror.publish(Package(UPDATE_PACKAGE, "2"), Package("nano", "99"))  # behind on one package, ahead on another
     assert build(lab, log, ("os-upgrade", "balancer")).wait(600) == 6, log.read_text()
     assert f"{UPDATE_PACKAGE} 2 instead of 3" in " ".join(log.read_text().split())
-    assert {row["vmid"] for row in list_templates(lab)} == templates
+    assert {vm.vmid for vm in list_templates(lab, tmp_path)} == templates

@@ -156,6 +156,8 @@ def test_reading_a_backup_finds_a_wrong_key_and_a_changed_bit(endpoint: str, tmp
     for content in (flip_bit(whole, 100_000), flip_bit(whole, -1), whole[:-1]):
         s3.put_object("verified", name, io.BytesIO(content), len(content))
         assert "it cannot be read" in setup.backups().find_damage(saved)
+
+
 def test_doctor_checks_the_key_against_the_newest_backup(endpoint: str, tmp_path: Path) -> None:
     setup, key = BucketSetup(endpoint, tmp_path, "checked"), tmp_path / "key"
     lab = resources.find_resource("platforms", "lab.yaml").read_text()
