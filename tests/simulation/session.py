@@ -13,6 +13,7 @@ from tests.simulation.world import Cluster, Machines, World
 from tests.simulation.world_databases import Programs
 from thems_jobs.clients.certificates import EXPIRY_SCRIPT
 from thems_jobs.clients.haproxy.vip import Switchover
+from thems_jobs.clients.keepalived import RESTART, STATE_SCRIPT
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig
 from thems_jobs.clients.ssh import CommandResult
 from thems_jobs.core.facts import BackendList, Storage, TemplateImage, Unknown
@@ -191,7 +192,7 @@ class SshOfRun:
     is_reachable_after_arp = is_reachable
 
     def run(self, address: str, command: Sequence[str], _stdin: str = "", _timeout_s: float = 30.0) -> CommandResult:
-        """Simulate openssl's expiry check and the log commands: write a marker, find markers, show the backlog."""
+        """Simulate openssl's expiry check, keepalived's state, and the log commands: mark, find, show the backlog."""
         world = self._session.world
 
         def answer() -> CommandResult:
@@ -201,6 +202,11 @@ class SshOfRun:
             if command[-1] == EXPIRY_SCRIPT:
                 end = datetime.fromtimestamp(vm.certified_until, UTC)
                 return CommandResult(0, f"notAfter={end:%b %d %H:%M:%S %Y} GMT\n" if vm.certified_until else "", "")
+            if STATE_SCRIPT in command:
+                return CommandResult(0, vm.keepalived if vm.converged else "stopped", "")
+            if command == RESTART:
+                vm.keepalived = "BACKUP" if vm.keepalived == "unconfigured" else vm.keepalived
+                return CommandResult(0, "", "")
             if "-c" in command:
                 vm.log_markers[command[-1]] = world.now() + LINES_TAKE_S
                 return CommandResult(0, command[-1], "")
@@ -211,7 +217,7 @@ class SshOfRun:
                 return CommandResult(0, "".join(json.dumps({"_msg": word}) + "\n" for word in words), "")
             return CommandResult(0, f"{int(world.now()) - 600} 1000 1000000 0", "")
 
-        reads = "curl" in command or command[-1] == EXPIRY_SCRIPT
+        reads = "curl" in command or command[-1] == EXPIRY_SCRIPT or STATE_SCRIPT in command
         return self._session.read(answer) if reads else self._session.write(answer)
 
     def trust_host_keys(self, keys: Mapping[str, str]) -> None:

@@ -72,10 +72,15 @@ class Vm:
     releases: tuple[str, ...] = ()  # installed releases; the last one is active
     log_markers: dict[str, float] = field(default_factory=dict)  # log markers, and when each reaches the log server
     diskless: bool = False  # its disk was deleted
+    keepalived: str = "BACKUP"  # see clients/keepalived.py; here, nothing cures FAULT
 
     @property
     def address(self) -> str:
         return _address(self.options.get("ipconfig0", ""))
+
+    @property
+    def can_hold_vip(self) -> bool:
+        return self.keepalived == "BACKUP"
 
     @property
     def digest(self) -> str:
@@ -153,8 +158,8 @@ class World:
     def current_holder(self) -> Vm | None:
         """Return the load balancer that holds the VIP, after a failover if necessary."""
         held = self.vms.get(self.holder)
-        if held is None or not self.balances(held):
-            held = next((vm for vm in self.vms.values() if self.balances(vm)), None)
+        if held is None or not self.balances(held) or not held.can_hold_vip:
+            held = next((vm for vm in self.vms.values() if self.balances(vm) and vm.can_hold_vip), None)
             self.holder = held.vmid if held else 0
         return held
 
@@ -456,7 +461,7 @@ class Cluster:
 
     def write_record(self, record: Record, digest: str) -> None:
         vm = self.world.vms[self.world.platform.proxmox.record_vmid]
-        text = records.write(record, self.world.platform.name)
+        text = records.write(record, self.world.platform.name, vm.description)
         if text != vm.description:
             self.configure(vm.node, vm.vmid, digest, {"description": text})
 
@@ -518,8 +523,9 @@ class Machines:
             return
         vm = self._balancer(name, address)
         peers = [other for other in self.world.vms.values() if other is not vm and self.world.balances(other)]
+        self.world.before("switchover", vm)
         if self.world.current_holder() is vm and peers:
-            self.world.holder = peers[0].vmid
+            self.world.holder = max(peers, key=lambda peer: peer.can_hold_vip).vmid
         self.world.changed()
 
     def is_proxy(self, address: str) -> bool:
@@ -533,7 +539,9 @@ class Machines:
             return "Failed to connect to the host via ssh: no route to host"
         if vm.key != key:
             return "Host key verification failed."
+        self.world.before("converge", vm)
         vm.converged, vm.password = role, self.world.password
+        vm.keepalived = "BACKUP" if vm.keepalived in ("masked", "stopped") else vm.keepalived
         if role == "database" and vm.certified_until < self.world.now() + LEFT_S:
             vm.certified_until = self.world.now() + CERTIFIED_S
         self.world.changed()

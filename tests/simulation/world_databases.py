@@ -353,8 +353,8 @@ class Proxies:
 
     def holder(self) -> Vm | None:
         held = self.world.vms.get(self.held_by)
-        if held is None or not self.serves(held):
-            held = next((vm for vm in self.world.vms.values() if self.serves(vm)), None)
+        if held is None or not self.serves(held) or not held.can_hold_vip:
+            held = next((vm for vm in self.world.vms.values() if self.serves(vm) and vm.can_hold_vip), None)
             self.held_by = held.vmid if held else 0
         return held
 
@@ -428,6 +428,7 @@ class Proxies:
     def hand_over(self, name: str, address: str) -> None:
         vm = self._proxy(name, address)
         peers = [other for other in self.world.vms.values() if other is not vm and self.serves(other)]
+        self.world.before("switchover", vm)
         if self.holder() is vm and peers:
-            self.held_by = peers[0].vmid
+            self.held_by = max(peers, key=lambda peer: peer.can_hold_vip).vmid
         self.world.changed()

@@ -80,6 +80,8 @@ class Machines:
         if not self.is_on(address):
             return 255, ""
         command = " ".join(word for word in argv[at + 1 :] if word != "--")
+        if " vrrp-state " in command:  # the script of clients/keepalived.py
+            return 0, "BACKUP\n"
         if "thems-balancer" in command:
             return self._balancer(address, command, stdin)
         if "thems-packages show" in command:

@@ -38,6 +38,9 @@ VIP = "10.77.0.20"
 SSH = """#!{python} -ISE
 import json, pathlib, sys
 words = " ".join(sys.argv)
+if " vrrp-state " in words:  # the script of clients/keepalived.py
+    print("BACKUP")
+    sys.exit(0)
 for path in pathlib.Path({answers!r}).iterdir():
     if "@" + path.name in words and "-O" not in sys.argv:
         answer = json.loads(path.read_text())

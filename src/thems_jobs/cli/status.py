@@ -42,6 +42,7 @@ def status(invocation: Invocation) -> None:
     from thems_jobs.jobs.wordpress_update import list_vulnerability_warnings
     from thems_jobs.ops.binlog_archive import observe_archive
     from thems_jobs.ops.inventory.disk_usage import list_disk_warnings
+    from thems_jobs.ops.inventory.templates import list_template_stamp_warnings
     from thems_jobs.ops.monitoring.logs import find_shipping_problems
     from thems_jobs.ops.monitoring.shop import observe_shop
     from thems_jobs.ops.packages import fetch_security_updates
@@ -63,6 +64,7 @@ def status(invocation: Invocation) -> None:
         warnings = list_disk_warnings(platform, clients, facts)
         warnings += find_shipping_problems(platform, clients, facts)
         warnings += list_store_warnings(platform, facts) + list_page_cache_warnings(facts)
+        warnings += list_template_stamp_warnings(platform, clients.proxmox.fetch_resources(), clients.proxmox)
         replica = fetch_sync_marker(platform)
     warnings += list_token_warnings(os.environ, facts.at) + list_proxysql_warnings(facts)
     state = (platform, facts, plan, updates, vulnerabilities, backlog, warnings, replica, health)

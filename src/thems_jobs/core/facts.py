@@ -217,6 +217,8 @@ class UnmanagedVm:
     node: str = ""
     kept: bool = False  # a managed VM that is retained for rollback: only its name is taken
     runs: bool = False  # its node is unreachable, but its IP address responds
+    tier: str = ""  # it lacks a valid stamp, but has the pool, name and VMID of a VM of this tier
+    remedy: str = ""  # set if its tags also show that its stamp was damaged or deleted
 
 
 class NodeDegradation(StrEnum):

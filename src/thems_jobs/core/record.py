@@ -8,17 +8,19 @@ import json
 import math
 import re
 from collections.abc import Mapping
-from dataclasses import asdict, astuple, dataclass, field, replace
+from dataclasses import asdict, astuple, dataclass, field, fields, replace
 from enum import StrEnum
 from typing import Any
 
+from thems_jobs.core import notes
+from thems_jobs.core.notes import LIMIT
 from thems_jobs.core.renamed import STEPS
 from thems_jobs.core.times import format_time
 
-LIMIT = 8192
 SPIKE_PREFIX = "autoscale-"  # of the names of the autoscaler's claims
 AUTOSCALER = "autoscaler"  # `Claim.by` of the autoscaler's claim
 HEADING = "Record of platform {name}, kept by thems-jobs. Do not edit: it holds the lease and the claims."
+DAMAGED = "the record in its Notes is damaged"
 _REQUIRED_LEASE_KEYS = ("token", "holder", "until")  # written even if empty
 _OWNER = re.compile(HEADING.partition("{")[0] + "(?P<platform>[^,{]+), kept by")
 
@@ -156,20 +158,17 @@ class Record:
 
 
 def read(description: str, platform: str) -> Record:
-    """Parse the record VM's description. Old step names are translated.
+    """Parse the record VM's description. Notes are ignored, and old step names are translated.
 
     Raise ValueError if it holds no valid record, or the record of another platform.
     """
-    owner = _OWNER.match(description)
-    if owner and owner["platform"] != platform:
-        raise ValueError(f"the record belongs to platform {owner['platform']}, not to {platform}")
-    start = description.find("{")
-    if start < 0:
-        if description.strip():
-            raise ValueError("the description of the record VM contains no record")
+    owners = _OWNER.findall(description)
+    if owners and platform not in owners:
+        raise ValueError(f"the record belongs to platform {owners[0]}, not to {platform}")
+    if not description.strip():
         return Record()
     try:
-        data = json.loads(description[start:], parse_constant=_number)
+        data = _read_data(description, platform)
         return Record(
             lease=_lease(**data["lease"]) if "lease" in data else None,
             asks=tuple(_lease(*ask[:5]) for ask in data.get("asks", [])),
@@ -182,7 +181,19 @@ def read(description: str, platform: str) -> Record:
             imported=_import_state(*data["imported"][:8]) if "imported" in data else None,
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
-        raise ValueError(f"the record cannot be read: {error}") from error
+        raise ValueError(f"{DAMAGED}: {error}") from error
+
+
+def _read_data(description: str, platform: str) -> dict[str, Any]:
+    """Return the record's JSON. A note alone is no empty record: it may have overwritten the claims."""
+    data = notes.read_block(description, HEADING.format(name=platform), _is_record)
+    if data is None:
+        raise ValueError("the Notes have other text in its place")
+    return data
+
+
+def _is_record(data: Mapping[str, Any], is_alone: bool) -> bool:
+    return data.keys() <= {one.name for one in fields(Record)} and (is_alone or bool(data))
 
 
 def _number(value: Any) -> Any:
@@ -224,8 +235,11 @@ def _approval(digest: str, by: str, at: float, changes: dict[str, list[str]]) ->
     return Approval(str(digest), str(by), _number(at), {kind: tuple(names) for kind, names in changes.items()})
 
 
-def write(record: Record, platform: str) -> str:
-    """Serialize the record as a VM description. Raise ValueError if it would exceed 8192 characters."""
+def write(record: Record, platform: str, description: str = "") -> str:
+    """Return the record VM's `description` with this record. Raise ValueError if the record exceeds 8192 characters.
+
+    Notes are kept as far as they fit.
+    """
     data: dict[str, object] = {}
     if record.lease:
         data["lease"] = {
@@ -256,12 +270,12 @@ def write(record: Record, platform: str) -> str:
         data["imported"] = astuple(record.imported)
     text = json.dumps(data, separators=(",", ":"), sort_keys=True, ensure_ascii=False)
     text = text.encode("utf-8", "replace").decode()  # arguments may contain lone surrogates, which UTF-8 cannot encode
-    text = HEADING.format(name=platform) + "\n" + text
-    if len(text) > LIMIT:
+    heading = HEADING.format(name=platform)
+    if (size := len(heading) + 1 + len(text)) > LIMIT:
         raise ValueError(
-            f"the record needs {len(text)} characters, but holds only {LIMIT}: end claims that are no longer needed"
+            f"the record needs {size} characters, but holds only {LIMIT}: end claims that are no longer needed"
         )
-    return text
+    return notes.write_block(description, heading, _is_record, text)
 
 
 def holds_lease(record: Record, token: str, now: float) -> bool:

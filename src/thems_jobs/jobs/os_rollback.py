@@ -66,7 +66,7 @@ def _revert_template(platform: Platform, clients: Clients, name: str, since: int
     for found in {image.row.vmid: image for image in images}.values():
         stamp = found.stamp
         if stamp and found.config.is_template and stamp.built_at >= since and stamp.promotion is not Promotion.UNDONE:
-            text = write_image_stamp(replace(stamp, promotion=Promotion.UNDONE))
+            text = write_image_stamp(replace(stamp, promotion=Promotion.UNDONE), found.config.description)
             clients.proxmox.configure(found.row.node, found.row.vmid, found.config.digest, {"description": text})
 
 

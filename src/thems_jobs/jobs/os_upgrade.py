@@ -250,7 +250,7 @@ def _write_promotion(clients: Clients, facts: Facts, name: str, promotion: Promo
         if config is None or stamp is None or (stamp.vmid, stamp.built_at) != (template.vmid, template.built_at):
             raise IdentityMismatch(name, f"VM {template.vmid} is not the expected template.", "It was not modified.")
         if stamp.promotion is Promotion.PENDING:
-            text = write_image_stamp(replace(stamp, promotion=promotion))
+            text = write_image_stamp(replace(stamp, promotion=promotion), config.description)
             clients.proxmox.configure(template.node, template.vmid, config.digest, {"description": text})
 
 

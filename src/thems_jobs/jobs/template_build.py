@@ -428,7 +428,7 @@ def _stamp(clients: Clients, machine: Machine, stage: TemplateStage, **changes: 
     stamp = replace(stamp, making=stage, **changes)
     inherited = sorted({"ipconfig0", "nameserver", "sshkeys"} & config.options.keys())  # not for clones
     clients.proxmox.configure(
-        machine.node, machine.vmid, config.digest, {"description": write_image_stamp(stamp)},
+        machine.node, machine.vmid, config.digest, {"description": write_image_stamp(stamp, config.description)},
         delete=inherited if stage is TemplateStage.SEALED else (),
     )  # fmt: skip
     return stamp

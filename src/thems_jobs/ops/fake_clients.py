@@ -13,6 +13,7 @@ from typing import IO, Any
 
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.http_check import WebCheck
+from thems_jobs.clients.keepalived import STATE_SCRIPT
 from thems_jobs.clients.ssh import CommandResult, Ssh
 from thems_jobs.errors import Transient, Unreachable
 
@@ -82,10 +83,12 @@ class FakeSsh(Ssh):
     def run(
         self, address: str, command: Sequence[str], stdin: str | IO[bytes] = "", timeout_s: float = 30.0
     ) -> CommandResult:
-        """Simulate `thems-balancer`. Any other command exits with 127."""
+        """Simulate `thems-balancer`, and the query of keepalived's state. Any other command exits with 127."""
         del timeout_s
         if not self.is_reachable(address):
             raise Unreachable(address, "no VM responds at this address.")
+        if STATE_SCRIPT in command:
+            return CommandResult(0, "BACKUP", "")
         words = [Path(word).name for word in command if word != "sudo"]
         if words[0] != "thems-balancer" or not self._states.has_role(address, "balancer"):
             return CommandResult(127, "", f"{words[0]}: not available on a simulated VM")

@@ -31,6 +31,7 @@ from thems_jobs.ops.binaries import converge_with_binaries
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effect, Effects
 from thems_jobs.ops.roles.registry import get_effects
+from thems_jobs.ops.roles.vrrp import check_failover
 
 TEMPORARY_STOP_S = 1.0  # until a temporary VM is powered off: it has nothing to save
 HELD_FOR_LOGS = "{} has unshipped logs: it keeps running without traffic until a later run finds them shipped."
@@ -309,7 +310,8 @@ def _enter_phase(
     protected = phase is Phase.SERVING
     if (stamp, set(build_tags(stamp)), protected) != (old, set(config.tags), config.protection):
         options: dict[str, str | int] = {
-            "description": write_stamp(stamp), "tags": ";".join(build_tags(stamp)), "protection": int(protected),
+            "description": write_stamp(stamp, config.description),
+            "tags": ";".join(build_tags(stamp)), "protection": int(protected),
         }  # fmt: skip
         if phase in SWITCHED_OFF or old.phase in SWITCHED_OFF:
             options["onboot"] = int(phase not in SWITCHED_OFF)
@@ -367,6 +369,7 @@ def _check(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Ma
     health = platform.tiers[machine.tier].health
     clients.pages.check(machine.name, machine.address, health.port, health.path, health.status)
     get_effects(platform, machine.tier).check(platform, clients, facts, machine)
+    check_failover(platform, clients, machine)
     return {"warm": True, "health": "ok"}
 
 

@@ -248,7 +248,11 @@ def render_status(
     parts += _update_lines(facts, updates)
     parts += _retained_lines(platform, facts) + _warm_pool_lines(platform, facts)
     parts += _record_lines(platform, facts)
-    parts += [make_text(f"VM {s.vmid} ({s.name}) is unmanaged: {s.why}", "yellow") for s in facts.unmanaged_vms]
+    parts += [
+        make_text(f"VM {vm.vmid} ({vm.name}): {vm.why}. {vm.remedy}", "bold red") if vm.remedy
+        else make_text(f"VM {vm.vmid} ({vm.name}) is unmanaged: {vm.why}", "yellow")
+        for vm in facts.unmanaged_vms
+    ]  # fmt: skip
     parts += [make_text(text, "yellow") for text in expiry_warnings(platform, facts)]
     parts += [make_text(text, "bold yellow") for text in (*soon, *_describe_missing_redundancy(platform, facts))]
     parts += [

@@ -385,6 +385,16 @@ def test_the_record_is_read_changed_and_left_alone_when_nothing_changes(lab: Lab
     assert proxmox.read_record() == (record, digest)
 
 
+def test_notes_around_the_record_are_kept(lab: Lab) -> None:
+    above, below = "Właściciel: {Anna}\r\n", "\r\nTicket 4711"
+    make_record(lab, above + write(Record(), "shop") + below)
+    proxmox = connect(lab)
+    changed = proxmox.change_record(lambda record: set_claim(record, claim("show")))
+    config = proxmox.fetch_config("pve1", RECORD)
+    assert config is not None
+    assert config.description.rstrip() == above + write(changed, "shop") + below
+
+
 def test_a_change_that_raises_writes_nothing(lab: Lab) -> None:
     make_record(lab)
     proxmox = connect(lab)
@@ -429,8 +439,8 @@ def test_a_write_to_the_record_waits_for_its_backup_lock(lab: Lab) -> None:
 @pytest.mark.parametrize(
     ("description", "name", "found"),
     [
-        ("an operator's notes", "shop-record", "contains no record"),
-        ('{"lease": 7}', "shop-record", "cannot be read"),
+        ("an operator's notes", "shop-record", "other text in its place"),
+        ('{"lease": 7}', "shop-record", "is damaged"),
         ("", "mailserver", "named mailserver"),
         ("", "ware-record", "named ware-record, not shop-record"),
         (

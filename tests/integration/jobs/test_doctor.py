@@ -1,5 +1,6 @@
 """doctor against the lab's API. The documented privileges are sufficient and necessary for a VM's lifecycle."""
 
+import re
 import socket
 import subprocess
 import threading
@@ -336,6 +337,25 @@ def test_a_vm_outside_the_address_range_of_its_tier_is_unmanaged(site: Site) -> 
         return found is not None and "1120 (shop-web-21" in found.measured
 
     eventually(named, "the VM is not found", 15)  # /cluster/resources lacks a new VM's name for ten seconds
+
+
+def test_damaged_stamps_and_a_damaged_record_are_named_with_remedies_that_work(site: Site) -> None:
+    qemu, pool = site.lab.root.nodes("pve1").qemu, site.platform.proxmox.pool
+    for vmid, name, tags in (
+        (1100, "shop-web-1", "thems;tier-web;phase-serving"),
+        (1198, "shop-web", "thems-template"),
+    ):
+        vm = {"name": name, "pool": pool, "memory": 16, "tags": tags, "description": '{"vmid": 11'}
+        assert site.lab.ended(qemu.post(vmid=vmid, **vm)) == "OK"
+    assert site.lab.ended(qemu(1198).template.post()) == "OK"
+    qemu(8000).config.put(description="Ticket 4711")
+    eventually(lambda: {"stamp 1100", "template stamp"} <= site.wrong().keys(), "the VMs are not found", 15)
+    wrong = site.wrong()
+    assert wrong["stamp 1100"].measured == "shop-web-1: the stamp in its Notes is damaged."
+    assert "template build --force web" in wrong["template stamp"].remedy
+    for vmid, name in ((1100, "stamp 1100"), (8000, "record 8000")):
+        qemu(vmid).config.put(description=f"Ticket 4711\n{re.findall('{.*}', wrong[name].remedy)[0]}")
+    assert not {"stamp 1100", "record 8000", "unmanaged VMs"} & site.wrong().keys()
 
 
 def test_an_endpoint_that_is_down_is_found_though_another_responds(site: Site) -> None:

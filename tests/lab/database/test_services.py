@@ -1,5 +1,6 @@
 """The services of every role restart automatically after a crash or a stop."""
 
+import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 
@@ -70,3 +71,23 @@ def test_a_service_that_stays_stopped_is_started_by_the_next_provision(shop: Dat
     run = shop.do("provision", "--yes")
     assert ("converge", vm.name) in run.steps, run
     eventually(lambda: state() == "up", "it does not serve", BACK_S)
+
+
+def test_standbys_that_cannot_take_the_vip_are_reported_and_repaired(shop: DatabaseShop) -> None:
+    def read_health() -> dict[str, str]:
+        return {vm["name"]: vm["health"] for vm in json.loads(shop.do("status", "--json").output)["machines"]}
+
+    balancer, proxy = (
+        next(vm for vm in shop.tier(tier) if not shop.table(vm)["holds"]) for tier in ("balancer", "proxy")
+    )
+    shop.ssh(balancer, "sudo systemctl mask --now keepalived")
+    failing_check = """'s|script ".*"|script "/bin/false"|'"""
+    shop.ssh(proxy, f"sudo sed -i {failing_check} /etc/keepalived/keepalived.conf; sudo systemctl restart keepalived")
+    expected = {
+        balancer.name: "cannot take the VIP: keepalived is masked",
+        proxy.name: "cannot take the VIP: keepalived is in the FAULT state",
+    }
+    eventually(lambda: expected.items() <= read_health().items(), "status does not report them", BACK_S)
+    run = shop.do("provision", "--yes")
+    assert {name for action, name in run.steps if action == "converge"} == expected.keys(), run
+    assert set(read_health().values()) == {"ok"}

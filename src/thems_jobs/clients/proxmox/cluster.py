@@ -272,8 +272,11 @@ class Proxmox:
     def read_record(self) -> tuple[Record, str]:
         """Return the platform's record and its Proxmox digest. Raise Refused if it is missing or invalid."""
         config = self._record_vm()
+        return self._parse_record(config), config.digest
+
+    def _parse_record(self, config: VmConfig) -> Record:
         try:
-            return records.read(config.description, self._platform), config.digest
+            return records.read(config.description, self._platform)
         except ValueError as error:
             raise self._unreadable(f"{error}.") from error
 
@@ -293,16 +296,17 @@ class Proxmox:
             return rounds(self._swap_record, change)
 
     def _swap_record(self, change: Callable[[Record], Record]) -> Record:
-        old, digest = self.read_record()
+        config = self._record_vm()
+        old = self._parse_record(config)
         new = change(old)
         try:
-            text = records.write(new, self._platform)
+            text = records.write(new, self._platform, config.description)
         except ValueError as error:
             raise Refused(
                 "record-full", f"record VM {self._settings.record_vmid}", f"{error}.", "See: thems-jobs status."
             ) from error
-        if text != records.write(old, self._platform):
-            self.configure(self._record_node, self._settings.record_vmid, digest, {"description": text})
+        if text != records.write(old, self._platform, config.description):
+            self.configure(self._record_node, self._settings.record_vmid, config.digest, {"description": text})
         return new
 
     def _record_vm(self) -> VmConfig:

@@ -71,15 +71,20 @@ def check_record(platform: Platform, facts: Facts) -> list[Refusal]:
     ]  # fmt: skip
 
 
-def check_unmanaged_vms(facts: Facts) -> list[Refusal]:
-    """Check that no unmanaged VM uses the platform's VMID ranges, its VM names, or its pool and tag."""
+def check_unmanaged_vms(facts: Facts, tiers: Collection[str] | None = None) -> list[Refusal]:
+    """Check that no unmanaged VM uses the platform's VMID ranges, its VM names, or its pool and tag.
+
+    A job that involves only some `tiers` passes if a VM of another tier merely lacks its stamp.
+    """
     return [
-        Refusal(
+        Refusal("stamp-damaged", f"VM {vm.vmid} ({vm.name})", vm.why, "a valid stamp", vm.remedy) if vm.remedy
+        else Refusal(
             "unmanaged-vm", f"VM {vm.vmid} ({vm.name})", vm.why,
             "only VMs of this platform in its VMID ranges, names and pool",
             "It was left alone. Move it, rename it, or change the ranges in the platform file.",
         )
         for vm in facts.unmanaged_vms
+        if tiers is None or not vm.tier or vm.tier in tiers
     ]  # fmt: skip
 
 

@@ -1,13 +1,18 @@
 """VM identity: names, IP addresses, VMIDs, and the stamp that marks a VM as managed."""
 
 import json
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, fields, replace
 from itertools import islice
+from typing import Any
 
-from thems_jobs.core.facts import Facts, Machine, Phase, Stamp, UnmanagedVm, parse_machine_number
+from thems_jobs.core import notes
+from thems_jobs.core.facts import SERVED, Facts, Machine, Phase, Stamp, UnmanagedVm, parse_machine_number
 from thems_jobs.core.plan import Step
 from thems_jobs.core.schema.platform import Platform, Tier, get_vmid_range, list_addresses, list_vips
+
+HEADING = "Made by thems-jobs; changed through Jenkins only."
+NO_STAMP = "it has no thems-jobs stamp"
 
 
 def format_machine_name(platform: Platform, tier: str, number: int) -> str:
@@ -116,19 +121,22 @@ def choose_vmids(tier: Tier, taken: Iterable[int], count: int) -> list[int]:
     return list(islice((vmid for vmid in get_vmid_range(tier) if vmid not in used), count))
 
 
-def write_stamp(stamp: Stamp) -> str:
-    """Serialize a stamp as a VM description. `data` and `temporary` are omitted unless they are set."""
+def write_stamp(stamp: Stamp, description: str = "") -> str:
+    """Return a VM's `description` with this stamp; notes are kept. `data` and `temporary` are omitted unless set."""
     data = {key: value for key, value in asdict(stamp).items() if value or key not in ("data", "temporary")}
-    return f"Made by thems-jobs; changed through Jenkins only.\n{json.dumps(data, sort_keys=True)}"
+    return notes.write_block(description, HEADING, _is_stamp, json.dumps(data, sort_keys=True))
+
+
+def _is_stamp(data: Mapping[str, Any], _is_alone: bool) -> bool:
+    return {"platform", "machine", "vmid"} <= data.keys()
 
 
 def read_stamp(description: str) -> Stamp | None:
     """Return the stamp in a VM's description, or None if there is no valid one."""
-    _, brace, rest = description.partition("{")
     try:
-        data = json.loads(brace + rest)
+        data = notes.read_block(description, HEADING, _is_stamp) or {}
         stamp = Stamp(**{**data, "phase": Phase(data["phase"]), "since": float(data.get("since", 0.0))})
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except (ValueError, TypeError, KeyError, OverflowError):
         return None
     kinds = {"vmid": int, "phase": Phase, "since": float, "temporary": bool}
     valid = all(type(getattr(stamp, f.name)) is kinds.get(f.name, str) for f in fields(stamp))
@@ -154,7 +162,7 @@ def ownership_problem(platform: Platform, vmid: int, name: str, pool: str, stamp
     if pool != platform.proxmox.pool:
         return f"it is in pool {pool!r}, not in {platform.proxmox.pool!r}" if pool else "it is in no pool"
     if stamp is None:
-        return "it has no thems-jobs stamp"
+        return NO_STAMP
     if stamp.platform != platform.name:
         return f"its stamp says platform {stamp.platform!r}"
     if (stamp.vmid, stamp.machine) != (vmid, name):
@@ -162,6 +170,33 @@ def ownership_problem(platform: Platform, vmid: int, name: str, pool: str, stamp
     if not is_declared(platform, name):
         return "the platform file does not declare it: no such tier, or too few addresses"
     return "" if find_tier(platform, name) == stamp.tier else f"its stamp says tier {stamp.tier!r}"
+
+
+def diagnose_stamp(platform: Platform, vm: UnmanagedVm, tags: Collection[str], description: str) -> UnmanagedVm:
+    """Return a VM without a valid stamp, with `tier` and `remedy` set if all else shows that it is the platform's.
+
+    That is its pool, name and VMID. Its phase is taken from its tags. Only a VM that has served is worth a new stamp:
+    an unfinished one may be temporary, and a stopped one has lost what says whether it can be used again.
+    """
+    tier = find_tier(platform, vm.name) or ""
+    if vm.pool != platform.proxmox.pool or not is_declared(platform, vm.name):
+        return vm
+    if vm.vmid not in get_vmid_range(platform.tiers[tier]) or ({*tags} & _list_tier_tags(platform)) - {f"tier-{tier}"}:
+        return vm
+    phases = [phase for phase in Phase if f"phase-{phase}" in tags]
+    if len(phases) != 1:
+        return replace(vm, tier=tier)
+    if phases[0] in SERVED:
+        line = {"platform": platform.name, "machine": vm.name, "vmid": vm.vmid, "tier": tier, "phase": phases[0]}
+        remedy = f"In its Notes, replace the stamp with {json.dumps(line)} and run thems-jobs provision."
+    else:
+        remedy = f"It does not serve. Remove it as root on its node: qm stop {vm.vmid} && qm destroy {vm.vmid}"
+    state = "damaged" if HEADING in description or '"vmid"' in description else "missing"
+    return replace(vm, why=f"the stamp in its Notes is {state}", tier=tier, remedy=remedy)
+
+
+def _list_tier_tags(platform: Platform) -> set[str]:
+    return {f"tier-{tier}" for tier in platform.tiers}
 
 
 def resembles_managed_vm(platform: Platform, vmid: int, name: str, pool: str, tags: Iterable[str]) -> bool:

@@ -6,36 +6,42 @@ platform file; later ones have the highest free VMIDs of the tier's range.
 """
 
 import json
-from collections.abc import Collection, Iterable, Set
+from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import asdict
+from typing import Any
 
+from thems_jobs.core import notes
 from thems_jobs.core.facts import ImageStamp, Promotion, Storage, TemplateImage, TemplateStage
 from thems_jobs.core.schema.platform import Platform, Tier, get_vmid_range, list_addresses
 
 COPIES = 2  # of each template on shared storage, including the first
 REBUILD_AGE_RATIO = 0.5  # share of a template's allowed age after which `template build` builds a new one
 DAY_S = 86400.0
+HEADING = "Template made by thems-jobs."
 
 
-def write_image_stamp(stamp: ImageStamp) -> str:
-    """Serialize a template's stamp as a VM description."""
+def write_image_stamp(stamp: ImageStamp, description: str = "") -> str:
+    """Return a template's `description` with this stamp. Notes are kept."""
     data = asdict(stamp)
     data["trial"] = data.pop("promotion")  # the stored key
-    return f"Template made by thems-jobs.\n{json.dumps({'image': data}, sort_keys=True)}"
+    return notes.write_block(description, HEADING, _is_image_stamp, json.dumps({"image": data}, sort_keys=True))
+
+
+def _is_image_stamp(data: Mapping[str, Any], _is_alone: bool) -> bool:
+    return isinstance(data.get("image"), dict) and "making" in data["image"]
 
 
 def read_image_stamp(description: str) -> ImageStamp | None:
     """Return the template stamp in a VM's description, or None if there is no valid one."""
-    _, brace, rest = description.partition("{")
     try:
-        data = json.loads(brace + rest)["image"]
+        data = (notes.read_block(description, HEADING, _is_image_stamp) or {})["image"]
         return ImageStamp(
             platform=str(data["platform"]), template=str(data["template"]), vmid=int(data["vmid"]),
             tier=str(data["tier"]), making=TemplateStage(data["making"]), roles=str(data["roles"]),
             built_at=float(data["built_at"]), source=str(data.get("source", "")),
             promotion=Promotion(data.get("trial", "")),
         )  # fmt: skip
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except (ValueError, TypeError, KeyError, OverflowError):
         return None
 
 

@@ -156,7 +156,8 @@ def _check_vips(platform: Platform, facts: Facts) -> Iterator[Finding]:
         if role not in VIP_ROLES:
             continue
         holders = sorted(machine for machine, own in usage.machines.items() if own.holds_vip)
-        if not count_serving(platform, facts, name):  # `_check_machines` reports that
+        responds = any(own.health == "ok" for own in usage.machines.values())  # even if keepalived has failed
+        if not (count_serving(platform, facts, name) or responds):  # `_check_machines` reports that
             yield Unchecked("addresses", name)
         elif not holders:
             fact, action = f"no VM of the tier {name} holds the VIP", "On its VMs, read journalctl -u keepalived"

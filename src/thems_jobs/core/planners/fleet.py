@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from thems_jobs.core.config_digest import has_old_secrets
 from thems_jobs.core.facts import SERVED, Facts, Machine, Phase, parse_machine_number
-from thems_jobs.core.machines import gates, idle, ordering
+from thems_jobs.core.machines import failover, gates, idle, ordering
 from thems_jobs.core.machines.capacity import find_nodes, is_serving, sort_for_removal
 from thems_jobs.core.machines.expiry import expiry_warnings
 from thems_jobs.core.machines.identity import (
@@ -234,6 +234,7 @@ def _plan_tier(
         refusals += gates.check_tier_minimum(name, tier, staying, target)
     serving = [machine.name for machine in leaving if machine.phase is Phase.SERVING]
     dependencies.append(ordering.order_vip_holders_last(gone, [name for name in serving if usage.get(name).holds_vip]))
+    dependencies.append(failover.order_standby_first(facts, usage, name, steps))
     steps += gone
     if usage.joins and not is_fixed:
         returning = {machine for machine, seen in usage.machines.items() if seen.can_rejoin_concurrently}

@@ -9,6 +9,7 @@ from thems_jobs.core.facts import NodeDegradation
 from thems_jobs.core.machines import privileges
 from thems_jobs.core.machines.identity import find_tier, is_declared, list_all_tags
 from thems_jobs.core.machines.sizing import is_thick
+from thems_jobs.core.record import DAMAGED
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused
 from thems_jobs.ops.init.steps import describe_moved_record
@@ -162,6 +163,11 @@ def check_record(view: View) -> Iterator[Check]:
             "If it belongs to another platform, correct name, proxmox.record_vmid or proxmox.pool in the platform "
             f"file. If it does not exist yet: {privileges.format_record_command(platform)}"
         )
+        if DAMAGED in error.detail:
+            remedy = (
+                "Undo the edit in its Notes, or replace the record with a line {}. That drops all claims and the "
+                "deployed release: see thems-jobs explain record-unreadable."
+            )
         yield Check(name, False, describe_error(error), required, remedy)
         return
     yield Check(name, True, "It is readable.", required)

@@ -8,6 +8,7 @@ from pathlib import Path
 from thems_jobs.clients.proxmox import VmRow
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.core.checks import Check, report_next_step, report_unknown
+from thems_jobs.core.facts import UnmanagedVm
 from thems_jobs.core.humanize import format_count, format_mib
 from thems_jobs.core.machines.identity import (
     format_destroy_command,
@@ -24,12 +25,14 @@ from thems_jobs.core.machines.image import (
 )
 from thems_jobs.core.machines.sizing import check_totals, compute_totals
 from thems_jobs.core.machines.template import describe_image_remedy
+from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Tier, list_addresses, list_vips
 from thems_jobs.jobs.doctor.cluster import EXPLAIN_NODE, View
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.addresses import find_declared_addresses
+from thems_jobs.ops.inventory.ownership import classify_vms
 from thems_jobs.ops.inventory.storages import list_unreported
-from thems_jobs.ops.inventory.templates import find_image_nodes, find_images
+from thems_jobs.ops.inventory.templates import find_image_nodes, find_images, list_template_stamp_warnings
 
 
 def check_templates(view: View) -> Iterator[Check]:
@@ -124,23 +127,37 @@ def check_vms(view: View) -> Iterator[Check]:
 def check_unmanaged_vms(view: View) -> Iterator[Check]:
     """Check that no unmanaged VM or container uses the platform's VMIDs or names, and that all its VMs are declared.
 
-    VMs left by failed clones block nothing, but use disk space until root removes them.
+    A damaged stamp gets a check of its own. VMs left by failed clones block nothing, but use disk space until root
+    removes them.
     """
     unmanaged = [vm for vm in view.resources.vms if _is_unmanaged(view, vm)]
     half_cloned = [vm for vm in unmanaged if _is_half_cloned(view, vm)]
-    named = ", ".join(
-        f"{vm.vmid} ({vm.name or 'no name'}, pool {vm.pool or 'none'})" for vm in unmanaged if vm not in half_cloned
-    )
+    unstamped = _find_unstamped_vms(view)
+    in_the_way: list[VmRow | UnmanagedVm] = [vm for vm in unmanaged if vm not in half_cloned]
+    in_the_way += [vm for vm in unstamped if not vm.remedy]
+    named = ", ".join(f"{vm.vmid} ({vm.name or 'no name'}, pool {vm.pool or 'none'})" for vm in in_the_way)
     yield Check(
         "unmanaged VMs", not named, f"These are in the way: {named}." if named else "None is in the way.",
         "no unmanaged VM with the platform's VMIDs or names",
         "Move or rename them, or change the tiers and ranges in the platform file.",
     )  # fmt: skip
+    for vm in (vm for vm in unstamped if vm.remedy):
+        yield Check(f"stamp {vm.vmid}", False, f"{vm.name}: {vm.why}.", "a valid stamp", vm.remedy)
+    for warning in list_template_stamp_warnings(view.platform, view.resources, view.proxmox):
+        measured, _, remedy = warning.partition(". ")
+        yield Check("template stamp", False, f"{measured}.", "a valid stamp", remedy, needed=False)
     may_be_dead = half_cloned if half_cloned and not view.proxmox.is_cloning() else []
     if dead := [vm for vm in may_be_dead if _is_half_cloned(view, vm)]:
         measured = f"Clone tasks died and left {', '.join(f'VM {vm.vmid} on {vm.node}' for vm in dead)}."
         remedy = f"As root, on the node of each: {'; '.join(format_destroy_command(vm.vmid) for vm in dead)}"
         yield Check("failed clones", False, measured, "none: they cannot resume", remedy, needed=False)
+
+
+def _find_unstamped_vms(view: View) -> list[UnmanagedVm]:
+    """Return the VMs with the platform's pool and names that its jobs do not accept, because of their stamps."""
+    rows = [vm for vm in (*view.list_vms(), *view.list_vms(idle=True)) if vm.kind == "qemu" and not vm.template]
+    configs = {vm: view.proxmox.fetch_config(vm.node, vm.vmid) for vm in rows}
+    return classify_vms(view.platform, Record(), configs)[1]
 
 
 def _is_half_cloned(view: View, vm: VmRow) -> bool:

@@ -21,6 +21,7 @@ from thems_jobs.core.facts import (
     UnmanagedVm,
 )
 from thems_jobs.core.job import RefreshScope
+from thems_jobs.core.machines.failover import add_failover_problem
 from thems_jobs.core.machines.identity import build_tags, is_declared, mark_running
 from thems_jobs.core.machines.idle import exclude_idle_vms
 from thems_jobs.core.machines.lifecycle import LOCK_ATTEMPTS, LOCK_PAUSE_S
@@ -47,6 +48,7 @@ from thems_jobs.ops.inventory.ownership import (
 from thems_jobs.ops.inventory.task_durations import TASKS_IDLE_POLL_S, is_task_poll_due, measure_task_durations
 from thems_jobs.ops.inventory.templates import collect_template_facts
 from thems_jobs.ops.roles.registry import EFFECTS
+from thems_jobs.ops.roles.vrrp import observe_failover
 
 CLONE_VISIBLE_S = 10.0  # a requested clone appears in the task list within this time, or never
 
@@ -489,11 +491,13 @@ def _observe_roles(
     for role, effects in EFFECTS.items():
         if role in there and (roles is None or role in roles):
             seen = effects.observe(platform, clients, seen, scope)
+    seen = observe_failover(platform, clients, seen, scope) if roles is None else seen
     if seen is facts and scope and not any(step.action.about.polls_peers for step in scope.waits):
         return facts
     tiers = registry.compute_tier_usages(platform, seen)
     uses = {name: tiers[machine.tier].get(name) for name, machine in seen.machines.items()}
     serving = {name: uses[name].health for name, machine in seen.machines.items() if machine.phase is Phase.SERVING}
+    serving = {name: add_failover_problem(seen, name, health) for name, health in serving.items()}
     leaving = [name for name, machine in seen.machines.items() if machine.phase is Phase.DRAINING]
     machines = {name: replace(m, health=serving.get(name) or m.health) for name, m in seen.machines.items()}
     quiet_since = {name: seen.quiet_since.get(name, seen.at) for name in leaving if uses[name].quiet}

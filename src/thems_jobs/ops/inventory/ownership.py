@@ -6,7 +6,9 @@ from dataclasses import replace
 from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
 from thems_jobs.core.facts import IDLE, SWITCHED_OFF, Machine, Node, Phase, Stamp, Unknown, UnmanagedVm
 from thems_jobs.core.machines.identity import (
+    NO_STAMP,
     build_tags,
+    diagnose_stamp,
     find_tier,
     get_address,
     is_declared,
@@ -108,6 +110,9 @@ def classify_vms(
             orphaned.append(UnmanagedVm(row.vmid, stamp.machine, row.pool, by, row.node, kept=True))
         elif row.vmid not in names and (config.is_half_cloned or (config.lock == "clone" and awaits_pool)):
             orphaned.append(UnmanagedVm(row.vmid, config.name, row.pool, FAILED_CLONE.format(CLONE_LOST), row.node))
+        elif reason == NO_STAMP and row.vmid not in names:
+            vm = UnmanagedVm(row.vmid, config.name, row.pool, reason)
+            unmanaged.append(diagnose_stamp(platform, vm, config.tags, config.description))
         else:
             reject(row, config.name, reason)
     machines, duplicates, old = split_duplicates(platform, found)

@@ -49,6 +49,21 @@ def find_images(platform: Platform, tier: str, resources: Resources, proxmox: Pr
             yield TemplateCandidate(row, config, None)
 
 
+def list_template_stamp_warnings(platform: Platform, resources: Resources, proxmox: Proxmox) -> list[str]:
+    """Return a warning for each template that thems-jobs built, but whose stamp is damaged or missing."""
+    tiers, warnings = {tier.template.name: name for name, tier in platform.tiers.items()}, list[str]()
+    online = {node.name for node in resources.nodes.values() if node.online}
+    for row in resources.vms:
+        if row.pool == platform.proxmox.pool and row.name in tiers and TAG in row.tags and row.node in online:
+            config = proxmox.fetch_config(row.node, row.vmid)
+            if config and config.is_template and read_image_stamp(config.description) is None:
+                warnings.append(
+                    f"Template {row.vmid} ({row.name}): the stamp in its Notes is damaged or missing. Run thems-jobs "
+                    f"template build --force {tiers[row.name]}, and remove it once no VM depends on it."
+                )
+    return warnings
+
+
 def collect_template_facts(
     platform: Platform, resources: Resources, proxmox: Proxmox, among: Collection[Promotion]
 ) -> dict[str, Any]:

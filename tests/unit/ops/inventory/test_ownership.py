@@ -4,19 +4,23 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from rich.console import Console
 
 from thems_jobs import resources
 from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
 from thems_jobs.config.platform_file import read_platform
-from thems_jobs.core.facts import Facts, ImageStamp, Node, Phase, Stamp, TemplateStage
+from thems_jobs.core.facts import SERVED, Facts, ImageStamp, Node, Phase, Stamp, TemplateStage
+from thems_jobs.core.machines.gates import check_unmanaged_vms
 from thems_jobs.core.machines.identity import (
     build_tags,
     describe_orphaned_vm,
     find_free_names,
     list_unreachable_vms,
+    read_stamp,
     write_stamp,
 )
 from thems_jobs.core.machines.image import write_image_stamp
+from thems_jobs.core.plan import Plan
 from thems_jobs.core.record import Intent, Record
 from thems_jobs.ops.inventory.ownership import (
     classify_vms,
@@ -24,6 +28,7 @@ from thems_jobs.ops.inventory.ownership import (
     drop_unreachable,
     select_candidate_rows,
 )
+from thems_jobs.output.status import render_status
 
 PLATFORM = read_platform(resources.find_resource("platforms", "lab.yaml"), {})
 
@@ -152,3 +157,38 @@ def test_a_retained_vm_on_an_offline_node_only_reserves_its_name() -> None:
     facts = Facts(0.0, Record(), unreachable_vms=tuple(unreachable))
     assert [vm.name for vm in list_unreachable_vms(PLATFORM, facts, "web")] == ["shop-web-4"]
     assert find_free_names(PLATFORM, "web", facts, 4) == ["shop-web-1", "shop-web-2", "shop-web-5", "shop-web-6"]
+
+
+def diagnose(vmid: int, name: str, description: str, *tags: str) -> Facts:
+    found = VmConfig(name, description, "digest", tags, "", False, 0.0, {})
+    return Facts(0.0, Record(), unmanaged_vms=tuple(classify_vms(PLATFORM, Record(), {row(vmid, name): found})[1]))
+
+
+@pytest.mark.parametrize(
+    ("description", "state"), [(config(1100, "shop-web-1").description[:-1], "damaged"), ("Ticket 4711", "missing")]
+)
+@pytest.mark.parametrize("phase", Phase)
+def test_only_a_vm_that_has_served_is_offered_a_new_stamp(description: str, state: str, phase: Phase) -> None:
+    facts = diagnose(1100, "shop-web-1", description, "thems", "tier-web", f"phase-{phase}")
+    (refusal,) = check_unmanaged_vms(facts)
+    assert (refusal.reference, refusal.measured) == ("stamp-damaged", f"the stamp in its Notes is {state}")
+    assert read_stamp(refusal.remedy) == (Stamp("shop", "shop-web-1", 1100, "web", phase) if phase in SERVED else None)
+    console = Console(width=300, record=True)
+    console.print(render_status(PLATFORM, facts, Plan(), {}))
+    assert f"{refusal.measured}. {refusal.remedy}" in console.export_text()
+
+
+@pytest.mark.parametrize(
+    ("vmid", "name", "tags", "tier"),
+    [
+        (1100, "shop-web-1", ("tier-web", "phase-serving"), "web"),
+        (1100, "shop-web-1", (), "web"),
+        (1100, "shop-web-1", ("tier-db", "phase-serving"), ""),
+        (1100, "mailserver", ("tier-web", "phase-serving"), ""),
+        (7000, "shop-web-1", ("tier-web", "phase-serving"), ""),
+    ],
+)
+def test_a_vm_without_a_stamp_has_a_tier_only_if_all_else_agrees(
+    vmid: int, name: str, tags: tuple[str, ...], tier: str
+) -> None:
+    assert [vm.tier for vm in diagnose(vmid, name, "", *tags).unmanaged_vms] == [tier]

@@ -79,7 +79,8 @@ def plan(platform: Platform, facts: Facts, confirmed: str) -> Plan:
     seen = read(platform, facts)
     if not seen.unread and not seen.coming and not seen.positions and not seen.empty and seen.present:
         return _recovered(platform, facts, settings)
-    refusals = gates.check_quorum(facts) + gates.check_record(platform, facts) + gates.check_unmanaged_vms(facts)
+    refusals = gates.check_quorum(facts) + gates.check_record(platform, facts)
+    refusals += gates.check_unmanaged_vms(facts, (settings.tier, settings.proxy_tier))
     refusals += _check_readable(seen) + _check_has_data(seen, settings) + _check_single_uuid(facts, seen)
     bootstrapped, made = bool(seen.present or seen.coming), PlanFragment()
     if bootstrapped:

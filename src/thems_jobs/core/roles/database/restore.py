@@ -18,6 +18,7 @@ from thems_jobs.core.roles.database.facts import NO_DATABASE, Backup, DatabaseFa
 from thems_jobs.core.roles.database.recovery import NOT_RUNNING
 from thems_jobs.core.roles.database.replay import Target
 from thems_jobs.core.rules import TierUsage
+from thems_jobs.core.schema.database import DatabaseCluster
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import format_local_iso
 
@@ -76,7 +77,7 @@ def plan(platform: Platform, facts: Facts, source: Target | str, since: float) -
     )
     reported = {name: known.all_member_states.get(name, Unknown(NOT_RUNNING)) for name in names}
     seen = {name: state for name, state in reported.items() if isinstance(state, MemberState)}
-    refusals = _check_gates(platform, facts, settings.tier, reported)
+    refusals = _check_gates(platform, facts, settings, reported)
     old = {name: s for name, s in seen.items() if s.emptied_for != wanted or s.emptied_at < since}
     emptied = _plan_wipe(backup, old, known)
     new = {name: state for name, state in seen.items() if name not in old}
@@ -137,10 +138,12 @@ def _check_restorable(backup: Backup, damage: str, states: Mapping[str, MemberSt
 
 
 def _check_gates(
-    platform: Platform, facts: Facts, tier: str, states: Mapping[str, MemberState | Unknown]
+    platform: Platform, facts: Facts, settings: DatabaseCluster, states: Mapping[str, MemberState | Unknown]
 ) -> list[Refusal]:
     """Refuse unless there are database nodes, and all of them can be read."""
-    refusals = gates.check_quorum(facts) + gates.check_record(platform, facts) + gates.check_unmanaged_vms(facts)
+    tier = settings.tier
+    refusals = gates.check_quorum(facts) + gates.check_record(platform, facts)
+    refusals += gates.check_unmanaged_vms(facts, (tier, settings.proxy_tier))
     refusals += gates.refuse_unreachable_vms(list_unreachable_vms(platform, facts, tier))
     refusals += [_unreadable_refusal(name, one.reason) for name, one in states.items() if isinstance(one, Unknown)]
     hidden = [vm for vm in facts.unreachable_vms if vm.kept and find_tier(platform, vm.name) == tier]

@@ -235,3 +235,9 @@ def test_a_running_node_without_quorum_is_not_advised_to_be_started() -> None:
     (refusal,) = recovery.plan(PLATFORM, facts, "").refusals
     assert "fix the network" in refusal.remedy
     assert "thems-galera leave" in refusal.remedy
+
+
+@pytest.mark.parametrize(("tier", "blocks"), [("web", False), ("db", True), ("proxy", True), ("", True)])
+def test_a_vm_without_a_stamp_blocks_only_if_it_may_concern_the_database(tier: str, blocks: bool) -> None:
+    facts, vm = crashed(stopped(9), stopped(8), stopped(7)), UnmanagedVm(7000, "some-vm", "shop", "no stamp", tier=tier)
+    assert bool(recovery.plan(PLATFORM, replace(facts, unmanaged_vms=(vm,)), "shop-db-1").refusals) is blocks

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.fact_builders import cluster_in, seeing
 from tests.support.sample_database_tier import PLATFORM, UUID, facts_with_databases, members
-from thems_jobs.core.facts import Facts, Unknown
+from thems_jobs.core.facts import Facts, Unknown, UnmanagedVm
 from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
 from thems_jobs.core.planners import predict
 from thems_jobs.core.roles.database import restore
@@ -175,3 +175,9 @@ def test_a_backup_of_a_newer_release_series_is_refused(version: str, refused: bo
     states = {name: replace(s, version="10.11.6-MariaDB") for name, s in standings(facts).items()}
     references = {one.reference for one in plan(seeing(facts, all_member_states=states)).refusals}
     assert references == ({"database-version-mismatch"} if refused else set())
+
+
+@pytest.mark.parametrize(("tier", "blocks"), [("web", False), ("db", True), ("proxy", True), ("", True)])
+def test_a_vm_without_a_stamp_blocks_only_if_it_may_concern_the_database(tier: str, blocks: bool) -> None:
+    facts, vm = damaged(90, 90, 88), UnmanagedVm(7000, "some-vm", "shop", "no stamp", tier=tier)
+    assert bool(plan(replace(facts, unmanaged_vms=(vm,))).refusals) is blocks
