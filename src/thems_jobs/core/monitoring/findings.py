@@ -10,6 +10,7 @@ from thems_jobs.core.facts import EXPIRY_UNKNOWN, Facts, Phase, Unknown
 from thems_jobs.core.machines.capacity import compute_targets, count_serving, describe_problem
 from thems_jobs.core.machines.disk_usage import NEARLY_FULL
 from thems_jobs.core.machines.expiry import TOKEN, describe_mtls_expiry, find_expiries
+from thems_jobs.core.machines.failover import FailoverFacts
 from thems_jobs.core.monitoring.problems import UNNOTICED, Finding, Problem, Unchecked
 from thems_jobs.core.planners.health import list_unhealthy_nodes
 from thems_jobs.core.roles import registry, store
@@ -156,8 +157,8 @@ def _check_vips(platform: Platform, facts: Facts) -> Iterator[Finding]:
         if role not in VIP_ROLES:
             continue
         holders = sorted(machine for machine, own in usage.machines.items() if own.holds_vip)
-        responds = any(own.health == "ok" for own in usage.machines.values())  # even if keepalived has failed
-        if not (count_serving(platform, facts, name) or responds):  # `_check_machines` reports that
+        has_keepalived_failed = bool(usage.machines.keys() & facts.get(FailoverFacts).problems.keys())
+        if not (count_serving(platform, facts, name) or has_keepalived_failed):  # `_check_machines` reports that
             yield Unchecked("addresses", name)
         elif not holders:
             fact, action = f"no VM of the tier {name} holds the VIP", "On its VMs, read journalctl -u keepalived"
