@@ -45,7 +45,7 @@ from thems_jobs.ops.inventory.ownership import (
     select_candidate_rows,
     split_duplicates,
 )
-from thems_jobs.ops.inventory.task_durations import TASKS_IDLE_POLL_S, is_task_poll_due, measure_task_durations
+from thems_jobs.ops.inventory.task_durations import TASKS_IDLE_POLL_S, is_task_poll_due, read_task_history
 from thems_jobs.ops.inventory.templates import collect_template_facts
 from thems_jobs.ops.roles.registry import EFFECTS
 from thems_jobs.ops.roles.vrrp import observe_failover
@@ -146,7 +146,7 @@ def _observe_all(
         **(
             {"history": before.history, "task_durations": before.task_durations}
             if before
-            else _read_task_history(clients)
+            else read_task_history(clients)
         ),
     )
     if before or (roles is not None and not unreachable):
@@ -174,14 +174,6 @@ def _read_token_expiry(clients: Clients) -> float:
     except ThemsError:  # doctor reports it
         return EXPIRY_UNKNOWN
     return (token.ends_at or 0.0) if token else 0.0
-
-
-def _read_task_history(clients: Clients) -> dict[str, Any]:
-    """Return recent task durations. They only tune estimates and polling, so errors are ignored."""
-    try:
-        return measure_task_durations(clients.proxmox.list_tasks())
-    except ThemsError:
-        return measure_task_durations(())
 
 
 def _query_nodes_directly(platform: Platform, clients: Clients, resources: Resources) -> Resources:

@@ -7,6 +7,8 @@ from typing import Any
 from thems_jobs.clients.proxmox import Task
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.plan import Action
+from thems_jobs.errors import ThemsError
+from thems_jobs.ops.clients import Clients
 
 # Polling is fastest at the ages at which earlier tasks ended; otherwise the interval is a fraction of the task's age.
 # An average duration would fit neither linked clones nor full clones.
@@ -49,3 +51,11 @@ def compute_poll_interval(runs_s: float, took_s: Collection[float]) -> float:
     if runs_s < 0.9 * min(took_s, default=0.0):
         return TASKS_IDLE_POLL_S
     return min(TASKS_POLL_S, max(TASKS_SOONEST_S, TASKS_LATE * runs_s))
+
+
+def read_task_history(clients: Clients) -> dict[str, Any]:
+    """Return recent task durations. They only tune estimates and polling, so errors are ignored."""
+    try:
+        return measure_task_durations(clients.proxmox.list_tasks())
+    except ThemsError:
+        return measure_task_durations(())
