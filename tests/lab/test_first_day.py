@@ -212,11 +212,9 @@ def test_vms_keep_their_identity_through_a_key_rotation_new_dns_settings_and_a_p
     terminal.run("thems-jobs lab fault search-domain other.example")
     cut_power(shop)
     assert read_host_keys(shop) == host_keys
-    advice = re.search(
-        r"thems-jobs galera-recover --bootstrap shop-db-\d", terminal.run("thems-jobs galera-recover", 4)
-    )
+    advice = re.search(r"--bootstrap shop-db-\d", terminal.run("thems-jobs galera-recover", 4))
     assert advice
-    terminal.run(f"{advice[0]} --yes")
+    terminal.run(f"thems-jobs galera-recover {advice[0]} --yes")
     terminal.run("thems-jobs scale --tier web=3 --event gala --until '1 hour' --yes")
     buy_and_pay(layout.shop, opened.payu)
     assert len(shop.tier("web")) == 3

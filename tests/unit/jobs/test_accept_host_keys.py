@@ -47,6 +47,13 @@ def test_a_refused_plan_names_the_changed_key_first() -> None:
     assert [refusal.reference for refusal in found.refusals] == ["host-key-changed", "recovery-unreadable"]
 
 
+def test_the_vm_is_not_repaired_past_a_closed_gate() -> None:
+    facts = with_changed_keys({"shop-web-1": NEW})
+    whole = provision.plan(PLATFORM, provision.Parameters(), facts)
+    repairs = frozenset({"start shop-lb-1", *(step.key for step in whole.steps)})
+    assert refuse_changed_host_keys(facts, replace(whole, repairs=repairs)).repairs == {"start shop-lb-1"}
+
+
 def test_only_the_named_vms_are_accepted_and_the_approval_covers_the_key() -> None:
     facts = with_changed_keys({"shop-web-1": NEW, "shop-web-2": NEW})
     one = plan(PLATFORM, ["shop-web-2"], facts)

@@ -103,7 +103,10 @@ def refuse_changed_host_keys(facts: Facts, plan: Plan) -> Plan:
         for name, machine in sorted(facts.machines.items())
         if machine.host_key_changed and name not in accepted and (name in awaited or plan.refusals)
     )  # fmt: skip
-    return replace(plan, refusals=(*refusals, *plan.refusals)) if refusals else plan
+    if not refusals:
+        return plan
+    futile = {step.key for step in plan.steps if step.target in {refusal.subject for refusal in refusals} & awaited}
+    return replace(plan, refusals=(*refusals, *plan.refusals), repairs=plan.repairs - futile)
 
 
 def check_template(name: str, tier: Tier, facts: Facts) -> list[Refusal]:
