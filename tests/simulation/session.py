@@ -181,6 +181,7 @@ class SshOfRun:
     """A fake of `clients.ssh.Ssh`."""
 
     public_key = "ssh-ed25519 AAAA"
+    public_keys = (public_key,)
 
     def __init__(self, session: Session) -> None:
         self._session, self._machines = session, Machines(session.world)

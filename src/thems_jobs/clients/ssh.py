@@ -12,6 +12,7 @@ import weakref
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import IO, Any
 
@@ -69,7 +70,12 @@ class Ssh:
 
         It is always derived from the private key, because a key that Jenkins binds to a file has no .pub beside it.
         """
-        return " ".join(derive_public_key(self.key_file).split()[:2])
+        return strip_comment(derive_public_key(self.key_file))
+
+    @cached_property
+    def public_keys(self) -> tuple[str, ...]:
+        """The public keys with which this client can log in: the current one and, during a rotation, the old one."""
+        return tuple(strip_comment(derive_public_key(file)) for file in (self.key_file, self._old_key_file) if file)
 
     @property
     def options(self) -> tuple[str, ...]:
@@ -287,6 +293,11 @@ class Ssh:
     def _drop(self, address: str) -> None:
         arguments = ["ssh", *self.options, "-O", "exit", f"{self.user}@{address}"]
         subprocess.run(arguments, capture_output=True, timeout=CONNECT_TIMEOUT_S, check=False)
+
+
+def strip_comment(key: str) -> str:
+    """Return a public key as "TYPE BASE64"; "" for an empty text."""
+    return " ".join(key.split()[:2])
 
 
 def derive_public_key(key_file: Path) -> str:

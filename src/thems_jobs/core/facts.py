@@ -146,6 +146,8 @@ class Machine:
     power: str = ""
     host_key: str = ""
     host_key_changed: bool = False  # its SSH server does not have the key of its stamp; `host_key` is then ""
+    authorized_key: str = ""  # the public key that it was last given, according to Proxmox's `sshkeys`
+    has_revoked_key: bool = False  # it is switched off, and the jobs no longer have that key: it is never started again
     ssh_open: bool = False
     hung: bool = False  # it runs and has had time to boot, but responds to nothing; see machines/hung.py
     converged: str = ""  # digest of its configuration, from its stamp or from this run

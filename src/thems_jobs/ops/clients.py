@@ -16,7 +16,7 @@ from thems_jobs.clients.mysql import Databases, ProxySql
 from thems_jobs.clients.packages import MachinePackages
 from thems_jobs.clients.proxmox import Proxmox
 from thems_jobs.clients.releases import Archives
-from thems_jobs.clients.ssh import Ssh
+from thems_jobs.clients.ssh import Ssh, strip_comment
 from thems_jobs.clients.store_machines import StoreMachines
 from thems_jobs.clients.web_releases import WebReleases
 from thems_jobs.clock import Clock
@@ -90,8 +90,7 @@ class Clients:
 
     def read_host_key(self, node: str, vmid: int) -> str:
         """Return a VM's SSH host key, read through the guest agent; "" if the agent is not responding yet."""
-        key = self.proxmox.read_guest_file(node, vmid, HOST_KEY)
-        return " ".join(key.split()[:2]) if key else ""
+        return strip_comment(self.proxmox.read_guest_file(node, vmid, HOST_KEY) or "")
 
     def cancel(self) -> None:
         """Cancel running Ansible playbooks, builds and backups."""

@@ -15,9 +15,12 @@ def test_the_public_key_is_derived_from_the_private_key(tmp_path: Path) -> None:
     key = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "shop", "-f", key], check=True)
     beside = tmp_path / "key.pub"
-    known = beside.read_text().strip()
+    known = beside.read_text().removesuffix(" shop\n")
     beside.unlink()
     assert Ssh("thems", key, tmp_path).public_key == known
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", tmp_path / "new"], check=True)
+    rotating = Ssh("thems", tmp_path / "new", tmp_path, key)
+    assert rotating.public_keys == (rotating.public_key, known)
 
 
 @pytest.mark.parametrize("text", ["", "no key\n"])

@@ -153,6 +153,7 @@ def _staying(facts: Facts, tier: str) -> int:
 def _usable(facts: Facts, tier: str) -> list[Machine]:
     """Return a tier's retained VMs that can be started now, newest build first."""
     able = [m for m in facts.list_retained(tier) if not m.locked and m.address not in facts.taken_addresses]
+    able = [machine for machine in able if not machine.has_revoked_key]
     return sorted(able, key=lambda machine: -parse_build_time(machine.build))
 
 

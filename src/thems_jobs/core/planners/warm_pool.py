@@ -41,7 +41,7 @@ def is_usable(platform: Platform, facts: Facts, machine: Machine) -> bool:
     newest = template is None or machine.build == template.build
     certified = facts.at - parse_build_time(machine.build) < MTLS_VALIDITY_S
     there = node is not None and node.online and not machine.locked and not machine.running
-    there = there and machine.address not in facts.taken_addresses
+    there = there and machine.address not in facts.taken_addresses and not machine.has_revoked_key
     promoted = newest and machine.build not in facts.unpromoted_builds
     return there and as_configured and certified and promoted and compute_max_standby_s(platform, facts, machine) >= 0
 

@@ -45,6 +45,7 @@ from thems_jobs.ops.inventory.ownership import (
     select_candidate_rows,
     split_duplicates,
 )
+from thems_jobs.ops.inventory.ssh_keys import add_host_key, mark_revoked_key, verify_host_key
 from thems_jobs.ops.inventory.task_durations import TASKS_IDLE_POLL_S, is_task_poll_due, read_task_history
 from thems_jobs.ops.inventory.templates import collect_template_facts
 from thems_jobs.ops.roles.registry import EFFECTS
@@ -193,7 +194,7 @@ def _find_partitioned_nodes(clients: Clients, facts: Facts) -> list[str]:
 
 def _observe_guests(platform: Platform, clients: Clients, facts: Facts, roles: Collection[str] | None) -> Facts:
     """Add the state reported by the running VMs to the facts from Proxmox."""
-    known = list(facts.machines.values())
+    known = [mark_revoked_key(clients, machine) for machine in facts.machines.values()]
     probes = clients.clock.map_parallel(
         lambda machine: may_run(machine) and clients.ssh.is_reachable(machine.address), known
     )
@@ -212,7 +213,7 @@ def _observe_guests(platform: Platform, clients: Clients, facts: Facts, roles: C
         ),
     )
     asked = [m for m in seen.machines.values() if roles is None or platform.tiers[m.tier].role in roles]
-    verified = clients.clock.map_parallel(lambda machine: _verify_host_key(clients, machine), asked)
+    verified = clients.clock.map_parallel(lambda machine: verify_host_key(clients, machine), asked)
     seen = replace(seen, machines={**seen.machines, **{machine.name: machine for machine in verified}})
     return add_certificate_expiries(mark_hung_vms(platform, clients, seen) if roles is None else seen, ends)
 
@@ -267,23 +268,7 @@ def _apply_ssh_probe(clients: Clients, machine: Machine, ssh_open: bool) -> Mach
         return machine
     running = ssh_open or clients.proxmox.is_running(machine.node, machine.vmid)
     machine = replace(machine, running=running, ssh_open=ssh_open, was_locked=machine.is_locked_by_proxmox)
-    return _with_host_key(clients, machine) if ssh_open else machine
-
-
-def _with_host_key(clients: Clients, machine: Machine) -> Machine:
-    """Return a reachable VM with its host key, read through the guest agent if necessary."""
-    if machine.host_key or machine.host_key_changed:
-        return machine
-    return replace(machine, host_key=clients.read_host_key(machine.node, machine.vmid))
-
-
-def _verify_host_key(clients: Clients, machine: Machine) -> Machine:
-    """Return the VM, marked and without a host key if its SSH server does not have the key of its stamp."""
-    if not (machine.ssh_open and machine.stamp and (known := machine.stamp.host_key)):
-        return machine
-    clients.ssh.trust_host_keys({machine.address: known})
-    changed = clients.ssh.has_other_host_key(machine.address)
-    return replace(machine, host_key="" if changed else known, host_key_changed=changed)
+    return add_host_key(clients, machine) if ssh_open else machine
 
 
 # Operations in progress
@@ -467,7 +452,7 @@ def _probe_ssh(clients: Clients, machine: Machine) -> Machine:
         return replace(machine, ssh_open=False)
     try:
         booted = machine.updated(ssh_open=True, running=True, power="", task="")
-        return _verify_host_key(clients, _with_host_key(clients, booted))
+        return verify_host_key(clients, add_host_key(clients, booted))
     except ThemsError:
         return machine  # the agent is not up yet or the VM is gone; the wait has a timeout
 

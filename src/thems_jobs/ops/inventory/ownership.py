@@ -2,8 +2,10 @@
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
+from urllib.parse import unquote
 
 from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
+from thems_jobs.clients.ssh import strip_comment
 from thems_jobs.core.facts import IDLE, SWITCHED_OFF, Machine, Node, Phase, Stamp, Unknown, UnmanagedVm
 from thems_jobs.core.machines.identity import (
     NO_STAMP,
@@ -198,5 +200,6 @@ def _build_machine(platform: Platform, row: VmRow, config: VmConfig) -> Machine:
         locked=config.lock,
         running=row.status == "running",
         host_key=stamp.host_key,
+        authorized_key=strip_comment(unquote(config.options.get("sshkeys", ""))),
         converged=stamp.converged,
     )

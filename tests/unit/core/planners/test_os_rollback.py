@@ -87,6 +87,14 @@ def test_all_retained_vms_return_at_once_and_none_is_cloned() -> None:
     assert not [step for step in remaining.steps if step.action is Action.CLONE]
 
 
+def test_a_retained_vm_with_a_revoked_ssh_key_is_cloned_anew_instead_of_started() -> None:
+    facts = upgraded()
+    machines = {name: replace(machine, has_revoked_key=machine.idle) for name, machine in facts.machines.items()}
+    remaining = plan_os_rollback(PLATFORM, replace(facts, machines=machines), ["web"])
+    actions = [step.action for step in remaining.steps]
+    assert (actions.count(Action.WAKE), actions.count(Action.CLONE), remaining.refusals) == (0, 3, ())
+
+
 def test_a_rollback_needs_retained_vms_and_is_not_repeated() -> None:
     assert [r.reference for r in plan_os_rollback(PLATFORM, upgraded(0, 0), TIERS).refusals] == ["no-rollback-target"]
     facts = upgraded(web_kept=6)

@@ -119,6 +119,12 @@ def test_the_scheduled_run_updates_standby_vms() -> None:
     assert sorted(change.kind for change in rebuilt.changes) == ["create"] * 3 + ["discard"] * 3
 
 
+def test_a_standby_vm_with_a_revoked_ssh_key_is_replaced_and_never_started() -> None:
+    facts = with_ready(3, has_revoked_key=True)
+    assert Action.WAKE not in actions(plan_with_warm_pool(PLATFORM, facts, {"web": 5}))
+    assert sorted(change.kind for change in plan_warm_pool(PLATFORM, facts).changes) == ["create"] * 3 + ["discard"] * 3
+
+
 def test_a_standby_vm_that_was_started_manually_is_left_alone() -> None:
     """Another one is created instead."""
     facts = with_ready(3)
