@@ -23,7 +23,6 @@ from thems_jobs.core.machines.image import (
     choose_image_vmid,
     compute_fresh_since,
     count_missing_templates,
-    get_build_address,
     is_image,
     is_shared,
     read_image_stamp,
@@ -34,13 +33,19 @@ from thems_jobs.core.machines.template import plan_builds
 from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.record import Record
 from thems_jobs.core.roles.registry import RULES
-from thems_jobs.core.schema.platform import Platform, Tier, build_address_options, build_hardware_options
+from thems_jobs.core.schema.platform import (
+    Platform,
+    Tier,
+    build_address_options,
+    build_hardware_options,
+    list_addresses,
+)
 from thems_jobs.errors import IdentityMismatch, StepFailed, ThemsError, Transient
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
 from thems_jobs.ops.binaries import provide_binaries
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.guest_agent import install_guest_agent
-from thems_jobs.ops.inventory.addresses import find_build_conflict
+from thems_jobs.ops.inventory.addresses import find_build_address, find_build_conflict
 from thems_jobs.ops.inventory.ownership import compute_other_usage
 from thems_jobs.ops.inventory.partial_templates import (
     find_partial_templates,
@@ -178,7 +183,7 @@ def _observe_tiers(
 
 def _without_tiers(platform: Platform, facts: Facts, tiers: Sequence[str]) -> Facts:
     """Return the facts with these tiers removed."""
-    addresses = {get_build_address(platform.tiers[tier]) for tier in tiers}
+    addresses = {address for tier in tiers for address in list_addresses(platform.tiers[tier].network)}
     return replace(
         facts,
         machines={name: machine for name, machine in facts.machines.items() if machine.tier not in tiers},
@@ -203,8 +208,9 @@ def _observe_tier(
     roles = _roles(platform, parameters, tier, clients, newest, since)
     templates = select_current_templates(newest, platform.tiers[tier], roles, since)
     missing = count_missing_templates(platform, platform.tiers[tier], resources.storages, {t.node for t in templates})
+    address = find_build_address(platform, tier, resources)
     machines = find_partial_templates(
-        platform, tier, parameters.for_upgrade, clients, images, templates, missing, since, roles
+        platform, tier, parameters.for_upgrade, clients, images, templates, missing, since, roles, address
     )
     begun = any(machine.exists for machine in machines.values())
     if not begun:

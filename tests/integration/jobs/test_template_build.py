@@ -12,6 +12,7 @@ import pytest
 from tests.integration.jobs.test_doctor import admin
 from tests.support.lab_api import Lab, running_lab
 from tests.support.ports import free_port
+from tests.support.waiting import eventually
 from thems_jobs import resources
 from thems_jobs.clients import ssh
 from thems_jobs.clients.ansible import Ansible
@@ -24,7 +25,7 @@ from thems_jobs.clock import SystemClock
 from thems_jobs.config import platform_file
 from thems_jobs.core.facts import ImageStamp, TemplateStage
 from thems_jobs.core.job import RefreshScope
-from thems_jobs.core.machines.image import get_build_address, write_image_stamp
+from thems_jobs.core.machines.image import choose_build_address, write_image_stamp
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.jobs import doctor, template_build
@@ -147,7 +148,7 @@ def test_it_is_built_on_the_node_that_has_the_image(
 def test_an_image_without_a_guest_agent_is_reported_as_the_cause(yard: Yard) -> None:
     yard.lab.fault("agent", vm=9011, silent=True)
     assert "timed out after" in yard.build().message
-    with socket.create_server((get_build_address(yard.platform.tiers["web"]), ssh.PORT)) as listening:
+    with socket.create_server((choose_build_address(yard.platform.tiers["web"]), ssh.PORT)) as listening:
         threading.Thread(target=_greet, args=(listening,), daemon=True).start()
         outcome = yard.build()
     assert "SSH responds, but its guest agent does not" in outcome.message, outcome
@@ -155,7 +156,7 @@ def test_an_image_without_a_guest_agent_is_reported_as_the_cause(yard: Yard) -> 
 
 def test_a_template_under_construction_is_not_unmanaged(yard: Yard) -> None:
     yard.build()
-    with socket.create_server((get_build_address(yard.platform.tiers["web"]), ssh.PORT)) as listening:
+    with socket.create_server((choose_build_address(yard.platform.tiers["web"]), ssh.PORT)) as listening:
         threading.Thread(target=_greet, args=(listening,), daemon=True).start()
         view = doctor.cluster.fetch_view(yard.platform, yard.proxmox)
         seen = [*doctor.machines.check_unmanaged_vms(view), *doctor.machines.check_templates(view)]
@@ -163,6 +164,29 @@ def test_a_template_under_construction_is_not_unmanaged(yard: Yard) -> None:
     assert checks["addresses"].ok, checks["addresses"]
     assert checks["unmanaged VMs"].ok, checks["unmanaged VMs"]
     assert checks["image local:import/debian.qcow2"].measured == "It is on pve1, pve2."
+
+
+def test_a_build_finds_an_ip_address_on_every_night(yard: Yard) -> None:
+    """The presets give load balancers and proxies four addresses. Each upgrade swaps the serving and retained pair."""
+    web, qemu = yard.platform.tiers["web"], yard.lab.root.nodes("pve1").qemu
+    web = replace(web, network=replace(web.network, addresses="127.77.1.11-127.77.1.14"))
+    yard.platform = replace(yard.platform, tiers={**yard.platform.tiers, "web": web})
+    for number, phase in enumerate(("kept", "kept", "serving", "serving"), 1):
+        options = {"name": f"shop-web-{number}", "pool": "shop", "memory": 16, "tags": f"thems;phase-{phase}"}
+        assert yard.lab.ended(qemu.post(vmid=1100 + number, **options)) == "OK"
+
+    def choose_address() -> str:
+        facts = template_build.observe(
+            template_build.Parameters(("web",)), yard.platform, yard.clients, None, RefreshScope()
+        )
+        return facts.machines["shop-web"].address
+
+    with socket.create_server(("127.77.1.14", ssh.PORT)) as listening:
+        threading.Thread(target=_greet, args=(listening,), daemon=True).start()
+        eventually(lambda: choose_address() == "127.77.1.12", "it does not borrow a retained VM's address", 30)
+        assert steps(yard.build())[0] == "create ok"
+    assert yard.lab.ended(qemu(1104).delete()) == "OK"
+    assert choose_address() == "127.77.1.12", "an unfinished build keeps its address"
 
 
 def _greet(listening: socket.socket) -> None:
@@ -232,7 +256,7 @@ def test_a_copy_that_a_killed_run_began_is_waited_for_and_no_second_one_is_made(
 
 @pytest.mark.nightly
 def test_a_stopped_vm_of_someone_else_keeps_its_ip_address_only_in_the_same_vlan(yard: Yard) -> None:
-    address, qemu = get_build_address(yard.platform.tiers["web"]), yard.lab.root.nodes("pve2").qemu
+    address, qemu = choose_build_address(yard.platform.tiers["web"]), yard.lab.root.nodes("pve2").qemu
     options = {"name": "printer", "net1": "virtio,bridge=vmbr0", "ipconfig1": f"ip={address}/16"}
     assert yard.lab.ended(qemu.post(vmid=5000, **options)) == "OK"
     (refusal,) = yard.build().refusals

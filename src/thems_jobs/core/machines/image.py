@@ -64,9 +64,13 @@ def choose_image_vmid(tier: Tier, taken: Collection[int]) -> int | None:
     return next((vmid for vmid in list_image_vmids(tier) if vmid not in taken), None)
 
 
-def get_build_address(tier: Tier) -> str:
-    """Return the IP address for building a tier's templates: the last of its range, which VMs get last."""
-    return list_addresses(tier.network)[-1]
+def choose_build_address(tier: Tier, in_use: Collection[str] = (), switched_off: Collection[str] = ()) -> str:
+    """Return the IP address for building a tier's next template: the last free one, because VMs get the first.
+
+    If none is free, the build borrows that of a VM that is `switched_off` on purpose, but never one that is `in_use`
+    unless all are.
+    """
+    return min(reversed(list_addresses(tier.network)), key=lambda at: (at in in_use, at in switched_off))
 
 
 def format_copy_name(tier: Tier, number: int = 1) -> str:

@@ -14,7 +14,6 @@ from thems_jobs.core.machines.capacity import NodeCapacity, check_capacity, comp
 from thems_jobs.core.machines.image import (
     count_missing_templates,
     format_copy_name,
-    get_build_address,
     is_shared,
     list_build_names,
     list_image_vmids,
@@ -221,7 +220,7 @@ def _plan_pruning(platform: Platform, machines: Iterable[Machine], staying: int,
 
 def _check_ranges(name: str, tier: Tier, facts: Facts, steps: Sequence[Step]) -> list[Refusal]:
     """Check that each new template has a free VMID, and that the IP address for builds is free."""
-    address, refusals = get_build_address(tier), list[Refusal]()
+    refusals = list[Refusal]()
     wanted = sum(step.action in (Action.CREATE, Action.COPY) for step in steps)
     if wanted and (free := len({*list_image_vmids(tier)} - facts.taken_vmids)) < wanted:
         refusals.append(
@@ -231,11 +230,12 @@ def _check_ranges(name: str, tier: Tier, facts: Facts, steps: Sequence[Step]) ->
                 "Remove templates that no VM depends on, or widen the tier's vmids.",
             )
         )  # fmt: skip
-    if address in facts.taken_addresses and any(step.action is Action.CREATE for step in steps):
+    addresses = {facts.machines[step.target].address for step in steps if step.action is Action.CREATE}
+    for address in sorted(addresses & facts.taken_addresses.keys()):
         refusals.append(
             Refusal(
                 "ip-range-exhausted", f"tier {name}", f"{address}: {facts.taken_addresses[address]}",
-                "the tier's last address free while a template is built", "Free it, or widen the tier's range.",
+                "a free IP address while a template is built", "Free it, or widen the tier's range.",
             )
         )  # fmt: skip
     return refusals

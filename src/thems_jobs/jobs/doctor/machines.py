@@ -19,7 +19,6 @@ from thems_jobs.core.machines.identity import (
 from thems_jobs.core.machines.image import (
     count_missing_templates,
     count_template_nodes,
-    get_build_address,
     is_shared,
     list_image_vmids,
 )
@@ -29,7 +28,7 @@ from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Tier, list_addresses, list_vips
 from thems_jobs.jobs.doctor.cluster import EXPLAIN_NODE, View
 from thems_jobs.ops.clients import Clients
-from thems_jobs.ops.inventory.addresses import find_declared_addresses
+from thems_jobs.ops.inventory.addresses import find_build_address, find_declared_addresses
 from thems_jobs.ops.inventory.ownership import classify_vms
 from thems_jobs.ops.inventory.storages import list_unreported
 from thems_jobs.ops.inventory.templates import find_image_nodes, find_images, list_template_stamp_warnings
@@ -177,7 +176,9 @@ def check_addresses(view: View, base: Path, clients: Clients | None = None) -> C
     """Check that no other host uses the platform's free IP addresses or VIPs. With `clients`, stopped VMs count too."""
     platform, tiers = view.platform, view.platform.tiers
     managed = {get_address(platform, vm.name) for vm in (*view.list_vms(), *view.list_vms(idle=True))}
-    managed |= {get_build_address(tier) for tier in tiers.values() if _is_being_built(view, tier)}
+    managed |= {
+        find_build_address(platform, name, view.resources) for name in tiers if _is_being_built(view, tiers[name])
+    }
     free = {at: tier.network for tier in tiers.values() for at in list_addresses(tier.network) if at not in managed}
     free |= {vip: tiers[name].network for name, vip in list_vips(platform).items() if not view.list_vms(name)}
     ssh = Ssh(platform.ssh.user, base / platform.ssh.key_file, base)

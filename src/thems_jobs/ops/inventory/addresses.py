@@ -4,9 +4,9 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 
 from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
-from thems_jobs.core.facts import Machine
-from thems_jobs.core.machines.identity import list_unused_vips
-from thems_jobs.core.machines.image import get_build_address
+from thems_jobs.core.facts import SWITCHED_OFF, Machine
+from thems_jobs.core.machines.identity import get_address, is_declared, list_unused_vips
+from thems_jobs.core.machines.image import choose_build_address
 from thems_jobs.core.schema.platform import Network, Platform, list_addresses
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients
@@ -39,6 +39,21 @@ def find_taken_addresses(
     return {**{address: RESPONDS for address in free if responses[address]}, **declared}
 
 
+def find_build_address(platform: Platform, tier: str, resources: Resources) -> str:
+    """Return the IP address for a new build VM of the tier. See `choose_build_address`."""
+    in_use, switched_off = set[str](), set[str]()
+    for vm in resources.vms:
+        if vm.pool == platform.proxmox.pool and not vm.template and is_declared(platform, vm.name):
+            is_off = vm.status == "stopped" and any(f"phase-{phase}" in vm.tags for phase in SWITCHED_OFF)
+            (switched_off if is_off else in_use).add(get_address(platform, vm.name))
+    return choose_build_address(platform.tiers[tier], in_use, switched_off)
+
+
+def get_configured_address(config: VmConfig) -> str:
+    """Return the first IP address that cloud-init gives a VM; "" if it has none."""
+    return next((address for address, _, _ in _list_interfaces(config)), "")
+
+
 def find_build_conflict(
     platform: Platform, clients: Clients, resources: Resources, tier: str, is_first: bool
 ) -> dict[str, str]:
@@ -46,7 +61,7 @@ def find_build_conflict(
 
     After the first observation of a run, only the build VM can have just released the IP address.
     """
-    address, network = get_build_address(platform.tiers[tier]), platform.tiers[tier].network
+    address, network = find_build_address(platform, tier, resources), platform.tiers[tier].network
     declared = find_declared_addresses(platform, clients, resources, {address: network}) if is_first else {}
     probe = clients.ssh.is_reachable_after_arp if is_first else clients.ssh.is_reachable
     return declared or ({address: RESPONDS} if probe(address) else {})

@@ -7,11 +7,12 @@ from dataclasses import replace
 from thems_jobs.clients.proxmox import Resources, VmConfig
 from thems_jobs.clients.ssh import PROBE_TIMEOUT_S
 from thems_jobs.core.facts import ImageStamp, Machine, Promotion, TemplateImage, TemplateStage, Unknown
-from thems_jobs.core.machines.image import get_build_address, list_build_names, list_image_vmids, needs_rebuild
+from thems_jobs.core.machines.image import list_build_names, list_image_vmids, needs_rebuild
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Unreachable
 from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.inventory.addresses import find_build_address, get_configured_address
 from thems_jobs.ops.inventory.templates import TemplateCandidate
 
 CLOUD_INIT_STATUS = ("cloud-init", "status")
@@ -20,14 +21,14 @@ GIB_IN = {"K": 1024**-2, "M": 1024**-1, "G": 1.0, "T": 1024.0}
 
 def find_partial_templates(
     platform: Platform, tier_name: str, for_upgrade: bool, clients: Clients, images: Sequence[TemplateCandidate],
-    templates: Sequence[TemplateImage], missing: int, since: float, roles: str,
+    templates: Sequence[TemplateImage], missing: int, since: float, roles: str, address: str,
 ) -> dict[str, Machine]:  # fmt: skip
     """Return the tier's build VMs by name, with placeholders for builds that have not started.
 
     A resumable VM is keyed by the template's name, or by the next copy's name if current `templates` exist and more are
-    `missing`. Any other is keyed by NAME-VMID.
+    `missing`. Any other is keyed by NAME-VMID. `address` is the IP address for new builds.
     """
-    tier, address = platform.tiers[tier_name], get_build_address(platform.tiers[tier_name])
+    tier = platform.tiers[tier_name]
     nodes = {template.node for template in templates}
     name, names = tier.template.name, list_build_names(platform, tier, nodes)
     machines = {key: Machine(key, tier_name, 0, address) for key in (name, *names)}
@@ -39,7 +40,7 @@ def find_partial_templates(
         stale = stale or needs_rebuild(stamp, tier, roles, since)
         stale = stale or (stamp.promotion is Promotion.PENDING) is not for_upgrade
         key = f"{name}-{found.row.vmid}" if stale else names[0]
-        blank = Machine(key, tier_name, found.row.vmid, address, node=found.row.node)
+        blank = Machine(key, tier_name, found.row.vmid, get_configured_address(config) or address, node=found.row.node)
         machines[key] = observe_partial_template(clients, blank, config, stamp)
     return machines
 
@@ -56,7 +57,7 @@ def find_running_build(
     tier = platform.tiers[tier_name]
     ids, sources = {*list_image_vmids(tier)}, {template.vmid for template in templates}
     names = list_build_names(platform, tier, {template.node for template in templates})
-    blank = Machine(names[0], tier_name, 0, get_build_address(tier))
+    blank = Machine(names[0], tier_name, 0, find_build_address(platform, tier_name, resources))
     reserved = set() if isinstance(record, Unknown) else {intent.vmid for intent in record.intents.values()}
     locked = [row for row in resources.vms if row.lock == "clone" and row.vmid in ids - reserved]
     for task in clients.proxmox.list_tasks():

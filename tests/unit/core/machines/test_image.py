@@ -9,9 +9,9 @@ import pytest
 from tests.support.sample_platforms import AT, ROLE, make_platform
 from thems_jobs.core.facts import Facts, ImageStamp, Machine, Node, Promotion, Storage, TemplateImage, TemplateStage
 from thems_jobs.core.machines.image import (
+    choose_build_address,
     choose_image_vmid,
     compute_fresh_since,
-    get_build_address,
     is_image,
     needs_rebuild,
     read_image_stamp,
@@ -20,7 +20,7 @@ from thems_jobs.core.machines.image import (
 from thems_jobs.core.machines.template import plan_build
 from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.record import Record
-from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.schema.platform import Platform, list_addresses
 
 NAME, COPY, COPY2 = "debian", "debian-copy", "debian-copy2"
 IMAGE = "local:import/debian.qcow2"
@@ -319,7 +319,14 @@ def test_the_first_template_has_the_declared_id_and_later_ones_the_highest_free_
     assert choose_image_vmid(tier, set()) == 900
     assert choose_image_vmid(tier, {900, 1199, 1100}) == 1198
     assert choose_image_vmid(tier, {900, *range(1100, 1200)}) is None
-    assert get_build_address(tier) == "10.77.1.60"
+
+
+def test_a_build_takes_a_free_address_before_that_of_a_stopped_vm(platform: Platform) -> None:
+    tier = platform.tiers["web"]
+    *lower, second_last, last = list_addresses(tier.network)
+    assert choose_build_address(tier) == last == "10.77.1.60"
+    assert choose_build_address(tier, in_use={last}, switched_off={second_last}) == lower[-1]
+    assert choose_build_address(tier, in_use={*lower[1:], last, second_last}, switched_off={lower[0]}) == lower[0]
 
 
 @pytest.mark.parametrize(
