@@ -16,7 +16,7 @@ from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import perform
 
-AFTERWARDS = "If cloud-init has run again, a revoked SSH key may be back. Next, run thems-jobs provision."
+AFTERWARDS = "A revoked SSH key may be back: run thems-jobs provision (after galera-recover, if the database is down)."
 
 
 @dataclass(frozen=True)

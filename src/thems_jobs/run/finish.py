@@ -108,7 +108,7 @@ def _describe_tier_sizes(before: Facts | None, after: Facts | None) -> str:
         elif upgraded := [name for name in last if after.machines[name].build != before.machines[name].build]:
             parts.append(f"{tier} {len(upgraded)} upgraded")
         elif rekeyed := [n for n in last if before.machines[n].host_key_changed and after.machines[n].host_key]:
-            parts.append(f"{tier} {len(rekeyed)} with a new host key")
+            parts.append(f"the new host key of {' and '.join(sorted(rekeyed))} is accepted")
     return ", ".join(parts)
 
 

@@ -41,10 +41,12 @@ def test_other_tiers_can_be_changed_and_the_vm_can_be_replaced(parameters: provi
     assert not refuse_changed_host_keys(facts, provision.plan(PLATFORM, parameters, facts)).refusals
 
 
-def test_a_refused_plan_names_the_changed_key_first() -> None:
-    unreadable = Refusal("recovery-unreadable", "shop-web-1", "", "", "")
-    found = refuse_changed_host_keys(with_changed_keys({"shop-web-1": NEW}), Plan(refusals=(unreadable,)))
-    assert [refusal.reference for refusal in found.refusals] == ["host-key-changed", "recovery-unreadable"]
+def test_the_changed_key_is_named_as_the_cause_of_a_refusal_but_only_for_the_vms_concerned() -> None:
+    refusals = (Refusal("recovery-unreadable", "shop-web-1", "", "", ""), Refusal("no-quorum", "cluster", "", "", ""))
+    found = refuse_changed_host_keys(with_changed_keys({"shop-web-1": NEW, "shop-web-2": NEW}), Plan(refusals=refusals))
+    assert [(one.reference, one.subject) for one in found.refusals] == [
+        ("host-key-changed", "shop-web-1"), ("no-quorum", "cluster"),
+    ]  # fmt: skip
 
 
 def test_the_vm_is_not_repaired_past_a_closed_gate() -> None:

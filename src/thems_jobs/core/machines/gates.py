@@ -91,22 +91,24 @@ def check_unmanaged_vms(facts: Facts, tiers: Collection[str] | None = None) -> l
 def refuse_changed_host_keys(facts: Facts, plan: Plan) -> Plan:
     """Return the plan with a refusal for each VM whose host key has changed, if the plan needs to log in to it.
 
-    A plan that is refused anyway gets them all, and first: that the VM is unreachable may be its only problem.
+    That is a VM whose boot it awaits, or one that a gate refuses. The changed key replaces that refusal as its cause.
     """
-    awaited = {step.target for step in plan.steps if step.action is Action.AWAIT_BOOT}
-    accepted = {step.target for step in plan.steps if step.action is Action.ACCEPT_HOST_KEY}
-    refusals = tuple(
+    needed = {step.target for step in plan.steps if step.action is Action.AWAIT_BOOT}
+    needed |= {refusal.subject for refusal in plan.refusals}
+    needed -= {step.target for step in plan.steps if step.action is Action.ACCEPT_HOST_KEY}
+    names = [name for name, machine in sorted(facts.machines.items()) if machine.host_key_changed and name in needed]
+    if not names:
+        return plan
+    refusals = [
         Refusal(
             "host-key-changed", name, "its SSH host key has changed", "the key that it had on its first day",
             "Find out why. To accept the key that its guest agent reports: thems-jobs accept-host-keys",
         )
-        for name, machine in sorted(facts.machines.items())
-        if machine.host_key_changed and name not in accepted and (name in awaited or plan.refusals)
-    )  # fmt: skip
-    if not refusals:
-        return plan
-    futile = {step.key for step in plan.steps if step.target in {refusal.subject for refusal in refusals} & awaited}
-    return replace(plan, refusals=(*refusals, *plan.refusals), repairs=plan.repairs - futile)
+        for name in names
+    ]  # fmt: skip
+    refusals += [refusal for refusal in plan.refusals if refusal.subject not in names]
+    futile = {step.key for step in plan.steps if step.target in names}
+    return replace(plan, refusals=tuple(refusals), repairs=plan.repairs - futile)
 
 
 def check_template(name: str, tier: Tier, facts: Facts) -> list[Refusal]:
