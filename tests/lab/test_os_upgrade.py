@@ -52,6 +52,10 @@ BAD = {
         "it is booting, for the first time with new packages",
     ),
     "pages are slow": (Package(NAME, "", runs_first("usleep(10000);")), "longer than its peers'"),
+    "errors are logged": (
+        Package(NAME, "", runs_first("if (mt_rand(1, 9) === 1) { error_log('PHP Fatal error: no pictures'); }")),
+        "only its logs had this error: PHP Fatal error: no pictures",
+    ),
     "some pages fail": (
         Package(NAME, "", runs_first("if (mt_rand(1, 20) === 1) { http_response_code(500); exit; }")),
         "of its responses failed",
@@ -125,13 +129,3 @@ def test_the_same_packages_are_not_tried_twice(provisioned: Shop) -> None:
     """The run after a failed canary removes it, and all is as before."""
     provisioned.run("os-upgrade", "web", "--yes")
     provisioned.expect_settled(web=2)
-
-
-def test_log_entries_alone_warn_and_hold_back_no_package(provisioned: Shop, archive: AptRepository) -> None:
-    before = builds(provisioned)
-    logging = runs_first("if (mt_rand(1, 9) === 1) { error_log('PHP Fatal error: no pictures'); }")
-    archive.publish(Package(NAME, f"{next(VERSIONS)}", logging))
-    run, _ = upgraded(provisioned)
-    assert run.code == 5, run
-    assert "only its logs had this error: 'PHP Fatal error: no pictures'" in run.report["message"]
-    assert not set(builds(provisioned).values()) & set(before.values())

@@ -13,8 +13,6 @@ canary was; Student's t-test shows whether the mean over all periods is signific
 - Error logs are compared per kind of error with a sign test: the periods in which only the canary logged it, against
   those in which only its peers did. On identical servers the odds are even, or favour the canary, because its peers
   together get at least as much traffic. So errors that all servers log, and one-off errors, do not count.
-- Visitors can cause log entries, and must not hold back security updates. So of these errors only a failed systemd
-  unit fails a canary. The others give a warning.
 
 `tests/simulation/test_soaks.py` verifies the result: at most 3 false alarms in 1,000 soaks of identical servers, and
 at most 1 in 100 missed canaries that have 5 % more 5xx responses, have 10 % more 4xx responses or are 30 % slower.
@@ -48,7 +46,6 @@ RESPONSE_TIMEOUT_MS = 10_000  # the limit of a user's attention (Nielsen, Usabil
 # more periods. Both are low because many kinds of errors are tested. If its peers never log the error, reaching them
 # takes 17 and 10 periods.
 ERROR_P_VALUE, INCONCLUSIVE_P_VALUE = 1e-5, 1e-3
-FAILED_UNIT = " has failed"  # thems-errors ends no other kind of error with this
 SYNTHETIC_PER_VISITOR = 9  # at least one request in ten is real, so failures that hit only real traffic still show
 # Responses per server and window. A soak has 500 windows; with less traffic it would need over a quarter of them.
 LOW_TRAFFIC_RESPONSES = 8
@@ -129,15 +126,6 @@ class Verdict:
     def machine(self) -> str:
         """The canary's name."""
         return self.conditions[0].subject
-
-    @property
-    def warnings(self) -> tuple[str, ...]:
-        """A sentence on the error that only a passed canary has logged, if that is significant."""
-        error, count, p_value = _find_own_error(self.periods, lambda _: True)
-        if self.finding is not CanaryResult.PASSED or p_value >= INCONCLUSIVE_P_VALUE:
-            return ()
-        alone = f"in {count} of {len(self.periods)} periods only its logs had this error: {error!r}"
-        return (f"The canary {self.machine} passed, but {alone}. See: thems-jobs explain canary-log-errors",)
 
 
 def evaluate_canary(canary: str, windows: Iterable[Mapping[str, ResponseStats]]) -> Verdict:
@@ -270,22 +258,17 @@ def _check_latency(name: str, periods: Sequence[Pair], critical_t: float) -> Con
 
 
 def _check_log_errors(name: str, periods: Sequence[Pair]) -> Condition:
-    """Check that no systemd unit has failed only on the canary."""
-    worst, count, p_value = _find_own_error(periods, lambda kind: kind.endswith(FAILED_UNIT))
-    ok = False if p_value < ERROR_P_VALUE else None if p_value < INCONCLUSIVE_P_VALUE else True
-    alone = f"in {count} of {len(periods)} periods, only it had this error: {worst}{_significance_note(ok)}"
-    measured = "it has the same failed units as its peers, or none" if ok else alone
-    required = "no failed unit that works on its peers"
-    return Condition("canary-log-errors", name, measured, required, ok, "Find out which package causes it.")
-
-
-def _find_own_error(periods: Sequence[Pair], counts: Callable[[str], bool]) -> tuple[str, int, float]:
-    """Return the error with the sign test's lowest p-value: its text or "", the periods of the canary alone, and p."""
+    """Compare the error logs with a sign test. The error with the lowest p-value decides."""
     seen = Counter(kind for canary, others in periods for kind in canary.errors - others.errors)
     others_alone = Counter(kind for canary, others in periods for kind in others.errors - canary.errors)
-    p_values = {kind: _sign_test_p_value(count, others_alone[kind]) for kind, count in seen.items() if counts(kind)}
+    p_values = {kind: _sign_test_p_value(count, others_alone[kind]) for kind, count in seen.items()}
     worst = min(p_values, key=lambda kind: (p_values[kind], kind), default="")
-    return worst, seen[worst], p_values.get(worst, 1.0)
+    p_value = p_values.get(worst, 1.0)
+    ok = False if p_value < ERROR_P_VALUE else None if p_value < INCONCLUSIVE_P_VALUE else True
+    alone = f"in {seen[worst]} of {len(periods)} periods, only its logs had this error: {worst}{_significance_note(ok)}"
+    measured = "its logs have the same errors as its peers', or none" if ok else alone
+    required = "no error that its peers do not log"
+    return Condition("canary-log-errors", name, measured, required, ok, "Find out which package causes it.")
 
 
 def _sign_test_p_value(heads: int, tails: int) -> float:

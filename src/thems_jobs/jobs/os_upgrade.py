@@ -99,8 +99,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     remaining = plan_rolling_upgrade(platform, facts, tiers, frozenset(skipped))
     left = [] if parameters.tiers else [NO_IMAGE.format(tier=tier) for tier in _without_image(platform)]
     warnings = (*remaining.warnings, *dict.fromkeys(filter(None, skipped.values())), *left)
-    verdict = facts.get(Soak).verdict
-    remaining = replace(remaining, warnings=(*warnings, *(verdict.warnings if verdict else ())))
+    remaining = replace(remaining, warnings=warnings)
     if EDGE in (parameters.tiers or [EDGE]) and not (parameters.only or postponed):
         remaining = add_edge_steps(platform, facts, remaining, [Action.UPGRADE])
     finding = "" if remaining.steps else "Nothing to do: all VMs are from the newest template."

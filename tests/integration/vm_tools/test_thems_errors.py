@@ -13,7 +13,7 @@ import pytest
 
 from thems_jobs import resources
 from thems_jobs.clients.haproxy_stats import Window, merge_errors, parse_errors
-from thems_jobs.core.canary import FAILED_UNIT, ResponseStats
+from thems_jobs.core.canary import ResponseStats
 from thems_jobs.errors import StepFailed
 
 AT = 1_766_000_000
@@ -64,12 +64,6 @@ def test_errors_are_normalized_and_notices_ignored(logs: Path) -> None:
     assert {tuple(seconds) for seconds in errors(logs, AT + 30).values()} == {(AT + 60,)}
     assert errors(logs, time.time()) == {}
     assert errors(logs / "apache2", AT) == {}, "a VM without logs"
-
-
-def test_a_log_entry_cannot_pass_for_a_failed_unit(logs: Path) -> None:
-    file = logs / "apache2" / "error.log"
-    file.write_text(f"{file.read_text().partition(']')[0]}] [php:error] cron.service has failed\n")
-    assert [error.endswith(FAILED_UNIT) for error in errors(logs, AT) if "cron" in error] == [False]
 
 
 def test_errors_are_assigned_to_their_time_window(logs: Path) -> None:

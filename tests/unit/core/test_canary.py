@@ -76,29 +76,20 @@ def with_errors(*kinds: str) -> ResponseStats:
     return replace(GOOD, errors=frozenset(kinds))
 
 
-@pytest.mark.parametrize("every", [1, 2])
-def test_log_entries_warn_but_neither_fail_nor_delay_it(every: int) -> None:
-    noted, clean = ({"canary": with_errors("old", *new), "web-1": with_errors("old")} for new in (["PHP Fatal"], []))
-    verdict = evaluate_canary("canary", [clean if number % every else noted for number in range(PERIODS_NEEDED)])
-    assert verdict.finding is CanaryResult.PASSED
-    assert f"in {20 // every} of 20 periods only its logs had this error: 'PHP Fatal'" in verdict.warnings[0]
-    assert evaluate_canary("canary", [noted, *[clean] * 9] * 2).warnings == ()
-
-
-def test_a_failed_unit_fails_it_although_its_pages_load() -> None:
-    canary, others = with_errors("cron.service has failed", "old"), with_errors("old")
+def test_a_new_error_in_most_periods_fails_it_although_its_pages_load() -> None:
+    canary, others = with_errors("PHP Fatal error: no imagewebp()", "old"), with_errors("old")
     verdict = evaluate_canary("canary", [{"canary": canary, "web-1": others}] * PERIODS_NEEDED)
     assert verdict.finding is CanaryResult.FAILED
     assert measured(verdict)["canary-log-errors"] == (
-        "in 20 of 20 periods, only it had this error: cron.service has failed"
+        "in 20 of 20 periods, only its logs had this error: PHP Fatal error: no imagewebp()"
     )
     assert (
         evaluate_canary("canary", [{"canary": canary, "web-1": canary}] * PERIODS_NEEDED).finding is CanaryResult.PASSED
     )
 
 
-def test_an_occasionally_failed_unit_is_inconclusive_until_there_is_more_data() -> None:
-    noted, clean = ({"canary": with_errors(*kinds), "web-1": GOOD} for kinds in (["cron.service has failed"], []))
+def test_an_occasional_new_error_is_inconclusive_until_there_is_more_data() -> None:
+    noted, clean = ({"canary": with_errors(*kinds), "web-1": GOOD} for kinds in (["new"], []))
     assert evaluate_canary("canary", [noted, clean] * 10).finding is CanaryResult.INCONCLUSIVE
     assert evaluate_canary("canary", [noted, clean] * 20).finding is CanaryResult.FAILED
     assert evaluate_canary("canary", [noted, *[clean] * 9] * 2).finding is CanaryResult.PASSED
