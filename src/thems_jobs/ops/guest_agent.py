@@ -14,7 +14,7 @@ from thems_jobs.ops.clients import Clients
 MAC = re.compile(r"(?:[0-9a-f]{2}:){5}[0-9a-f]{2}")
 WRONG_HOST = 97  # the script's exit code if the host lacks the VM's MAC address
 LOG = "/var/log/thems-guest-agent.log"
-SHOWN_CHARACTERS = 400  # of the log's end
+SHOWN_LINES, SHOWN_CHARACTERS = 2, 400  # of the log's end
 
 # The work logs to a file, so it outlives a killed run; the next run waits for its lock. apt does not wait for the lock
 # on its package lists, which Debian's timers may hold. udev starts the agent only at boot.
@@ -48,7 +48,8 @@ def install_guest_agent(clients: Clients, machine: Machine, config: VmConfig, ti
         detail = f"the host at {machine.address} is not VM {machine.vmid}: it lacks the MAC address {mac}."
         raise IdentityMismatch(machine.name, detail, f"Nothing was installed. Free the IP address, {again}")
     if result.code:
-        printed = "".join(filter(str.isprintable, " ".join(result.error.split())))[-SHOWN_CHARACTERS:].rstrip(".")
+        last_lines = " ".join(result.error.splitlines()[-SHOWN_LINES:])
+        printed = "".join(filter(str.isprintable, " ".join(last_lines.split())))[:SHOWN_CHARACTERS].rstrip(".")
         raise StepFailed(
             machine.name, f"qemu-guest-agent could not be installed: {printed or f'exit code {result.code}'}.",
             f"Check that the VM reaches Debian's mirrors (network.gateway, network.dns), {again}",
