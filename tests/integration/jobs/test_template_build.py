@@ -166,6 +166,15 @@ def test_a_template_under_construction_is_not_unmanaged(yard: Yard) -> None:
     assert checks["image local:import/debian.qcow2"].measured == "It is on pve1, pve2."
 
 
+def test_an_unfinished_build_with_a_revoked_ssh_key_starts_over(yard: Yard) -> None:
+    wanted = template_build.Parameters(("web",))
+    yard.build()
+    assert yard.first_step(wanted) == "await-boot"
+    (yard.base / "ssh_key").unlink()
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(yard.base / "ssh_key")], check=True)
+    assert yard.first_step(wanted) == "stop"
+
+
 def test_a_build_finds_an_ip_address_on_every_night(yard: Yard) -> None:
     """The presets give load balancers and proxies four addresses. Each upgrade swaps the serving and retained pair."""
     web, qemu = yard.platform.tiers["web"], yard.lab.root.nodes("pve1").qemu

@@ -2,10 +2,8 @@
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
-from urllib.parse import unquote
 
 from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
-from thems_jobs.clients.ssh import strip_comment
 from thems_jobs.core.facts import IDLE, SWITCHED_OFF, Machine, Node, Phase, Stamp, Unknown, UnmanagedVm
 from thems_jobs.core.machines.identity import (
     NO_STAMP,
@@ -21,6 +19,7 @@ from thems_jobs.core.machines.identity import (
 from thems_jobs.core.machines.image import is_image
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.ops.inventory.ssh_keys import get_authorized_key
 from thems_jobs.ops.inventory.templates import TAG
 
 CLONE_LOST = "its task died and left it locked"
@@ -200,6 +199,6 @@ def _build_machine(platform: Platform, row: VmRow, config: VmConfig) -> Machine:
         locked=config.lock,
         running=row.status == "running",
         host_key=stamp.host_key,
-        authorized_key=strip_comment(unquote(config.options.get("sshkeys", ""))),
+        authorized_key=get_authorized_key(config),
         converged=stamp.converged,
     )

@@ -13,6 +13,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Unreachable
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.addresses import find_build_address, get_configured_address
+from thems_jobs.ops.inventory.ssh_keys import get_authorized_key, is_revoked
 from thems_jobs.ops.inventory.templates import TemplateCandidate
 
 CLOUD_INIT_STATUS = ("cloud-init", "status")
@@ -37,7 +38,7 @@ def find_partial_templates(
         if not stamp or stamp.tier != tier_name or config.is_template or config.lock == "clone":
             continue
         stale = not missing or machines[names[0]].exists or found.row.node in nodes
-        stale = stale or needs_rebuild(stamp, tier, roles, since)
+        stale = stale or needs_rebuild(stamp, tier, roles, since) or is_revoked(clients, get_authorized_key(config))
         stale = stale or (stamp.promotion is Promotion.PENDING) is not for_upgrade
         key = f"{name}-{found.row.vmid}" if stale else names[0]
         blank = Machine(key, tier_name, found.row.vmid, get_configured_address(config) or address, node=found.row.node)
