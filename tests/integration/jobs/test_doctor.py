@@ -21,8 +21,9 @@ from thems_jobs.clients.proxmox import Proxmox
 from thems_jobs.clock import SystemClock
 from thems_jobs.config import platform_file
 from thems_jobs.core.checks import Check, Result, has_passed
-from thems_jobs.core.facts import TemplateImage
+from thems_jobs.core.facts import Phase, Stamp, TemplateImage
 from thems_jobs.core.machines import privileges as role
+from thems_jobs.core.machines.identity import write_stamp
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused, StepFailed, ThemsError, Unreachable
 from thems_jobs.jobs.doctor import run_checks
@@ -165,6 +166,7 @@ def test_a_site_made_as_documented_passes_with_next_steps(site: Site) -> None:
 
 def test_a_template_that_is_missing_beside_vms_is_a_failure(site: Site) -> None:
     machine = {"name": "shop-web-1", "pool": site.platform.proxmox.pool, "memory": 16, "tags": "thems;tier-web"}
+    machine["description"] = write_stamp(Stamp("shop", "shop-web-1", 1100, "web", Phase.BUILDING))
     assert site.lab.ended(site.lab.root.nodes("pve1").qemu.post(vmid=1100, **machine)) == "OK"
     eventually(lambda: site.results() == {"template shop-web": Result.FAILED}, "it is still a next step", 15)
 
