@@ -28,7 +28,7 @@ test: needs-test venv-dev ## everything, as in CI (root for the lab part)
 needs-test:
 	@echo "This installs Debian packages (root; no service is started) and a virtual environment in .venv, then runs"
 	@echo "lint and types, unit tests, integration tests, the Jenkins steps, the simulation, and tests"
-	@echo "in a temporary lab (root, 2 cores, 8 GiB of memory, 6 GiB of disk): about 25 minutes."
+	@echo "in a temporary lab (root, 2 cores, 8 GiB of memory, 6 GiB of disk): about 35 minutes."
 	@echo "Two parts run at a time; each prints its output when it ends."
 	@why=$$(sh resources/bootstrap/machines.sh) || echo "$$why The other parts run with the installed packages."
 
