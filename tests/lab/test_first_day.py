@@ -212,7 +212,11 @@ def test_vms_keep_their_identity_through_a_key_rotation_new_dns_settings_and_a_p
     terminal.run("thems-jobs lab fault search-domain other.example")
     cut_power(shop)
     assert read_host_keys(shop) == host_keys
-    advice = re.search(r"--bootstrap shop-db-\d", terminal.run("thems-jobs galera-recover", 4))
+    advice = eventually(
+        lambda: re.search(r"--bootstrap shop-db-\d", terminal.run("thems-jobs galera-recover", 4)),
+        "the database nodes do not give up waiting for each other",
+        300,
+    )
     assert advice
     terminal.run(f"thems-jobs galera-recover {advice[0]} --yes")
     terminal.run("thems-jobs scale --tier web=3 --event gala --until '1 hour' --yes")
