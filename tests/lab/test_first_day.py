@@ -225,6 +225,7 @@ def test_vms_keep_their_identity_through_a_key_rotation_new_dns_settings_and_a_p
     assert list_opened_by(shop, revoked) == []
 
 
+@pytest.mark.nightly
 def test_the_runbooks_lead_back_in_after_a_changed_host_key_and_a_lost_ssh_key(
     opened: OpenShop, tmp_path: Path
 ) -> None:

@@ -20,6 +20,11 @@ def get_roles_digest(configuration: str) -> str:
     return configuration.partition(DIGEST_SEPARATOR)[0]
 
 
+def mark_roles_outdated(configuration: str) -> str:
+    """Return the configuration digest with a roles' part that matches no roles; "" stays ""."""
+    return configuration and "outdated" + configuration.removeprefix(get_roles_digest(configuration))
+
+
 def set_trusted_cas(configuration: str, cas: Iterable[str]) -> str:
     """Return the configuration digest with these CA digests as its third part; without one if there are none."""
     roles, secrets, _ = _split(configuration)

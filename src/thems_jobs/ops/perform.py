@@ -7,7 +7,7 @@ from typing import Any
 from urllib.parse import quote
 
 from thems_jobs.clients.proxmox import VmConfig
-from thems_jobs.core.config_digest import get_roles_digest
+from thems_jobs.core.config_digest import get_applied_digest, get_roles_digest, mark_roles_outdated
 from thems_jobs.core.facts import IDLE, INCOMPLETE_LOCKS, SWITCHED_OFF, Facts, Machine, Phase, Stamp
 from thems_jobs.core.job import StepResult
 from thems_jobs.core.machines.identity import (
@@ -238,14 +238,18 @@ def _mark(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
 
 
 def _accept_host_key(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
-    """Store the host key in the step's note in the VM's stamp, if the SSH server at the VM's IP address has it."""
-    machine = replace(facts.machines[step.target], host_key=step.note)
+    """Store the host key in the step's note in the VM's stamp, if the SSH server at the VM's IP address has it.
+
+    The VM also counts as outdated, so that `provision` undoes whatever else cloud-init has changed.
+    """
+    machine = facts.machines[step.target]
+    machine = replace(machine, host_key=step.note, converged=mark_roles_outdated(get_applied_digest(machine)))
     clients.ssh.trust_host_keys({machine.address: step.note})
     if machine.phase is None or clients.ssh.has_other_host_key(machine.address):
         detail = f"the SSH server at {machine.address} does not have the host key that the VM's guest agent reports."
         raise IdentityMismatch(machine.name, detail, "Nothing was accepted. Check whether another host has this IP.")
     stamped = _enter_phase(platform, clients, facts, machine, machine.phase)
-    return {**stamped, "host_key": step.note, "host_key_changed": False}
+    return {**stamped, "host_key": step.note, "host_key_changed": False, "converged": machine.converged}
 
 
 def _destroy_idle(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
