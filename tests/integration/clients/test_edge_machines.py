@@ -1,5 +1,6 @@
 """The SSH queries to an edge, with the local host as an unconfigured edge."""
 
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -32,7 +33,7 @@ def ssh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ssh:
     for name, text in PROGRAMS.items():
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
-    (tmp_path / "key").touch()
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", tmp_path / "key"], check=True)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     ssh = Ssh("thems", tmp_path / "key", tmp_path)
     ssh.trust_host_keys({HERE: "ssh-ed25519 AAAA"})

@@ -2,6 +2,7 @@
 
 import json
 import socket
+import subprocess
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -262,7 +263,7 @@ def test_a_renewed_certificate_goes_from_the_balancers_to_all_edges(
     script = f'#!/bin/sh\nfor last; do :; done\nfor word; do case "$word" in\n{doors}\nesac; done\nexec cat {renewed}\n'
     (tmp_path / "ssh").write_text(script)  # a load balancer is only asked for its certificate
     (tmp_path / "ssh").chmod(0o755)
-    (tmp_path / "key").touch()
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", tmp_path / "key"], check=True)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     hosts = {name: Host(edge.address, "ssh-ed25519 AAAA") for name, edge in zip(("us", "br"), edges, strict=True)}
     made = make_platform()
