@@ -6,6 +6,7 @@ ThemsError                what failed, where, and what to do
 ├── Unreachable           a system did not respond (exit 4 before the first change, 6 after it)
 ├── StepFailed            a change failed permanently (exit 6)
 │   ├── IdentityMismatch  the VM is unmanaged or was replaced; it was not changed
+│   ├── FailedBack        the shop failed after a switchover, and works again on the previous VM
 │   └── LeaseLost         another run holds the lease; this one must stop
 └── Transient             a retry may succeed: a lock, a lost response, a changed digest
 """
@@ -71,6 +72,15 @@ class IdentityMismatch(StepFailed):
 
     def __init__(self, subject: str, detail: str, remedy: str = "") -> None:
         super().__init__(subject, detail, remedy, reference="identity-mismatch")
+
+
+class FailedBack(StepFailed):
+    """The shop failed after a switchover away from the VM `subject`, which has taken the traffic back."""
+
+    def __init__(self, subject: str, outage: str) -> None:
+        detail = f"after the failover, customers {outage}. It has the traffic again, and the shop works."
+        super().__init__(subject, detail, "Examine the other VMs of its tier.", reference="failover-failed")
+        self.outage = outage
 
 
 class LeaseLost(StepFailed):

@@ -253,17 +253,22 @@ def test_the_runbooks_lead_back_in_after_a_changed_host_key_and_a_lost_ssh_key(
     buy_and_pay(layout.shop, opened.payu)
 
 
+def open_with_all_parts(terminal: Terminal) -> None:
+    """Run `init` and `up` with object storage, monitoring, HTTPS and the page cache."""
+    options = json.loads(terminal.layout.init_options.read_text())
+    terminal.layout.init_options.write_text(json.dumps({**options, "without": []}))
+    terminal.init()
+    terminal.run("thems-jobs fetch-binaries")  # a job in the lab's network has no internet access
+    for part in ("https", "zabbix", "page-cache"):
+        terminal.run(f"thems-jobs lab {part}")
+    assert "The shop is open: https://" in terminal.run("thems-jobs up --yes")
+
+
 @pytest.mark.nightly
 def test_all_parts_work_with_the_secrets_of_init(tmp_path: Path) -> None:
     """With object storage, monitoring and a certificate, as `--size small` has them."""
     with empty_cluster(tmp_path, "shared") as terminal:
-        options = json.loads(terminal.layout.init_options.read_text())
-        terminal.layout.init_options.write_text(json.dumps({**options, "without": []}))
-        terminal.init()
-        terminal.run("thems-jobs fetch-binaries")  # a job in the lab's network has no internet access
-        terminal.run("thems-jobs lab https")
-        terminal.run("thems-jobs lab zabbix")
-        assert "The shop is open: https://" in terminal.run("thems-jobs up --yes")
+        open_with_all_parts(terminal)
         assert "orders acknowledged" in terminal.run("thems-jobs lab traffic --count 1 --shoppers 1 --seconds 10")
         terminal.run("thems-jobs backup --yes")
         terminal.run("thems-jobs restore-test --yes")

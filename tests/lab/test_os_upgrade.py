@@ -88,7 +88,7 @@ def upgraded(shop: Shop) -> tuple[Run, dict[str, int]]:
 
 
 def test_all_web_servers_follow_a_good_canary_and_no_request_fails(shop: Shop, archive: AptRepository) -> None:
-    """Without traffic, the canary analysis waits. The package's changed conffile causes no prompt, and the locally
+    """An analysis that times out is continued. The package's changed conffile causes no prompt, and the locally
     modified version stays."""
     before = builds(shop)
     archive.publish(Package(NAME, f"{next(VERSIONS)}", settings={SETTINGS: "colour = blue\n"}))
@@ -96,7 +96,7 @@ def test_all_web_servers_follow_a_good_canary_and_no_request_fails(shop: Shop, a
     impatient = shop.platform_with(soak_s=20, converge_s=900)
     empty = shop.start("os-upgrade", "web", "--yes", platform=impatient).wait(PATIENCE_S)
     assert empty.code == 6, empty
-    assert "compared with the others: 0 responses" in empty.report["message"]
+    assert " of 1,000 responses" in empty.report["message"]
     run, saw = upgraded(shop)
     assert run.code == 0, run
     assert saw["failed"] == 0, saw

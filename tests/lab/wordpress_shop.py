@@ -18,6 +18,8 @@ import requests
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import lab_command, run_lab
 from tests.lab.shop import Shop, Vm
+from thems_jobs.lab.acme_server import get_root_certificate_path
+from thems_jobs.lab.http_adapter import HostHeaderAdapter
 
 VERSION = "Version: "
 PAGE_S = 120  # the longest that a page may take
@@ -29,7 +31,9 @@ class Browser(requests.Session):
     def __init__(self, shop: Shop) -> None:
         super().__init__()
         self.headers["Host"] = urlsplit(shop.layout.shop).netloc
-        self.computer = f"http://127.0.0.1:{urlsplit(shop.layout.shop).port}"
+        self.computer = f"{urlsplit(shop.layout.shop).scheme}://127.0.0.1:{urlsplit(shop.layout.shop).port}"
+        self.mount("https://", HostHeaderAdapter())
+        self.trust_env, self.verify = False, str(get_root_certificate_path(shop.layout))
 
     def visit(self, method: str, path: str, **form: str) -> requests.Response:
         url = f"{self.computer}{path}"
@@ -67,7 +71,7 @@ def paths_of(media: dict[str, Any]) -> dict[str, str]:
 
 
 @contextmanager
-def uploading(shop: DatabaseShop) -> Iterator[list[dict[str, Any]]]:
+def uploading(shop: DatabaseShop, pause_s: float = 0.0) -> Iterator[list[dict[str, Any]]]:
     """Upload images in three sessions during the block, and yield them. All sizes must be served afterwards."""
     done, kept, content = threading.Event(), list[dict[str, Any]](), picture(600, 400)
     browsers = [Browser(shop) for _ in range(3)]
@@ -76,7 +80,7 @@ def uploading(shop: DatabaseShop) -> Iterator[list[dict[str, Any]]]:
         browser.log_in(shop)
 
     def upload_more(person: int, browser: Browser) -> None:
-        while not done.is_set():
+        while not done.wait(pause_s):
             answer = upload(browser, f"hat-of-{person}.png", content)
             assert answer.status_code == 201, f"after {len(kept)} images: {answer.status_code} {answer.text[:300]}"
             kept.append(answer.json())

@@ -201,6 +201,7 @@ class Wish:
     job: Callable[[Platform, Clients], Job]
     tiers: tuple[str, ...]
     gone: tuple[str, ...] = ()  # VMs that must be gone afterwards: by name, or by host key if the name may be reused
+    apply: Callable[..., Outcome] = lambda _clients, *arguments: run(*arguments)  # takes the clients, then as `run`
 
 
 def scale_wish(platform: Platform, parameters: scale.Parameters) -> Wish:
@@ -228,6 +229,8 @@ class Schedule:
     last: Session | None = None  # of the latest run
     lost_node: bool = False  # a node was offline for a while, with all its VMs
     calm_at: float = 0.0  # when all injected failures have happened and the temporary ones are over
+
+    shop_check: Callable[[Any], str] | None = None  # see Clients
 
     def __post_init__(self) -> None:
         self.clock = VirtualClock(self.chance)
@@ -343,7 +346,7 @@ class Schedule:
             balancers=cast(Any, BalancersOfRun(session)), ansible=cast(Any, AnsibleOfRun(session)),
             pages=cast(Any, WebOfRun(session)), packages=cast(Any, PackagesOfRun(session)), clock=clock,
             archives=cast(Any, ArchivesOfRun()), configurations=self.configurations,
-            databases=tier if self.platform.database else None,
+            databases=tier if self.platform.database else None, shop_check=self.shop_check,
         )  # fmt: skip
         options = Options(
             wish.command, token, lambda _plan, _facts: True, token, is_run_dead=lambda other: other in self.dead_tokens,
@@ -351,7 +354,8 @@ class Schedule:
         )  # fmt: skip
         self.trace(f"{self.clock.now():.1f} {token}: {wish.command} {faults or 'without faults'}")
         try:
-            outcome = run(wish.job(self.platform, clients), clock, options, lambda step: self._note(token, step))
+            job = wish.job(self.platform, clients)
+            outcome = wish.apply(clients, job, clock, options, lambda step: self._note(token, step))
         except Killed:
             session.dead = True
             self.trace(f"{self.clock.now():.1f} {token}: killed in call {session.calls}")
@@ -398,7 +402,7 @@ class Schedule:
         if outcome.exit in (ExitCode.REFUSED, ExitCode.HALTED):
             if not outcome.refusals and "not what was approved" not in outcome.message:
                 raise Broken(f"{outcome.exit.name} without a reason: {outcome.message}")
-            if not outcome.next:
+            if not outcome.next and outcome.refusals[0].reference != "shop-down":  # no step is left to repeat
                 raise Broken(f"{outcome.exit.name} without a next command: {outcome.message}")
         changed = [step for step in outcome.steps if step.action != "claim" and not step.action.startswith("await")]
         if outcome.exit is ExitCode.REFUSED and [step for step in changed if step.outcome == "ok"]:

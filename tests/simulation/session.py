@@ -13,7 +13,7 @@ from tests.simulation.world import Cluster, Machines, World
 from tests.simulation.world_databases import Programs
 from thems_jobs.clients.certificates import EXPIRY_SCRIPT
 from thems_jobs.clients.haproxy.vip import Switchover
-from thems_jobs.clients.keepalived import RESTART, STATE_SCRIPT
+from thems_jobs.clients.keepalived import RESTART, STATE_SCRIPT, STEP_ASIDE
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig
 from thems_jobs.clients.ssh import CommandResult
 from thems_jobs.core.facts import BackendList, Storage, TemplateImage, Unknown
@@ -207,6 +207,9 @@ class SshOfRun:
                 return CommandResult(0, vm.keepalived if vm.converged else "stopped", "")
             if command == RESTART:
                 vm.keepalived = "BACKUP" if vm.keepalived == "unconfigured" else vm.keepalived
+                return CommandResult(0, "", "")
+            if command == STEP_ASIDE:
+                self._machines.step_aside(vm)
                 return CommandResult(0, "", "")
             if "-c" in command:
                 vm.log_markers[command[-1]] = world.now() + LINES_TAKE_S
@@ -409,6 +412,12 @@ class WebOfRun:
         self._read(name, address)
         return (0.01,)
 
+    def connect(self, name: str, address: str, _port: int) -> None:
+        self._read(name, address)
+
+    def store_cart(self, name: str, address: str, _port: int, _site: str) -> None:
+        self._session.read(lambda: self._machines.work(name, address))
+
     def _read(self, name: str, address: str) -> None:
         try:
             self._session.read(lambda: self._machines.get(name, address))
@@ -450,6 +459,9 @@ class DatabasesOfRun:
 
     def reject_queries(self, name: str, address: str, on: bool) -> None:
         self._session.write(lambda: self._programs.reject_queries(name, address, on))
+
+    def write_test_row(self, name: str, address: str) -> None:
+        self._session.read(lambda: Machines(self._session.world).work(name, address))
 
     def compare_data(self, source: tuple[str, str], copy: tuple[str, str]) -> tuple[str, ...]:
         return self._session.read(lambda: self._programs.compare_data(source[1], copy[1]))

@@ -134,6 +134,7 @@ class World:
         self.password = "first"  # in the platform's password file
         self.accepted = {"first"}  # by the database
         self.release = "bookworm"  # of Debian, in templates
+        self.is_faulty: Callable[[Vm], bool] = lambda _vm: False  # it passes its health checks, but cannot do its work
         self._numbers = itertools.count(1)
 
     # State
@@ -527,6 +528,17 @@ class Machines:
         if self.world.current_holder() is vm and peers:
             self.world.holder = max(peers, key=lambda peer: peer.can_hold_vip).vmid
         self.world.changed()
+
+    def step_aside(self, vm: Vm) -> None:
+        """Stop a VM's keepalived for five seconds."""
+        vm.keepalived = "stopped"
+        self.world.clock.later(5, lambda: setattr(vm, "keepalived", "BACKUP"))
+        self.world.changed()
+
+    def work(self, name: str, address: str) -> None:
+        """Do a VM's real work. Raise Unreachable if it is faulty."""
+        if (vm := self.world.at(address)) and self.world.is_faulty(vm):
+            raise Unreachable(name, "it refuses the write.")
 
     def is_proxy(self, address: str) -> bool:
         vm = self.world.at(address)

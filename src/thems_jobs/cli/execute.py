@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from thems_jobs.clock import SystemClock
     from thems_jobs.core.facts import Facts
     from thems_jobs.core.job import Job
-    from thems_jobs.core.outcome import ExitCode, Outcome
+    from thems_jobs.core.outcome import ExitCode, Outcome, StepRun
     from thems_jobs.core.plan import Plan
     from thems_jobs.core.record import Lease, Record
     from thems_jobs.core.schema.platform import Platform
@@ -228,17 +228,21 @@ def run(
     clock: "SystemClock",
     scheduled: bool,
     record: "Callable[[Outcome], Outcome]" = lambda outcome: outcome,
+    apply: "Callable[[Job, SystemClock, Options, Callable[[StepRun], None]], Outcome] | None" = None,
 ) -> "Outcome":
-    """Run a job, pass its outcome to `record`, report it and return it. A `scheduled` run yields to other runs."""
+    """Run a job, pass its outcome to `record`, report it and return it. A `scheduled` run yields to other runs.
+
+    `apply` replaces the runner, for a job that consists of others.
+    """
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.output.screen import Screen
-    from thems_jobs.run import runner
+    from thems_jobs.run.resume import run_and_resume
 
     screen = Screen(invocation, clock, create_console(sys.stderr), job.platform.name)
     options = replace(build_run_options(invocation, screen.approve), scheduled=scheduled)
     with stop_gracefully(clock):
         try:
-            outcome = runner.run(job, clock, options, screen.on_step)
+            outcome = (apply or run_and_resume)(job, clock, options, screen.on_step)
         finally:
             screen.close()
         plan_changed = any(refusal.reference == "plan-changed" for refusal in outcome.refusals)

@@ -175,16 +175,13 @@ def os_upgrade(
     """Run a rolling OS upgrade with a canary."""
     import time
 
+    from thems_jobs.cli.night import execute_night
     from thems_jobs.cli.parameters import ScaleOptions, read_os_upgrade
-    from thems_jobs.jobs import os_upgrade as job
-    from thems_jobs.jobs import template_build
 
     platform = execute.load_platform(invocation)
     options = ScaleOptions((), until, calendar=calendar, at=(asked_at_ms or 0) / 1000, form=CURRENT.form)
     parameters = read_os_upgrade(platform, tiers or (), only or (), scheduled, options, time.time())
-    builds = template_build.Parameters(tuple(job.order_tiers(platform, parameters)), for_upgrade=True)
-    first = [partial(template_build.job, platform, builds)] if builds.tiers else []
-    execute.execute_job(platform, partial(job.job, platform, parameters), invocation, scheduled=scheduled, first=first)
+    raise typer.Exit(int(execute_night(platform, parameters, invocation).exit))
 
 
 @app.command("os-rollback", epilog="Example: thems-jobs os-rollback web --dry-run")

@@ -13,7 +13,9 @@ from urllib.parse import urlsplit
 from thems_jobs.errors import Transient
 
 USER_AGENT = "thems-jobs"  # the load balancers count these requests separately from real traffic
-TIMEOUT_S = 5.0
+CACHED_AGENT = "thems-shop-check"  # no visitor either, but it does not bypass the page cache
+CART_CHECK = "/thems-shop-check"  # shop-check.php of the role web
+TIMEOUT_S, CONNECT_TIMEOUT_S = 5.0, 2.0
 WARM_TIMEOUT_S = 30.0  # the first requests to a cold server fill OPcache
 WARM_REQUESTS = 2  # the first fills OPcache; the second shows that the cached code works
 # Captures a link's host (if any) and path. Links with a query string are skipped: they may add to the cart.
@@ -30,8 +32,8 @@ class _Response:
     status: int
     body: str
     seconds: float
-    redirect_url: str = ""  # absolute redirect URL
-    header_names: tuple[str, ...] = ()
+    redirect_url: str  # absolute; "" if there is none
+    headers: http.client.HTTPMessage
 
 
 class WebCheck:
@@ -58,29 +60,50 @@ class WebCheck:
         times: list[float] = []
         for _ in range(WARM_REQUESTS):
             response = _get(name, address, port, "/", WARM_TIMEOUT_S, site)
-            if response.status >= 500 and "X-Maintenance" not in response.header_names:
+            if response.status >= 500 and "X-Maintenance" not in response.headers:
                 detail = f"returned {response.status}: {_excerpt(response.body)}"
                 raise Transient(name, f"http://{address}:{port}/ {detail}")
             times.append(response.seconds)
         return tuple(times)
 
+    def connect(self, name: str, address: str, port: int) -> None:
+        """Raise Transient unless a TCP connection is accepted within CONNECT_TIMEOUT_S."""
+        try:
+            socket.create_connection((address, port), CONNECT_TIMEOUT_S).close()
+        except OSError as error:
+            raise Transient(name, f"{address}:{port} accepts no connection ({error.strerror or error}).") from error
+
+    def store_cart(self, name: str, address: str, port: int, site: str) -> None:
+        """Make a web server write to the database as a buyer's request does. Raise Transient if that fails."""
+        response = _get(name, address, port, CART_CHECK, WARM_TIMEOUT_S, site)
+        if response.status != 200 and "X-Maintenance" not in response.headers:
+            raise Transient(name, f"storing a cart returns {response.status}: {_excerpt(response.body)}")
+
+    def fetch_cache_status(self, name: str, address: str, port: int, site: str, encrypted: bool) -> str:
+        """Request the front page from a load balancer as an anonymous visitor. Return its X-Cache-Status, or "".
+
+        Raise Transient unless the response is a complete page or a redirect.
+        """
+        response = _get(name, address, port, "/", WARM_TIMEOUT_S, site, encrypted=encrypted, agent=CACHED_AGENT)
+        if response.status >= 400 or (response.status < 300 and "</html>" not in response.body.lower()):
+            found = response.status if response.status >= 400 else "an incomplete page"
+            raise Transient(name, f"through the page cache, the front page returns {found}.")
+        return response.headers.get("X-Cache-Status", "")
+
     def browse(
-        self, name: str, address: str, port: int, times: int, limit_s: float, https_port: int | None = None
+        self, name: str, address: str, port: int, times: int, limit_s: float, site: str = "", encrypted: bool = False
     ) -> None:
         """Request the front page and pages linked from it, sequentially, up to `times` requests or `limit_s`.
 
         The order is random: with a fixed order, a web server could get the same page every time. Responses are not
-        checked here, because the load balancers count them. The shop's first redirect reveals its public URL.
-        If that is HTTPS and `https_port` is set, later requests use TLS.
+        checked here, because the load balancers count them. Without `site`, the first redirect reveals the public URL.
         """
-        began, site, paths = time.monotonic(), "", ["/"]
+        began, paths = time.monotonic(), ["/"]
         for _ in range(times):
             if time.monotonic() - began > limit_s:
                 return
             with suppress(Transient):
-                tls_port = https_port if site.startswith("https://") else None
-                path = secrets.choice(paths)
-                response = _get(name, address, tls_port or port, path, TIMEOUT_S, site, encrypted=bool(tls_port))
+                response = _get(name, address, port, secrets.choice(paths), TIMEOUT_S, site, encrypted=encrypted)
                 site = site or response.redirect_url
                 links = [path for of, path in LINK.findall(response.body) if of in ("", urlsplit(site).netloc)]
                 paths = paths if len(paths) > 1 else ["/", *dict.fromkeys(links)]
@@ -92,15 +115,16 @@ def _excerpt(body: str) -> str:
 
 
 def _get(
-    name: str, address: str, port: int, path: str, timeout_s: float, site: str = "", *, encrypted: bool = False
-) -> _Response:
+    name: str, address: str, port: int, path: str, timeout_s: float, site: str = "", *, encrypted: bool = False,
+    agent: str = USER_AGENT,
+) -> _Response:  # fmt: skip
     """Request a page on a new connection: over TLS if `encrypted`, otherwise as the load balancers forward it.
 
     Raise Transient if there is no response.
     """
     started, visited = time.monotonic(), urlsplit(site)
     connection = http.client.HTTPConnection(address, port, timeout=timeout_s)
-    headers = {"Connection": "close", "User-Agent": USER_AGENT}
+    headers = {"Connection": "close", "User-Agent": agent}
     if site:
         headers |= {"Host": visited.netloc, "X-Forwarded-Proto": visited.scheme}
     try:
@@ -115,5 +139,5 @@ def _get(
     finally:
         connection.close()
     location = response.headers.get("Location", "")
-    names = tuple(name.title() for name in response.headers)
-    return _Response(response.status, body, time.monotonic() - started, location if "://" in location else "", names)
+    redirect_url = location if "://" in location else ""
+    return _Response(response.status, body, time.monotonic() - started, redirect_url, response.headers)

@@ -1,4 +1,4 @@
-"""Whether a VM's keepalived can take its tier's VIP."""
+"""Whether a VM's keepalived can take its tier's VIP, and making it give the VIP up."""
 
 from __future__ import annotations
 
@@ -39,6 +39,13 @@ done
 echo "$state"
 """
 RESTART = ("sudo", "systemctl", "restart", "keepalived.service")
+# A stopping master advertises priority 0, so a backup takes over within a second (RFC 5798, 6.4.2). It stays away until
+# the new master's own checks have risen. A transient unit starts it again even if the run is killed.
+STEP_ASIDE_S = 5
+STEP_ASIDE = (
+    "sudo", "systemd-run", "--quiet", "--collect", "sh", "-c",
+    f"systemctl stop keepalived; sleep {STEP_ASIDE_S}; systemctl start keepalived",
+)  # fmt: skip
 SETTLE_S = 4  # keepalived is back this soon after a restart: RestartSec, and two checks a second apart
 START_S = 20  # the same on a VM that was just configured, and may be busy
 TIMEOUT_S = 60.0

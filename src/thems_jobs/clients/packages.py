@@ -1,4 +1,7 @@
-"""Debian packages on the VMs, managed over SSH through the `thems-packages` script of the base role."""
+"""Debian packages on the VMs, managed over SSH through the `thems-packages` script of the base role.
+
+Retry policy: a query that gets no response is repeated. The runner retries the changes, as steps.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +10,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
+from tenacity import Retrying, retry_if_exception_type, stop_after_attempt
+
 from thems_jobs.core.machines.packages import Packages, TemplatePackages, Update, UpgradeResult
-from thems_jobs.errors import Refused, StepFailed, Transient, expect, parsing_response
+from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, expect, parsing_response
 
 if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
@@ -18,6 +23,7 @@ SHOW_S = 5.0  # usually takes 0.1 s
 RECORD_S = 60.0  # queries APT for the origin of every package
 REFRESH_S = 180.0  # APT times out on an unresponsive repository within two minutes
 UPGRADE_S = 1800.0  # enough for a large database server; the upgrade continues on the VM after a timeout
+CHANGES, QUERY_ATTEMPTS = ("prepare", "upgrade", "revert"), 3
 BUSY = 10  # exit code while another instance is running
 IMPOSSIBLE = 9  # exit code when the operation is impossible and nothing was changed
 
@@ -92,7 +98,9 @@ class MachinePackages:
     def _run(self, name: str, address: str, command: str, timeout_s: float, stdin: str = "") -> dict[str, Any]:
         needs_root = command not in ("show", "template", "offered")
         root = ["sudo"] if needs_root else []
-        code, result = self._ssh.run_json(name, address, [*root, PROGRAM, command], stdin, timeout_s)
+        attempts = stop_after_attempt(1 if command in CHANGES else QUERY_ATTEMPTS)
+        retrying = Retrying(retry=retry_if_exception_type(Unreachable), stop=attempts, reraise=True)
+        code, result = retrying(self._ssh.run_json, name, address, [*root, PROGRAM, command], stdin, timeout_s)
         if code == BUSY:
             raise Transient(name, f"{result['error']}.")
         if code == IMPOSSIBLE:

@@ -46,9 +46,7 @@ RESPONSE_TIMEOUT_MS = 10_000  # the limit of a user's attention (Nielsen, Usabil
 # more periods. Both are low because many kinds of errors are tested. If its peers never log the error, reaching them
 # takes 17 and 10 periods.
 ERROR_P_VALUE, INCONCLUSIVE_P_VALUE = 1e-5, 1e-3
-SYNTHETIC_PER_VISITOR = 9  # at least one request in ten is real, so failures that hit only real traffic still show
-# Responses per server and window. A soak has 500 windows; with less traffic it would need over a quarter of them.
-LOW_TRAFFIC_RESPONSES = 8
+RECENT_WINDOWS = 4  # two polls of two load balancers
 
 
 @dataclass(frozen=True)
@@ -127,6 +125,14 @@ class Verdict:
         """The canary's name."""
         return self.conditions[0].subject
 
+    def describe_progress(self) -> str:
+        """Return the canary's responses in complete periods, how many are needed, and why if more than usual."""
+        counted, most = len(self.periods) * PERIOD_RESPONSES, max(CRITICAL_T_BY_PERIODS) * PERIOD_RESPONSES
+        if counted < RESPONSES_NEEDED:
+            return f"{counted:,} of {RESPONSES_NEEDED:,} responses"
+        undecided = [check.measured for check in self.conditions if check.ok is None]
+        return "; ".join([f"{counted:,} of {most:,} responses", *undecided[:1]])
+
 
 def evaluate_canary(canary: str, windows: Iterable[Mapping[str, ResponseStats]]) -> Verdict:
     """Judge the canary from each server's responses (by name) in successive time windows.
@@ -149,18 +155,13 @@ def evaluate_canary(canary: str, windows: Iterable[Mapping[str, ResponseStats]])
     return replace(so_far, finding=CanaryResult.INCONCLUSIVE, final=len(periods) >= max(CRITICAL_T_BY_PERIODS))
 
 
-def count_synthetic_requests(windows: Iterable[Mapping[str, ResponseStats]]) -> int:
-    """Return how many synthetic requests the job should send before it polls again.
+def count_synthetic_requests(windows: Sequence[Mapping[str, ResponseStats]], servers: int) -> int:
+    """Return how many synthetic requests to send before the next poll, so that it completes a period.
 
-    Return 0 if there is enough real traffic, and also if there is none: synthetic requests do not test a checkout.
+    They only fill up what real traffic leaves: with a warm page cache, almost none of that reaches the `servers`.
     """
-    busy = [window for window in windows if window]
-    machines = {name for window in busy for name in window}
-    everything = sum_stats(stats for window in busy for stats in window.values())
-    visitors = everything.count - everything.own
-    if visitors >= LOW_TRAFFIC_RESPONSES * len(machines) * len(busy):
-        return 0
-    return max(0, min(SYNTHETIC_PER_VISITOR * visitors - everything.own, LOW_TRAFFIC_RESPONSES * len(machines)))
+    recent = (sum_stats(window.values()) for window in windows[-RECENT_WINDOWS:])
+    return max(0, (PERIOD_RESPONSES + 2) * servers - max((stats.count - stats.own for stats in recent), default=0))
 
 
 def sum_stats(several: Iterable[ResponseStats]) -> ResponseStats:

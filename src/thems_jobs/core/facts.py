@@ -108,6 +108,10 @@ class RunMemory:
     prepared: bool = False  # it has downloaded the packages for its upgrade
     packages: str = ""  # the template build that it was upgraded to in place
     returns: int = 0  # attempts to rejoin its cluster with new packages
+    failures: int = 0  # of its joins and checks with new packages
+    smoke_tested: bool = False  # as a canary, it has done its tier's real work
+    outage: str = ""  # what customers met after it had handed the VIP or the writes over
+    failed_back: bool = False  # it has taken them back, and that has ended the outage
     soak: str = ""  # canary result: "" if too early, SOAK_OK_SO_FAR, PASSED, or how it is worse than its peers
     barred: bool = False  # its database is prevented from bootstrapping a new cluster
     data: str = ""  # the data position at which it left its cluster; see Stamp.data

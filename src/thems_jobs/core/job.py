@@ -53,6 +53,7 @@ class Job:
     `observe` takes the previous facts (None at first: observe everything) and the scope to refresh.
     `perform` takes a batch of steps and returns each result by step key; it raises only for bugs.
     `cancel` makes long-running steps end soon.
+    `check_shop` returns what customers cannot do ("cannot buy: REASON"), "" if they can buy, None if no shop is open.
     """
 
     name: str
@@ -62,3 +63,4 @@ class Job:
     perform: Callable[[Sequence[Step], Facts], Mapping[str, StepResult]]
     change_record: Callable[[Callable[[Record], Record]], Record]
     cancel: Callable[[], None]
+    check_shop: Callable[[Facts], str | None] = lambda _facts: None

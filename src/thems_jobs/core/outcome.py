@@ -118,6 +118,9 @@ class Outcome:
     reason: str = ""  # what the run is for, in the user's words
     approved_by: str = ""  # who approved the plan; "" if the user who started the run did, or none was needed
     yielded_to: str = ""  # who started the run to which this one has yielded, and its job: "anna (scale)"
+    could_buy: bool = False  # the synthetic check passed before the first change
+    shop: str = ""  # a sentence on the synthetic check after the last change, unless it has halted the run
+    is_skipped: bool = False  # it was scheduled, and another run held the lease
     running: bool = False  # not finished: `exit` and `ended_at` apply only if the run reports nothing further
 
 

@@ -91,6 +91,7 @@ class Action(StrEnum):
         "await-healthy",
         ActionInfo("serve", "waiting for health checks", assumed_s=5, polls_peers=True, runbook="health-check-timeout"),
     )
+    SMOKE_TEST = "smoke-test", ActionInfo("compare", "testing its tier's real work", assumed_s=5)
     AWAIT_SOAK = (
         "await-soak",
         ActionInfo("compare", "running canary analysis", assumed_s=600, polls_peers=True, runbook="canary-timeout"),
@@ -99,10 +100,12 @@ class Action(StrEnum):
         "await-failover",
         ActionInfo("compare", "standing by after the failover", assumed_s=60, runbook="failover-timeout"),
     )
+    FAIL_BACK = "fail-back", ActionInfo(
+        "serve", "taking the traffic back", "has the traffic again", assumed_s=5, needs_no_approval=True)  # fmt: skip
     RAISE_WEIGHT = "raise-weight", ActionInfo(
         "compare", "raising its weight", needs_no_approval=True, changes_backends=True)  # fmt: skip
     PROMOTE = "promote", ActionInfo("compare", "promoting the template")
-    REJECT = "reject", ActionInfo("compare", "rejecting the template")
+    REJECT = "reject", ActionInfo("compare", "rejecting the template", needs_no_approval=True)
     SERVE = "serve", ActionInfo("serve", "putting into service", "serves", changes_backends=True, blocked_by_lock=True)
     UNDRAIN = "undrain", ActionInfo(
         "serve", "restoring its weight", "serves again", needs_no_approval=True, changes_backends=True)  # fmt: skip
@@ -170,6 +173,7 @@ class Wait:
     poll_s: float
     deadline_s: float
     assumed_s: float | None = None  # replaces the action's assumed duration
+    lasts_s: float = 0.0  # set if its duration is fixed
 
 
 @dataclass(frozen=True)
@@ -406,6 +410,8 @@ def chain(steps: Iterable[Step], after: frozenset[str] = frozenset()) -> tuple[S
 
 def estimate_step_s(step: Step, measured: Mapping[str, float]) -> tuple[float, bool]:
     """Return the step's expected seconds, and whether they are assumed. `measured` maps actions to seconds."""
+    if step.wait and step.wait.lasts_s:
+        return step.wait.lasts_s, False
     if step.action in measured:
         return measured[step.action], False
     assumed_s = (step.wait.assumed_s if step.wait else None) or step.action.about.assumed_s

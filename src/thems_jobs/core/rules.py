@@ -159,6 +159,7 @@ class RoleRules:
     keeps_data: bool = False  # OS upgrades run in place, because replacing a VM would transfer all its data
     # Whether the cluster knows its members by IP address. They join together, and a VM is rebuilt under its own name.
     has_fixed_members: Callable[[Platform], bool] = _never
+    has_canary_analysis: bool = False  # its canary is compared with its peers; others must stay healthy for a minute
     odd_size_reason: str = ""  # why the tier's size must be odd; "" if it need not be
     # Returns for how many more seconds a standby VM can rejoin without a full state transfer; negative: it must not
     # rejoin. None: the role supports no warm pool.

@@ -14,11 +14,11 @@ from thems_jobs.core.roles.monitor import list_watchdog_endpoints
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import SHAPE_ERRORS, StepFailed, ThemsError, Unreachable, expect
 from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.monitoring.delivery import ARRIVAL_S, await_arrival, find_delivery
 from thems_jobs.ops.monitoring.logs import find_reachable
 from thems_jobs.ops.monitoring.zabbix import open_zabbix
 
-RESTART_GRACE_S, TEST_ALERT_TIMEOUT_S, POLL_S = 30.0, 90.0, 3.0
-NOTIFIED = "Told in Telegram"  # prefix of the comment that thems-alerts adds to a Zabbix problem; do not change
+RESTART_GRACE_S, POLL_S = 30.0, 3.0
 T = TypeVar("T")
 REMEDY = "To troubleshoot alerting, see docs/how-to/monitoring.md."
 
@@ -86,18 +86,12 @@ def send_test_alert(platform: Platform, clients: Clients, who: str) -> str:
     test = Problem(TEST, subject, f"this is a delivery test by {who}", "Nothing", "Customers notice nothing")
     if refused := zabbix.push(platform.name, [format_opening(test)]):
         raise StepFailed(zabbix.name, f"it rejected the test alert: {refused[0]}.", "First run: thems-jobs zabbix-sync")
-    tags = [{"tag": "subject", "value": subject, "operator": 1}]
     try:
-        while clients.clock.now() < began + TEST_ALERT_TIMEOUT_S:
-            clients.clock.wait([], POLL_S)
-            params = {"output": ["eventid"], "tags": tags, "selectAcknowledges": ["message"]}
-            with zabbix.calling("problem.get", params) as problems:
-                for comment in [comment for problem in problems for comment in problem["acknowledges"]]:
-                    if comment["message"].startswith(NOTIFIED):
-                        return f"{comment['message']}, {clients.clock.now() - began:.0f} s after the problem began"
+        if await_arrival(clients, lambda: bool(find_delivery(zabbix, subject))):
+            return f"{find_delivery(zabbix, subject)}, {clients.clock.now() - began:.0f} s after the problem began"
     finally:
         zabbix.push(platform.name, [format_resolution(TEST, subject)])
-    reasons = _fetch_problems(platform, clients) or [f"nothing arrived within {TEST_ALERT_TIMEOUT_S:g} s"]
+    reasons = _fetch_problems(platform, clients) or [f"nothing arrived within {ARRIVAL_S:g} s"]
     raise Unreachable("Telegram", f"{'; '.join(reasons)}.", REMEDY)
 
 

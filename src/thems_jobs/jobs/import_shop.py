@@ -351,4 +351,5 @@ def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
         work.cancelled.set()
         clients.cancel()
 
-    return replace(build_job("import", platform, clients, work.observe, plan, work.perform), cancel=cancel)
+    built = build_job("import", platform, clients, work.observe, plan, work.perform)
+    return replace(built, cancel=cancel, check_shop=lambda _facts: None)  # an import closes the shop on purpose

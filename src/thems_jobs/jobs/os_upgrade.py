@@ -1,36 +1,33 @@
 """The `os-upgrade` command: a rolling upgrade of the VMs to the newest template, starting with a canary."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
 from thems_jobs.core.edges.edges import EdgeFacts, add_edge_steps, validate_tier_names
-from thems_jobs.core.facts import Facts, Machine, Phase, Promotion
+from thems_jobs.core.facts import Facts, Phase, Promotion
 from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.machines.capacity import compute_targets
 from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.machines.image import read_image_stamp, write_image_stamp
 from thems_jobs.core.plan import Action, Condition, Plan, Step
 from thems_jobs.core.planners.rolling_upgrade import is_stateful, list_outdated, plan_rolling_upgrade
-from thems_jobs.core.planners.soak import Soak, update_stability
+from thems_jobs.core.planners.soak import Soak
 from thems_jobs.core.record import describe_current_event
-from thems_jobs.core.roles import registry
 from thems_jobs.core.runs.events import Event
 from thems_jobs.core.schema.edges import EDGE
 from thems_jobs.core.schema.platform import ConfigError, Platform
 from thems_jobs.core.times import format_time
 from thems_jobs.errors import IdentityMismatch, ThemsError
-from thems_jobs.ops import edges
+from thems_jobs.ops import canary, edges
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.packages import fetch_debian_releases, find_package_lists
 from thems_jobs.ops.perform import perform
-from thems_jobs.ops.roles.registry import get_effects
 
 NO_IMAGE = (
     "Tier {tier} gets no updates: the platform file names no image for its template (tiers.{tier}.template.image)."
 )
-MAX_REJOIN_ATTEMPTS = 3  # attempts to rejoin the cluster before the new packages are considered faulty
 CLONED = (Promotion.DONE, Promotion.PENDING)  # only this job clones templates that are not promoted yet
 
 
@@ -74,6 +71,11 @@ def order_tiers(platform: Platform, parameters: Parameters) -> Sequence[str]:
     return [tier for tier in named if not parameters.only or tier in {find_tier(platform, m) for m in parameters.only}]
 
 
+def has_edges(parameters: Parameters) -> bool:
+    """Return whether the edge caches are selected, if there are any."""
+    return EDGE in (parameters.tiers or [EDGE]) and not parameters.only
+
+
 def _without_image(platform: Platform) -> list[str]:
     """Return the stateful tiers that have no image to build a template from. They must not block the others."""
     return [name for name, tier in platform.tiers.items() if is_stateful(platform, name) and not tier.template.image]
@@ -84,12 +86,13 @@ def _rank(platform: Platform, tier: str) -> tuple[bool, bool]:
     return is_stateful(platform, tier), tier == platform.balancing.web_tier
 
 
-def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
-    """Plan the remaining steps until all selected VMs match their newest template."""
-    tiers = order_tiers(platform, parameters)
-    if postponed := _reason_to_postpone(platform, parameters, facts):
-        wanted = compute_targets(platform, facts)
-        tiers = [tier for tier in tiers if _is_under_way(facts, tier, wanted[tier])]
+def plan(platform: Platform, parameters: Parameters, facts: Facts, besides: Collection[str] = ()) -> Plan:
+    """Plan the remaining steps until all selected VMs match their newest template, except the tiers in `besides`."""
+    tiers = [tier for tier in order_tiers(platform, parameters) if tier not in besides]
+    begun = list_under_way(platform, facts, tiers)
+    tiers.sort(key=lambda tier: tier not in begun)
+    if postponed := describe_postponement(platform, parameters, facts):
+        tiers = begun
         if not tiers:
             cleanup = (Step(Action.CLEAR_RESERVATIONS, "record"),) if facts.known_record.intents else ()
             return Plan(cleanup, finding=f"Skipped: {postponed}.", later=f"The next run continues: {postponed}.")
@@ -100,7 +103,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     left = [] if parameters.tiers else [NO_IMAGE.format(tier=tier) for tier in _without_image(platform)]
     warnings = (*remaining.warnings, *dict.fromkeys(filter(None, skipped.values())), *left)
     remaining = replace(remaining, warnings=warnings)
-    if EDGE in (parameters.tiers or [EDGE]) and not (parameters.only or postponed):
+    if has_edges(parameters) and EDGE not in besides and not postponed:
         remaining = add_edge_steps(platform, facts, remaining, [Action.UPGRADE])
     finding = "" if remaining.steps else "Nothing to do: all VMs are from the newest template."
     return replace(remaining, finding=finding, checks=_measured(facts))
@@ -114,8 +117,10 @@ def _find_unupgradable(platform: Platform, facts: Facts, tiers: Sequence[str]) -
     known, found = facts.get(DebianReleases), dict[str, str]()
     for tier in [tier for tier in tiers if is_stateful(platform, tier)]:
         template = facts.get_template(tier)
-        for machine in list_outdated(facts, tier) if template else ():
-            own, newer = known.machines.get(machine.name), known.templates.get(template.build)  # type: ignore[union-attr]
+        if template is None or template.built_at >= facts.at:  # it is only planned
+            continue
+        for machine in list_outdated(facts, tier):
+            own, newer = known.machines.get(machine.name), known.templates.get(template.build)
             if newer is None:
                 found[machine.name] = (
                     f"Tier {tier} is skipped: no VM has its template's package list. "
@@ -129,7 +134,7 @@ def _find_unupgradable(platform: Platform, facts: Facts, tiers: Sequence[str]) -
     return found
 
 
-def _reason_to_postpone(platform: Platform, parameters: Parameters, facts: Facts) -> str:
+def describe_postponement(platform: Platform, parameters: Parameters, facts: Facts) -> str:
     """Return the reason why no further VM may be replaced now, or ""."""
     zone = platform.time_zone
     if parameters.scheduled and (present := describe_current_event(facts.known_record, facts.at, zone)):
@@ -142,88 +147,46 @@ def _reason_to_postpone(platform: Platform, parameters: Parameters, facts: Facts
     return ""
 
 
-def _is_under_way(facts: Facts, tier: str, wanted: int) -> bool:
-    """Return whether a replacement is in progress in the tier. It is always finished, even when postponed."""
-    machines = facts.list_machines(tier)
-    return len(machines) > wanted or any(machine.phase is not Phase.SERVING for machine in machines)
+def list_under_way(platform: Platform, facts: Facts, tiers: Sequence[str]) -> list[str]:
+    """Return the tiers in which a replacement is in progress. It is finished first, even when postponed."""
+    wanted = compute_targets(platform, facts)
+    return [
+        tier for tier in tiers
+        if len(machines := facts.list_machines(tier)) > wanted[tier]
+        or any(m.phase is not Phase.SERVING for m in machines)
+    ]  # fmt: skip
 
 
-def observe_job(platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope) -> Facts:
+def observe_job(
+    parameters: Parameters, platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope
+) -> Facts:
     """Return the current facts, including unpromoted templates and the state of the canary."""
     facts = observe(platform, clients, previous, scope, CLONED)
-    known = EdgeFacts in facts.seen
-    facts = edges.observe_edges(platform, clients, facts, scope)
-    if not known:
-        facts = edges.observe_updates(platform, clients, facts)
-    if DebianReleases not in facts.seen:
-        facts = facts.updated(
-            DebianReleases(
-                find_package_lists(platform, clients, facts), fetch_debian_releases(platform, clients, facts)
-            )
-        )
-    for step in scope.waits:
-        if step.action is Action.AWAIT_SOAK and step.target in facts.machines and _is_due(facts, step):
-            facts = _compare_canary(platform, clients, facts, facts.machines[step.target])
-    return facts
-
-
-def _is_due(facts: Facts, step: Step) -> bool:
-    """Return whether the next canary comparison is due. The load balancers' limited history must cover the soak."""
-    before = facts.get(Soak).compared_at
-    return before is None or step.wait is None or facts.at - before >= step.wait.poll_s
-
-
-def _compare_canary(platform: Platform, clients: Clients, facts: Facts, canary: Machine) -> Facts:
-    compare, soak = get_effects(platform, canary.tier).compare, replace(facts.get(Soak), compared_at=facts.at)
-    if compare is None:
-        uses = registry.compute_tier_usages(platform, facts)
-        stability = update_stability(uses[canary.tier], canary, facts.at, soak.stability)
-        found, soak = stability.found, replace(soak, stability=stability)
-    else:
-        compared = compare(platform, clients, facts, canary)
-        found, soak = compared.found, replace(soak, verdict=compared.verdict or soak.verdict)
-    machines = {**facts.machines, canary.name: canary.updated(soak=found)}
-    return replace(facts, machines=machines).updated(soak)
+    if has_edges(parameters):
+        known = EdgeFacts in facts.seen
+        facts = edges.observe_edges(platform, clients, facts, scope)
+        facts = facts if known else edges.observe_updates(platform, clients, facts)
+    if DebianReleases not in facts.seen and any(is_stateful(platform, t) for t in order_tiers(platform, parameters)):
+        lists, releases = find_package_lists(platform, clients, facts), fetch_debian_releases(platform, clients, facts)
+        facts = facts.updated(DebianReleases(lists, releases))
+    return canary.observe_canary(platform, clients, facts, scope)
 
 
 def perform_steps(
     platform: Platform, clients: Clients, steps: Sequence[Step], facts: Facts
 ) -> Mapping[str, StepResult]:
     """Perform a batch of steps with the same action. Return the results by step key."""
-    promotions = {Action.PROMOTE: Promotion.DONE, Action.REJECT: Promotion.REJECTED}
-    if steps[0].action not in promotions:
+    own = {
+        Action.SMOKE_TEST: canary.run_smoke_test, Action.FAIL_BACK: canary.fail_back,
+        Action.PROMOTE: _write_promotion, Action.REJECT: _write_promotion,
+    }  # fmt: skip
+    if steps[0].action not in own:
         done = perform(platform, clients, steps, facts)
-        return {step.key: _with_result(platform, facts, step, done[step.key]) for step in steps}
+        return {step.key: canary.judge_step(platform, facts, step, done[step.key]) for step in steps}
     try:
-        for step in steps:
-            _write_promotion(clients, facts, step.target, promotions[step.action])
+        return {step.key: own[step.action](platform, clients, facts, step) for step in steps}
     except ThemsError as error:
         return {step.key: StepResult(error) for step in steps}
-    return {step.key: StepResult(message=_describe_canary(platform, facts, step.target)) for step in steps}
-
-
-def _with_result(platform: Platform, facts: Facts, step: Step, done: StepResult) -> StepResult:
-    """Return the step's result, failing the canary if it does not rejoin after an in-place upgrade.
-
-    The database should need only one start. Repeated starts mean that it keeps crashing.
-    """
-    machine = facts.machines.get(step.target)
-    if (
-        machine is None
-        or not machine.run.packages
-        or machine.is_failed_canary
-        or step.action not in (Action.JOIN, Action.CHECK)
-    ):
-        return done
-    uses = registry.compute_tier_usages(platform, facts)
-    started = step.action is Action.JOIN and not uses[machine.tier].get(machine.name).must_leave_cluster
-    if not (started or done.error):
-        return done
-    returns = machine.run.returns + 1
-    if returns < MAX_REJOIN_ATTEMPTS:
-        return replace(done, learned={**done.learned, "returns": returns})
-    reason = done.error.detail.rstrip(".") if done.error else "its database does not stay up with the new packages"
-    return StepResult(learned={"soak": reason})
 
 
 def _measured(facts: Facts) -> tuple[Condition, ...]:
@@ -240,20 +203,23 @@ def _describe_canary(platform: Platform, facts: Facts, template: str) -> str:
     return "; ".join(check.measured for check in _measured(facts)) if its_own else ""
 
 
-def _write_promotion(clients: Clients, facts: Facts, name: str, promotion: Promotion) -> None:
-    """Store the promotion state in the stamps of the template and its copies."""
+def _write_promotion(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
+    """Store the promotion state in the stamps of the template and its copies. A promoted one can be rejected."""
+    name, promotion = step.target, Promotion.DONE if step.action is Action.PROMOTE else Promotion.REJECTED
     templates = {t.vmid: t for known in facts.templates.values() for t in known if t.name == name}
     for template in templates.values():
         config = clients.proxmox.fetch_config(template.node, template.vmid)
         stamp = read_image_stamp(config.description) if config else None
         if config is None or stamp is None or (stamp.vmid, stamp.built_at) != (template.vmid, template.built_at):
             raise IdentityMismatch(name, f"VM {template.vmid} is not the expected template.", "It was not modified.")
-        if stamp.promotion is Promotion.PENDING:
+        if stamp.promotion in CLONED and stamp.promotion is not promotion:
             text = write_image_stamp(replace(stamp, promotion=promotion), config.description)
             clients.proxmox.configure(template.node, template.vmid, config.digest, {"description": text})
+    return StepResult(message=_describe_canary(platform, facts, name))
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Build the job for the runner."""
     perform_all = edges.with_edge_steps(perform_steps)
-    return build_job("os-upgrade", platform, clients, observe_job, partial(plan, platform, parameters), perform_all)
+    observing, planning = partial(observe_job, parameters), partial(plan, platform, parameters)
+    return build_job("os-upgrade", platform, clients, observing, planning, perform_all)

@@ -156,10 +156,10 @@ def serve(folder: Path, address: str, port: int = 0) -> ThreadingHTTPServer:
     return server
 
 
-def publish_update(archive: AptRepository) -> Path:
-    """Publish the next version of UPDATE_PACKAGE as a security update, and return its file."""
+def publish_update(archive: AptRepository, files: Mapping[str, str] | None = None) -> Path:
+    """Publish the next version of UPDATE_PACKAGE as a security update with these files. Return its .deb file."""
     version = str(len([*archive.folder.glob("pool/*.deb")]) + 1)
-    archive.publish(Package(UPDATE_PACKAGE, version), security=True)
+    archive.publish(Package(UPDATE_PACKAGE, version, files or {}), security=True)
     return archive.folder / "pool" / f"{UPDATE_PACKAGE}_{version}_all.deb"
 
 

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.backups import Backups
@@ -23,6 +24,7 @@ from thems_jobs.clock import Clock
 from thems_jobs.core.facts import Facts, Unknown
 from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.machines.gates import refuse_changed_host_keys
+from thems_jobs.core.monitoring.shop import MAINTENANCE, build_check_settings
 from thems_jobs.core.plan import Plan, Step
 from thems_jobs.core.record import Record
 from thems_jobs.core.schema.platform import Platform
@@ -65,6 +67,7 @@ class Clients:
     archives: Archives | None = None  # release archives; None if the platform has no shop
     report: Path | None = None  # directory for the report's attachments; None if no report is written
     binaries: Binaries | None = None  # None if the VMs are simulated
+    shop_check: Callable[[Mapping[str, Any]], str] | None = None  # the synthetic check; None if the VMs are simulated
 
     @property
     def releases(self) -> WebReleases:
@@ -102,6 +105,18 @@ class Clients:
                 backups.cancel()
 
 
+def check_shop(platform: Platform, clients: Clients, facts: Facts, balancer: str = "") -> str | None:
+    """Run the synthetic check through the VIP, or through the load balancer with the IP address `balancer`.
+
+    Return "cannot browse: REASON" or "cannot buy: REASON"; "" if customers can buy; None if no shop is deployed or it
+    is in maintenance mode. Raise StepFailed if the check itself fails.
+    """
+    if clients.shop_check is None or platform.shop is None or not facts.known_record.delivered.release:
+        return None
+    problem = clients.shop_check(build_check_settings(platform) | ({"vip": balancer} if balancer else {}))
+    return None if problem.startswith(MAINTENANCE) else problem
+
+
 def build_job(
     name: str,
     platform: Platform,
@@ -126,8 +141,10 @@ def build_job(
     def plan_job(facts: Facts) -> Plan:
         return refuse_changed_host_keys(facts, plan(facts))
 
-    perform_steps = partial(perform, platform, clients)
-    return Job(name, platform, observe_job, plan_job, perform_steps, clients.proxmox.change_record, clients.cancel)
+    return Job(
+        name, platform, observe_job, plan_job, partial(perform, platform, clients), clients.proxmox.change_record,
+        clients.cancel, partial(check_shop, platform, clients),
+    )  # fmt: skip
 
 
 def require_database_clients(clients: Clients) -> DatabaseClients:

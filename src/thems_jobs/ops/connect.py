@@ -13,6 +13,7 @@ from thems_jobs.clients.packages import MachinePackages
 from thems_jobs.clients.proxmox import Proxmox
 from thems_jobs.clients.releases import Archives
 from thems_jobs.clients.s3 import Objects
+from thems_jobs.clients.shop_check import check_shop
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.clock import Clock
 from thems_jobs.config.platform_file import read_ca_expiries
@@ -52,6 +53,7 @@ def open_clients(
         archives=open_archives(platform),
         report=logs,
         binaries=None if platform.reach.simulated else Binaries(),
+        shop_check=None if platform.reach.simulated else check_shop,
     )
 
 

@@ -43,7 +43,7 @@ def _no_final_entries(_platform: Platform, _clients: Clients, _facts: Facts, _ma
     return ()
 
 
-def _no_loss(_platform: Platform, _clients: Clients, _facts: Facts, _machine: Machine) -> str:
+def _say_nothing(_platform: Platform, _clients: Clients, _facts: Facts, _machine: Machine) -> str:
     return ""
 
 
@@ -84,17 +84,23 @@ class Effects:
     # Make a VM of any tier write final log entries before its removal. Return their markers.
     flush_logs: Callable[[Platform, Clients, Facts, Machine], tuple[str, ...]] = _no_final_entries
     # Copy the data that only this VM holds to its peers, before it is stopped. Return a message for the user, or "".
-    save_data: Callable[[Platform, Clients, Facts, Machine], str] = _no_loss
+    save_data: Callable[[Platform, Clients, Facts, Machine], str] = _say_nothing
     # Describe the data that will be lost by stopping a VM, or return "".
-    describe_loss: Callable[[Platform, Clients, Facts, Machine], str] = _no_loss
+    describe_loss: Callable[[Platform, Clients, Facts, Machine], str] = _say_nothing
     # Set the backend weight of the steps' VMs; None removes them. Return a message for the user, or "".
     set_weight: Callable[[Platform, Clients, Facts, Sequence[Step], int | None], str] = _set_no_weight
     # Prepare VMs just before they are marked as serving.
     prepare: Callable[[Platform, Clients, Facts, Sequence[Machine]], None] = _prepare_nothing
+    # Make a VM do its tier's real work once, directly. Return what it did, or "" if the platform has no such work.
+    smoke_test: Callable[[Platform, Clients, Facts, Machine], str] = _say_nothing
     # Compare a canary with its peers. None: it only has to stay healthy for a while.
     compare: Callable[[Platform, Clients, Facts, Machine], CanaryComparison] | None = None
     # Move the VIP from a VM to a peer.
     switch_over: Callable[[Platform, Clients, Facts, Machine], None] = _do_nothing
+    # Give the VIP or the writes back to a VM that has just handed them over. None: the tier has no failover.
+    fail_back: Callable[[Platform, Clients, Facts, Machine], None] | None = None
+    # Use the tier's VIP once, with a timeout of a few seconds whatever the web servers' load.
+    ping_vip: Callable[[Platform, Clients], None] | None = None
     # True if draining uses a switch that an administrator can also set. The phase is then stamped first, as proof.
     drained_by_switch: Callable[[Platform], bool] = _never
     # Steps that only this role has.

@@ -25,7 +25,7 @@ from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.platform import Platform, build_address_options, build_hardware_options
 from thems_jobs.errors import IdentityMismatch, LeaseLost, StepFailed, ThemsError, Transient, Unreachable
-from thems_jobs.ops import packages
+from thems_jobs.ops import failover, packages
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
 from thems_jobs.ops.binaries import converge_with_binaries
 from thems_jobs.ops.clients import Clients
@@ -438,7 +438,7 @@ def _start_draining(platform: Platform, clients: Clients, facts: Facts, steps: S
     try:
         message = effects.set_weight(platform, clients, facts, steps, 0)
         for step in steps:
-            effects.switch_over(platform, clients, facts, facts.machines[step.target])
+            failover.switch_over(platform, clients, facts, facts.machines[step.target])
     except ThemsError as error:
         return {step.key: StepResult(error, entered[step.key].learned if entered else {}) for step in steps}
     return {key: replace(done, message=message) for key, done in (entered or enter()).items()}

@@ -41,7 +41,7 @@ class LineProgress:
         while not self._closed.wait(self._reminder_s):
             now, running = time.time(), dict(self._running)
             if long := [run for key, run in running.items() if key in earlier]:
-                steps = (f"{run.target} {run.action} ({humanize.format_seconds(now - run.started_at)})" for run in long)
+                steps = (_describe_running(run, now) for run in long)
                 line = f"{humanize.format_utc(now)[11:19]} still running: {', '.join(steps)}"
                 self._print_line(humanize.strip_control_chars(line))
             earlier = running
@@ -62,6 +62,11 @@ class LineProgress:
         line = f"{at} {run.target} {run.action} {run.outcome}, {took} (expected {expected})"
         more = run.message if run.outcome == "ok" else run.detail
         self._print_line(humanize.strip_control_chars(f"{line}: {more}" if more else line))
+
+
+def _describe_running(run: StepRun, now: float) -> str:
+    reason = f": {run.detail}" if run.detail else ""
+    return f"{run.target} {run.action} ({humanize.format_seconds(now - run.started_at)}{reason})"
 
 
 class LiveProgress:
@@ -121,6 +126,8 @@ class LiveProgress:
             mark = spin if isinstance(spin, Text) else Text("-")
             if run.action == Action.AWAIT_TURN:  # no bar: the duration is unknown
                 return [Text(took), Text("  "), mark, make_text(f" {about.doing}: {run.detail}")]
+            if run.action == Action.AWAIT_SOAK:
+                return [Text(took), Text("  "), mark, make_text(f" {run.detail}")]
             bar = Text.assemble(("━" * full, "cyan"), ("━" * (BAR_WIDTH - full), "bright_black"))
             return [Text(took, late), Text("  "), mark, Text(f" {about.doing}".ljust(TEXT_WIDTH)), bar]
         if run.outcome == "ok":

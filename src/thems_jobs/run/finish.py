@@ -30,6 +30,8 @@ class RunResult:
     message: str
     refusals: tuple[Refusal, ...] = ()
     again: bool = True  # run the command again to continue
+    is_skipped: bool = False  # see Outcome, as for the next
+    shop: str = ""
 
     @property
     def is_success(self) -> bool:
@@ -42,8 +44,8 @@ class RunResult:
 def build_failed_result(run: Run, error: ThemsError) -> RunResult:
     """Return the result of a run that `error` has stopped."""
     if run.has_begun:
-        return RunResult(ExitCode.HALTED, f"Halted: {error}", (_as_refusal(error),))
-    return RunResult(ExitCode.REFUSED, f"Refused, nothing was changed: {error}", (_as_refusal(error),))
+        return RunResult(ExitCode.HALTED, f"Halted: {error}", (describe_as_refusal(error),))
+    return RunResult(ExitCode.REFUSED, f"Refused, nothing was changed: {error}", (describe_as_refusal(error),))
 
 
 def build_aborted_result(run: Run, ending: RunResult | None) -> RunResult:
@@ -72,7 +74,7 @@ def build_finished_result(run: Run, plan: Plan) -> RunResult:
     """Return the result of a run in which no step is running and none can start."""
     if run.yielding_to:
         run.failed = {key: error for key, error in run.failed.items() if not key.startswith(CANCELLED_TO_YIELD)}
-    refusals = (*plan.refusals, *(_as_refusal(error) for error in run.failed.values()))
+    refusals = (*plan.refusals, *(describe_as_refusal(error) for error in run.failed.values()))
     if run.failed or plan.refusals or plan.steps:
         first = next(iter(run.failed.values()), None) or (plan.refusals[0] if plan.refusals else "")
         return RunResult(ExitCode.HALTED, f"Halted: {first}", refusals, is_repeatable(refusals))
@@ -112,7 +114,8 @@ def _describe_tier_sizes(before: Facts | None, after: Facts | None) -> str:
     return ", ".join(parts)
 
 
-def _as_refusal(error: ThemsError) -> Refusal:
+def describe_as_refusal(error: ThemsError) -> Refusal:
+    """Return an error in the form in which outcomes list it."""
     return Refusal(error.reference, error.subject, error.detail, "success", error.remedy)
 
 
@@ -168,9 +171,10 @@ def release_lease(run: Run, done: bool) -> None:
 
 
 def _measured(run: Run) -> dict[str, float]:
-    """Return how many seconds each action took in this run, on average."""
+    """Return how many seconds each action took in this run, on average. Waits of a fixed duration do not count."""
     seconds: dict[str, list[float]] = {}
-    for step in run.ended:
+    fixed = {step.key for step in run.plan.steps if step.wait and step.wait.lasts_s}
+    for step in (step for step in run.ended if step.key not in fixed):
         if step.outcome == "ok" and step.ended_at is not None and step.action != Action.AWAIT_TURN:
             seconds.setdefault(step.action, []).append(step.ended_at - step.started_at)
     return {action: fmean(values) for action, values in seconds.items()}
@@ -202,4 +206,7 @@ def build_outcome(run: Run, started_at: float, plan: Plan, after: Facts | None, 
         rate_limited=count_rate_limited(after) if after else {},
         canary=after.get(Soak).verdict if after else None,
         yielded_to=_name_successor(run),
+        could_buy=run.could_buy,
+        shop=ending.shop,
+        is_skipped=ending.is_skipped,
     )

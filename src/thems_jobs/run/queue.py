@@ -75,7 +75,7 @@ def build_missed_result(state: Run, lease: Lease) -> RunResult:
     """Return the result of a run that did not get the lock, because `lease` is ahead of it."""
     refusal = gates.refuse_held_lease(lease, state.clock.now(), state.job.platform.time_zone)
     if should_yield(state, state.plan):
-        return RunResult(ExitCode.OK, f"Skipped: the platform is {refusal.measured}.", (), False)
+        return RunResult(ExitCode.OK, f"Skipped: the platform is {refusal.measured}.", (), False, is_skipped=True)
     message = f"Refused, nothing was changed: the platform is {refusal.measured}."
     return RunResult(ExitCode.REFUSED, message, (refusal, *state.plan.refusals))
 

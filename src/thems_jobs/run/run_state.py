@@ -13,11 +13,12 @@ from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.outcome import ScreenshotPair, StepRun
 from thems_jobs.core.plan import Action, Plan, Step, estimate_step_s, get_timeout_reference
 from thems_jobs.core.record import Approval, Lease
-from thems_jobs.errors import StepFailed, ThemsError, Transient
+from thems_jobs.core.runs.retry import can_retry_step
+from thems_jobs.errors import StepFailed, ThemsError
 from thems_jobs.run.lease import HeldLease
 
 T = TypeVar("T")
-ATTEMPTS = 5  # for a step that fails with a transient error
+ATTEMPTS = 5  # for a step that can be retried; see core/runs/retry.py
 BACKOFF_S = 1.0  # before the second attempt, then doubled
 
 
@@ -38,6 +39,7 @@ class Options:
     any_plan: bool = False  # any plan is approved, not just the one shown
     within: Approval | None = None  # of a larger plan that this run is part of; it stays in the record afterwards
     scheduled: bool = False  # a scheduled run never queues, and yields to manual runs
+    could_buy: bool = False  # customers could buy before an earlier part of the same command
 
     @property
     def approver(self) -> str:
@@ -69,6 +71,7 @@ class Run:
     facts: Facts | None = None  # the latest
 
     def __post_init__(self) -> None:
+        self.could_buy = self.options.could_buy
         self.lease = HeldLease(
             self.job.change_record, self.clock, self.options.token, self.options.started_by,
             self.job.platform.timeouts.lease_s, self.options.is_run_dead, self.job.name, self.options.scheduled,
@@ -110,11 +113,11 @@ class Run:
         message: str = "",
         screenshots: tuple[ScreenshotPair, ...] = (),
     ) -> None:
-        """Record the end of a step. A transient error is retried with backoff; any other is final for this run."""
+        """Record the end of a step. An error is retried with backoff if that is safe, or else final for this run."""
         run, now = self.runs.pop(step.key, None), self.clock.now()
         if error:
             attempts = self.attempts[step.key] = self.attempts.get(step.key, 0) + 1
-            if isinstance(error, Transient) and attempts < ATTEMPTS:
+            if can_retry_step(step.action, error) and attempts < ATTEMPTS:
                 self.not_before[step.key] = now + BACKOFF_S * math.pow(2, attempts - 1)
             else:
                 self.failed[step.key] = error
@@ -152,9 +155,13 @@ class Run:
         for step in waits:
             if step.key not in self.runs:
                 self.begin(step)
-            if step.wait and self.clock.now() - self.runs[step.key].started_at > step.wait.deadline_s:
+            elif step.wait and step.action is Action.AWAIT_SOAK and step.wait.reason != self.runs[step.key].detail:
+                self.runs[step.key] = replace(self.runs[step.key], detail=step.wait.reason)
+                self.on_step(self.runs[step.key])
+            waited_s = self.clock.now() - self.runs[step.key].started_at
+            if step.wait and waited_s > step.wait.deadline_s:
                 waited = StepFailed(
-                    step.target, f"timed out after {step.wait.deadline_s:g} s: {step.wait.reason}.",
+                    step.target, f"timed out after {step.wait.deadline_s or round(waited_s):g} s: {step.wait.reason}.",
                     "It was left as it is; check it, then run the same command again.",
                     get_timeout_reference(step.action),
                 )  # fmt: skip

@@ -13,7 +13,7 @@ from thems_jobs.core.record import Approval
 from thems_jobs.core.runs import approval
 from thems_jobs.core.runs.queue import format_queue_note
 from thems_jobs.errors import StepFailed, ThemsError, Transient, Unreachable
-from thems_jobs.run import queue
+from thems_jobs.run import queue, shop_check
 from thems_jobs.run.finish import (
     RunResult,
     build_aborted_result,
@@ -145,8 +145,11 @@ def _apply(state: Run, before: Facts) -> RunResult:
         if other:
             ending = queue.build_missed_result(state, other)
         else:
+            first_check = shop_check.start_check(state, before)
             state.before = before = _observe_under_lease(state, before)
-            ending = _reconcile(state, approved, before)
+            if not first_check.done():
+                state.clock.wait([first_check], shop_check.HEAD_START_S)
+            ending = shop_check.verify_result(state, first_check, before, _reconcile(state, approved, before))
     except ThemsError as error:
         ending = build_failed_result(state, error)
     except Stopped:

@@ -38,6 +38,13 @@ def test_the_newest_backup_is_verified_on_a_temporary_vm(shop: DatabaseShop) -> 
     shop.health()
 
 
+def expect_health_after_sst(shop: DatabaseShop) -> None:
+    """After an SST, Debian upgrades the system tables in the background, and that counts as a schema change."""
+    for vm in shop.tier("db"):
+        shop.ssh(vm, "pidwait --exact debian-start || true")
+    shop.health()
+
+
 def test_after_data_loss_the_cluster_is_restored_from_the_named_backup(shop: DatabaseShop) -> None:
     """The run is killed after every kind of step, and the same command resumes it."""
     with writing(shop.layout):
@@ -62,7 +69,7 @@ def test_after_data_loss_the_cluster_is_restored_from_the_named_backup(shop: Dat
         "await-sync",
     }
     assert rows(shop) == before
-    shop.health()
+    expect_health_after_sst(shop)
     assert "Nothing to do" in shop.do("restore", name, "--yes").said
     kept = newest(shop)
     assert kept != name, "the damaged data is in no backup"
@@ -73,4 +80,4 @@ def test_after_data_loss_the_cluster_is_restored_from_the_named_backup(shop: Dat
         orders.wait_for_more()
     for vm in shop.tier("db"):
         orders.expect_all_at(vm)
-    shop.health()
+    expect_health_after_sst(shop)

@@ -7,7 +7,6 @@ import pytest
 
 from tests.support.canary_samples import ending, soak
 from thems_jobs.core.canary import (
-    LOW_TRAFFIC_RESPONSES,
     PERIOD_RESPONSES,
     PERIODS_NEEDED,
     RESPONSE_TIMEOUT_MS,
@@ -95,16 +94,23 @@ def test_an_occasional_new_error_is_inconclusive_until_there_is_more_data() -> N
     assert evaluate_canary("canary", [noted, *[clean] * 9] * 2).finding is CanaryResult.PASSED
 
 
-def test_synthetic_requests_are_sent_to_a_quiet_shop_but_not_to_an_idle_one() -> None:
-    one = {"canary": ResponseStats({100: 1}), "web-1": ResponseStats()}
-    assert count_synthetic_requests([{}, one, {}]) == 9, "nine for each page of a visitor"
-    assert count_synthetic_requests([one] * 100) == 2 * LOW_TRAFFIC_RESPONSES, (
-        "no more than it needs until the next poll"
+def test_synthetic_requests_fill_each_poll_up_to_a_period() -> None:
+    """With a warm page cache, no visitor's request may reach a web server."""
+    idle = count_synthetic_requests([{}] * 10, 2)
+    assert 2 * PERIOD_RESPONSES <= idle == count_synthetic_requests([], 2) < 3 * PERIOD_RESPONSES
+    mixed = {"canary": ResponseStats({100: 50}, own=40), "web-1": ResponseStats({100: 50}, own=45)}
+    assert count_synthetic_requests([mixed, {}], 2) == idle - 15, "the standby load balancer's window is empty"
+    busy = {"canary": ResponseStats({100: 60}), "web-1": ResponseStats({100: 60})}
+    assert count_synthetic_requests([busy, {}], 2) == 0, "real traffic is enough"
+    assert count_synthetic_requests([busy, *[{}] * 10], 2) == idle
+
+
+def test_the_progress_names_the_responses_so_far_and_those_needed() -> None:
+    noted, clean = ({"canary": with_errors(*kinds), "web-1": GOOD} for kinds in (["new"], []))
+    assert evaluate_canary("canary", [clean] * 3).describe_progress() == "150 of 1,000 responses"
+    assert (
+        evaluate_canary("canary", [noted, clean] * 10).describe_progress().startswith("1,000 of 2,000 responses; in 10")
     )
-    assert count_synthetic_requests([{}] * 10) == 0
-    assert count_synthetic_requests([{"canary": GOOD, "web-1": GOOD}] * 3) == 0, "real traffic is enough"
-    only_synthetic = {"canary": ResponseStats({100: 5}, own=5), "web-1": ResponseStats({100: 4}, own=4)}
-    assert count_synthetic_requests([one, only_synthetic]) == 0, "they stop when real traffic stops"
 
 
 def test_responses_slower_than_the_timeout_count_as_failed() -> None:

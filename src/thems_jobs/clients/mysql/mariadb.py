@@ -103,6 +103,11 @@ DENIED = 1045
 LOCK_WAIT_TIMEOUT = 1205  # also the error of a causal read after repl.causal_read_timeout
 
 ORDERS_S = 60.0
+OPTION_COLUMNS = "(option_name VARCHAR(191) PRIMARY KEY, option_value TEXT, autoload VARCHAR(20))"
+TEST_WRITES = (
+    "REPLACE INTO {} (option_name, option_value, autoload) VALUES (%s, '', 'no')",
+    "DELETE FROM {} WHERE option_name = %s",
+)
 
 T = TypeVar("T")
 PasswordLookup = Callable[[str], Mapping[str, str]]  # member address -> its configured passwords by account
@@ -272,6 +277,21 @@ class Databases:
                     if get_error_code(error) != NO_SUCH_TABLE:
                         raise
         return [parse_order(row) for row in rows]
+
+    def write_test_row(self, name: str, address: str) -> None:
+        """Insert and delete a row as the shop's account, on a member or through a proxy. Raise Unreachable on failure.
+
+        The row is a WordPress option. Before the shop is installed, it is in a temporary table.
+        """
+        shop, key = self._settings.application, f"thems_smoke_test_{address}"
+        account = replace(self._account, user=shop.user, password=self.passwords[shop.user])
+        with open_session(name, address, account, LIMIT_S) as session:
+            session.execute(f"USE {quote_name(shop.database)}")
+            table = f"{session.query(PREFIX_QUERY)[0]['prefix']}options"
+            if not session.query("SHOW TABLES LIKE %s", (table,)):
+                session.execute(f"CREATE TEMPORARY TABLE {quote_name(table)} {OPTION_COLUMNS}")
+            for statement in TEST_WRITES:
+                session.query(statement.format(quote_name(table)), (key,))
 
     def _read_caught_up(self, name: str, address: str, suspects: Suspects | None) -> dict[str, Table]:
         with self._opened(name, address, LIMIT_S) as session:

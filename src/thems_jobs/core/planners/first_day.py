@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from thems_jobs.core.certificate import certificates_due
 from thems_jobs.core.config_digest import get_roles_digest
-from thems_jobs.core.facts import Facts, Phase, TemplateImage
+from thems_jobs.core.facts import Facts, Phase, Promotion, TemplateImage
 from thems_jobs.core.machines.gates import check_record
 from thems_jobs.core.plan import Action, Change, Plan, Step, add_predecessors, chain, merge_changes
 from thems_jobs.core.planners.predict import predict_plan
@@ -17,14 +17,18 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop import deploy
 
 
-def assume_templates(platform: Platform, facts: Facts, builds: Plan, build_facts: Facts) -> Facts:
+def assume_templates(
+    platform: Platform, facts: Facts, builds: Plan, build_facts: Facts, promotion: Promotion = Promotion.DONE
+) -> Facts:
     """Return `facts` as they will be once the plan of `template build`, made from `build_facts`, is done."""
     templates = dict(facts.templates)
     for name, tier in platform.tiers.items():
         sharing = {other for other, one in platform.tiers.items() if one.template.name == tier.template.name}
         built = [c for c in builds.changes if c.kind != "remove" and build_facts.machines[c.machine].tier in sharing]
         roles, template = get_roles_digest(facts.configurations.get(name, "")), tier.template
-        new = tuple(TemplateImage(template.name, template.vmid, one.node, facts.at, roles) for one in built)
+        new = tuple(
+            TemplateImage(template.name, template.vmid, one.node, facts.at, roles, promotion=promotion) for one in built
+        )
         is_new_build = any(change.machine == template.name for change in built)
         if new:
             templates[name] = new if is_new_build else (*templates.get(name, ()), *new)

@@ -3,6 +3,7 @@
 Planning again from the predicted facts must give the rest of the plan. The simulation and property tests rely on this.
 """
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 from thems_jobs.core.facts import (
@@ -27,6 +28,18 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.shop import deploy
 
 NOT_ASKED = "not checked since it became reachable again"
+# The steps whose only effect on their VM is to set these fields.
+_LEARNED: Mapping[Action, Mapping[str, object]] = {
+    Action.FORBID_BOOTSTRAP: {"barred": True},
+    Action.ACTIVATE_RELEASE: {"warm": False},
+    Action.CHECK: {"warm": True, "health": "ok"},
+    Action.SMOKE_TEST: {"smoke_tested": True},
+    Action.FAIL_BACK: {"failed_back": True},
+    Action.DOWNLOAD_PACKAGES: {"prepared": True},
+    Action.REVERT_PACKAGES: {"packages": "", "warm": False},
+    Action.AWAIT_SOAK: {"soak": PASSED},
+    Action.AWAIT_LOGS: {"lines": LOGS_SHIPPED},
+}
 
 
 def predict_step(platform: Platform, facts: Facts, plan: Plan, step: Step) -> Facts:
@@ -81,6 +94,8 @@ def _predict_machine_facts(facts: Facts, machine: Machine, step: Step) -> Facts:
 
 
 def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
+    if step.action in _LEARNED:
+        return machine.updated(**_LEARNED[step.action])
     match step.action:
         case Action.CLONE:
             marked = replace(_stamp(machine, facts), temporary=True) if step.note == TEMPORARY else machine.stamp
@@ -96,8 +111,6 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
             return machine.updated(power="stopping", hung=False, reset=True)
         case Action.START:
             return replace(machine, running=True, power="", ssh_open=False, joining=False, hung=False)
-        case Action.FORBID_BOOTSTRAP:
-            return machine.updated(barred=True)
         case Action.JOIN:
             return replace(machine, joining=True)
         case Action.AWAIT_SYNC | Action.LEAVE:
@@ -113,20 +126,10 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
         case Action.CONVERGE:
             converged = facts.configurations.get(machine.tier, "as declared")
             return machine.updated(renewed=True, warm=False, converged=converged, certified_until=0.0)
-        case Action.ACTIVATE_RELEASE:
-            return machine.updated(warm=False)
-        case Action.CHECK:
-            return machine.updated(warm=True, health="ok")
-        case Action.DOWNLOAD_PACKAGES:
-            return machine.updated(prepared=True)
         case Action.UPGRADE:
             return machine.updated(packages=_newest(facts, machine), warm=False)
-        case Action.REVERT_PACKAGES:
-            return machine.updated(packages="", warm=False)
         case Action.AWAIT_FAILOVER:
             return replace(machine, stamp=replace(machine.stamp, since=0.0) if machine.stamp else None)
-        case Action.AWAIT_SOAK:
-            return machine.updated(soak=PASSED)
         case Action.SERVE | Action.UNDRAIN:
             stamp = machine.stamp or _stamp(machine, facts)
             image = machine.build or stamp.image
@@ -139,8 +142,6 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
             return replace(machine, stamp=replace(stamp, phase=Phase.DRAINING, since=since))
         case Action.FLUSH_LOGS:
             return machine.updated(log_markers=("bye",), signed_off_at=facts.at)
-        case Action.AWAIT_LOGS:
-            return machine.updated(lines=LOGS_SHIPPED)
         case Action.HOLD_FOR_LOGS:
             held = replace(machine.stamp or _stamp(machine, facts), phase=Phase.SENDING, since=facts.at)
             return replace(machine, stamp=held)

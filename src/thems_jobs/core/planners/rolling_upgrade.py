@@ -9,11 +9,11 @@ The remaining work is planned in stages, each from the facts predicted for the e
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from thems_jobs.core.canary import Verdict
+from thems_jobs.core.canary import RESPONSES_NEEDED, CanaryResult, Verdict
 from thems_jobs.core.facts import PASSED, SOAK_OK_SO_FAR, Facts, Machine, Phase, Promotion, parse_machine_number
 from thems_jobs.core.machines.capacity import compute_targets
 from thems_jobs.core.machines.lifecycle import is_being_destroyed, plan_package_change, plan_removal, plan_serving
-from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait
+from thems_jobs.core.plan import Action, Change, Plan, Refusal, Step, Wait, add_predecessors, chain
 from thems_jobs.core.planners import predict
 from thems_jobs.core.planners.fleet import describe_unreachable_vms, ignore_config_drift, plan_tiers
 from thems_jobs.core.planners.soak import MIN_HEALTHY_S, Soak
@@ -24,6 +24,8 @@ from thems_jobs.core.schema.platform import Platform
 WINDOWS = 500  # polls per canary comparison, at most; the load balancers keep this many windows of statistics
 # The first of these makes a drained VM unable to take its traffic back.
 AFTER_DRAIN = (Action.REMOVE_BACKEND, Action.LEAVE, Action.STOP)
+# The first of these gives a canary traffic.
+INTO_SERVICE = (Action.ADD_BACKEND, Action.AWAIT_HEALTHY, Action.SERVE)
 REMOVED = (Action.DESTROY, Action.AWAIT_DESTROY)
 # A failed canary is only drained, so that it can be examined.
 CANARY_DRAIN_ACTIONS = (Action.DRAIN, Action.AWAIT_DRAIN, Action.REMOVE_BACKEND)
@@ -50,12 +52,14 @@ def plan_rolling_upgrade(
 ) -> Plan:
     """Return the remaining steps until all VMs of these tiers run the newest template, except those in `skipped`.
 
-    If a canary has failed, return its rollback and a refusal. Configuration drift is left to `provision`.
+    If a canary or a failover has failed, return its rollback and a refusal. Configuration drift is left to `provision`.
     """
     facts = ignore_config_drift(facts)
     for machine in facts.machines.values():
         if machine.tier in tiers and machine.is_failed_canary:
             return _plan_canary_rollback(platform, facts, machine)
+        if machine.tier in tiers and machine.run.outage:
+            return _plan_failback(facts, machine)
     plan = chain_stages(list(_stages(platform, facts, tiers, skipped)))
     return plan if plan.steps else replace(plan, warnings=describe_unreachable_vms(facts, plan.refusals))
 
@@ -90,6 +94,11 @@ def _stages(platform: Platform, facts: Facts, tiers: Sequence[str], skipped: fro
 def is_stateful(platform: Platform, tier: str) -> bool:
     """Return whether a tier's VMs are upgraded in place, because a replacement would have to copy all their data."""
     return registry.RULES[platform.tiers[tier].role].keeps_data
+
+
+def has_canary_analysis(platform: Platform, tier: str) -> bool:
+    """Return whether a tier's canary gets a share of the traffic, and is compared with its peers."""
+    return registry.RULES[platform.tiers[tier].role].has_canary_analysis
 
 
 def _plan_next(platform: Platform, facts: Facts, tier: str, machine: str, skipped: frozenset[str]) -> Plan:
@@ -163,7 +172,7 @@ def _ranked(platform: Platform, facts: Facts, tier: str, skipped: frozenset[str]
 def _with_canary(platform: Platform, facts: Facts, tier: str, changing: str, plan: Plan) -> Plan:
     """Return the stage with its VM as a canary if the template is not promoted yet.
 
-    The template is promoted only if the canary performs as well as the other VMs.
+    The template is promoted only if the canary does its tier's real work, and as well as the other VMs.
     """
     template = facts.get_template(tier)
     old = {machine.name for machine in list_outdated(facts, tier)}  # one of them may need repair
@@ -172,9 +181,10 @@ def _with_canary(platform: Platform, facts: Facts, tier: str, changing: str, pla
     if template is None or template.promotion is not Promotion.PENDING or serve is None:
         return plan
     canary, promote = facts.machines.get(serve.target), Step(Action.PROMOTE, template.name)
-    deadline_s = platform.timeouts.soak_s
-    wait = Wait(_describe_canary_wait(facts), max(3.0, deadline_s / WINDOWS), deadline_s)
-    soak = Step(Action.AWAIT_SOAK, serve.target, serve.after, wait)
+    if canary is None or not (canary.run.smoke_tested or canary.run.soak):
+        plan = _add_smoke_test(plan, serve.target)
+        serve = next(step for step in plan.steps if step.key == f"{Action.SERVE} {serve.target}")
+    soak = Step(Action.AWAIT_SOAK, serve.target, serve.after, _build_soak_wait(platform, facts, tier))
     tried = canary is not None and canary.run.soak == PASSED
     promote = replace(promote, after=serve.after if tried else frozenset({soak.key}))
     first = [promote] if tried else [soak, promote]
@@ -187,6 +197,14 @@ def _with_canary(platform: Platform, facts: Facts, tier: str, changing: str, pla
     return replace(plan, steps=tuple(_with_reason(step, serve.target) for step in steps))
 
 
+def _add_smoke_test(plan: Plan, canary: str) -> Plan:
+    """Return the stage with the canary's smoke test, before it gets traffic."""
+    index, first = next((n, s) for n, s in enumerate(plan.steps) if s.target == canary and s.action in INTO_SERVICE)
+    test = Step(Action.SMOKE_TEST, canary, first.after)
+    steps = (*plan.steps[:index], test, add_predecessors(first, frozenset({test.key})), *plan.steps[index + 1 :])
+    return replace(plan, steps=steps)
+
+
 def _with_reason(step: Step, canary: str) -> Step:
     """Return the step, with a mention of the new packages if it waits for the canary's boot."""
     if step.wait is None or (step.action, step.target) != (Action.AWAIT_BOOT, canary):
@@ -194,32 +212,44 @@ def _with_reason(step: Step, canary: str) -> Step:
     return replace(step, wait=replace(step.wait, reason=f"{step.wait.reason}, for the first time with new packages"))
 
 
+def list_fallbacks(platform: Platform, facts: Facts, tier: str) -> list[Machine]:
+    """Return the outdated VMs after whose drain an upgraded VM has the tier's VIP or writes, and may fail with them."""
+    usage, old = registry.compute_tier_usages(platform, facts)[tier], list_outdated(facts, tier)
+    if usage.first_weight is not None:
+        return []  # load-balanced tier: the canary has already served traffic
+    active = {m.name for m in old if usage.get(m.name).holds_vip or usage.get(m.name).goes_last}
+    return [machine for machine in old if active <= {machine.name} and machine.build not in facts.unpromoted_builds]
+
+
 def _add_failover_wait(platform: Platform, facts: Facts, tier: str, plan: Plan) -> Plan:
     """Return the stage with a wait that keeps the old VM on standby until the others have carried its load.
 
     In such a tier, one VM holds the VIP or takes all writes. If its successor fails, the old VM can take over again.
     """
-    if registry.compute_tier_usages(platform, facts)[tier].first_weight is not None:
-        return plan  # load-balanced tier: the canary has already served traffic
     steps = list(plan.steps)
-    for machine in list_outdated(facts, tier):
+    for machine in list_fallbacks(platform, facts, tier):
         leaves = next((step for step in steps if step.target == machine.name and step.action in AFTER_DRAIN), None)
         drained_at = machine.stamp.since if machine.stamp and machine.phase is Phase.DRAINING else facts.at
         served = machine.running and machine.phase in (Phase.SERVING, Phase.DRAINING)
         if leaves is None or not served or facts.at - drained_at >= MIN_HEALTHY_S:
             continue
-        wait = Wait("standing by for a minute after the failover", 3.0, 3 * MIN_HEALTHY_S)
+        wait = Wait("standing by for a minute after the failover", 2.0, 3 * MIN_HEALTHY_S, lasts_s=MIN_HEALTHY_S)
         ready = Step(Action.AWAIT_FAILOVER, machine.name, leaves.after, wait)
         index = steps.index(leaves)
         steps[index : index + 1] = [ready, replace(leaves, after=frozenset({ready.key}))]
     return replace(plan, steps=tuple(steps))
 
 
-def _describe_canary_wait(facts: Facts) -> str:
-    """Return the text for the wait on a canary, with what is still missing for a verdict."""
-    verdict = facts.get(Soak).verdict
-    undecided = [check.measured for check in verdict.conditions if check.ok is None] if verdict else []
-    return ": ".join(["it is being compared with the others", *undecided[:1]])
+def _build_soak_wait(platform: Platform, facts: Facts, tier: str) -> Wait:
+    """Return the wait for a canary's verdict. Its reason shows the progress; it ends once more traffic cannot help."""
+    verdict, deadline_s = facts.get(Soak).verdict, platform.timeouts.soak_s
+    if not has_canary_analysis(platform, tier):
+        return Wait("it must stay healthy for a minute", 5.0, deadline_s, lasts_s=MIN_HEALTHY_S)
+    progress = verdict.describe_progress() if verdict else f"0 of {RESPONSES_NEEDED:,} responses"
+    if verdict and verdict.final and verdict.finding is CanaryResult.INCONCLUSIVE:
+        deadline_s = 0.0
+    poll_s = max(3.0, platform.timeouts.soak_s / WINDOWS)
+    return Wait(f"it is being compared with the others: {progress}", poll_s, deadline_s)
 
 
 def _retain_old_vms(platform: Platform, facts: Facts, tier: str, plan: Plan) -> Plan:
@@ -279,7 +309,7 @@ def _last(steps: Sequence[Step]) -> frozenset[str]:
 def _plan_canary_rollback(platform: Platform, facts: Facts, canary: Machine) -> Plan:
     """Return the steps that drain a failed canary and reject its template.
 
-    It is left running so that it can be examined; the next run removes it.
+    The next run removes it. For a tier with a VIP, that run follows at once.
     """
     if is_stateful(platform, canary.tier):
         return _plan_package_revert(platform, facts, canary)
@@ -287,12 +317,29 @@ def _plan_canary_rollback(platform: Platform, facts: Facts, canary: Machine) -> 
     steps = [step for step in plan_removal(platform, facts, usages, canary) if step.action in CANARY_DRAIN_ACTIONS]
     if template and template.promotion is Promotion.PENDING:
         steps.append(Step(Action.REJECT, template.name))
+    is_kept = has_canary_analysis(platform, canary.tier)
+    advice = (
+        "Examine it before the next run removes it." if is_kept else "It is removed, because it could take the VIP."
+    )
     refusal = Refusal(
         "canary-failed", canary.name, canary.run.soak, "as good as the other VMs of its tier",
-        "Examine it before the next run removes it. New VMs are cloned from the previous template.", canary.name,
+        f"{advice} New VMs are cloned from the previous template.", canary.name,
     )  # fmt: skip
     change = Change("reject", canary.name, canary.node, "it performs worse than the others, so it is drained")
     return Plan(tuple(steps), (refusal,), (change,) if steps else ())
+
+
+def _plan_failback(facts: Facts, old: Machine) -> Plan:
+    """Return the steps that give the traffic back to an old VM and, if that ends the outage, reject the template."""
+    template, builds = facts.get_template(old.tier), {machine.build for machine in facts.list_machines(old.tier)}
+    steps = [] if old.run.failed_back else [Step(Action.FAIL_BACK, old.name)]
+    if template and template.build in builds - {old.build} and builds.isdisjoint(facts.unpromoted_builds):
+        steps.append(Step(Action.REJECT, template.name))
+    refusal = Refusal(
+        "failover-failed", f"tier {old.tier}", f"after the failover, customers {old.run.outage}",
+        "a shop that works with the new packages", f"{old.name} takes the traffic back.", old.name,
+    )  # fmt: skip
+    return Plan(chain(steps), (refusal,), repairs=frozenset(step.key for step in steps))
 
 
 def _plan_package_revert(platform: Platform, facts: Facts, canary: Machine) -> Plan:

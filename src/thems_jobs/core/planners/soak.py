@@ -1,6 +1,7 @@
 """The soak test for canaries that have no traffic of their own to compare: they must stay healthy for a while."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 from thems_jobs.core.canary import Verdict
 from thems_jobs.core.facts import PASSED, Machine
@@ -27,6 +28,8 @@ class Soak:
     verdict: Verdict | None = None
     stability: Stability | None = None
     compared_at: float | None = None  # Unix time of the last comparison
+    waiting_since: Mapping[str, float] = field(default_factory=dict)  # by step key: waits for an upgraded member
+    is_shop_watched: bool = False  # it worked at the start, or an earlier run has left a failover unchecked
 
 
 def update_stability(tier: TierUsage, canary: Machine, now: float, before: Stability | None) -> Stability:

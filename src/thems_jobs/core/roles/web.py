@@ -349,6 +349,7 @@ def list_openings(_platform: Platform, tier: Tier) -> list[Opening]:
 
 
 RULES = RoleRules(
+    has_canary_analysis=True,
     compute_usage=compute_usage, plan_additions=plan_additions, predict=predict, validate=validate,
     list_openings=list_openings,
     conditions={

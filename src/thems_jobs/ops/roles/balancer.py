@@ -26,8 +26,8 @@ from thems_jobs.core.rules import FULL_WEIGHT
 from thems_jobs.core.schema.edges import Edges
 from thems_jobs.core.schema.platform import Platform, Tier, list_addresses, summarize_networks
 from thems_jobs.core.schema.store import StoreCluster
-from thems_jobs.errors import StepFailed, Unreachable
-from thems_jobs.ops.clients import Clients
+from thems_jobs.errors import StepFailed, Transient, Unreachable
+from thems_jobs.ops.clients import Clients, check_shop
 from thems_jobs.ops.effects import Effects
 from thems_jobs.ops.roles import vrrp
 from thems_jobs.ops.roles.stopped_vms import split_stopped
@@ -285,12 +285,46 @@ def switch_over(platform: Platform, clients: Clients, facts: Facts, balancer: Ma
     vrrp.switch_over(platform, clients, facts, balancer, platform.balancing.vip, {**seen.serving, **seen.not_serving})
 
 
+def run_smoke_test(platform: Platform, clients: Clients, facts: Facts, balancer: Machine) -> str:
+    """Browse and store a cart through one load balancer, and use its page cache. Raise ThemsError if that fails."""
+    if platform.shop is None:
+        return ""
+    if balancer.phase is not Phase.SERVING:
+        copy_backend_list(platform, clients, facts, [balancer])
+    problem, balancing = check_shop(platform, clients, facts, balancer.address), platform.balancing
+    if problem is None:
+        return ""
+    if problem:
+        raise Transient(balancer.name, f"through it, customers {problem}.")
+    done = f"it served the shop over {'HTTPS' if balancing.https else 'HTTP'}"
+    if not balancing.page_cache_ttl_s:
+        return done
+    site, port = platform.shop.url, _get_public_port(platform)
+    if clients.pages.fetch_cache_status(balancer.name, balancer.address, port, site, bool(balancing.https)):
+        return f"{done}, and through its page cache"
+    if clients.pages.fetch_cache_status("VIP", balancing.vip, port, site, bool(balancing.https)):
+        raise Transient(balancer.name, "the front page bypasses its page cache, but not the VIP holder's.")
+    return f"{done}; the front page cannot be cached"
+
+
+def _get_public_port(platform: Platform) -> int:
+    return (platform.balancing.https or platform.balancing).port
+
+
+def ping_vip(platform: Platform, clients: Clients) -> None:
+    """Raise Transient unless the VIP accepts a connection."""
+    clients.pages.connect("the shop's VIP", platform.balancing.vip, _get_public_port(platform))
+
+
 EFFECTS = Effects(
     variables=build_variables,
     secrets=list_secrets,
     observe=observe_role,
     observed_variables=lambda facts: {"balancer_store_old_cas": list_old_cas(facts)},
     prepare=copy_backend_list,
+    smoke_test=run_smoke_test,
     switch_over=switch_over,
+    fail_back=vrrp.fail_back,
+    ping_vip=ping_vip,
     steps={Action.ISSUE_CERTIFICATE: issue_certificate},
 )

@@ -410,6 +410,12 @@ def verify_data(platform: Platform, clients: Clients, facts: Facts, machine: Mac
         raise Transient(machine.name, f"its data differs from that of {source.name}: {'; '.join(differences[:3])}.")
 
 
+def run_smoke_test(_platform: Platform, clients: Clients, _facts: Facts, machine: Machine) -> str:
+    """Write to the shop's database on one member. Raise Unreachable if that fails."""
+    require_database_clients(clients).members.write_test_row(machine.name, machine.address)
+    return "it committed a write"
+
+
 def _present(platform: Platform, facts: Facts, besides: str) -> list[Machine]:
     """Return the synced members other than `besides`."""
     return [m for m in list_database_machines(platform, facts) if m.name != besides and has_joined(facts, m.name)]
@@ -467,6 +473,8 @@ EFFECTS = Effects(
     variables=build_variables,
     secrets=list_secrets,
     check=verify_data,
+    smoke_test=run_smoke_test,
+    fail_back=proxy.restore_writer,
     set_weight=_set_weight,
     drained_by_switch=uses_proxysql,
     steps={

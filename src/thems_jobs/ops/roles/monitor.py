@@ -13,6 +13,7 @@ from thems_jobs.core.binaries import VICTORIA_LOGS, VLAGENT, Binary, select_sour
 from thems_jobs.core.facts import LOGS_SHIPPED, LOGS_STUCK, SERVED, Facts, Machine
 from thems_jobs.core.job import RefreshScope
 from thems_jobs.core.logs import describe_lost_logs
+from thems_jobs.core.machines.capacity import is_serving
 from thems_jobs.core.machines.lifecycle import LOG_FLUSH_TIMEOUT_S
 from thems_jobs.core.monitoring import shop
 from thems_jobs.core.plan import Action, Step
@@ -22,6 +23,7 @@ from thems_jobs.core.schema.zabbix import get_server_address
 from thems_jobs.errors import StepFailed, ThemsError, Transient
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.effects import Effects
+from thems_jobs.ops.monitoring.delivery import check_alert_delivery, check_log_delivery
 from thems_jobs.ops.monitoring.logs import TIMEOUT_S, fetch_log_queue
 from thems_jobs.ops.roles import vrrp
 
@@ -213,6 +215,14 @@ def back_up_logs(_platform: Platform, clients: Clients, facts: Facts, step: Step
     return {}
 
 
+def run_smoke_test(platform: Platform, clients: Clients, facts: Facts, monitor: Machine) -> str:
+    """Send a log entry from another VM, and a silent alert. Raise ThemsError unless both arrive."""
+    sender = next((one for one in facts.machines.values() if one.tier != monitor.tier and is_serving(one)), monitor)
+    check_log_delivery(clients, sender, monitor)
+    reached = check_alert_delivery(platform, clients, monitor) if platform.zabbix else ""
+    return f"it stored a log entry of {sender.name}" + (f", and an alert reached {reached}" if reached else "")
+
+
 EFFECTS = Effects(
     variables=build_variables,
     secrets=list_secrets,
@@ -221,6 +231,7 @@ EFFECTS = Effects(
     binaries=list_binaries,
     binaries_for_all=list_shared_binaries,
     observe=observe_role,
+    smoke_test=run_smoke_test,
     flush_logs=flush_logs,
     describe_loss=check_log_loss,
     steps={Action.BACKUP: back_up_logs},

@@ -221,6 +221,21 @@ def _change_proxysql(
                 databases.members.reject_queries(name, address, on=True)
 
 
+def restore_writer(platform: Platform, clients: Clients, facts: Facts, member: Machine) -> None:
+    """Make a drained member the writer again, on every proxy."""
+    settings, databases = get_cluster_config(platform), require_database_clients(clients)
+    hosts = {name: facts.machines[name].address for name in _generations(facts)}
+    order = [
+        name for name in dict.fromkeys([member.name, *_order(platform, facts, (), None)]) if name in facts.machines
+    ]
+    databases.members.reject_queries(member.name, member.address, on=False)
+    if databases.proxysql:
+        databases.proxysql.set_backends(hosts, {name: facts.machines[name].address for name in order})
+    elif settings:
+        wanted = {member.name: (f"{member.address}:{settings.port}", FULL_WEIGHT)}
+        clients.balancers.set_backends(hosts, wanted, order=order)
+
+
 def require_other_members(views: Mapping[str, Proxy | Unknown], drained: frozenset[str]) -> None:
     """Raise Transient if draining would leave a proxy without a member, or Unreachable if a proxy is down."""
     for name, view in views.items():
@@ -316,7 +331,21 @@ def switch_over(platform: Platform, clients: Clients, facts: Facts, machine: Mac
         vrrp.switch_over(platform, clients, facts, machine, settings.vip, views, SESSIONS_S)
 
 
+def run_smoke_test(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> str:
+    """Write to the shop's database through one proxy. Raise ThemsError if that fails."""
+    if machine.phase is not Phase.SERVING:
+        copy_backend_list(platform, clients, facts, [machine])
+    require_database_clients(clients).members.write_test_row(machine.name, machine.address)
+    return "it passed a write on to the database"
+
+
+def ping_vip(platform: Platform, clients: Clients) -> None:
+    """Raise Unreachable unless a write through the VIP succeeds."""
+    if settings := get_cluster_config(platform):
+        require_database_clients(clients).members.write_test_row("the database's VIP", settings.vip)
+
+
 EFFECTS = Effects(
     variables=build_variables, secrets=_own_secrets, check=check_proxy, prepare=copy_backend_list,
-    switch_over=switch_over,
+    smoke_test=run_smoke_test, switch_over=switch_over, fail_back=vrrp.fail_back, ping_vip=ping_vip,
 )  # fmt: skip

@@ -1,6 +1,7 @@
 """What all tiers with a VIP share: the variables of the Ansible role `vrrp`, keepalived's state, the switchover."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from thems_jobs.clients import keepalived
@@ -65,6 +66,18 @@ def _require_successor(clients: Clients, holder: Machine, peers: Sequence[Machin
             holder.name, f"it keeps the VIP, because no other VM can take over ({reasons or 'none responds'}).",
             "Repair its standby: thems-jobs provision. Then run the same command again.", "standby-not-ready",
         )  # fmt: skip
+
+
+def fail_back(_platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> None:
+    """Move the VIP to this VM, by stopping keepalived on all its peers for a moment."""
+
+    def step_aside(peer: Machine) -> None:
+        with suppress(Unreachable):  # the caller checks the result
+            clients.ssh.run(peer.address, keepalived.STEP_ASIDE)
+
+    peers = [peer for peer in facts.list_machines(machine.tier) if peer.reachable and peer.name != machine.name]
+    clients.clock.map_parallel(step_aside, peers)
+    clients.clock.wait([], keepalived.STEP_ASIDE_S + 1)  # until then, they would count as unhealthy
 
 
 def switch_over(

@@ -46,9 +46,7 @@ from thems_jobs.ops.monitoring.logs import fetch_page_latencies
 READERS_ENDPOINT = "127.0.0.1:3307"  # each web server's own HAProxy, which balances reads over the database nodes
 DATABASE_CA_FILE = "/etc/thems-site/database-ca.pem"
 FIRST_SAMPLE_REQUESTS = 250  # responses needed to spot a clearly bad canary; until then its weight is low
-SYNTHETIC_TRAFFIC_S = (
-    10.0  # duration of synthetic traffic between two comparisons; sequential, so the load is negligible
-)
+SYNTHETIC_TRAFFIC_S = 10.0  # for each poll; the run cannot yield meanwhile
 
 
 def build_variables(platform: Platform, name: str) -> dict[str, Any]:
@@ -334,6 +332,14 @@ def check_through_vip(platform: Platform, clients: Clients, facts: Facts, _machi
         clients.pages.check("VIP", balancing.vip, balancing.port, health.path, health.status)
 
 
+def run_smoke_test(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> str:
+    """Store a cart on one web server, which synthetic traffic never does. Raise Transient if that fails."""
+    if platform.shop is None or clients.shop_check is None or not facts.known_record.delivered.release:
+        return ""
+    clients.pages.store_cart(machine.name, machine.address, platform.tiers[machine.tier].health.port, platform.shop.url)
+    return "it stored a cart"
+
+
 def compare_canary(platform: Platform, clients: Clients, facts: Facts, canary: Machine) -> CanaryComparison:
     """Compare a canary's responses and logged errors with its peers' since its creation.
 
@@ -346,10 +352,11 @@ def compare_canary(platform: Platform, clients: Clients, facts: Facts, canary: M
     except ThemsError:
         return CanaryComparison()  # unknown for now; the wait has a timeout
     verdict = evaluate_canary(canary.name, windows)
-    if verdict.finding is CanaryResult.INCONCLUSIVE and (visits := count_synthetic_requests(windows)):
-        balancing = platform.balancing
-        https_port = balancing.https.port if balancing.https else None
-        clients.pages.browse("VIP", balancing.vip, balancing.port, visits, SYNTHETIC_TRAFFIC_S, https_port)
+    if verdict.finding is CanaryResult.INCONCLUSIVE and (visits := count_synthetic_requests(windows, len(machines))):
+        balancing, site = platform.balancing, platform.shop.url if platform.shop else ""
+        https = balancing.https if site else None
+        port = (https or balancing).port
+        clients.pages.browse("VIP", balancing.vip, port, visits, SYNTHETIC_TRAFFIC_S, site, bool(https))
     elif verdict.finding is not CanaryResult.INCONCLUSIVE:
         since = canary.stamp.since if canary.stamp else facts.at
         verdict = replace(verdict, by_machine=fetch_page_latencies(platform, clients, sorted(machines), since))
@@ -389,5 +396,5 @@ def save_uploads(platform: Platform, clients: Clients, facts: Facts, machine: Ma
 EFFECTS = Effects(
     observe=observe_role, variables=build_variables, secrets=list_secrets, check=warm, set_weight=set_weight,
     observed_variables=build_ca_variables, prepare=check_through_vip, compare=compare_canary, save_data=save_uploads,
-    steps={Action.UNPACK_RELEASE: unpack_release, Action.ACTIVATE_RELEASE: activate_release},
+    smoke_test=run_smoke_test, steps={Action.UNPACK_RELEASE: unpack_release, Action.ACTIVATE_RELEASE: activate_release},
 )  # fmt: skip

@@ -1,0 +1,145 @@
+"""The judgement of upgraded VMs: the smoke test, the soak, the return to a cluster, and the shop after a failover."""
+
+from dataclasses import replace
+
+from thems_jobs.core.facts import Facts, Machine, Phase
+from thems_jobs.core.job import RefreshScope, StepResult
+from thems_jobs.core.machines.capacity import is_serving
+from thems_jobs.core.plan import Action, Step
+from thems_jobs.core.planners.rolling_upgrade import is_stateful, list_fallbacks, list_outdated
+from thems_jobs.core.planners.soak import Soak, update_stability
+from thems_jobs.core.roles import registry
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import FailedBack, ThemsError, Transient
+from thems_jobs.ops import failover
+from thems_jobs.ops.clients import Clients, check_shop
+from thems_jobs.ops.roles.registry import get_effects
+
+SMOKE_TEST_S, SMOKE_TEST_ATTEMPTS, POLL_S = 20.0, 2, 2.0  # a canary fails once it has used up both
+MAX_STARTS, MAX_FAILURES = 3, 5  # of a member with new packages; the runner's backoff spreads five over 15 s
+REJOIN_RATIO = 0.8  # share of a wait's deadline after which the new packages are blamed; then the run can still revert
+
+
+# Observation
+
+
+def observe_canary(platform: Platform, clients: Clients, facts: Facts, scope: RefreshScope) -> Facts:
+    """Return the facts with the state of the canary, and of the shop while an old VM stands by after a failover."""
+    is_first, standing_by = Soak not in facts.seen, _list_standing_by(platform, facts)
+    if is_first:
+        facts = facts.updated(Soak(is_shop_watched=bool(standing_by) or not check_shop(platform, clients, facts)))
+    waits = {step.target: step for step in scope.waits if step.target in facts.machines}
+    for machine in standing_by if facts.get(Soak).is_shop_watched else ():
+        if is_first or machine.name in waits:
+            facts = _update(facts, machine.updated(outage=failover.find_outage(platform, clients, facts, machine.tier)))
+    for name, step in waits.items():
+        if step.action is Action.AWAIT_SOAK and _is_due(facts, step):
+            facts = _compare(platform, clients, facts, facts.machines[name])
+        elif step.action in (Action.AWAIT_SYNC, Action.AWAIT_HEALTHY) and facts.machines[name].run.packages:
+            facts = _limit_rejoin(facts, step)
+    return facts
+
+
+def _update(facts: Facts, machine: Machine) -> Facts:
+    return replace(facts, machines={**facts.machines, machine.name: machine})
+
+
+def _list_standing_by(platform: Platform, facts: Facts) -> list[Machine]:
+    """Return the old VMs that have handed the VIP or the writes over, and could still take them back."""
+    drained = [m for m in facts.machines.values() if m.phase is Phase.DRAINING and m.reachable and not m.run.outage]
+    usages = registry.compute_tier_usages(platform, facts) if drained else {}
+    return [
+        machine for machine in drained
+        if get_effects(platform, machine.tier).fail_back and machine in list_fallbacks(platform, facts, machine.tier)
+        and (usages[machine.tier].get(machine.name).member or not usages[machine.tier].joins)
+    ]  # fmt: skip
+
+
+def _is_due(facts: Facts, step: Step) -> bool:
+    """Return whether the next canary comparison is due. The load balancers' limited history must cover the soak."""
+    before = facts.get(Soak).compared_at
+    return before is None or step.wait is None or facts.at - before >= step.wait.poll_s
+
+
+def _compare(platform: Platform, clients: Clients, facts: Facts, canary: Machine) -> Facts:
+    compare, soak = get_effects(platform, canary.tier).compare, replace(facts.get(Soak), compared_at=facts.at)
+    if compare is None:
+        uses = registry.compute_tier_usages(platform, facts)
+        stability = update_stability(uses[canary.tier], canary, facts.at, soak.stability)
+        found, soak = stability.found, replace(soak, stability=stability)
+    else:
+        compared = compare(platform, clients, facts, canary)
+        found, soak = compared.found, replace(soak, verdict=compared.verdict or soak.verdict)
+    return _update(facts, canary.updated(soak=found)).updated(soak)
+
+
+def _limit_rejoin(facts: Facts, step: Step) -> Facts:
+    """Fail a member with new packages shortly before the wait for it times out, which would leave it out of service."""
+    soak = facts.get(Soak)
+    since = soak.waiting_since.get(step.key, facts.at)
+    if step.wait and facts.at - since > REJOIN_RATIO * step.wait.deadline_s:
+        reason = f"with the new packages, it is not back after {facts.at - since:.0f} s: {step.wait.reason}"
+        return _update(facts, facts.machines[step.target].updated(soak=reason))
+    return facts.updated(replace(soak, waiting_since={**soak.waiting_since, step.key: since}))
+
+
+# Steps
+
+
+def run_smoke_test(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
+    """Make the canary do its tier's real work. It fails if it cannot, although a VM with the old packages can.
+
+    Raise Transient if neither can.
+    """
+    canary, until = facts.machines[step.target], clients.clock.now() + SMOKE_TEST_S
+    test, errors = get_effects(platform, canary.tier).smoke_test, list[ThemsError]()
+    peer = next(filter(is_serving, list_outdated(facts, canary.tier)), None)
+    while len(errors) < SMOKE_TEST_ATTEMPTS or clients.clock.now() < until:
+        try:
+            return StepResult(learned={"smoke_tested": True}, message=test(platform, clients, facts, canary))
+        except ThemsError as error:
+            errors.append(error)
+        clients.clock.wait([], POLL_S)
+    if peer and not is_stateful(platform, canary.tier):  # a faulty member can make its whole cluster fail
+        try:
+            test(platform, clients, facts, peer)
+        except ThemsError as error:
+            detail = f"its smoke test fails, but so does that of {peer.name}: {error.detail}"
+            raise Transient(
+                canary.name, detail, "The new packages are not the cause. See: thems-jobs status"
+            ) from error
+    return StepResult(learned={"soak": f"its smoke test failed: {errors[-1].detail.rstrip('.')}"})
+
+
+def fail_back(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
+    """Give the VIP or the writes back to an old VM. Raise StepFailed if the shop still fails."""
+    failover.fail_back(platform, clients, facts, facts.machines[step.target])
+    return StepResult(learned={"failed_back": True})
+
+
+def judge_step(platform: Platform, facts: Facts, step: Step, done: StepResult) -> StepResult:
+    """Return a step's result, with a failure that new packages have caused turned into a fact for the planner.
+
+    A member should need only one start. Repeated starts mean that it keeps crashing.
+    """
+    machine, error = facts.machines.get(step.target), done.error
+    if isinstance(error, FailedBack):
+        return StepResult(learned={"outage": error.outage, "failed_back": True}, message=error.detail)
+    is_upgraded = machine is not None and machine.run.packages and not machine.is_failed_canary
+    if machine is None or not is_upgraded or step.action not in (Action.JOIN, Action.CHECK):
+        return done
+    if error:
+        peers = {
+            word for other in facts.machines.values() if other is not machine for word in (other.name, other.address)
+        }
+        if error.subject in peers:
+            return done
+        if machine.run.failures + 1 < MAX_FAILURES:
+            return StepResult(Transient(error.subject, error.detail), {"failures": machine.run.failures + 1})
+        return StepResult(learned={"soak": error.detail.rstrip(".")})
+    usage = registry.compute_tier_usages(platform, facts)[machine.tier].get(machine.name)
+    if step.action is Action.CHECK or usage.must_leave_cluster:
+        return done
+    if machine.run.returns + 1 < MAX_STARTS:
+        return replace(done, learned={**done.learned, "returns": machine.run.returns + 1})
+    return StepResult(learned={"soak": "its database does not stay up with the new packages"})

@@ -1,0 +1,50 @@
+"""Resuming a scheduled run that no other will follow for hours. The rules are in `core/runs/retry.py`."""
+
+import logging
+from collections.abc import Callable
+from dataclasses import replace
+
+from thems_jobs.clock import Clock
+from thems_jobs.core.job import Job
+from thems_jobs.core.outcome import ExitCode, Outcome, StepRun
+from thems_jobs.core.runs.retry import has_temporary_cause
+from thems_jobs.run import runner
+from thems_jobs.run.run_state import Options
+
+log = logging.getLogger(__name__)
+
+PAUSES_S = (15.0, 60.0, 180.0)  # before each further attempt
+# The next run of the other scheduled jobs resumes them within the hour.
+NIGHTLY_JOBS = ("os-upgrade", "template-build", "backup", "certificate", "restore-test")
+
+
+def run_and_resume(
+    job: Job, clock: Clock, options: Options, on_step: Callable[[StepRun], None], if_refused: bool = False
+) -> Outcome:
+    """Run a job. Resume a scheduled nightly one if a temporary cause halts it or, with `if_refused`, refuses it.
+
+    Return the last attempt's outcome, with the steps of all attempts.
+    """
+    outcome = runner.run(job, clock, options, on_step)
+    for pause_s in PAUSES_S if options.scheduled and job.name in NIGHTLY_JOBS else ():
+        if not (has_temporary_cause(outcome, options.any_plan) and (if_refused or outcome.exit is ExitCode.HALTED)):
+            break
+        if clock.is_stopping():
+            break
+        log.warning("Resuming in %g s. %s", pause_s, outcome.message)
+        clock.wait([], pause_s)
+        options = replace(options, could_buy=outcome.could_buy)
+        outcome = _join(outcome, runner.run(job, clock, options, on_step))
+    return outcome
+
+
+def _join(first: Outcome, then: Outcome) -> Outcome:
+    """Return the outcome of two attempts. A halt stands if the second one could not begin."""
+    if first.exit is not ExitCode.HALTED:
+        return then
+    if then.is_skipped or then.exit is ExitCode.REFUSED:
+        return replace(first, ended_at=then.ended_at, refusals=tuple(dict.fromkeys((*first.refusals, *then.refusals))))
+    return replace(
+        then, started_at=first.started_at, plan=first.plan, before=first.before, steps=(*first.steps, *then.steps),
+        canary=then.canary or first.canary, message=then.message.replace(", nothing was changed", ""),
+    )  # fmt: skip

@@ -1,0 +1,57 @@
+"""The check around every run that changes something: if customers could buy before, they must be able to after."""
+
+import logging
+from concurrent.futures import Future
+from dataclasses import replace
+
+from thems_jobs.core.facts import Facts
+from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.plan import Refusal
+from thems_jobs.run.finish import RunResult
+from thems_jobs.run.run_state import Run
+
+log = logging.getLogger(__name__)
+
+HEAD_START_S = 2.0  # the first step waits no longer for the check: an overloaded shop needs its new VMs now
+POLL_S = 3.0
+RECOVERY_S = 10.0  # for a shop that was down before the run; one that worked gets `timeouts.gate_s`
+REMEDY = "Find the cause: thems-jobs status, and thems-jobs logs --errors --since 10m."
+
+
+def start_check(state: Run, facts: Facts) -> "Future[str | None]":
+    """Start checking the shop in the background. A failure is confirmed, because a failover can cost one request."""
+    return state.clock.detach(lambda: state.job.check_shop(facts) and state.job.check_shop(facts))
+
+
+def verify_result(state: Run, first: "Future[str | None]", facts: Facts, ending: RunResult) -> RunResult:
+    """Return the run's result, as a halt if customers can no longer buy. `first` is the check before the run.
+
+    Raise Stopped on a stop request, and ThemsError if the check itself fails.
+    """
+    if not state.has_begun or state.yielding_to:  # the run that waits checks it
+        return ending
+    before = first.result() if first.done() else state.call_interruptibly(first.result)
+    state.could_buy = state.could_buy or before == ""
+    if not (state.could_buy or (before and ending.is_success)):
+        return ending
+    problem = _await_shop(state, facts, state.job.platform.timeouts.gate_s if state.could_buy else RECOVERY_S)
+    if problem is None:
+        return ending
+    if not (problem and state.could_buy):
+        found = f"As before the run, customers {problem}." if problem else "Customers can buy."
+        return replace(ending, message=f"{ending.message} {found}" if ending.is_success else ending.message, shop=found)
+    refusal = Refusal("shop-down", "shop", f"customers {problem}", "they can buy, as before the run", REMEDY)
+    message = f"Halted: customers {problem}. They could buy before this run."
+    return RunResult(ExitCode.HALTED, message, (refusal, *ending.refusals), ending.again)
+
+
+def _await_shop(state: Run, facts: Facts, within_s: float) -> str | None:
+    """Check the shop until it works, for at most `within_s`. Return the last result of `Job.check_shop`."""
+    until, reported = state.clock.now() + within_s, ""
+    while (problem := state.call_interruptibly(lambda: state.job.check_shop(facts))) and state.clock.now() < until:
+        if problem != reported:
+            log.warning("Customers %s. Checking again for %.0f s.", problem, until - state.clock.now())
+        reported = problem
+        state.clock.wait([], POLL_S)
+        state.renew_lease()
+    return problem
