@@ -122,7 +122,9 @@ def test_metrics_count_customers_pages_and_are_missing_without_the_access_log(tm
         *[entry("/", cache="HIT")] * 4, entry("/", 429, waiting="1"), entry("/hat/", 500), entry("/a.css", 500),
         *[entry("/", 500, method="POST", ajax="checkout")] * 3, entry("/wp-json/wc/store/v1/checkout", method="POST"),
         entry("/", 503, method="POST", ajax="checkout", maintenance="1"),
-        {"app": "thems-jobs", "command": "thems-jobs scale --tier web=4", "steps": "9"},
+        {"app": "thems-jobs", "command": "thems-jobs scale --tier web=4", "steps": "9", "changed_vms": "2"},
+        {"app": "thems-jobs", "command": "thems-jobs scale --expire", "steps": "1"},
+        {"app": "thems-jobs", "command": "thems-jobs os-rollback web", "steps": "9", "changed_vms": "4"},
         {"app": "thems-jobs", "command": "thems-jobs wordpress-update --scheduled", "steps": "0"},
     ]  # fmt: skip
     with log_store(tmp_path) as store:
@@ -137,7 +139,7 @@ def test_metrics_count_customers_pages_and_are_missing_without_the_access_log(tm
     assert metrics == {
         "pages": 10, "orders": 7, "p50": 0.2, "p95": 0.2, "errors": 4, "error_percent": 40, "checkouts": 1,
         "checkout_errors": 3, "checkout_error_percent": 75, "hit_percent": 40, "waiting": 1, "deployments": 0,
-        "scalings": 1,
+        "scalings": 1, "upgrades": 1,
     }  # fmt: skip
     assert shop.judge_health("", metrics).text == "Customers cannot buy: 75 % of checkouts return a server error"
     assert shop.judge_health("", {**metrics, "checkout_errors": 1, "waiting": 0}).runbook == "", "too few to judge"

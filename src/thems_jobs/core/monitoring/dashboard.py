@@ -46,14 +46,14 @@ def list_graphs(platform: Platform) -> dict[str, tuple[Series, ...]]:
         return Series(f"{platform.name}-{tier}-*", item, color)
 
     balancing, cluster = platform.balancing, get_cluster_config(platform)
-    changes = (metric("deployments", PURPLE, is_marker=True), metric("scalings", GREEN, is_marker=True))
+    changes = {"deployments": PURPLE, "scalings": GREEN, "upgrades": ORANGE}
     graphs = {
         "Orders a minute": (metric("orders", GREEN),),
         "Requests a minute": (metric("pages", BLUE), metric("waiting", ORANGE)),
         "Response time, p50 and p95": (metric("p50", BLUE), metric("p95", ORANGE)),
         "5xx share": (metric("error_percent", RED),),
         "Cache hit ratio": (metric("hit_percent", GREEN),),
-        "Deployments and scalings": changes,
+        "Changes": tuple(metric(name, color, is_marker=True) for name, color in changes.items()),
         "Busy PHP workers": (on(balancing.web_tier, "Processes, active", BLUE),),
         "Requests queued for PHP": (on(balancing.balancer_tier, "Backend web: Unassigned requests", ORANGE),),
         "Storage used": tuple(

@@ -21,7 +21,7 @@ METRICS = {
     "checkouts": ("Successful checkout requests a minute", ""), "checkout_errors": ("Failed checkouts a minute", ""),
     "checkout_error_percent": ("5xx share of checkouts", "%"),
     "hit_percent": ("Cache hit ratio", "%"), "waiting": ("Sent to the waiting room a minute", ""),
-    "deployments": ("Deployment", ""), "scalings": ("Scaling", ""),
+    "deployments": ("Deployment", ""), "scalings": ("Scaling", ""), "upgrades": ("OS upgrade or rollback", ""),
 }  # fmt: skip
 _OWN = 'agent:="thems-shop-check"'
 # Static files would hide the pages' errors. Client errors, such as a 404, are no page views, but the waiting room is.
@@ -31,6 +31,7 @@ _TIMED = f'{_PAGE} status:<400 !path:~"^/wp-admin/|[.]php$"'
 _CHECKOUT = 'method:=POST !maintenance:=1 (ajax:=checkout or path:~"/(checkout|cart)/?$")'
 _HAS_ORDERS = f'{_OWN} orders:~"^[0-9]"'  # HAProxy logs a missing value as "-"
 _RUN = "app:=thems-jobs steps:>0 command:~"
+_VM_RUN = "app:=thems-jobs changed_vms:>0 command:~"
 # One row with METRICS; none unless the check's own requests have arrived, which proves that the access log is shipped.
 # Entries arrive within ten seconds.
 QUERY = (
@@ -40,7 +41,8 @@ QUERY = (
     f"count() if ({_CUSTOMER} status:>=500) errors, count() if ({_CHECKOUT} status:<400) checkouts, "
     f"count() if ({_CHECKOUT} status:>=500) checkout_errors, "
     f"count() if ({_CUSTOMER} cache:in(HIT, STALE, UPDATING)) hits, count() if (waiting:=1) waiting, "
-    f'count() if ({_RUN}"^thems-jobs wordpress-") deployments, count() if ({_RUN}"^thems-jobs scale") scalings '
+    f'count() if ({_RUN}"^thems-jobs wordpress-") deployments, '
+    f'count() if ({_VM_RUN}"^thems-jobs (auto)?scale") scalings, count() if ({_VM_RUN}"^thems-jobs os-") upgrades '
     "| filter own:>0 | math p50 / 1000 as p50, p95 / 1000 as p95, 100 * errors / max(pages, 1) as error_percent, "
     "100 * checkout_errors / max(checkouts + checkout_errors, 1) as checkout_error_percent, "
     f"100 * hits / max(pages, 1) as hit_percent | fields {', '.join(METRICS)}"

@@ -23,6 +23,7 @@ from thems_jobs.core.logs import (
 )
 from thems_jobs.core.machines.identity import find_tier, get_address
 from thems_jobs.core.outcome import ExitCode, Outcome, format_outcome
+from thems_jobs.core.plan import Action
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError, Unreachable, parsing_response
 from thems_jobs.ops.clients import Clients
@@ -33,6 +34,7 @@ MAX_ENTRIES = 8  # log entries shown for a halted run
 ARRIVED_S, POLL_S = 8.0, 2.0  # a VM's latest entries arrive within this time
 TIMEOUT_S = 5.0  # a slower host is treated as unreachable
 BACKLOG_PROGRAM = "/usr/local/sbin/thems-unsent"
+SERVICE_CHANGES = (Action.SERVE, Action.DRAIN, Action.UNDRAIN)  # a VM enters or leaves service
 RUN_LOG_FIELDS = {"machine": "jobs", "app": "thems-jobs"}
 
 
@@ -75,10 +77,11 @@ def build_log_entry(outcome: Outcome) -> dict[str, str]:
     took = humanize.format_seconds(outcome.ended_at - outcome.started_at)
     word = format_outcome(outcome)
     quiet = outcome.exit is ExitCode.OK and not outcome.steps and outcome.started_by.startswith(BY_TIMER)
+    changed = {step.target for step in outcome.steps if step.action in SERVICE_CHANGES and step.outcome == "ok"}
     return {
         **RUN_LOG_FIELDS, **({QUIET: "yes"} if quiet else {}),
         "_time": humanize.format_iso(outcome.ended_at), "outcome": word, "command": outcome.command,
-        "steps": str(len(outcome.steps)),
+        "steps": str(len(outcome.steps)), **({"changed_vms": str(len(changed))} if changed else {}),
         "level": "err" if outcome.exit in (ExitCode.HALTED, ExitCode.CRASHED) else "info",
         "_msg": f"{outcome.command} (by {outcome.started_by}) ended after {took}, {word}: {outcome.message}",
     }  # fmt: skip
