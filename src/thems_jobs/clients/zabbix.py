@@ -212,7 +212,7 @@ class Zabbix:
     # Maintenance windows
 
     def start_maintenance(self, platform: str, names: Sequence[str], until: float, known: str = "") -> str:
-        """Put these hosts in maintenance until a Unix time. Return the maintenance ID, or `known` if no host exists.
+        """Put these hosts in maintenance until a Unix time. Return the maintenance ID, or "" if no host exists.
 
         Extend `known` if it covers all the hosts. Otherwise create a new one: that takes effect within seconds, while
         a host added to an existing one is covered only from the next full minute. Each maintenance also includes an
@@ -220,13 +220,14 @@ class Zabbix:
         """
         found = self._get_rows("host.get", {"output": ["hostid"], "filter": {"host": list(names)}}, "hostid")
         group, hosts = f"{platform}/planned work", {host["hostid"] for host in found}
-        if not hosts:  # all the VMs are still being created
-            return known
+        if not hosts:  # all the VMs are still being created, or are gone
+            return ""
         now, end = int(time.time()), int(until)
+        period_s = max(end - now + 60, 300)  # Zabbix' minimum; `active_till` ends it earlier
         settings = {
             "active_since": now - now % 60, "active_till": end, "groups": [{"groupid": self._groups({group})[group]}],
             "hosts": [{"hostid": host} for host in sorted(hosts)],
-            "timeperiods": [{"timeperiod_type": 0, "start_date": now - now % 60, "period": end - now + 60}],
+            "timeperiods": [{"timeperiod_type": 0, "start_date": now - now % 60, "period": period_s}],
         }  # fmt: skip
         if known and hosts <= self._get_maintained_hosts(known):
             self.call("maintenance.update", {"maintenanceid": known, **settings})

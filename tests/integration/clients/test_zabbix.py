@@ -148,6 +148,7 @@ def test_a_host_can_be_removed_while_it_is_the_only_one_in_a_maintenance_window(
     now = time.time()
     assert zabbix.start_maintenance(platform.name, ["shop-web-9"], now + 300) == "", "it has no host yet"
     work = zabbix.start_maintenance(platform.name, ["shop-web-1", "shop-web-9"], now + 300)
+    assert zabbix.start_maintenance(platform.name, ["shop-web-1"], now + 150, work) == work, "it can be shortened"
     assert zabbix.start_maintenance(platform.name, ["shop-web-1"], now + 360, work) == work
     (known,) = server.ask("maintenance.get", maintenanceids=work, selectHosts=["host"])
     assert [host["host"] for host in known["hosts"]] == ["shop-web-1"]

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from itertools import chain
 
-from thems_jobs.core.facts import Phase
+from thems_jobs.core.facts import SWITCHED_OFF, Phase
 from thems_jobs.core.machines.identity import find_tier, get_address, is_declared
 from thems_jobs.core.monitoring import shop, templates
 from thems_jobs.core.schema.platform import Platform
@@ -103,7 +103,9 @@ def compare(platform: Platform, vms: Sequence[Vm], hosts: Iterable[Host], key: s
     foreign = {host.name for host in hosts if host.platform != platform.name}
     own = {host.name: host for host in hosts if host.platform == platform.name}
     # A replacement VM may be running before it serves. A VM without a name is matched by its VMID.
-    there = set(chain.from_iterable((vm.name, vm.vmid) for vm in vms if vm.runs or not vm.name))
+    # Proxmox lists a VM as running for up to ten seconds after it has stopped.
+    running = (vm for vm in vms if (vm.runs and vm.phase not in SWITCHED_OFF) or not vm.name)
+    there = set(chain.from_iterable((vm.name, vm.vmid) for vm in running))
     return Changes(
         tuple(host for name, host in should.items() if name not in own and name not in foreign),
         {

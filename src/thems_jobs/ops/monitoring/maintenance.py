@@ -4,12 +4,13 @@ VMs that start serving during the run are registered in Zabbix immediately.
 """
 
 import logging
+import math
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from thems_jobs.core.facts import Facts, Machine, Phase
-from thems_jobs.core.job import Job, StepResult
+from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.plan import Action, Step
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
@@ -19,6 +20,9 @@ from thems_jobs.ops.monitoring.zabbix import open_zabbix, sync_hosts
 log = logging.getLogger(__name__)
 
 DURATION_S, RENEW_S = 300.0, 60.0  # Zabbix ends it at the next full minute
+# Until a restarted VM's problems have resolved, or a halted run is resumed. Zabbix rounds the end down to a minute.
+GRACE_S = 150.0
+FINAL_ACTIONS = (Action.SERVE, Action.UNDRAIN, Action.BACKUP)  # after these, the run is done with the VM
 START_TIMEOUT_S = 5.0  # maximum wait for a window to start; not repeated while Zabbix is unresponsive
 
 
@@ -27,35 +31,46 @@ class MaintenanceWindow:
 
     def __init__(self, platform: Platform, clients: Clients) -> None:
         self._platform, self._clients = platform, clients
-        self._names = set[str]()
+        self._ends = dict[str, float]()  # by VM name: when it leaves the window (Unix time)
+        self._drained = set[str]()  # only these stay in the window after the run
         self._wake, self._confirmed, self._ended = threading.Event(), threading.Event(), threading.Event()
         self._responsive = True
         self._thread: threading.Thread | None = None
 
     def wrap(self, job: Job) -> Job:
-        """Wrap a job so that each VM is put into maintenance before its first step."""
+        """Wrap a job so that each VM is in maintenance from its first step until shortly after its last."""
         if self._platform.zabbix is None:
             return job
+
+        def observe(previous: Facts | None, scope: RefreshScope) -> Facts:
+            if previous:  # a resumed run may begin with a wait
+                waiting = [previous.machines[s.target] for s in scope.waits if s.target in previous.machines]
+                self._announce([machine for machine in waiting if machine.phase is Phase.DRAINING])
+            return job.observe(previous, scope)
 
         def perform(steps: Sequence[Step], facts: Facts) -> Mapping[str, StepResult]:
             self._announce([facts.machines[s.target] for s in steps if s.target in facts.machines])
             done = job.perform(steps, facts)
+            for step in steps:
+                if step.action in FINAL_ACTIONS and step.target in self._ends:
+                    self._ends[step.target] = self._clients.clock.now() + GRACE_S
             if any(step.action is Action.SERVE for step in steps):
                 self._wake.set()  # register the VM now, not at the end of the run
             return done
 
-        return replace(job, perform=perform)
+        return replace(job, observe=observe, perform=perform)
 
     def _announce(self, machines: Sequence[Machine]) -> None:
         """Add VMs to the window. Wait for Zabbix to confirm if any of them is serving, and therefore monitored.
 
         A hung VM is not added: its outage is not planned, so its alerts must arrive.
         """
-        new = [m for m in machines if m.name not in self._names and not m.hung and not m.run.reset]
+        self._drained |= {machine.name for machine in machines if machine.phase is Phase.DRAINING}
+        new = [m for m in machines if self._ends.get(m.name) != math.inf and not m.hung and not m.run.reset]
         if not new:
             return
         self._confirmed.clear()
-        self._names |= {machine.name for machine in new}
+        self._ends |= {machine.name: math.inf for machine in new}
         self._wake.set()
         if self._thread is None:
             self._thread = threading.Thread(target=self._renew_loop, name="maintenance", daemon=True)
@@ -64,6 +79,11 @@ class MaintenanceWindow:
         if self._responsive and monitored and not self._confirmed.wait(START_TIMEOUT_S):
             self._responsive = False
 
+    def _list_names(self) -> list[str]:
+        """Return the VMs that are in the window now."""
+        now = self._clients.clock.now()
+        return sorted(name for name, end in self._ends.copy().items() if end > now)
+
     def _renew_loop(self) -> None:
         made = [""]  # maintenance IDs, newest last
         while not self._ended.is_set():
@@ -71,7 +91,10 @@ class MaintenanceWindow:
             try:
                 zabbix = open_zabbix(self._platform, self._clients)  # reconnect: its VM may be replaced
                 until = self._clients.clock.now() + DURATION_S
-                made.append(zabbix.start_maintenance(self._platform.name, sorted(self._names), until, made[-1]))
+                if names := self._list_names():
+                    made.append(zabbix.start_maintenance(self._platform.name, names, until, made[-1]))
+                else:
+                    zabbix.end_maintenances(made)
                 self._responsive = True
                 if not self._wake.is_set():
                     self._confirmed.set()
@@ -83,11 +106,17 @@ class MaintenanceWindow:
                 self._confirmed.set()
             if not self._ended.is_set():
                 self._wake.wait(RENEW_S)
+        self._close(made)
+
+    def _close(self, made: Sequence[str]) -> None:
+        """Sync the hosts and delete the maintenances `made`. VMs that were drained keep one for GRACE_S."""
         try:
             zabbix = open_zabbix(self._platform, self._clients)
             sync_hosts(self._platform, self._clients, zabbix)
             self._responsive = True
-            zabbix.end_maintenances(made)
+            names, until = sorted(self._drained & {*self._list_names()}), self._clients.clock.now() + GRACE_S
+            kept = zabbix.start_maintenance(self._platform.name, names, until, made[-1]) if names else ""
+            zabbix.end_maintenances({*made} - {kept})
         except ThemsError as error:  # the windows expire on their own
             log.info("%s", error)
             self._responsive = False

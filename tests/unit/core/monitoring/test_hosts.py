@@ -45,7 +45,7 @@ def test_serving_vms_are_added_once(platform: Platform) -> None:
         ([replace(WEB, phase=Phase.KEPT, runs=False)], False),  # replaced by an OS upgrade
         ([replace(WEB, phase=Phase.DRAINING, runs=False)], False),
         ([replace(WEB, phase=Phase.DRAINING)], True),  # it is still running
-        ([replace(WEB, phase=Phase.KEPT)], True),
+        ([replace(WEB, phase=Phase.KEPT)], False),  # just stopped: the VM list lags
         ([replace(WEB, runs=False)], True),  # it should be serving and crashed, which must raise an alert
         ([replace(WEB, vmid=1150, phase=Phase.BUILDING)], True),  # its replacement is being built
         ([replace(WEB, name="", phase=None)], True),  # its node is down, so Proxmox does not report its name
