@@ -55,7 +55,7 @@ def galera_health(
 
     platform = execute.load_platform(invocation)
     action, name = operation or ("", "")
-    parameters = job.Parameters(action, name, outage, target, accept_sst, tuple(accept_donor or ()))
+    parameters = job.Parameters(action, name, outage, target, accept_sst, tuple(accept_donor or ()), watch)
     if not action and get_cluster_config(platform) is None:
         execute.skip_unconfigured(platform, invocation, job.validate(platform, parameters))
     execute.raise_usage_errors(job.validate(platform, parameters))

@@ -141,23 +141,25 @@ def dashboard(invocation: Invocation) -> None:
 def zabbix_sync(invocation: Invocation) -> None:
     """Sync hosts and status to Zabbix."""
     import os
+    from functools import partial
 
+    from thems_jobs.core.job import RefreshScope
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.errors import ThemsError
     from thems_jobs.jobs import alert, provision
     from thems_jobs.jobs.jobs_sync import find_token_warnings
     from thems_jobs.jobs.wordpress_update import find_vulnerabilities
     from thems_jobs.jobs.zabbix_sync import format_sync_result, run
-    from thems_jobs.run import runner
 
     platform, started_at = execute.load_platform(invocation), time.time()
     if platform.zabbix is None:
         execute.skip_unconfigured(platform, invocation, [NO_ZABBIX])
     with execute.connect(platform) as (clients, _):
-        _, facts = runner.preview(provision.job(platform, provision.Parameters(), clients))
+        observe = partial(provision.job(platform, provision.Parameters(), clients).observe, None, RefreshScope())
+        facts = observe()
         try:
             warnings = find_vulnerabilities(platform), find_token_warnings(os.environ, facts.at)
-            result = alert.retry_zabbix(clients, lambda: run(platform, clients, facts, *warnings))
+            result = alert.retry_zabbix(clients, lambda: run(platform, clients, facts, *warnings, observe))
             message, problems = format_sync_result(*result), alert.alerting_problems(platform, clients)
         except ThemsError as error:  # the monitoring VM may report a more specific cause
             message, problems = "", alert.alerting_problems(platform, clients) or [str(error).rstrip(".")]

@@ -1,12 +1,13 @@
 """The `galera-health` command: check the Galera cluster, and whether a planned operation is safe. Read-only."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from thems_jobs.core import humanize
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job, RefreshScope
 from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.monitoring.planned_work import evaluate_galera_health
 from thems_jobs.core.plan import Plan, Rejoin
 from thems_jobs.core.roles.database import galera, reads
 from thems_jobs.core.roles.database.facts import Cluster, DatabaseFacts
@@ -15,6 +16,7 @@ from thems_jobs.core.roles.database.rejoin import compute_gcache_window, predict
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.inventory.observe import observe
+from thems_jobs.ops.monitoring.recheck import RECHECK_S, is_recheck_needed
 from thems_jobs.ops.roles.database import observe_readers
 
 ACTIONS = ("remove", "restart", "add", "upgrade")
@@ -32,6 +34,7 @@ class Parameters:
     target: int | None = None
     accept_sst: bool = False
     donors: tuple[str, ...] = ()  # members whose state 2 (Donor/Desynced) is known and accepted
+    watch: bool = False
 
 
 def validate(platform: Platform, parameters: Parameters) -> list[str]:
@@ -70,7 +73,8 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     allow = {("galera-not-synced", name) for name in parameters.donors}
     if parameters.accept_sst:
         allow.add(("galera-outage-needs-sst", operation.name))
-    checks = galera.evaluate_conditions(settings, cluster, operation, allow)
+    strict = galera.evaluate_conditions(settings, cluster, operation, allow)
+    checks = strict if parameters.action else evaluate_galera_health(settings, cluster, facts, allow)
     rejoin = (
         predict_rejoin(cluster, operation.name, operation.outage_s)
         if operation.action in ("restart", "upgrade", "add")
@@ -79,6 +83,10 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     refusals = galera.collect_refusals(checks)
     lines = [reads.describe_reads(facts), *reads.describe_read_problems(facts)]
     finding = _finding(operation, cluster, rejoin)
+    if checks != strict and (lease := facts.active_lease):
+        finding = (
+            f"Planned work is going on ({lease.work}): {cluster.expected} members serve, and nothing else is wrong."
+        )
     return Plan(refusals=refusals, checks=checks, rejoin=rejoin, finding=finding, notes=tuple(filter(None, lines)))
 
 
@@ -120,10 +128,21 @@ def describe_rejoin(rejoin: Rejoin | None) -> str:
     return f"It will rejoin by {rejoin.by}, {duration}: {rejoin.why}."
 
 
-def _observe(platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope) -> Facts:
-    return observe_readers(platform, clients, observe(platform, clients, previous, scope))
+def _observe(
+    parameters: Parameters, platform: Platform, clients: Clients, previous: Facts | None, scope: RefreshScope
+) -> Facts:
+    """Return the facts. A plain check that fails during a run is repeated once; `--watch` repeats it anyway."""
+    if previous:  # a full refresh keeps the record, and so the lease
+        previous = replace(previous, record=clients.read_record())
+    facts = observe(platform, clients, previous, scope)
+    is_plain = not (parameters.action or parameters.watch)
+    if is_plain and plan(platform, parameters, facts).refusals and is_recheck_needed(clients, facts):
+        clients.clock.wait([], RECHECK_S)
+        facts = observe(platform, clients, None, scope)
+    return observe_readers(platform, clients, facts)
 
 
 def job(platform: Platform, parameters: Parameters, clients: Clients) -> Job:
     """Build the job for the runner."""
-    return build_job("galera-health", platform, clients, _observe, partial(plan, platform, parameters), lambda *_: {})
+    observing, planning = partial(_observe, parameters), partial(plan, platform, parameters)
+    return build_job("galera-health", platform, clients, observing, planning, lambda *_: {})

@@ -1,7 +1,7 @@
 """The `zabbix-sync` command: register all VMs as Zabbix hosts and push the platform's status."""
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -12,13 +12,22 @@ from thems_jobs.core.monitoring import missed_runs, triggers
 from thems_jobs.core.monitoring.findings import ExtraStatus, Warnings, list_findings
 from thems_jobs.core.monitoring.hosts import Changes
 from thems_jobs.core.monitoring.order_gap import WEEK_S, WEEKS, order_gap_warning
-from thems_jobs.core.monitoring.problems import PROBLEMS, Finding, Problem, Unchecked, plan_values
+from thems_jobs.core.monitoring.problems import (
+    PROBLEMS,
+    Finding,
+    Problem,
+    Unchecked,
+    confirm_findings,
+    has_new_problem,
+    plan_values,
+)
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import SHAPE_ERRORS, ThemsError, parsing_response
 from thems_jobs.ops.binlog_archive import observe_archive
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.disk_usage import find_disk_warnings
 from thems_jobs.ops.monitoring.logs import check_shipping, open_logs
+from thems_jobs.ops.monitoring.recheck import RECHECK_S, is_recheck_needed
 from thems_jobs.ops.monitoring.zabbix import open_zabbix, sync_hosts, sync_templates
 from thems_jobs.ops.roles.web import fetch_backlog
 from thems_jobs.ops.shop.php_scripts import run_on_web_servers
@@ -27,10 +36,16 @@ CONFIG_CACHE_S = 15.0  # until the server uses imported triggers; its CacheUpdat
 
 
 def run(
-    platform: Platform, clients: Clients, facts: Facts, vulnerabilities: Warnings, expiring: Warnings
+    platform: Platform,
+    clients: Clients,
+    facts: Facts,
+    vulnerabilities: Warnings,
+    expiring: Warnings,
+    observe: Callable[[], Facts] | None = None,
 ) -> tuple[Changes, list[Finding], list[str]]:
     """Sync the hosts and the problems, including the given vulnerability and expiry warnings.
 
+    During a run, a new problem must also show in later facts from `observe`, if that is given.
     Return the host changes, the findings, and the values that Zabbix rejected.
     Raise ThemsError if Zabbix is unreachable.
     """
@@ -38,8 +53,17 @@ def run(
     if sync_templates(zabbix, platform.zabbix.runbook_url if platform.zabbix else ""):
         clients.clock.wait([], CONFIG_CACHE_S)
     changes = sync_hosts(platform, clients, zabbix)
-    facts = observe_archive(platform, clients, facts)
-    findings = list_findings(platform, facts, collect_extra_status(platform, clients, facts, vulnerabilities, expiring))
+
+    def check(seen: Facts) -> list[Finding]:
+        seen = observe_archive(platform, clients, seen)
+        return list_findings(platform, seen, collect_extra_status(platform, clients, seen, vulnerabilities, expiring))
+
+    findings = check(facts)
+    is_new = has_new_problem(findings, zabbix.list_open_problems(platform.name))
+    if observe and is_new and is_recheck_needed(clients, facts):
+        clients.clock.wait([], RECHECK_S)
+        facts = observe()
+        findings = confirm_findings(findings, check(facts))
     return changes, findings, report_findings(zabbix, platform.name, findings, facts.at)
 
 

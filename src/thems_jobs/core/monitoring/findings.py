@@ -11,11 +11,17 @@ from thems_jobs.core.machines.capacity import compute_targets, count_serving, de
 from thems_jobs.core.machines.disk_usage import NEARLY_FULL
 from thems_jobs.core.machines.expiry import TOKEN, describe_mtls_expiry, find_expiries
 from thems_jobs.core.machines.failover import FailoverFacts
+from thems_jobs.core.monitoring.planned_work import (
+    evaluate_galera_health,
+    is_tier_in_work,
+    list_in_work,
+    list_unfinished,
+)
 from thems_jobs.core.monitoring.problems import UNNOTICED, Finding, Problem, Unchecked
 from thems_jobs.core.planners.health import list_unhealthy_nodes
 from thems_jobs.core.roles import registry, store
 from thems_jobs.core.roles.balancer import BalancerFacts
-from thems_jobs.core.roles.database import archive, galera
+from thems_jobs.core.roles.database import archive
 from thems_jobs.core.roles.database.facts import Cluster, DatabaseFacts, Proxy
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.store import minio, seaweedfs
@@ -73,12 +79,10 @@ class ExtraStatus:
 def list_findings(platform: Platform, facts: Facts, extra: ExtraStatus) -> list[Finding]:
     """Return one problem per subject, and the subjects that could not be checked.
 
-    While a run holds the lease, VMs come and go, so VMs and VIPs are not checked.
+    What planned work explains counts as not checked: it neither opens nor resolves a problem.
     """
-    lease = facts.known_record.lease
-    vms: list[Finding] = [Unchecked("addresses"), Unchecked("machines")]
-    if lease is None or lease.until < facts.at:
-        vms = [*_check_vips(platform, facts), *_check_machines(platform, facts)]
+    vms = [*_check_vips(platform, facts), *_check_machines(platform, facts)]
+    logs: Warnings = {"": None} if platform.logs and is_tier_in_work(facts, platform.logs.tier) else extra.logs
     down = {one.subject for one in vms if isinstance(one, Problem)}
     return [
         *vms, *_list_silent_vms(platform, facts), *_check_shop(extra, platform.time_zone),
@@ -87,7 +91,7 @@ def list_findings(platform: Platform, facts: Facts, extra: ExtraStatus) -> list[
         *_check_backup(platform, facts), *_check_binlog(platform, facts, down),
         *_check_early_warnings(platform, facts, extra.early_warnings),
         *_convert("holes", extra.vulnerabilities, "Update it: thems-jobs wordpress-update", "The shop can be attacked"),
-        *_convert("logs", extra.logs, "Check the log server: thems-jobs status"),
+        *_convert("logs", logs, "Check the log server: thems-jobs status"),
         *_convert("jobs", extra.jobs, "Read the job's last build in Jenkins"),
         Unchecked("jobs", besides=tuple(extra.jobs)),  # only a later run shows that a job works again
         *(
@@ -185,7 +189,11 @@ def _check_machines(platform: Platform, facts: Facts) -> Iterator[Finding]:
                 unhealthy += 1
         if there + unhealthy < target:
             fact = f"the tier {name} has only {there} of its {target} VMs in service"
-            yield Problem("machines", f"tier {name}", fact, action, effect)
+            if left := ", ".join(machine.name for machine in list_unfinished(facts) if machine.tier == name):
+                fact += f": a run left {left} unfinished"
+                action = f"Repeat that run, or run thems-jobs provision {name}"
+            problem = Problem("machines", f"tier {name}", fact, action, effect)
+            yield Unchecked("machines", problem.subject) if is_tier_in_work(facts, name) else problem
     for name, edge in facts.get(EdgeFacts).machines.items():
         state, is_healthy = describe_edge_state(edge)
         if not is_healthy:
@@ -204,7 +212,7 @@ def _check_database(platform: Platform, facts: Facts, down: set[str]) -> Iterato
     effect, told = UNNOTICED if _has_writer(cluster) else CANNOT_BUY, {*down}
     if effect == CANNOT_BUY:
         yield Problem("database", "writer", "no database node takes writes", "Run thems-jobs status", effect)
-    checks = galera.evaluate_conditions(settings, cluster, galera.PlannedOperation("none"))
+    checks = evaluate_galera_health(settings, cluster, facts)
     has_cause = any(check.ok is False and check.reference in CAUSES for check in checks)
     for reference, (part, *texts) in GALERA.items():
         for check in (check for check in checks if check.reference == reference and not check.ok):
@@ -224,14 +232,15 @@ def _has_writer(cluster: Cluster) -> bool:
 
 
 def _check_store(facts: Facts, down: set[str]) -> Iterator[Finding]:
-    nodes = store.get_store_nodes(facts)
+    nodes, in_work = store.get_store_nodes(facts), {machine.name for machine in list_in_work(facts)}
+    is_in_work = any(is_tier_in_work(facts, facts.machines[name].tier) for name in nodes.keys() & facts.machines.keys())
     silent = [name for name, seen in nodes.items() if isinstance(seen, Unknown)]
     effect = UNNOTICED if len(silent) < 2 else OUTAGES["store"]
     for name in silent:
         fact = f"the object storage on {name} does not respond"
         problem = Problem("store", name, fact, READ_LOG.format(name=name), effect)
-        yield Unchecked("store", name) if name in down else problem
-    if silent or not nodes:
+        yield Unchecked("store", name) if name in down | in_work else problem
+    if silent or is_in_work or not nodes:
         yield Unchecked("store", "replicas")
     elif unhealed := minio.describe_unhealed(facts):
         yield Problem("store", "replicas", f"MinIO is not healed: {unhealed}", "Run thems-jobs provision")

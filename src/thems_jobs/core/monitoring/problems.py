@@ -131,6 +131,20 @@ def format_resolution(kind: str, subject: str) -> tuple[str, str]:
     return format_key(kind), f"{RESOLVES}|{clean_text(subject, MAX_TAG)}"
 
 
+def has_new_problem(findings: Iterable[Finding], known: Iterable[OpenProblem]) -> bool:
+    """Return whether the findings would open a problem."""
+    return any(value.startswith(OPENS) for _, value in plan_values([*findings], known)[0])
+
+
+def confirm_findings(first: Iterable[Finding], second: Iterable[Finding]) -> list[Finding]:
+    """Return the second findings. A problem that is not also among the first counts as not checked."""
+    seen = {(one.kind, one.subject) for one in first if isinstance(one, Problem)}
+    return [
+        Unchecked(one.kind, one.subject) if isinstance(one, Problem) and (one.kind, one.subject) not in seen else one
+        for one in second
+    ]
+
+
 def plan_values(findings: Collection[Finding], known: Iterable[OpenProblem]) -> tuple[list[tuple[str, str]], list[str]]:
     """Return the (item key, value) pairs that bring Zabbix in line with the findings, and the event IDs to close.
 

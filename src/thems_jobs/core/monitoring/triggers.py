@@ -18,6 +18,8 @@ TRAPPER = {"type": "TRAP", "delay": "0"}
 TEXT = {"history": "7d", "trends": "0", "value_type": "TEXT"}
 VALUE = '{{ITEM.VALUE}.regsub("(.*)", "\\1")}'  # without regsub, Zabbix truncates to 20 characters
 SILENT = "1m"  # four values in a row; Zabbix evaluates nodata() every 30 s
+# From clustercheck. A donor fails its health check throughout an SST; zabbix-sync knows whether that is planned.
+DONOR = "wsrep_local_state is 2"
 MAYBE_NOTICED = "Customers may have seen errors"
 READ_LOG = "Read its log: thems-jobs logs --machine {HOST.HOST} --errors"
 FILE_SYSTEMS = "^(ext[234]|xfs|btrfs|zfs|f2fs|overlay)$"  # lab VMs have an overlay
@@ -82,9 +84,10 @@ def _build_item(template: str, key: str, name: str, **more: Any) -> Json:
 
 def build_vm_items(template: str) -> list[Json]:
     """Return the items for the checks of `thems-say`. Each value is "" if the VM is healthy."""
+    health = f"/{template}/thems.health"
     failing = build_trigger(
         f"{template} thems.health says", Kind("Health check failing", Severity.HIGH, "vm-unhealthy"),
-        f'count(/{template}/thems.health,#8,"regexp",".")=8',
+        f'count({health},#8,"regexp",".")=8 and count({health},#8,"regexp","{DONOR}")=0',
         f"{UNNOTICED}: {{HOST.HOST}} fails its health check ({VALUE})", READ_LOG,
     )  # fmt: skip
     # A VM that is frozen, cut off or without power cannot report that itself.

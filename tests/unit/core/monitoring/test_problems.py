@@ -11,9 +11,17 @@ from thems_jobs.core.certificate import Certificate
 from thems_jobs.core.edges.edges import Edge, EdgeFacts
 from thems_jobs.core.facts import EXPIRY_UNKNOWN, Facts, Machine, TemplateImage, Unknown, UnmanagedVm
 from thems_jobs.core.monitoring.findings import ExtraStatus, list_findings
-from thems_jobs.core.monitoring.problems import PROBLEMS, OpenProblem, Problem, clean_text, format_key, plan_values
+from thems_jobs.core.monitoring.problems import (
+    PROBLEMS,
+    OpenProblem,
+    Problem,
+    clean_text,
+    confirm_findings,
+    format_key,
+    has_new_problem,
+    plan_values,
+)
 from thems_jobs.core.monitoring.templates import build_export
-from thems_jobs.core.record import Lease
 from thems_jobs.core.roles.balancer import BalancerFacts
 from thems_jobs.core.roles.database.facts import DatabaseFacts
 from thems_jobs.core.schema.platform import AcmeConfig, Https, Platform
@@ -133,7 +141,6 @@ def test_an_open_problem_hides_no_other() -> None:
 
 SILENT = having(SOUND, serving(PLATFORM, "web", 2, ssh_open=False))
 OFFLINE = replace(having(SOUND, without="shop-web-2"), unreachable_vms=(UnmanagedVm(1101, "", "shop", "offline"),))
-LEASED = replace(SOUND, record=replace(SOUND.known_record, lease=Lease("token", "anna", AT + 60)))
 NO_BALANCER = having(SOUND, *(serving(PLATFORM, "lb", number, running=False) for number in (1, 2)))
 TOO_OLD = replace(SOUND, templates={"web": (TemplateImage("debian", 900, "pve1", AT - 999 * DAY_S),)})
 
@@ -159,7 +166,6 @@ TOO_OLD = replace(SOUND, templates={"web": (TemplateImage("debian", 900, "pve1",
         ("soon: Proxmox API token", replace(SOUND, token_expires_at=EXPIRY_UNKNOWN), NOTHING),
         ("soon: template web", TOO_OLD, NOTHING),
         ("machines: shop-web-2", OFFLINE, NOTHING),
-        ("machines: shop-web-2", LEASED, NOTHING),
         ("addresses: lb missing", NO_BALANCER, NOTHING),
     ],
 )
@@ -185,6 +191,13 @@ def test_a_shop_that_does_not_answer_gives_no_data(outputs: list[str]) -> None:
 def test_the_problem_of_an_earlier_version_is_closed_once_there_is_data() -> None:
     old = [OpenProblem("1", "thems[orders]", ""), OpenProblem("2", "thems[soon]", ""), OpenProblem("3", "other", "")]
     assert plan_values(list_findings(PLATFORM, SOUND, ExtraStatus(orders=None)), old) == ([], ["2"])
+
+
+def test_a_recheck_opens_only_what_was_seen_twice() -> None:
+    over, lasting, late = (Problem("machines", name, "down", "Look") for name in "abc")
+    findings = confirm_findings([over, lasting], [lasting, late])
+    assert has_new_problem(findings, [])
+    assert not has_new_problem(findings, [OpenProblem("1", format_key("machines"), "b")])
 
 
 def test_text_is_shortened_between_words() -> None:
