@@ -172,7 +172,7 @@ def preview(
         try:
             plan, facts = call_interruptibly(clock, lambda: runner.preview(job))
         except Stopped:
-            return _report_aborted(job, invocation, started_at, clock.now())
+            return _report_aborted(job, invocation, started_at)
     refusals = (*plan.refusals, *approval.check_approval(plan, invocation.expect_plan, facts.known_record.approved))
     closed = humanize.format_count(len(refusals), "gate is", "gates are") + " closed"
     if other := queue.find_run_ahead(facts.known_record, "", partial(_is_alive, facts.at)):
@@ -208,16 +208,12 @@ def _is_alive(now: float, lease: "Lease") -> bool:
     return lease.until > now and not process.is_dead(lease.token)
 
 
-def _report_aborted(job: "Job", invocation: "Invocation", started_at: float, ended_at: float) -> "Outcome":
+def _report_aborted(job: "Job", invocation: "Invocation", started_at: float) -> "Outcome":
     """Report and return the outcome of a job that was aborted before it had a plan."""
-    from thems_jobs.core.outcome import ExitCode, Outcome
-    from thems_jobs.core.plan import Plan
+    from thems_jobs.core.outcome import ExitCode
 
-    outcome = Outcome(
-        command=invocation.command, platform=job.platform.name, started_by=invocation.started_by, started_at=started_at,
-        ended_at=ended_at, exit=ExitCode.ABORTED, message="Aborted on request, nothing was changed.",
-        next=invocation.command, plan=Plan(), measured={},
-    )  # fmt: skip
+    message = "Aborted on request, nothing was changed."
+    outcome = build_outcome(job.platform, invocation, ExitCode.ABORTED, message, started_at=started_at)
     report_outcome(outcome, invocation)
     return outcome
 

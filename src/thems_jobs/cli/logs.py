@@ -163,8 +163,8 @@ def zabbix_sync(invocation: Invocation) -> None:
             message, problems = format_sync_result(*result), alert.alerting_problems(platform, clients)
         except ThemsError as error:  # the monitoring VM may report a more specific cause
             message, problems = "", alert.alerting_problems(platform, clients) or [str(error).rstrip(".")]
-        if problems and alert.is_upgrade_running(facts):
-            message, problems = f"An OS upgrade is running. Until it ends: {'; '.join(problems)}", []
+        if problems and (alert.is_monitor_in_work(platform, facts) or alert.is_monitor_in_work(platform, observe())):
+            message, problems = f"A run works on the monitor. Until it ends: {'; '.join(problems)}", []
         if problems:
             message = f"Alerts are not being delivered: {'; '.join(problems)}. {alert.REMEDY}"
         execute.exit_with_outcome(

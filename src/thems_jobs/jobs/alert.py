@@ -9,6 +9,7 @@ from thems_jobs.clients.telegram import check
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.checks import Check, Result, describe_error
 from thems_jobs.core.facts import Facts
+from thems_jobs.core.monitoring.planned_work import is_tier_in_work
 from thems_jobs.core.monitoring.problems import TEST, Problem, format_opening, format_resolution
 from thems_jobs.core.roles.monitor import list_watchdog_endpoints
 from thems_jobs.core.schema.platform import Platform
@@ -73,10 +74,9 @@ def _parse_troubles(text: str) -> list[str]:
         return []
 
 
-def is_upgrade_running(facts: Facts) -> bool:
-    """Return whether an OS upgrade holds the lease, in which case the monitoring VM may be down."""
-    lease = facts.active_lease
-    return lease is not None and "os-upgrade" in lease.work
+def is_monitor_in_work(platform: Platform, facts: Facts) -> bool:
+    """Return whether a run upgrades or replaces the monitoring VM, which may then be down."""
+    return platform.logs is not None and is_tier_in_work(facts, platform.logs.tier)
 
 
 def send_test_alert(platform: Platform, clients: Clients, who: str) -> str:

@@ -93,7 +93,7 @@ def test_a_release_that_fails_only_in_production_is_rolled_back_automatically(sh
 
 def test_errors_that_only_a_visitor_causes_warn_and_roll_nothing_back(shop: DatabaseShop) -> None:
     before = releases(shop)
-    edit(shop, "2.5.0", "if (isset($_GET['cap'])) missing_function();")
+    edit(shop, "2.5.0", "if (isset($_GET['cap'])) missing_cap();")  # an error of the last hour would not be new
     run = shop.start(*UPDATE)
     while run.let_run(0.5).process.poll() is None:
         Browser(shop).visit("GET", "/?cap=1")

@@ -170,7 +170,8 @@ def test_the_command_line_flows_one_way() -> None:
     assert {name_of(path) for path in below} > shared
     for path in below:
         used = {name for name in own_imports(path) if layer(name) == "cli"} - {"thems_jobs.cli"}
-        allowed = shared | {"thems_jobs.cli.audit"}  # it builds on the shared modules, for commands without a plan
+        # These build on the shared modules: for commands without a plan, and for the stages of os-upgrade.
+        allowed = shared | {"thems_jobs.cli.audit", "thems_jobs.cli.night"}
         assert used <= allowed, f"{name_of(path)} uses {used - allowed}"
         assert name_of(path) not in shared or used <= lowest
 
