@@ -187,10 +187,10 @@ def test_scaling_does_not_wait_for_a_zabbix_that_is_down(site: Site) -> None:
     assert site.hosts == site.serving
 
 
-def test_zabbix_sync_fails_when_zabbix_is_down_except_during_its_upgrade(site: Site) -> None:
+def test_zabbix_sync_fails_when_zabbix_is_down_even_while_other_vms_are_upgraded(site: Site) -> None:
     site.zabbix.stop("pages")
     said = site.run("zabbix-sync", exit_code=6, program=IMPATIENT)
     assert "Alerts are not being delivered: https://127.0.0.1" in said
     assert "it returned 503 for template.get. To troubleshoot alerting, see docs/how-to/monitoring.md" in said
-    site.take_lease("os-upgrade monitor")
-    assert "An OS upgrade is running. Until it ends: " in site.run("zabbix-sync", program=IMPATIENT)
+    site.take_lease("os-upgrade")
+    assert "Alerts are not being delivered" in site.run("zabbix-sync", exit_code=6, program=IMPATIENT)
