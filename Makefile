@@ -154,7 +154,7 @@ packages: ## the Debian packages that the lab needs (root)
 
 packages-dev: ## ... and those that the tests need (root)
 	@sh resources/bootstrap/debian-packages.sh python3-venv age chromium fonts-dejavu-core shellcheck haproxy socat curl \
-		maven default-jdk-headless php-bcmath php-cli php-curl php-fpm php-gd php-mbstring php-mysql php-xml git nginx apache2-bin fuse3 python3-fusepy tcc mariadb-server phpunit rsyslog goaccess pebble pdns-server pdns-backend-bind pdns-backend-geoip bind9-dnsutils
+		maven default-jdk-headless php-bcmath php-cli php-curl php-fpm php-gd php-mbstring php-mysql php-xml git nginx apache2-bin fuse3 python3-fusepy tcc etcd-server mariadb-server phpunit rsyslog goaccess pebble pdns-server pdns-backend-bind pdns-backend-geoip bind9-dnsutils
 
 venv: packages
 	@sh resources/bootstrap/venv.sh --no-dev
