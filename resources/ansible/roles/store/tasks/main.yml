@@ -49,6 +49,12 @@
   loop_control:
     label: "{{ item.dest }}"
 
+- name: Create the filer's drop-in directory
+  ansible.builtin.file:
+    path: /etc/systemd/system/store@filer.service.d
+    state: directory
+    mode: "0755"
+
 - name: Install the units and the shared configuration
   ansible.builtin.template:
     src: "{{ item.src }}"
@@ -59,6 +65,8 @@
       dest: /etc/systemd/system/store.target
     - src: store@.service.j2
       dest: /etc/systemd/system/store@.service
+    - src: store-filer.conf.j2
+      dest: /etc/systemd/system/store@filer.service.d/stop.conf
     - src: store-empty.service.j2
       dest: /etc/systemd/system/store-empty.service
     - src: store-expire.service.j2
