@@ -140,6 +140,14 @@ def test_admitting_a_node_removes_a_member_only_if_its_etcd_is_down(store: Store
     assert admit(third) == {first.address, second.address, "10.77.5.16"}
 
 
+def test_provision_admits_a_node_whose_etcd_member_was_removed(store: StoreShop) -> None:
+    first, _, removed = store.machines()
+    store.shop.ssh(first, "sudo", "thems-store", "forget", "--address", removed.address)
+    eventually(lambda: not store.show(removed)["joined"], "the removed member keeps running", 60)
+    store.do("provision", "store", "--yes")
+    eventually(store.is_whole, "the store is not healthy after a node was admitted again", 180)
+
+
 def test_the_key_and_the_ca_are_rotated_while_objects_are_written_and_read(store: StoreShop) -> None:
     first, started = store.machines()[0], store.started()
     with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:

@@ -13,7 +13,7 @@ from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners.fleet import ignore_config_drift, plan_tiers
 from thems_jobs.core.planners.health import check_platform_health
 from thems_jobs.core.roles.store import StoreNode, get_store_nodes
-from thems_jobs.core.roles.store.seaweedfs import plan_metadata_backup
+from thems_jobs.core.roles.store.seaweedfs import end_joins, plan_metadata_backup
 from thems_jobs.core.schema.platform import Health, Network, Platform, Template, Tier
 from thems_jobs.core.schema.shop import Administrator, ShopConfig, Uploads
 from thems_jobs.core.schema.store import Store, StoreCluster
@@ -104,6 +104,19 @@ def test_of_two_dead_nodes_neither_is_destroyed_because_they_may_share_a_volume(
     for replaced in (names, names[:1]):
         refusals = plan_tiers(platform, facts, {"store": 5}, frozenset(replaced)).refusals
         assert ("store-node-down", ", ".join(names)) in {(one.reference, one.subject) for one in refusals}
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_a_node_that_is_removed_from_etcd_while_it_joins_is_admitted_again(is_listed: bool) -> None:
+    facts = with_store()
+    joiner = replace(facts.machines["shop-store-3"], joining=True)
+    members = frozenset(m.address for m in facts.list_machines("store") if is_listed or m.name != joiner.name)
+    peer = StoreNode(joined=True, ready=True, members=members, data=True)
+    facts = answering(facts, shop_store_1=peer, shop_store_2=peer, shop_store_3=StoreNode(data=True))
+    facts = end_joins(replace(facts, machines={**facts.machines, joiner.name: joiner}))
+    assert plan(facts).steps[0].action is (Action.AWAIT_SYNC if is_listed else Action.JOIN)
+    (refusal,) = [one for one in plan(facts, 3, "shop-store-1").refusals if one.reference == "store-node-down"]
+    assert ("etcd member was removed" in refusal.measured) != is_listed
 
 
 def test_a_node_keeps_its_data_during_a_package_upgrade() -> None:

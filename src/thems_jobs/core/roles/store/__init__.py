@@ -129,10 +129,21 @@ def list_ready_nodes(facts: Facts, besides: str = "") -> list[str]:
     return [name for name in working if name != besides]
 
 
+def is_removed_member(facts: Facts, name: str) -> bool:
+    """Return whether a SeaweedFS VM was removed from etcd: it has been a member, but no ready VM lists it."""
+    seen, machine = get_store_node(facts, name), facts.machines.get(name)
+    peers = [peer for other in list_ready_nodes(facts, name) if (peer := get_store_node(facts, other))]
+    if not (seen and machine and peers) or seen.joined or not seen.data:
+        return False
+    return all(machine.address not in peer.members for peer in peers)
+
+
 def refuse_node_down(facts: Facts, name: str) -> Refusal:
     """Return the refusal for a VM that must stay, but cannot read and write objects."""
     seen = get_store_nodes(facts).get(name, Unknown("it was not queried"))
     reason = f"it is unreachable: {seen.reason}" if isinstance(seen, Unknown) else "its storage services are not ready"
+    if is_removed_member(facts, name):
+        reason = "its etcd member was removed, so its etcd cannot start"
     if name not in facts.machines and all(vm.name != name for vm in facts.unreachable_vms):
         reason = "it does not exist"
     return Refusal(

@@ -25,6 +25,7 @@ from thems_jobs.core.roles.store import (
     get_store_cluster,
     get_store_node,
     get_store_nodes,
+    is_removed_member,
     list_ready_nodes,
     list_s3_clients,
     refuse_node_down,
@@ -77,6 +78,14 @@ def _machine_usage(facts: Facts, machine: Machine) -> MachineUsage:
         quiet=True,
         health="ok" if seen.ready else "",
     )
+
+
+def end_joins(facts: Facts) -> Facts:
+    """Clear `joining` on the VMs that are ready, and on those that were removed from etcd and must join again."""
+    ready = list_ready_nodes(facts)
+    ended = [name for name in get_store_nodes(facts) if name in ready or is_removed_member(facts, name)]
+    machines = {name: replace(facts.machines[name], joining=False) for name in ended}
+    return replace(facts, machines={**facts.machines, **machines})
 
 
 def _listed(facts: Facts) -> set[str]:

@@ -18,6 +18,7 @@ from thems_jobs.core.roles.store import (
     get_store_cluster,
     is_minio,
 )
+from thems_jobs.core.roles.store.seaweedfs import end_joins
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients
@@ -62,13 +63,8 @@ def observe_role(platform: Platform, clients: Clients, facts: Facts, scope: Refr
     wanted = read_generation(platform)
     responses = clients.clock.map_parallel(lambda machine: _fetch_state(clients, machine, *wanted), machines)
     states = {machine.name: response for machine, response in zip(machines, responses, strict=True)}
-    arrived = {
-        m.name: replace(m, joining=False)
-        for m in machines
-        if isinstance(seen := states[m.name], StoreNode) and seen.ready and not is_minio(platform)
-    }
-    facts = replace(facts, machines={**facts.machines, **arrived})
-    return facts.updated(replace(facts.get(StoreFacts), store_nodes=states, queried_at=clients.clock.now()))
+    facts = facts.updated(replace(facts.get(StoreFacts), store_nodes=states, queried_at=clients.clock.now()))
+    return facts if is_minio(platform) else end_joins(facts)
 
 
 def _fetch_state(clients: Clients, machine: Machine, generation: str, ca: str) -> StoreNode | Unknown:
