@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from thems_jobs.core.edges.edges import add_edge_steps, validate_tier_names
-from thems_jobs.core.facts import Facts
+from thems_jobs.core.facts import Facts, Phase
 from thems_jobs.core.job import Job
 from thems_jobs.core.machines.capacity import compute_targets, exclude_node
 from thems_jobs.core.machines.identity import find_tier
@@ -23,6 +23,10 @@ from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.external_buckets import with_bucket_facts, with_bucket_steps
 from thems_jobs.ops.inventory.observe import observe
 from thems_jobs.ops.perform import perform
+
+JUST_REBUILT_S = 3600.0  # for this long, `--replace` of a fixed member counts as a repetition
+MIN_REBUILD_S = 20.0  # VMs that entered service closer together were created together
+KEPT = "entered service within the last hour, is healthy and up to date. To replace it anyway, shut it down first"
 
 
 @dataclass(frozen=True)
@@ -61,10 +65,12 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
     tiers: Mapping[str, int] = {n: wanted[n] for n in parameters.tiers if n != EDGE} if parameters.tiers else wanted
     if parameters.replace and not parameters.tiers:
         tiers = {name: wanted[name] for name in {find_tier(platform, machine) or "" for machine in parameters.replace}}
+    allowed = exclude_node(platform, parameters.excluded_node)
+    kept = [name for name in parameters.replace if _is_just_rebuilt(allowed, facts, name)]
 
     def plan_machines(targets: Mapping[str, int], hung: frozenset[str]) -> Plan:
-        replaced = (*parameters.replace, *hung)
-        return _plan_machines(exclude_node(platform, parameters.excluded_node), facts, targets, replaced)
+        replaced = (*(name for name in parameters.replace if name not in kept), *hung)
+        return _plan_machines(allowed, facts, targets, replaced)
 
     hung = repair.select_replaced(platform, facts, tiers, plan_machines)
     remaining = plan_machines(tiers, hung)
@@ -74,6 +80,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts) -> Plan:
         remaining = add_bucket_steps(platform.store.buckets, facts, remaining)
     remaining = repair.ungate_repairs(platform, facts, remaining, tiers, partial(plan_machines, hung=hung))
     missing = _describe_missing(platform, parameters, facts)
+    missing += [f"{name} {KEPT}" for name in kept if not facts.machines[name].run.warm]
     if not missing:
         return remaining
     notes = (*missing, *remaining.notes) if remaining.steps else ()
@@ -93,6 +100,23 @@ def _plan_machines(platform: Platform, facts: Facts, tiers: Mapping[str, int], r
     changes = [replace(change, node=nodes.pop(change.machine, change.node)) for change in first.changes]
     changes += [change for change in second.changes if change.machine in nodes]
     return replace(whole, changes=tuple(changes), notes=second.notes)
+
+
+def _is_just_rebuilt(platform: Platform, facts: Facts, name: str) -> bool:
+    """Return whether a fixed member looks like a finished successor, which another rebuild would not change.
+
+    It has entered service recently and after all its peers, is healthy, and has the current template and size.
+    """
+    machine = facts.machines.get(name)
+    if not (machine and machine.stamp and machine.phase is Phase.SERVING and list_fixed_members(platform, [name])):
+        return False
+    tier, template, since = platform.tiers[machine.tier], facts.get_template(machine.tier), machine.stamp.since
+    peers = [peer.stamp for peer in facts.list_machines(machine.tier) if peer.stamp and peer.name != name]
+    is_new = facts.at - since < JUST_REBUILT_S and all(since - peer.since > MIN_REBUILD_S for peer in peers)
+    is_healthy = machine.reachable and machine.health == "ok"
+    has_size = machine.cores in (0, tier.cores) and machine.memory_mib in (0, tier.memory_mib)
+    has_template = template is not None and machine.build == template.build
+    return is_new and is_healthy and has_size and has_template and machine.node in platform.proxmox.nodes
 
 
 def _describe_missing(platform: Platform, parameters: Parameters, facts: Facts) -> list[str]:

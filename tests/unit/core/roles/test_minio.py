@@ -10,7 +10,7 @@ from rich.console import Console
 from tests.support.fact_builders import seeing
 from tests.support.sample_database_tier import follow, order
 from tests.support.sample_platforms import make_platform, serving, sound_facts, with_logs
-from thems_jobs.core.facts import LOGS_STUCK, Facts, Phase, Unknown
+from thems_jobs.core.facts import LOGS_STUCK, Facts, Phase, RunMemory, Unknown
 from thems_jobs.core.monitoring.findings import _check_store
 from thems_jobs.core.monitoring.problems import Problem
 from thems_jobs.core.plan import Action, Plan, find_ready_steps
@@ -100,6 +100,25 @@ def test_a_node_is_destroyed_then_rebuilt_once_under_its_name(name: str, is_dead
         assert len(done) < 30, done
     assert order(done, f"await-destroy {name}", f"clone {name}", f"await-sync {name}", f"serve {name}")
     assert [key for key in done if key.endswith(name)] == [step.key for step in first.steps if step.target == name]
+
+
+def test_repeating_a_finished_replacement_does_nothing() -> None:
+    name, facts = NAMES[1], make_facts()
+    while (now := plan(facts, name)).steps:
+        facts = predict_step(PLATFORM, facts, now, find_ready_steps(now, frozenset())[0])
+    new = replace(facts.machines[name], run=RunMemory())
+    facts = replace(facts, machines={**facts.machines, name: new})
+    assert not plan(facts, name).steps
+    assert "To replace it anyway" in plan(facts, name).finding
+    newer = {**facts.templates, "store": tuple(replace(one, built_at=facts.at) for one in facts.templates["store"])}
+    for found in (
+        plan(kill(facts, name), name),
+        plan(replace(facts, at=facts.at + 3600), name),
+        plan(replace(facts, templates=newer), name),
+        plan(facts, NAMES[2]),
+        provision.plan(PLATFORM, provision.Parameters((), (name,), new.node), facts),
+    ):
+        assert [change.kind for change in found.changes] == ["rebuild"]
 
 
 def test_no_node_stops_before_a_heal_or_while_another_is_down() -> None:
