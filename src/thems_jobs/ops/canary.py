@@ -10,7 +10,7 @@ from thems_jobs.core.planners.rolling_upgrade import is_stateful, list_fallbacks
 from thems_jobs.core.planners.soak import Soak, update_stability
 from thems_jobs.core.roles import registry
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import FailedBack, ThemsError, Transient
+from thems_jobs.errors import FailedBack, StepFailed, ThemsError, Transient
 from thems_jobs.ops import failover
 from thems_jobs.ops.clients import Clients, check_shop
 from thems_jobs.ops.roles.registry import get_effects
@@ -108,7 +108,8 @@ def run_smoke_test(platform: Platform, clients: Clients, facts: Facts, step: Ste
             raise Transient(
                 canary.name, detail, "The new packages are not the cause. See: thems-jobs status"
             ) from error
-    return StepResult(learned={"soak": f"its smoke test failed: {errors[-1].detail.rstrip('.')}"})
+    reason = f"its smoke test failed: {errors[-1].detail}"
+    return StepResult(StepFailed(canary.name, reason, reference="canary-failed"), {"soak": reason.rstrip(".")})
 
 
 def fail_back(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
@@ -124,7 +125,7 @@ def judge_step(platform: Platform, facts: Facts, step: Step, done: StepResult) -
     """
     machine, error = facts.machines.get(step.target), done.error
     if isinstance(error, FailedBack):
-        return StepResult(learned={"outage": error.outage, "failed_back": True}, message=error.detail)
+        return StepResult(error, {"outage": error.outage, "failed_back": True})
     is_upgraded = machine is not None and machine.run.packages and not machine.is_failed_canary
     if machine is None or not is_upgraded or step.action not in (Action.JOIN, Action.CHECK):
         return done
@@ -136,7 +137,7 @@ def judge_step(platform: Platform, facts: Facts, step: Step, done: StepResult) -
             return done
         if machine.run.failures + 1 < MAX_FAILURES:
             return StepResult(Transient(error.subject, error.detail), {"failures": machine.run.failures + 1})
-        return StepResult(learned={"soak": error.detail.rstrip(".")})
+        return StepResult(learned={"soak": error.detail.rstrip(".")}, message=f"giving up: {error.detail}")
     usage = registry.compute_tier_usages(platform, facts)[machine.tier].get(machine.name)
     if step.action is Action.CHECK or usage.must_leave_cluster:
         return done

@@ -74,9 +74,11 @@ def build_finished_result(run: Run, plan: Plan) -> RunResult:
     """Return the result of a run in which no step is running and none can start."""
     if run.yielding_to:
         run.failed = {key: error for key, error in run.failed.items() if not key.startswith(CANCELLED_TO_YIELD)}
-    refusals = (*plan.refusals, *(describe_as_refusal(error) for error in run.failed.values()))
+    known = {(refusal.reference, refusal.subject) for refusal in plan.refusals}
+    errors = [error for error in run.failed.values() if (error.reference, error.subject) not in known]
+    refusals = (*plan.refusals, *map(describe_as_refusal, errors))
     if run.failed or plan.refusals or plan.steps:
-        first = next(iter(run.failed.values()), None) or (plan.refusals[0] if plan.refusals else "")
+        first = next(iter(errors), None) or (plan.refusals[0] if plan.refusals else "")
         return RunResult(ExitCode.HALTED, f"Halted: {first}", refusals, is_repeatable(refusals))
     if run.yielding_to:
         message = f"Yielded to {_name_successor(run)}. Everything serves; the next run does the rest."

@@ -336,8 +336,8 @@ def _plan_failback(facts: Facts, old: Machine) -> Plan:
     if template and template.build in builds - {old.build} and builds.isdisjoint(facts.unpromoted_builds):
         steps.append(Step(Action.REJECT, template.name))
     refusal = Refusal(
-        "failover-failed", f"tier {old.tier}", f"after the failover, customers {old.run.outage}",
-        "a shop that works with the new packages", f"{old.name} takes the traffic back.", old.name,
+        "failover-failed", old.name, f"after the failover, customers {old.run.outage}",
+        "a shop that works with the new packages", "It takes the traffic back.", old.name,
     )  # fmt: skip
     return Plan(chain(steps), (refusal,), repairs=frozenset(step.key for step in steps))
 
