@@ -454,6 +454,12 @@ def plan_creation(
     return PlanFragment((*left.steps, *steps), (capacity, names_free), (*left.changes, *changes), tuple(refusals))
 
 
+def select_room_making(steps: Sequence[Step]) -> Sequence[Step]:
+    """Return the steps of `plan_creation` that remove idle VMs. They come first; a new VM may reuse such a name."""
+    ends = [number for number, step in enumerate(steps, 1) if step.action is Action.AWAIT_DESTROY]
+    return steps[: max(ends, default=0)]
+
+
 def _plan_backend_repair(platform: Platform, facts: Facts, usages: TierUsages, tier: str) -> PlanFragment:
     """Return the steps that restore a tier's VMs in the backend lists of a frontend tier that is about to change.
 

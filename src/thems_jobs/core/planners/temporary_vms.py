@@ -20,7 +20,7 @@ from thems_jobs.core.plan import (
     apply_dependencies,
     merge_fragments,
 )
-from thems_jobs.core.planners.fleet import add_reservation_steps, plan_creation
+from thems_jobs.core.planners.fleet import add_reservation_steps, plan_creation, select_room_making
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import TierUsage, TierUsages
 from thems_jobs.core.runs import approval
@@ -55,7 +55,7 @@ def plan_temporary_vms(platform: Platform, facts: Facts, tiers: Sequence[str], w
         for step in clones:
             promised.setdefault(step.node, []).append(platform.tiers[tier])
     all_made = merge_fragments([*made.values()])
-    own = [step for step in all_made.steps if step.target not in made or step.action in UNTIL_CONFIGURED]
+    own = [step for part in made.values() for step in _select_until_configured(part.steps)]
     done = replace(work, target=[*made][-1], after=frozenset(step.key for step in own if step.target in made))
     steps, changes = [*own, done], [*all_made.changes]
     for tier, name in zip(tiers, made, strict=True):
@@ -63,9 +63,16 @@ def plan_temporary_vms(platform: Platform, facts: Facts, tiers: Sequence[str], w
         used = replace(machine, exists=True, running=True, power="", clone="", locked="")
         removed = _plan_remove(platform, facts, usages, used)
         first, *rest = removed.steps
-        steps += [add_predecessors(first, frozenset({done.key})), *rest]
+        if name not in idle.idle_vms_removed_by(facts, own):  # otherwise later: both removals have the same step keys
+            steps += [add_predecessors(first, frozenset({done.key})), *rest]
         changes += removed.changes
     return build_gated_plan(platform, facts, replace(all_made, steps=tuple(steps), changes=tuple(changes)))
+
+
+def _select_until_configured(steps: Sequence[Step]) -> list[Step]:
+    """Return the steps that make room for one VM and configure it, without those that make it serve."""
+    removals = select_room_making(steps)
+    return [step for step in steps if step in removals or step.action in UNTIL_CONFIGURED]
 
 
 def find_temporary_vm(platform: Platform, facts: Facts, tier: str, usages: TierUsages | None = None) -> Machine | None:

@@ -15,7 +15,13 @@ from thems_jobs.core.machines.identity import find_tier
 from thems_jobs.core.machines.lifecycle import RESERVE_KEY, plan_standby
 from thems_jobs.core.plan import Action, Change, Dependency, Plan, PlanFragment, Step, estimate_step_s, merge_fragments
 from thems_jobs.core.planners import predict, shoppers
-from thems_jobs.core.planners.fleet import add_wake_steps, count_new_machines, plan_creation, plan_tiers
+from thems_jobs.core.planners.fleet import (
+    add_wake_steps,
+    count_new_machines,
+    plan_creation,
+    plan_tiers,
+    select_room_making,
+)
 from thems_jobs.core.planners.temporary_vms import build_gated_plan, plan_without_leftovers
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import TierUsage, TierUsages
@@ -195,10 +201,11 @@ def _plan_tier_pool(platform: Platform, facts: Facts, usages: TierUsages, name: 
         platform, _predict_woken(platform, facts, good), usages, name, uncreated, missing, frozenset(), {}
     )
     clones = {step.target: step for step in made.steps if step.action is Action.CLONE}
-    steps += [step for step in made.steps if step.target not in clones]
+    steps += select_room_making(made.steps)
     for target, clone in clones.items():
-        machine = facts.machines.get(target) or Machine(target, name, 0, "")
-        steps += plan_standby(platform, facts, usages, machine, clone.node)
+        machine = next((m for m in uncreated if m.name == target), Machine(target, name, 0, ""))
+        is_held = target in facts.machines and facts.machines[target].running  # stopping both would share step keys
+        steps += [clone] if is_held else plan_standby(platform, facts, usages, machine, clone.node)
     changes += [replace(change, why=STANDBY_REASON) if change.kind == "create" else change for change in made.changes]
     going = {step.target for step in steps}
     gone = [machine for machine in facts.list_standby(name) if machine not in good and not machine.running]
