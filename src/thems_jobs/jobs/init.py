@@ -27,7 +27,7 @@ from thems_jobs.config.platform_file import parse_platform, read_platform
 from thems_jobs.config.yaml_loader import parse_document
 from thems_jobs.core import init_choices as choices
 from thems_jobs.core import preset
-from thems_jobs.core.machines.sizing import check_totals
+from thems_jobs.core.machines.sizing import check_totals, check_upgrade_room, subtract_thin_templates
 from thems_jobs.core.roles.web import warn_local_uploads
 from thems_jobs.core.schema.platform import Network, Platform, list_addresses
 from thems_jobs.core.times import is_zone
@@ -275,15 +275,17 @@ def _find_time_zone() -> str:
 
 
 def _check_room(platform: Platform, cluster: Cluster) -> list[str]:
-    """Return the warnings about thin storage. Raise UsageError if the baseline does not fit.
+    """Return the warnings about thin storage. Raise UsageError if the baseline or its OS upgrades do not fit.
 
     Thin storage may be overcommitted, but `up` needs the full size of the templates to be free, then that of the VMs.
     """
-    check = partial(check_totals, platform, cluster.resources.nodes, cluster.resources.storages)
+    nodes, storages = cluster.resources.nodes, cluster.resources.storages
+    check, left = partial(check_totals, platform, nodes), subtract_thin_templates(platform, storages)
     built = dict.fromkeys(platform.tiers, cluster.nodes)
     provisioned = {name: cluster.nodes * tier.baseline for name, tier in platform.tiers.items()}
-    shortfalls, is_too_small = check(), bool(check(templates=built) or check(vms=provisioned))
-    if lacking := [one for one in shortfalls if not one.is_warning] or (shortfalls if is_too_small else []):
+    shortfalls, is_too_small = check(storages), bool(check(left, templates=built) or check(storages, vms=provisioned))
+    lacking = [one for one in shortfalls if not one.is_warning] or (shortfalls if is_too_small else [])
+    if lacking := lacking or check_upgrade_room(platform, nodes, storages):
         remedy = " ".join(dict.fromkeys(one.remedy for one in lacking))
         raise UsageError("init-input", "--size", [one.sentence for one in lacking], f"{remedy} Nothing was changed.")
     return [one.sentence for one in shortfalls]

@@ -3,17 +3,19 @@
 import math
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 from thems_jobs.core.facts import Node, Storage
 from thems_jobs.core.humanize import format_count, format_mib
 from thems_jobs.core.machines.capacity import NodeCapacity, place
-from thems_jobs.core.machines.image import count_missing_templates, count_template_nodes
+from thems_jobs.core.machines.image import count_missing_templates, count_template_nodes, is_shared
 from thems_jobs.core.machines.storage import Disk, adjust_free_space, get_free_storage_mib, sum_disks_mib
+from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.schema.platform import Platform, Tier
 
 THICK_STORAGES = ("lvm", "iscsi", "iscsidirect")  # see pvesm(1), "Storage Types"
+THIN_TEMPLATE_GIB = 3  # an estimate of the data in a template: the disk size of Debian's cloud image
 
 Homes = Mapping[str, Sequence[str]]  # by tier: one node name for each VM or template
 
@@ -66,10 +68,7 @@ def check_totals(
     """
     vms, templates = vms or {}, templates or {}
     usable = {name: nodes[name] for name in platform.proxmox.nodes if name in nodes and nodes[name].online}
-    hosts = {
-        name: sorted({s.node for s in storages if s.name == tier.template.storage and s.active} & {*usable})
-        for name, tier in platform.tiers.items()
-    }
+    hosts = _find_hosts(platform, usable, storages)
     missing = {name: max(0, tier.baseline - len(vms.get(name, ()))) for name, tier in platform.tiers.items()}
     if too_few := list(dict.fromkeys(_check_nodes(platform, hosts, missing, vms))):
         return too_few
@@ -77,6 +76,73 @@ def check_totals(
     disks, crowded = _place_baseline(platform, usable, adjust_free_space(storages, taken=baked), hosts, vms)
     found = list(_check_sums(platform, usable, missing)) or crowded
     return found + list(_check_disks(storages, [*baked, *disks]))
+
+
+def check_upgrade_room(platform: Platform, nodes: Mapping[str, Node], storages: Collection[Storage]) -> list[Shortfall]:
+    """Return what a cluster that fits a new platform's baseline lacks for its nightly OS upgrades."""
+    usable = {name: nodes[name] for name in platform.proxmox.nodes if name in nodes and nodes[name].online}
+    hosts = _find_hosts(platform, usable, storages)
+    disks = _check_disks(storages, _list_upgrade_disks(platform, usable, storages, hosts))
+    why = "That includes the previous templates and VMs, which OS upgrades retain."
+    thick = [replace(one, sentence=f"{one.sentence} {why}") for one in disks if not one.is_warning]
+    return [*_check_build_room(platform, usable, storages, hosts), *thick]
+
+
+def subtract_thin_templates(platform: Platform, storages: Collection[Storage]) -> tuple[Storage, ...]:
+    """Return thin storages as they will be once a new platform's templates are built."""
+    disks = _list_template_disks(platform, storages, _find_hosts(platform, platform.proxmox.nodes, storages), {})
+    return adjust_free_space(storages, taken=[replace(disk, size_gib=THIN_TEMPLATE_GIB) for disk in disks])
+
+
+def _add_vms(platform: Platform, counts: Mapping[str, int]) -> Platform:
+    """Return the platform with these numbers of VMs added to the baselines. They may share nodes."""
+    tiers = platform.tiers
+    more = {
+        name: replace(tiers[name], baseline=tiers[name].baseline + n, placement="spread") for name, n in counts.items()
+    }
+    return replace(platform, tiers={**tiers, **more})
+
+
+def _check_build_room(
+    platform: Platform, nodes: Mapping[str, Node], storages: Collection[Storage], hosts: Homes
+) -> Iterator[Shortfall]:
+    """Check that the largest build VM fits beside the baseline and its canaries; with local storage, on each node."""
+    peak = _add_vms(platform, {name: 1 for name, tier in platform.tiers.items() if not RULES[tier.role].keeps_data})
+    name, tier = max(platform.tiers.items(), key=lambda item: item[1].memory_mib)
+    count = 1 if is_shared(tier, storages) else len(hosts[name])
+    peak = replace(peak, tiers={**peak.tiers, "": replace(tier, baseline=count, placement="strict-spread")})
+    for crowded in _place_baseline(peak, nodes, (), {**hosts, "": hosts[name]}, {})[1][:1]:
+        yield replace(
+            crowded,
+            sentence="The baseline fits, but leaves no room for OS upgrades. They need one more web server, load "
+            f"balancer and proxy, and {format_mib(tier.memory_mib)} of memory and {format_count(tier.cores, 'core')} "
+            f"on {'one' if count == 1 else 'each'} node to build the template of tier {name}.",
+        )
+
+
+def _list_upgrade_disks(
+    platform: Platform, nodes: Mapping[str, Node], storages: Collection[Storage], hosts: Homes
+) -> list[Disk]:
+    """Return the disks of the baseline, the retained builds and VMs, and one more database node, as for staging.
+
+    Retained VMs and failed canaries hold on to one more build.
+    """
+    disks, more = list[Disk](), dict[str, int]()
+    for name, tier in platform.tiers.items():
+        is_replaced = not RULES[tier.role].keeps_data
+        build = _list_template_disks(replace(platform, tiers={name: tier}), storages, hosts, {})
+        disks += build * (tier.template.keep_templates + is_replaced)
+        more[name] = tier.baseline if is_replaced else int(tier.role == "database")
+    left = adjust_free_space(storages, taken=disks)
+    return disks + _place_baseline(_add_vms(platform, more), nodes, left, hosts, {})[0]
+
+
+def _find_hosts(platform: Platform, nodes: Collection[str], storages: Collection[Storage]) -> Homes:
+    """Return by tier those of the nodes on which its storage is active."""
+    return {
+        name: sorted({s.node for s in storages if s.name == tier.template.storage and s.active} & {*nodes})
+        for name, tier in platform.tiers.items()
+    }
 
 
 def _check_nodes(platform: Platform, hosts: Homes, missing: Mapping[str, int], vms: Homes) -> Iterator[Shortfall]:
