@@ -46,7 +46,7 @@ from thems_jobs.ops.binaries import provide_binaries
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.guest_agent import install_guest_agent
 from thems_jobs.ops.inventory.addresses import find_build_address, find_build_conflict
-from thems_jobs.ops.inventory.ownership import compute_other_usage
+from thems_jobs.ops.inventory.ownership import compute_other_usage, is_switched_off
 from thems_jobs.ops.inventory.partial_templates import (
     find_partial_templates,
     find_running_build,
@@ -148,25 +148,31 @@ def observe(
     facts = replace(facts, machines={**facts.machines, **machines})
     if changed := copied | ended:
         return _observe_tiers(platform, parameters, clients, facts, sorted(changed))
+    if scope.touched >= facts.machines.keys() and not scope.last:  # a gate is closed: Proxmox reports freed space late
+        return replace(facts, storages=_fetch_resources(platform, clients).storages)
     return facts
+
+
+def _fetch_resources(platform: Platform, clients: Clients) -> Resources:
+    resources = clients.proxmox.fetch_resources()
+    return replace(resources, storages=query_unreported(platform, clients.proxmox, resources.nodes, resources.storages))
 
 
 def _observe_tiers(
     platform: Platform, parameters: Parameters, clients: Clients, before: Facts | None, tiers: Sequence[str]
 ) -> Facts:
     """Observe these tiers. Keep the previous facts of the others, which may be in the middle of a step."""
-    resources, record = clients.proxmox.fetch_resources(), clients.read_record()
-    storages = query_unreported(platform, clients.proxmox, resources.nodes, resources.storages)
-    resources = replace(resources, storages=storages)
+    resources, record = _fetch_resources(platform, clients), clients.read_record()
     known = _without_tiers(platform, before, tiers) if before else Facts(clients.clock.now(), record)
     scope = partial(_observe_tier, platform, parameters, clients, resources, record, before)
     parts = [known, *clients.clock.map_parallel(scope, tiers)]
     machines = {name: machine for facts in parts for name, machine in facts.machines.items()}
+    off = [Machine(vm.name, "", vm.vmid, "", exists=True) for vm in resources.vms if is_switched_off(platform, vm)]
     return Facts(
         at=clients.clock.now(),
         record=record,
         machines=machines,
-        nodes=compute_other_usage(resources, machines.values()),
+        nodes=compute_other_usage(resources, [*machines.values(), *off]),
         storages=resources.storages,
         templates={tier: templates for facts in parts for tier, templates in facts.templates.items()},
         image_nodes={image: nodes for facts in parts for image, nodes in facts.image_nodes.items()},

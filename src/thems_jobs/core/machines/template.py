@@ -89,7 +89,34 @@ def _merge_plans(parts: Iterable[Plan]) -> Plan:
 
 
 def plan_build(platform: Platform, tier_name: str, since: float, facts: Facts) -> Plan:
-    """Plan a template with the current configuration, built at or after `since`, and its copies on other nodes."""
+    """Plan a template with the current configuration, built at or after `since`, and its copies on other nodes.
+
+    Old templates are removed last, unless the build needs their disk space or VMIDs.
+    """
+    plan, tier = _plan_build_then_pruning(platform, tier_name, since, facts), platform.tiers[tier_name]
+    old = [m for change in plan.changes if change.kind == "remove" and (m := facts.machines[change.machine]).template]
+    if not old or not (plan.refusals or plan.warnings):
+        return plan
+    rest = _plan_build_then_pruning(platform, tier_name, since, _exclude_templates(tier, facts, old))
+    if (len(rest.refusals), len(rest.warnings)) >= (len(plan.refusals), len(plan.warnings)):
+        return plan
+    pruning = _plan_pruning(platform, old, 0, frozenset())
+    steps = tuple(step if step.wait else add_predecessors(step, _last_step_keys(pruning)) for step in rest.steps)
+    return _merge_plans([pruning, replace(rest, steps=steps)])
+
+
+def _exclude_templates(tier: Tier, facts: Facts, old: Collection[Machine]) -> Facts:
+    """Return the facts with these templates removed. A disk counts with its full size, as a new one does."""
+    freed = [Disk(tier.template.storage, machine.node, tier.disk_gib) for machine in old]
+    return replace(
+        facts,
+        machines={name: machine for name, machine in facts.machines.items() if machine not in old},
+        taken_vmids=facts.taken_vmids - {machine.vmid for machine in old},
+        storages=adjust_free_space(facts.storages, freed=freed),
+    )
+
+
+def _plan_build_then_pruning(platform: Platform, tier_name: str, since: float, facts: Facts) -> Plan:
     tier = platform.tiers[tier_name]
     templates = select_current_templates(
         facts.templates.get(tier_name, ()), tier, facts.configurations.get(tier_name, ""), since

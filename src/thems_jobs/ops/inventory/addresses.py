@@ -4,12 +4,13 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 
 from thems_jobs.clients.proxmox import Resources, VmConfig, VmRow
-from thems_jobs.core.facts import SWITCHED_OFF, Machine
+from thems_jobs.core.facts import Machine
 from thems_jobs.core.machines.identity import get_address, is_declared, list_unused_vips
 from thems_jobs.core.machines.image import choose_build_address
 from thems_jobs.core.schema.platform import Network, Platform, list_addresses
 from thems_jobs.errors import ThemsError
 from thems_jobs.ops.clients import Clients
+from thems_jobs.ops.inventory.ownership import is_switched_off
 
 RESPONDS = "another host responds there"
 
@@ -44,8 +45,7 @@ def find_build_address(platform: Platform, tier: str, resources: Resources) -> s
     in_use, switched_off = set[str](), set[str]()
     for vm in resources.vms:
         if vm.pool == platform.proxmox.pool and not vm.template and is_declared(platform, vm.name):
-            is_off = vm.status == "stopped" and any(f"phase-{phase}" in vm.tags for phase in SWITCHED_OFF)
-            (switched_off if is_off else in_use).add(get_address(platform, vm.name))
+            (switched_off if is_switched_off(platform, vm) else in_use).add(get_address(platform, vm.name))
     return choose_build_address(platform.tiers[tier], in_use, switched_off)
 
 

@@ -149,6 +149,12 @@ def split_duplicates(
     return machines, duplicates, old
 
 
+def is_switched_off(platform: Platform, vm: VmRow) -> bool:
+    """Return whether a VM is a retained or standby VM of the platform, and is stopped."""
+    is_idle = any(f"phase-{phase}" in vm.tags for phase in SWITCHED_OFF)
+    return is_idle and vm.status == "stopped" and vm.pool == platform.proxmox.pool
+
+
 def compute_other_usage(resources: Resources, machines: Iterable[Machine]) -> dict[str, Node]:
     """Return the nodes by name, with only the CPU and memory used by VMs other than `machines`."""
     managed = {m.vmid for m in machines if (m.exists and not m.template) or m.clone == "cloning"}

@@ -118,7 +118,7 @@ def find_image_nodes(platform: Platform, tier: str, resources: Resources, proxmo
 def find_old_templates(
     platform: Platform, tier: str, images: list[TemplateCandidate], resources: Resources, proxmox: Proxmox
 ) -> dict[str, Machine]:
-    """Return the templates beyond the retention count by NAME-VMID, each with its linked clones.
+    """Return the templates that are unpromoted or beyond the retention count by NAME-VMID, with their linked clones.
 
     Only managed templates in the platform's pool are considered. While any of the pool's VMs is on an offline node, its
     template cannot be determined, so all are retained.
@@ -131,8 +131,9 @@ def find_old_templates(
         if found.stamp and found.config.is_template and found.stamp.tier == tier
         and TAG in found.config.tags and not found.config.protection
     ]  # fmt: skip
-    staying = select_newest_builds((stamp.built_at for stamp, _ in managed), templates_to_keep(platform.tiers[tier]))
-    staying += [template.built_at for template in select_newest_templates(images)]  # newer ones may have failed
+    promoted = {template.built_at for template in _templates(images) if template.promotion is Promotion.DONE}
+    counted = promoted & {stamp.built_at for stamp, _ in managed}
+    staying = select_newest_builds(counted, templates_to_keep(platform.tiers[tier])) + select_newest_builds(promoted, 1)
     old = [(stamp, found) for stamp, found in managed if stamp.built_at not in staying]
     dependents = _find_dependents(platform, resources, proxmox, [found for _, found in old]) if old else {}
     return {
@@ -146,20 +147,22 @@ def find_old_templates(
 
 
 def _find_dependents(
-    platform: Platform, resources: Resources, proxmox: Proxmox, templates: Iterable[TemplateCandidate]
+    platform: Platform, resources: Resources, proxmox: Proxmox, templates: Collection[TemplateCandidate]
 ) -> dict[int, list[str]]:
     """Return by VMID the names of the pool's VMs that need a template.
 
     A linked clone needs its disk. A VM that is retained for rollback needs its whole build, for the clones that follow.
+    So does a VM from an unpromoted build: only the template's stamp says that the VM must go.
     """
     builds = {one.row.vmid: format_build(one.config.name, one.stamp.built_at) for one in templates if one.stamp}
+    unpromoted = {template.build for template in _templates(templates) if template.promotion is not Promotion.DONE}
     dependents: dict[int, list[str]] = {}
     for row in (row for row in resources.vms if row.pool == platform.proxmox.pool and row.kind == "qemu"):
         config = proxmox.fetch_config(row.node, row.vmid)
         if config is None:
             continue
         needed = {int(vmid) for vmid in BASE.findall(" ".join(config.options.values()))} - {row.vmid}
-        if (stamp := read_stamp(config.description)) and stamp.phase is Phase.KEPT:
+        if (stamp := read_stamp(config.description)) and (stamp.phase is Phase.KEPT or stamp.image in unpromoted):
             needed |= {vmid for vmid, build in builds.items() if build == stamp.image}
         for vmid in needed:
             dependents.setdefault(vmid, []).append(row.name or f"VM {row.vmid}")
