@@ -22,6 +22,7 @@ from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.machines.image import (
     choose_image_vmid,
     compute_fresh_since,
+    compute_retry_since,
     count_missing_templates,
     is_image,
     is_shared,
@@ -207,9 +208,10 @@ def _observe_tier(
     images = [*find_images(platform, tier, resources, clients.proxmox)]
     updates_at = before.get(Pending).since.get(tier) if before else None
     if parameters.for_upgrade and updates_at is None:
-        updates_at = fetch_latest_update_time(platform, tier, clients, resources)
+        retry_at = compute_retry_since(platform.tiers[tier], select_newest_templates(images), now)
+        updates_at = max(retry_at, fetch_latest_update_time(platform, tier, clients, resources))
     since = _since(platform, parameters, tier, now, updates_at)
-    # After a template is rejected, do not rebuild with the same packages: wait for the next update, or for --force.
+    # After a template is rejected, do not rebuild with the same packages: wait for an update, a retry or --force.
     newest = select_newest_templates(images, (*Promotion,) if parameters.for_upgrade else (Promotion.DONE,))
     roles = _roles(platform, parameters, tier, clients, newest, since)
     templates = select_current_templates(newest, platform.tiers[tier], roles, since)

@@ -16,6 +16,7 @@ from thems_jobs.core.schema.platform import Platform, Tier, get_vmid_range, list
 
 COPIES = 2  # of each template on shared storage, including the first
 REBUILD_AGE_RATIO = 0.5  # share of a template's allowed age after which `template build` builds a new one
+RETRY_AGE_RATIO, RETRY_INTERVAL_RATIO = 0.8, 0.1  # shares of that age, too; see `compute_retry_since`
 DAY_S = 86400.0
 HEADING = "Template made by thems-jobs."
 
@@ -87,6 +88,16 @@ def list_build_names(platform: Platform, tier: Tier, homes: Collection[str]) -> 
 def compute_fresh_since(tier: Tier, now: float) -> float:
     """Return the earliest build time (Unix time) of a template that needs no rebuild yet."""
     return now - tier.template.max_age_days * DAY_S * REBUILD_AGE_RATIO
+
+
+def compute_retry_since(tier: Tier, promoted: Iterable[TemplateImage], now: float) -> float:
+    """Return the Unix time before which a failed build is repeated even without new updates; 0 for never.
+
+    That happens every few days once the newest `promoted` template is about to become too old for new VMs.
+    """
+    max_age_s = tier.template.max_age_days * DAY_S
+    is_due = any(now - template.built_at > max_age_s * RETRY_AGE_RATIO for template in promoted)
+    return now - max_age_s * RETRY_INTERVAL_RATIO if is_due else 0.0
 
 
 def is_of_image(made: ImageStamp | TemplateImage, tier: Tier) -> bool:
