@@ -5,6 +5,7 @@ simulates a few nights, THEMS_SWEEP=whole a year for each size.
 """
 
 import random
+import re
 import subprocess
 from bisect import bisect_left
 from collections import Counter
@@ -16,8 +17,9 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.world import Vm
-from tests.simulation.world_templates import IMAGE, NODES, Buckets, Hardware, TemplateWorld, connect
+from tests.simulation.world_templates import IMAGE, NODES, Buckets, Hardware, TemplateWorld, connect, open_zabbix
 from tests.support.sampling import WHOLE, seed
+from thems_jobs.cli.night import build_overview, run_night
 from thems_jobs.core.facts import PASSED, Facts, Machine
 from thems_jobs.core.init_choices import Bridge
 from thems_jobs.core.job import Job, StepResult
@@ -34,6 +36,7 @@ from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.init.discovery import Cluster
 from thems_jobs.ops.init.steps import plan_secrets
 from thems_jobs.ops.inventory.observe import observe
+from thems_jobs.ops.monitoring import maintenance
 from thems_jobs.ops.perform import perform
 from thems_jobs.ops.roles.registry import EFFECTS
 from thems_jobs.ops.roles.store import seaweedfs
@@ -114,14 +117,22 @@ class Shop:
         self.run(partial(template_build.job, platform, template_build.Parameters()))
         self.run(partial(provision.job, platform, provision.Parameters()))
 
-    def run(self, build: Callable[[Clients], Job], allowed: str = "") -> None:
-        """Run a job. Only the gate `allowed` may refuse it."""
-        job, token = build(connect(self.world)), f"run-{self.clock.now()}"
-        outcome = run(job, self.clock, Options(job.name, token, lambda *_: True, token, any_plan=True), lambda _: None)
-        is_done = outcome.exit in (ExitCode.OK, ExitCode.DEGRADED)
-        where = f"night {self.night}, {job.name}: {outcome.message} {outcome.refusals} {outcome.warnings}"
-        assert is_done or {refusal.reference for refusal in outcome.refusals} == {allowed}, where
-        assert not [warning for warning in outcome.warnings if "is only on" in warning], where
+    def run(
+        self, build: Callable[[Clients], Job], allowed: str = "", night: os_upgrade.Parameters | None = None
+    ) -> None:
+        """Run a job, or all stages of a `night`. Only the gate `allowed` may refuse it."""
+        clients, token = connect(self.world), f"run-{self.clock.now()}"
+        job, apply = build(clients), partial(run_night, night, clients) if night else run
+        options = Options(job.name, token, lambda _plan, _facts: True, token, any_plan=True)
+        outcome = apply(job, self.clock, options, lambda _step: None)
+        refused = {one.reference for one in outcome.refusals}
+        warnings = str({*outcome.warnings, *outcome.plan.warnings})
+        if refused == {"template-too-old"} and not night:  # by design, if all builds of five weeks have failed
+            self.steps.update(refused)
+            return
+        where = f"night {self.night}, {job.name}: {outcome.message} {outcome.refusals} {warnings}"
+        assert refused == {allowed} if refused else outcome.exit in (ExitCode.OK, ExitCode.DEGRADED), where
+        assert not re.search("is only on|is not upgraded", warnings), where
         self.steps.update(str(step.action) for step in outcome.steps)
         self.world.tasks.clear()
 
@@ -140,13 +151,14 @@ class Shop:
         self.clock.pass_by(DAY_S - self.clock.now() % DAY_S + 2 * HOUR_S)
         self.night, until = self.night + 1, self.clock.now() + window_s
         is_postponed = self.clock.now() < self.event_until + HOUR_S
-        for tier in self.tiers:
-            self.run(partial(template_build.job, self.platform, template_build.Parameters((tier,), for_upgrade=True)))
-            rollout = os_upgrade.Parameters((tier,), scheduled=True, until=until)
-            self.run(partial(os_upgrade.job, self.platform, rollout), "canary-failed" if self.is_broken(tier) else "")
-            if tier in updated and not (self.is_broken(tier) or is_postponed or self.clock.now() > until):
+        night = os_upgrade.Parameters(tuple(self.tiers), scheduled=True, until=until)
+        allowed = "canary-failed" if any(map(self.is_broken, self.tiers)) else ""
+        self.run(partial(build_overview, self.platform, night), allowed, night)
+        for tier in updated:
+            if not (self.is_broken(tier) or is_postponed or self.clock.now() > until):
                 assert all(map(self.world.is_patched, self.list_serving(tier))), f"night {self.night}: {tier}"
-        self.run(partial(warm_pool.job, self.platform, ()))
+        if self.platform.tiers["web"].warm_pool:
+            self.run(partial(warm_pool.job, self.platform, ()))
         self.check_bounds()
 
     def check_bounds(self) -> None:
@@ -207,6 +219,7 @@ def open_shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> OpenShop:
     """Return a function that sets up a shop. With events, the cluster is sized as if their VMs were the baseline."""
     monkeypatch.setattr(init, "probe_addresses", lambda _addresses: {})  # no host of the model's network responds
     monkeypatch.setattr(seaweedfs, "Buckets", Buckets)
+    monkeypatch.setattr(maintenance, "open_zabbix", open_zabbix)
 
     def set_up(size: str, storage: str, has_events: bool, settings: Sequence[str] = ()) -> Shop:
         peak = [f"tiers.{tier}.baseline={count}" for tier, count in EVENT.items() if has_events]
@@ -217,7 +230,7 @@ def open_shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> OpenShop:
             step.perform()
         shop = Shop(platform, hardware)
         for role, effects in EFFECTS.items():
-            monkeypatch.setitem(EFFECTS, role, replace(effects, compare=shop.compare_canary))
+            monkeypatch.setitem(EFFECTS, role, replace(effects, compare=shop.compare_canary, smoke_test=lambda *_: ""))
         return shop
 
     return set_up
@@ -252,6 +265,23 @@ def test_a_build_takes_the_space_of_old_templates_but_not_of_the_last_good_one(o
     while shop.night <= last:
         shop.upgrade(shop.tiers)
     assert world.vms[good.vmid] is good
+
+
+def test_a_rejected_build_is_repeated_before_the_last_good_one_is_too_old(open_shop: OpenShop) -> None:
+    shop = open_shop("lab", "shared-thin", has_events=False)
+    shop.tiers, shop.broken_until["monitor"] = ["monitor"], 1
+    for days, counts in ((18, (1, 0)), (5, (1, 0)), (5, (1, 1))):
+        shop.clock.pass_by(days * DAY_S)
+        shop.upgrade([])
+        assert (shop.steps[Action.REJECT], shop.steps[Action.PROMOTE]) == counts
+
+
+def test_staging_and_standby_vms_take_the_ip_addresses_of_retained_vms(open_shop: OpenShop) -> None:
+    shop = open_shop("large", "shared-thin", has_events=True, settings=WARM_POOL[:1])
+    shop.tiers = ["web"]
+    shop.upgrade(shop.tiers)
+    assert sum("tier-web" in vm.tags for vm in shop.world.vms.values()) == 7, "all IP addresses are in use"
+    shop.stage_release()
 
 
 @pytest.mark.timeout(3600)

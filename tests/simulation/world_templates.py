@@ -19,6 +19,7 @@ from thems_jobs.clients.ssh import CommandResult
 from thems_jobs.core.facts import Node, Storage, TemplateImage, parse_build_time
 from thems_jobs.core.machines.packages import Packages, TemplatePackages, Update
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import Unreachable
 from thems_jobs.ops.clients import Clients, DatabaseClients
 
 NODES = ("pve1", "pve2", "pve3")
@@ -229,6 +230,11 @@ class Buckets:
 
     def ensure(self, _buckets: object) -> None:
         """Do nothing: the model has no buckets."""
+
+
+def open_zabbix(*_: object) -> None:
+    """Fail to connect: the model has no Zabbix."""
+    raise Unreachable("Zabbix", "it does not answer.")
 
 
 def connect(world: TemplateWorld) -> Clients:
