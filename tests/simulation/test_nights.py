@@ -23,12 +23,13 @@ from thems_jobs.cli.night import build_overview, run_night
 from thems_jobs.core.facts import PASSED, Facts, Machine
 from thems_jobs.core.init_choices import Bridge
 from thems_jobs.core.job import Job, StepResult
+from thems_jobs.core.notes import LIMIT
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.planners.rolling_upgrade import CanaryComparison
 from thems_jobs.core.planners.temporary_vms import plan_temporary_vms
 from thems_jobs.core.preset import SIZES
-from thems_jobs.core.record import LIMIT, Record, write
+from thems_jobs.core.record import Record, write
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import UsageError
 from thems_jobs.jobs import init, os_rollback, os_upgrade, provision, scale, template_build, warm_pool

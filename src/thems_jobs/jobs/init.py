@@ -28,6 +28,7 @@ from thems_jobs.config.yaml_loader import parse_document
 from thems_jobs.core import init_choices as choices
 from thems_jobs.core import preset
 from thems_jobs.core.machines.sizing import check_totals, check_upgrade_room, subtract_thin_templates
+from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.roles.web import warn_local_uploads
 from thems_jobs.core.schema.platform import Network, Platform, list_addresses
 from thems_jobs.core.times import is_zone
@@ -285,7 +286,9 @@ def _check_room(platform: Platform, cluster: Cluster) -> list[str]:
     provisioned = {name: cluster.nodes * tier.baseline for name, tier in platform.tiers.items()}
     shortfalls, is_too_small = check(storages), bool(check(left, templates=built) or check(storages, vms=provisioned))
     lacking = [one for one in shortfalls if not one.is_warning] or (shortfalls if is_too_small else [])
-    if lacking := lacking or check_upgrade_room(platform, nodes, storages):
+    replaced = [name for name, tier in platform.tiers.items() if not RULES[tier.role].keeps_data]
+    staged = [name for name, tier in platform.tiers.items() if tier.role == "database"]
+    if lacking := lacking or check_upgrade_room(platform, nodes, storages, replaced, staged):
         remedy = " ".join(dict.fromkeys(one.remedy for one in lacking))
         raise UsageError("init-input", "--size", [one.sentence for one in lacking], f"{remedy} Nothing was changed.")
     return [one.sentence for one in shortfalls]

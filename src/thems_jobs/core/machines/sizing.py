@@ -11,7 +11,6 @@ from thems_jobs.core.humanize import format_count, format_mib
 from thems_jobs.core.machines.capacity import NodeCapacity, place
 from thems_jobs.core.machines.image import count_missing_templates, count_template_nodes, is_shared
 from thems_jobs.core.machines.storage import Disk, adjust_free_space, get_free_storage_mib, sum_disks_mib
-from thems_jobs.core.roles.registry import RULES
 from thems_jobs.core.schema.platform import Platform, Tier
 
 THICK_STORAGES = ("lvm", "iscsi", "iscsidirect")  # see pvesm(1), "Storage Types"
@@ -78,14 +77,24 @@ def check_totals(
     return found + list(_check_disks(storages, [*baked, *disks]))
 
 
-def check_upgrade_room(platform: Platform, nodes: Mapping[str, Node], storages: Collection[Storage]) -> list[Shortfall]:
-    """Return what a cluster that fits a new platform's baseline lacks for its nightly OS upgrades."""
+def check_upgrade_room(
+    platform: Platform,
+    nodes: Mapping[str, Node],
+    storages: Collection[Storage],
+    replaced: Collection[str],
+    staged: Collection[str],
+) -> list[Shortfall]:
+    """Return what a cluster that fits a new platform's baseline lacks for its nightly OS upgrades.
+
+    Upgrades replace the VMs of the tiers in `replaced`. The other tiers in `staged` need a disk for a temporary VM.
+    """
     usable = {name: nodes[name] for name in platform.proxmox.nodes if name in nodes and nodes[name].online}
     hosts = _find_hosts(platform, usable, storages)
-    disks = _check_disks(storages, _list_upgrade_disks(platform, usable, storages, hosts))
+    peak = _add_vms(platform, dict.fromkeys(staged, 1) | {name: platform.tiers[name].baseline for name in replaced})
+    disks = _check_disks(storages, _list_upgrade_disks(peak, usable, storages, hosts, replaced))
     why = "That includes the previous templates and VMs, which OS upgrades retain."
     thick = [replace(one, sentence=f"{one.sentence} {why}") for one in disks if not one.is_warning]
-    return [*_check_build_room(platform, usable, storages, hosts), *thick]
+    return [*_check_build_room(_add_vms(platform, dict.fromkeys(replaced, 1)), usable, storages, hosts), *thick]
 
 
 def subtract_thin_templates(platform: Platform, storages: Collection[Storage]) -> tuple[Storage, ...]:
@@ -106,35 +115,33 @@ def _add_vms(platform: Platform, counts: Mapping[str, int]) -> Platform:
 def _check_build_room(
     platform: Platform, nodes: Mapping[str, Node], storages: Collection[Storage], hosts: Homes
 ) -> Iterator[Shortfall]:
-    """Check that the largest build VM fits beside the baseline and its canaries; with local storage, on each node."""
-    peak = _add_vms(platform, {name: 1 for name, tier in platform.tiers.items() if not RULES[tier.role].keeps_data})
+    """Check that the largest build VM fits beside the baseline; with local storage, on each node."""
     name, tier = max(platform.tiers.items(), key=lambda item: item[1].memory_mib)
     count = 1 if is_shared(tier, storages) else len(hosts[name])
-    peak = replace(peak, tiers={**peak.tiers, "": replace(tier, baseline=count, placement="strict-spread")})
+    peak = replace(platform, tiers={**platform.tiers, "": replace(tier, baseline=count, placement="strict-spread")})
     for crowded in _place_baseline(peak, nodes, (), {**hosts, "": hosts[name]}, {})[1][:1]:
         yield replace(
             crowded,
-            sentence="The baseline fits, but leaves no room for OS upgrades. They need one more web server, load "
-            f"balancer and proxy, and {format_mib(tier.memory_mib)} of memory and {format_count(tier.cores, 'core')} "
+            sentence="The baseline fits, but leaves no room for OS upgrades. They need a canary in each stateless "
+            f"tier, and {format_mib(tier.memory_mib)} of memory and {format_count(tier.cores, 'core')} "
             f"on {'one' if count == 1 else 'each'} node to build the template of tier {name}.",
         )
 
 
 def _list_upgrade_disks(
-    platform: Platform, nodes: Mapping[str, Node], storages: Collection[Storage], hosts: Homes
+    platform: Platform,
+    nodes: Mapping[str, Node],
+    storages: Collection[Storage],
+    hosts: Homes,
+    replaced: Collection[str],
 ) -> list[Disk]:
-    """Return the disks of the baseline, the retained builds and VMs, and one more database node, as for staging.
-
-    Retained VMs and failed canaries hold on to one more build.
-    """
-    disks, more = list[Disk](), dict[str, int]()
+    """Return the disks of the baseline and all retained builds. Old VMs of the `replaced` tiers hold one more build."""
+    disks = list[Disk]()
     for name, tier in platform.tiers.items():
-        is_replaced = not RULES[tier.role].keeps_data
         build = _list_template_disks(replace(platform, tiers={name: tier}), storages, hosts, {})
-        disks += build * (tier.template.keep_templates + is_replaced)
-        more[name] = tier.baseline if is_replaced else int(tier.role == "database")
+        disks += build * (tier.template.keep_templates + (name in replaced))
     left = adjust_free_space(storages, taken=disks)
-    return disks + _place_baseline(_add_vms(platform, more), nodes, left, hosts, {})[0]
+    return disks + _place_baseline(platform, nodes, left, hosts, {})[0]
 
 
 def _find_hosts(platform: Platform, nodes: Collection[str], storages: Collection[Storage]) -> Homes:
