@@ -24,12 +24,12 @@ from thems_jobs.core.facts import PASSED, Facts, Machine
 from thems_jobs.core.init_choices import Bridge
 from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.notes import LIMIT
-from thems_jobs.core.outcome import ExitCode
+from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.planners.rolling_upgrade import CanaryComparison
 from thems_jobs.core.planners.temporary_vms import plan_temporary_vms
 from thems_jobs.core.preset import SIZES
-from thems_jobs.core.record import Record, write
+from thems_jobs.core.record import Lease, Record, read, write
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import UsageError
 from thems_jobs.jobs import init, os_rollback, os_upgrade, provision, scale, template_build, warm_pool
@@ -41,7 +41,7 @@ from thems_jobs.ops.monitoring import maintenance
 from thems_jobs.ops.perform import perform
 from thems_jobs.ops.roles.registry import EFFECTS
 from thems_jobs.ops.roles.store import seaweedfs
-from thems_jobs.run.runner import Options, run
+from thems_jobs.run.runner import Options, preview, run
 
 HOUR_S, DAY_S = 3600.0, 86400.0
 DOMAIN = "shop.example.com"
@@ -302,3 +302,72 @@ def test_no_sequence_of_nights_and_events_uses_anything_up(
     for _ in range(nights):
         shop.pass_random_day()
     print(shop.steps)
+
+
+# One night
+
+
+@pytest.fixture
+def shop(open_shop: OpenShop) -> Shop:
+    """A shop with pending updates for the load balancers and the monitor."""
+    shop = open_shop("lab", "shared-thin", has_events=False)
+    shop.world.updated_at = dict.fromkeys(("balancer", "monitor"), shop.clock.now() + 1)
+    shop.clock.pass_by(DAY_S)
+    shop.night = 1
+    return shop
+
+
+def run_scheduled_night(shop: Shop, expect_plan: str = "") -> Outcome:
+    """Run the Jenkins job's command. It must show at most one plan."""
+    clients, night, shown = connect(shop.world), os_upgrade.Parameters(scheduled=True), list[Plan]()
+
+    def approve(plan: Plan, _facts: Facts) -> bool:
+        shown.append(plan)
+        return True
+
+    options = Options(
+        "night", "timer", approve, "run", expect_plan=expect_plan, any_plan=not expect_plan, scheduled=True
+    )
+    outcome = run_night(
+        night, clients, build_overview(shop.platform, night, clients), shop.clock, options, lambda _: None
+    )
+    assert len(shown) <= 1
+    return outcome
+
+
+def test_the_dry_run_shows_the_whole_night_and_its_digest_approves_it(shop: Shop) -> None:
+    plan, _ = preview(build_overview(shop.platform, os_upgrade.Parameters(), connect(shop.world)))
+    assert run_scheduled_night(shop, "0" * 12).refusals[0].reference == "plan-changed"
+    outcome = run_scheduled_night(shop, plan.digest)
+    assert outcome.message == "Done: 3 VMs upgraded (balancer 2, monitor 1)."
+    assert {step.key for step in outcome.steps if step.target != "record"} <= {step.key for step in plan.steps}
+    assert read(shop.record.description, "shop").approved is None
+    assert run_scheduled_night(shop).message.startswith("Nothing to do")
+
+
+def test_a_refused_tier_does_not_stop_the_others(shop: Shop) -> None:
+    tiers = shop.platform.tiers
+    shop.platform = replace(shop.platform, tiers={**tiers, "balancer": replace(tiers["balancer"], memory_mib=1 << 20)})
+    outcome = run_scheduled_night(shop)
+    assert outcome.plan.warnings[0].startswith("Tier balancer is not upgraded: ")
+    assert (outcome.exit, outcome.message) == (
+        ExitCode.DEGRADED,
+        "Done: 1 VM upgraded (monitor 1). Not upgraded: balancer.",
+    )
+    assert run_scheduled_night(shop).exit is ExitCode.REFUSED
+
+
+def test_a_failed_canary_cannot_take_the_vip_and_does_not_stop_the_other_tiers(shop: Shop) -> None:
+    before, shop.broken_until["balancer"] = shop.list_serving("balancer"), 1
+    outcome = run_scheduled_night(shop)
+    assert outcome.exit is ExitCode.HALTED
+    assert outcome.message.endswith("Not upgraded: balancer. 1 VM upgraded (monitor 1).")
+    assert [vm for vm in shop.world.vms.values() if "tier-balancer" in vm.tags] == before
+
+
+def test_a_night_waits_for_the_hourly_update(shop: Shop) -> None:
+    lease = Lease("other", "timer", shop.clock.now() + 300, work="wordpress-update")
+    shop.record.description = write(Record(lease=lease), "shop")
+    outcome = run_scheduled_night(shop)
+    assert outcome.message.startswith("Done: 3 VMs upgraded")
+    assert outcome.steps[0].started_at >= lease.until
