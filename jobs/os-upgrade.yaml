@@ -5,7 +5,7 @@
     display-name: OS upgrade
     description: >-
       Runs a rolling OS upgrade of all VMs every night, with zero downtime. Each tier starts with a canary; if it
-      performs worse, the upgrade stops and the build fails. Start it manually for an urgent security update.
+      performs worse, that tier stops and the build fails. Start it manually for an urgent security update.
     triggers:
       - timed: H 2 * * *
     properties:

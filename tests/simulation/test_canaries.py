@@ -92,11 +92,20 @@ def test_a_canary_that_cannot_do_its_tiers_work_gets_no_traffic(tier: str) -> No
     assert images(schedule) == before
 
 
-def test_a_template_is_not_rejected_for_a_fault_that_the_old_vms_share() -> None:
+@pytest.mark.parametrize(("tier", "reason"), [("lb", "so does that of shop-lb-1"), ("db", "fails before the upgrade")])
+def test_a_template_is_not_rejected_for_a_fault_that_the_old_vms_share(tier: str, reason: str) -> None:
     schedule = open_shop()
-    schedule.world.is_faulty = lambda vm: vm.converged == "balancer"
-    assert "so does that of shop-lb-1" in halted(schedule, upgrade_wish("lb"), "transient").message
+    schedule.world.is_faulty = lambda vm: f"-{tier}-" in vm.name
+    assert reason in halted(schedule, upgrade_wish(tier), "step-failed").message
     assert promotion_of(schedule) == Promotion.PENDING
+
+
+def test_errors_for_a_second_after_the_failover_reject_nothing() -> None:
+    schedule, began = open_shop(), dict[str, float]()
+    old, now = list_active(schedule)[0], schedule.clock.now
+    schedule.world.is_faulty = lambda _vm: old not in list_active(schedule) and now() < began.setdefault("", now()) + 1
+    done(schedule, upgrade_wish("lb"))
+    assert began
 
 
 @pytest.mark.parametrize(("tier", "after_s"), [("lb", 0), ("lb", 40), ("proxy", 0), ("proxy", 40), ("db", 0)])

@@ -31,7 +31,7 @@ from thems_jobs.core.planners.temporary_vms import plan_temporary_vms
 from thems_jobs.core.preset import SIZES
 from thems_jobs.core.record import Lease, Record, read, write
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import UsageError
+from thems_jobs.errors import StepFailed, UsageError
 from thems_jobs.jobs import init, os_rollback, os_upgrade, provision, scale, template_build, warm_pool
 from thems_jobs.ops.clients import Clients, build_job
 from thems_jobs.ops.init.discovery import Cluster
@@ -363,6 +363,18 @@ def test_a_failed_canary_cannot_take_the_vip_and_does_not_stop_the_other_tiers(s
     assert outcome.exit is ExitCode.HALTED
     assert outcome.message.endswith("Not upgraded: balancer. 1 VM upgraded (monitor 1).")
     assert [vm for vm in shop.world.vms.values() if "tier-balancer" in vm.tags] == before
+
+
+def test_a_rollout_is_finished_although_no_new_template_can_be_built(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refresh(_self: object, name: str, _address: str) -> None:
+        raise StepFailed(name, "the mirror is down.", reference="packages-failed")
+
+    shop.run(partial(template_build.job, shop.platform, template_build.Parameters(("monitor",), for_upgrade=True)))
+    monkeypatch.setattr(type(connect(shop.world).packages), "refresh", refresh)
+    assert run_scheduled_night(shop).exit is ExitCode.DEGRADED
+    assert all(map(shop.world.is_patched, shop.list_serving("monitor")))
 
 
 def test_a_night_waits_for_the_hourly_update(shop: Shop) -> None:

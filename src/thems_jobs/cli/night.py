@@ -79,12 +79,17 @@ def run_night(
     begun, tiers = _list_tiers(platform, parameters, night.facts)
     builds = night.facts.get(Builds).by_tier
     for tier in begun:
-        if night.can_go_on(tier) and not has_canary_analysis(platform, tier):
+        if not (night.is_over or has_canary_analysis(platform, tier)):
             _roll_out(night, clients, tier, replace(parameters, until=clock.now()))
+    planned = {step.target for step in shown.plan.steps}
     for tier in tiers:
-        if tier in builds and night.can_go_on(tier) and not _fetch_postponement(platform, parameters, clients):
+        # The gate that left a build out of the plan may have opened by now.
+        may_build = tier in builds and (
+            options.any_plan or any(step.target in planned for step in builds[tier][0].steps)
+        )
+        if may_build and not (night.is_over or _fetch_postponement(platform, parameters, clients)):
             night.run(tier, _build_template_job(platform, clients, tier))
-        if night.can_go_on(tier):
+        if not night.is_over:
             _roll_out(night, clients, tier, parameters)
     return night.conclude(shown, _fetch_postponement(platform, parameters, clients))
 
@@ -107,7 +112,8 @@ def _roll_out(night: Night, clients: Clients, tier: str, parameters: Parameters)
     outcome = night.run(tier, window.wrap(os_upgrade.job(platform, replace(parameters, tiers=(tier,)), clients)))
     is_rejected = any(step.action is Action.REJECT and step.outcome == "ok" for step in outcome.steps)
     if is_rejected and not has_canary_analysis(platform, tier):
-        outcome = night.run(tier, window.wrap(os_upgrade.job(platform, Parameters((tier,)), clients)), is_rollback=True)
+        rollback = os_upgrade.job(platform, Parameters((tier,), only_rejected=True), clients)
+        outcome = night.run(tier, window.wrap(rollback), is_rollback=True)
     window.end(errors.STOPPED_REPORT_S if outcome.exit is ExitCode.ABORTED else errors.REPORT_S)
 
 

@@ -51,6 +51,7 @@ class Parameters:
     scheduled: bool = False
     until: float | None = None
     calendar: tuple[Event, ...] = ()
+    only_rejected: bool = False  # replace only the VMs from a rejected template
 
 
 def validate(platform: Platform, parameters: Parameters) -> list[ConfigError]:
@@ -99,6 +100,8 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts, besides: Coll
     skipped = _find_unupgradable(platform, facts, tiers)
     if parameters.only:
         skipped |= {name: "" for name in facts.machines if name not in parameters.only}
+    if parameters.only_rejected:
+        skipped |= {name: "" for name, vm in facts.machines.items() if vm.build not in facts.unpromoted_builds}
     remaining = plan_rolling_upgrade(platform, facts, tiers, frozenset(skipped))
     left = [] if parameters.tiers else [NO_IMAGE.format(tier=tier) for tier in _without_image(platform)]
     warnings = (*remaining.warnings, *dict.fromkeys(filter(None, skipped.values())), *left)
@@ -121,7 +124,9 @@ def _find_unupgradable(platform: Platform, facts: Facts, tiers: Sequence[str]) -
             continue
         for machine in list_outdated(facts, tier):
             own, newer = known.machines.get(machine.name), known.templates.get(template.build)
-            if newer is None:
+            if newer is None and machine.build in facts.unpromoted_builds:
+                found[machine.name] = f"{machine.name} has rejected packages. See: thems-jobs explain failover-failed"
+            elif newer is None:
                 found[machine.name] = (
                     f"Tier {tier} is skipped: no VM has its template's package list. "
                     f"Build a new template: thems-jobs template build {tier} --force"
@@ -178,6 +183,7 @@ def perform_steps(
     """Perform a batch of steps with the same action. Return the results by step key."""
     own = {
         Action.SMOKE_TEST: canary.run_smoke_test, Action.FAIL_BACK: canary.fail_back,
+        Action.DOWNLOAD_PACKAGES: canary.download_packages,
         Action.PROMOTE: _write_promotion, Action.REJECT: _write_promotion,
     }  # fmt: skip
     if steps[0].action not in own:

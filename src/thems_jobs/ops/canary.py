@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from thems_jobs.core.facts import Facts, Machine, Phase
+from thems_jobs.core.facts import Facts, Machine, Phase, Promotion
 from thems_jobs.core.job import RefreshScope, StepResult
 from thems_jobs.core.machines.capacity import is_serving
 from thems_jobs.core.plan import Action, Step
@@ -11,7 +11,7 @@ from thems_jobs.core.planners.soak import Soak, update_stability
 from thems_jobs.core.roles import registry
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import FailedBack, StepFailed, ThemsError, Transient
-from thems_jobs.ops import failover
+from thems_jobs.ops import failover, packages
 from thems_jobs.ops.clients import Clients, check_shop
 from thems_jobs.ops.roles.registry import get_effects
 
@@ -86,29 +86,44 @@ def _limit_rejoin(facts: Facts, step: Step) -> Facts:
 # Steps
 
 
+def download_packages(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
+    """Download the packages for an upgrade in place. Raise StepFailed if a canary fails its smoke test without them."""
+    machine = facts.machines[step.target]
+    is_canary = facts.templates[machine.tier][0].promotion is Promotion.PENDING
+    if is_canary and (error := _repeat_smoke_test(platform, clients, facts, machine).error):
+        detail = f"its smoke test fails before the upgrade: {error.detail}"
+        raise StepFailed(machine.name, detail, "It was not changed. See: thems-jobs status")
+    return packages.download_packages(platform, clients, facts, step)
+
+
+def _repeat_smoke_test(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> StepResult:
+    """Return the first success of a VM's smoke test, or else its last error."""
+    test, until, failures = get_effects(platform, machine.tier).smoke_test, clients.clock.now() + SMOKE_TEST_S, 0
+    while True:
+        try:
+            return StepResult(learned={"smoke_tested": True}, message=test(platform, clients, facts, machine))
+        except ThemsError as error:
+            failures += 1
+            if failures >= SMOKE_TEST_ATTEMPTS and clients.clock.now() >= until:
+                return StepResult(error)
+        clients.clock.wait([], POLL_S)
+
+
 def run_smoke_test(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
     """Make the canary do its tier's real work. It fails if it cannot, although a VM with the old packages can.
 
-    Raise Transient if neither can.
+    Raise StepFailed if neither can.
     """
-    canary, until = facts.machines[step.target], clients.clock.now() + SMOKE_TEST_S
-    test, errors = get_effects(platform, canary.tier).smoke_test, list[ThemsError]()
-    peer = next(filter(is_serving, list_outdated(facts, canary.tier)), None)
-    while len(errors) < SMOKE_TEST_ATTEMPTS or clients.clock.now() < until:
-        try:
-            return StepResult(learned={"smoke_tested": True}, message=test(platform, clients, facts, canary))
-        except ThemsError as error:
-            errors.append(error)
-        clients.clock.wait([], POLL_S)
-    if peer and not is_stateful(platform, canary.tier):  # a faulty member can make its whole cluster fail
-        try:
-            test(platform, clients, facts, peer)
-        except ThemsError as error:
-            detail = f"its smoke test fails, but so does that of {peer.name}: {error.detail}"
-            raise Transient(
-                canary.name, detail, "The new packages are not the cause. See: thems-jobs status"
-            ) from error
-    reason = f"its smoke test failed: {errors[-1].detail}"
+    canary = facts.machines[step.target]
+    done = _repeat_smoke_test(platform, clients, facts, canary)
+    if done.error is None:
+        return done
+    # A faulty member can make its whole cluster fail, so `download_packages` has tested it beforehand.
+    peers = [] if is_stateful(platform, canary.tier) else [*filter(is_serving, list_outdated(facts, canary.tier))]
+    if peers and (error := _repeat_smoke_test(platform, clients, facts, peers[0]).error):
+        detail = f"its smoke test fails, but so does that of {peers[0].name}: {error.detail}"
+        raise StepFailed(canary.name, detail, "The new packages are not the cause. See: thems-jobs status")
+    reason = f"its smoke test failed: {done.error.detail}"
     return StepResult(StepFailed(canary.name, reason, reference="canary-failed"), {"soak": reason.rstrip(".")})
 
 

@@ -1,5 +1,7 @@
 """The shop check after a planned failover, and the failback if customers can no longer buy."""
 
+from collections.abc import Callable
+
 from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.roles.registry import compute_tier_usages
 from thems_jobs.core.schema.platform import Platform
@@ -8,7 +10,7 @@ from thems_jobs.ops.clients import Clients, check_shop
 from thems_jobs.ops.roles.registry import get_effects
 
 POLL_S = 0.5
-FAILURES = 2  # in a row, because a failover can cost one request
+FAILURES, MIN_OUTAGE_S = 2, 2.0  # in a row, and for this long: a failover can cost one request
 RECOVERY_S = 20.0  # until the shop works again after a failback
 
 
@@ -39,15 +41,23 @@ def find_outage(platform: Platform, clients: Clients, facts: Facts, tier: str) -
 
     A page may take ten seconds, so the tier's VIP is pinged while the synthetic check waits.
     """
-    failures = 0
-    check = clients.clock.detach(lambda: check_shop(platform, clients, facts) and check_shop(platform, clients, facts))
+    check = clients.clock.detach(lambda: _confirm(clients, lambda: check_shop(platform, clients, facts)))
     while not check.done():
-        problem = _ping(platform, clients, tier)
-        failures = failures + 1 if problem else 0
-        if failures == FAILURES:
+        if problem := _confirm(clients, lambda: _ping(platform, clients, tier)):
             return f"cannot buy: {problem}"
         clients.clock.wait([check], POLL_S)
-    return check.result() or ""
+    return check.result()
+
+
+def _confirm(clients: Clients, find_problem: Callable[[], str | None]) -> str:
+    """Return a problem that lasts, or "" as soon as there is none."""
+    until, failures = clients.clock.now() + MIN_OUTAGE_S, 0
+    while problem := find_problem():
+        failures += 1
+        if failures >= FAILURES and clients.clock.now() >= until:
+            return problem
+        clients.clock.wait([], POLL_S)
+    return ""
 
 
 def _ping(platform: Platform, clients: Clients, tier: str) -> str:

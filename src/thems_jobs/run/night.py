@@ -12,12 +12,13 @@ from thems_jobs.core.facts import Facts
 from thems_jobs.core.humanize import format_count
 from thems_jobs.core.job import Job
 from thems_jobs.core.outcome import ExitCode, Outcome, StepRun
-from thems_jobs.core.plan import Action, Plan
+from thems_jobs.core.plan import Action, Plan, Refusal
 from thems_jobs.core.planners.night import SKIPPED
 from thems_jobs.core.runs import approval, queue
 from thems_jobs.errors import ThemsError
 from thems_jobs.run.resume import run_and_resume
 from thems_jobs.run.run_state import Options
+from thems_jobs.run.runner import CHANGED
 
 log = logging.getLogger(__name__)
 
@@ -44,12 +45,11 @@ class Night:
 
     def approve(self) -> Outcome:
         """Show the whole plan for approval. Unless that sets `facts`, the returned outcome is the night's."""
-        given = self.options
+        given, changed = self.options, list[Refusal]()
 
         def ask(whole: Plan, facts: Facts) -> bool:
-            if not approval.check_approval(whole, given.expect_plan, facts.known_record.approved) and given.approve(
-                whole, facts
-            ):
+            changed.extend(approval.check_approval(whole, given.expect_plan, facts.known_record.approved))
+            if not changed and given.approve(whole, facts):
                 within = approval.approve(whole, given.approver, self.clock.now(), given.expect_plan or whole.digest)
                 self.facts, self.options = facts, replace(given, approve=ask_again, expect_plan="", within=within)
             return False
@@ -58,29 +58,31 @@ class Night:
             is_covered = self.options.within is not None and approval.covers(self.options.within, plan)
             return is_covered or (not given.expect_plan and given.approve(plan, facts))
 
-        return self._run_in_turn(self.overview, replace(given, approve=ask))
+        shown = self._run_in_turn(self.overview, replace(given, approve=ask), given.scheduled)
+        return replace(shown, message=CHANGED, refusals=tuple(changed)) if changed else shown
 
-    def can_go_on(self, tier: str) -> bool:
-        """Return whether a further stage of this tier may run. A failed tier stops only itself."""
-        return not any(_ends_night(one) or (own == tier and one.exit not in SUCCESS) for own, one in self.done)
+    @property
+    def is_over(self) -> bool:
+        """True if no further stage may run. A failed stage alone does not stop the next."""
+        return any(_ends_night(one) for _, one in self.done)
 
     def run(self, tier: str, job: Job, is_rollback: bool = False) -> Outcome:
         """Run one stage. A rollback needs no approval, and yields to no other run."""
         options = replace(self.options, could_buy=any(one.could_buy for _, one in self.done))
         if is_rollback:
             options = replace(options, approve=lambda _plan, _facts: True, any_plan=True, scheduled=False)
-        outcome = self._run_in_turn(job, options)
+        outcome = self._run_in_turn(job, options, is_rollback or options.scheduled)
         if outcome.exit not in SUCCESS:
             log.warning("Tier %s: %s", tier, outcome.message)
         self.done.append((tier, outcome if job.name == self.overview.name else replace(outcome, after=())))
         return outcome
 
-    def _run_in_turn(self, job: Job, options: Options) -> Outcome:
+    def _run_in_turn(self, job: Job, options: Options, is_persistent: bool) -> Outcome:
         """Run a job. A scheduled one waits for the lease without queueing, because its next chance is a day away."""
         until = self.clock.now() + job.platform.timeouts.lock_wait_s
-        while (outcome := run_and_resume(job, self.clock, options, self.on_step, if_refused=True)).is_skipped:
+        while (outcome := run_and_resume(job, self.clock, options, self.on_step, is_persistent)).is_skipped:
             if self.clock.now() >= until:
-                break
+                return replace(outcome, exit=ExitCode.DEGRADED)
             log.warning("Waiting: %s", outcome.message.removeprefix("Skipped: "))
             self.clock.wait([], LEASE_POLL_S)
             with suppress(ThemsError, Stopped):  # the next attempt reports it
@@ -97,7 +99,7 @@ class Night:
     def conclude(self, shown: Outcome, postponed: str) -> Outcome:
         """Return one outcome for all stages. `shown` is that of `approve`; `postponed` is why no VM may begin now."""
         outcomes, within = [one for _, one in self.done], self.options.within
-        own = tuple(SKIPPED.format(tier=tier) for tier, _ in self.done)
+        own = tuple(SKIPPED.format(tier=tier) for tier, one in self.done if one.steps or one.refusals)
         said = (
             *(text for text in shown.warnings if not text.startswith(own)),
             *(w for one in outcomes for w in one.warnings),
@@ -138,7 +140,7 @@ class Night:
             return worst.exit, [worst.message, left, upgraded, whole.shop]
         if failed and not whole.steps:
             return ExitCode.REFUSED, [[*failed.values()][-1].message]
-        code = ExitCode.DEGRADED if failed or whole.warnings else ExitCode.OK
+        code = ExitCode.DEGRADED if failed or whole.warnings or last.is_skipped else ExitCode.OK
         if last.yielded_to or last.is_skipped:
             return code, [last.message, upgraded, left]
         planned = {step.target for step in whole.plan.steps if step.action is Action.SERVE}

@@ -15,19 +15,20 @@ log = logging.getLogger(__name__)
 
 PAUSES_S = (15.0, 60.0, 180.0)  # before each further attempt
 # The next run of the other scheduled jobs resumes them within the hour.
-NIGHTLY_JOBS = ("os-upgrade", "template-build", "backup", "certificate", "restore-test")
+NIGHTLY_JOBS = ("os-upgrade", "backup", "certificate", "restore-test")
 
 
 def run_and_resume(
-    job: Job, clock: Clock, options: Options, on_step: Callable[[StepRun], None], if_refused: bool = False
+    job: Job, clock: Clock, options: Options, on_step: Callable[[StepRun], None], is_persistent: bool = False
 ) -> Outcome:
-    """Run a job. Resume a scheduled nightly one if a temporary cause halts it or, with `if_refused`, refuses it.
+    """Run a job. Resume a scheduled nightly one if a temporary cause halts it.
 
+    A persistent one is always resumed, and also after a refusal.
     Return the last attempt's outcome, with the steps of all attempts.
     """
     outcome = runner.run(job, clock, options, on_step)
-    for pause_s in PAUSES_S if options.scheduled and job.name in NIGHTLY_JOBS else ():
-        if not (has_temporary_cause(outcome, options.any_plan) and (if_refused or outcome.exit is ExitCode.HALTED)):
+    for pause_s in PAUSES_S if is_persistent or (options.scheduled and job.name in NIGHTLY_JOBS) else ():
+        if not (has_temporary_cause(outcome, options.any_plan) and (is_persistent or outcome.exit is ExitCode.HALTED)):
             break
         if clock.is_stopping():
             break

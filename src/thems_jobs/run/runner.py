@@ -147,8 +147,7 @@ def _apply(state: Run, before: Facts) -> RunResult:
         else:
             first_check = shop_check.start_check(state, before)
             state.before = before = _observe_under_lease(state, before)
-            if not first_check.done():
-                state.clock.wait([first_check], shop_check.HEAD_START_S)
+            shop_check.await_check(state, first_check)
             ending = shop_check.verify_result(state, first_check, before, _reconcile(state, approved, before))
     except ThemsError as error:
         ending = build_failed_result(state, error)

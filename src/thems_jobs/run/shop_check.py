@@ -7,26 +7,42 @@ from dataclasses import replace
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.plan import Refusal
+from thems_jobs.errors import ThemsError
 from thems_jobs.run.finish import RunResult
 from thems_jobs.run.run_state import Run
 
 log = logging.getLogger(__name__)
 
-HEAD_START_S = 2.0  # the first step waits no longer for the check: an overloaded shop needs its new VMs now
+URGENT_JOB = "scale"  # an overloaded shop needs its new VMs now, and maybe more of them next
 POLL_S = 3.0
-RECOVERY_S = 10.0  # for a shop that was down before the run; one that worked gets `timeouts.gate_s`
+RECOVERY_S = 10.0  # after that job, or if the shop was down before the run; otherwise it gets `timeouts.gate_s`
 REMEDY = "Find the cause: thems-jobs status, and thems-jobs logs --errors --since 10m."
 
 
 def start_check(state: Run, facts: Facts) -> "Future[str | None]":
     """Start checking the shop in the background. A failure is confirmed, because a failover can cost one request."""
-    return state.clock.detach(lambda: state.job.check_shop(facts) and state.job.check_shop(facts))
+    return state.clock.detach(lambda: _check(state, facts) and _check(state, facts))
+
+
+def await_check(state: Run, first: "Future[str | None]") -> None:
+    """Wait for the check before the first change, unless the job is urgent. Raise Stopped on a stop request."""
+    if state.job.name != URGENT_JOB and not first.done():
+        state.call_interruptibly(first.result)
+
+
+def _check(state: Run, facts: Facts) -> str | None:
+    """Call `Job.check_shop`. If the check itself fails, warn and return None."""
+    try:
+        return state.job.check_shop(facts)
+    except ThemsError as error:
+        log.warning("The shop could not be checked: %s", error)
+        return None
 
 
 def verify_result(state: Run, first: "Future[str | None]", facts: Facts, ending: RunResult) -> RunResult:
     """Return the run's result, as a halt if customers can no longer buy. `first` is the check before the run.
 
-    Raise Stopped on a stop request, and ThemsError if the check itself fails.
+    Raise Stopped on a stop request.
     """
     if not state.has_begun or state.yielding_to:  # the run that waits checks it
         return ending
@@ -34,7 +50,8 @@ def verify_result(state: Run, first: "Future[str | None]", facts: Facts, ending:
     state.could_buy = state.could_buy or before == ""
     if not (state.could_buy or (before and ending.is_success)):
         return ending
-    problem = _await_shop(state, facts, state.job.platform.timeouts.gate_s if state.could_buy else RECOVERY_S)
+    is_patient = state.could_buy and state.job.name != URGENT_JOB
+    problem = _await_shop(state, facts, state.job.platform.timeouts.gate_s if is_patient else RECOVERY_S)
     if problem is None:
         return ending
     if not (problem and state.could_buy):
@@ -48,7 +65,9 @@ def verify_result(state: Run, first: "Future[str | None]", facts: Facts, ending:
 def _await_shop(state: Run, facts: Facts, within_s: float) -> str | None:
     """Check the shop until it works, for at most `within_s`. Return the last result of `Job.check_shop`."""
     until, reported = state.clock.now() + within_s, ""
-    while (problem := state.call_interruptibly(lambda: state.job.check_shop(facts))) and state.clock.now() < until:
+    while (problem := state.call_interruptibly(lambda: _check(state, facts))) and state.clock.now() < until:
+        if state.lease.first_waiter:  # it may be the rescue
+            break
         if problem != reported:
             log.warning("Customers %s. Checking again for %.0f s.", problem, until - state.clock.now())
         reported = problem

@@ -16,7 +16,7 @@ osUpgrade()
     <sandbox>true</sandbox>
   </definition>
   <actions/>
-  <description>Runs a rolling OS upgrade of all VMs every night, with zero downtime. Each tier starts with a canary; if it performs worse, the upgrade stops and the build fails. Start it manually for an urgent security update.
+  <description>Runs a rolling OS upgrade of all VMs every night, with zero downtime. Each tier starts with a canary; if it performs worse, that tier stops and the build fails. Start it manually for an urgent security update.
 
 Defined in git: jobs/os-upgrade.yaml. Changes made here show up as drift in Sync Jenkins jobs.</description>
   <keepDependencies>false</keepDependencies>

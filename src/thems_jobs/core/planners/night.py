@@ -31,17 +31,19 @@ def plan_night(
     The plan has refusals only if no tier can go ahead.
     """
     refused, builds = dict[str, tuple[Refusal, ...]](), dict[str, Plan]()
+    left_out = set[str]()  # without a new template, a tier can still finish an earlier rollout
     for index, tier in enumerate(tiers):
         build, build_facts = facts.get(Builds).by_tier.get(tier, (Plan(), facts))
         then = facts if build.refusals else assume_templates(platform, facts, build, build_facts, Promotion.PENDING)
-        rollout = plan_rollout(then, {*refused, *tiers[index + 1 :]})
+        rollout = plan_rollout(then, {*left_out, *tiers[index + 1 :]})
         if rollout.repairs:  # a failback comes before everything else
             return rollout
+        left_out |= {tier} if rollout.refusals else set()
         if refusals := build.refusals or rollout.refusals:
             refused[tier] = refusals
         elif build.steps:
             facts, builds[platform.tiers[tier].template.name] = then, build
-    rollout = plan_rollout(facts, refused.keys())
+    rollout = plan_rollout(facts, left_out)
     whole = chain_stages([Stage(plan, facts) for plan in (*builds.values(), rollout)])
     if not whole.steps:
         return replace(rollout, refusals=tuple(dict.fromkeys(one for some in refused.values() for one in some)))

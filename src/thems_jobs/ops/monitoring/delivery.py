@@ -33,7 +33,7 @@ def check_alert_delivery(platform: Platform, clients: Clients, monitor: Machine)
 
     Raise ThemsError if it does not arrive. Telegram counts only while it responds to the control node.
     """
-    zabbix, subject = open_zabbix(platform, clients), f"smoke test after an OS upgrade, {clients.clock.now():.0f}"
+    zabbix, subject = open_zabbix(platform, clients), f"smoke test of an OS upgrade, {clients.clock.now():.0f}"
     if not zabbix.list_hosts(platform.name, [platform.name]):
         return ""
     test = Problem(SILENT_KIND, subject, "this is a smoke test", "Nothing", "Customers notice nothing")
