@@ -77,7 +77,7 @@ class WebCheck:
         """Make a web server write to the database as a buyer's request does. Raise Transient if that fails."""
         response = _get(name, address, port, CART_CHECK, WARM_TIMEOUT_S, site)
         if response.status >= 400 and "X-Maintenance" not in response.headers:
-            raise Transient(name, f"storing a cart returns {response.status}: {_excerpt(response.body)}")
+            raise Transient(name, f"storing a cart returns {response.status} {_excerpt(response.body)}".strip())
 
     def fetch_cache_status(self, name: str, address: str, port: int, site: str, encrypted: bool) -> str:
         """Request the front page from a load balancer as an anonymous visitor. Return its X-Cache-Status, or "".

@@ -17,6 +17,15 @@ PROGRAM = "/usr/local/sbin/thems-store"
 SHOW_S = 30.0
 CHANGE_S = 180.0  # stopping all services takes up to a minute
 UNEXPECTED = 9  # exit code when the node is not in the expected state
+# Sent, not installed, so that it works on VMs with an older configuration. It overwrites one file outside the buckets.
+# The long name makes its metadata as large as an upload's.
+FILER_TEST_SCRIPT = """
+folder=$(mktemp -d) name=$(printf %0200d 0) url=http://$1:8888/thems-smoke-test
+trap 'rm -r "$folder"' EXIT
+cd /var/lib/thems-store && head -c 65536 /dev/urandom > "$folder/$name"
+timeout 25 weed filer.copy "$folder/$name" "$url/" 2>&1 | sed "s/$name/FILE/g"
+timeout 10 weed filer.cat "$url/$name" | cmp --silent - "$folder/$name"
+"""
 
 
 class StoreMachines:
@@ -46,6 +55,13 @@ class StoreMachines:
                 leaving=expect(result["leaving"], bool), empty=expect(result["empty"], bool),
                 data=expect(result["data"], bool),
             )  # fmt: skip
+
+    def check_filer(self, name: str, address: str) -> None:
+        """Write and read a file through a SeaweedFS node's own filer. Raise Transient or Unreachable on failure."""
+        done = self._ssh.run(address, ["sudo", "sh", "-c", FILER_TEST_SCRIPT, "filer-test", address], "", 2 * SHOW_S)
+        if done.code:
+            said = " ".join((done.output or done.error).split())[-200:]
+            raise Transient(name, f"its filer does not store a file: {said or 'no response'}.")
 
     def start_metadata_backup(self, address: str) -> subprocess.Popen[bytes]:
         """Start streaming a backup of all object metadata to standard output."""

@@ -178,12 +178,17 @@ def _with_canary(platform: Platform, facts: Facts, tier: str, changing: str, pla
     old = {machine.name for machine in list_outdated(facts, tier)}  # one of them may need repair
     old -= {changing} if is_stateful(platform, tier) else set()
     serve = next((step for step in plan.steps if step.action is Action.SERVE and step.target not in old), None)
-    if template is None or template.promotion is not Promotion.PENDING or serve is None:
+    if template is None or serve is None:
         return plan
     canary, promote = facts.machines.get(serve.target), Step(Action.PROMOTE, template.name)
-    if canary is None or not (canary.run.smoke_tested or canary.run.soak):
+    is_canary = template.promotion is Promotion.PENDING
+    # A cluster can hide a faulty member until the last one follows, so each is tested.
+    is_member = canary is not None and (serve.target == changing or bool(canary.run.packages))
+    if (is_canary or is_member) and not (canary and (canary.run.smoke_tested or canary.run.soak)):
         plan = _add_smoke_test(plan, serve.target)
         serve = next(step for step in plan.steps if step.key == f"{Action.SERVE} {serve.target}")
+    if not is_canary:
+        return plan
     soak = Step(Action.AWAIT_SOAK, serve.target, serve.after, _build_soak_wait(platform, facts, tier))
     tried = canary is not None and canary.run.soak == PASSED
     promote = replace(promote, after=serve.after if tried else frozenset({soak.key}))

@@ -27,8 +27,10 @@ def _perform(platform: Platform, clients: Clients, facts: Facts, step: Step) -> 
     return _get_flavour(platform).steps[step.action](platform, clients, facts, step)
 
 
-def run_smoke_test(platform: Platform, _clients: Clients, _facts: Facts, machine: Machine) -> str:
+def run_smoke_test(platform: Platform, clients: Clients, _facts: Facts, machine: Machine) -> str:
     """Upload, download and delete an object through one storage VM. Raise ThemsError if that fails."""
+    if not is_minio(platform):  # SeaweedFS' S3 gateway hides a faulty filer: it falls back to the other nodes'
+        clients.store.check_filer(machine.name, machine.address)
     store, content = platform.store, secrets.token_bytes(TEST_OBJECT_BYTES)
     unlocked = {name: one for name, one in store.buckets.items() if one.object_lock_days is None} if store else {}
     if store is None or not unlocked:
