@@ -60,7 +60,7 @@ class StoreMachines:
         """Write and read a file through a SeaweedFS node's own filer. Raise Transient or Unreachable on failure."""
         done = self._ssh.run(address, ["sudo", "sh", "-c", FILER_TEST_SCRIPT, "filer-test", address], "", 2 * SHOW_S)
         if done.code:
-            said = " ".join((done.output or done.error).split())[-200:]
+            said = " ".join((done.output or done.error).split())[:300]
             raise Transient(name, f"its filer does not store a file: {said or 'no response'}.")
 
     def start_metadata_backup(self, address: str) -> subprocess.Popen[bytes]:

@@ -34,12 +34,12 @@ def fetch_security_updates(clients: Clients, facts: Facts) -> dict[str, Mapping[
 
 
 def fetch_latest_update_time(platform: Platform, tier: str, clients: Clients, resources: Resources) -> float:
-    """Refresh the package index on one VM of the tier. Return the Unix time since which the latest update is pending.
+    """Refresh the tier's package index. Return the Unix time since which the latest update is pending.
 
-    The oldest VM is tried first, because it has the longest history. Return 0 if no update is pending or no VM is
+    The oldest VM that responds counts, because it has the longest history. Return 0 if no update is pending or no VM is
     serving. Raise the first error if the refresh fails on all VMs.
     """
-    errors = list[ThemsError]()
+    errors, times = list[ThemsError](), list[float]()
     for machine in _serving(platform, tier, clients, resources):
         clients.ssh.trust_host_keys({machine.address: machine.host_key})
         try:
@@ -47,10 +47,13 @@ def fetch_latest_update_time(platform: Platform, tier: str, clients: Clients, re
         except (StepFailed, Refused, Unreachable) as error:
             errors.append(error)
             continue
-        return float(max((max(update.since, update.version_since) for update in pending.values()), default=0))
-    if errors:
+        times.append(max((max(update.since, update.version_since) for update in pending.values()), default=0.0))
+        # An upgrade in place makes another VM the oldest. That one must not take the same update for a newer one.
+        if not RULES[platform.tiers[tier].role].keeps_data:
+            break
+    if errors and not times:
         raise errors[0]
-    return 0.0
+    return next(iter(times), 0.0)
 
 
 def _serving(platform: Platform, tier: str, clients: Clients, resources: Resources) -> list[Machine]:
