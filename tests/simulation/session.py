@@ -211,7 +211,7 @@ class SshOfRun:
             if command == STEP_ASIDE:
                 self._machines.step_aside(vm)
                 return CommandResult(0, "", "")
-            if "-c" in command:
+            if "-c" in command or command[0] == "logger":
                 vm.log_markers[command[-1]] = world.now() + LINES_TAKE_S
                 return CommandResult(0, command[-1], "")
             if "curl" in command:
