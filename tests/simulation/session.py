@@ -11,7 +11,7 @@ from typing import IO, Any, TypeVar
 from tests.simulation.clock import Gone, Killed
 from tests.simulation.world import Cluster, Machines, World
 from tests.simulation.world_databases import Programs
-from thems_jobs.clients.certificates import EXPIRY_SCRIPT
+from thems_jobs.clients.certificates import EXPIRY_SCRIPT, NO_SHOP_CA, SHOP_CA_SCRIPT
 from thems_jobs.clients.haproxy.vip import Switchover
 from thems_jobs.clients.keepalived import RESTART, STATE_SCRIPT, STEP_ASIDE
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig
@@ -203,6 +203,8 @@ class SshOfRun:
             if command[-1] == EXPIRY_SCRIPT:
                 end = datetime.fromtimestamp(vm.certified_until, UTC)
                 return CommandResult(0, f"notAfter={end:%b %d %H:%M:%S %Y} GMT\n" if vm.certified_until else "", "")
+            if command[-1] == SHOP_CA_SCRIPT:
+                return CommandResult(0, NO_SHOP_CA, "")
             if STATE_SCRIPT in command:
                 return CommandResult(0, vm.keepalived if vm.converged else "stopped", "")
             if command == RESTART:

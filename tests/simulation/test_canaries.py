@@ -18,7 +18,7 @@ from thems_jobs.core.machines.identity import read_stamp
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.record import Record, ReleaseState, write
 from thems_jobs.core.schema.shop import Administrator, ShopConfig
-from thems_jobs.errors import Unreachable
+from thems_jobs.errors import StepFailed, Unreachable
 from thems_jobs.run.resume import run_and_resume
 
 RELEASE, BROKEN = "a" * 64, "cannot browse: the TLS handshake fails"
@@ -98,6 +98,21 @@ def test_a_template_is_not_rejected_for_a_fault_that_the_old_vms_share(tier: str
     schedule.world.is_faulty = lambda vm: f"-{tier}-" in vm.name
     assert reason in halted(schedule, upgrade_wish(tier), "step-failed").message
     assert promotion_of(schedule) == Promotion.PENDING
+
+
+def test_a_member_that_cannot_be_configured_with_new_packages_gets_the_old_ones_back() -> None:
+    schedule = open_shop()
+    for vm in schedule.in_use("db"):
+        schedule.restamp(vm, converged="an earlier configuration")
+
+    def fail_if_new(what: str, vm: Vm) -> None:
+        if what == "converge" and is_new(vm):
+            raise StepFailed(vm.name, "a service does not start.")
+
+    schedule.world.before = fail_if_new
+    assert "a service does not start" in halted(schedule, upgrade_wish("db"), "canary-failed").message
+    assert not any(map(is_new, schedule.ours()))
+    schedule.assert_sound()
 
 
 def test_errors_for_a_second_after_the_failover_reject_nothing() -> None:

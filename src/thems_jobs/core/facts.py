@@ -108,7 +108,7 @@ class RunMemory:
     prepared: bool = False  # it has downloaded the packages for its upgrade
     packages: str = ""  # the template build that it was upgraded to in place
     returns: int = 0  # attempts to rejoin its cluster with new packages
-    failures: int = 0  # of its joins and checks with new packages
+    failures: int = 0  # of its steps with new packages
     smoke_tested: bool = False  # as a canary, it has done its tier's real work
     outage: str = ""  # what customers met after it had handed the VIP or the writes over
     failed_back: bool = False  # it has taken them back, and that has ended the outage

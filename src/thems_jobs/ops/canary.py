@@ -16,7 +16,8 @@ from thems_jobs.ops.clients import Clients, check_shop
 from thems_jobs.ops.roles.registry import get_effects
 
 SMOKE_TEST_S, SMOKE_TEST_ATTEMPTS, POLL_S = 20.0, 2, 2.0  # a canary fails once it has used up both
-MAX_STARTS, MAX_FAILURES = 3, 5  # of a member with new packages; the runner's backoff spreads five over 15 s
+MAX_STARTS = 3  # of a member with new packages, as for the next
+MAX_FAILURES = {Action.CONVERGE: 2, Action.JOIN: 5, Action.CHECK: 5}  # the runner's backoff spreads five over 15 s
 REJOIN_RATIO = 0.8  # share of a wait's deadline after which the new packages are blamed; then the run can still revert
 
 
@@ -142,7 +143,7 @@ def judge_step(platform: Platform, facts: Facts, step: Step, done: StepResult) -
     if isinstance(error, FailedBack):
         return StepResult(error, {"outage": error.outage, "failed_back": True})
     is_upgraded = machine is not None and machine.run.packages and not machine.is_failed_canary
-    if machine is None or not is_upgraded or step.action not in (Action.JOIN, Action.CHECK):
+    if machine is None or not is_upgraded or step.action not in MAX_FAILURES:
         return done
     if error:
         peers = {
@@ -150,11 +151,11 @@ def judge_step(platform: Platform, facts: Facts, step: Step, done: StepResult) -
         }
         if error.subject in peers:
             return done
-        if machine.run.failures + 1 < MAX_FAILURES:
+        if machine.run.failures + 1 < MAX_FAILURES[step.action]:
             return StepResult(Transient(error.subject, error.detail), {"failures": machine.run.failures + 1})
         return StepResult(learned={"soak": error.detail.rstrip(".")}, message=f"giving up: {error.detail}")
     usage = registry.compute_tier_usages(platform, facts)[machine.tier].get(machine.name)
-    if step.action is Action.CHECK or usage.must_leave_cluster:
+    if step.action is not Action.JOIN or usage.must_leave_cluster:
         return done
     if machine.run.returns + 1 < MAX_STARTS:
         return replace(done, learned={**done.learned, "returns": machine.run.returns + 1})
