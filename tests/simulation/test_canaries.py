@@ -19,6 +19,7 @@ from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.record import Record, ReleaseState, write
 from thems_jobs.core.schema.shop import Administrator, ShopConfig
 from thems_jobs.errors import StepFailed, Unreachable
+from thems_jobs.jobs import os_upgrade
 from thems_jobs.run.resume import run_and_resume
 
 RELEASE, BROKEN = "a" * 64, "cannot browse: the TLS handshake fails"
@@ -113,6 +114,15 @@ def test_a_member_that_cannot_be_configured_with_new_packages_gets_the_old_ones_
     assert "a service does not start" in halted(schedule, upgrade_wish("db"), "canary-failed").message
     assert not any(map(is_new, schedule.ours()))
     schedule.assert_sound()
+
+
+def test_a_canary_that_fails_after_the_deadline_still_fails_the_run() -> None:
+    schedule = open_shop()
+    schedule.world.is_faulty, night = is_new, os_upgrade.Parameters(("db",), until=schedule.clock.now() + 60)
+    wish = replace(upgrade_wish("db"), job=lambda platform, clients: os_upgrade.job(platform, night, clients))
+    outcome = halted(schedule, wish, "canary-failed")
+    assert outcome.ended_at > outcome.started_at + 60
+    assert "It has its previous packages again" in outcome.message
 
 
 def test_errors_for_a_second_after_the_failover_reject_nothing() -> None:

@@ -158,7 +158,7 @@ def list_under_way(platform: Platform, facts: Facts, tiers: Sequence[str]) -> li
     return [
         tier for tier in tiers
         if len(machines := facts.list_machines(tier)) > wanted[tier]
-        or any(m.phase is not Phase.SERVING for m in machines)
+        or any(m.phase is not Phase.SERVING or m.is_failed_canary or m.run.outage for m in machines)
     ]  # fmt: skip
 
 

@@ -91,7 +91,8 @@ def download_packages(platform: Platform, clients: Clients, facts: Facts, step: 
     """Download the packages for an upgrade in place. Raise StepFailed if a canary fails its smoke test without them."""
     machine = facts.machines[step.target]
     is_canary = facts.templates[machine.tier][0].promotion is Promotion.PENDING
-    if is_canary and (error := _repeat_smoke_test(platform, clients, facts, machine).error):
+    error = _repeat_smoke_test(platform, clients, facts, machine).error if is_canary else None
+    if error and not packages.has_template_packages(clients, facts, machine):  # as after a run that was killed
         detail = f"its smoke test fails before the upgrade: {error.detail}"
         raise StepFailed(machine.name, detail, "It was not changed. See: thems-jobs status")
     return packages.download_packages(platform, clients, facts, step)

@@ -100,6 +100,12 @@ def check_no_downgrades(platform: Platform, clients: Clients, machine: Machine) 
             raise StepFailed(machine.name, detail, remedy, "package-downgrade")
 
 
+def has_template_packages(clients: Clients, facts: Facts, machine: Machine) -> bool:
+    """Return whether a VM has its template's versions already, whatever its stamp says."""
+    wanted = _list_of(clients, facts, machine, facts.templates[machine.tier][0].build).versions
+    return bool(wanted) and wanted.items() <= clients.packages.show(machine.name, machine.address).installed.items()
+
+
 def download_packages(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
     """Download the template's packages to a VM while it is still serving."""
     del platform
