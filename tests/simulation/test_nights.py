@@ -277,6 +277,16 @@ def test_a_rejected_build_is_repeated_before_the_last_good_one_is_too_old(open_s
         assert (shop.steps[Action.REJECT], shop.steps[Action.PROMOTE]) == counts
 
 
+def test_a_rollback_on_local_storage_uses_the_previous_templates_copies(open_shop: OpenShop) -> None:
+    """With one retained load balancer left, the other must be cloned on another node."""
+    shop = open_shop("small", "local-thin", has_events=False)
+    shop.tiers = ["balancer"]
+    shop.upgrade(shop.tiers)
+    del shop.world.vms[next(vm.vmid for vm in shop.world.vms.values() if "phase-kept" in vm.tags)]
+    shop.roll_back()
+    assert not any(map(shop.world.is_patched, shop.list_serving("balancer")))
+
+
 def test_staging_and_standby_vms_take_the_ip_addresses_of_retained_vms(open_shop: OpenShop) -> None:
     shop = open_shop("large", "shared-thin", has_events=True, settings=WARM_POOL[:1])
     shop.tiers = ["web"]

@@ -198,7 +198,8 @@ def _predict_template_revert(platform: Platform, facts: Facts, step: Step) -> Fa
     older = [m for m in own if m.exists and m.build not in gone]
     for tier in [tier for tier, known in templates.items() if known[0].build in gone]:
         at = max((parse_build_time(m.build) for m in older), default=0) or templates[tier][0].built_at - 1
-        nodes = sorted({machine.node for machine in older})
+        copies = {template.node for template in templates[tier]} if older else set()  # each build gets the same
+        nodes = sorted({machine.node for machine in older} | copies)
         templates[tier] = tuple(replace(templates[tier][0], node=node, built_at=at) for node in nodes)
     templates = {tier: known for tier, known in templates.items() if known}
     return replace(
