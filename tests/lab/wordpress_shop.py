@@ -145,7 +145,7 @@ def shopping(shop: DatabaseShop) -> Iterator[None]:
         finally:
             stop.touch()
             said, _ = visitors.communicate(timeout=90)
-        print(said)
+            print(said)
         assert visitors.returncode == 0, said
         assert "orders acknowledged" in said
 
