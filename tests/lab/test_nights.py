@@ -16,6 +16,7 @@ from tests.lab.real_lab import connect, lab_command
 from tests.lab.shop import Run
 from tests.lab.test_first_day import empty_cluster, open_with_all_parts
 from tests.lab.wordpress_shop import Browser, shopping, uploading
+from thems_jobs.clients.http_check import CART_CHECK
 from thems_jobs.lab import telegram
 from thems_jobs.lab.apt_repository import UPDATE_PACKAGE, AptRepository, publish_update
 from thems_jobs.lab.layout import BALANCERS, LabLayout
@@ -79,14 +80,14 @@ def run_night(shop: DatabaseShop, files: Mapping[str, str], *tiers: str) -> Run:
 
 @contextmanager
 def probing(shop: DatabaseShop) -> Iterator[list[float]]:
-    """Request an uncached page twice a second. Yield the start times of the requests that fail or take two seconds."""
+    """Store a cart twice a second. Yield the start times of the requests that fail or take two seconds."""
     stop, failed = threading.Event(), list[float]()
 
     def probe() -> None:
         while not stop.wait(0.5):
             began = time.time()
             with Browser(shop) as browser, suppress(requests.RequestException):
-                if browser.get(f"{browser.computer}/?at={began}", timeout=2).ok:
+                if browser.get(f"{browser.computer}{CART_CHECK}", timeout=2).ok:
                     continue
             failed.append(began)
 
@@ -119,6 +120,7 @@ def test_the_vip_moves_back_from_a_package_that_fails_only_with_it(shop: Databas
     with probing(shop) as failed:
         run = run_night(shop, files, tier)
     print(f"Requests failed at these seconds: {[round(at - failed[0], 1) for at in failed]}")
+    assert failed, "the probe did not notice the outage"
     assert [one["reference"] for one in run.report["refusals"]] == ["failover-failed"], run
     assert read_versions(shop, tier) == before
     assert run.report["message"].endswith("Customers can buy.")

@@ -22,7 +22,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from math import comb, exp, inf, log, sqrt
+from math import ceil, comb, exp, inf, log, sqrt
 from statistics import fmean, stdev
 
 from thems_jobs.core.plan import Condition
@@ -155,13 +155,15 @@ def evaluate_canary(canary: str, windows: Iterable[Mapping[str, ResponseStats]])
     return replace(so_far, finding=CanaryResult.INCONCLUSIVE, final=len(periods) >= max(CRITICAL_T_BY_PERIODS))
 
 
-def count_synthetic_requests(windows: Sequence[Mapping[str, ResponseStats]], servers: int) -> int:
-    """Return how many synthetic requests to send before the next poll, so that it completes a period.
+def plan_synthetic_requests(windows: Sequence[Mapping[str, ResponseStats]], servers: int) -> list[int]:
+    """Return how many requests each synthetic visitor sends before the next poll, so that it completes a period.
 
     They only fill up what real traffic leaves: with a warm page cache, almost none of that reaches the `servers`.
+    There is a visitor for each server, so a large tier takes no longer than a small one, and lends one PHP worker each.
     """
     recent = (sum_stats(window.values()) for window in windows[-RECENT_WINDOWS:])
-    return max(0, (PERIOD_RESPONSES + 2) * servers - max((stats.count - stats.own for stats in recent), default=0))
+    missing = (PERIOD_RESPONSES + 2) * servers - max((stats.count - stats.own for stats in recent), default=0)
+    return [ceil(missing / servers)] * servers if missing > 0 else []
 
 
 def sum_stats(several: Iterable[ResponseStats]) -> ResponseStats:

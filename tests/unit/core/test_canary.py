@@ -13,8 +13,8 @@ from thems_jobs.core.canary import (
     CanaryResult,
     ResponseStats,
     Verdict,
-    count_synthetic_requests,
     evaluate_canary,
+    plan_synthetic_requests,
     sum_stats,
 )
 
@@ -96,13 +96,14 @@ def test_an_occasional_new_error_is_inconclusive_until_there_is_more_data() -> N
 
 def test_synthetic_requests_fill_each_poll_up_to_a_period() -> None:
     """With a warm page cache, no visitor's request may reach a web server."""
-    idle = count_synthetic_requests([{}] * 10, 2)
-    assert 2 * PERIOD_RESPONSES <= idle == count_synthetic_requests([], 2) < 3 * PERIOD_RESPONSES
-    mixed = {"canary": ResponseStats({100: 50}, own=40), "web-1": ResponseStats({100: 50}, own=45)}
-    assert count_synthetic_requests([mixed, {}], 2) == idle - 15, "the standby load balancer's window is empty"
+    idle = plan_synthetic_requests([{}] * 10, 2)
+    assert 2 * PERIOD_RESPONSES <= sum(idle) < 3 * PERIOD_RESPONSES
+    assert plan_synthetic_requests([], 20) == idle * 10, "a large tier gets more visitors, not longer visits"
+    mixed = {"canary": ResponseStats({100: 50}, own=40), "web-1": ResponseStats({100: 50}, own=44)}
+    assert sum(plan_synthetic_requests([mixed, {}], 2)) == sum(idle) - 16, "the standby load balancer's window is empty"
     busy = {"canary": ResponseStats({100: 60}), "web-1": ResponseStats({100: 60})}
-    assert count_synthetic_requests([busy, {}], 2) == 0, "real traffic is enough"
-    assert count_synthetic_requests([busy, *[{}] * 10], 2) == idle
+    assert plan_synthetic_requests([busy, {}], 2) == [], "real traffic is enough"
+    assert plan_synthetic_requests([busy, *[{}] * 10], 2) == idle
 
 
 def test_the_progress_names_the_responses_so_far_and_those_needed() -> None:

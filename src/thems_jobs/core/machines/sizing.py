@@ -66,7 +66,7 @@ def check_totals(
     `templates` say what exists already: it is part of the nodes' usage, and needs no more room.
     """
     vms, templates = vms or {}, templates or {}
-    usable = {name: nodes[name] for name in platform.proxmox.nodes if name in nodes and nodes[name].online}
+    usable = _select_online(platform, nodes)
     hosts = _find_hosts(platform, usable, storages)
     missing = {name: max(0, tier.baseline - len(vms.get(name, ()))) for name, tier in platform.tiers.items()}
     if too_few := list(dict.fromkeys(_check_nodes(platform, hosts, missing, vms))):
@@ -88,13 +88,17 @@ def check_upgrade_room(
 
     Upgrades replace the VMs of the tiers in `replaced`. The other tiers in `staged` need a disk for a temporary VM.
     """
-    usable = {name: nodes[name] for name in platform.proxmox.nodes if name in nodes and nodes[name].online}
+    usable = _select_online(platform, nodes)
     hosts = _find_hosts(platform, usable, storages)
     peak = _add_vms(platform, dict.fromkeys(staged, 1) | {name: platform.tiers[name].baseline for name in replaced})
     disks = _check_disks(storages, _list_upgrade_disks(peak, usable, storages, hosts, replaced))
     why = "That includes the previous templates and VMs, which OS upgrades retain."
     thick = [replace(one, sentence=f"{one.sentence} {why}") for one in disks if not one.is_warning]
     return [*_check_build_room(_add_vms(platform, dict.fromkeys(replaced, 1)), usable, storages, hosts), *thick]
+
+
+def _select_online(platform: Platform, nodes: Mapping[str, Node]) -> dict[str, Node]:
+    return {name: nodes[name] for name in platform.proxmox.nodes if name in nodes and nodes[name].online}
 
 
 def subtract_thin_templates(platform: Platform, storages: Collection[Storage]) -> tuple[Storage, ...]:

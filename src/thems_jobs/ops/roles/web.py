@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import IO, Any
 from urllib.parse import urlsplit
@@ -14,7 +15,7 @@ from thems_jobs.clients.releases.archives import read_release_settings
 from thems_jobs.config.platform_file import SECRET_LIMIT
 from thems_jobs.config.site_file import read_secret
 from thems_jobs.config.yaml_loader import read_text
-from thems_jobs.core.canary import CanaryResult, count_synthetic_requests, evaluate_canary
+from thems_jobs.core.canary import CanaryResult, evaluate_canary, plan_synthetic_requests
 from thems_jobs.core.config_digest import set_trusted_cas
 from thems_jobs.core.facts import PASSED, SERVED, SOAK_OK_SO_FAR, Facts, Machine, Phase, Unknown
 from thems_jobs.core.humanize import format_count
@@ -352,11 +353,11 @@ def compare_canary(platform: Platform, clients: Clients, facts: Facts, canary: M
     except ThemsError:
         return CanaryComparison()  # unknown for now; the wait has a timeout
     verdict = evaluate_canary(canary.name, windows)
-    if verdict.finding is CanaryResult.INCONCLUSIVE and (visits := count_synthetic_requests(windows, len(machines))):
+    if verdict.finding is CanaryResult.INCONCLUSIVE and (visits := plan_synthetic_requests(windows, len(machines))):
         balancing, site = platform.balancing, platform.shop.url if platform.shop else ""
         https = balancing.https if site else None
-        port = (https or balancing).port
-        clients.pages.browse("VIP", balancing.vip, port, visits, SYNTHETIC_TRAFFIC_S, site, bool(https))
+        browse = partial(clients.pages.browse, "VIP", balancing.vip, (https or balancing).port)
+        clients.clock.map_parallel(lambda count: browse(count, SYNTHETIC_TRAFFIC_S, site, bool(https)), visits)
     elif verdict.finding is not CanaryResult.INCONCLUSIVE:
         since = canary.stamp.since if canary.stamp else facts.at
         verdict = replace(verdict, by_machine=fetch_page_latencies(platform, clients, sorted(machines), since))
