@@ -21,7 +21,7 @@ from tests.support.s3_server import HEALTH_PATH, login, s3_server, store_in
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.schema.store import BucketConfig
-from thems_jobs.run.host import enter_network
+from thems_jobs.netns import enter_network
 
 NEAR_S, FAR_S = 0.04, 0.12  # one way, as from Europe to the east of North America, and to South America
 TIMES = 9  # the fastest counts, because the others waited for this host

@@ -15,9 +15,9 @@ import yaml
 
 from tests.bench.bench_lab import Bench, Tell
 from tests.lab.database_shop import with_database
-from tests.lab.inside import network_of
 from tests.lab.old_woocommerce import NEEDS_PARTS, NewShop, buying, place_order, run_old_woocommerce, with_uploads
 from tests.support.old_site import PREFIX, OldSite
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(7200), NEEDS_PARTS]
 
@@ -80,7 +80,7 @@ def measure_plain_load_s(new: NewShop, old: OldSite, folder: Path, tell: Tell) -
     layout, dump = new.shop.layout, old.dump(folder / "plain.sql", "--skip-add-locks", *left_out)
     client = ["mariadb", "--no-defaults", f"--host={layout.database_vip}", "--user=shop", "--ssl", "shop"]
     environment, began = os.environ | {"MYSQL_PWD": layout.database_passwords[1].read_text().strip()}, time.monotonic()
-    with dump.open() as file, network_of(layout.netns):
+    with dump.open() as file, use_network(layout.netns):
         subprocess.run(client, stdin=file, env=environment, check=True)
     took_s = time.monotonic() - began
     tell(f"{ORDERS:,} orders, {dump.stat().st_size >> 20} MiB: plain load {took_s:.0f} s")
@@ -127,7 +127,7 @@ def measure_write_stop_s(new: NewShop, old: OldSite, tell: Tell) -> float:
 
 def test_the_import_of_each_format_and_the_cut_over(new: NewShop, tell: Tell, tmp_path: Path) -> None:
     with run_old_woocommerce(tmp_path, new.shop.layout.netns, "mariadb", has_hpos=True) as old:
-        with network_of(new.shop.layout.netns):
+        with use_network(new.shop.layout.netns):
             assert all(place_order(old.url) for _ in range(REAL - 1))
         multiply_orders(old)
         new.convert(tmp_path / "site", old.address)

@@ -21,7 +21,7 @@ from tests.bench.wan_link import HERE, far_line
 from tests.support.balancer_lab import BalancerLab, WebMachine, render, role_defaults, write_nginx_config
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
-from thems_jobs.run.host import enter_network
+from thems_jobs.netns import enter_network
 
 SHOP = "shop.example.com"
 CONNECTIONS = 1000

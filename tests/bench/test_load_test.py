@@ -11,13 +11,13 @@ from tests.bench.bench_lab import Bench, Tell
 from tests.bench.cpu_limits import cap_php
 from tests.lab.crowd import VIP, list_backends
 from tests.lab.database_shop import DatabaseShop, with_database
-from tests.lab.inside import network_of
 from tests.lab.orders import connect
 from tests.lab.wordpress_shop import shop_of_site
 from thems_jobs.clients.locust import LoadGenerator, Target
 from thems_jobs.core.load_test import PRECISION, Limits, Stage, describe_stage
 from thems_jobs.core.planners.shoppers import count_shoppers
 from thems_jobs.core.record import TierCapacity
+from thems_jobs.netns import use_network
 
 PARTS = os.environ.get("WOOCOMMERCE_DIR", "")
 pytestmark = [
@@ -62,7 +62,7 @@ def predict(shop: DatabaseShop) -> int:
 
 def measure(shop: DatabaseShop, predicted: int) -> int:
     """Return the most shoppers that the live shop serves within the limits, to a tenth of the prediction."""
-    with network_of(shop.layout.netns), closing(LoadGenerator(None, Target(shop.layout.shop, VIP, 80))) as load:
+    with use_network(shop.layout.netns), closing(LoadGenerator(None, Target(shop.layout.shop, VIP, 80))) as load:
 
         def run_stage(count: int) -> Stage:
             load.set_shoppers(count)

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from tests.bench.bench_lab import Tell
-from tests.lab.inside import network_of
 from tests.lab.real_lab import a_lab
 from tests.lab.shop import Shop, Vm
 from tests.lab.store_shop import Objects, in_use, platform_with_minio, platform_with_store, store_is_whole
 from tests.support.waiting import eventually
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400)]
 SIZES_KB = (3000, 900, 500, 300, 150, 90, 50, 30, 15, 8, 5)  # the original and its ten sizes
@@ -26,7 +26,7 @@ RESTART = {"minio": "sudo thems-store leave && sudo thems-store join", "seaweedf
 def measure_photo_s(shop: Shop, objects: Objects) -> tuple[float, float]:
     """Return the median seconds to upload, and to download, all files of a photo one after the other."""
     client, uploads, downloads = next(objects.clients()), [], []
-    with network_of(shop.layout.netns):
+    with use_network(shop.layout.netns):
         for photo in range(PHOTOS):
             files = {f"{photo}-{size}.jpg": random.randbytes(size * 1000) for size in SIZES_KB}
             began = time.monotonic()

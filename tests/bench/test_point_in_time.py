@@ -12,12 +12,12 @@ import pytest
 from tests.bench.bench_lab import Bench, Tell
 from tests.lab.archiving_shop import ArchivingShop, find_window_end, format_moment, pass_a_second, with_archive
 from tests.lab.database_shop import with_database
-from tests.lab.inside import network_of
 from tests.lab.orders import connect, find_writer, writing
 from tests.lab.shop import Vm
 from tests.lab.wordpress_shop import shop_of_site
 from tests.support.waiting import eventually
 from thems_jobs.lab.shoppers import Orders, run_shopper
+from thems_jobs.netns import use_network
 
 PARTS = os.environ.get("WOOCOMMERCE_DIR", "")
 pytestmark = [
@@ -54,7 +54,7 @@ def place_orders(site: ArchivingShop, count: int) -> int:
     orders, stop = Orders(), threading.Event()
 
     def shop() -> None:
-        with network_of(site.shop.layout.netns):
+        with use_network(site.shop.layout.netns):
             run_shopper(site.shop.layout, stop, orders, 0)
 
     with ThreadPoolExecutor(2) as pool:

@@ -19,12 +19,12 @@ from tests.bench.bench_lab import AFTER, Bench, Tell
 from tests.bench.test_help import help_s
 from tests.bench.test_makespan import USUAL_WAY
 from tests.lab.database_shop import DatabaseShop, with_database
-from tests.lab.inside import network_of
 from tests.lab.real_lab import run_lab
 from tests.lab.shop import Run
 from tests.lab.store_shop import platform_with_uploads
 from tests.lab.wordpress_shop import Browser, edit, picture, releases, upload
 from thems_jobs.lab.layout import BALANCERS, SHOP_NAME, SHOP_PORT
+from thems_jobs.netns import use_network
 
 HOST = f"{SHOP_NAME}:{SHOP_PORT}"
 
@@ -109,7 +109,7 @@ def test_a_new_vm_takes_hardly_longer_with_a_release(shop: DatabaseShop, tell: T
 
 def test_an_order_against_one_rented_vm(shop: DatabaseShop, rented: str, tell: Tell) -> None:
     places = {BALANCERS[0]: list[float](), rented: list[float]()}
-    with network_of(shop.layout.netns):
+    with use_network(shop.layout.netns):
         for _ in range(ROUNDS):
             for address, took in places.items():
                 took.append(timed(address))
@@ -161,7 +161,7 @@ def test_cached_pages_and_orders_under_load(bench: Bench, shop: DatabaseShop, re
     document["balancing"]["page_cache_ttl_s"] = 10
     platform.write_text(yaml.safe_dump(document))
     shop.run("provision", "balancer", "--yes", platform=platform)
-    with network_of(shop.layout.netns):
+    with use_network(shop.layout.netns):
         url = f"http://{BALANCERS[0]}/"
         memory, built = pages_per_s(url), pages_per_s(url, "Cookie: thems_cart=none")
         file = pages_per_s(f"http://{rented}/page.html")

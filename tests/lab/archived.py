@@ -7,10 +7,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.lab.inside import network_of
 from tests.lab.shop import Shop
 from thems_jobs.lab.apt_repository import AptRepository, Package
 from thems_jobs.lab.disks import create_disk, mount_disk
+from thems_jobs.netns import use_network
 
 NAME, SETTINGS = "shop-demo", "/etc/shop-demo.conf"
 INSTALL = f"apt-get -q update; apt-get -q -y install {NAME}; echo 'size = large' >> {SETTINGS}"
@@ -24,7 +24,7 @@ def archive_of(shop: Shop, tiers: Sequence[str], folder: Path) -> Iterator[AptRe
     archive.publish(Package(NAME, "1", settings={SETTINGS: "colour = red\n"}))
     with ExitStack() as stack:
         stack.callback(AptRepository, shop.layout.apt_repository)  # empties the repository
-        with network_of(shop.layout.netns):
+        with use_network(shop.layout.netns):
             shutil.move(image, folder / "plain")
             stack.callback(shutil.move, folder / "plain", image)
             create_disk(image, folder / "plain", linked=True)

@@ -11,9 +11,9 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
-from tests.lab.inside import network_of
 from tests.lab.shop import Shop
 from thems_jobs.lab.layout import BALANCERS
+from thems_jobs.netns import use_network
 
 VIP, STATS_PORT = BALANCERS[0], 8404
 RELOAD_S = 10.0  # of waiting-room.html
@@ -43,7 +43,7 @@ class Crowd:
     def _shop(self, click_s: float) -> None:
         headers = {"Host": urlsplit(self.shop.layout.shop).netloc, "Accept": "text/html", "User-Agent": "Mozilla/5.0"}
         pause_s = random.uniform(0, click_s)
-        with network_of(self.shop.layout.netns):
+        with use_network(self.shop.layout.netns):
             while not self.done.wait(pause_s):
                 status = 0
                 try:
@@ -74,7 +74,7 @@ def crowding(shop: Shop, path: str) -> Iterator[Crowd]:
 
 def list_backends(shop: Shop) -> dict[str, int]:
     """Return the weight of each web server that the VIP holder reports up."""
-    with network_of(shop.layout.netns), closing(http.client.HTTPConnection(VIP, STATS_PORT, timeout=30)) as connection:
+    with use_network(shop.layout.netns), closing(http.client.HTTPConnection(VIP, STATS_PORT, timeout=30)) as connection:
         connection.request("GET", "/;csv")
         rows = csv.DictReader(connection.getresponse().read().decode().splitlines())
     servers = [row for row in rows if row["# pxname"] == "web" and row["svname"] != "BACKEND"]

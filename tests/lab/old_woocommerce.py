@@ -16,7 +16,6 @@ import requests
 import yaml
 
 from tests.lab.database_shop import DatabaseShop, ShopWithPlatform
-from tests.lab.inside import network_of
 from tests.lab.orders import connect
 from tests.lab.real_lab import run_lab
 from tests.lab.store_shop import platform_with_uploads
@@ -26,6 +25,7 @@ from tests.support.ports import free_port
 from tests.support.waiting import eventually
 from thems_jobs import resources
 from thems_jobs.lab.shoppers import STORE, TEST_CUSTOMER
+from thems_jobs.netns import use_network
 
 PARTS = os.environ.get("WOOCOMMERCE_DIR", "")
 NEEDS_PARTS = pytest.mark.skipif(not PARTS, reason="not run: WOOCOMMERCE_DIR has no wordpress, woocommerce, storefront")
@@ -72,7 +72,7 @@ def run_old_woocommerce(home: Path, netns: Path, flavour: str, has_hpos: bool) -
         environment = os.environ | {"PHP_CLI_SERVER_WORKERS": "3"}
         with subprocess.Popen(command, env=environment, stderr=subprocess.DEVNULL, start_new_session=True) as server:
             try:
-                with network_of(netns):
+                with use_network(netns):
                     eventually(lambda: bool(place_order(site.url)), "the old shop takes no order", 90)
                 yield site
             finally:
@@ -102,7 +102,7 @@ def buying(site: OldSite, netns: Path, acknowledged: list[int]) -> Iterator[None
     done = threading.Event()
 
     def buy() -> None:
-        with network_of(netns):
+        with use_network(netns):
             while not done.wait(1):
                 acknowledged.extend(filter(None, [place_order(site.url)]))
 

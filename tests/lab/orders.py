@@ -10,10 +10,10 @@ from typing import Any, Protocol
 
 import pymysql
 
-from tests.lab.inside import network_of
 from tests.support.waiting import eventually
 from thems_jobs.lab.layout import LabLayout
 from thems_jobs.lab.shoppers import execute_causal_read
+from thems_jobs.netns import use_network
 
 ADDRESS = "10.77.0.20"  # the VIP of the database proxies
 
@@ -33,7 +33,7 @@ def connect(layout: LabLayout, address: str = ADDRESS, user: str = "shop") -> "p
     tls: dict[str, Any] = {
         "ssl_ca": str(layout.database_ca), "ssl_verify_cert": True, "ssl_verify_identity": False,
     }  # fmt: skip
-    with network_of(layout.netns):
+    with use_network(layout.netns):
         return pymysql.connect(
             host=address, user=user, password=password.read_text().strip(), database="shop",
             connect_timeout=3, read_timeout=10, write_timeout=10, autocommit=True, **tls,

@@ -25,7 +25,7 @@ from tests.lab.shop import Shop, Vm
 from tests.support.s3_server import install_minio
 from tests.support.waiting import eventually
 from thems_jobs.lab.errors import LabError
-from thems_jobs.run.host import enter_network
+from thems_jobs.netns import enter_network
 from thems_jobs.tls import create_context
 
 PAUSE_S = 0.2  # between a client's requests, because clients share the cores with the VMs

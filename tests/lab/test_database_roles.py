@@ -12,7 +12,6 @@ import pymysql
 import pytest
 
 from tests.lab.database_cluster import NIL_UUID, DatabaseCluster
-from tests.lab.inside import network_of
 from tests.lab.real_lab import Lab, Machine
 from tests.lab.shop import Shop
 from tests.support.waiting import eventually
@@ -23,6 +22,7 @@ from thems_jobs.core.roles.database.facts import Backup, Member
 from thems_jobs.core.roles.database.members import get_cluster_config
 from thems_jobs.core.roles.database.retention import RetentionPolicy
 from thems_jobs.lab import faults
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
@@ -38,7 +38,7 @@ def made(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Databas
     shop = Shop(lab.layout, lab.client, tmp_path_factory.mktemp("templates"))
     shop.run("template", "build", "db", "proxy", "--yes")
     cluster = DatabaseCluster.make(lab, tmp_path_factory.mktemp("run"), members=3, proxies=2)
-    with network_of(lab.layout.netns):
+    with use_network(lab.layout.netns):
         cluster.converge_all()
         cluster.begin()
     yield cluster
@@ -47,7 +47,7 @@ def made(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Databas
 
 @pytest.fixture
 def cluster(made: DatabaseCluster, lab: Lab) -> Iterator[DatabaseCluster]:
-    with network_of(lab.layout.netns):
+    with use_network(lab.layout.netns):
         yield made
 
 
@@ -307,7 +307,7 @@ def test_after_a_full_outage_nodes_report_their_position_and_wait(cluster: Datab
 def test_a_backup_of_a_reader_is_restored_into_an_empty_vm(made: DatabaseCluster, lab: Lab, tmp_path: Path) -> None:
     cluster, third = made, made.members[2]
     (empty,) = cluster.new("db", ["shop-db-9"])
-    with network_of(lab.layout.netns):
+    with use_network(lab.layout.netns):
         with cluster.orders() as orders:
             copied = len(orders.acknowledged)
             saved = copy_of(cluster, third, tmp_path)
@@ -377,7 +377,7 @@ def the_holder(cluster: DatabaseCluster) -> Machine:
 @pytest.mark.parametrize("how", ["cut off", "haproxy killed", "without power"])
 def test_the_vip_and_the_orders_survive_a_proxy_failure(made: DatabaseCluster, lab: Lab, how: str) -> None:
     control = lab.layout.control
-    with network_of(lab.layout.netns):
+    with use_network(lab.layout.netns):
         made.serve(made.members)
         proxy = the_holder(made)
         with made.orders() as orders:
@@ -394,7 +394,7 @@ def test_the_vip_and_the_orders_survive_a_proxy_failure(made: DatabaseCluster, l
     if how == "without power":
         eventually(lambda: proxy.status() == "stopped", "it still runs", 20)
         proxy.boot()
-    with network_of(lab.layout.netns):
+    with use_network(lab.layout.netns):
         for machine in made.members:
             orders.expect_all_at(machine)
         made.expect_writer(made.members[0], [machine.name for machine in made.members])

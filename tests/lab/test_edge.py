@@ -12,7 +12,6 @@ import pytest
 import trustme
 import yaml
 
-from tests.lab.inside import network_of
 from tests.lab.real_lab import CACHE, Machine, NewMachine
 from tests.lab.shop import BALANCERS, PROVISION, Shop
 from tests.support.geoip_database import write_countries
@@ -20,6 +19,7 @@ from tests.support.waiting import eventually
 from thems_jobs.lab.apt_repository import publish_backports
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.zabbix_packages import fetch
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
@@ -69,7 +69,7 @@ def offer_powerdns(shop: Shop) -> None:
 def led_to(shop: Shop, server: Machine, network: str) -> str:
     """Return the address that a name server gives a client in this network; "" if it does not respond."""
     question = ["dig", "+short", "+tries=1", "+time=2", f"@{server.address}", NAME, f"+subnet={network}"]
-    with network_of(shop.layout.netns):
+    with use_network(shop.layout.netns):
         answer = subprocess.run(question, capture_output=True, text=True, check=False)
     return "" if answer.returncode else answer.stdout.strip()
 
@@ -78,7 +78,7 @@ def visit(shop: Shop, edge: Machine, authority: trustme.CA, method: str = "GET")
     """Request a page from an edge; return its status and cache status ("home" if it came from the origin)."""
     context = trusting(authority)
     client = http.client.HTTPConnection(edge.address, 443, timeout=20)
-    with network_of(shop.layout.netns):
+    with use_network(shop.layout.netns):
         client.sock = context.wrap_socket(socket.create_connection((edge.address, 443), 5), server_hostname=NAME)
     client.request(method, PAGE, headers={"Host": NAME})
     answer = client.getresponse()
@@ -95,7 +95,7 @@ def trusting(authority: trustme.CA) -> ssl.SSLContext:
 
 def certificate_at(shop: Shop, edge: Machine, authority: trustme.CA) -> str:
     """Return the serial number of an edge's TLS certificate."""
-    with network_of(shop.layout.netns), socket.create_connection((edge.address, 443), 5) as line:
+    with use_network(shop.layout.netns), socket.create_connection((edge.address, 443), 5) as line:
         shown = trusting(authority).wrap_socket(line, server_hostname=NAME).getpeercert()
     return str(shown and shown["serialNumber"])
 

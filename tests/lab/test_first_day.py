@@ -21,7 +21,6 @@ import pytest
 import requests
 import yaml
 
-from tests.lab.inside import network_of
 from tests.lab.real_lab import CACHE, connect
 from tests.lab.shop import Shop, Vm
 from tests.lab.tutorials import FENCE, TUTORIALS
@@ -32,6 +31,7 @@ from thems_jobs.lab.errors import LabError
 from thems_jobs.lab.first_day import ANSWERS
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
 from thems_jobs.lab.layout import ROUTER_ADDRESS, LabLayout
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(2700)]
 
@@ -89,7 +89,7 @@ def empty_cluster(folder: Path, storage: str) -> Iterator[Terminal]:
 def taking_payments(layout: LabLayout) -> Iterator[PayU]:
     """Run a fake PayU that the web servers can reach, and add the gateway with its keys to the site manifest."""
     with ExitStack() as stack:
-        with network_of(layout.netns):
+        with use_network(layout.netns):
             payu = stack.enter_context(payu_server(ROUTER_ADDRESS))
         payu.notifies = False  # it could not resolve the shop's name
         payu.open("300746", "EUR")
@@ -258,7 +258,6 @@ def open_with_all_parts(terminal: Terminal) -> None:
     options = json.loads(terminal.layout.init_options.read_text())
     terminal.layout.init_options.write_text(json.dumps({**options, "without": []}))
     terminal.init()
-    terminal.run("thems-jobs fetch-binaries")  # a job in the lab's network has no internet access
     for part in ("https", "zabbix", "page-cache"):
         terminal.run(f"thems-jobs lab {part}")
     assert "The shop is open: https://" in terminal.run("thems-jobs up --yes")

@@ -13,10 +13,10 @@ import requests
 import trustme
 import yaml
 
-from tests.lab.inside import network_of
 from tests.lab.shop import PROVISION, Shop, Visitors
 from tests.support.pebble import MANAGEMENT, account_key, pebble, programs
 from thems_jobs.lab.layout import ROUTER_ADDRESS, SHOP_NAME
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
@@ -45,7 +45,7 @@ def visit(shop: Shop, authority: str) -> str:
     """Request a page over HTTPS, trusting this CA (PEM); return the certificate's serial number."""
     context = ssl.create_default_context(cadata=authority)
     client = http.client.HTTPConnection(*BALANCERS, timeout=5)
-    with network_of(shop.layout.netns):
+    with use_network(shop.layout.netns):
         client.sock = context.wrap_socket(socket.create_connection(BALANCERS, 5), server_hostname=NAME)
     number = str(client.sock.getpeercert()["serialNumber"])
     client.request("GET", "/healthz", headers={"Host": NAME})
@@ -84,7 +84,7 @@ def test_an_acme_ca_issues_the_certificate_and_new_load_balancers_get_it(shop_ag
     shop = shop_again
     programs()  # the lab's network has no internet
     with ExitStack() as stack:
-        with network_of(shop.layout.netns):
+        with use_network(shop.layout.netns):
             serving = pebble(tmp_path, account_key(tmp_path), ROUTER_ADDRESS, BALANCERS[0], 80)
             authority = stack.enter_context(serving)
             about = f"https://{ROUTER_ADDRESS}:{MANAGEMENT}/roots/0"

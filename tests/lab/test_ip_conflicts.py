@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.inside import network_of
 from tests.lab.real_lab import NewMachine
 from thems_jobs.clients.ssh import Ssh
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
@@ -20,12 +20,12 @@ def test_an_address_is_found_in_use_despite_a_stale_arp_entry(new_machine: NewMa
     gone, taker = new_machine("gone").boot(), new_machine("taker").boot()
     layout = taker.lab.layout
     ssh = Ssh("thems", layout.ssh_key, tmp_path)
-    with network_of(layout.netns):
+    with use_network(layout.netns):
         assert ssh.is_reachable_after_arp(gone.address)
         known = _neighbour(gone.address)
     gone.do("stop")
     taker.says(f"sudo ip address add {gone.address}/16 dev eth0")
-    with network_of(layout.netns):
+    with use_network(layout.netns):
         _remember(gone.address, known)
         assert not ssh.is_reachable(gone.address), "the stale ARP entry is not used, so nothing is tested"
         assert _as_nobody(lambda: ssh.is_reachable_after_arp(gone.address)), (

@@ -16,7 +16,6 @@ from minio.error import S3Error
 from urllib3 import PoolManager
 
 from tests.lab.archived import NAME, archive_of
-from tests.lab.inside import network_of
 from tests.lab.real_lab import Lab, a_lab
 from tests.lab.shop import Run, Shop, Vm, kill_in_turn
 from tests.lab.store_shop import KEY, Objects, in_use, new_authority, platform_with_minio, store_is_whole, store_told
@@ -24,6 +23,7 @@ from tests.lab.tutorials import follow
 from tests.support.s3_server import install_minio
 from tests.support.waiting import eventually
 from thems_jobs.lab.apt_repository import Package
+from thems_jobs.netns import use_network
 from thems_jobs.tls import create_context
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
@@ -92,7 +92,7 @@ def connect_as(cluster: Cluster, user: str) -> Minio:
 def expect_upload_is_served(cluster: Cluster) -> None:
     """Upload a new picture with the shop's key, and get it from a load balancer."""
     client, name = connect_as(cluster, "shop"), f"{secrets.token_hex(4)}.jpg"
-    with network_of(cluster.shop.layout.netns):
+    with use_network(cluster.shop.layout.netns):
         client.put_object("uploads", name, io.BytesIO(b"hat"), 3)
         fetch = ["curl", "-sm5", f"http://10.77.0.10/wp-content/uploads/{name}"]
         eventually(lambda: subprocess.run(fetch, capture_output=True, check=False).stdout == b"hat", "not served", 20)
@@ -101,7 +101,7 @@ def expect_upload_is_served(cluster: Cluster) -> None:
 def test_the_shops_key_stores_uploads_and_cannot_delete_versions(cluster: Cluster) -> None:
     expect_upload_is_served(cluster)
     shop = connect_as(cluster, "shop")
-    with network_of(cluster.shop.layout.netns):
+    with use_network(cluster.shop.layout.netns):
         version = shop.put_object("uploads", "hat.jpg", io.BytesIO(b"hat"), 3).version_id
         with pytest.raises(S3Error, match="AccessDenied"):
             shop.remove_object("uploads", "hat.jpg", version_id=version)

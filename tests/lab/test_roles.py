@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.lab.inside import network_of
 from tests.lab.real_lab import Lab, Machine
 from tests.support.http_load import visitors
 from tests.support.s3_server import KEY, USERS, s3_server, store_in
@@ -30,6 +29,7 @@ from thems_jobs.core.facts import BackendList
 from thems_jobs.core.schema.store import BucketConfig
 from thems_jobs.errors import StepFailed, Transient, Unreachable
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
@@ -115,7 +115,7 @@ def configured(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[R
     logs = tmp_path_factory.mktemp("run")
     ssh = Ssh("thems", lab.layout.ssh_key, logs)
     roles = Roles(machines[:2], machines[2:], keys, ssh, Ansible(ssh, logs, 280), Balancers(ssh), logs)
-    with network_of(lab.layout.netns):
+    with use_network(lab.layout.netns):
         errors = roles.converge(force=True)
         assert errors == {}, errors
         roles.give_weight(100, 100)
@@ -127,7 +127,7 @@ def configured(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[R
 
 @pytest.fixture
 def roles(configured: Roles, lab: Lab) -> Iterator[Roles]:
-    with network_of(lab.layout.netns):
+    with use_network(lab.layout.netns):
         yield configured
 
 
@@ -368,11 +368,11 @@ def test_the_vip_moves_on_a_switchover_and_when_haproxy_hangs(roles: Roles) -> N
 
 def test_a_rebooted_load_balancer_keeps_its_backend_list(configured: Roles, lab: Lab) -> None:
     machine = configured.balancers[1]
-    with network_of(lab.layout.netns):
+    with use_network(lab.layout.netns):
         configured.give_weight(100, 30)
     machine.do("shutdown")
     machine.boot()
-    with network_of(lab.layout.netns):
+    with use_network(lab.layout.netns):
         view = eventually(lambda: configured.views()[machine.name], "does not respond", within_s=30)
         weights = {name: server.weight for name, server in view.servers.items()}
         assert weights == {configured.web[0].name: 100, configured.web[1].name: 30}

@@ -20,7 +20,6 @@ import pytest
 import yaml
 
 from tests.lab.archived import NAME, archive_of
-from tests.lab.inside import network_of
 from tests.lab.real_lab import Lab
 from tests.lab.shop import Run, Shop, Vm, kill_in_turn
 from tests.lab.store_shop import KEY, Objects, in_use, new_authority, platform_with_store, store_is_whole, store_told
@@ -30,6 +29,7 @@ from tests.support.uploads_machines import machine_with_uploads
 from tests.support.waiting import eventually
 from thems_jobs.lab.apt_repository import Package
 from thems_jobs.lab.errors import LabError
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1700)]
 PROGRAMS = ("etcd", "master", "volume", "filer", "s3")
@@ -190,7 +190,7 @@ def test_each_upload_is_kept_while_a_vm_of_the_store_dies(store: StoreShop, tmp_
     secret = hashlib.sha256(f"s3 shop {(store.shop.folder / KEY).read_text()}".encode()).hexdigest()
     addresses, machines = [f"{vm.address}:8333" for vm in store.machines()], store.machines()
     with ExitStack() as running:
-        with network_of(store.shop.layout.netns):
+        with use_network(store.shop.layout.netns):
             (tmp_path / "balancer").mkdir()
             balancer = BalancerLab(
                 tmp_path / "balancer", balancer_media={"/wp-content/uploads/": "uploads"},
@@ -336,11 +336,11 @@ def let_old_versions_expire(store: StoreShop, objects: Objects) -> None:
 
     def versions() -> list[bytes]:
         store.shop.ssh(first, "sudo", "thems-store", "expire")
-        with network_of(store.shop.layout.netns):
+        with use_network(store.shop.layout.netns):
             found = client.list_objects("uploads", include_version=True)
             return [client.get_object("uploads", "hat.jpg", version_id=version.version_id).data for version in found]
 
-    with network_of(store.shop.layout.netns):
+    with use_network(store.shop.layout.netns):
         for content in (b"old", b"new"):
             client.put_object("uploads", "hat.jpg", io.BytesIO(content), len(content))
     assert versions() == [b"new", b"old"]

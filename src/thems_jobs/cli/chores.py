@@ -51,7 +51,7 @@ def wp(
 
     platform = execute.load_platform(invocation)
     binary, problems = select_source(platform, WP_CLI), check_wp_command(arguments) if platform.shop else [NO_SHOP]
-    phar = Path() if problems else Binaries().fetch(binary)  # before entering the VMs' network namespace
+    phar = Path() if problems else Binaries().fetch(binary)
     with audited(platform, invocation, ["wp", *redact_wp_command(arguments)]) as task:
         execute.raise_usage_errors(problems)
         machine = list_web_servers(platform, task.clients)[0]

@@ -292,8 +292,8 @@ def connect(
     """Yield the clients and the clock for one run, in the VMs' network namespace. Ansible's logs go to `logs`."""
     from thems_jobs.clock import SystemClock
     from thems_jobs.config.platform_file import check_files
+    from thems_jobs.netns import enter_network
     from thems_jobs.ops.connect import open_clients
-    from thems_jobs.run.host import enter_network
     from thems_jobs.tempdir import PrivateTempDir, remove_stale_dirs
 
     check_files(platform)

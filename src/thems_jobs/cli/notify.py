@@ -26,19 +26,15 @@ DECISIONS, DECISION_REPEAT_S = "autoscale", 3600.0  # their key in the state fil
 
 @dataclass(frozen=True)
 class Recipients:
-    """A platform's notification settings. `host_netns`: descriptor of the host's namespace, if runs leave it."""
+    """A platform's notification settings."""
 
     platform: str
     config: "NotificationConfig"
-    host_netns: int | None
 
 
 def register_recipients(platform: "Platform") -> None:
     """Remember the platform's notification settings, if it has any, for the running command."""
-    CURRENT.recipients = None
-    if platform.notifications:
-        host_netns = os.open("/proc/thread-self/ns/net", os.O_RDONLY) if platform.reach.netns else None
-        CURRENT.recipients = Recipients(platform.name, platform.notifications, host_netns)
+    CURRENT.recipients = Recipients(platform.name, platform.notifications) if platform.notifications else None
 
 
 def notify_outcome(outcome: "Outcome") -> None:
@@ -74,12 +70,11 @@ def send(recipients: Recipients, title: str, text: str) -> dict[str, str]:
     """Send a message to all notification URLs. Return the error for each URL; "" means delivered."""
     from thems_jobs.clients import notifications
     from thems_jobs.clock import run_detached
-    from thems_jobs.run.host import enter_network
+    from thems_jobs.netns import use_host_network
 
     def send_from_host() -> dict[str, str]:
-        if recipients.host_netns is not None:
-            enter_network(f"/proc/self/fd/{recipients.host_netns}")
-        return notifications.send(recipients.config.urls_file, f"{recipients.platform}: {title}", text)
+        with use_host_network():
+            return notifications.send(recipients.config.urls_file, f"{recipients.platform}: {title}", text)
 
     try:
         return run_detached(send_from_host).result(TIMEOUT_S)

@@ -24,6 +24,7 @@ import urllib3
 from thems_jobs.core.binaries import Binary
 from thems_jobs.core.schema.binaries import BinarySource
 from thems_jobs.errors import StepFailed
+from thems_jobs.netns import use_host_network
 from thems_jobs.tls import create_session
 
 TIMEOUT_S = 30.0  # for each read of a download, and for printing a version
@@ -70,7 +71,8 @@ class Binaries:
             path.parent.mkdir(parents=True, exist_ok=True)
             with self._lock(binary), tempfile.TemporaryDirectory(dir=path.parent) as scratch:
                 if not path.is_file():
-                    self._create(binary, Path(scratch)).rename(path)
+                    with use_host_network():
+                        self._create(binary, Path(scratch)).rename(path)
         return path
 
     def probe(self, binary: Binary) -> str:
@@ -84,7 +86,7 @@ class Binaries:
             if source.file:
                 _check_sha256(binary, source, Path(source.file))
                 return f"not cached; {source.file} has the right checksum"
-            with _request(source.url):
+            with use_host_network(), _request(source.url):
                 return f"not cached; {source.url} responds"
 
     def find_defect(self, binary: Binary) -> str:

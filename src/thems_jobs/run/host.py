@@ -1,7 +1,5 @@
-"""What a run needs from the control node: the user's name, the network namespace and a place for crash reports."""
+"""What a run needs from the control node: the user's name and a place for crash reports."""
 
-import ctypes
-import errno
 import os
 import pwd
 import socket
@@ -11,9 +9,6 @@ import traceback
 from collections.abc import Mapping
 from pathlib import Path
 
-from thems_jobs.errors import UsageError
-
-CLONE_NEWNET = 0x40000000  # from linux/sched.h
 NAME_LIMIT = 60  # characters; a name is kept in the record, which is small
 
 
@@ -26,27 +21,6 @@ def identify_user(environment: Mapping[str, str] = os.environ) -> str:
         except KeyError:
             person = f"uid {os.geteuid()}"
     return f"{person}@{socket.gethostname()}"[:NAME_LIMIT]
-
-
-def enter_network(path: str) -> None:
-    """Move this thread, and all that it starts, into the network namespace at `path`. Raise UsageError on failure."""
-    subject, lab = f"reach.netns {path}", "For the lab: thems-jobs lab up."
-    needs_root = "the VMs are in a network namespace that only root may enter: run it as root (sudo)."
-    try:
-        with Path(path).open("rb") as namespace:
-            libc = ctypes.CDLL(None, use_errno=True)  # os.setns came with Python 3.12
-            if libc.setns(namespace.fileno(), CLONE_NEWNET) == 0:
-                return
-            number = ctypes.get_errno()
-    except PermissionError as error:
-        raise UsageError("network-unreachable", subject, [needs_root]) from error
-    except OSError as error:
-        sentence = f"the VMs' network namespace cannot be opened ({error.strerror})."
-        raise UsageError("network-unreachable", subject, [sentence], lab) from error
-    if number == errno.EPERM:
-        raise UsageError("network-unreachable", subject, [needs_root])
-    sentence = f"this is not a network namespace that can be entered ({os.strerror(number)})."
-    raise UsageError("network-unreachable", subject, [sentence], lab)
 
 
 def get_state_dir() -> Path:

@@ -26,6 +26,7 @@ from thems_jobs.clients.ssh import Ssh
 from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core.binaries import VLAGENT, WEED, Binary, GoModule
 from thems_jobs.core.schema.binaries import BinariesConfig, BinarySource
+from thems_jobs.netns import CURRENT, use_network
 from thems_jobs.ops.binaries import converge_with_binaries
 
 LARGE_DISK = b"#!/bin/sh\necho version 8000GB 4.48 linux amd64\n"
@@ -203,3 +204,14 @@ def test_an_unplanned_bake_fetches_the_binary_that_it_misses(
     assert (converge("second"), upstream.requests) == (["second"], 0), "another failure fetches nothing"
     assert converge("first", "second") == ["second"]
     assert (tmp_path / "installed").read_bytes() == LARGE_DISK
+
+
+def test_a_job_in_the_labs_closed_network_downloads_through_the_hosts(cache: Binaries, upstream: Upstream) -> None:
+    binary, command = upstream.publish(pack("weed", LARGE_DISK)), ["unshare", "--net", "sh", "-c", "echo in; cat"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as lab:
+        assert lab.stdout
+        assert (said := lab.stdout.readline().decode()) == "in\n", said
+        with use_network(closed := f"/proc/{lab.pid}/ns/net"):
+            assert cache.probe(binary).endswith(" responds")
+            assert cache.fetch(binary).read_bytes() == LARGE_DISK
+            assert Path(CURRENT).samefile(closed), "the job still reaches its VMs"

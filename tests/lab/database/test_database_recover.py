@@ -12,7 +12,6 @@ import pytest
 
 from tests.lab.database_cluster import DatabaseCluster
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.inside import network_of
 from tests.lab.orders import Orders
 from tests.lab.real_lab import Lab, Machine
 from tests.lab.shop import Run, Shop
@@ -20,6 +19,7 @@ from tests.support.waiting import eventually
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.ssh import Ssh
 from thems_jobs.lab.hypervisor import HOST_KEY_PATH
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
 
@@ -39,7 +39,7 @@ class Crashing:
 
     def crash(self) -> Orders:
         """Cut all members' power while orders are written; return the orders."""
-        with network_of(self.shop.layout.netns), self.cluster.orders() as orders, ThreadPoolExecutor(3) as pool:
+        with use_network(self.shop.layout.netns), self.cluster.orders() as orders, ThreadPoolExecutor(3) as pool:
             list(pool.map(lambda machine: self.shop.fault(do="kill", vm=machine.vmid), self.cluster.members))
             orders.done.set()
         eventually(lambda: set(map(self.power, self.vms().values())) == {"stopped"}, "one still runs", 20)
@@ -76,7 +76,7 @@ class Crashing:
 
     def expect_all(self, orders: Orders) -> None:
         """Assert that every member has all acknowledged orders and that the cluster is healthy."""
-        with network_of(self.shop.layout.netns):
+        with use_network(self.shop.layout.netns):
             for machine in self.cluster.members:
                 orders.expect_all_at(machine)
         self.shop.run("galera-health")

@@ -13,7 +13,6 @@ from minio import Minio
 
 from tests.lab.archiving_shop import find_window_end, pass_a_second
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.inside import network_of
 from tests.lab.orders import connect
 from tests.lab.real_lab import run_lab
 from tests.lab.shop import RECORD
@@ -23,6 +22,7 @@ from tests.support.s3_server import install_minio, key_of, s3_server
 from tests.support.waiting import eventually
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.schema.store import BucketConfig, Store
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "disaster-recovery.md"
@@ -34,7 +34,7 @@ def copy(database_shop: DatabaseShop, tmp_path: Path) -> Iterator[str]:
     """The endpoint of an offsite S3 service with empty buckets, reachable only from the lab's network."""
     install_minio()
     with ExitStack() as running:
-        with network_of(database_shop.layout.netns):
+        with use_network(database_shop.layout.netns):
             endpoint = running.enter_context(s3_server(tmp_path))
             (tmp_path / "copier-key").write_text(key_of("copier"))
             (tmp_path / "key").write_text(key_of("thems"))
@@ -141,7 +141,7 @@ def test_a_lost_site_fails_over_from_its_replica_and_fails_back(
     with shopping(shop):  # the primary site has other orders, and lacks coat.png
         pass
     address = f"{shop.tier('store')[0].address}:8333"
-    with network_of(shop.layout.netns):
+    with use_network(shop.layout.netns):
         home = Minio(address, "thems", (shop.folder / KEY).read_text(), secure=False, region="us-east-1")
         for one in home.list_objects("uploads", recursive=True):
             if "coat" in str(one.object_name):

@@ -7,7 +7,6 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.lab.database_shop import DatabaseShop
-from tests.lab.inside import network_of
 from tests.lab.old_woocommerce import (
     DOWNLOAD,
     NEEDS_PARTS,
@@ -22,6 +21,7 @@ from tests.lab.old_woocommerce import (
 from tests.lab.shop import Run, kill_in_turn
 from tests.lab.wordpress_shop import Browser, picture
 from tests.support.old_site import PREFIX, OldSite
+from thems_jobs.netns import use_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000), NEEDS_PARTS]
 
@@ -58,7 +58,7 @@ def run_killed(new: NewShop, *arguments: str) -> set[str]:
 
 def expect_moved(old: OldSite, new: NewShop, orders: list[int], table: str) -> None:
     """Assert that the old shop is closed, and that the new one has its orders, stock, salts and uploads."""
-    with network_of(new.shop.layout.netns):
+    with use_network(new.shop.layout.netns):
         assert not place_order(old.url)
     assert len(orders) > 3
     assert not set(orders) - {number for (number,) in new.query(f"SELECT id FROM {PREFIX}{table}")}
@@ -113,7 +113,7 @@ def test_a_running_shop_moves_in_over_ssh_and_back_and_in_again(new: NewShop, tm
 def test_a_closed_shop_moves_in_from_files(new: NewShop, tmp_path: Path) -> None:
     layout = new.shop.layout
     with run_old_woocommerce(tmp_path, layout.netns, "mariadb", has_hpos=False) as old:
-        with network_of(layout.netns):
+        with use_network(layout.netns):
             orders = [place_order(old.url) for _ in range(4)]
         old.write({".maintenance": "<?php $upgrading = time();"})
         sources = (str(old.root), str(old.dump(tmp_path / "shop.sql")))

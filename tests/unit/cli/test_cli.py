@@ -37,8 +37,9 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import UsageError
 from thems_jobs.jobs import provision, scale
 from thems_jobs.lab.cli import app as lab_app
+from thems_jobs.netns import enter_network
 from thems_jobs.output.terminal import render_command
-from thems_jobs.run.host import enter_network, identify_user
+from thems_jobs.run.host import identify_user
 from thems_jobs.run.invocation import Invocation
 from thems_jobs.tempdir import PREFIX
 
@@ -817,7 +818,7 @@ def test_a_network_namespace_that_cannot_be_entered_is_a_usage_error(tmp_path: P
 def test_only_root_may_enter_a_network() -> None:
     """A test that runs as root switches to another user. The error says what to do."""
     program = (
-        "import os; from thems_jobs.run.host import enter_network\n"  # before: another user may not read this checkout
+        "import os; from thems_jobs.netns import enter_network\n"  # before: another user may not read this checkout
         "os.geteuid() == 0 and os.setuid(65534)\n"
         "try: enter_network('/proc/self/ns/net')\nexcept Exception as error: print(error)"
     )
