@@ -1,5 +1,5 @@
 // This repository's multibranch pipeline: lint, test and package; on main, also sync the Jenkins jobs.
-// The scheduled build of main runs the nightly tests instead: faults, kills and upgrades that take hours.
+// The scheduled build of main runs all tests instead, which takes hours. Set WOOCOMMERCE on the agent.
 @Library('thems-jobs') _
 
 properties([pipelineTriggers(env.BRANCH_NAME == 'main' ? [cron('H 0 * * *')] : [])])
@@ -8,18 +8,18 @@ boolean nightly = causes == 'hudson.triggers.TimerTrigger$TimerTriggerCause'
 
 node('thems-jobs-ci') { // Debian 12 or 13, root: the tests start lab VMs
     checkout(scm)
-    timeout(time: nightly ? 8 : 2, unit: 'HOURS') {
+    timeout(time: nightly ? 23 : 2, unit: 'HOURS') {
         try {
             if (nightly) {
-                stage('Nightly tests') { sh('make test-nightly') }
+                stage('Nightly tests') { sh('make test-all') }
             } else {
                 stage('Test') { sh('make test') }
                 stage('Package') { sh('make package') }
             }
         } finally {
-            junit(testResults: '.cache/groovy-tests/surefire-reports/*.xml,.cache/nightly/*.xml',
+            junit(testResults: '.cache/groovy-tests/surefire-reports/*.xml,.cache/test-all/*.xml',
                   allowEmptyResults: true)
-            archiveArtifacts(artifacts: 'dist/*.whl', allowEmptyArchive: true)
+            archiveArtifacts(artifacts: 'dist/*.whl,docs/reference/test-results.md', allowEmptyArchive: true)
         }
     }
 }

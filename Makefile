@@ -20,7 +20,7 @@ demo: ## build a shop in the lab and scale it for an event (without root, the VM
 
 # Lab tests mostly wait, so they run in parallel with the other parts. All parts run, even if one fails.
 PARTS := test-lab check docs test-fast test-integration test-python313 test-payu test-groovy test-simulation test-jenkins
-test: needs-test venv-dev ## everything, as in CI (root for the lab part)
+test: needs-test venv-dev ## the tests of every commit, as in CI (root for the lab part)
 	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync=target $(PARTS) \
 		|| { echo "make test: some parts failed. Search the output for Error."; exit 1; }
 	@echo "make test: all parts passed."
@@ -58,14 +58,11 @@ test-python313: venv-dev ## the tests of the Python clients again, on Python 3.1
 	3) echo "NOT RUN: the client tests on Python 3.13; install python3.13 or micromamba";; \
 	*) exit 1;; esac
 
-# On the lab's small shop. On a released one: make test-payu WOOCOMMERCE=PATH WORDPRESS=PATH, both unpacked.
-test-payu: export WOOCOMMERCE := $(WOOCOMMERCE)
-test-payu: export WORDPRESS := $(WORDPRESS)
 test-payu: venv-dev ## PayU payments in a real shop, against a fake PayU that injects faults
 	@if command -v phpunit >/dev/null; then $(SANDBOX) phpunit --do-not-cache-result --bootstrap tests/payu/unit/bootstrap.php tests/payu/unit; \
 	else echo "NOT RUN: phpunit is not installed, and you are not root"; fi
 	$(PYTEST) -q tests/payu
-	@[ -n "$(WOOCOMMERCE)" ] || echo "NOT RUN: the tests that need WooCommerce; run: make test-payu WOOCOMMERCE=PATH WORDPRESS=PATH"
+	@[ -n "$(WOOCOMMERCE)" ] || echo "NOT RUN: the tests that need WooCommerce; run: make test-payu WOOCOMMERCE=FOLDER"
 
 test-groovy: packages-dev ## the Jenkins steps under Jenkins' own engine, and their lint
 	@if command -v mvn >/dev/null; then $(SANDBOX) mvn -q -B -ntp -Dstyle.color=never -Dmaven.repo.local=$(CURDIR)/.cache/maven \
@@ -79,40 +76,13 @@ test-simulation: venv-dev ## planner and runner in a simulated world with faults
 	$(PYTEST) -q -n 2 --durations=15 -m 'not nightly' tests/simulation
 
 test-lab: venv-dev ## tests on lab VMs (root)
-	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=15 -m 'not nightly and not every_step' tests/lab; \
+	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=15 -m 'not nightly' tests/lab; \
 	else echo "NOT RUN: tests/lab, which starts lab VMs. $$why"; fi
-	@echo "NOT RUN: the nightly tests: faults, recovery, upgrades, exhaustive runs; run: sudo make test-nightly"
+	@echo "NOT RUN: the nightly tests: faults, recovery, upgrades, exhaustive runs; run: sudo make test-all"
 
-PATIENT := --timeout 3600 # exhaustive runs take longer than samples
-# Shortened and without targets, only to check that they still run.
-SHORT_BENCHES := $(addprefix tests/bench/test_,api_requests.py makespan.py warm_pool.py database.py)
-# The S3 tests run against MinIO, unless WEED names SeaweedFS' binary. This builds it, once, and prints its path.
-FETCH_WEED := .venv/bin/python -c 'from thems_jobs.clients.binaries import Binaries; \
-	from thems_jobs.core.binaries import WEED; print(Binaries().fetch(WEED))'
-S3_TESTS := $(addprefix tests/integration/,clients/test_s3_contract.py clients/test_buckets.py \
-	clients/test_backups_in_bucket.py jobs/test_store_replicate.py roles/test_uploads.py)
-test-nightly: export THEMS_SWEEP := whole
-test-nightly: venv-dev ## exhaustive runs, new random cases and the slow lab tests (root, hours)
-	@failed=0; \
-	$(PYTEST) -q -n 2 $(PATIENT) --junitxml=.cache/nightly/unit.xml tests/unit || failed=1; \
-	$(PYTEST) -q -n 2 $(PATIENT) --junitxml=.cache/nightly/simulation.xml tests/simulation || failed=1; \
-	$(PYTEST) -q -n 3 --dist loadfile --no-loadscope-reorder --junitxml=.cache/nightly/integration.xml tests/integration || failed=1; \
-	weed=$$($(FETCH_WEED)) && WEED=$$weed $(PYTEST) -q -n 2 --dist loadfile --junitxml=.cache/nightly/seaweedfs.xml $(S3_TESTS) || failed=1; \
-	$(PYTEST) -q -s --durations=15 --junitxml=.cache/nightly/machines.xml tests/lab || failed=1; \
-	THEMS_BENCH=short $(PYTEST) -q -s --junitxml=.cache/nightly/benchmarks.xml $(SHORT_BENCHES) || failed=1; \
-	exit $$failed
-
-test-year: venv-dev ## simulate a year of events, backups and releases; rotate all secrets and cut the power in the lab (root)
-	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync=target year-of-secrets year-of-events
-	@echo "make test-year: passed."
-
-year-of-events: export THEMS_SWEEP := whole
-year-of-events:
-	$(PYTEST) -q -n 2 $(PATIENT) tests/simulation/test_years.py tests/lab/test_year.py
-
-year-of-secrets:
-	@if why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q --durations=9 tests/lab/database/test_secret_rotation.py; \
-	else echo "NOT RUN: secret rotation in the lab. $$why"; fi
+test-all: venv-dev packages-bench ## all tests and benchmarks, in shards; continues if stopped: make test-all WOOCOMMERCE=FOLDER (root, hours)
+	@$(if $(SHARDS),,$(MAKE) --no-print-directory check docs test-groovy test-payu test-python313 WOOCOMMERCE=)
+	@.venv/bin/python -m tests.support.run_all $(SHARDS)
 
 # The others in tests/lab/database use MariaDB's own commands.
 PERCONA_TESTS := $(addprefix tests/lab/database/test_database_,replace.py partition.py recover.py restore.py)
@@ -128,9 +98,6 @@ test-proxysql: venv-dev ## the database's lab tests behind a real ProxySQL: THEM
 	elif why=$$(sh resources/bootstrap/machines.sh); then $(PYTEST) -q $(PROXYSQL_TESTS); \
 	else echo "NOT RUN: the lab tests with ProxySQL. $$why"; fi
 
-test-kill: venv-dev ## kill a run at every step boundary in the lab, and resume it (root, long)
-	$(PYTEST) -m every_step tests/lab/test_kill.py tests/lab/database/test_database_kill.py
-
 # Jenkins sets JENKINS_URL in the environment of its agents, so only the command line counts.
 test-jenkins: ## against a real controller: make test-jenkins JENKINS_URL=https://... (docs/getting-started/jenkins.md)
 	@if [ "$(origin JENKINS_URL)" = "command line" ]; then sh resources/bootstrap/venv.sh && \
@@ -145,8 +112,7 @@ test-s3: ## check the S3 features that we need: make test-s3 S3_URL=https://... 
 simulate: venv-dev ## as many simulated schedules as you like: make simulate SEEDS=100000
 	THEMS_SEEDS=$(SEEDS) $(PYTEST) -q -s tests/simulation/test_schedules.py tests/simulation/test_concurrent_runs.py --timeout 86400
 
-bench: venv-dev ## benchmarks, printed as ratios (root for the lab part)
-	@sh resources/bootstrap/debian-packages.sh apache2-bin wrk varnish
+bench: venv-dev packages-bench ## benchmarks, printed as ratios (root for the lab part)
 	$(PYTEST) -q -s tests/bench --timeout 3600
 
 packages: ## the Debian packages that the lab needs (root)
@@ -155,6 +121,9 @@ packages: ## the Debian packages that the lab needs (root)
 packages-dev: ## ... and those that the tests need (root)
 	@sh resources/bootstrap/debian-packages.sh python3-venv age chromium fonts-dejavu-core shellcheck haproxy socat curl \
 		maven default-jdk-headless php-bcmath php-cli php-curl php-fpm php-gd php-mbstring php-mysql php-xml git nginx apache2-bin fuse3 python3-fusepy tcc etcd-server mariadb-server phpunit rsyslog goaccess pebble pdns-server pdns-backend-bind pdns-backend-geoip bind9-dnsutils
+
+packages-bench:
+	@sh resources/bootstrap/debian-packages.sh apache2-bin wrk varnish
 
 venv: packages
 	@sh resources/bootstrap/venv.sh --no-dev
@@ -175,4 +144,4 @@ clean: ## take the lab down and remove all build output
 	-.venv/bin/thems-jobs lab down --purge
 	rm -rf .venv .cache .reports dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-.PHONY: help demo test check docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-nightly test-year year-of-events year-of-secrets test-kill test-percona test-proxysql test-jenkins test-s3 simulate bench packages packages-dev venv venv-dev package pot clean
+.PHONY: help demo test check docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-all test-percona test-proxysql test-jenkins test-s3 simulate bench packages packages-dev packages-bench venv venv-dev package pot clean

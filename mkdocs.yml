@@ -66,6 +66,7 @@ nav:
       - reference/doctor.md
       - reference/environment.md
       - reference/renamed.md
+      - reference/test-results.md
       - reference/proxmox.md
       - reference/ports.md
       - reference/http.md

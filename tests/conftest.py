@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import sandbox
+from tests.support import sandbox, woocommerce
 from thems_jobs import cli, resources
 
 for name in [name for name in os.environ if name.startswith("THEMS_")]:
@@ -71,6 +71,8 @@ RETRIES = 2
 @pytest.hookimpl(trylast=True)  # after the plugin that provides tmp_path
 def pytest_configure(config: pytest.Config) -> None:
     """Enter the sandbox, and check once whether this host has everything that the tests need, as CI does."""
+    if problems := woocommerce.list_problems():
+        raise pytest.UsageError(*problems)
     if not hasattr(config, "workerinput"):  # workers of xdist inherit the sandbox
         config.stash[UNPROTECTED] = not sandbox.restrict_writes(_create_outputs(config))
         stack = ExitStack()
@@ -104,15 +106,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     is_whole_suite = any(TESTS.resolve().is_relative_to(path) for path in named)
     for item in items:
         _allow_retries(item)
+        if item.get_closest_marker("woocommerce") and not woocommerce.WOOCOMMERCE:
+            item.add_marker(pytest.mark.skip(reason=woocommerce.MISSING))
         if is_whole_suite and (command := _find_own_command(item)):
             item.add_marker(pytest.mark.skip(reason=f"NOT RUN with the whole suite; name its file, or run: {command}"))
 
 
 def _find_own_command(item: pytest.Item) -> str | None:
-    if item.get_closest_marker("every_step"):
-        return "make test-kill"
     if item.get_closest_marker("nightly"):
-        return "make test-nightly"
+        return "make test-all"
     return next((command for folder, command in ON_REQUEST.items() if TESTS / folder in item.path.parents), None)
 
 

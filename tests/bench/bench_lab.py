@@ -21,7 +21,7 @@ from thems_jobs.core.renamed import CONFIG_KEYS
 from thems_jobs.lab import faults
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, compute_tier_digest
 
-SHORT = os.environ.get("THEMS_BENCH") == "short"  # nightly: only checks that the benchmarks still run
+SHORT = os.environ.get("THEMS_BENCH") == "short"  # only checks that the benchmarks still run
 CLONE_S, BOOT_S, CLONE_SLOTS = (3, 2, 4) if SHORT else (20, 15, 4)  # of a real cluster, simulated in the lab
 BEFORE, AFTER = 2, 4 if SHORT else 10
 

@@ -10,9 +10,9 @@ import pytest
 
 from tests.bench.bench_lab import Tell
 from tests.bench.shoppers import CHECKOUT, Shopper, fill_shop
-from tests.support.loopback_shop import WOOCOMMERCE, LoopbackShop, loopback_shop
+from tests.support.loopback_shop import LoopbackShop, loopback_shop
 
-pytestmark = pytest.mark.skipif(not WOOCOMMERCE, reason="WOOCOMMERCE is not set to a WooCommerce directory")
+pytestmark = pytest.mark.woocommerce
 
 AIM = 0.75
 WRITES = ("Com_insert", "Com_insert_select", "Com_update", "Com_replace", "Com_delete")  # each is its own commit

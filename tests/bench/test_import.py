@@ -15,11 +15,11 @@ import yaml
 
 from tests.bench.bench_lab import Bench, Tell
 from tests.lab.database_shop import with_database
-from tests.lab.old_woocommerce import NEEDS_PARTS, NewShop, buying, place_order, run_old_woocommerce, with_uploads
+from tests.lab.old_woocommerce import NewShop, buying, place_order, run_old_woocommerce, with_uploads
 from tests.support.old_site import PREFIX, OldSite
 from thems_jobs.netns import use_network
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(7200), NEEDS_PARTS]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(7200), pytest.mark.woocommerce]
 
 ORDERS, REAL = int(os.environ.get("ORDERS", 100_000)), 10
 AIM_IMPORT, AIM_STOPPED, AIM_STOPPED_S, NOISE = 1.5, 0.7, 60.0, 1.05

@@ -1,6 +1,5 @@
 """A load test's prediction for four web servers with capped CPU, against what four really serve."""
 
-import os
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -13,17 +12,17 @@ from tests.lab.crowd import VIP, list_backends
 from tests.lab.database_shop import DatabaseShop, with_database
 from tests.lab.orders import connect
 from tests.lab.wordpress_shop import shop_of_site
+from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs.clients.locust import LoadGenerator, Target
 from thems_jobs.core.load_test import PRECISION, Limits, Stage, describe_stage
 from thems_jobs.core.planners.shoppers import count_shoppers
 from thems_jobs.core.record import TierCapacity
 from thems_jobs.netns import use_network
 
-PARTS = os.environ.get("WOOCOMMERCE_DIR", "")
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.timeout(3600),
-    pytest.mark.skipif(not PARTS, reason="not run: WOOCOMMERCE_DIR has no wordpress, woocommerce and storefront"),
+    pytest.mark.woocommerce,
 ]
 
 CORES, SERVERS, STAGE_S, AIM = 0.25, 4, 90, 0.2
@@ -33,7 +32,7 @@ LIMITS = Limits(5.0, 0.01)  # a quarter of a core is slow even when idle
 @pytest.fixture(scope="module")
 def shop(bench: Bench) -> Iterator[DatabaseShop]:
     bench.control("latencies", clone_s=0, boot_s=0)
-    with with_database(bench.shop, bench.shop.folder) as shop, shop_of_site(shop, "--parts", PARTS):
+    with with_database(bench.shop, bench.shop.folder) as shop, shop_of_site(shop, "--parts", WOOCOMMERCE):
         shop.run("backup", "--yes")
         yield shop
 

@@ -9,7 +9,8 @@ import pytest
 from tests.bench.bench_lab import Tell
 from tests.payu.buyers import Buyer, payu_order
 from tests.payu.fake_payu import payu_server
-from tests.payu.shops import WOOCOMMERCE, shop
+from tests.payu.shops import shop
+from tests.support.woocommerce import WOOCOMMERCE
 
 ROUNDS = 5
 AIM_MORE_REQUESTS = 1

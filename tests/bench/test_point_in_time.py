@@ -1,6 +1,5 @@
 """What binlog archiving costs and saves, on lab VMs with the released WooCommerce and the archive on MinIO."""
 
-import os
 import threading
 import time
 from collections.abc import Iterator
@@ -16,14 +15,14 @@ from tests.lab.orders import connect, find_writer, writing
 from tests.lab.shop import Vm
 from tests.lab.wordpress_shop import shop_of_site
 from tests.support.waiting import eventually
+from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs.lab.shoppers import Orders, run_shopper
 from thems_jobs.netns import use_network
 
-PARTS = os.environ.get("WOOCOMMERCE_DIR", "")
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.timeout(3600),
-    pytest.mark.skipif(not PARTS, reason="not run: WOOCOMMERCE_DIR has no wordpress, woocommerce and storefront"),
+    pytest.mark.woocommerce,
 ]
 
 ORDERS, WARM_UP = 60, 10
@@ -38,7 +37,7 @@ def site(bench: Bench) -> Iterator[ArchivingShop]:
     with (
         with_database(bench.shop, bench.shop.folder) as shop,
         with_archive(shop) as archiving,
-        shop_of_site(shop, "--parts", PARTS, platform=archiving.platform),
+        shop_of_site(shop, "--parts", WOOCOMMERCE, platform=archiving.platform),
     ):
         yield archiving
 

@@ -20,12 +20,12 @@ from tests.bench.bench_lab import Tell
 from tests.bench.cpu_limits import find_cpu_controller, limit_cpu, read_children_cpu_s, read_cpu_s
 from tests.bench.shoppers import CHECKOUT, Shopper, fill_shop
 from tests.support.loopback_galera import LoopbackGalera, Node, loopback_galera
-from tests.support.loopback_shop import WOOCOMMERCE, LoopbackShop, loopback_shop
+from tests.support.loopback_shop import LoopbackShop, loopback_shop
 from tests.support.web_lab import WebLab
 
 pytestmark = [
     pytest.mark.timeout(1800),
-    pytest.mark.skipif(not WOOCOMMERCE, reason="not run: WOOCOMMERCE is not set to a WooCommerce directory"),
+    pytest.mark.woocommerce,
 ]
 
 AIM_CAPACITY = {3: 2.5, 5: 3.8}

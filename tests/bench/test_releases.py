@@ -7,8 +7,9 @@ from statistics import median
 import pytest
 
 from tests.bench.bench_lab import Tell
-from tests.support.loopback_shop import WOOCOMMERCE, loopback_shop
+from tests.support.loopback_shop import loopback_shop
 from tests.support.release_machine import WebMachine
+from tests.support.woocommerce import WOOCOMMERCE
 
 AIM_MORE, AIM_BEFORE = 1.05, 0.45
 PAGES, ROUNDS, FILES = 5, 9, 1650

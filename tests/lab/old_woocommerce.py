@@ -23,12 +23,11 @@ from tests.lab.wordpress_shop import picture
 from tests.support.old_site import ODD_TABLES, PREFIX, OldSite, build_ssh_command, run_old_site
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
+from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs import resources
 from thems_jobs.lab.shoppers import STORE, TEST_CUSTOMER
 from thems_jobs.netns import use_network
 
-PARTS = os.environ.get("WOOCOMMERCE_DIR", "")
-NEEDS_PARTS = pytest.mark.skipif(not PARTS, reason="not run: WOOCOMMERCE_DIR has no wordpress, woocommerce, storefront")
 PICTURE, DOWNLOAD = "/wp-content/uploads/2019/05/hat.png", "/wp-content/uploads/woocommerce_uploads/pattern.pdf"
 # Each is a request of its own. The first installs WordPress.
 SETUP = (
@@ -59,9 +58,9 @@ def run_old_woocommerce(home: Path, netns: Path, flavour: str, has_hpos: bool) -
     with run_old_site(home, f"http://127.0.0.1:{free_port()}", flavour) as site, pytest.MonkeyPatch.context() as patch:
         patch.setenv("THEMS_IMPORT_SSH", build_ssh_command(home))
         content = site.root / "wp-content"
-        shutil.copytree(Path(PARTS, "wordpress"), site.root, dirs_exist_ok=True)
-        shutil.copytree(Path(PARTS, "woocommerce"), content / "plugins/woocommerce")
-        shutil.copytree(Path(PARTS, "storefront"), content / "themes/storefront")
+        shutil.copytree(Path(WOOCOMMERCE, "wordpress"), site.root, dirs_exist_ok=True)
+        shutil.copytree(Path(WOOCOMMERCE, "woocommerce"), content / "plugins/woocommerce")
+        shutil.copytree(Path(WOOCOMMERCE, "storefront"), content / "themes/storefront")
         shutil.copytree(resources.find_resource("wordpress", "plugins", "thems-shop"), content / "plugins/thems-shop")
         for number, code in enumerate(SETUP):
             run_php(site, f"$url = '{site.url}'; $hpos = '{'yes' if has_hpos else 'no'}'; {code}", number == 0)

@@ -23,6 +23,7 @@ from tests.lab.orders import find_writer
 from tests.lab.real_lab import a_lab, connect, run_lab
 from tests.lab.shop import Vm
 from tests.support.waiting import eventually
+from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs.lab import full_disk
 from thems_jobs.lab.layout import LabLayout
 
@@ -45,8 +46,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WatchedShop]:
         yield WatchedShop(LabLayout(Path(up)), connect(LabLayout(Path(up))), folder)
         return
     with a_lab(tmp_path_factory.mktemp("lab")) as lab, watched(lab, folder) as shop:
-        parts = os.environ.get("WOOCOMMERCE", "").split(":")[-1]
-        run_in_lab(shop, "site", *(("--parts", parts) if parts else ()))
+        run_in_lab(shop, "site", *(("--parts", WOOCOMMERCE) if WOOCOMMERCE else ()))
         shop.run("wordpress-update", "--yes")
         shop.run("zabbix-sync")
         yield shop

@@ -1,6 +1,6 @@
 """A run that is killed at any step and repeated converges, leaves nothing behind and changes no unmanaged VM.
 
-`make test-nightly` kills after every kind of step; `make test-kill` uses a separate run for every single step.
+One test kills after every kind of step; another uses a separate run for every single step.
 In `make test`, test_scale_under_load.py kills one run at a moment derived from the seed.
 """
 
@@ -10,7 +10,7 @@ import pytest
 
 from tests.lab.shop import Shop, kill_in_turn, kill_when, later
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(600), pytest.mark.usefixtures("strangers")]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(600), pytest.mark.usefixtures("strangers")]
 
 UNTIL = later(4)
 UP = ("scale", "--tier", "web=3", "--event", "test", "--until", UNTIL, "--yes")
@@ -25,7 +25,6 @@ def to(shop: Shop, way: str) -> None:
         shop.run(*UP)
 
 
-@pytest.mark.nightly
 def test_runs_killed_after_every_kind_of_step_in_turn_still_end(shop: Shop) -> None:
     for way, (command, web) in WAYS.items():
         steps = kill_in_turn(lambda kill, command=command: shop.start(*command, on_step=kill))
@@ -33,7 +32,6 @@ def test_runs_killed_after_every_kind_of_step_in_turn_still_end(shop: Shop) -> N
         shop.expect_settled(web)
 
 
-@pytest.mark.every_step
 @pytest.mark.parametrize("index", range(1, MOST_STEPS + 1))
 @pytest.mark.parametrize("way", WAYS)
 def test_a_run_killed_after_its_nth_step_is_finished_by_the_next(shop: Shop, way: str, index: int) -> None:

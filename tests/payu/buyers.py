@@ -6,7 +6,8 @@ from urllib.parse import parse_qs, urljoin, urlsplit
 
 import requests
 
-from tests.payu.shops import WOOCOMMERCE, Shop, found
+from tests.payu.shops import Shop, found
+from tests.support.woocommerce import WOOCOMMERCE
 
 ADDRESS = {
     "billing_first_name": "Ada", "billing_last_name": "Buyer", "billing_email": "ada@example.com",

@@ -7,7 +7,7 @@ import pytest
 from tests.payu import shops
 from tests.payu.buyers import Buyer
 from tests.payu.fake_payu import PayU, payu_server
-from tests.payu.shops import WOOCOMMERCE, Shop
+from tests.payu.shops import Shop
 
 
 @pytest.fixture(scope="session")
@@ -45,10 +45,3 @@ def in_zloty(shop: Shop) -> Iterator[None]:
     shop.ask_quickly("update_option('woocommerce_currency', 'PLN');")
     yield
     shop.ask_quickly("update_option('woocommerce_currency', 'EUR');")
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Skip the tests that need a released WooCommerce if there is none."""
-    for item in items:
-        if item.get_closest_marker("woocommerce") and not WOOCOMMERCE:
-            item.add_marker(pytest.mark.skip(reason="needs a released WooCommerce: WOOCOMMERCE=PATH WORDPRESS=PATH"))

@@ -3,7 +3,8 @@
 from dataclasses import dataclass, replace
 from typing import Any
 
-from tests.payu.shops import WOOCOMMERCE, Shop
+from tests.payu.shops import Shop
+from tests.support.woocommerce import WOOCOMMERCE
 
 MAKE_IN_WOOCOMMERCE = """wp_set_current_user(0);
 $order = wc_create_order(['status' => 'pending', 'created_via' => 'checkout']);

@@ -1,7 +1,6 @@
 """A real WordPress on the local host: one database and two web servers.
 
-`WOOCOMMERCE=PATH` is an unpacked WooCommerce release, and `WORDPRESS=PATH` a WordPress version that supports it.
-Without them, the tests use the lab's small shop plugin on Debian's WordPress.
+Without a released WooCommerce, the tests use the lab's small shop plugin on Debian's WordPress.
 """
 
 import json
@@ -23,11 +22,11 @@ from tests.payu.fake_payu import PayU
 from tests.payu.programs import running
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
+from tests.support.woocommerce import WOOCOMMERCE
 
 REPOSITORY = Path(__file__).parents[2]
 RESOURCES = REPOSITORY / "resources" / "wordpress"
 CACHE = REPOSITORY / ".cache" / "wordpress"
-WOOCOMMERCE = os.environ.get("WOOCOMMERCE", "")
 CONFIG = """<?php
 define('DB_HOST', 'localhost:{socket}'); define('DB_NAME', 'shop');
 define('DB_USER', 'root'); define('DB_PASSWORD', ''); define('DB_CHARSET', 'utf8mb4');
@@ -74,8 +73,8 @@ if (function_exists('WC') && !get_page_by_path('classic')) {
 
 def wordpress() -> Path:
     """Return the directory of an unmodified WordPress."""
-    if given := os.environ.get("WORDPRESS"):
-        return Path(given)
+    if WOOCOMMERCE:
+        return Path(WOOCOMMERCE, "wordpress")
     subprocess.run(["sh", RESOURCES / "from-debian.sh", CACHE], check=True)
     return CACHE
 
@@ -217,7 +216,7 @@ def shop(home: Path, payu: PayU) -> Iterator[Shop]:
         (plugins / name).symlink_to(RESOURCES / "plugins" / name)
     active = ["thems-shop/thems-shop.php", "thems-payu/thems-payu.php"]
     if WOOCOMMERCE:
-        (plugins / "woocommerce").symlink_to(Path(WOOCOMMERCE).resolve())
+        (plugins / "woocommerce").symlink_to(Path(WOOCOMMERCE, "woocommerce").resolve())
         active.insert(0, "woocommerce/woocommerce.php")
     with member() as first:
         machines = tuple(f"http://127.0.0.1:{free_port()}" for _ in range(2))

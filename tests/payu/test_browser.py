@@ -10,7 +10,8 @@ from playwright.sync_api import Page, sync_playwright
 from tests.payu.buyers import product_id
 from tests.payu.fake_payu import PayU
 from tests.payu.orders import state
-from tests.payu.shops import WOOCOMMERCE, Shop
+from tests.payu.shops import Shop
+from tests.support.woocommerce import WOOCOMMERCE
 
 WAY = "#radio-control-wc-payment-method-options-thems_payu"
 PERSON = {"email": "ada@example.com", "given-name": "Ada", "family-name": "Buyer", "address-line1": "Main Street 1",

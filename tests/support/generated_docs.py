@@ -6,7 +6,9 @@ from typing import Any
 
 import typer
 
+from tests.support import results
 from tests.support.config_reference import render_config_reference
+from tests.support.markdown import render_table
 from tests.support.ports_reference import list_inbound_rows
 from tests.support.sandbox import CHECKOUT
 from thems_jobs import cli
@@ -28,6 +30,7 @@ def render_pages() -> dict[str, str]:
         "plugin-compatibility.md": render_plugins(),
         "ports.md": render_ports(),
         "renamed.md": render_renamed(),
+        results.PAGE.name: results.render_page(),
         **{
             f"{kind}.schema.json": json.dumps(build_json_schema(kind), indent=1) + "\n" for kind in ("platform", "site")
         },
@@ -43,7 +46,7 @@ def render_cli_reference() -> str:
         context = command.make_context(name, [], resilient_parsing=True)
         records = filter(None, (parameter.get_help_record(context) for parameter in command.params))
         rows = [(f"`{option}`", meaning) for option, meaning in records if "-completion" not in option]
-        lines += _render_table(("option", "meaning"), rows) if rows else []
+        lines += render_table(("option", "meaning"), rows) if rows else []
     return "\n".join(lines) + "\n"
 
 
@@ -58,7 +61,7 @@ def _walk(name: str, command: Any) -> Iterator[tuple[str, Any]]:
 
 def render_ports() -> str:
     """Return ports.md with a current table of inbound ports. The rest of the page is written by hand."""
-    return _replace_table("ports.md", _render_table(("role", "port", "from", "purpose"), list_inbound_rows()))
+    return _replace_table("ports.md", render_table(("role", "port", "from", "purpose"), list_inbound_rows()))
 
 
 def render_plugins() -> str:
@@ -71,9 +74,9 @@ def render_plugins() -> str:
         (kind, ", ".join(name for of, name in names if of == kind), conflict.reason, conflict.instead)
         for kind, conflict in known.conflicts.items()
     ]
-    lines = [*_render_table(("plugin", "version", "tried", "result"), tested), "", "## Conflicting plugins", ""]
+    lines = [*render_table(("plugin", "version", "tried", "result"), tested), "", "## Conflicting plugins", ""]
     lines.append('The plan warns about these. A plugin marked "not run" is listed for its purpose alone.')
-    lines += _render_table(("kind", "plugins", "reason", "instead"), conflicts)
+    lines += render_table(("kind", "plugins", "reason", "instead"), conflicts)
     return _replace_table("plugin-compatibility.md", lines)
 
 
@@ -106,19 +109,12 @@ def render_renamed() -> str:
     )
     lines = ["# Renamed commands, flags and keys", "", NOTICE, "", "Old commands, flags and keys work, with a warning."]
     for title, header, rows in tables:
-        lines += ["", f"## {title}", *_render_table(header, [tuple(f"`{cell}`" for cell in row) for row in rows])]
+        lines += ["", f"## {title}", *render_table(header, [tuple(f"`{cell}`" for cell in row) for row in rows])]
     return "\n".join(lines) + "\n"
 
 
 def _replace_last(key: str, name: str) -> str:
     return ".".join([*key.split(".")[:-1], name])
-
-
-def _render_table(header: tuple[str, ...], rows: list[tuple[str, ...]]) -> list[str]:
-    cells = [
-        [" ".join(cell.split()).replace("|", "\\|") for cell in row] for row in (header, ("---",) * len(header), *rows)
-    ]
-    return ["", *(f"| {' | '.join(row)} |" for row in cells)]
 
 
 if __name__ == "__main__":

@@ -22,9 +22,9 @@ from tests.support.mariadb_install import INSTALL_OPTIONS
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
 from tests.support.web_lab import WebLab
+from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs import resources
 
-WOOCOMMERCE = os.environ.get("WOOCOMMERCE", "").partition(":")[0]
 RUNNER = ROLES / "web" / "files" / "wordpress.php"
 ADMINISTRATOR = {"name": "admin", "email": "admin@shop.example", "password": "a-long-one"}
 LIMITS = {"password": 10, "login": 20, "xmlrpc": 20, "checkout": 20, "cart": 60, "search": 60, "page": 3000}

@@ -1,6 +1,6 @@
 """A real S3 server as one local process, with the users of the role `store`.
 
-It is MinIO, unless the environment variable WEED names a SeaweedFS binary.
+It is MinIO, unless the environment variable WEED names a SeaweedFS binary, or is "pinned".
 """
 
 import json
@@ -20,9 +20,11 @@ from minio.credentials import StaticProvider
 from urllib3.exceptions import InsecureRequestWarning
 
 from tests.support.conda_programs import install_package
+from tests.support.go_programs import fetch_pinned
 from tests.support.ports import free_port, reserve_port
 from tests.support.waiting import eventually
 from thems_jobs import resources
+from thems_jobs.core import binaries
 from thems_jobs.core.s3_policies import build_user_policy
 from thems_jobs.core.schema.store import BucketConfig, Store
 
@@ -75,7 +77,7 @@ def write_users(target: Path) -> None:
 
 def s3_server(folder: Path) -> AbstractContextManager[str]:
     """Run the server in a folder and yield its S3 endpoint, HOST:PORT."""
-    return run_seaweedfs(folder, Path(WEED)) if WEED else run_minio(folder)
+    return run_seaweedfs(folder) if WEED else run_minio(folder)
 
 
 def install_minio() -> Path:
@@ -124,9 +126,9 @@ def add_minio_user(endpoint: str, user: str, policy: dict[str, object], is_tls: 
 
 
 @contextmanager
-def run_seaweedfs(folder: Path, weed: Path) -> Iterator[str]:
+def run_seaweedfs(folder: Path) -> Iterator[str]:
     """Run SeaweedFS and yield HOST:PORT."""
-    users = folder / "s3.json"
+    weed, users = fetch_pinned(binaries.WEED) if WEED == "pinned" else WEED, folder / "s3.json"
     write_users(users)
     master, volume, filer, s3 = ports()
     command = [

@@ -71,7 +71,7 @@ class Service:
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
     folder = tmp_path_factory.mktemp("s3")
     (folder / "age-key").write_text(str(IDENTITY))
-    with run_seaweedfs(folder, Path(WEED)) if WEED else run_minio(folder, trustme.CA()) as endpoint:
+    with run_seaweedfs(folder) if WEED else run_minio(folder, trustme.CA()) as endpoint:
         url = f"{'http' if WEED else 'https'}://{endpoint}"
         store = replace(store_in(folder, **BUCKETS), ca_file=None if WEED else str(folder / "ca.pem"))
         Buckets(store, url).ensure(BUCKETS)

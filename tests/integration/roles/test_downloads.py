@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 
 from tests.support.look_alikes import DOWNLOADS, run_plugin
-from tests.support.loopback_shop import WOOCOMMERCE, LoopbackShop, loopback_shop
+from tests.support.loopback_shop import LoopbackShop, loopback_shop
 from tests.support.ports import free_port
 from tests.support.s3_server import HEALTH_PATH
 from tests.support.uploads_machines import machine_with_uploads, place, store_of_uploads
+from tests.support.woocommerce import WOOCOMMERCE
 
 pytestmark = [
     pytest.mark.nightly,

@@ -17,10 +17,11 @@ import trustme
 
 from tests.support.balancer_lab import ROLES
 from tests.support.look_alikes import DOWNLOADS, LANGUAGES, run_plugin
-from tests.support.loopback_shop import ADMINISTRATOR, WOOCOMMERCE, LoopbackShop, loopback_shop
+from tests.support.loopback_shop import ADMINISTRATOR, LoopbackShop, loopback_shop
 from tests.support.ports import free_port
 from tests.support.smtp_relay import Relay, smtp_relay
 from tests.support.uploads_machines import machine_with_uploads, place, store_of_uploads, way_to
+from tests.support.woocommerce import WOOCOMMERCE
 from thems_jobs import resources
 from thems_jobs.clients.shop_check import check_shop
 from thems_jobs.core.monitoring.shop import judge_health
@@ -47,7 +48,7 @@ def key(shop: LoopbackShop) -> tuple[str, str]:
 
 
 @pytest.mark.nightly
-@pytest.mark.skipif(not WOOCOMMERCE, reason="WOOCOMMERCE is not set to a WooCommerce directory")
+@pytest.mark.woocommerce
 def test_the_synthetic_check_notices_a_read_only_database(shop: LoopbackShop) -> None:
     def check_after(statement: str) -> str:
         unthrottle = "DELETE FROM shop.wp_options WHERE option_name = 'thems_shop_check'"

@@ -29,7 +29,7 @@ from tests.integration.roles.test_stock import ADA, OPEN
 from tests.integration.vm_tools.test_thems_galera_backups import SSH, UUID, Machine
 from tests.support.balancer_lab import ROLES
 from tests.support.loopback_galera import ACTIVATE
-from tests.support.loopback_shop import WOOCOMMERCE, LoopbackShop, loopback_shop
+from tests.support.loopback_shop import LoopbackShop, loopback_shop
 from tests.support.mysql_server import GOLDEN, JOBS_PASSWORD, SHOP_PASSWORD, MysqlServer, create_server
 from tests.support.ports import free_port
 from tests.support.sample_clusters import PERCONA
@@ -293,7 +293,7 @@ def test_the_barrier_needs_no_set_statement(server: MysqlServer, shop: LoopbackS
 
 
 @pytest.mark.nightly
-@pytest.mark.skipif(not WOOCOMMERCE, reason="WOOCOMMERCE is not set to a WooCommerce directory")
+@pytest.mark.woocommerce
 def test_woocommerce_takes_an_order(server: MysqlServer, shop: LoopbackShop) -> None:
     product = int(shop.php(f"{OPEN} wc_update_product_stock($product, 5);"))
     api = "/?rest_route=/wc/store/v1"

@@ -23,12 +23,11 @@ import requests
 import trustme
 
 from tests.support.loopback_galera import LAG_TRIGGER, LoopbackGalera, Node, loopback_galera
-from tests.support.loopback_shop import ADMINISTRATOR, WOOCOMMERCE, LoopbackShop, loopback_shop
+from tests.support.loopback_shop import ADMINISTRATOR, LoopbackShop, loopback_shop
 from tests.support.mysql_wire import Answer, Refusal, open_wires
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.timeout(900)]
-needs_woocommerce = pytest.mark.skipif(not WOOCOMMERCE, reason="WOOCOMMERCE is not set to a WooCommerce directory")
 
 QUERY_MONITOR = os.environ.get("QUERY_MONITOR", "")
 WRITER, READER = "shop-db-1", "shop-db-2"
@@ -384,7 +383,7 @@ def product(running: Site) -> int:
     )
 
 
-@needs_woocommerce
+@pytest.mark.woocommerce
 def test_the_cart_and_the_checkout_hold(product: int, site: Site) -> None:
     browser, store = site.browse(), f"{site.url}/wp-json/wc/store/v1"
     browser.headers["Nonce"] = browser.get(f"{store}/cart", timeout=120).headers["Nonce"]
@@ -398,7 +397,7 @@ def test_the_cart_and_the_checkout_hold(product: int, site: Site) -> None:
         assert "180" in browser.get(received, timeout=120).text.partition("woocommerce-order-overview__total")[2][:400]
 
 
-@needs_woocommerce
+@pytest.mark.woocommerce
 def test_action_scheduler_claims_its_actions(site: Site) -> None:
     (site.shop.release / "claim.php").write_text("""<?php require __DIR__ . '/wp-load.php';
         for ($i = 0; $i < 5; $i++) { as_schedule_single_action(time() - 60, 'test_hook', [$i]); }

@@ -17,12 +17,12 @@ import pytest
 import requests
 
 from tests.support.loopback_galera import loopback_galera
-from tests.support.loopback_shop import WOOCOMMERCE, LoopbackShop, loopback_shop
+from tests.support.loopback_shop import LoopbackShop, loopback_shop
 from tests.support.web_lab import WebLab
 
 pytestmark = [
     pytest.mark.timeout(3000),
-    pytest.mark.skipif(not WOOCOMMERCE, reason="WOOCOMMERCE is not set to a WooCommerce directory"),
+    pytest.mark.woocommerce,
 ]
 
 BUYERS, PIECES, ROUNDS = 12, 5, 20

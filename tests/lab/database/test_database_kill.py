@@ -1,6 +1,6 @@
 """Scaling runs on the database tier are killed and repeated while orders are written. No order may be lost.
 
-`make test-nightly` kills once per kind of step; `make test-kill` kills after every step of every VM.
+One test kills once per kind of step; the other kills after every step of every VM.
 """
 
 import pytest
@@ -44,6 +44,5 @@ def test_runs_killed_after_every_kind_of_step_in_turn_lose_no_order(shop: Databa
     kill_both_ways(shop, every_step=False, at_least=8)
 
 
-@pytest.mark.every_step
 def test_runs_killed_after_every_single_step_in_turn_lose_no_order(shop: DatabaseShop) -> None:
     kill_both_ways(shop, every_step=True, at_least=12)

@@ -9,7 +9,6 @@ import pytest
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.old_woocommerce import (
     DOWNLOAD,
-    NEEDS_PARTS,
     PICTURE,
     NewShop,
     buying,
@@ -23,7 +22,7 @@ from tests.lab.wordpress_shop import Browser, picture
 from tests.support.old_site import PREFIX, OldSite
 from thems_jobs.netns import use_network
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000), NEEDS_PARTS]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3000), pytest.mark.woocommerce]
 
 STOCK = f"SELECT post_id, meta_value FROM {{}}{PREFIX}postmeta WHERE meta_key = '_stock' ORDER BY 1"
 SALT = "echo md5(wp_salt('logged_in'));"

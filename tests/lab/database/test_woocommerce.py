@@ -1,9 +1,8 @@
-"""Released WooCommerce versions on lab VMs. Run: WOOCOMMERCE=FOLDER[:NEWER…] make test-nightly
+"""Released WooCommerce versions on lab VMs. Run: make test-all SHARDS=woocommerce WOOCOMMERCE=FOLDER[:NEWER…]
 
 Each directory has `wordpress`, `woocommerce` and `storefront`, unpacked. The shop is updated from each to the next.
 """
 
-import os
 from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
@@ -14,17 +13,17 @@ from tests.lab.database_shop import DatabaseShop
 from tests.lab.orders import connect
 from tests.lab.shop import later
 from tests.lab.wordpress_shop import Browser, edit, releases, shop_of_site, shopping
+from tests.support.woocommerce import RELEASES
 
-FOLDERS = [folder for folder in os.environ.get("WOOCOMMERCE", "").split(":") if folder]
 pytestmark = [
     pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400),
-    pytest.mark.skipif(not FOLDERS, reason="WOOCOMMERCE names no folder with wordpress, woocommerce and storefront"),
+    pytest.mark.woocommerce,
 ]  # fmt: skip
 
 
 @pytest.fixture
 def shop(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
-    with shop_of_site(database_shop, "--parts", FOLDERS[0]):
+    with shop_of_site(database_shop, "--parts", RELEASES[0]):
         yield database_shop
     database_shop.end_runs()
 
@@ -32,7 +31,7 @@ def shop(database_shop: DatabaseShop) -> Iterator[DatabaseShop]:
 def test_updates_an_event_and_a_rollback_succeed_while_customers_order(shop: DatabaseShop) -> None:
     assert "woocommerce" in Browser(shop).visit("GET", "/").text
     site = shop.layout.site / "site.yaml"
-    for older, newer in pairwise(FOLDERS):
+    for older, newer in pairwise(RELEASES):
         site.write_text(site.read_text().replace(older, newer))
         with shopping(shop):
             shop.do("wordpress-update", "--yes")

@@ -76,10 +76,10 @@ def test_plain_pytest_collects_every_file() -> None:
 @pytest.fixture
 def project(tmp_path: Path) -> Path:
     """A checkout with our pytest settings and root conftest.py, but without tests."""
-    for file in (CHECKOUT / "pyproject.toml", CHECKOUT / "tests" / "conftest.py", Path(sandbox.__file__).resolve()):
-        copy = tmp_path / file.relative_to(CHECKOUT)
+    for file in ("pyproject.toml", "tests/conftest.py", "tests/support/sandbox.py", "tests/support/woocommerce.py"):
+        copy = tmp_path / file
         copy.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(file, copy)
+        shutil.copy(CHECKOUT / file, copy)
     for package in ("tests", "tests/support"):
         (tmp_path / package / "__init__.py").touch()
     return tmp_path

@@ -88,6 +88,9 @@ BROKEN: Mapping[str, tuple[Facts, set[tuple[str, str]]]] = {
     "one that is unreachable": (
         crashed(stopped(9), Unknown("no route to host"), stopped(7)), {("recovery-unreadable", "shop-db-2")}
     ),
+    "one that runs outside the cluster, so that its position is not final": (
+        crashed(stopped(9), stopped(7), replace(WAITS, seqno=8)), {("recovery-unreadable", "shop-db-3")}
+    ),
     "one whose database starts": (crashed(stopped(9), stopped(8), WAITS), {("recovery-unreadable", "shop-db-3")}),
     "one that serves and says that it is empty": (
         crashed(stopped(9), stopped(-1, NIL_UUID), stopped(7)), {("recovery-unreadable", "shop-db-2")}

@@ -1,0 +1,117 @@
+"""The last result of each shard of `make test-all`, in tests/results.json, and the page that shows them."""
+
+import fcntl
+import json
+import os
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from xml.etree import ElementTree
+
+from tests.support import woocommerce
+from tests.support.markdown import render_table
+from tests.support.sandbox import CHECKOUT
+from tests.support.shards import LIMIT_S, Shard, list_shards
+
+RESULTS, PAGE = CHECKOUT / "tests" / "results.json", CHECKOUT / "docs" / "reference" / "test-results.md"
+
+
+@dataclass
+class Result:
+    """One run of a shard. `at` is UTC, in ISO 8601. `failed` has test names; `not_run` counts tests by reason."""
+
+    commit: str
+    at: str
+    seconds: int
+    passed: int = 0
+    failed: list[str] = field(default_factory=list)
+    not_run: dict[str, int] = field(default_factory=dict)
+
+    def add_junit(self, report: Path) -> None:
+        """Count the tests in pytest's JUnit XML, which repeats a test that is retried or also fails in its teardown."""
+        cases = ElementTree.parse(report).iter("testcase")  # noqa: S314 - pytest wrote it
+        for (_, name), case in {(case.get("classname"), case.attrib["name"]): case for case in cases}.items():
+            if case.find("failure") is not None or case.find("error") is not None:
+                self.failed.append(name)
+            elif (skipped := case.find("skipped")) is not None:
+                reason = skipped.get("message", "").partition("\n")[0].replace(str(CHECKOUT), ".")
+                self.not_run[reason] = self.not_run.get(reason, 0) + 1
+            else:
+                self.passed += 1
+
+
+def read_results() -> dict[str, Result]:
+    """Return the results by shard name."""
+    stored = json.loads(RESULTS.read_text()) if RESULTS.exists() else {}
+    return {name: Result(**values) for name, values in stored.items()}
+
+
+def store_result(shard: Shard, result: Result) -> None:
+    """Replace a shard's result and the page. Other shards may run at the same time."""
+    folder = os.open(RESULTS.parent, os.O_RDONLY)
+    try:
+        fcntl.flock(folder, fcntl.LOCK_EX)
+        results, new = read_results() | {shard.name: result}, RESULTS.with_suffix(".new")
+        names = sorted(results.keys() & {one.name for one in list_shards(RESULTS.parent)})
+        new.write_text(json.dumps({name: asdict(results[name]) for name in names}, indent=1) + "\n")
+        new.replace(RESULTS)
+        PAGE.write_text(render_page())
+    finally:
+        os.close(folder)
+
+
+def lacks_woocommerce(shard: Shard, result: Result) -> bool:
+    """Return whether tests were left out for lack of WooCommerce, and not on purpose."""
+    return woocommerce.MISSING in result.not_run and "WOOCOMMERCE" not in dict(shard.environment)
+
+
+def judge(shards: Sequence[Shard], results: Mapping[str, Result]) -> tuple[str, str]:
+    """Return "Passed", "Failed" or "Incomplete", and the sentences that say why."""
+    ran = {shard: results[shard.name] for shard in shards if shard.name in results}
+    passed, failed = sum(one.passed for one in ran.values()), sum(len(one.failed) for one in ran.values())
+    skipped, commits = sum(sum(one.not_run.values()) for one in ran.values()), {one.commit for one in ran.values()}
+    gaps = {
+        f"{len(shards) - len(ran)} of {len(shards)} shards have no result.": len(ran) < len(shards),
+        f"The results are from {len(commits)} commits.": len(commits) > 1,
+        "WooCommerce was missing.": any(lacks_woocommerce(*pair) for pair in ran.items()),
+    }
+    found = [sentence for sentence, applies in gaps.items() if applies]
+    counts = f"{passed:,} passed, {failed:,} failed, {skipped:,} not run."
+    return "Failed" if failed else "Incomplete" if found or not passed else "Passed", " ".join([counts, *found])
+
+
+def render_page() -> str:
+    """Return test-results.md."""
+    shards, stored = list_shards(RESULTS.parent), read_results()
+    results = {shard.name: stored[shard.name] for shard in shards if shard.name in stored}
+    verdict, why = judge(shards, results)
+    areas = [_summarize(area, shards, results) for area in dict.fromkeys(shard.area for shard in shards)]
+    reasons = sum((Counter(one.not_run) for one in results.values()), Counter[str]())
+    tables: dict[str, tuple[tuple[str, ...], list[tuple[str, ...]]]] = {
+        "Areas": (("area", "shards with a result", "passed", "failed", "not run"), areas),
+        "Failed": (("shard", "test"), [(f"`{name}`", f"`{t}`") for name, one in results.items() for t in one.failed]),
+        "Not run": (("tests", "reason"), [(str(count), reason) for reason, count in reasons.most_common()]),
+        "Shards": (("shard", "commit", "date", "minutes", "passed"), [_describe(*item) for item in results.items()]),
+    }
+    lines = [
+        "# Test results", "", "<!-- Generated by make test-all. Do not edit. -->", "",
+        "The last result of each shard of `make test-all`. CI runs `make test` on every commit, and is not shown here.",
+        "", f"**{verdict}.** {why}",
+    ]  # fmt: skip
+    for title, (header, rows) in tables.items():
+        lines += ["", f"## {title}", *render_table(header, rows)] if rows else []
+    return "\n".join(lines) + "\n"
+
+
+def _summarize(area: str, shards: Sequence[Shard], results: Mapping[str, Result]) -> tuple[str, ...]:
+    names = [shard.name for shard in shards if shard.area == area]
+    rows = [(one.passed, len(one.failed), sum(one.not_run.values())) for name in names if (one := results.get(name))]
+    counts = [f"{sum(column):,}" for column in zip(*rows, strict=True)] or ["", "", ""]
+    return area, f"{len(rows)} of {len(names)}", *counts
+
+
+def _describe(name: str, result: Result) -> tuple[str, ...]:
+    minutes = f"{result.seconds / 60:.0f}{' (too long)' if result.seconds > LIMIT_S else ''}"
+    total = result.passed + len(result.failed) + sum(result.not_run.values())
+    return f"`{name}`", result.commit, result.at[:10], minutes, f"{result.passed:,} of {total:,}"

@@ -1,0 +1,65 @@
+"""All tests and benchmarks, divided into shards. A shard is one pytest process, and needs no other."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+LIMIT_S = 20 * 60
+# Each test file below these is a shard, because it builds a lab or measures the whole computer.
+BY_FILE = ("lab", "bench")
+EXTERNAL = ("jenkins", "s3")  # they change a system of the user's
+# Into how many shards pytest-split divides those that would exceed LIMIT_S.
+SPLITS = {
+    "integration/jobs": 2, "integration/roles": 4, "simulation": 6, "payu": 2,
+    "lab/test_fault_matrix.py": 13, "lab/test_kill.py": 3, "lab/test_minio.py": 2, "lab/test_store.py": 3,
+    "lab/database/test_database_kill.py": 2, "lab/database/test_wordpress_faults.py": 2,
+}  # fmt: skip
+# They run against MinIO, and again against SeaweedFS.
+S3_TESTS = (
+    "clients/test_s3_contract.py", "clients/test_buckets.py", "clients/test_backups_in_bucket.py",
+    "clients/test_binlog_archive.py", "jobs/test_store_replicate.py", "roles/test_uploads.py",
+)  # fmt: skip
+# Some of them exist only for the lab's small shop.
+SMALL_SHOP_TESTS = ("integration/roles/test_loopback_shop.py",)
+
+
+@dataclass(frozen=True)
+class Shard:
+    """`name` begins with a path below tests/. `arguments` are pytest's; `environment` has (variable, value) pairs."""
+
+    name: str
+    arguments: tuple[str, ...]
+    environment: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def area(self) -> str:
+        """Its folder below tests/."""
+        path = self.name.partition(":")[0]
+        return str(Path(path).parent) if path.endswith(".py") else path.partition("/")[0]
+
+
+def list_shards(tests: Path) -> list[Shard]:
+    """Return the shards that cover every test file in the folder `tests`, the quick ones first."""
+    files = sorted(file.relative_to(tests) for file in tests.rglob("test_*.py"))
+    paths = dict.fromkeys(_find_path(file) for file in files if file.parts[0] not in EXTERNAL)
+    shards = [shard for path in paths for shard in _split(path)]
+    variants = (
+        Shard("integration:seaweedfs", tuple(f"tests/integration/{file}" for file in S3_TESTS), (("WEED", "pinned"),)),
+        Shard("integration:small-shop", tuple(f"tests/{file}" for file in SMALL_SHOP_TESTS), (("WOOCOMMERCE", ""),)),
+    )
+    shards += variants if (tests / "integration").exists() else ()
+    return sorted(shards, key=lambda shard: (shard.area == "bench", shard.name.startswith(BY_FILE)))
+
+
+def _find_path(file: Path) -> str:
+    depth = None if file.parts[0] in BY_FILE else 2 if file.parts[0] == "integration" else 1
+    return "/".join(file.parts[:depth])
+
+
+def _split(path: str) -> Iterator[Shard]:
+    is_serial = path.startswith((*BY_FILE, "payu"))
+    arguments = (f"tests/{path}", *(() if is_serial else ("-n", "2", "--dist", "loadfile")))
+    if path not in SPLITS:
+        yield Shard(path, arguments)
+    for group in range(1, SPLITS.get(path, 0) + 1):
+        yield Shard(f"{path}:{group}", (*arguments, f"--splits={SPLITS[path]}", f"--group={group}"))

@@ -1,0 +1,107 @@
+"""`make test-all` on a small project: it continues, and never reports green for what did not run."""
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.support import woocommerce
+from tests.support.sandbox import CHECKOUT
+from tests.support.shards import EXTERNAL, SPLITS, list_shards
+from tests.support.waiting import eventually
+
+SUPPORT = ("__init__", "markdown", "results", "run_all", "sandbox", "shards", "woocommerce")
+COPIED = (".gitignore", "pyproject.toml", "tests/__init__.py", "tests/conftest.py")
+PASSES = "def test_it(): pass"
+WAITS_ONCE = """import pathlib, time
+def test_it(request):
+    request.addfinalizer(pathlib.Path(".cache/cleaned").touch)
+    if not (began := pathlib.Path(".cache/began")).exists():
+        began.touch()
+        time.sleep(600)
+"""
+
+
+@dataclass
+class Project:
+    folder: Path
+
+    def commit(self, **tests: str) -> None:
+        for name, text in tests.items():
+            (self.folder / f"tests/lab/test_{name}.py").write_text(text)
+        script = "git init -q && git add . && git -c user.name=a -c user.email=a@example.com commit -qm tests"
+        subprocess.run(["sh", "-c", script], cwd=self.folder, check=True)
+
+    def start(self, *words: str, releases: Path | str = "") -> "subprocess.Popen[str]":
+        return subprocess.Popen(
+            [sys.executable, "-m", "tests.support.run_all", *words], cwd=self.folder, text=True,
+            env=os.environ | {"WOOCOMMERCE": str(releases)}, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        )  # fmt: skip
+
+    def run(self, code: int, *words: str, releases: Path | str = "") -> str:
+        with self.start(*words, releases=releases) as process:
+            said, _ = process.communicate()
+        assert process.returncode == code, said
+        return said
+
+    @property
+    def page(self) -> str:
+        return (self.folder / "docs/reference/test-results.md").read_text()
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Project:
+    for folder in ("tests/lab", "tests/support", "docs/reference"):
+        (tmp_path / folder).mkdir(parents=True)
+    for file in (*COPIED, *(f"tests/support/{name}.py" for name in SUPPORT)):
+        shutil.copy(CHECKOUT / file, tmp_path / file)
+    return Project(tmp_path)
+
+
+def test_every_test_file_is_in_a_shard() -> None:
+    tests = CHECKOUT / "tests"
+    paths = {CHECKOUT / word for shard in list_shards(tests) for word in shard.arguments if word.startswith("tests/")}
+    assert [path for path in paths if not path.exists()] == []
+    assert {tests / path for path in SPLITS} <= paths
+    left = [file for file in tests.rglob("test_*.py") if paths.isdisjoint({file, *file.parents})]
+    assert {file.parent.name for file in left} == set(EXTERNAL)
+
+
+def test_a_stopped_run_cleans_up_and_continues_with_the_same_shard(project: Project) -> None:
+    project.commit(a=PASSES, b=WAITS_ONCE)
+    with project.start() as first:
+        eventually((project.folder / ".cache/began").exists, "the second shard does not start", 120)
+        first.send_signal(signal.SIGTERM)
+        assert "The same command continues" in first.communicate()[0]
+    assert (project.folder / ".cache/cleaned").exists()
+    assert "**Incomplete.** 1 passed, 0 failed, 0 not run. 1 of 2 shards have no result." in project.page
+    project.commit()  # only the results
+    assert "Shard 1 of 1: lab/test_b.py" in project.run(0)
+    assert "**Passed.** 2 passed" in project.page
+
+    (project.folder / "tests/lab/test_a.py").write_text("def test_it(): assert False")
+    assert "Shard 1 of 1: lab/test_a.py" in project.run(1, "test_a")
+    assert "**Failed.** 1 passed, 1 failed, 0 not run. The results are from 2 commits." in project.page
+
+
+def test_a_shard_that_dies_has_failed(project: Project) -> None:
+    project.commit(a="import os\ndef test_it(): os._exit(9)")
+    project.run(1)
+    assert "| `lab/test_a.py` | `pytest exited with 9` |" in project.page
+
+
+def test_without_woocommerce_the_run_is_incomplete(project: Project) -> None:
+    project.commit(a=f"import pytest\n{PASSES}\n@pytest.mark.woocommerce\ndef test_shop(): pass")
+    assert "Incomplete: 1 passed, 0 failed, 1 not run. WooCommerce was missing." in project.run(3)
+    folder = project.folder / ".cache"
+    mistakes = project.run(2, "tset", releases=folder)
+    assert "no shard matches tset" in mistakes
+    assert f"{folder}/storefront is missing" in mistakes
+    for name in woocommerce.COMPONENTS:
+        (folder / name).mkdir()
+    assert "Passed: 2 passed" in project.run(0, releases=folder)
