@@ -351,6 +351,9 @@ def test_the_dry_run_shows_the_whole_night_and_its_digest_approves_it(shop: Shop
     outcome = run_scheduled_night(shop, plan.digest)
     assert outcome.message == "Done: 3 VMs upgraded (balancer 2, monitor 1)."
     assert {step.key for step in outcome.steps if step.target != "record"} <= {step.key for step in plan.steps}
+    served = [step.key for step in outcome.steps if step.action in (Action.BAKE, Action.SERVE)]
+    assert [step.key for step in plan.steps if step.key in served] == served, "the plan has the order of the night"
+    assert [one.machine for one in plan.changes if "canary" in one.why] == ["shop-balancer-3", "shop-monitor-1"]
     assert read(shop.record.description, "shop").approved is None
     assert run_scheduled_night(shop).message.startswith("Nothing to do")
 

@@ -110,7 +110,10 @@ def _plan_next(platform: Platform, facts: Facts, tier: str, machine: str, skippe
     def replacing(some: Sequence[str]) -> Plan:
         # Retained VMs keep their unshipped logs, and ship them if they are started again.
         patient = not platform.rollback_retention_hours
-        return plan_tiers(platform, facts, wanted, replaced=frozenset(some), patient=patient)
+        plan = plan_tiers(platform, facts, wanted, replaced=frozenset(some), patient=patient)
+        why = f"replaces {some[0]}" if len(some) == 1 else "replaces an outdated VM"
+        changes = tuple(replace(one, why=why) if some and one.kind == "create" else one for one in plan.changes)
+        return replace(plan, changes=changes)
 
     names += _select_batch(platform, facts, tier, machine, wanted[tier], skipped)
     while len(names) > 1:
@@ -199,7 +202,8 @@ def _with_canary(platform: Platform, facts: Facts, tier: str, changing: str, pla
         step for each in plan.steps
         for step in ([*first, replace(each, after=each.after | {promote.key})] if each is serve else [each])
     ]  # fmt: skip
-    return replace(plan, steps=tuple(_with_reason(step, serve.target) for step in steps))
+    changes = tuple(replace(c, why=f"canary; {c.why}") if c.machine == serve.target else c for c in plan.changes)
+    return replace(plan, steps=tuple(_with_reason(step, serve.target) for step in steps), changes=changes)
 
 
 def _add_smoke_test(plan: Plan, canary: str) -> Plan:
