@@ -1,4 +1,4 @@
-"""The network namespace of the VMs (`reach.netns`), and the way back to the host's, which has the internet access."""
+"""The network namespace of the VMs (`reach.netns`), and the host's, which has the internet access."""
 
 import ctypes
 import errno

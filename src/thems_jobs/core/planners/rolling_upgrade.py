@@ -202,7 +202,10 @@ def _with_canary(platform: Platform, facts: Facts, tier: str, changing: str, pla
         step for each in plan.steps
         for step in ([*first, replace(each, after=each.after | {promote.key})] if each is serve else [each])
     ]  # fmt: skip
-    changes = tuple(replace(c, why=f"canary; {c.why}") if c.machine == serve.target else c for c in plan.changes)
+    changes = tuple(
+        replace(one, why=f"canary; {one.why}") if one.machine == serve.target and one.kind != "discard" else one
+        for one in plan.changes
+    )
     return replace(plan, steps=tuple(_with_reason(step, serve.target) for step in steps), changes=changes)
 
 
