@@ -65,7 +65,6 @@ nav:
       - reference/exit-codes.md
       - reference/doctor.md
       - reference/environment.md
-      - reference/renamed.md
       - reference/test-results.md
       - reference/proxmox.md
       - reference/ports.md

@@ -17,7 +17,6 @@ import yaml
 from tests.lab.shop import Shop
 from thems_jobs import resources
 from thems_jobs.config.platform_file import read_platform
-from thems_jobs.core.renamed import CONFIG_KEYS
 from thems_jobs.lab import faults
 from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, compute_tier_digest
 
@@ -25,13 +24,26 @@ SHORT = os.environ.get("THEMS_BENCH") == "short"  # only checks that the benchma
 CLONE_S, BOOT_S, CLONE_SLOTS = (3, 2, 4) if SHORT else (20, 15, 4)  # of a real cluster, simulated in the lab
 BEFORE, AFTER = 2, 4 if SHORT else 10
 
+# In lab.yaml: the key in the baseline versions -> today's name of its last part.
+OLD_KEYS = {
+    "balancing.address": "vip",
+    "balancing.unlimited": "rate_limit_allowlist",
+    "database.cluster.address": "vip",
+    "shop.address": "url",
+    "shop.site": "manifest",
+    "shop.folder": "cache_folder",
+    "shop.mail_relay": "smtp_relay",
+    "timeouts.up_s": "health_check_s",
+    "timeouts.patience_s": "gate_s",
+}
+
 Tell = Callable[[str], None]
 
 
 def use_old_keys(text: str) -> str:
-    """Return a platform file with the old key names, which both this version and earlier ones accept."""
+    """Return the lab's platform file with the key names of the baseline versions."""
     document = yaml.safe_load(text)
-    for old, new in reversed(CONFIG_KEYS["platform"].items()):  # keys before their renamed parents
+    for old, new in reversed(OLD_KEYS.items()):  # keys before their renamed parents
         *parents, name = old.split(".")
         section = reduce(lambda parent, key: parent.get(key) or {}, parents, document)
         if new in section:
@@ -51,16 +63,15 @@ class Bench:
 
         It builds its own templates, because it would have to reconfigure this version's.
         """
-        checkout = os.environ.get("EARLIER")
-        earlier = replace(self.shop, program=Path(checkout, ".venv/bin/thems-jobs")) if checkout else self.shop
-        platform = self.shop.layout.platform
-        text = platform.read_text()
-        platform.write_text(use_old_keys(text) if checkout else text)
+        earlier, old = self.shop, self.shop.layout.platform.with_name("earlier.yaml")
+        if checkout := os.environ.get("EARLIER"):
+            old.write_text(use_old_keys(self.shop.layout.platform.read_text()))
+            earlier = replace(self.shop, program=Path(checkout, ".venv/bin/thems-jobs"), platform_file=old)
         try:
             earlier.run("template", "build", *tiers, "--yes")
             yield earlier
         finally:
-            platform.write_text(text)
+            old.unlink(missing_ok=True)
         self.shop.run("template", "build", *tiers, "--yes")
 
     def control(self, do: str, **keys: Any) -> dict[str, Any]:

@@ -220,6 +220,7 @@ class Shop:
     folder: Path  # for platform files and reports
     foreign: dict[int, str] = field(default_factory=dict)  # digests of unmanaged VMs, which must not change
     program: Path = PROGRAM
+    platform_file: Path | None = None  # instead of the lab's
     runs: list[Run] = field(default_factory=list)  # of the current test
 
     # The command line
@@ -238,7 +239,8 @@ class Shop:
         if arguments[0] in REPORTING or (arguments[0] == "import" and arguments[1] != "convert"):
             report_dir = self.folder / mark
             command += ["--report-dir", str(report_dir)]
-        environment = {**os.environ, MARK: mark, "THEMS_PLATFORM": str(platform or self.layout.platform)}
+        platform = platform or self.platform_file or self.layout.platform
+        environment = {**os.environ, MARK: mark, "THEMS_PLATFORM": str(platform)}
         process = subprocess.Popen(
             command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
             text=True, errors="replace", start_new_session=True,

@@ -13,8 +13,8 @@ INTRODUCTION = """\
 
 <!-- Generated from the models in src/thems_jobs. Edit the docstring below a field, not this file. -->
 
-All configuration files are YAML. `thems-jobs validate` checks them offline. An unknown key is an error. A renamed key
-still works, with a warning that gives its new name. Editors can complete and check keys with the JSON Schemas of the
+All configuration files are YAML. `thems-jobs validate` checks them offline. An unknown key is an error.
+Editors can complete and check keys with the JSON Schemas of the
 [platform file](platform.schema.json) and the [site manifest](site.schema.json).
 
 *Required* means required if the enclosing section is present. `NAME` stands for a name of your choice.

@@ -34,9 +34,8 @@ from thems_jobs.cli import (
     store,
     up,
 )
-from thems_jobs.cli.errors import ABORTED, OK, print_error, report_crash, show_warnings, warn_renamed
+from thems_jobs.cli.errors import ABORTED, OK, print_error, report_crash, show_warnings
 from thems_jobs.cli.notify import notify_error
-from thems_jobs.core.renamed import translate_arguments
 from thems_jobs.errors import StepFailed, ThemsError
 
 THREADS_END_S = 3.0  # time to wait for abandoned threads; Jenkins kills the process 20 s after SIGTERM
@@ -167,8 +166,6 @@ def run() -> int:
     """Run the command in sys.argv. Return its exit code, unless it raises SystemExit."""
     try:
         show_warnings()
-        sys.argv[1:], renamed = translate_arguments(sys.argv[1:])
-        warn_renamed(renamed)
         app(prog_name="thems-jobs")
     except ThemsError as error:
         code = print_error(error)

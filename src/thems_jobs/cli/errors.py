@@ -2,7 +2,6 @@
 
 import os
 import sys
-from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from types import SimpleNamespace
@@ -88,12 +87,6 @@ def report_crash(error: Exception) -> int:
     where = f"its traceback is in {path}" if path else "its traceback could not be saved"
     print(f"thems-jobs has a bug: {text}; {where}. Running the command again is safe.", file=sys.stderr)
     return CRASHED
-
-
-def warn_renamed(names: Mapping[str, str]) -> None:
-    """Print a deprecation warning on stderr for each entry of `names` (old name -> new name)."""
-    for old, new in names.items():
-        print(f"Warning: `{old}` is deprecated; use `{new}`.", file=sys.stderr)
 
 
 def show_warnings() -> None:

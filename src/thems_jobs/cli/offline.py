@@ -10,9 +10,7 @@ import typer
 
 from thems_jobs import resources
 from thems_jobs.cli import execute
-from thems_jobs.cli.errors import warn_renamed
 from thems_jobs.cli.options import add_shared_options
-from thems_jobs.core.renamed import REFERENCES
 from thems_jobs.errors import UsageError
 from thems_jobs.run.invocation import Invocation
 
@@ -100,9 +98,6 @@ def explain(
     pages = {page.stem: page for page in resources.find_files(resources.find_runbooks_dir(), "*.md")}
     index = pages.pop("README")
     reference = reference.lower().removesuffix(".md")
-    if reference in REFERENCES:
-        warn_renamed({reference: REFERENCES[reference]})
-        reference = REFERENCES[reference]
     if reference and reference not in pages:
         close = ", ".join(difflib.get_close_matches(reference, pages))
         error = f"found {reference!r}, expected the name of a runbook{f' (did you mean {close}?)' if close else ''}."

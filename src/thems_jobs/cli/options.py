@@ -53,7 +53,7 @@ def _load_parameter_file(ctx: typer.Context, path: Path | None) -> Path | None:
             long = [option.removeprefix("--") for option in parameter.opts if option.startswith("--")]
             known |= dict.fromkeys(long or [parameter.name], parameter.name)
             options[parameter.name] = f"--{long[0]}" if long else ""
-    ctx.default_map, CURRENT.form = read_parameters(path, ctx.command_path.partition(" ")[2], known)
+    ctx.default_map, CURRENT.form = read_parameters(path, known)
     CURRENT.options = {options[name]: value for name, value in ctx.default_map.items() if name not in PER_BUILD_OPTIONS}
     return path
 

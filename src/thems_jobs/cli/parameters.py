@@ -8,10 +8,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from thems_jobs.cli.errors import warn_renamed
 from thems_jobs.config.events_file import EVENT_NAME, NAME_HINT, read_events
 from thems_jobs.config.yaml_loader import read_text
-from thems_jobs.core.renamed import FLAGS
 from thems_jobs.core.runs.events import Event
 from thems_jobs.core.schema.platform import ConfigError, Platform
 from thems_jobs.core.times import TIME_HINT, TimeParseError, parse_time
@@ -167,10 +165,10 @@ def suggest_name(name: str, known: Collection[str]) -> str:
     return f" (did you mean {close[0]}?)" if close else ""
 
 
-def read_parameters(path: Path, command: str, known: Mapping[str, str]) -> tuple[dict[str, Any], dict[str, str]]:
+def read_parameters(path: Path, known: Mapping[str, str]) -> tuple[dict[str, Any], dict[str, str]]:
     """Read a JSON file of options by long name. Return the values by parameter name, and the form's fields by option.
 
-    `known` maps the long names of `command` to its parameter names. Null and empty values are dropped. The file's
+    `known` maps the command's long names to its parameter names. Null and empty values are dropped. The file's
     `form` names the Jenkins form's fields: {"tier web": "WEB"}. Raise UsageError with all validation errors.
     """
     try:
@@ -183,10 +181,7 @@ def read_parameters(path: Path, command: str, known: Mapping[str, str]) -> tuple
     if not isinstance(form, dict):
         raise UsageError("usage", str(path), ['form: expected an object, for example {"tier web": "WEB"}.'])
     for key, value in data.items():
-        flag = f"--{key.replace('_', '-')}"
-        if new := FLAGS.get(command, {}).get(flag):
-            warn_renamed({flag: new})
-        name = known.get((new or flag).removeprefix("--"))
+        name = known.get(key.replace("_", "-"))
         if name is None:
             expected = ", ".join(known) + suggest_name(key, known)
             errors.append(f"{key}: found an unknown name, expected one of {expected}.")

@@ -21,7 +21,7 @@ MODELS: dict[str, Any] = {"platform": Platform, "site": Manifest, "calendar": li
 def build_json_schema(kind: Literal["platform", "site", "calendar"], *, with_preset: bool = True) -> dict[str, Any]:
     """Return the JSON Schema (draft 2020-12) of a configuration file.
 
-    It covers keys and types, without deprecated keys. Only the loaders check value ranges and cross-references.
+    It covers keys and types. Only the loaders check value ranges and cross-references.
     Unless `with_preset`, each section lists the keys that it requires in a platform file without `preset`.
     """
     schema = TypeAdapter(MODELS[kind]).json_schema()

@@ -12,7 +12,6 @@ import yaml
 from cryptography import x509
 
 from thems_jobs.config.certificate_file import read_certificate
-from thems_jobs.config.old_keys import translate_old_keys
 from thems_jobs.config.yaml_loader import Document, KeyPath, parse_as, read_document, read_text
 from thems_jobs.core import preset
 from thems_jobs.core.roles.balancer import list_certificate_domains
@@ -48,7 +47,7 @@ def read_platform(path: Path, environment: Mapping[str, str] = os.environ) -> Pl
 
 def parse_platform(document: Document, environment: Mapping[str, str] = os.environ) -> Platform:
     """Do what `read_platform` does, for a file that is parsed already."""
-    document = expand_preset(translate_old_keys(document, "platform"))
+    document = expand_preset(document)
     platform = parse_as(document, Platform)
     _raise_errors(document, validate(platform))
     return _resolve_paths(platform, document.path.resolve().parent, environment)
@@ -65,7 +64,7 @@ def expand_preset(document: Document) -> Document:
 
 def format_expanded(path: Path) -> str:
     """Return a valid platform file as YAML that needs no `preset`, because it has all of its defaults."""
-    data = expand_preset(translate_old_keys(read_document(path, "platform file"), "platform")).data
+    data = expand_preset(read_document(path, "platform file")).data
     return yaml.safe_dump({key: data[key] for key in data if key != "preset"}, sort_keys=False, width=120)
 
 

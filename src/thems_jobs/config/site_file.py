@@ -4,7 +4,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from thems_jobs.config.old_keys import translate_old_keys
 from thems_jobs.config.yaml_loader import (
     Document,
     KeyPath,
@@ -25,7 +24,7 @@ SHORTHANDS = {"mu_plugins": "path", "drop_ins": "path", "root_files": "path", "r
 
 def read_manifest(path: Path) -> Manifest:
     """Load and validate a site manifest. Raise UsageError with all validation errors."""
-    document = translate_old_keys(read_document(path, "site manifest"), "site")
+    document = read_document(path, "site manifest")
     if isinstance(document.data, dict):
         document = replace(document, data={key: _expand_shorthand(key, value) for key, value in document.data.items()})
     site = parse_as(document, Manifest)

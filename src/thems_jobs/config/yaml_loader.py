@@ -13,7 +13,6 @@ from typing import Any, Literal, TypeVar
 import yaml
 from pydantic import TypeAdapter, ValidationError
 
-from thems_jobs.core.renamed import REMOVED_CONFIG_KEYS
 from thems_jobs.core.schema.platform import ConfigError
 from thems_jobs.errors import UsageError
 
@@ -156,8 +155,6 @@ def _reader(shape: Any) -> TypeAdapter[Any]:
 
 def _convert_error(kind: str, place: KeyPath, found: object, shape: Any) -> ConfigError:
     path = format_key_path(place) or "the file"
-    if path in REMOVED_CONFIG_KEYS:
-        return ConfigError(path, "a key that was removed", f"{REMOVED_CONFIG_KEYS[path]} instead")
     if kind == "unexpected_keyword_argument":
         known = [field.name for field in fields(_shape_at(shape, place[:-1]))]
         close = difflib.get_close_matches(str(place[-1]), known, 1)

@@ -15,7 +15,7 @@ FUSE = Path("/run/lab/fuse")  # the VMs' /dev/fuse, needed to mount the upload b
 SHOP_NAME = "shop.localhost"
 SHOP_PORT = 8077  # on the host's loopback, for a browser
 SHOP_HTTPS_PORT = 8078  # on the host's loopback and on the load balancers, once they terminate TLS
-# The shop's URL in the platform file. Labs started before the key was renamed have `address`.
+# The shop's URL in the platform file. The baseline versions of benchmarks call the key `address`.
 ADDRESS = re.compile(rf"(?:(?<=^  url: )|(?<=^  address: ))https?://{SHOP_NAME}:\d+$", re.MULTILINE)
 FROM_INIT = (".gitignore", "README.md", "events.yaml", "certs", "jenkins", "secrets")  # what `thems-jobs init` writes
 

@@ -15,7 +15,6 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from shutil import copytree
-from typing import Any
 
 import pytest
 import typer
@@ -28,7 +27,6 @@ from thems_jobs import __version__, cli, resources
 from thems_jobs.cli import errors, execute
 from thems_jobs.clock import SystemClock
 from thems_jobs.config.platform_file import read_platform
-from thems_jobs.core import renamed
 from thems_jobs.core.notifications import build_notification
 from thems_jobs.core.outcome import ExitCode
 from thems_jobs.core.plan import Refusal
@@ -36,7 +34,6 @@ from thems_jobs.core.record import Lease, Record
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import UsageError
 from thems_jobs.jobs import provision, scale
-from thems_jobs.lab.cli import app as lab_app
 from thems_jobs.netns import enter_network
 from thems_jobs.output.terminal import render_command
 from thems_jobs.run.host import identify_user
@@ -402,51 +399,12 @@ def test_version_flag_and_command_agree(run: Run) -> None:
     assert run("--version") == run("version") == (0, f"thems-jobs {__version__}\n", "")
 
 
-def find_options(words: list[str]) -> set[str]:
-    """Return the options of the command with this path, such as ["lab", "up"]."""
-    command: Any = typer.main.get_command(lab_app if words[0] == "lab" else cli.app)
-    for word in words[words[0] == "lab" :]:
-        command = command.commands[word]
-    return {option for parameter in command.params for option in parameter.opts}
-
-
-@pytest.mark.parametrize(("old", "new"), renamed.COMMANDS.items())
-def test_an_old_command_runs_the_new_one_with_a_warning(run: Run, old: str, new: str) -> None:
-    code, out, err = run(*old.split(), "--help")
-    assert (code, err) == (0, f"Warning: `{old}` is deprecated; use `{new}`.\n")
-    assert out.startswith(f"Usage: thems-jobs {new} ")
-    *command, last = old.split()
-    if last.startswith("--"):  # a flag that became a command, wherever it stands
-        assert last not in find_options(command)
-        assert renamed.translate_arguments([*command, "--platform", "p", last])[0] == [new, "--platform", "p"]
-        return
-    with pytest.raises(KeyError):
-        find_options(old.split())
-
-
-@pytest.mark.parametrize(
-    ("command", "old", "new"), [(command, *pair) for command, flags in renamed.FLAGS.items() for pair in flags.items()]
-)
-def test_an_old_flag_becomes_the_new_one_with_a_warning(
-    run: Run, tmp_path: Path, command: str, old: str, new: str
+def test_reports_show_parameters_as_flags_and_synonyms_do_not_warn(
+    run: Run, platform_file: Path, tmp_path: Path
 ) -> None:
-    words, warning = command.split(), f"Warning: `{old}` is deprecated; use `{new}`.\n"
-    assert {old, new} & find_options(words) == {new}
-    assert run(*words, "--help", old, "1")[::2] == (0, warning)
-    assert renamed.translate_arguments([*words, f"{old}=1", "--", old])[0] == [*words, f"{new}=1", "--", old]
-    if "--parameters" in find_options(words):
-        (tmp_path / "p.json").write_text(json.dumps({old.removeprefix("--"): 1}))
-        err = run(*words, "--parameters", tmp_path / "p.json")[2]
-        assert err.startswith(warning)
-        assert "unknown name" not in err
-
-
-def test_reports_show_the_new_names_and_synonyms_do_not_warn(run: Run, platform_file: Path, tmp_path: Path) -> None:
-    (tmp_path / "p.json").write_text(json.dumps({"avoid": "pve1", "yes": True}))
+    (tmp_path / "p.json").write_text(json.dumps({"exclude-node": "pve1", "yes": True}))
     _, out, _ = run("provision", "--platform", platform_file, "--json", "--parameters", tmp_path / "p.json")
     assert json.loads(out)["command"].endswith("--json --exclude-node pve1 --yes")
-    _, out, _ = run("make-ready", "--platform", platform_file, "--json", "-y")
-    assert json.loads(out)["command"].startswith("thems-jobs warm-pool ")
     (tmp_path / "p.json").write_text(json.dumps({"plan": True}))
     for dry_run in (["--plan"], ["--parameters", tmp_path / "p.json"]):
         code, _, err = run("provision", "--platform", platform_file, *dry_run)
@@ -464,14 +422,8 @@ def test_explain_prints_a_runbook_or_the_index_or_close_matches(run: Run) -> Non
     assert run("explain", "../index")[0] == 2
 
 
-def test_explain_accepts_old_references_upper_case_and_file_names(run: Run) -> None:
-    runbooks = resources.find_runbooks_dir()
+def test_explain_accepts_upper_case_and_file_names(run: Run) -> None:
     assert run("explain", "NO-QUORUM.md") == run("explain", "no-quorum")
-    for old, new in renamed.REFERENCES.items():
-        assert not (runbooks / f"{old}.md").exists()
-        assert (runbooks / f"{new}.md").exists()
-    warning = "Warning: `wrong-file` is deprecated; use `config-invalid`.\n"
-    assert run("explain", "wrong-file") == (0, (runbooks / "config-invalid.md").read_text(), warning)
 
 
 def test_a_long_command_is_not_cropped(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,7 @@ from thems_jobs import resources
 from thems_jobs.config.json_schema import build_json_schema
 
 SITE = "title: Shop\ntheme: storefront\n"
-RENAMED = (Path(__file__).parents[2] / "data" / "renamed_keys" / "example-new.yaml").read_text()
+ALL_SECTIONS = (Path(__file__).parents[2] / "data" / "all-sections.yaml").read_text()
 
 
 def find_errors(kind: Any, text: str) -> list[str]:
@@ -36,7 +36,7 @@ def test_the_schema_is_valid_and_describes_every_key(kind: Any) -> None:
 def test_the_shipped_files_match_their_schemas() -> None:
     shipped = resources.find_files(resources.find_resource("platforms"), "*.yaml")
     assert shipped
-    for text in (whole_example(), RENAMED, *(path.read_text() for path in shipped)):
+    for text in (whole_example(), ALL_SECTIONS, *(path.read_text() for path in shipped)):
         assert find_errors("platform", text) == []
     assert find_errors("site", resources.find_resource("wordpress", "site.yaml").read_text()) == []
 
@@ -48,7 +48,7 @@ def test_the_site_schema_accepts_the_shorthand_for_components(text: str) -> None
 
 @pytest.mark.parametrize("key", ["time_zone", "pool", "php_workers", "object_lock_days", "password_reset"])
 def test_the_platform_schema_rejects_an_unknown_key_at_any_depth(key: str) -> None:
-    assert find_errors("platform", RENAMED.replace(f"{key}:", f"{key}x:"))
+    assert find_errors("platform", ALL_SECTIONS.replace(f"{key}:", f"{key}x:"))
 
 
 @pytest.mark.parametrize("text", ["titel: Shop", "plugins: {a: {directory: a}}", "core: [6]"])

@@ -198,7 +198,6 @@ DATABASE = with_proxysql(with_database())
 @pytest.mark.parametrize(
     ("old", "new", "sentence"),
     [
-        ("keep_daily: 14", "keep: 7", r"backup\.keep: .*removed, expected keep_daily, keep_weekly and keep_monthly"),
         (
             "keep_daily: 14",
             "max_age_s: 0",

@@ -12,8 +12,7 @@ from thems_jobs import __version__, resources
 from thems_jobs.cli import app
 
 CHECKOUT = Path(__file__).parents[3]
-NOT_JOBS = ("themsJob", "makeReady", "storeCopy")  # the shared step, and deprecated names that only forward
-STEPS = sorted(path for path in (CHECKOUT / "vars").glob("*.groovy") if path.stem not in NOT_JOBS)
+STEPS = sorted(path for path in (CHECKOUT / "vars").glob("*.groovy") if path.stem != "themsJob")
 COMMAND = re.compile(
     r"'((?:scale|provision|os-upgrade|os-rollback|galera-health|jobs-sync|backup|restore-test|restore|wordpress-update|"
     r"wordpress-rollback|certificate|daily-report|zabbix-sync|store-replicate|warm-pool|maintenance|purge|"

@@ -12,9 +12,11 @@ from pathlib import Path
 
 import pytest
 
+from thems_jobs import resources
 from thems_jobs.clients.backups import Backups, Folder, bucket
 from thems_jobs.clients.s3.replication import SOURCE_ETAG_HEADER
 from thems_jobs.clients.zabbix import TIER, VMID
+from thems_jobs.config.platform_file import read_platform
 from thems_jobs.core import record, replication
 from thems_jobs.core.facts import ImageStamp, Phase, Promotion, Stamp, TemplateStage, format_build
 from thems_jobs.core.jenkins.definitions import MARKER, format_marker
@@ -25,10 +27,12 @@ from thems_jobs.core.monitoring import hosts, templates
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.record import Approval, Claim, Intent, Lease, Record, ReleaseState
+from thems_jobs.core.roles.balancer import DEFAULT_RATE_LIMITS
 from thems_jobs.core.roles.database.retention import RetentionPolicy
 from thems_jobs.core.runs import approval, claims
 from thems_jobs.core.schema.zabbix import derive_secret
 from thems_jobs.core.shop import lockfile
+from thems_jobs.ops.ansible_vars import collect_variables
 from thems_jobs.ops.inventory.templates import TAG
 from thems_jobs.ops.monitoring.logs import build_log_entry
 
@@ -209,3 +213,12 @@ def test_stored_names_are_still_in_use(group):
     files = [path for glob in group["in"] for path in ROOT.glob(glob) if path.is_file() and path.suffix != ".pyc"]
     text = "\n".join(path.read_text(encoding="utf-8", errors="replace") for path in files)
     assert [name for name in group["names"] if not re.search(rf"{re.escape(name)}(?!(?<=\w)[\w-])", text)] == []
+
+
+def test_haproxy_keeps_the_old_name_of_the_password_reset_bucket() -> None:
+    """Deployed releases send that name in X-Costly."""
+    limits = collect_variables(read_platform(resources.find_resource("platforms", "lab.yaml"), {}), "balancer")[
+        "balancer_rate_limits"
+    ]
+    assert limits["password"] == DEFAULT_RATE_LIMITS["password_reset"]
+    assert "password_reset" not in limits

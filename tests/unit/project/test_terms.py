@@ -35,7 +35,7 @@ RETIRED = {
 # Zabbix derives UUIDs from these template names, and running simulated labs have this directory, so they must stay.
 STORED = re.compile(r"thems-jobs (web|database) machine|directory / \"pretended\"|simulated: pretended")
 # These list old names on purpose.
-EXEMPT = ("tests/data/", "core/renamed.py", "reference/renamed.md", "test_renamed", "test_terms.py")
+EXEMPT = ("tests/data/", "core/renamed.py", "test_terms.py")
 FOLDERS = (".ci", "docs", "findings", "jobs", "resources", "src", "tests", "vars")
 PATTERN = re.compile(r"\b(?:{})\b".format("|".join(RETIRED).replace(" ", r"[\s#*/]+")), re.IGNORECASE)
 

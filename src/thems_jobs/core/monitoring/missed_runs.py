@@ -6,7 +6,7 @@ from datetime import datetime
 from itertools import pairwise
 
 from thems_jobs.core.logs import BY_TIMER, Line
-from thems_jobs.core.renamed import translate_arguments
+from thems_jobs.core.renamed import COMMANDS
 from thems_jobs.core.times import format_duration, format_time
 
 DAYS = 15  # covers two runs of a weekly job
@@ -45,7 +45,8 @@ def describe_missed_runs(lines: Iterable[Line], now: float, zone: str) -> dict[s
 
 def _name(command: str) -> str:
     """Return the part of a command line that identifies a scheduled job: `backup`, `scale --expire`."""
-    words, _ = translate_arguments(command.split()[1:])  # old log entries have old command names
+    words = command.split()[1:]
+    words[:1] = [COMMANDS.get(word, word) for word in words[:1]]
     options = [word for word in words if word.startswith("--")]
     name = " ".join(words[: words.index(options[0])] if options else words)
     return f"{name} {options[0]}" if name == "scale" and options else name

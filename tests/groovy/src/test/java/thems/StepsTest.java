@@ -187,16 +187,8 @@ class StepsTest {
     }
 
     @ParameterizedTest
-    @CsvSource({"make-ready,warm-pool,warmPool", "store-copy,store-replicate,storeReplicate"})
-    void anOldJobRunsTheNewCommandWithAWarning(String job, String command, String step) throws Exception {
-        build(job, Run.ends(0, "Done."));
-        assertEquals(command, agent.arguments.get(0));
-        assertTrue(controller.all("echo").get(0).text("value").endsWith("is deprecated; use " + step + "."));
-    }
-
-    @ParameterizedTest
-    @CsvSource({"ACCEPT_VISUAL_CHANGES,true", "LOOKS_RIGHT,true", "DRY_RUN,false"})
-    void visualChangesAreAcceptedUnderTheNewAndTheOldParameterName(String ticked, boolean accepted) throws Exception {
+    @CsvSource({"ACCEPT_VISUAL_CHANGES,true", "DRY_RUN,false"})
+    void visualChangesAreAcceptedOnlyIfTicked(String ticked, boolean accepted) throws Exception {
         controller.params.put(ticked, true);
         assertEquals(accepted, build("wordpress-update", Run.ends(0, "Nothing to do.")).get("accept-visual-changes"));
     }

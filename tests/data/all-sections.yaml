@@ -1,4 +1,4 @@
-# example.yaml with all optional sections and every renamed key, under the new names.
+# example.yaml with all optional sections.
 name: shop
 time_zone: Europe/Warsaw
 rollback_retention_hours: 20
