@@ -277,6 +277,24 @@ def test_a_rejected_build_is_repeated_before_the_last_good_one_is_too_old(open_s
         assert (shop.steps[Action.REJECT], shop.steps[Action.PROMOTE]) == counts
 
 
+@pytest.mark.parametrize("retention_hours", [20, 48])
+def test_a_rollback_during_canary_analysis_keeps_the_upgrade_before(
+    open_shop: OpenShop, monkeypatch: pytest.MonkeyPatch, retention_hours: int
+) -> None:
+    shop = open_shop("lab", "shared-thin", True)
+    shop.platform = replace(shop.platform, rollback_retention_hours=retention_hours)
+    shop.upgrade(["web"])
+    good, night = shop.list_serving("web"), os_upgrade.Parameters(("web",))
+    shop.world.updated_at["web"] = shop.clock.now() + 1
+    shop.clock.pass_by(DAY_S)
+    monkeypatch.setitem(EFFECTS, "web", replace(EFFECTS["web"], compare=lambda *_: CanaryComparison()))
+    impatient = replace(shop.platform, timeouts=replace(shop.platform.timeouts, soak_s=30))
+    shop.run(partial(build_overview, impatient, night), "canary-timeout", night)
+    for _ in range(2):
+        shop.run(partial(os_rollback.job, shop.platform, os_rollback.Parameters(("web",))))
+        assert [vm for vm in shop.world.vms.values() if "tier-web" in vm.tags and vm.running] == good
+
+
 def test_a_rollback_on_local_storage_uses_the_previous_templates_copies(open_shop: OpenShop) -> None:
     """With one retained load balancer left, the other must be cloned on another node."""
     shop = open_shop("small", "local-thin", has_events=False)

@@ -48,7 +48,7 @@ def _plan_template_revert(platform: Platform, facts: Facts, tiers: Sequence[str]
     """Return the steps that mark every build in use that is newer than the retained VMs as rolled back.
 
     A step's note is the Unix time of the oldest such build. Return [] if they are already marked: a rollback never
-    goes back two upgrades.
+    goes back two upgrades. So a canary that is still being tested is all that its tier rolls back.
     """
     since = dict[str, int]()
     for tier in tiers:
@@ -59,8 +59,13 @@ def _plan_template_revert(platform: Platform, facts: Facts, tiers: Sequence[str]
             for machine in facts.list_machines(tier)
             if machine.build not in facts.unpromoted_builds
         ]
-        newer = [built for built in used if built > last]
-        if kept and newer and _undone_at(platform, facts, tier) < max(newer):
+        tested = [
+            parse_build_time(machine.build)
+            for machine in facts.list_machines(tier)
+            if machine.phase is Phase.BUILDING and machine.build in facts.unpromoted_builds
+        ]
+        newer = tested or [built for built in used if kept and built > last]
+        if newer and _undone_at(platform, facts, tier) < max(newer):
             since[name] = min([*newer, since.get(name, newer[0])])
     return [Step(Action.REVERT_TEMPLATE, name, note=str(built)) for name, built in since.items()]
 
