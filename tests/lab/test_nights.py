@@ -133,5 +133,6 @@ def test_a_night_loses_no_request_and_wakes_nobody(shop: DatabaseShop, night: in
         run = run_night(shop, {})
     assert run.code == 0, f"night {night}: {run}"
     assert run.said.count(" in all") == 1, "one plan"
+    assert run.said.count(f"it brings {UPDATE_PACKAGE} ") == len(TIERS)
     assert read_versions(shop, *TIERS).isdisjoint(before)
     assert [one.text for one in telegram.read_messages(shop.layout) if one.rings and one.at > began] == []

@@ -10,15 +10,13 @@ from zoneinfo import ZoneInfo
 from thems_jobs.core import renamed
 from thems_jobs.core.demand import CLICK_S, TARGET_UTILIZATION, compute_busy_limit
 from thems_jobs.core.humanize import format_iso
-from thems_jobs.core.logs import DISTINCT_REQUESTS, ERROR_LEVEL_FILTER, SHOP_CHECK, Line, deduplicate
+from thems_jobs.core.logs import DISTINCT_REQUESTS, ERROR_LEVEL_FILTER, REQUESTS, SHOP_CHECK, Line, deduplicate
 from thems_jobs.core.outages import MIN_FAILED_PAGES, MIN_FAILED_SHARE, Outage, find_outages
 from thems_jobs.core.outcome import Outcome, StepRun
 from thems_jobs.core.plan import Action
 from thems_jobs.core.record import AUTOSCALER
 from thems_jobs.core.schema.platform import Tier
 
-# Log entries can be shipped twice, so requests are counted by distinct content.
-REQUESTS = "count_uniq_hash(_time, ip, path, agent, ajax, ms)"
 HUMAN_FILTER = 'robot:="-"'  # the load balancers tag bots, monitoring, health checks and staff
 # A visitor is a client with a page view. Login attempts, payment callbacks and image requests do not count.
 PAGE_VIEW_FILTER = f'{HUMAN_FILTER} method:=GET status:in(200,304) ajax:="-" !path:"/wp-" !path:~"[.][A-Za-z0-9]+$"'

@@ -12,7 +12,10 @@ from thems_jobs.core.times import format_duration, format_time
 Line = Mapping[str, str]
 ERROR_LEVELS = ("err", "crit", "alert", "emerg")
 ERROR_LEVEL_FILTER = f"level:in({','.join(ERROR_LEVELS)})"  # entries logged as errors
+# Log entries can be shipped twice, so requests are counted by distinct content.
+REQUESTS = "count_uniq_hash(_time, ip, path, agent, ajax, ms)"
 SHOP_CHECK = "thems-shop-check"  # the synthetic check's User-Agent, and its identifier in the journal
+NOT_SYNTHETIC = f'!agent:in("{SHOP_CHECK}", "thems-jobs")'  # the second is the traffic of canary analysis
 # The synthetic check logs its failures itself, but not those before the first deployment.
 ERRORS = f'({ERROR_LEVEL_FILTER} or status:>=500 !agent:="{SHOP_CHECK}" !maintenance:=1)'
 # Drops requests that were shipped twice. It needs memory for each request, so use it on hours, not on days.
@@ -99,6 +102,14 @@ def build_page_times_query(machines: Iterable[str], since: float) -> str:
     return (
         f'_time:>={format_iso(since)} {{app="request"}} server:in({names}) status:<400 !path:~"[.][a-z0-9]{{2,5}}$" '
         f"{DISTINCT_REQUESTS} | stats by (server) quantile(0.5, ms) half, quantile(0.95, ms) most"
+    )
+
+
+def build_served_query(since: float) -> str:
+    """Return the query for the number of visitors' `requests` since a Unix time, and of those that `failed` (5xx)."""
+    return (
+        f'_time:>={format_iso(since)} {{app="request"}} {NOT_SYNTHETIC} '
+        f"| stats {REQUESTS} requests, {REQUESTS} if (status:>=500) failed"
     )
 
 

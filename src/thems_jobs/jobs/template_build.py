@@ -61,7 +61,7 @@ from thems_jobs.ops.inventory.templates import (
     find_old_templates,
     select_newest_templates,
 )
-from thems_jobs.ops.packages import check_no_downgrades, distribute_package_list, fetch_latest_update_time
+from thems_jobs.ops.packages import compare_packages, distribute_package_list, fetch_latest_update_time
 
 IN_USE = re.compile(r"base volume '.*' is still in use")  # Proxmox's error; nothing has been removed yet
 
@@ -289,6 +289,8 @@ def perform(platform: Platform, clients: Clients, steps: Sequence[Step], facts: 
     """Perform the first step and return its result by step key. These steps are never batched."""
     step = steps[0]
     try:
+        if step.action is Action.BAKE:  # the only one with a message
+            return {step.key: _bake(platform, clients, facts, step)}
         learned = _EFFECTS[step.action](platform, clients, facts, step)
     except ThemsError as error:
         return {step.key: StepResult(error)}
@@ -404,7 +406,7 @@ def _install_agent(platform: Platform, clients: Clients, facts: Facts, step: Ste
     return {}
 
 
-def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
+def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
     """Install all upgrades, and everything that the tier's VMs have in common."""
     machine, roles = facts.machines[step.target], facts.configurations[facts.machines[step.target].tier]
     variables = {
@@ -412,10 +414,10 @@ def _bake(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
         **provide_binaries(platform, machine.tier, clients.binaries, baking=True), "thems_roles_digest": roles,
     }  # fmt: skip
     _expect_done(clients, step, clients.ansible.bake({machine.name: (machine.address, machine.host_key)}, variables))
-    if machine.image and machine.image.promotion is Promotion.PENDING:
-        check_no_downgrades(platform, clients, machine)
+    is_upgrade = machine.image and machine.image.promotion is Promotion.PENDING
+    message = compare_packages(platform, clients, machine) if is_upgrade else ""
     _stamp(clients, machine, TemplateStage.BAKED, roles=roles)
-    return {}
+    return StepResult(message=message)
 
 
 def _seal(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Mapping[str, Any]:
@@ -490,7 +492,6 @@ _EFFECTS: Mapping[Action, Callable[[Platform, Clients, Facts, Step], Mapping[str
     Action.RESIZE_DISK: _resize_disk,
     Action.START: _start,
     Action.INSTALL_AGENT: _install_agent,
-    Action.BAKE: _bake,
     Action.SEAL: _seal,
     Action.STOP: _stop,
     Action.CONVERT: _convert,

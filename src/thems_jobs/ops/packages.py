@@ -15,6 +15,8 @@ from thems_jobs.errors import Refused, StepFailed, ThemsError, Transient, Unreac
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.ownership import classify_vms, select_candidate_rows
 
+NAMED_PACKAGES = 40  # in one message
+
 
 def fetch_security_updates(clients: Clients, facts: Facts) -> dict[str, Mapping[str, float] | Unknown]:
     """Return the pending security updates by tier, as {package: pending since}. VMs are queried in parallel."""
@@ -85,9 +87,13 @@ def distribute_package_list(platform: Platform, clients: Clients, machine: Machi
         raise errors[0]
 
 
-def check_no_downgrades(platform: Platform, clients: Clients, machine: Machine) -> None:
-    """Raise StepFailed if a template being built has an older package than a serving VM that it is meant to upgrade."""
-    release = clients.packages.show(machine.name, machine.address).release
+def compare_packages(platform: Platform, clients: Clients, machine: Machine) -> str:
+    """Name the packages that a template being built upgrades on its tier's serving VMs; "" if there are none.
+
+    Raise StepFailed if it has an older package than one of them.
+    """
+    own, changed = clients.packages.show(machine.name, machine.address), set[str]()
+    release = own.release
     for other in _serving(platform, machine.tier, clients, clients.proxmox.fetch_resources()):
         clients.ssh.trust_host_keys({other.address: other.host_key})
         try:
@@ -98,6 +104,9 @@ def check_no_downgrades(platform: Platform, clients: Clients, machine: Machine) 
             detail = f"it would lower versions on {other.name}: it has {', '.join(lower)}."
             remedy = "Check that the package mirror is up to date, then run the same command again."
             raise StepFailed(machine.name, detail, remedy, "package-downgrade")
+        changed |= {f"{name} {new}" for name, new in own.installed.items() if has.installed.get(name, new) != new}
+    more = f" and {len(changed) - NAMED_PACKAGES} more" if len(changed) > NAMED_PACKAGES else ""
+    return f"it brings {', '.join(sorted(changed)[:NAMED_PACKAGES])}{more}" if changed else ""
 
 
 def has_template_packages(clients: Clients, facts: Facts, machine: Machine) -> bool:

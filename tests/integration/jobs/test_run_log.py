@@ -12,6 +12,7 @@ from tests.support import sample_outcomes
 from tests.support.platform_files import whole_example
 from tests.support.victorialogs_server import LogStore, clients_of, log_store
 from thems_jobs.config.platform_file import read_platform
+from thems_jobs.core.facts import Counters
 from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.logs import LogQuery, build_filter
 from thems_jobs.core.outcome import ExitCode, Outcome
@@ -89,6 +90,20 @@ def test_idle_scheduled_runs_are_hidden_from_log_searches(
     told = {line["command"] for line in store.find(build_filter(LogQuery("", ("jobs",)))) if "command" in line}
     assert told == {"thems-jobs scale --expire", "thems-jobs os-upgrade", "thems-jobs provision"}
     assert len(store.find(build_filter(LogQuery("zabbix-sync", ("jobs",))))) == 1
+
+
+def test_the_access_log_counts_the_requests_of_a_run_that_replaced_the_load_balancers(
+    store: LogStore, platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clients = clients_of(store, platform, tmp_path, monkeypatch)
+    night = replace(halted_at("lease"), exit=ExitCode.OK, served=None)
+    assert log_outcome(platform, clients, night).served is None, "an empty log proves nothing"
+    seen = [(-5, 500, "Firefox"), (1, 200, "Firefox"), (1, 200, "Firefox"), (2, 503, "Safari"), (3, 200, "thems-jobs")]
+    store.take(
+        json.dumps({"_time": format_iso(night.started_at + s), "_msg": "-", "app": "request", "status": n, "agent": by})
+        for s, n, by in seen
+    )
+    assert log_outcome(platform, clients, night).served == Counters(requests=2, failed=1)
 
 
 def test_runs_do_not_depend_on_the_log_server(

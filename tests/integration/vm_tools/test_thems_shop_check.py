@@ -121,7 +121,7 @@ def test_metrics_count_customers_pages_and_are_missing_without_the_access_log(tm
     entries = [
         *[entry("/", cache="HIT")] * 4, entry("/", 429, waiting="1"), entry("/hat/", 500), entry("/a.css", 500),
         *[entry("/", 500, method="POST", ajax="checkout")] * 3, entry("/wp-json/wc/store/v1/checkout", method="POST"),
-        entry("/", 503, method="POST", ajax="checkout", maintenance="1"),
+        entry("/", 503, method="POST", ajax="checkout", maintenance="1"), entry("/", agent="thems-jobs"),
         {"app": "thems-jobs", "command": "thems-jobs scale --tier web=4", "steps": "9", "changed_vms": "2"},
         {"app": "thems-jobs", "command": "thems-jobs scale --expire", "steps": "1"},
         {"app": "thems-jobs", "command": "thems-jobs os-rollback web", "steps": "9", "changed_vms": "4"},

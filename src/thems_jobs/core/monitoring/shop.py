@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from thems_jobs.core.logs import NOT_SYNTHETIC
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.core.times import format_time
 
@@ -26,7 +27,7 @@ METRICS = {
 _OWN = 'agent:="thems-shop-check"'
 # Static files would hide the pages' errors. Client errors, such as a 404, are no page views, but the waiting room is.
 _PAGE = 'app:=request !path:~"[.](css|js|map|png|jpe?g|gif|webp|avif|svg|ico|woff2?|ttf|eot|mp4|webm)$"'
-_CUSTOMER = f"{_PAGE} !{_OWN} !maintenance:=1"
+_CUSTOMER = f"{_PAGE} {NOT_SYNTHETIC} !maintenance:=1"
 _TIMED = f'{_PAGE} status:<400 !path:~"^/wp-admin/|[.]php$"'
 _CHECKOUT = 'method:=POST !maintenance:=1 (ajax:=checkout or path:~"/(checkout|cart)/?$")'
 _HAS_ORDERS = f'{_OWN} orders:~"^[0-9]"'  # HAProxy logs a missing value as "-"

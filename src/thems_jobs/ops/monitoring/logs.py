@@ -2,13 +2,14 @@
 
 import logging
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
 from thems_jobs.clients.victorialogs import Logs
 from thems_jobs.core import humanize
 from thems_jobs.core.daily_report import build_event_entries
-from thems_jobs.core.facts import Facts, Machine, Phase
+from thems_jobs.core.facts import Counters, Facts, Machine, Phase
 from thems_jobs.core.logs import (
     BY_TIMER,
     QUIET,
@@ -17,6 +18,7 @@ from thems_jobs.core.logs import (
     build_context_query,
     build_errors_query,
     build_page_times_query,
+    build_served_query,
     deduplicate,
     format_entry,
     parse_backlog,
@@ -58,7 +60,7 @@ def open_logs(platform: Platform, clients: Clients) -> Logs:
 
 
 def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outcome:
-    """Log a run's outcome. If the run halted, return the outcome with the log entries that explain why."""
+    """Log a run's outcome. Return it with the entries that explain a halt, or else with a count of the requests."""
     try:
         logs = open_logs(platform, clients)
         logs.write(build_log_entry(outcome))
@@ -69,6 +71,17 @@ def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outco
                 return replace(outcome, lines=_fetch_last_errors(platform, clients, logs, outcome))
     except ThemsError as error:
         log.warning("This run was not recorded on the log server: %s", error)
+        return outcome
+    return _count_served(logs, outcome)
+
+
+def _count_served(logs: Logs, outcome: Outcome) -> Outcome:
+    """Count in the access log if the load balancers' counters cannot tell, as after their replacement."""
+    if outcome.steps and outcome.about == "machine" and outcome.served is None:
+        with suppress(ThemsError), parsing_response("VictoriaLogs", "the query for requests"):  # the report says so
+            for line in logs.find(build_served_query(outcome.started_at)):
+                if requests := int(line["requests"]):
+                    return replace(outcome, served=Counters(requests, int(line["failed"])))
     return outcome
 
 
