@@ -295,6 +295,17 @@ def test_a_rollback_during_canary_analysis_keeps_the_upgrade_before(
         assert [vm for vm in shop.world.vms.values() if "tier-web" in vm.tags and vm.running] == good
 
 
+def test_a_new_vm_takes_the_name_of_the_oldest_retained_vm(open_shop: OpenShop) -> None:
+    """A load balancer tier has four names. The VMs from before the last upgrade must outlast those of earlier ones."""
+    shop = open_shop("lab", "shared-thin", True)
+    shop.platform = replace(shop.platform, rollback_retention_hours=72)
+    for _ in range(3):
+        previous = {vm.key for vm in shop.list_serving("balancer")}
+        shop.upgrade(["balancer"])
+    shop.roll_back("balancer")
+    assert {vm.key for vm in shop.list_serving("balancer")} == previous
+
+
 def test_a_rollback_on_local_storage_uses_the_previous_templates_copies(open_shop: OpenShop) -> None:
     """With one retained load balancer left, the other must be cloned on another node."""
     shop = open_shop("small", "local-thin", has_events=False)

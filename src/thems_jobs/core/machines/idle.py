@@ -8,7 +8,7 @@ They are destroyed when a new VM needs any of these.
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
-from thems_jobs.core.facts import LOGS_STUCK, Facts, Machine, Phase
+from thems_jobs.core.facts import LOGS_STUCK, Facts, Machine, Phase, parse_build_time
 from thems_jobs.core.machines.capacity import get_clone_disk
 from thems_jobs.core.machines.gates import list_new_disks
 from thems_jobs.core.machines.identity import choose_vmids, find_free_names
@@ -61,9 +61,9 @@ def find_blocking_idle_vms(
 
 
 def _list_removable(facts: Facts, tier: str) -> list[Machine]:
-    """Return the tier's idle VMs that can be destroyed, in order of removal."""
+    """Return the tier's idle VMs that can be destroyed, in order of removal. A rollback needs the newest build."""
     return [
-        *_sort_removable(facts.list_retained(tier)),
+        *_sort_removable(sorted(facts.list_retained(tier), key=lambda machine: parse_build_time(machine.build))),
         *_sort_removable(facts.list_standby(tier)),
         *_sort_removable(facts.list_shipping_logs(tier)),
     ]
