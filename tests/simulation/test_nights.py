@@ -17,12 +17,22 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.world import Vm
-from tests.simulation.world_templates import IMAGE, NODES, Buckets, Hardware, TemplateWorld, connect, open_zabbix
+from tests.simulation.world_templates import (
+    IMAGE,
+    NODES,
+    Buckets,
+    Hardware,
+    MachinePackages,
+    TemplateWorld,
+    connect,
+    open_zabbix,
+)
 from tests.support.sampling import WHOLE, seed
 from thems_jobs.cli.night import build_overview, run_night
 from thems_jobs.core.facts import PASSED, Facts, Machine
 from thems_jobs.core.init_choices import Bridge
 from thems_jobs.core.job import Job, StepResult
+from thems_jobs.core.machines.packages import Packages
 from thems_jobs.core.notes import LIMIT
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Plan, Step
@@ -405,6 +415,26 @@ def test_a_failed_canary_cannot_take_the_vip_and_does_not_stop_the_other_tiers(s
     assert outcome.exit is ExitCode.HALTED
     assert outcome.message.endswith("Not upgraded: balancer. 1 VM upgraded (monitor 1).")
     assert [vm for vm in shop.world.vms.values() if "tier-balancer" in vm.tags] == before
+    again = run_scheduled_night(shop)
+    assert (again.exit, again.steps) == (ExitCode.OK, ())
+    assert "The newest packages of tier balancer were rejected" in again.message
+
+
+def test_an_interrupted_rollout_continues_with_the_same_template(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A VM dates an update by the refresh in which it first sees it. The oldest VM has been replaced by then."""
+    seen, refresh = dict[str, float](), MachinePackages.refresh
+
+    def date_updates(self: MachinePackages, name: str, address: str) -> Packages:
+        found, since = refresh(self, name, address), seen.setdefault(name, shop.clock.now())
+        return replace(found, pending={package: replace(one, since=since) for package, one in found.pending.items()})
+
+    monkeypatch.setattr(MachinePackages, "refresh", date_updates)
+    shop.steps.clear()
+    for only in (("shop-balancer-1",), ()):
+        night = os_upgrade.Parameters(("balancer",), only)
+        shop.run(partial(build_overview, shop.platform, night), night=night)
+        shop.clock.pass_by(HOUR_S)
+    assert (shop.steps["bake"], shop.steps["serve"]) == (1, 2)
 
 
 def test_a_rollout_is_finished_although_no_new_template_can_be_built(

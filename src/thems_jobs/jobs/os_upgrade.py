@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from thems_jobs.core.edges.edges import EdgeFacts, add_edge_steps, validate_tier_names
-from thems_jobs.core.facts import Facts, Phase, Promotion
+from thems_jobs.core.facts import Facts, Phase, Promotion, parse_build_time
 from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.machines.capacity import compute_targets
 from thems_jobs.core.machines.identity import find_tier
@@ -28,6 +28,7 @@ from thems_jobs.ops.perform import perform
 NO_IMAGE = (
     "Tier {tier} gets no updates: the platform file names no image for its template (tiers.{tier}.template.image)."
 )
+REJECTED = "The newest packages of tier {tier} were rejected or rolled back; it waits for the next update."
 CLONED = (Promotion.DONE, Promotion.PENDING)  # only this job clones templates that are not promoted yet
 
 
@@ -108,8 +109,20 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts, besides: Coll
     remaining = replace(remaining, warnings=warnings)
     if has_edges(parameters) and EDGE not in besides and not postponed:
         remaining = add_edge_steps(platform, facts, remaining, [Action.UPGRADE])
-    finding = "" if remaining.steps else "Nothing to do: all VMs are from the newest template."
+    held = [REJECTED.format(tier=tier) for tier in tiers if _has_rejected_build(facts, tier)]
+    if remaining.steps:
+        return replace(remaining, finding="", notes=(*remaining.notes, *held), checks=_measured(facts))
+    finding = " ".join(["Nothing to do.", *held]) if held else "Nothing to do: all VMs are from the newest template."
     return replace(remaining, finding=finding, checks=_measured(facts))
+
+
+def _has_rejected_build(facts: Facts, tier: str) -> bool:
+    """Return whether a newer build than the tier's template was rejected or rolled back."""
+    template = facts.get_template(tier)
+    return template is not None and any(
+        build.startswith(f"{template.name}@") and parse_build_time(build) > parse_build_time(template.build)
+        for build in facts.unpromoted_builds
+    )
 
 
 def _find_unupgradable(platform: Platform, facts: Facts, tiers: Sequence[str]) -> dict[str, str]:

@@ -39,7 +39,8 @@ def fetch_latest_update_time(platform: Platform, tier: str, clients: Clients, re
     """Refresh the tier's package index. Return the Unix time since which the latest update is pending.
 
     The oldest VM that responds counts, because it has the longest history. Return 0 if no update is pending or no VM is
-    serving. Raise the first error if the refresh fails on all VMs.
+    serving. Raise the first error if the refresh fails on all VMs. All are refreshed, because the rollout makes another
+    VM the oldest: that one must not take the same update for a newer one.
     """
     errors, times = list[ThemsError](), list[float]()
     for machine in _serving(platform, tier, clients, resources):
@@ -50,9 +51,6 @@ def fetch_latest_update_time(platform: Platform, tier: str, clients: Clients, re
             errors.append(error)
             continue
         times.append(max((max(update.since, update.version_since) for update in pending.values()), default=0.0))
-        # An upgrade in place makes another VM the oldest. That one must not take the same update for a newer one.
-        if not RULES[platform.tiers[tier].role].keeps_data:
-            break
     if errors and not times:
         raise errors[0]
     return next(iter(times), 0.0)

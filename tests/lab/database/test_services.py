@@ -91,3 +91,11 @@ def test_standbys_that_cannot_take_the_vip_are_reported_and_repaired(shop: Datab
     run = shop.do("provision", "--yes")
     assert {name for action, name in run.steps if action == "converge"} == expected.keys(), run
     assert set(read_health().values()) == {"ok"}
+
+
+def test_a_standby_that_loses_the_election_makes_the_winner_announce_the_vip(shop: DatabaseShop) -> None:
+    """The race is too rare to test here: findings/keepalived-tie-leaves-stale-arp.sh. This reads keepalived's state."""
+    shop.do("status")  # makes keepalived write it
+    for vm in (*shop.tier("balancer"), *shop.tier("proxy")):
+        instance = shop.ssh(vm, "sudo cat /tmp/keepalived.data").partition("VRRP Instance =")[2]
+        assert "Send advert after receive higher priority advert = true" in instance
