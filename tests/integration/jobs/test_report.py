@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, Page, Route, sync_playwright
 
 from tests.support import sample_outcomes
 from thems_jobs.core.outcome import ExitCode, Outcome
-from thems_jobs.core.plan import Plan
+from thems_jobs.core.plan import Action, Plan
 from thems_jobs.output import report
 
 pytestmark = pytest.mark.timeout(120)
@@ -91,6 +91,16 @@ def test_nothing_is_cut_off_or_overlaps(opened: Open, make: Callable[[], Outcome
         "th, td, h1, h3, dd, code, .number, .note", f"all => all.filter(e => e.getBoundingClientRect().right > {width})"
     )
     assert outside == []
+
+
+def test_a_night_lists_its_packages_and_the_smoke_tests_that_passed(opened: Open) -> None:
+    night = sample_outcomes.upgraded()
+    bake = replace(night.steps[0], action=Action.BAKE, target="shop-web", message="it brings libssl3t64 3.5.4-1")
+    passed = replace(bake, action=Action.SMOKE_TEST, target="shop-web-3", message="it stored a cart")
+    page = opened(replace(night, steps=(bake, passed, replace(passed, outcome="failed"), *night.steps)))
+    assert page.locator("section", has_text="Packages and smoke tests").locator("li span").all_text_contents() == [
+        "shop-web it brings libssl3t64 3.5.4-1", "shop-web-3 it stored a cart",
+    ]  # fmt: skip
 
 
 def test_the_timeline_shows_every_step_at_its_time(opened: Open) -> None:
