@@ -11,9 +11,9 @@ if [ $# -eq 0 ]; then
     (cd "$work" && apt-get -qq download keepalived=1:2.2.7-1+b2 libnl-3-200 libnl-genl-3-200 libnftnl11 libsnmp40 \
         libsensors5 libpci3 libwrap0 2>/dev/null && for deb in *.deb; do dpkg -x "$deb" root; done)
     measure() { unshare --net --mount --pid --fork --mount-proc bash "$0" "$work" "$1"; }
-    default=$(measure false) mended=$(measure true)
-    echo "failovers that left a wrong ARP entry, of 120: $default by default, $mended with vrrp_higher_prio_send_advert"
-    [ "$default" -gt 0 ] && [ "$mended" -eq 0 ] || { echo "This has changed."; exit 1; }
+    default=$(measure false) fixed=$(measure true)
+    echo "failovers that left a wrong ARP entry, of 120: $default by default, $fixed with vrrp_higher_prio_send_advert"
+    [ "$default" -gt 0 ] && [ "$fixed" -eq 0 ] || { echo "This has changed."; exit 1; }
     exit
 fi
 work=$1 advert=$2 arch=$(uname -m)-linux-gnu
