@@ -17,7 +17,7 @@ from tests.lab.real_lab import Lab, Machine
 from tests.support.http_load import visitors
 from tests.support.s3_server import KEY, USERS, s3_server, store_in
 from tests.support.waiting import eventually
-from thems_jobs.clients.ansible import Ansible
+from thems_jobs.clients.ansible import Ansible, translate_error
 from thems_jobs.clients.haproxy import Balancers
 from thems_jobs.clients.haproxy.vip import Switchover
 from thems_jobs.clients.haproxy_stats import fetch_response_stats
@@ -399,6 +399,7 @@ def test_a_vm_with_another_host_key_is_rejected(roles: Roles, tmp_path: Path) ->
     )
     assert "cannot be reached" in wrong[first.name]
     assert "verification failed" in wrong[first.name]
+    assert translate_error(first.name, wrong[first.name], "", "converge-failed").reference == "converge-failed"
     ssh.close()
 
 

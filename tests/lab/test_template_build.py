@@ -74,6 +74,7 @@ def list_templates(lab: Lab, folder: Path) -> list[Vm]:
 
 
 def test_a_template_is_patched_or_not_built(fresh_lab: Lab, tmp_path: Path) -> None:
+    """The second build also outlasts a lost SSH connection."""
     lab, log, job = fresh_lab, tmp_path / "log", ("template", "build", "balancer")
     publish_update(AptRepository(lab.layout.apt_repository))
     indexes = lab.layout.apt_repository / "dists"
@@ -84,6 +85,9 @@ def test_a_template_is_patched_or_not_built(fresh_lab: Lab, tmp_path: Path) -> N
 
     run = build(lab, log, job)
     eventually(lambda: "still running" in log.read_text(), "the build does not retry", 120)
+    (vm,) = [vm for vm in Shop(lab.layout, lab.client, tmp_path).vms() if vm.status == "running"]
+    lab.client.run_in_guest(f"/nodes/{vm.node}/qemu/{vm.vmid}", ["pkill", "-KILL", "sshd-session"])
+    eventually(lambda: "cannot be reached" in log.read_text(), "the build does not lose its connection", 60)
     hidden.rename(indexes)  # the mirror is back while the build retries
     assert run.wait(600) == 0, log.read_text()
     template = list_templates(lab, tmp_path)[0]

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from thems_jobs import resources
+from thems_jobs.errors import StepFailed, ThemsError, Unreachable
 from thems_jobs.tempdir import PrivateTempDir
 
 if TYPE_CHECKING:
@@ -37,6 +38,8 @@ SECRET_LENGTH = 6  # characters; shorter lines would match everywhere
 # Playbooks with dozens of tasks: Mitogen cuts their CPU time to a quarter. Short playbooks gain nothing.
 # Ansible plans to drop third-party strategies in 2.23. Remove this then; template builds will be slower again.
 LONG_PLAYBOOKS = ("bake.yml", "edge.yml")
+UNREACHABLE = "cannot be reached"  # begins the error of a host that did not respond, or whose connection was lost
+REJECTED = re.compile(r"Permission denied|verification failed")  # Ansible calls that unreachable too
 LOG_S = 2.0  # how long to wait for the log after a playbook has ended
 
 
@@ -159,6 +162,14 @@ class Ansible:
         }
 
 
+def translate_error(name: str, error: str, remedy: str, reference: str) -> ThemsError:
+    """Return the exception for a host's error: Unreachable if a retry may reach it, or StepFailed with `reference`."""
+    detail = f"{error.rstrip('.')}."
+    if error.startswith(UNREACHABLE) and not REJECTED.search(error):
+        return Unreachable(name, detail, remedy)
+    return StepFailed(name, detail, remedy, reference)
+
+
 class _Log:
     """A log file with its own writer thread, so that a full or hung file system cannot interrupt a playbook."""
 
@@ -203,7 +214,7 @@ class _Results:
         data = event.get("event_data", {})
         kind = event.get("event")
         if kind in ("runner_on_failed", "runner_on_unreachable") and not data.get("ignore_errors"):
-            what = "cannot be reached" if kind == "runner_on_unreachable" else f"task {data.get('task')!r} failed"
+            what = UNREACHABLE if kind == "runner_on_unreachable" else f"task {data.get('task')!r} failed"
             message = self._redact(_message(data.get("res", {})))[-MESSAGE_LIMIT:]
             self._host_errors[data["host"]] = f"{what}: {message}"
         elif kind == "playbook_on_stats":

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from thems_jobs.clients.ansible import translate_error
 from thems_jobs.clients.proxmox import Resources, VmConfig
 from thems_jobs.core.config_digest import get_roles_digest
 from thems_jobs.core.facts import (
@@ -435,7 +436,7 @@ def _seal(platform: Platform, clients: Clients, facts: Facts, step: Step) -> Map
 
 def _expect_done(clients: Clients, step: Step, errors: Mapping[str, str]) -> None:
     for error in errors.values():
-        raise StepFailed(step.target, f"{error.rstrip('.')}.", clients.ansible.log_hint, f"{step.action}-failed")
+        raise translate_error(step.target, error, clients.ansible.log_hint, f"{step.action}-failed")
 
 
 def _stamp(clients: Clients, machine: Machine, stage: TemplateStage, **changes: Any) -> ImageStamp:

@@ -10,6 +10,8 @@ from pathlib import Path
 from thems_jobs.lab.hypervisor import GuestError, GuestSpec
 
 BRIDGE = "vmbr0"
+# Otherwise the bridge takes the lowest MAC address of its ports, which changes as VMs start and stop.
+BRIDGE_MAC = "02:00:0a:4d:00:01"
 CLONE_NEWNET = 0x40000000  # linux/sched.h
 ROUTER_CIDR = "10.77.0.1/16"
 
@@ -27,7 +29,7 @@ def make_bridge() -> None:
     """Create the bridge with the router's IP address in the current, empty network namespace."""
     _ip(
         "link set lo up",
-        f"link add {BRIDGE} type bridge forward_delay 0 mcast_snooping 0",
+        f"link add {BRIDGE} address {BRIDGE_MAC} type bridge forward_delay 0 mcast_snooping 0",
         f"address add {ROUTER_CIDR} dev {BRIDGE}",
         f"link set {BRIDGE} up",
     )

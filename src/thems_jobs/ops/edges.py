@@ -15,6 +15,7 @@ import yaml
 
 from thems_jobs import resources
 from thems_jobs.clients import edge_machines
+from thems_jobs.clients.ansible import translate_error
 from thems_jobs.clients.certificates import fetch_pem as fetch_certificate
 from thems_jobs.core.certificate import find_latest_issued
 from thems_jobs.core.edges.edges import Edge, EdgeFacts
@@ -180,7 +181,7 @@ def _configure(platform: Platform, clients: Clients, facts: Facts, name: str, ho
     given |= {"edge_countries_file": dns.geoip_file} if dns else {}  # the path varies, so it is not in the digest
     errors = clients.ansible.play(PLAYBOOK, {name: (host.address, host.host_key)}, given)
     if error := errors.get(name):
-        raise StepFailed(name, error, clients.ansible.log_hint, "converge-failed")
+        raise translate_error(name, error, clients.ansible.log_hint, "converge-failed")
     _await_serving(clients, name, host)
 
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 from urllib.parse import quote
 
+from thems_jobs.clients.ansible import translate_error
 from thems_jobs.clients.proxmox import VmConfig
 from thems_jobs.core.config_digest import get_applied_digest, get_roles_digest, mark_roles_outdated
 from thems_jobs.core.facts import IDLE, INCOMPLETE_LOCKS, SWITCHED_OFF, Facts, Machine, Phase, Stamp
@@ -360,7 +361,7 @@ def _converge(platform: Platform, clients: Clients, facts: Facts, steps: Sequenc
     converged = facts.configurations.get(tier, "")
     learned = {"renewed": True, "warm": False, "converged": converged, "health": "", "certified_until": 0.0}
     return {
-        step.key: StepResult(StepFailed(step.target, error, clients.ansible.log_hint, "converge-failed"))
+        step.key: StepResult(translate_error(step.target, error, clients.ansible.log_hint, "converge-failed"))
         if (error := errors.get(step.target, ""))
         else StepResult(learned=learned)
         for step in steps

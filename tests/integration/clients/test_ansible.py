@@ -10,8 +10,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.waiting import eventually
-from thems_jobs.clients.ansible import Ansible
+from thems_jobs.clients.ansible import Ansible, translate_error
 from thems_jobs.clients.ssh import Ssh
+from thems_jobs.core.plan import Action
+from thems_jobs.core.runs.retry import can_retry_step
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIFakeFakeFakeFakeFakeFakeFakeFakeFakeFakeFake"
 HERE = {"ansible_connection": "local", "ansible_python_interpreter": sys.executable}
@@ -45,6 +47,16 @@ def test_each_host_has_its_own_result(ansible: Ansible, tmp_path: Path) -> None:
     log = (tmp_path / "ansible-mixed-1.log").read_text()
     assert "TASK [Complain]" in log
     assert "PLAY RECAP" in log
+
+
+@pytest.mark.parametrize("long", [False, True])
+def test_only_a_host_that_does_not_respond_is_retried(ansible: Ansible, tmp_path: Path, long: bool) -> None:
+    play = write_play(tmp_path, "fails", "    - ansible.builtin.command: 'false'\n")
+    connection = "{{ 'local' if inventory_hostname == 'first' else 'ssh' }}"
+    errors = ansible.play(play, HOSTS, {**HERE, "ansible_connection": connection, "ansible_port": 1}, long)
+    first, second = (translate_error(name, errors[name], "", "bake-failed") for name in HOSTS)
+    assert (first.reference, can_retry_step(Action.BAKE, first)) == ("bake-failed", False)
+    assert (second.reference, can_retry_step(Action.BAKE, second)) == ("unreachable", True)
 
 
 def test_a_playbook_that_cannot_run_fails_on_every_host(ansible: Ansible, tmp_path: Path) -> None:
