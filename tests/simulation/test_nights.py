@@ -397,6 +397,12 @@ def test_the_dry_run_shows_the_whole_night_and_its_digest_approves_it(shop: Shop
     assert run_scheduled_night(shop).message.startswith("Nothing to do")
 
 
+def test_the_dry_run_names_the_end_of_the_maintenance_window(shop: Shop) -> None:
+    night = os_upgrade.Parameters(until=shop.clock.now() + 60)
+    plan, _ = preview(build_overview(shop.platform, night, connect(shop.world)))
+    assert plan.notes[-1].startswith("No VM's upgrade starts after ")
+
+
 def test_a_refused_tier_does_not_stop_the_others(shop: Shop) -> None:
     tiers = shop.platform.tiers
     shop.platform = replace(shop.platform, tiers={**tiers, "balancer": replace(tiers["balancer"], memory_mib=1 << 20)})

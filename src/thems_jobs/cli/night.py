@@ -16,6 +16,7 @@ from thems_jobs.core.planners.night import Builds, plan_night
 from thems_jobs.core.planners.rolling_upgrade import has_canary_analysis
 from thems_jobs.core.schema.edges import EDGE
 from thems_jobs.core.schema.platform import Platform
+from thems_jobs.core.times import format_time
 from thems_jobs.errors import ThemsError
 from thems_jobs.jobs import os_upgrade, template_build
 from thems_jobs.jobs.os_upgrade import Parameters
@@ -59,10 +60,14 @@ def build_overview(platform: Platform, parameters: Parameters, clients: Clients)
 
     def plan(facts: Facts) -> Plan:
         begun, tiers = _list_tiers(platform, parameters, facts)
-        return plan_night(
+        whole = plan_night(
             platform, facts, [*dict.fromkeys([*begun, *tiers])],
             lambda then, besides: refuse_changed_host_keys(then, os_upgrade.plan(platform, parameters, then, besides)),
         )  # fmt: skip
+        if whole.steps and parameters.until is not None and facts.at < parameters.until:
+            note = f"No VM's upgrade starts after {format_time(parameters.until, platform.time_zone)}."
+            return replace(whole, notes=(*whole.notes, f"{note} The next run does the rest."))
+        return whole
 
     return replace(rollout, observe=observe, plan=plan)
 

@@ -8,6 +8,7 @@ from thems_jobs.clients.victorialogs import Logs
 from thems_jobs.clients.zabbix import Zabbix
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.facts import Machine
+from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.monitoring.problems import Problem, format_opening, format_resolution
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import ThemsError, Transient
@@ -21,7 +22,7 @@ SILENT_KIND = "soon"  # a kind of problem that is sent without sound
 
 def check_log_delivery(clients: Clients, sender: Machine, log_server: Machine) -> None:
     """Log an entry on the VM `sender`. Raise ThemsError unless the log server then finds it."""
-    text = f"Smoke test of the log server: {clients.clock.now():.0f}"
+    text = f"Smoke test of the log server: {format_iso(clients.clock.now())}"
     logs = Logs(clients.ssh, log_server.name, log_server.address)
     clients.ssh.run(sender.address, ["logger", "--tag", "thems-smoke-test", text])
     if not await_arrival(clients, lambda: bool(logs.find(f'_time:1h "{text}"'))):
@@ -33,7 +34,8 @@ def check_alert_delivery(platform: Platform, clients: Clients, monitor: Machine)
 
     Raise ThemsError if it does not arrive. Telegram counts only while it responds to the control node.
     """
-    zabbix, subject = open_zabbix(platform, clients), f"smoke test of an OS upgrade, {clients.clock.now():.0f}"
+    zabbix = open_zabbix(platform, clients)
+    subject = f"smoke test of an OS upgrade, {format_iso(clients.clock.now())}"
     if not zabbix.list_hosts(platform.name, [platform.name]):
         return ""
     test = Problem(SILENT_KIND, subject, "this is a smoke test", "Nothing", "Customers notice nothing")

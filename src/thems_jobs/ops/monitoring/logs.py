@@ -60,7 +60,7 @@ def open_logs(platform: Platform, clients: Clients) -> Logs:
 
 
 def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outcome:
-    """Log a run's outcome. Return it with the entries that explain a halt, or else with a count of the requests."""
+    """Log a run's outcome. Return it with a count of the requests, and with the entries that explain a halt."""
     try:
         logs = open_logs(platform, clients)
         logs.write(build_log_entry(outcome))
@@ -68,7 +68,7 @@ def log_outcome(platform: Platform, clients: Clients, outcome: Outcome) -> Outco
             logs.write(RUN_LOG_FIELDS | line)
         if outcome.exit is ExitCode.HALTED:
             with parsing_response("VictoriaLogs", "the query for recent errors"):
-                return replace(outcome, lines=_fetch_last_errors(platform, clients, logs, outcome))
+                outcome = replace(outcome, lines=_fetch_last_errors(platform, clients, logs, outcome))
     except ThemsError as error:
         log.warning("This run was not recorded on the log server: %s", error)
         return outcome
