@@ -1,5 +1,5 @@
 # Installs the contents of a template: upgrades, packages and the configuration that all VMs of a role share.
-# The caller passes the hosts and thems_role, the tier's role.
+# The caller passes the hosts, thems_role (the tier's role) and thems_programs (a directory with the zipapps).
 - name: Bake
   hosts: all
   become: true

@@ -12,10 +12,8 @@ from typing import Any
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
 from tests.support.zabbix_server import Zabbix
-from thems_jobs import resources
 from thems_jobs.lab.fake_telegram import CHAT, TOKEN, Telegram
 
-PROGRAM = resources.find_resource("ansible", "roles", "telegram_alerts", "files", "thems-alerts")
 MINUTE_S = 6.0  # length of a minute for the fake Telegram and the notifier
 FASTER = {
     "POLL_S": 1, "BATCH_S": 1.0, "MAX_BATCH_S": 3.0, "SEND_GAP_S": 0.35, "RETRY_S": 1.0, "REMIND_S": 3.0,
@@ -23,12 +21,13 @@ FASTER = {
 }  # fmt: skip
 RUN = """\
 import sys
-from importlib.machinery import SourceFileLoader
-from types import ModuleType
-alerts = ModuleType("alerts")
-SourceFileLoader("alerts", sys.argv.pop(1)).exec_module(alerts)
-vars(alerts).update(%s)
-sys.exit(alerts.main())
+from thems_vm.monitoring.alerts import api, cli, sender, state
+for name, value in %s.items():
+    modules = [module for module in (api, sender, state) if hasattr(module, name)]
+    assert modules, name
+    for module in modules:
+        setattr(module, name, value)
+sys.exit(cli.main())
 """
 
 
@@ -48,7 +47,7 @@ class Watch:
 
     def command(self, *options: str) -> list[str]:
         (self.folder / "settings.json").write_text(json.dumps(self.settings))
-        return [sys.executable, "-c", self.run, str(PROGRAM), str(self.folder / "settings.json"), *options]
+        return [sys.executable, "-c", self.run, str(self.folder / "settings.json"), *options]
 
     def start(self) -> None:
         with (self.folder / "said").open("ab") as said:

@@ -18,13 +18,14 @@ import jinja2
 import yaml
 
 from tests.support.ports import free_port
+from tests.support.vm_programs import find_program
 from tests.support.waiting import eventually
 from thems_jobs.clients.haproxy import Balancers
 from thems_jobs.clients.ssh import Ssh
 
 ROLES = Path(__file__).parents[2] / "resources" / "ansible" / "roles"
 ANNAS_KEY, ANNAS_COOKIE = "Basic YW5uYTpzZWNyZXQ=", "wordpress_logged_in_1f=anna%7C1799999999%7Csecret"
-PROGRAM = ROLES / "haproxy" / "files" / "thems-balancer"
+PROGRAM = find_program("thems-balancer")
 
 
 class WebMachine:
@@ -194,9 +195,7 @@ def log_in_to(balancers: Sequence[Remembers], bin_folder: Path) -> Balancers:
     """Return a client for load balancers and edges. A fake ssh selects each one's cache by its IP address."""
     script = bin_folder / "ssh"
     folders = "".join(f" *@{balancer.address}) folder={balancer.folder};;" for balancer in balancers)
-    program = (
-        f'{sys.executable} {ROLES / "base" / "files" / "thems-memory"} --settings "$folder/memory.json" "${{word##* }}"'
-    )
+    program = f'{sys.executable} {find_program("thems-memory")} --settings "$folder/memory.json" "${{word##* }}"'
     script.write_text(f'#!/bin/sh\nfor word; do case "$word" in{folders} esac; done\nexec {program}\n')
     script.chmod(0o755)
     (bin_folder / "key").touch()

@@ -11,12 +11,11 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.sample_backups import pack_backup, send_backup
-from thems_jobs import resources
+from tests.support.vm_programs import install_program
 from thems_jobs.clients.backups import Backups
 from thems_jobs.core.roles.database.archive import Segment, parse_segment
 from thems_jobs.core.roles.database.binlog import Transaction, split_transactions
 
-SCRIPT = resources.find_resource("ansible", "roles", "database", "files", "thems-binlog")
 PREFIX = "shop-db-binlog/"
 SEGMENT_BYTES = 1 << 18
 # Shorter pauses, smaller segments, and no regard for the free space of the machine that runs the tests.
@@ -41,11 +40,7 @@ class Archiver:
         for path in (self.spool, self.binlogs, folder / "bin"):
             path.mkdir(parents=True)
         write_script(folder / "bin" / "systemctl", "exit 0")
-        text = SCRIPT.read_text()
-        for old, new in CHANGES.items():
-            assert old in text
-            text = text.replace(old, new)
-        (folder / "thems-binlog").write_text(text)
+        install_program("thems-binlog", folder, CHANGES)
         self.settings: dict[str, Any] = {
             "name": folder.name, "client": "false", "binlogs": self.binlogs, "grastate": folder / "grastate.dat",
             "state": folder / "state", "recipient": "", "upload": {}, **settings,

@@ -20,10 +20,11 @@ import pymysql
 import requests
 import trustme
 
-from tests.support.balancer_lab import ROLES, render, role_defaults, unprivileged
+from tests.support.balancer_lab import render, role_defaults, unprivileged
 from tests.support.local_database import LocalDatabase
 from tests.support.mariadb_install import INSTALL_OPTIONS
 from tests.support.ports import free_port
+from tests.support.vm_programs import find_program
 from tests.support.waiting import eventually
 from thems_jobs import resources
 
@@ -256,7 +257,7 @@ def _run_clustercheck(node: Node) -> Iterator[subprocess.Popen[bytes]]:
     client.write_text(f'#!/bin/sh\nexec mariadb --no-defaults --user=root --socket={node.home}/socket "$@"\n')
     client.chmod(0o755)
     with socket.create_server((node.address, node.check_port)) as listener:
-        check = [sys.executable, ROLES / "database" / "files" / "clustercheck", client]
+        check = [sys.executable, find_program("clustercheck"), client]
         command = [sys.executable, "-c", ACTIVATE, str(listener.fileno()), *check]
         with _run(command, pass_fds=[listener.fileno()], env={**os.environ, "LISTEN_FDS": "1"}) as process:
             yield process

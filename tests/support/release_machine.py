@@ -6,20 +6,16 @@ import re
 import signal
 import subprocess
 import sys
-from importlib.machinery import SourceFileLoader
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
+from tests.support.vm_programs import find_program
 from thems_jobs import resources
 from thems_jobs.clients.releases import Archives
+from thems_vm.web.release.opcache import request_php
 
 ROLE = resources.find_resource("ansible", "roles", "web")
-PROGRAM = ROLE / "files" / "thems-release"
-LOADER = SourceFileLoader("thems_release", str(PROGRAM))
-RELEASE = ModuleType("thems_release")
-RELEASE.__file__ = str(PROGRAM)
-LOADER.exec_module(RELEASE)
+PROGRAM = find_program("thems-release")
 FPM = next(iter(sorted(Path("/usr/sbin").glob("php-fpm*"))), Path("php-fpm"))
 PAGE = b"<?php echo 'a shop';"
 # The configuration of one PHP-FPM instance. As in the role, idle workers exit.
@@ -99,7 +95,7 @@ class WebMachine:
     def ask(self, page: str, **more: str) -> bytes:
         """Run a script on the active PHP-FPM instance and return the response body."""
         told = {"SCRIPT_FILENAME": str(self.shop / page), "REQUEST_METHOD": "POST", **more}
-        answer: bytes = RELEASE.request_php(self.shop / "current.sock", told, b"[]", 30)
+        answer: bytes = request_php(self.shop / "current.sock", told, b"[]", 30)
         return answer.partition(b"\r\n\r\n")[2]
 
     def visit(self, *pages: str) -> None:

@@ -15,12 +15,12 @@ from typing import Any
 
 from tests.support.release_machine import guard_in
 from tests.support.s3_server import KEY, USERS, key_of, s3_server, store_in
+from tests.support.vm_programs import find_program
 from tests.support.waiting import eventually
-from thems_jobs import resources
 from thems_jobs.clients.s3 import Buckets
 from thems_jobs.core.schema.store import BucketConfig
 
-PROGRAM = resources.find_resource("ansible", "roles", "web", "files", "thems-uploads")
+PROGRAM = find_program("thems-uploads")
 PYTHON = "/usr/bin/python3"  # Debian's, with its package python3-fusepy
 
 

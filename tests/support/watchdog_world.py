@@ -15,17 +15,11 @@ from aiosmtpd.controller import Controller
 from tests.support.balancer_lab import render, role_defaults, unprivileged
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
-from thems_jobs import resources
 
-PROGRAM = resources.find_resource("ansible", "roles", "watchdog", "files", "thems-watch")
 RUN = """\
-import sys
-from importlib.machinery import SourceFileLoader
-from types import ModuleType
-watch = ModuleType("watch")
-SourceFileLoader("watch", sys.argv.pop(1)).exec_module(watch)
-vars(watch).update(%s)
-watch.main()
+from thems_vm.monitoring import watchdog
+vars(watchdog).update(%s)
+watchdog.main()
 """
 FASTER = {"POLL_S": 0.2, "GRACE_S": 1.0}
 
@@ -105,4 +99,4 @@ def start_watch(folder: Path, machine: Machine, post: Post, *, hurries: bool = T
     }  # fmt: skip
     (folder / "settings.json").write_text(json.dumps(settings))
     run = RUN % (FASTER if hurries else {})
-    return subprocess.Popen([sys.executable, "-c", run, str(PROGRAM), str(folder / "settings.json")])
+    return subprocess.Popen([sys.executable, "-c", run, str(folder / "settings.json")])

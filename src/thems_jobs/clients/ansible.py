@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from thems_jobs import resources
 from thems_jobs.errors import StepFailed, ThemsError, Unreachable
+from thems_jobs.programs import write_zipapps
 from thems_jobs.tempdir import PrivateTempDir
 
 if TYPE_CHECKING:
@@ -116,7 +117,8 @@ class Ansible:
         import ansible_runner  # the import takes 0.2 s; keep it out of `--help`
 
         inventory = folder / "inventory.json"
-        inventory.write_text(json.dumps(self._inventory(hosts, variables)))
+        programs = {"thems_programs": str(write_zipapps(folder / "programs"))}
+        inventory.write_text(json.dumps(self._inventory(hosts, {**variables, **programs})))
         results = _Results(log, _secrets_in(variables))
         _write_wrapper(folder)
         watch = _Watchdog(folder / "pid", self._cancelled, time.monotonic() + self._limit_s)

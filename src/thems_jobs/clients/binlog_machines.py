@@ -6,7 +6,9 @@ from collections.abc import Callable, Iterable
 from typing import IO, TYPE_CHECKING
 
 from thems_jobs.core.roles.database.archive import Segment, parse_segment
-from thems_jobs.errors import StepFailed, expect, parsing_response
+from thems_jobs.errors import StepFailed, parsing_response
+from thems_jobs.results import parse_result
+from thems_vm.database.results import Spool
 
 if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
@@ -33,7 +35,8 @@ class BinlogMachines:
         if code:
             raise StepFailed(name, f"thems-binlog failed: {result['error']}.")
         with parsing_response(name, "thems-binlog show", StepFailed):
-            return [*filter(None, map(parse_segment, result["spool"]))], expect(result["problem"], str)
+            held = parse_result(Spool, result)
+            return [*filter(None, map(parse_segment, held.spool))], held.problem
 
     def send(
         self, name: str, address: str, segments: Iterable[Segment], receive: Callable[[Segment, IO[bytes]], None]

@@ -1,4 +1,4 @@
-"""Demand at the load balancers and on the web servers, measured over SSH by resources/web/thems-demand."""
+"""Demand at the load balancers and on the web servers, measured over SSH by `thems-demand`."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from thems_jobs import resources
 from thems_jobs.core.demand import Sample, Workers, sum_samples
 from thems_jobs.errors import StepFailed, Unreachable, parsing_response
+from thems_jobs.programs import build_script
 
 if TYPE_CHECKING:
     import subprocess
@@ -27,7 +27,7 @@ def _build_command(kind: str) -> list[str]:
 
 
 def _read_program() -> str:
-    return ascii(resources.find_resource("web", "thems-demand").read_text()) + "\n"
+    return ascii(build_script("thems-demand")) + "\n"
 
 
 class DemandWatcher:

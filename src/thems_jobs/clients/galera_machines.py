@@ -7,11 +7,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict
 from typing import IO, TYPE_CHECKING, Any
 
 from thems_jobs.core.roles.database.facts import MemberState
 from thems_jobs.core.roles.database.passwords import hash_password
-from thems_jobs.errors import StepFailed, Transient, expect, parsing_response
+from thems_jobs.errors import StepFailed, Transient, parsing_response
+from thems_jobs.results import parse_result
+from thems_vm.common.errors import PRECONDITION
+from thems_vm.database.results import CheckedTables, MemberStatus, StagingDatabase
 
 if TYPE_CHECKING:
     import subprocess
@@ -24,7 +28,6 @@ STOP_S = 900.0  # thems-galera's own timeout for a clean shutdown
 UPGRADE_S = 60  # for upgrading the system tables; usually three seconds
 RESTORE_S = 6 * 3600.0  # a large database over a slow network
 RECOVER_S = 660.0  # for crash recovery
-UNEXPECTED = 9  # exit code when the member is not in the expected state
 
 ACCOUNTS = "/etc/mysql/thems/accounts.sql"  # contains the passwords of the VM's last Ansible run
 ACCOUNT_PATTERN = re.compile(r"'(\w+)'@'%' IDENTIFIED BY '((?:[^'\\]|''|\\.)*)'")
@@ -98,7 +101,8 @@ class GaleraMachines:
         arguments = ["replay", *(f"--query={query}" for query in queries), *([] if binlog else ["--empty"])]
         result = self._run(name, address, arguments, RESTORE_S, binlog or "")
         with parsing_response(name, "thems-galera replay", StepFailed):
-            return _count_intact_tables(name, result), [expect(rows, str) for rows in result["rows"]]
+            checked = parse_result(CheckedTables, result)
+        return _count_intact_tables(name, checked), list(checked.rows)
 
     def start_replayed_backup(self, address: str) -> subprocess.Popen[bytes]:
         """Start streaming the result of `replay` as a backup."""
@@ -120,7 +124,7 @@ class GaleraMachines:
         """
         result = self._run(name, address, ["prove"], RESTORE_S, backup)
         with parsing_response(name, "thems-galera prove", StepFailed):
-            return _count_intact_tables(name, result)
+            return _count_intact_tables(name, parse_result(CheckedTables, result))
 
     def start_staging_database(self, name: str, address: str, user: str, backup: IO[bytes]) -> dict[str, str]:
         """Start a staging database from a backup on a temporary VM.
@@ -129,7 +133,7 @@ class GaleraMachines:
         """
         result = self._run(name, address, ["lend", "--user", user], RESTORE_S, backup)
         with parsing_response(name, "thems-galera lend", StepFailed):
-            return {key: expect(result[key], str) for key in ("address", "password")}
+            return asdict(parse_result(StagingDatabase, result))
 
     def read_passwords(self, address: str) -> dict[str, str]:
         """Return the passwords of a member's last Ansible run, by account; {} if it was never configured."""
@@ -188,29 +192,26 @@ class GaleraMachines:
         self, name: str, address: str, arguments: list[str], timeout_s: float = TIMEOUT_S, stdin: IO[bytes] | str = ""
     ) -> MemberState:
         result = self._run(name, address, arguments, timeout_s, stdin)
-        emptied = result.get("emptied") or {"copy": "", "at": 0}
         with parsing_response(name, f"thems-galera {arguments[0]}", StepFailed):
-            return MemberState(
-                bool(result["running"]), str(result["uuid"]), int(result["seqno"]), str(result["view"]),
-                str(result.get("version", "")), str(emptied["copy"]), float(emptied["at"]),
-                None if emptied.get("gtid") is None else int(emptied["gtid"]),
-            )  # fmt: skip
+            seen = parse_result(MemberStatus, result)
+        wipe = seen.emptied
+        return MemberState(seen.running, seen.uuid, seen.seqno, seen.view, seen.version, wipe.copy, wipe.at, wipe.gtid)
 
     def _run(
         self, name: str, address: str, arguments: list[str], timeout_s: float, stdin: IO[bytes] | str
     ) -> dict[str, Any]:
         """Run thems-galera on a VM and return its JSON output."""
         code, result = self._ssh.run_json(name, address, ["sudo", PROGRAM, *arguments], stdin, timeout_s)
-        if code == UNEXPECTED:
+        if code == PRECONDITION:
             raise Transient(name, f"{result['error']}.")
         if code:
             raise StepFailed(name, f"{arguments[0]} failed: {result['error']}.")
         return result
 
 
-def _count_intact_tables(name: str, result: Mapping[str, Any]) -> int:
+def _count_intact_tables(name: str, checked: CheckedTables) -> int:
     """Return the number of tables that thems-galera has checked. Raise StepFailed for a corrupt one, or none at all."""
-    damaged, tables = "; ".join(result["bad"][:5]), int(result["tables"])
+    damaged, tables = "; ".join(checked.bad[:5]), checked.tables
     if damaged or not tables:
         raise StepFailed(
             name, f"the backup failed verification: {damaged or 'it has no tables'}.",

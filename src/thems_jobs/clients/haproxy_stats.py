@@ -10,9 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, TypeVar
 
-from thems_jobs import resources
 from thems_jobs.core.canary import ResponseStats
 from thems_jobs.errors import StepFailed, Unreachable, parsing_response
+from thems_jobs.programs import build_script
+from thems_jobs.results import parse_result
+from thems_vm.balancer.results import CountedWindow
 
 if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
@@ -58,7 +60,7 @@ def fetch_response_stats(
 
 def fetch_errors(ssh: Ssh, machines: Mapping[str, str], since_at: float) -> dict[str, Errors]:
     """Return the errors logged since `since_at` (Unix time), by web server. Unreachable servers are skipped."""
-    program = resources.find_resource("web", "thems-errors").read_text()
+    program = build_script("thems-errors")
 
     def errors(name: str) -> Errors:
         return parse_errors(
@@ -111,11 +113,8 @@ def _run_command(ssh: Ssh, name: str, address: str, command: Sequence[str], stdi
 def parse_windows(balancer: str, text: str, since_at: float) -> list[Window]:
     """Parse the windows since `since_at` from the output of `thems-answers`. Raise StepFailed if it is malformed."""
     with parsing_response(balancer, "thems-answers", StepFailed):
-        return [
-            Window(entry["from"], float(entry["to"]), _parse_counters(entry["answers"]))
-            for entry in json.loads(text)
-            if entry["from"] >= since_at
-        ]
+        counted = parse_result(list[CountedWindow], json.loads(text))
+        return [Window(one.from_, one.to, _parse_counters(one.answers)) for one in counted if one.from_ >= since_at]
 
 
 def parse_errors(machine: str, text: str) -> Errors:

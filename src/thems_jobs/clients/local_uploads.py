@@ -1,4 +1,4 @@
-"""Uploads on the web servers' own disks, copied through the control node by resources/web/thems-local-uploads."""
+"""Uploads on the web servers' own disks, copied through the control node by `thems-local-uploads`."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from thems_jobs import resources
 from thems_jobs.errors import StepFailed, Unreachable, parsing_response
+from thems_jobs.programs import build_script
 
 if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
@@ -62,7 +62,7 @@ def _build_command(action: str) -> list[str]:
 
 
 def _build_input(listing: Listing) -> str:
-    return f"{resources.find_resource('web', 'thems-local-uploads').read_text()!a}\n{json.dumps(listing)}\n"
+    return f"{build_script('thems-local-uploads')!a}\n{json.dumps(listing)}\n"
 
 
 def _get_last_line(text: str) -> str:

@@ -13,7 +13,10 @@ from typing import TYPE_CHECKING, Any
 from tenacity import Retrying, retry_if_exception_type, stop_after_attempt
 
 from thems_jobs.core.machines.packages import Packages, TemplatePackages, Update, UpgradeResult
-from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, expect, parsing_response
+from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, parsing_response
+from thems_jobs.results import parse_result
+from thems_vm.common.errors import BUSY, PRECONDITION
+from thems_vm.system.results import Comparison, PackageStatus, UpgradeReport
 
 if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
@@ -24,8 +27,6 @@ RECORD_S = 60.0  # queries APT for the origin of every package
 REFRESH_S = 180.0  # APT times out on an unresponsive repository within two minutes
 UPGRADE_S = 1800.0  # enough for a large database server; the upgrade continues on the VM after a timeout
 CHANGES, QUERY_ATTEMPTS = ("prepare", "upgrade", "revert"), 3
-BUSY = 10  # exit code while another instance is running
-IMPOSSIBLE = 9  # exit code when the operation is impossible and nothing was changed
 
 
 class MachinePackages:
@@ -69,7 +70,7 @@ class MachinePackages:
     def list_downgrades(self, name: str, address: str, other: Packages) -> list[str]:
         """Return "PACKAGE VERSION instead of VERSION" for each package that is older on this VM than on the `other`."""
         with self._calling(name, address, "compare", RECORD_S, json.dumps({"installed": other.installed})) as result:
-            return [expect(line, str) for line in result["downgrades"]]
+            return parse_result(Comparison, result).downgrades
 
     def prepare(self, name: str, address: str, wanted: TemplatePackages) -> None:
         """Download the packages for `upgrade`. Raise Refused if the VM cannot be upgraded to this list."""
@@ -103,7 +104,7 @@ class MachinePackages:
         code, result = retrying(self._ssh.run_json, name, address, [*root, PROGRAM, command], stdin, timeout_s)
         if code == BUSY:
             raise Transient(name, f"{result['error']}.")
-        if code == IMPOSSIBLE:
+        if code == PRECONDITION:
             raise Refused("packages-unchanged", name, f"{result['error']}.")
         if code:
             raise StepFailed(name, f"{command} of its packages failed: {result['error']}.", "", "packages-failed")
@@ -116,19 +117,14 @@ def _list(result: dict[str, Any]) -> TemplatePackages:
 
 
 def _packages(result: dict[str, Any]) -> Packages:
-    installed = {name: expect(version, str) for name, version in result["installed"].items()}
-    pending = {name: _parse_update(entry) for name, entry in result["pending"].items()}
-    broken = tuple(expect(result["broken"], list))
-    return Packages(expect(result["release"], str), installed, broken, pending, float(result["refreshed_at"]))
-
-
-def _parse_update(entry: dict[str, Any]) -> Update:
-    return Update(
-        expect(entry["installed"], str), expect(entry["version"], str), bool(entry["security"]), float(entry["since"]),
-        float(entry.get("version_since", 0)),
-    )  # fmt: skip
+    seen = parse_result(PackageStatus, result)
+    pending = {
+        name: Update(one.installed, one.version, one.security, one.since, one.version_since)
+        for name, one in seen.pending.items()
+    }
+    return Packages(seen.release, seen.installed, tuple(seen.broken), pending, seen.refreshed_at)
 
 
 def _upgraded(result: dict[str, Any]) -> UpgradeResult:
-    changed = {name: (before, after) for name, (before, after) in result["changed"].items()}
-    return UpgradeResult(changed, tuple(result["lost"]), tuple(result["set_aside"]), bool(result["restart"]))
+    done = parse_result(UpgradeReport, result)
+    return UpgradeResult(done.changed, tuple(done.lost), tuple(done.set_aside), done.restart)

@@ -2,13 +2,13 @@
 
 import json
 import subprocess
-import sys
 from collections.abc import Mapping
 from typing import Any
 
 from thems_jobs.errors import StepFailed
-from thems_jobs.resources import find_resource
+from thems_jobs.programs import build_command
 
+PROGRAM = "thems-shop-check"
 TIMEOUT_S = 120.0  # the program's own timeouts are shorter
 
 
@@ -17,14 +17,13 @@ def check_shop(settings: Mapping[str, Any]) -> str:
 
     Raise StepFailed if the check itself fails.
     """
-    program = find_resource("ansible", "roles", "shop_check", "files", "thems-shop-check")
-    command = [sys.executable, "-I", str(program), "once", "/dev/stdin"]
+    command = [*build_command(PROGRAM), "once", "/dev/stdin"]
     try:
         done = subprocess.run(
             command, input=json.dumps(settings), capture_output=True, text=True, timeout=TIMEOUT_S, check=False
         )
     except subprocess.TimeoutExpired:
-        raise StepFailed(program.name, f"it did not end within {TIMEOUT_S:.0f} s.") from None
+        raise StepFailed(PROGRAM, f"it did not end within {TIMEOUT_S:.0f} s.") from None
     if done.returncode:
-        raise StepFailed(program.name, f"it failed: {done.stderr.strip()[-200:]}")
+        raise StepFailed(PROGRAM, f"it failed: {done.stderr.strip()[-200:]}")
     return done.stdout.strip()

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from thems_jobs.core.roles.store import StoreNode
-from thems_jobs.errors import StepFailed, Transient, expect, parsing_response
+from thems_jobs.errors import StepFailed, Transient, parsing_response
+from thems_jobs.results import parse_result
+from thems_vm.common.errors import PRECONDITION
+from thems_vm.store.results import MinioStatus, SeaweedStatus
 
 if TYPE_CHECKING:
     import subprocess
@@ -16,7 +18,6 @@ if TYPE_CHECKING:
 PROGRAM = "/usr/local/sbin/thems-store"
 SHOW_S = 30.0
 CHANGE_S = 180.0  # stopping all services takes up to a minute
-UNEXPECTED = 9  # exit code when the node is not in the expected state
 # Sent, not installed, so that it works on VMs with an older configuration. It overwrites one file outside the buckets.
 # The long name makes its metadata as large as an upload's.
 FILER_TEST_SCRIPT = """
@@ -41,19 +42,17 @@ class StoreMachines:
         """
         result = self.run(name, address, "show", timeout_s=SHOW_S)
         with parsing_response(name, "thems-store show", StepFailed):
-            node = StoreNode(joined=expect(result["joined"], bool), ready=expect(result["ready"], bool))
-            if result.get("flavour") == "minio":
-                return replace(
-                    node, flavour="minio", healed=expect(result["healed"], bool),
-                    problem=expect(result["problem"], str),
-                    outdated=expect(result["generation"], str) not in ("", generation),
-                    old_ca="" if expect(result["ca"], str).strip() == ca.strip() else result["ca"],
+            if result.get("flavour") == MinioStatus.flavour:
+                minio = parse_result(MinioStatus, result)
+                return StoreNode(
+                    joined=minio.joined, ready=minio.ready, flavour="minio", healed=minio.healed, problem=minio.problem,
+                    outdated=minio.generation not in ("", generation),
+                    old_ca="" if minio.ca.strip() == ca.strip() else minio.ca,
                 )  # fmt: skip
-            return replace(
-                node, members=frozenset(expect(member, str) for member in expect(result["members"], list)),
-                copies={volume: int(count) for volume, count in result["copies"].items()},
-                leaving=expect(result["leaving"], bool), empty=expect(result["empty"], bool),
-                data=expect(result["data"], bool),
+            node = parse_result(SeaweedStatus, result)
+            return StoreNode(
+                joined=node.joined, ready=node.ready, members=frozenset(node.members), copies=node.copies,
+                leaving=node.leaving, empty=node.empty, data=node.data,
             )  # fmt: skip
 
     def check_filer(self, name: str, address: str) -> None:
@@ -73,7 +72,7 @@ class StoreMachines:
         Raise Transient if the node is in an unexpected state, and Unreachable or StepFailed on other failures.
         """
         code, result = self._ssh.run_json(name, address, ["sudo", PROGRAM, *arguments], given, timeout_s)
-        if code == UNEXPECTED:
+        if code == PRECONDITION:
             raise Transient(name, f"{result['error']}.")
         if code:
             raise StepFailed(name, f"thems-store {arguments[0]} failed: {result['error']}.")

@@ -2,11 +2,10 @@
 
 import json
 import subprocess
-import sys
 from pathlib import Path
 
-from thems_jobs import resources
 from thems_jobs.errors import Unreachable
+from thems_jobs.programs import build_command
 from thems_jobs.tempdir import PrivateTempDir
 
 TIMEOUT_S = 60.0
@@ -20,13 +19,12 @@ def check(address: str, chat: int, token: str) -> str:
 
     Raise Unreachable with the reason if the bot cannot post.
     """
-    program = resources.find_resource("ansible", "roles", "telegram_alerts", "files", "thems-alerts")
     with PrivateTempDir() as folder:
         settings = folder.path / "settings.json"
         settings.write_text(json.dumps({"telegram": address, "chat": str(chat)}))
         secret = Path(folder.path / "telegram")
         secret.write_text(token)
-        command = [sys.executable, str(program), str(settings), "--check"]
+        command = [*build_command("thems-alerts"), str(settings), "--check"]
         try:
             done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
         except subprocess.TimeoutExpired:

@@ -11,6 +11,9 @@ from thems_jobs.core.shop.backlog import QueuedEmails, StuckPayments
 from thems_jobs.core.shop.deploy import InstalledReleases
 from thems_jobs.core.shop.inspection import Inspection, RefusedWrite, explain_uncached
 from thems_jobs.errors import StepFailed, Transient, expect, parsing_response
+from thems_jobs.results import parse_result
+from thems_vm.common.errors import PRECONDITION
+from thems_vm.web.results import Changes, HookWarnings, Releases, StagingReport
 
 if TYPE_CHECKING:
     import subprocess
@@ -21,7 +24,6 @@ PROGRAM = "/usr/local/sbin/thems-release"
 INSTALL_S = 900.0  # a release with many plugins has 37,000 files
 MIGRATE_S = 1800.0  # altering a large table can take this long
 SWITCH_S = 120.0  # the first pages of a new release take seconds each
-UNEXPECTED = 9  # exit code when the server is not in the expected state
 
 
 class WebReleases:
@@ -38,7 +40,7 @@ class WebReleases:
     def list_modified_files(self, name: str, address: str) -> tuple[str, ...]:
         """Return the files of the active release that were modified on the server."""
         with self._calling(name, address, ["changes"]) as result:
-            return tuple(expect(result["changes"], list))
+            return tuple(parse_result(Changes, result).changes)
 
     def fetch_mail_queue(self, name: str, address: str) -> QueuedEmails:
         """Return the state of the email queue for the SMTP relay."""
@@ -57,8 +59,7 @@ class WebReleases:
         StepFailed on a PHP syntax error.
         """
         with self._calling(name, address, ["install", release, *_known_flag(known)], archive, INSTALL_S) as result:
-            _parse_installed(result)
-            return expect(result["needs_secrets"], bool) if "needs_secrets" in result else None
+            return parse_result(Releases, result).needs_secrets
 
     def store_secrets(self, name: str, address: str, release: str, values: Mapping[str, str]) -> None:
         """Give a web server the secret constants of a release that it has unpacked."""
@@ -79,9 +80,9 @@ class WebReleases:
     def inspect_staging(self, name: str, address: str) -> Inspection:
         """Return where the release on staging could not write so far, and which of its pages cannot be cached."""
         with self._calling(name, address, ["inspect"], "", INSTALL_S) as result:
-            writes = (RefusedWrite(*(expect(part, str) for part in write)) for write in expect(result["writes"], list))
-            pages = expect(result["pages"], dict)
-            return Inspection(frozenset(writes), {page: explain_uncached(*reply) for page, reply in pages.items()})
+            seen = parse_result(StagingReport, result)
+            uncached = {page: explain_uncached(*reply) for page, reply in seen.pages.items()}
+            return Inspection(frozenset(RefusedWrite(*write) for write in seen.writes), uncached)
 
     def migrate(self, name: str, address: str, release: str, site: Mapping[str, Any]) -> Mapping[str, Any]:
         """Run a release's database migrations. `site` has the title, language and initial administrator."""
@@ -91,7 +92,7 @@ class WebReleases:
     def run_rollback_hooks(self, name: str, address: str, release: str, undone: str) -> list[str]:
         """Run the plugins' hooks and restore WP-Cron events for a rollback from `undone`. Return the warnings."""
         with self._calling(name, address, ["go-back", release, "--from", undone], "", SWITCH_S) as result:
-            return [str(one).replace("ssh NAME", f"ssh {name}") for one in expect(result.get("warnings", []), list)]
+            return [one.replace("ssh NAME", f"ssh {name}") for one in parse_result(HookWarnings, result).warnings]
 
     def activate(self, name: str, address: str, release: str, known: bool) -> InstalledReleases:
         """Switch a web server's traffic to a release. Unless it is `known` to work, smoke-test it first."""
@@ -118,7 +119,7 @@ class WebReleases:
         self, name: str, address: str, command: list[str], stdin: str | IO[bytes] = "", timeout_s: float = 30.0
     ) -> dict[str, Any]:
         code, result = self._ssh.run_json(name, address, ["sudo", PROGRAM, *command], stdin, timeout_s)
-        if code == UNEXPECTED:
+        if code == PRECONDITION:
             raise Transient(name, f"{result['error']}.")
         if code:
             remedy = "The previous release is still active. Fix the component, or remove it from the site manifest."
@@ -131,6 +132,5 @@ def _known_flag(known: bool) -> list[str]:
 
 
 def _parse_installed(result: dict[str, Any]) -> InstalledReleases:
-    return InstalledReleases(
-        expect(result["current"], str), frozenset(expect(result["kept"], list)), str(result.get("slow", ""))
-    )
+    seen = parse_result(Releases, result)
+    return InstalledReleases(seen.current, frozenset(seen.kept), seen.slow)

@@ -10,7 +10,7 @@ from typing import Any
 
 import yaml
 
-from thems_jobs import resources
+from thems_jobs import programs, resources
 from thems_jobs.config.platform_file import SECRET_LIMIT
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.config_digest import join_digests
@@ -83,11 +83,16 @@ def compute_tier_digest(platform: Platform, tier: str, ansible: Path | None = No
 
 
 def compute_role_digest(role: str, variables: Mapping[str, Any], ansible: Path | None = None) -> str:
-    """Return the digest (12 hex digits) of a role's files and variables."""
+    """Return the digest (12 hex digits) of a role's files, programs and variables."""
     root = ansible or resources.find_resource("ansible")
     total = hashlib.sha256(json.dumps(variables, sort_keys=True).encode())
+    installed = set[str]()
     for path in _sources(root, role, variables):
-        total.update(str(path.relative_to(root)).encode() + b"\0" + _content(path))
+        content = _content(path)
+        total.update(str(path.relative_to(root)).encode() + b"\0" + content)
+        installed.update(programs.INSTALLED.findall(content.decode()) if path.suffix == ".yml" else ())
+    for program in sorted(installed):
+        total.update(json.dumps(programs.collect_sources(program)).encode())
     return total.hexdigest()[:12]
 
 

@@ -4,7 +4,6 @@ Only Python 3.13 and later reject such a CA by default, so `make test` also runs
 """
 
 import re
-import runpy
 import ssl
 import subprocess
 import threading
@@ -41,6 +40,7 @@ from thems_jobs.core.schema.zabbix import ZabbixConfig
 from thems_jobs.errors import ThemsError, Unreachable
 from thems_jobs.ops.monitoring.zabbix import open_zabbix
 from thems_jobs.tls import create_context
+from thems_vm.monitoring.watchdog import send_email
 
 pytestmark = pytest.mark.python313
 
@@ -207,12 +207,11 @@ def test_mysql_ca_needs_no_key_usage(ca: trustme.CA, secret: Path, tmp_path: Pat
 
 def test_smtp_ca_needs_no_key_usage(ca: trustme.CA, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
-    watchdog = runpy.run_path(str(resources.find_resource("ansible", "roles", "watchdog", "files", "thems-watch")))
     port = free_port()
     settings = {"platform": "shop", "from": "a@example.com", "to": "b@example.com", "user": "shop"}
     with smtp_relay(port, Relay(), authority=ca) as relay:
         assert "login shop accepted" in check_relay(f"localhost:{port}", "shop", "secret")
-        watchdog["send_email"](settings | {"relay": f"localhost:{port}", "password": "secret"}, "subject", "text")
+        send_email(settings | {"relay": f"localhost:{port}", "password": "secret"}, "subject", "text")
     assert len(relay.mails) == 1
 
 

@@ -1,6 +1,5 @@
 """What the agent's checks print, and how the notifier words Zabbix' events."""
 
-import runpy
 import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -9,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from tests.support.alerts_world import PROGRAM
 from tests.support.ports import free_port
 from thems_jobs import resources
 from thems_jobs.core.monitoring.problems import UNNOTICED
 from thems_jobs.core.monitoring.triggers import MAYBE_NOTICED
+from thems_vm.monitoring.alerts import messages
+from thems_vm.monitoring.alerts.state import find_alerts
 
-NOTIFIER = runpy.run_path(str(PROGRAM))
 SAY = resources.find_resource("ansible", "roles/zabbix_agent/files/say.sh")
 OURS = {"thems-jobs": "shop", "action": "Free space", "runbook": "disk-full"}
 
@@ -29,8 +28,8 @@ def make_event(name: str, tags: dict[str, str], severity: int = 4, **more: Any) 
 
 
 def compose(*events: dict[str, Any], state: Any = None, runbook_url: str = "") -> str:
-    alerts = NOTIFIER["find_alerts"]({str(n): event for n, event in enumerate(events)}, state or {}, 0, runbook_url)
-    return str(NOTIFIER["compose"](alerts, lambda _: "03:12")[0])
+    alerts = find_alerts({str(n): event for n, event in enumerate(events)}, state or {}, 0, runbook_url)
+    return str(messages.compose(alerts, lambda _: "03:12")[0])
 
 
 def test_an_alert_has_the_effect_one_action_and_a_runbook_and_its_end_only_a_title() -> None:

@@ -1,7 +1,6 @@
 """The probes of thems-heal and the web servers' health check, with real PHP-FPM, Apache and HAProxy."""
 
 import os
-import runpy
 import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -10,11 +9,11 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.support.balancer_lab import ROLES, BalancerLab, WebMachine
+from tests.support.balancer_lab import BalancerLab, WebMachine
 from tests.support.waiting import eventually
 from tests.support.web_lab import WebLab
+from thems_vm.system.heal import await_answer
 
-await_answer = runpy.run_path(str(ROLES / "base" / "files" / "thems-heal"))["await_answer"]
 PAGE = """<?php
 if (isset($_GET['until'])) {
     file_put_contents("$_GET[until].pid", getmypid());

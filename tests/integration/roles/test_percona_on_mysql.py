@@ -33,6 +33,7 @@ from tests.support.loopback_shop import LoopbackShop, loopback_shop
 from tests.support.mysql_server import GOLDEN, JOBS_PASSWORD, SHOP_PASSWORD, MysqlServer, create_server
 from tests.support.ports import free_port
 from tests.support.sample_clusters import PERCONA
+from tests.support.vm_programs import find_program
 from tests.support.waiting import eventually
 from thems_jobs.clients import galera_machines
 from thems_jobs.clients.mysql import Databases
@@ -150,7 +151,7 @@ def test_passwords_are_rotated_without_a_refused_login(
 def test_clustercheck_sees_a_warm_member_and_a_backup(server: MysqlServer, tmp_path: Path) -> None:
     server.query("ALTER USER mysql@localhost IDENTIFIED WITH auth_socket AS 'root'")  # the system user of this test
     script = f'sed -u "s/$/ {WSREP_ROWS}/" | {shlex.join(server.command)} --user=mysql "$@"'
-    check = [sys.executable, ROLES / "database" / "files" / "clustercheck", write_script(tmp_path / "client", script)]
+    check = [sys.executable, find_program("clustercheck"), write_script(tmp_path / "client", script)]
     password = (GOLDEN / "backup.cnf").read_text().split()[-1]
     with socket.create_server(("127.0.0.1", 0)) as listener:
         url = f"http://127.0.0.1:{listener.getsockname()[1]}/reader"

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.release_machine import RELEASE, ROLE
+from tests.support.release_machine import ROLE
 from thems_jobs.core.shop.inspection import explain_uncached
+from thems_vm.web.release import staging, wordpress
 
 # As much of WordPress as the recorder needs.
 INDEX = """<?php
@@ -54,6 +55,11 @@ class Shop(BaseHTTPRequestHandler):
         """Keep the test's output readable."""
 
 
+def list_php_options(folder: Path) -> list[str]:
+    """Return the options with which thems-release records writes, for a staging-writes.php in this folder."""
+    return [option.replace(str(wordpress.WORDPRESS.parent), str(folder)) for option in wordpress.RECORD_WRITES]
+
+
 def run_plugin(home: Path) -> str:
     """Run the plugin in a release that it cannot change, as thems-release does, and return the output."""
     release = home / "release"
@@ -70,7 +76,7 @@ def run_plugin(home: Path) -> str:
     for folder in (home, *home.parents):
         if os.geteuid() == 0 and not folder.stat().st_mode & 0o001:  # pytest's folders are private
             folder.chmod(folder.stat().st_mode | 0o011)
-    options = [option.replace(str(ROLE / "files"), str(home)) for option in RELEASE.RECORD_WRITES]
+    options = list_php_options(home)
     return subprocess.run(
         ["php", *options, release / "index.php"], env={**os.environ, "THEMS_SITE": str(home / "settings.json")},
         user="nobody" if os.geteuid() == 0 else None, cwd=home, capture_output=True, text=True, check=True,
@@ -81,20 +87,20 @@ def test_hidden_write_errors_and_uncached_pages_are_reported(tmp_path: Path, mon
     assert run_plugin(tmp_path) == "handled"
     (tmp_path / "settings.json").write_text(json.dumps({"address": "https://shop.example"}))
     for name, path in (("STAGING", "release"), ("STAGING_WRITES", "writes"), ("SETTINGS", "settings.json")):
-        monkeypatch.setattr(RELEASE, name, tmp_path / path)
+        monkeypatch.setattr(staging, name, tmp_path / path)
     with HTTPServer(("127.0.0.1", 0), Shop) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        monkeypatch.setattr(RELEASE, "STAGING_AT", f"127.0.0.1:{server.server_address[1]}")
-        found = RELEASE.inspect(Namespace())
+        monkeypatch.setattr(staging, "STAGING_AT", f"127.0.0.1:{server.server_address[1]}")
+        found = staging.inspect(Namespace())
         server.shutdown()
-    assert found["writes"] == [
+    assert found.writes == [
         ("plugins/hats", "ads.txt", "file"),
         ("plugins/hats", "wp-content", "check"),
         ("plugins/hats", "wp-content/cache/hats", "directory"),
         ("plugins/hats", "wp-content/hats/a.log", "file"),
         ("plugins/hats", "wp-content/object-cache.php", "file"),
     ]
-    reasons = {page: explain_uncached(*response) for page, response in found["pages"].items()}
+    reasons = {page: explain_uncached(*response) for page, response in found.pages.items()}
     assert reasons == {"/": "", "/hat/": "sets the cookie seen"}
 
 
@@ -106,5 +112,7 @@ def test_the_processes_that_run_activation_hooks_record_writes_too(tmp_path: Pat
         "<?php require __DIR__ . '/lifecycle.php';"
         "echo (new ReflectionMethod('Lifecycle', 'spawn'))->invoke(null, ['folder' => '.'])[0];"
     )
-    done = subprocess.run(["php", *RELEASE.RECORD_WRITES, tmp_path / "main.php"], capture_output=True, check=True)
+    done = subprocess.run(
+        ["php", *list_php_options(ROLE / "files"), tmp_path / "main.php"], capture_output=True, check=True
+    )
     assert done.stdout.endswith(b"/staging-writes.php")

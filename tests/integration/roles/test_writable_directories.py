@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.support.release_machine import PAGE, ROLE, WebMachine
+from tests.support.release_machine import PAGE, WebMachine
 from tests.support.uploads_machines import Machine, machine_with_uploads, store_of_uploads
+from tests.support.vm_programs import find_program
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not Path("/dev/fuse").exists(), reason="needs root and /dev/fuse")
 WRITABLE = {"wflogs": "shared", "cache/pages": "local"}
@@ -44,7 +45,7 @@ class Server:
 
     def run(self, *command: str) -> None:
         place = {**os.environ, "THEMS_SHOP": str(self.machine.shop), "THEMS_STAGING_USER": "daemon"}
-        subprocess.run([sys.executable, ROLE / "files" / "thems-mounts", *command], env=place, check=True)
+        subprocess.run([sys.executable, find_program("thems-mounts"), *command], env=place, check=True)
 
     def unmount(self) -> None:
         """Remove the releases' mounts, as a reboot does."""

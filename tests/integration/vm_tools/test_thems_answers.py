@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.balancer_lab import ROLES, BalancerLab, WebMachine
+from tests.support.balancer_lab import BalancerLab, WebMachine
 from tests.support.ports import free_port
+from tests.support.vm_programs import find_program
 from thems_jobs.clients.haproxy_stats import parse_windows
 from thems_jobs.clients.http_check import WebCheck
 from thems_jobs.core.canary import ResponseStats, sum_stats
@@ -42,7 +43,7 @@ class Balancer(BalancerLab):
         return found
 
     def windows(self, since_at: float = 0) -> list[Mapping[str, ResponseStats]]:
-        program = ROLES / "balancer" / "files" / "thems-answers"
+        program = find_program("thems-answers")
         arguments = ["--master", self.master_socket, "--notes", self.folder / "notes.json"]
         done = subprocess.run([sys.executable, program, *arguments], capture_output=True, text=True, check=True)
         return [window.answers for window in parse_windows("balancer", done.stdout, since_at)]

@@ -4,7 +4,6 @@
 
 import json
 import os
-import runpy
 import shutil
 import signal
 import subprocess
@@ -24,7 +23,7 @@ import pymysql
 import pytest
 
 from tests.integration.vm_tools.test_thems_galera_backups import UUID, Machine
-from tests.support.binlog_archiver import PREFIX, SCRIPT, SEGMENT_BYTES, Archiver, save_backup
+from tests.support.binlog_archiver import PREFIX, SEGMENT_BYTES, Archiver, save_backup
 from tests.support.binlog_servers import BinlogServer, run_server
 from tests.support.mysql_server import JOBS_PASSWORD
 from tests.support.sample_clusters import SETTINGS
@@ -40,6 +39,8 @@ from thems_jobs.core.roles.database.orders import Order
 from thems_jobs.core.roles.database.replay import Target, check_content
 from thems_jobs.core.roles.database.retention import RetentionPolicy
 from thems_jobs.ops.binlog_archive import prepare_replay
+from thems_vm.database.binlog.segments import cut
+from thems_vm.database.galera.backup import read_gtid
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.skipif(os.geteuid() != 0, reason="thems-galera runs as root")]
 
@@ -135,7 +136,6 @@ def test_a_half_written_transaction_waits_for_its_end(server: BinlogServer, tmp_
     )
     data, copy = max((server.home / "binlogs").glob("binlog.0*")).read_bytes(), Archiver(tmp_path / "shop-db-1")
     copy.set_uuid(server.uuid)
-    cut = runpy.run_path(str(SCRIPT))["cut"]
     for size in range(0, len(data), 7):  # less than any header, body or event
         with (copy.binlogs / "binlog.000001").open("ab") as file:
             file.write(data[size : size + 7])
@@ -331,7 +331,7 @@ def test_a_replay_reaches_a_moment_and_its_export_brings_rows_back(
 )
 def test_the_gtid_of_a_hot_backup_is_that_of_the_cluster(info: str, gtid: int | None, tmp_path: Path) -> None:
     (tmp_path / "xtrabackup_binlog_info").write_text(info)
-    assert runpy.run_path(str(SCRIPT.with_name("thems-galera")))["read_gtid"](tmp_path, UUID) == gtid
+    assert read_gtid(tmp_path, UUID) == gtid
 
 
 # Lost orders

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from thems_jobs import resources
 from thems_jobs.clients.haproxy_stats import Window, merge_errors, parse_errors
 from thems_jobs.core.canary import ResponseStats
 from thems_jobs.errors import StepFailed
+from thems_jobs.programs import build_script
 
 AT = 1_766_000_000
 APACHE = """\
@@ -44,7 +44,7 @@ def logs(tmp_path: Path) -> Path:
 
 def errors(logs: Path, since: float) -> Mapping[str, list[int]]:
     """Return the script's output, {error: Unix times}, with a fake systemctl that reports no failed unit."""
-    program = resources.find_resource("web", "thems-errors").read_text()
+    program = build_script("thems-errors")
     (logs / "systemctl").write_text("#!/bin/sh\n")
     (logs / "systemctl").chmod(0o755)
     command = [sys.executable, "-", str(since), str(logs)]

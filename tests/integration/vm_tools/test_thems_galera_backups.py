@@ -17,8 +17,8 @@ from typing import Any
 import pytest
 
 from tests.support.sample_database_tier import PLATFORM, five
+from tests.support.vm_programs import install_program
 from tests.support.waiting import eventually
-from thems_jobs import resources
 from thems_jobs.clients.ansible import Ansible
 from thems_jobs.clients.backups import Backups, Folder
 from thems_jobs.clients.galera_machines import GaleraMachines
@@ -88,13 +88,10 @@ class Machine:
         tier = {"addresses": [f"10.77.3.{number}" for number in range(11, 17)]}
         files = {name: str(folder / "etc" / name) for name in ("peers_file", "donors_file")}
         (folder / "etc" / "galera.json").write_text(json.dumps(settings | programs | tier | files))
-        text = resources.find_resource("ansible", "roles", "database", "files", "thems-galera").read_text()
         places = {"/etc/mysql/thems": "etc", "/run/lock/thems-galera": "lock", "/run/mariadb-wsrep-new": "new"}
-        for path, other in (*places.items(), ("/var/lib/", "")):
-            assert f'"{path}' in text
-            text = text.replace(f'"{path}', f'"{folder / other}' + ("/" if not other else ""))
-        text = text.replace('OWNER = "mysql"', f'OWNER = "{owner}"') if owner == "root" else text
-        (folder / "thems-galera").write_text(text.replace('shutil.chown(STATE, "mysql", "mysql")', "pass"))
+        edits = {f'"{path}': f'"{folder}/{other}' for path, other in (*places.items(), ("/var/lib/", ""))}
+        edits |= {'OWNER = "mysql"': f'OWNER = "{owner}"'} if owner == "root" else {}
+        install_program("thems-galera", folder, edits | {'shutil.chown(STATE, "mysql", "mysql")': "pass"})
 
     def has(self, name: str, there: bool = True) -> None:
         """Create or remove a flag file that the fake scripts check."""

@@ -3,7 +3,6 @@
 # ruff: noqa: S608
 
 import os
-import runpy
 import shutil
 import subprocess
 import tempfile
@@ -25,6 +24,7 @@ from thems_jobs.core.roles.database.replay import Target
 from thems_jobs.core.roles.database.retention import RetentionPolicy
 from thems_jobs.errors import Refused
 from thems_jobs.ops.binlog_archive import prepare_replay
+from thems_vm.database.galera.standalone import check_tables, run_sql
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.skipif(os.geteuid() != 0, reason="thems-galera runs as root")]
 
@@ -87,15 +87,12 @@ def test_tables_with_any_name_are_replayed_checked_and_exported(
         assert {*(machine.folder / "users").read_text().splitlines()} == {f"{name} mysql" for name in PROGRAMS}
 
 
-def test_more_tables_than_fit_on_a_command_line_are_checked(server: BinlogServer, machine: Machine) -> None:
-    script = runpy.run_path(str(machine.folder / "thems-galera"))
+def test_more_tables_than_fit_on_a_command_line_are_checked(server: BinlogServer) -> None:
     client = [server.programs["client"], "--no-defaults", "-uroot", "-S", f"{server.home}/socket"]
-    assert script["run_sql"](client, "CHECK TABLE shop.`1e1thems_orders`;\n" * 5000).count("\tOK\n") == 5000
+    assert run_sql(client, "CHECK TABLE shop.`1e1thems_orders`;\n" * 5000).count("\tOK\n") == 5000
 
 
-def test_a_name_with_a_line_break_is_checked_but_not_replayed(
-    server: BinlogServer, machine: Machine, tmp_path: Path
-) -> None:
+def test_a_name_with_a_line_break_is_checked_but_not_replayed(server: BinlogServer, tmp_path: Path) -> None:
     archiver = server.create_archiver(tmp_path / "shop-db-1")
     backups = Backups(Folder(tmp_path / "backups"), "shop-db-", RetentionPolicy(), binlog_prefix=PREFIX)
     save_backup(backups, server.uuid, server.fetch_gtid(), (datetime.now(UTC) - timedelta(minutes=5)).isoformat())
@@ -108,7 +105,7 @@ def test_a_name_with_a_line_break_is_checked_but_not_replayed(
     assert refused.value.remedy.endswith(f"--before {server.uuid[:8]}:{insert}")
     prepare_replay(PLATFORM, backups, Target(cluster=server.uuid[:8], gtid=insert), lambda *_: None).binlog.close()
     client = [server.programs["client"], "--no-defaults", "-uroot", "-S", f"{server.home}/socket"]
-    assert runpy.run_path(str(machine.folder / "thems-galera"))["check_tables"](client)[0] == []
+    assert check_tables(client)[0] == []
 
 
 def test_the_order_queries_take_any_prefix(server: BinlogServer) -> None:

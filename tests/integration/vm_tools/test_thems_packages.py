@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.vm_programs import find_program
 from tests.support.waiting import eventually
 from thems_jobs import resources
 from thems_jobs.clients.packages import PROGRAM, MachinePackages
@@ -29,7 +30,8 @@ from thems_jobs.ops.packages import fetch_security_updates
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="dpkg installs as root")
 
-SOURCE = resources.find_resource("ansible", "roles", "base", "files", "thems-packages")
+SOURCE = find_program("thems-packages")
+ROLES_APT_CONF = resources.find_resource("ansible", "roles", "base", "files", "apt.conf")
 FOLDERS = (
     "etc/apt/apt.conf.d", "etc/apt/preferences.d", "var/lib/apt/lists/partial", "var/cache/apt/archives/partial",
     "var/log/apt", "var/lib/dpkg/info", "var/lib/dpkg/updates", "var/lib/dpkg/triggers",
@@ -61,7 +63,7 @@ class Root:
             archive.sources.replace(f"{archive.url}/", f"mirror+file://{mirrors}")
         )
         (path / "apt.conf").write_text(APT_CONF.format(root=path))
-        for settings in ("/etc/apt/apt.conf.d/01autoremove", SOURCE.with_name("apt.conf")):  # apt's own, and the role's
+        for settings in ("/etc/apt/apt.conf.d/01autoremove", ROLES_APT_CONF):
             shutil.copy(settings, path / "etc/apt/apt.conf.d")
         self.path, self.name, self._client = path, path.name, MachinePackages(ssh)
         self.environment = {**os.environ, "APT_CONFIG": str(path / "apt.conf"), "DPKG_ROOT": str(path)}

@@ -7,7 +7,7 @@ import sys
 from datetime import datetime, timedelta
 from pathlib import Path
 
-from thems_jobs import resources
+from tests.support.vm_programs import find_program
 
 
 def test_php_messages_are_split_filtered_and_found_in_rotated_logs(tmp_path: Path) -> None:
@@ -20,7 +20,7 @@ def test_php_messages_are_split_filtered_and_found_in_rotated_logs(tmp_path: Pat
 
     def find(**query: object) -> list[str]:
         wanted = {"since": now.timestamp() - 3600, "text": "", "errors": False, "limit": 9, **query}
-        command = [sys.executable, resources.find_resource("web", "thems-php-log"), json.dumps(wanted), tmp_path]
+        command = [sys.executable, find_program("thems-php-log"), json.dumps(wanted), tmp_path]
         return [line["_msg"] for line in json.loads(subprocess.check_output(command))]
 
     (folder := tmp_path / "apache2").mkdir()

@@ -15,10 +15,9 @@ from tests.support.fake_galera import Galera
 from tests.support.fake_proxysql import ProxySqlServer, write_file
 from tests.support.mysql_wire import open_wires
 from tests.support.ports import free_port
+from tests.support.vm_programs import find_program
 from tests.support.waiting import eventually
-from thems_jobs import resources
 
-ROLE = resources.find_resource("ansible", "roles", "proxy")
 NAMES = {f"10.77.3.{10 + n}:3306": f"shop-db-{n}" for n in (1, 2, 3)}
 GRACE_S = 1.5
 
@@ -44,7 +43,7 @@ class Machine:
     def start(self, *arguments: str) -> "subprocess.Popen[str]":
         return subprocess.Popen(
             [
-                sys.executable, ROLE / "files" / "thems-proxysql", *arguments, "--file", self.folder / "proxysql.cnf",
+                sys.executable, find_program("thems-proxysql"), *arguments, "--file", self.folder / "proxysql.cnf",
                 "--settings", self.folder / "proxysql.db", "--admin-port", self.admin_port,
                 "--page-port", str(self.page_port), "--grace", str(GRACE_S),
             ],

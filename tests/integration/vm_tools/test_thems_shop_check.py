@@ -1,7 +1,6 @@
 """The synthetic check against web servers that fail in different ways, and its metrics query in VictoriaLogs."""
 
 import json
-import runpy
 import ssl
 import subprocess
 import threading
@@ -19,9 +18,10 @@ from thems_jobs import resources
 from thems_jobs.clients.shop_check import check_shop
 from thems_jobs.core.humanize import format_iso
 from thems_jobs.core.monitoring import shop
+from thems_vm.monitoring import shop_check
+from thems_vm.monitoring.shop_check import NOT_DEPLOYED, fetch_metrics, judge
 
 ROLES = resources.find_resource("ansible", "roles")
-PROGRAM = runpy.run_path(str(ROLES / "shop_check" / "files" / "thems-shop-check"))
 URL, PAGE, CART_CHECK = "http://shop.example", "<html>Maison</html>", "/thems-shop-check"
 PLACEHOLDER = (ROLES / "web" / "files" / "index.php").read_text().replace("<?= $release ?>", "placeholder")
 Pages = dict[str, tuple[int, str]]  # status and body by path; a redirect's body is its target; status 0 hangs
@@ -81,12 +81,12 @@ def serve() -> Iterator[Serve]:
     ],
 )
 def test_the_check_says_what_customers_cannot_do(serve: Serve, changed: Pages, expected: str) -> None:
-    assert PROGRAM["check_shop"](serve(changed)) == expected
+    assert shop_check.check_shop(serve(changed)) == expected
 
 
 def test_a_page_that_hangs_fails(serve: Serve) -> None:
     settings = serve({"/": (0, "")}) | {"timeout_s": 0.2}
-    assert PROGRAM["check_shop"](settings) == "cannot browse: the front page does not load within 0.2 s"
+    assert shop_check.check_shop(settings) == "cannot browse: the front page does not load within 0.2 s"
 
 
 def test_status_runs_the_same_program(serve: Serve) -> None:
@@ -104,14 +104,14 @@ def test_the_certificate_must_name_the_shop(serve: Serve, tmp_path: Path, name: 
         subprocess.run(f"{new} {options}".split(), cwd=tmp_path, check=True, capture_output=True)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tmp_path / "pem", tmp_path / "key")
-    problem = PROGRAM["check_shop"](serve({}, context))
+    problem = shop_check.check_shop(serve({}, context))
     assert problem == "" if is_valid else problem.startswith("cannot browse: the TLS certificate is invalid")
 
 
 def test_failures_count_only_once_a_shop_was_seen(tmp_path: Path) -> None:
-    down, placeholder = "cannot browse: the front page returns 503", PROGRAM["NOT_DEPLOYED"]
+    down, placeholder = "cannot browse: the front page returns 503", NOT_DEPLOYED
     results = [down, placeholder, down, "", down, placeholder]
-    assert [PROGRAM["judge"](result, tmp_path / "state") for result in results] == [None, "", "", "", down, placeholder]
+    assert [judge(result, tmp_path / "state") for result in results] == [None, "", "", "", down, placeholder]
 
 
 def test_metrics_count_customers_pages_and_are_missing_without_the_access_log(tmp_path: Path) -> None:
@@ -132,7 +132,7 @@ def test_metrics_count_customers_pages_and_are_missing_without_the_access_log(tm
 
         def fetch_after(*new: dict[str, object]) -> dict[str, float]:
             store.take(json.dumps({"_time": format_iso(time.time() - 12), "_msg": "-", **each}) for each in new)
-            return {name: float(value) for name, value in PROGRAM["fetch_metrics"](settings).items()}
+            return {name: float(value) for name, value in fetch_metrics(settings).items()}
 
         assert fetch_after(*entries) == {}, "the check's own requests have not arrived"
         metrics = fetch_after(*(entry(CART_CHECK, agent="thems-shop-check", orders=each) for each in ("7", "-")))

@@ -13,11 +13,10 @@ from typing import Any
 
 import pytest
 
+from tests.support.vm_programs import install_program
 from tests.support.waiting import eventually
-from thems_jobs import resources
 
 pytestmark = pytest.mark.skipif(not shutil.which("etcd"), reason="NOT RUN: needs etcd; run make packages-dev")
-PROGRAM = resources.find_resource("ansible", "roles", "store", "files", "thems-store")
 
 
 class Cluster:
@@ -56,11 +55,11 @@ class Cluster:
 
     def run(self, *arguments: str, edit: tuple[str, str] = ("", "")) -> Any:
         """Run `thems-store` without TLS and return its output. `edit` is (old, new) in its source."""
-        text = PROGRAM.read_text().replace("127.0.0.1", self.addresses["a"]).replace("https:", "http:")
-        for path in ("/etc/thems-store", "/var/lib/thems-store", "/usr/local/bin"):
-            text = text.replace(f'"{path}', f'"{self.folder}')
-        assert edit[0] in text
-        command = [sys.executable, "-c", text.replace(*edit), *arguments]
+        edits = {
+            f'"{path}': f'"{self.folder}' for path in ("/etc/thems-store", "/var/lib/thems-store", "/usr/local/bin")
+        }
+        edits |= {"127.0.0.1": self.addresses["a"], "https:": "http:", edit[0]: edit[1]}
+        command = [sys.executable, install_program("thems-store", self.folder, edits), *arguments]
         return json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)
 
     def admit(self, name: str, edit: tuple[str, str] = ("", "")) -> Any:

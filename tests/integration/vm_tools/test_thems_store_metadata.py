@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from thems_jobs import resources
+from tests.support.vm_programs import install_program
 
 
 @pytest.mark.parametrize(
@@ -20,10 +20,8 @@ from thems_jobs import resources
 def test_metadata_is_loaded_only_into_a_cluster_that_was_created_after_its_backup(
     has_bootstrapped: bool, backup_age_s: int, options: list[str], code: int, tmp_path: Path
 ) -> None:
-    text = resources.find_resource("ansible", "roles", "store", "files", "thems-store").read_text()
-    for path in ("/etc/thems-store", "/var/lib/thems-store", "/usr/local/bin"):
-        text = text.replace(f'"{path}', f'"{tmp_path}')
-    (tmp_path / "thems-store").write_text(text)
+    paths = ("/etc/thems-store", "/var/lib/thems-store", "/usr/local/bin")
+    install_program("thems-store", tmp_path, {f'"{path}': f'"{tmp_path}' for path in paths})
     (tmp_path / "weed").write_text("#!/bin/sh\ncat > told\n")
     (tmp_path / "weed").chmod(0o755)
     address = "10.77.5.11"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.platform_files import whole_example, with_proxysql
-from thems_jobs import resources
+from thems_jobs import programs, resources
 from thems_jobs.config.platform_file import list_required_files, read_platform
 from thems_jobs.core.config_digest import get_roles_digest
 from thems_jobs.core.roles.registry import RULES
@@ -63,9 +63,8 @@ def test_a_comment_or_a_blank_line_makes_nothing_out_of_date(
     ("name", "tiers"),
     [
         ("roles/store/tasks/main.yml", {"store"}),
-        ("roles/store/files/thems-store", {"store"}),
         ("roles/web/templates/shop.conf.j2", {"web"}),
-        ("roles/haproxy/files/thems-balancer", {"balancer", "proxy"}),
+        ("roles/haproxy/templates/settings.json.j2", {"balancer", "proxy"}),
         ("roles/vrrp/defaults/main.yml", {"balancer", "monitor", "proxy"}),
         ("roles/log_shipper/files/lines.conf", ALL),
         ("roles/base/files/apt.conf", ALL),
@@ -81,6 +80,29 @@ def test_a_role_affects_its_tier_and_those_that_include_it(
         return f"{text}\n- name: Another\n  ansible.builtin.command: true\n" if name.endswith(".yml") else f"{text}\n"
 
     assert changed_by(name, changed) == tiers
+
+
+@pytest.mark.parametrize(
+    ("name", "tiers"),
+    [
+        ("store/seaweedfs/daemons.py", {"store"}),
+        ("database/results.py", {"db"}),
+        ("web/release/deploy.py", {"web"}),
+        ("balancer/purge.py", {"balancer"}),
+        ("balancer/backends/runtime.py", {"balancer", "proxy"}),
+        ("web/errors.py", set()),  # it is sent over SSH
+        ("common/process.py", ALL),
+    ],
+)
+def test_a_module_of_the_vm_programs_affects_only_the_tiers_that_run_it(
+    platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, tiers: set[str]
+) -> None:
+    ansible = resources.find_resource("ansible")
+    before = digests(platform, ansible)
+    package = shutil.copytree(programs.ROOT / "thems_vm", tmp_path / "thems_vm")
+    monkeypatch.setattr(programs, "ROOT", tmp_path)
+    (package / name).write_text(f"{(package / name).read_text()}ANOTHER = 1\n")
+    assert {tier for tier, digest in digests(platform, ansible).items() if digest != before[tier]} == tiers
 
 
 def test_a_role_that_others_depend_on_counts(

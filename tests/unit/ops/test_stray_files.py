@@ -55,7 +55,7 @@ def test_in_a_checkout_only_tracked_files_count(tmp_path: Path, monkeypatch: pyt
     assert compute_role_digest("web", {}, ansible) == clean
     (installed / "roles/web/files/new.conf").write_text("shipped")
     assert compute_role_digest("web", {}, installed) != clean, "git tracks nothing there, so every file counts"
-    (ansible / "roles/web/files/thems-uploads").unlink()
+    (ansible / "roles/web/files/sendmail").unlink()
     assert compute_role_digest("web", {}, ansible) != clean
 
 

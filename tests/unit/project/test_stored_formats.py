@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.vm_programs import find_program
 from thems_jobs import resources
 from thems_jobs.clients.backups import Backups, Folder, bucket
 from thems_jobs.clients.s3.replication import SOURCE_ETAG_HEADER
@@ -22,7 +23,6 @@ from thems_jobs.core.facts import ImageStamp, Phase, Promotion, Stamp, TemplateS
 from thems_jobs.core.jenkins.definitions import MARKER, format_marker
 from thems_jobs.core.machines.identity import build_tags, read_stamp, write_stamp
 from thems_jobs.core.machines.image import read_image_stamp, write_image_stamp
-from thems_jobs.core.machines.packages import Update
 from thems_jobs.core.monitoring import hosts, templates
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Plan
@@ -35,6 +35,7 @@ from thems_jobs.core.shop import lockfile
 from thems_jobs.ops.ansible_vars import collect_variables
 from thems_jobs.ops.inventory.templates import TAG
 from thems_jobs.ops.monitoring.logs import build_log_entry
+from thems_vm.system.results import PendingUpgrade
 
 ROOT = Path(__file__).parents[3]
 STORED = ROOT / "tests/data/stored"
@@ -197,14 +198,20 @@ def test_jenkins_jobs_are_recognized_by_their_description():
 
 def test_thems_release_subcommands():
     """The program derives them from the names of its functions."""
-    [program] = ROOT.glob("resources/**/thems-release")
+    program = find_program("thems-release")
     usage = subprocess.check_output([sys.executable, program, "--help"], text=True)
     expected = "show,events,mails,payments,changes,renew,install,give,attempt,migrate,switch,go-back"
     assert set(expected.split(",")) <= set(re.search(r"\{(.*?)\}", usage)[1].split(","))
 
 
 def test_package_update_fields_are_the_json_keys_of_thems_packages():
-    assert [field.name for field in fields(Update)] == ["installed", "version", "security", "since", "version_since"]
+    assert [field.name for field in fields(PendingUpgrade)] == [
+        "installed",
+        "version",
+        "security",
+        "since",
+        "version_since",
+    ]
 
 
 @pytest.mark.parametrize("group", load_samples("names.json"), ids=lambda group: group["what"])

@@ -9,10 +9,14 @@ import selectors
 import subprocess
 import time
 from contextlib import suppress
+from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from thems_jobs.errors import StepFailed, ThemsError, Transient, Unreachable
+from thems_jobs.results import parse_result
+from thems_vm.common.errors import PRECONDITION
+from thems_vm.database.results import BackupMetadata
 
 if TYPE_CHECKING:
     import threading
@@ -25,7 +29,7 @@ CHUNK = 1 << 20
 TAIL = 1 << 16  # trailing bytes of standard error to keep
 POLL_S = 0.2  # how often to check for cancellation
 EXIT_TIMEOUT_S = 10.0  # from EOF until the process must exit
-UNEXPECTED, CONNECTION = 9, 255  # exit codes: unexpected state, ssh failure
+CONNECTION = 255  # ssh's own exit code
 
 
 class Stream:
@@ -105,12 +109,10 @@ class Stream:
         if code != 0:
             raise _translate_exit(self._member, code, result, stderr)
         try:
-            self.metadata = {
-                "member": str(result["member"]), "uuid": str(result["uuid"]), "seqno": int(result["seqno"]),
-                "stopped": bool(result["stopped"]), "version": str(result["version"]),
+            found = asdict(parse_result(BackupMetadata, result))
+            self.metadata = {key: value for key, value in found.items() if value is not None} | {
                 "at": f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}", "seconds": round(time.monotonic() - self._began, 1),
             }  # fmt: skip
-            self.metadata |= {} if result.get("gtid") is None else {"gtid": int(result["gtid"])}
             self.metadata |= self._more
         except (KeyError, TypeError, ValueError) as error:
             detail = f"its backup ended without metadata: {stderr[-200:]!r}."
@@ -154,7 +156,7 @@ def _translate_exit(
     """Return the error for an exit code of thems-galera (None: it did not exit)."""
     words = " ".join(line for line in stderr.splitlines() if not line.startswith("{"))[-200:]
     detail = f"{result.get('error') or words.strip().rstrip('.') or f'its backup exited with {code}'}."
-    if code == UNEXPECTED:
+    if code == PRECONDITION:
         return Transient(member, detail)
     if code == CONNECTION:
         return Unreachable(member, f"the connection was lost during the backup: {detail}")

@@ -9,14 +9,17 @@ import json
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from tenacity import retry, retry_if_exception_type, stop_after_attempt, wait_fixed
 
 from thems_jobs.clients.haproxy.vip import Switchover, move_vip
 from thems_jobs.core.facts import BackendList, BackendServer, Counters, Unknown
 from thems_jobs.core.roles.database.facts import Backend, Proxy
-from thems_jobs.errors import StepFailed, Transient, Unreachable, expect, parsing_response
+from thems_jobs.errors import StepFailed, Transient, Unreachable, parsing_response
+from thems_jobs.results import parse_result
+from thems_vm.balancer.results import BalancerStatus, ServerStatus
+from thems_vm.common.errors import PRECONDITION
 
 if TYPE_CHECKING:
     from thems_jobs.clients.ssh import Ssh
@@ -25,7 +28,6 @@ PROGRAM = "/usr/local/sbin/thems-balancer"
 PURGE_PROGRAM = "/usr/local/sbin/thems-memory"
 TIMEOUT_S = 40.0  # the script waits up to 15 s for its lock, and for HAProxy reloads
 CLEAR_TIMEOUT_S = 600.0  # an edge may hold a million files
-EXIT_CONFLICT = 9  # exit code when the backend list has an unexpected generation
 CONCURRENCY = 16
 
 T = TypeVar("T")
@@ -156,7 +158,7 @@ class Balancers:
 
     def _run_script(self, name: str, address: str, arguments: list[str], stdin: str = "") -> str:
         reply = self._ssh.run(address, ["sudo", PROGRAM, *arguments], stdin, TIMEOUT_S)
-        if reply.code == EXIT_CONFLICT:
+        if reply.code == PRECONDITION:  # another generation
             raise Transient(name, "its backend list was changed concurrently.")
         if reply.code:
             raise StepFailed(name, f"{arguments[0]} exited with {reply.code}: {reply.error.strip()}")
@@ -175,22 +177,20 @@ def parse_backend_list(name: str, text: str) -> tuple[BackendList, Table]:
     Raise StepFailed if the output is malformed or HAProxy is not running.
     """
     with parsing_response(name, "thems-balancer show", StepFailed):
-        view: dict[str, Any] = json.loads(text)
-        front = view["frontend"]
+        view = parse_result(BalancerStatus, json.loads(text))
+        front = view.frontend
         seen = BackendList(
-            servers={key: _server(entry) for key, entry in view["servers"].items()},
-            generation=view["generation"],
-            holds=tuple(view["holds"]),
-            connections=int(front["connections"]),
-            counters=Counters(requests=int(front["requests"]), failed=front["5xx"] + front["cut"]),
-            rate_limited=view.get("turned_away", {}),
-            page_views=view.get("page_views", {}),
+            servers={key: _server(entry) for key, entry in view.servers.items()},
+            generation=view.generation,
+            holds=view.holds,
+            connections=front["connections"],
+            counters=Counters(requests=front["requests"], failed=front["5xx"] + front["cut"]),
+            rate_limited=view.turned_away,
+            page_views=view.page_views,
         )
-        table = {key: (entry["address"], entry["weight"]) for key, entry in view["list"].items()}
-        runs = view["haproxy"] == "running"
-    if not runs:
+    if view.haproxy != "running":
         raise StepFailed(name, "haproxy is not running there.", "Check its journal: journalctl -u haproxy.")
-    return seen, table
+    return seen, {key: (entry.address, entry.weight) for key, entry in view.list.items()}
 
 
 def parse_proxy(name: str, text: str) -> Proxy:
@@ -199,8 +199,8 @@ def parse_proxy(name: str, text: str) -> Proxy:
     Raise StepFailed if the output is malformed or has no writer field, or if HAProxy is not running.
     """
     view, _ = parse_backend_list(name, text)
-    writer = json.loads(text).get("writer")
-    if not isinstance(writer, str):
+    writer = parse_result(BalancerStatus, json.loads(text)).writer
+    if writer is None:
         raise StepFailed(name, "it is not a database proxy: it names no writer.")
     backends = {
         key: Backend(server.address, "drained" if not server.weight else "up" if server.up else "down",
@@ -210,13 +210,9 @@ def parse_proxy(name: str, text: str) -> Proxy:
     return Proxy(writer, backends, view.holds, view.generation)
 
 
-def _server(entry: Mapping[str, Any]) -> BackendServer:
-    return BackendServer(
-        address=expect(entry["address"], str),
-        weight=int(entry["weight"]),
-        up=entry["state"] in ("up", "no-check"),
-        connections=int(entry["connections"]),
-    )
+def _server(entry: ServerStatus) -> BackendServer:
+    is_up = entry.state in ("up", "no-check")
+    return BackendServer(address=entry.address, weight=entry.weight, up=is_up, connections=entry.connections)
 
 
 def _changed(table: Table, wanted: Mapping[str, tuple[str, int | None]]) -> dict[str, tuple[str, int]]:

@@ -3,13 +3,13 @@
 import json
 from collections.abc import Sequence
 
-from thems_jobs import resources
 from thems_jobs.core.facts import Machine, Phase
 from thems_jobs.core.logs import Line, LogQuery
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, ThemsError, UsageError, parsing_response
 from thems_jobs.ops.chores.sessions import observe_machines
 from thems_jobs.ops.clients import Clients
+from thems_jobs.programs import build_script
 
 TIMEOUT_S = 60.0
 
@@ -28,7 +28,7 @@ def fetch_php_errors(
     clients: Clients, machines: Sequence[Machine], query: LogQuery, limit: int
 ) -> tuple[list[Line], list[str]]:
     """Return each web server's newest `limit` matching entries, and a warning for each one that cannot be read."""
-    script = resources.find_resource("web", "thems-php-log").read_text()
+    script = build_script("thems-php-log")
     wanted = json.dumps({"since": query.since or 0, "text": query.text, "errors": query.errors, "limit": limit})
 
     def fetch(machine: Machine) -> list[Line] | str:

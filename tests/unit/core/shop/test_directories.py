@@ -2,9 +2,9 @@
 
 import pytest
 
-from thems_jobs import resources
 from thems_jobs.core.shop.directories import PRIVATE
 from thems_jobs.core.shop.manifest import Component, Manifest, validate
+from thems_vm.web.uploads import names
 
 
 def list_errors(writable: dict[str, str] | None = None, public: tuple[str, ...] = ()) -> list[str]:
@@ -40,5 +40,4 @@ def test_private_upload_directories_cannot_be_listed(path: str) -> None:
 
 
 def test_the_uploads_mount_keeps_the_same_directories_private() -> None:
-    program = resources.find_resource("ansible", "roles", "web", "files", "thems-uploads").read_text()
-    assert f"PRIVATE = {(*PRIVATE, 0)}".replace("'", '"').replace("0)", "OWN)") in program
+    assert (*PRIVATE, names.OWN) == names.PRIVATE

@@ -7,14 +7,15 @@
 
 - name: Install thems-answers (per-backend response statistics)
   ansible.builtin.copy:
-    src: thems-answers
+    src: "{{ thems_programs }}/thems-answers"
     dest: /usr/local/sbin/thems-answers
     mode: "0755"
 
 - name: Install the cache purge tool
-  ansible.builtin.include_role:
-    name: base
-    tasks_from: cache-purge
+  ansible.builtin.copy:
+    src: "{{ thems_programs }}/thems-memory"
+    dest: /usr/local/sbin/thems-memory
+    mode: "0755"
 
 - name: Configure the cache purge tool
   ansible.builtin.template:

@@ -18,7 +18,9 @@
       rm "$authority.both"
     else
       chmod 0644 "$authority.both"
+      sync "$authority.both"
       mv "$authority.both" "$authority"
+      sync .
       [ ! -e "$certificate" ] || echo changed
     fi
     mkdir -p "{{ base_certificate_links }}"  # the jobs read the expiry dates here

@@ -6,7 +6,9 @@
     cmp -s "$authority.new" "$authority" && exit
     while [ $(($(date +%s) - $(stat -c %Y "$certificate"))) -lt {{ base_certificate_seen_s }} ]; do sleep 1; done
     cp "$authority.new" "$authority.only"
+    sync "$authority.only"
     mv "$authority.only" "$authority"
+    sync .
     echo changed
   args:
     chdir: "{{ base_certificate_folder }}"

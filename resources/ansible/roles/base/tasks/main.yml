@@ -76,7 +76,7 @@
     dest: "{{ item.dest }}"
     mode: "{{ item.mode }}"
   loop:
-    - src: thems-heal
+    - src: "{{ thems_programs }}/thems-heal"
       dest: /usr/local/sbin/thems-heal
       mode: "0755"
     - src: heal.service

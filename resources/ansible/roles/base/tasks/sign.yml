@@ -30,6 +30,7 @@
     sync "$key.new" "$certificate.new"
     mv "$key.new" "$key"
     mv "$certificate.new" "$certificate"
+    sync .
   args:
     chdir: "{{ base_certificate_folder }}"
     stdin: "{{ base_signed.stdout }}"

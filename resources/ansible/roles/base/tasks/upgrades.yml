@@ -5,7 +5,7 @@
     dest: "{{ item.place }}"
     mode: "{{ item.mode | default('0644') }}"
   loop:
-    - file: thems-packages
+    - file: "{{ thems_programs }}/thems-packages"
       place: /usr/local/sbin/thems-packages
       mode: "0755"
     - file: apt.conf

@@ -44,7 +44,9 @@
     set -eu
     thems-galera take-certificate
     cp /etc/mysql/thems/ca.pem.new /var/lib/thems/shop-ca.pem.new
+    sync /var/lib/thems/shop-ca.pem.new
     mv /var/lib/thems/shop-ca.pem.new /var/lib/thems/shop-ca.pem
+    sync /var/lib/thems
   changed_when: base_request.stdout | length > 0
 
 - name: Drop the old CA

@@ -48,9 +48,12 @@
 - name: Install thems-galera, the binlog archiver and the Galera health endpoint
   ansible.builtin.copy:
     src: "{{ item }}"
-    dest: /usr/local/sbin/{{ item }}
+    dest: /usr/local/sbin/{{ item | basename }}
     mode: "0755"
-  loop: [thems-galera, thems-binlog, clustercheck]
+  loop:
+    - "{{ thems_programs }}/thems-galera"
+    - "{{ thems_programs }}/thems-binlog"
+    - "{{ thems_programs }}/clustercheck"
   notify: [Restart clustercheck, Restart the binlog archiver]
 
 - name: Install the SST wrapper that skips the donor's delay

@@ -60,9 +60,10 @@
     mode: "0644"
 
 - name: Install the cache purge tool
-  ansible.builtin.include_role:
-    name: base
-    tasks_from: cache-purge
+  ansible.builtin.copy:
+    src: "{{ thems_programs }}/thems-memory"
+    dest: /usr/local/sbin/thems-memory
+    mode: "0755"
 
 - name: Configure the cache purge tool
   ansible.builtin.template:

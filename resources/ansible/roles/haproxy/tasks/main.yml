@@ -13,7 +13,7 @@
 
 - name: Install thems-balancer (HAProxy backend manager)
   ansible.builtin.copy:
-    src: thems-balancer
+    src: "{{ thems_programs }}/thems-balancer"
     dest: /usr/local/sbin/thems-balancer
     mode: "0755"
   register: haproxy_program

@@ -40,7 +40,7 @@
   loop:
     - src: "{{ minio_programs }}/minio"
       dest: /usr/local/lib/minio/{{ minio_version }}
-    - src: thems-minio
+    - src: "{{ thems_programs }}/thems-minio"
       dest: /usr/local/sbin/thems-store
   loop_control:
     label: "{{ item.dest }}"

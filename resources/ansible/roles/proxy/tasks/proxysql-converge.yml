@@ -40,5 +40,7 @@
     set -eu
     thems-proxysql configure
     cp {{ proxy_folder }}/proxysql-ca.pem.new /var/lib/thems/shop-ca.pem.new
+    sync /var/lib/thems/shop-ca.pem.new
     mv /var/lib/thems/shop-ca.pem.new /var/lib/thems/shop-ca.pem
+    sync /var/lib/thems
   changed_when: false

@@ -24,7 +24,7 @@
 
 - name: Install thems-proxysql
   ansible.builtin.copy:
-    src: thems-proxysql
+    src: "{{ thems_programs }}/thems-proxysql"
     dest: /usr/local/sbin/thems-proxysql
     mode: "0755"
   register: proxy_watcher

@@ -8,7 +8,7 @@
 
 - name: Install thems-shop-check
   ansible.builtin.copy:
-    src: thems-shop-check
+    src: "{{ thems_programs }}/thems-shop-check"
     dest: /usr/local/bin/thems-shop-check
     mode: "0755"
   notify: Restart the shop check

@@ -44,7 +44,7 @@
   loop:
     - src: "{{ store_programs }}/weed"
       dest: /usr/local/bin/weed
-    - src: thems-store
+    - src: "{{ thems_programs }}/thems-store"
       dest: /usr/local/sbin/thems-store
   loop_control:
     label: "{{ item.dest }}"

@@ -13,7 +13,7 @@
 
 - name: Install thems-alerts (Telegram notifier)
   ansible.builtin.copy:
-    src: thems-alerts
+    src: "{{ thems_programs }}/thems-alerts"
     dest: /usr/local/bin/thems-alerts
     mode: "0755"
   notify: Restart the Telegram notifier

@@ -6,7 +6,7 @@
 
 - name: Install thems-watch (monitoring watchdog)
   ansible.builtin.copy:
-    src: thems-watch
+    src: "{{ thems_programs }}/thems-watch"
     dest: /usr/local/bin/thems-watch
     mode: "0755"
   notify: Restart the watchdog

@@ -61,7 +61,7 @@
 
 - name: Install thems-uploads
   ansible.builtin.copy:
-    src: thems-uploads
+    src: "{{ thems_programs }}/thems-uploads"
     dest: /usr/local/sbin/thems-uploads
     mode: "0755"
   notify: Restart thems-uploads if it is running
@@ -75,12 +75,12 @@
 - name: Install thems-release and its helpers
   ansible.builtin.copy:
     src: "{{ item.src }}"
-    dest: /usr/local/sbin/{{ item.src }}
+    dest: /usr/local/sbin/{{ item.src | basename }}
     mode: "{{ item.mode }}"
   loop:
-    - src: thems-release
+    - src: "{{ thems_programs }}/thems-release"
       mode: "0755"
-    - src: thems-mounts
+    - src: "{{ thems_programs }}/thems-mounts"
       mode: "0755"
     - src: staging-writes.php
       mode: "0644"

@@ -53,7 +53,7 @@
 
 - name: Install thems-zabbix (schema and accounts)
   ansible.builtin.copy:
-    src: thems-zabbix
+    src: "{{ thems_programs }}/thems-zabbix"
     dest: /usr/local/sbin/thems-zabbix
     mode: "0755"
 

@@ -1,0 +1,1 @@
+"""Programs of the database nodes and their proxies."""

@@ -1,0 +1,1 @@
+"""Programs of the monitor, and its watchdog on the load balancers."""

@@ -1,0 +1,1 @@
+"""Programs of the object storage nodes."""
