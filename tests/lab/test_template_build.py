@@ -86,7 +86,8 @@ def test_a_template_is_patched_or_not_built(fresh_lab: Lab, tmp_path: Path) -> N
     run = build(lab, log, job)
     eventually(lambda: "still running" in log.read_text(), "the build does not retry", 120)
     (vm,) = [vm for vm in Shop(lab.layout, lab.client, tmp_path).vms() if vm.status == "running"]
-    lab.client.run_in_guest(f"/nodes/{vm.node}/qemu/{vm.vmid}", ["pkill", "-KILL", "sshd-session"])
+    cut = "until pgrep -x apt-get; do sleep 0.05; done; pkill -KILL sshd-session"  # between tasks, Mitogen reconnects
+    lab.client.run_in_guest(f"/nodes/{vm.node}/qemu/{vm.vmid}", ["sh", "-c", cut])
     eventually(lambda: "cannot be reached" in log.read_text(), "the build does not lose its connection", 60)
     hidden.rename(indexes)  # the mirror is back while the build retries
     assert run.wait(600) == 0, log.read_text()

@@ -403,6 +403,12 @@ def test_the_dry_run_names_the_end_of_the_maintenance_window(shop: Shop) -> None
     assert plan.notes[-1].startswith("No VM's upgrade starts after ")
 
 
+def test_no_template_is_built_for_a_vm_that_does_not_exist(shop: Shop) -> None:
+    night = os_upgrade.Parameters(only=("shop-balancer-3",))
+    plan, _ = preview(build_overview(shop.platform, night, connect(shop.world)))
+    assert (plan.steps, plan.finding) == ((), "Nothing to do. No VM named shop-balancer-3 is in service.")
+
+
 def test_a_refused_tier_does_not_stop_the_others(shop: Shop) -> None:
     tiers = shop.platform.tiers
     shop.platform = replace(shop.platform, tiers={**tiers, "balancer": replace(tiers["balancer"], memory_mib=1 << 20)})

@@ -55,6 +55,8 @@ def build_overview(platform: Platform, parameters: Parameters, clients: Clients)
         facts, tiers = rollout.observe(previous, scope), os_upgrade.order_tiers(platform, parameters)
         if os_upgrade.describe_postponement(platform, parameters, facts):
             return facts
+        if parameters.only:
+            tiers = [tier for tier in tiers if any(vm.name in parameters.only for vm in facts.list_machines(tier))]
         builds = zip(tiers, clients.clock.map_parallel(partial(preview_build, facts), tiers), strict=True)
         return facts.updated(Builds({tier: one for tier, one in builds if one[0].steps or one[0].refusals}))
 

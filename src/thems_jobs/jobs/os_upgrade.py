@@ -112,6 +112,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts, besides: Coll
     held = [REJECTED.format(tier=tier) for tier in tiers if _has_rejected_build(facts, tier)]
     if remaining.steps:
         return replace(remaining, finding="", notes=(*remaining.notes, *held), checks=_measured(facts))
+    held += [f"No VM named {name} is in service." for name in parameters.only if name not in facts.machines]
     finding = " ".join(["Nothing to do.", *held]) if held else "Nothing to do: all VMs are from the newest template."
     return replace(remaining, finding=finding, checks=_measured(facts))
 

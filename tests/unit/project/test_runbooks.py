@@ -21,7 +21,7 @@ FIRST = {
     "UsageError",
     "ThemsError",
 }  # the reference is their first argument
-LAST = {"Unreachable", "StepFailed"}  # the reference is their last one
+LAST = {"Unreachable", "StepFailed", "translate_error"}  # the reference is their last one
 BY_ENDING = {"-failed": [Action.BAKE, Action.SEAL]}
 SECTIONS = ("## Diagnose", "## Fix", "## What happens next")
 INDEX = ROOT / "docs" / "runbooks" / "README.md"
