@@ -10,11 +10,11 @@ ANY_CODE = range(-255, 256)
 
 
 def execute(
-    *command: object, given: str = "", timeout_s: float | None = 60, **options: Any
+    *command: object, given: str = "", timeout_s: float | None = 60, keep_cr: bool = False, **options: Any
 ) -> subprocess.CompletedProcess[str]:
     """Run a command with `given` on stdin, and capture its output. Raise CommandFailed after `timeout_s`.
 
-    `options` are those of subprocess.Popen.
+    A carriage return ends a line, unless `keep_cr`. `options` are those of subprocess.Popen.
     """
     words, data = [str(word) for word in command], given.encode(errors="surrogateescape")
     pipes: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, **options}
@@ -22,7 +22,8 @@ def execute(
         done = subprocess.run(words, input=data, timeout=timeout_s, check=False, **pipes)
     except subprocess.TimeoutExpired:
         raise CommandFailed(f"{_name_command(words)} timed out after {timeout_s} s") from None
-    output, errors = ((text or b"").decode(errors="replace") for text in (done.stdout, done.stderr))
+    texts = [(text or b"").decode(errors="replace") for text in (done.stdout, done.stderr)]
+    output, errors = (text if keep_cr else text.replace("\r\n", "\n").replace("\r", "\n") for text in texts)
     return subprocess.CompletedProcess(words, done.returncode, output, errors)
 
 

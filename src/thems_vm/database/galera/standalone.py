@@ -142,4 +142,4 @@ def run_sql(client: list[str], script: str, check: bool = True, timeout_s: float
     """Send statements to the client's stdin, and return their rows, tab-separated. Raise CommandFailed like `run`."""
     # --binary-mode turns the client's own commands off.
     options = ["--batch", "--skip-column-names", "--binary-mode", "--default-character-set=utf8mb4"]
-    return run(*client, *options, ok=(0,) if check else ANY_CODE, timeout_s=timeout_s, given=script)
+    return run(*client, *options, ok=(0,) if check else ANY_CODE, timeout_s=timeout_s, given=script, keep_cr=True)
