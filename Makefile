@@ -32,13 +32,20 @@ needs-test:
 	@echo "Two parts run at a time; each prints its output when it ends."
 	@why=$$(sh resources/bootstrap/machines.sh) || echo "$$why The other parts run with the installed packages."
 
-check: venv-dev ## lint and types: ruff, mypy strict, ansible-lint, shellcheck
+check: venv-dev check-php ## lint and types: ruff, mypy strict, ansible-lint, shellcheck, and check-php
 	.venv/bin/ruff check .
 	.venv/bin/ruff format --check .
 	.venv/bin/mypy
 	@if command -v shellcheck >/dev/null; then shellcheck resources/*.sh resources/bootstrap/*.sh resources/ansible/roles/*/files/*.sh .ci/run; \
 	else echo "NOT RUN: shellcheck is not installed, and you are not root"; fi
 	cd resources/ansible && LC_ALL=C.UTF-8 PATH="$(CURDIR)/.venv/bin:$$PATH" $(SANDBOX) ansible-lint --offline -q
+
+check-php: packages-dev ## PHP's syntax check and phpcs; `phpcbf` fixes most of what it finds
+	@if command -v phpcs >/dev/null; then set -e; \
+		find resources -name '*.php' -print0 | xargs -0 -n 1 php -l >/dev/null; phpcs -q; \
+		if phpcs -i | grep -q WordPress; then cd resources/wordpress/plugins/thems-payu; phpcs -q; \
+		else echo "NOT RUN: phpcs on the PayU plugin; install the WordPress Coding Standards (WPCS)"; fi; \
+	else echo "NOT RUN: php-codesniffer is not installed, and you are not root"; fi
 
 docs: venv-dev ## build the searchable site in dist/docs; to read it: .venv/bin/mkdocs serve
 	.venv/bin/mkdocs build
@@ -120,7 +127,7 @@ packages: ## the Debian packages that the lab needs (root)
 
 packages-dev: ## ... and those that the tests need (root)
 	@sh resources/bootstrap/debian-packages.sh python3-venv age chromium fonts-dejavu-core shellcheck haproxy socat curl \
-		maven default-jdk-headless php-bcmath php-cli php-curl php-fpm php-gd php-mbstring php-mysql php-xml git nginx apache2-bin fuse3 python3-fusepy tcc etcd-server mariadb-server phpunit rsyslog goaccess pebble pdns-server pdns-backend-bind pdns-backend-geoip bind9-dnsutils
+		maven default-jdk-headless php-bcmath php-cli php-codesniffer php-curl php-fpm php-gd php-mbstring php-mysql php-xml git nginx apache2-bin fuse3 python3-fusepy tcc etcd-server mariadb-server phpunit rsyslog goaccess pebble pdns-server pdns-backend-bind pdns-backend-geoip bind9-dnsutils
 
 packages-bench:
 	@sh resources/bootstrap/debian-packages.sh apache2-bin wrk varnish
@@ -144,4 +151,4 @@ clean: ## take the lab down and remove all build output
 	-.venv/bin/thems-jobs lab down --purge
 	rm -rf .venv .cache .reports dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-.PHONY: help demo test check docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-all test-percona test-proxysql test-jenkins test-s3 simulate bench packages packages-dev packages-bench venv venv-dev package pot clean
+.PHONY: help demo test check check-php docs generate golden test-fast test-integration test-python313 test-payu test-groovy test-simulation test-lab test-all test-percona test-proxysql test-jenkins test-s3 simulate bench packages packages-dev packages-bench venv venv-dev package pot clean

@@ -1,4 +1,5 @@
 <?php
+
 // Runs on the old server during `thems-jobs import`, from standard input: nothing is installed. It needs PHP 7.2.
 //
 // Each request is a line of JSON. The response is any number of frames, {"bytes": N} and a line break before N bytes,

@@ -1,4 +1,5 @@
 <?php
+
 // The only file of the release that is live during an import. No WordPress code may run on the copy: it would send
 // the old shop's emails and renew its subscriptions.
 $is_test = ($_SERVER['HTTP_USER_AGENT'] ?? '') === 'thems-jobs' && $_SERVER['REQUEST_METHOD'] === 'GET';

@@ -1,4 +1,5 @@
 <?php
+
 // Emails an HTML page through the shop's mailer, with its SMTP relay and retry queue. daily-report sends this script
 // after a line that sets $asked: `to`, `subject` and `page`. Prints "sent", or the error.
 

@@ -1,4 +1,5 @@
 <?php
+
 // Sets or reads maintenance mode; see the must-use plugin thems-maintenance.php.
 // thems-jobs sends this script after a line that sets $asked: `on` is true, false, or null to change nothing.
 // Prints {"since": Unix time}: 0 if it is off, and null if it cannot be turned on, because the release lacks the plugin.

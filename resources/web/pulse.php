@@ -1,4 +1,5 @@
 <?php
+
 // Reports WooCommerce's latest order time, its orders per hour, and its overdue Action Scheduler actions.
 // zabbix-sync sends this script after a line that sets $asked: `since` (Unix time).
 // Prints one line of JSON, or nothing without WooCommerce or if a query fails.

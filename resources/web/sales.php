@@ -1,4 +1,5 @@
 <?php
+
 // Reports orders, revenue and units sold. daily-report sends this script after a line that sets $asked: `spans` (pairs
 // of Unix times) and `paths` (whose titles to look up). Best sellers and units sold are those of the first span.
 // Prints one line of JSON, or nothing if there is neither WooCommerce nor the sample shop.

@@ -1,4 +1,5 @@
 <?php
+
 // This file is identical on every web server and platform. Site settings and secrets are in a file that only PHP can
 // read, written by the Ansible role `web`.
 require_once __DIR__ . '/wp-content/mu-plugins/thems-site/manifest.php';

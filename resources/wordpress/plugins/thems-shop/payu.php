@@ -1,4 +1,5 @@
 <?php
+
 // PayU payments for the built-in sample shop. Needs the thems-payu plugin and a point of sale for EUR.
 
 namespace Thems\Shop;

@@ -1,4 +1,5 @@
 <?php
+
 // A minimal shop for demos and tests where WooCommerce is unavailable: products, stock, a cart, transactional orders.
 
 namespace Thems\Shop;
@@ -72,8 +73,12 @@ add_action('template_redirect', static function (): void {
         keep([...$cart, $slug => ($cart[$slug] ?? 0) + 1]);
         $next = home_url('/cart/');
     } else {
-        $order = place_order(cart(), sanitize_text_field(wp_unslash($_POST['name'] ?? '')),
-            sanitize_email(wp_unslash($_POST['email'] ?? '')), preg_replace('/[^0-9a-f]/', '', $_POST['token'] ?? ''));
+        $order = place_order(
+            cart(),
+            sanitize_text_field(wp_unslash($_POST['name'] ?? '')),
+            sanitize_email(wp_unslash($_POST['email'] ?? '')),
+            preg_replace('/[^0-9a-f]/', '', $_POST['token'] ?? '')
+        );
         $payu = is_int($order) && isset($_POST['payu']) ? pay($order) : '';
         $order = $payu === null ? 'unreachable' : $order;
         if (is_int($order)) {
@@ -102,7 +107,10 @@ function place_order(array $cart, string $name, string $email, string $token): i
     ksort($cart);  // lock rows in a fixed order to avoid deadlocks
     foreach ($cart as $slug => $number) {
         $taken = $wpdb->query($wpdb->prepare(
-            "UPDATE $products SET stock = stock - %d WHERE slug = %s AND stock >= %d", $number, $slug, $number
+            "UPDATE $products SET stock = stock - %d WHERE slug = %s AND stock >= %d",
+            $number,
+            $slug,
+            $number
         ));
         if ($taken !== 1) {
             $wpdb->query('ROLLBACK');

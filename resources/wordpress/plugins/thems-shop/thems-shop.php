@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Sample shop
 Description: Sample products for demos and tests. Sold through WooCommerce if it is active, otherwise through a minimal built-in shop.

@@ -1,4 +1,5 @@
 <?php
+
 // Creates the sample products in WooCommerce, and the settings needed to order them.
 
 namespace Thems\Shop;

@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Read/write splitting
 Description: Reads from any healthy Galera node with causal reads, and writes through the virtual IP.
@@ -182,8 +183,10 @@ final class Splitter extends \wpdb
         $this->is_mysql = true;
         [$readers, $this->readers] = [$this->readers, ''];
         // READ ONLY: a SELECT that writes, through a stored function, fails there and runs on the writer.
-        if ($readers && ($node = $this->open($readers)) && @$node->query('SET SESSION TRANSACTION READ ONLY')
-            && pass_barrier($node)) {
+        if (
+            $readers && ($node = $this->open($readers)) && @$node->query('SET SESSION TRANSACTION READ ONLY')
+            && pass_barrier($node)
+        ) {
             $this->reader = $node;
             return true;
         }

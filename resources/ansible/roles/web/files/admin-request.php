@@ -1,4 +1,5 @@
 <?php
+
 // Part of wordpress.php: one step of lifecycle.php, as an administrator's request for wp-admin/plugins.php.
 //
 // Reads the job from stdin: `step`, `folder`, the `active` plugins, the callbacks to `skip`, and `is_plain` to load

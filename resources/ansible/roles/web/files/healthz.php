@@ -1,4 +1,5 @@
 <?php
+
 // Health check: responds with 200 if this web server is ready, otherwise with 503 and the reasons.
 //
 // /healthz?database also reports whether the database is reachable. The load balancers do not check that: a database

@@ -1,4 +1,5 @@
 <?php
+
 // The placeholder release: until the shop is deployed, it shows which web server responded.
 header('Content-Type: text/html; charset=utf-8');
 $machine = htmlspecialchars(gethostname());

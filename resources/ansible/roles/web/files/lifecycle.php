@@ -1,4 +1,5 @@
 <?php
+
 // Part of wordpress.php: brings the database in line with a release's plugins and theme, as an administrator would.
 //
 // Each step is a request of its own (admin-request.php), with the code and the active plugins that wp-admin would have.

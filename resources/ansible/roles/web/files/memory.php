@@ -1,4 +1,5 @@
 <?php
+
 // OPcache status for thems-release; Apache does not serve it. FOLDER is a release, beside the other releases.
 $releases = dirname($_SERVER['FOLDER']);
 $status = opcache_get_status();

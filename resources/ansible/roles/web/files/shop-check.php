@@ -1,4 +1,5 @@
 <?php
+
 // The cart part of the synthetic check (role shop_check): writes to the database as a buyer's request does.
 //
 // Responds with the URLs of a product and of the cart, or with 503 and an error. It is public, so it writes at most
@@ -49,7 +50,8 @@ function thems_check_writes(): void
         // Only the newest rows are read, so that this is fast without an index.
         header('X-Orders: ' . (int) $wpdb->get_var($wpdb->prepare(
             "SELECT COUNT(*) FROM (SELECT $created AS created, $condition AS is_order FROM $table ORDER BY id DESC LIMIT 2000) AS newest
-             WHERE is_order AND created > %s", gmdate('Y-m-d H:i:s', time() - 60)
+             WHERE is_order AND created > %s",
+            gmdate('Y-m-d H:i:s', time() - 60)
         )));
     }
     thems_write('carts', "INSERT INTO $wpdb->options (option_name, option_value, autoload) VALUES (%s, %d, 'no')

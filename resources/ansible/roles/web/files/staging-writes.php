@@ -1,4 +1,5 @@
 <?php
+
 // Runs before every script on staging (auto_prepend_file). Records where a plugin or theme cannot write.
 //
 // Appends lines of JSON to the file `writes` beside the settings: {"component": "plugins/hats", "path":

@@ -1,4 +1,5 @@
 <?php
+
 // Runs a task in one release, for thems-release: php wordpress.php DIR schema|plugins|events|mails|payments|go-back
 //
 // `schema` installs or migrates the tables and verifies them; it reads title, language and administrator from stdin.

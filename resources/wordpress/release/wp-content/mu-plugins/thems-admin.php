@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Admin notices
 Description: Explains how plugins and themes are managed here, and hides tasks that thems-jobs handles.

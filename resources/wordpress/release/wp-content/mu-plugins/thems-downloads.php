@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Paid downloads
 Description: WooCommerce checks and counts a download, and the load balancer sends the file. No PHP worker waits for the customer.

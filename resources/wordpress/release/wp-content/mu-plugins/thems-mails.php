@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Email queue
 Description: Sends email through the platform's SMTP relay. Undeliverable messages are queued in the database and retried.

@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Maintenance mode
 Description: After `thems-jobs maintenance on`, customers get a 503 page. Staff and payment notifications pass.
@@ -77,8 +78,10 @@ function refuse(): void
 }
 
 // Staging has a copy of the database, and must test real pages.
-if (PHP_SAPI !== 'cli' && get_since()
-    && empty(json_decode((string) file_get_contents(getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json'), true)['trial'])) {
+if (
+    PHP_SAPI !== 'cli' && get_since()
+    && empty(json_decode((string) file_get_contents(getenv('THEMS_SITE') ?: '/etc/thems-site/settings.json'), true)['trial'])
+) {
     add_action('wp_loaded', static fn() => may_proceed() || refuse(), PHP_INT_MIN);
     foreach (['template_redirect', 'woocommerce_before_checkout_process', 'woocommerce_before_pay_action'] as $hook) {
         add_action($hook, static fn() => refuse(), PHP_INT_MIN);

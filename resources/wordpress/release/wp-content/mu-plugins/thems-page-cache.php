@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Page cache hints
 Description: Tells the page cache which pages differ between visitors, by the conventions of WordPress and WooCommerce.

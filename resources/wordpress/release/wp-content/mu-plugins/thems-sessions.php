@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: PHP sessions
 Description: Stores PHP sessions in the database, so that plugins that use $_SESSION work across all web servers.

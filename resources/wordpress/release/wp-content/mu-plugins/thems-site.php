@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Site manifest
 Description: Activates the plugins and theme named in the site manifest (site.yaml) in git. To change them, edit that file.

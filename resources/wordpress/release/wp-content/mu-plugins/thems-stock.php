@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Stock
 Description: Under concurrent orders, nothing is oversold, and sold out means out of stock.
@@ -11,7 +12,9 @@ const MAX_REPAIRS = 10;  // per product and request; each further one needs anot
 // Keep stock reserved until it has been reduced. WooCommerce ignores the reservation as soon as the order leaves
 // the draft or pending status, which is slightly earlier, so a concurrent order could oversell.
 add_filter('woocommerce_query_for_reserved_stock', static fn(string $query): string => str_replace(
-    "'wc-checkout-draft'", "'wc-checkout-draft', 'wc-processing', 'wc-on-hold', 'wc-completed'", $query
+    "'wc-checkout-draft'",
+    "'wc-checkout-draft', 'wc-processing', 'wc-on-hold', 'wc-completed'",
+    $query
 ));
 
 // WooCommerce changes `_stock` atomically, but derives the stock status, the lookup table, the `outofstock` term and

@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Uploads in object storage
 Description: Writes media and other uploads directly to object storage, so that all web servers share them.
@@ -16,8 +17,14 @@ add_filter('woocommerce_file_download_method', static function (mixed $how, mixe
 
 // Names stay as they are unless taken. A plugin's own naming, and directories outside uploads, are left alone.
 (static function (Closure $is_upload): void {
-    add_filter('wp_unique_filename', static function (mixed $name, mixed $end = '', mixed $folder = '', mixed $callback = null,
-        mixed $other_formats = [], mixed $number = 0) use ($is_upload): mixed {
+    add_filter('wp_unique_filename', static function (
+        mixed $name,
+        mixed $end = '',
+        mixed $folder = '',
+        mixed $callback = null,
+        mixed $other_formats = [],
+        mixed $number = 0
+    ) use ($is_upload): mixed {
         if (is_callable($callback) || !is_string($name) || $name === '' || !$is_upload($folder)) {
             return $name;
         }
@@ -51,10 +58,15 @@ add_filter('woocommerce_file_download_method', static function (mixed $how, mixe
     require __DIR__ . '/thems-uploads/files.php';
     Thems\Uploads\Files::begin(
         new Thems\Uploads\Store(
-            $place['endpoint'], $place['user'], $place['secret'], $before['secret'] ?? '',
-            $place['host'] ?? '', $place['region'] ?? 'us-east-1'
+            $place['endpoint'],
+            $place['user'],
+            $place['secret'],
+            $before['secret'] ?? '',
+            $place['host'] ?? '',
+            $place['region'] ?? 'us-east-1'
         ),
-        $place['pictures'], $place['others'],
+        $place['pictures'],
+        $place['others'],
         static fn(string $name): string => wp_check_filetype($name)['type'] ?: 'application/octet-stream'
     );
 

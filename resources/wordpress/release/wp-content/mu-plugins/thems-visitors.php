@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Rate limit hints
 Description: Tells the load balancers which requests come from staff, and which were logins or checkouts. They strip these headers.

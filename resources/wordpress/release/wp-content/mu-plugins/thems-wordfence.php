@@ -1,4 +1,5 @@
 <?php
+
 /*
 Plugin Name: Wordfence's firewall storage
 Description: If Wordfence is installed, keeps its firewall's rules and state in the database, which all web servers share.

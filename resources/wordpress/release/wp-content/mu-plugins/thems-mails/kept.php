@@ -1,4 +1,5 @@
 <?php
+
 // Extends WordPress's PHPMailer: it accepts a relay's self-signed certificate, and queues email that cannot be sent.
 
 namespace Thems\Mails;

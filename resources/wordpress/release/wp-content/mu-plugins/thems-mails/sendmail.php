@@ -1,4 +1,5 @@
 <?php
+
 // The sendmail command: sends the message on stdin through the SMTP relay, or queues it as wp_mail() does.
 // Usage: sendmail [-t] [-i] [-f SENDER] [-F NAME] [RECIPIENT ...], or sendmail -bs for SMTP on stdin.
 // It loads no plugins.

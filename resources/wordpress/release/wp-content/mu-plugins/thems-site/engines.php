@@ -1,4 +1,5 @@
 <?php
+
 // Galera replicates only InnoDB, so the table option ENGINE is overridden. Columns, strings and comments stay.
 
 namespace Thems\Site;

@@ -1,4 +1,5 @@
 <?php
+
 // The site manifest's redirects and constants. wp-config.php loads this file first, before WordPress and its database.
 
 namespace Thems\Manifest;
@@ -36,8 +37,10 @@ function find_redirect(array $redirects, string $request): ?array
 }
 
 (static function (string $release, string $settings): void {
-    if (($_SERVER['SCRIPT_NAME'] ?? '') === '/index.php' && PHP_SAPI !== 'cli' && is_file("$release/.redirects.json")
-        && $found = find_redirect(read("$release/.redirects.json"), $_SERVER['REQUEST_URI'])) {
+    if (
+        ($_SERVER['SCRIPT_NAME'] ?? '') === '/index.php' && PHP_SAPI !== 'cli' && is_file("$release/.redirects.json")
+        && $found = find_redirect(read("$release/.redirects.json"), $_SERVER['REQUEST_URI'])
+    ) {
         header('X-Redirect-By: site manifest');
         header('Location: ' . ($found[0][0] === '/' ? read($settings)['address'] : '') . $found[0], true, $found[1]);
         exit;

@@ -1,4 +1,5 @@
 <?php
+
 // A fake PayU for staging tests: payments run through the thems-payu plugin as usual, but no money moves.
 // It answers the plugin's API requests. Its payment page sends the notification and redirects back to the shop.
 

@@ -1,4 +1,5 @@
 <?php
+
 // A stream wrapper for uploads in object storage, such as uploads://2026/12/hat.jpg. WordPress and plugins use
 // PHP's normal file functions, and every web server sees the same files.
 
@@ -6,7 +7,7 @@ namespace Thems\Uploads;
 
 use RuntimeException;
 
-/** The root directory. It needs a name because WordPress and plugins strip trailing slashes, even from `uploads://`. */
+// The root directory. It needs a name because WordPress and plugins strip trailing slashes, even from `uploads://`.
 const ALL = 'uploads://all';
 
 final class Files
@@ -205,8 +206,10 @@ final class Files
                 if (!$found) {
                     return false;
                 }
-                foreach ([...$found->xpath('*[local-name()="Contents"]/*[local-name()="Key"]'),
-                    ...$found->xpath('*[local-name()="CommonPrefixes"]/*[local-name()="Prefix"]')] as $name) {
+                foreach (
+                    [...$found->xpath('*[local-name()="Contents"]/*[local-name()="Key"]'),
+                    ...$found->xpath('*[local-name()="CommonPrefixes"]/*[local-name()="Prefix"]')] as $name
+                ) {
                     $this->names[] = basename((string) $name);
                 }
                 $query['continuation-token'] = (string) $found->NextContinuationToken;

@@ -1,4 +1,5 @@
 <?php
+
 // WordPress chooses a free file name and writes the file later. In between, another request could choose the same
 // name, on any web server. So each request reserves its names in the database until it ends.
 

@@ -1,4 +1,5 @@
 <?php
+
 // A minimal S3 client with AWS Signature Version 4.
 
 namespace Thems\Uploads;
@@ -18,8 +19,12 @@ final class Store
      * $host is the Host header, if $endpoint is a proxy for a service with another name.
      */
     public function __construct(
-        private string $endpoint, private string $user, private string $secret, private string $before = '',
-        private string $host = '', private string $region = 'us-east-1'
+        private string $endpoint,
+        private string $user,
+        private string $secret,
+        private string $before = '',
+        private string $host = '',
+        private string $region = 'us-east-1'
     ) {
         $this->host = $host ?: preg_replace('#^https?://#', '', $endpoint);
         $this->curl = curl_init();
