@@ -75,11 +75,11 @@ class IdentityMismatch(StepFailed):
 
 
 class FailedBack(StepFailed):
-    """The shop failed after a switchover away from the VM `subject`, which has taken the traffic back."""
+    """The shop failed after a switchover away from the VM `old`, which has taken the traffic back."""
 
-    def __init__(self, subject: str, outage: str) -> None:
-        detail = f"after the failover, customers {outage}. It has the traffic again, and the shop works."
-        super().__init__(subject, detail, "Examine the other VMs of its tier.", reference="failover-failed")
+    def __init__(self, tier: str, old: str, outage: str) -> None:
+        detail = f"after the failover, customers {outage}. {old} has the traffic again, and the shop works."
+        super().__init__(f"tier {tier}", detail, "Examine the tier's other VMs.", reference="failover-failed")
         self.outage = outage
 
 

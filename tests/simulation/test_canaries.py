@@ -89,6 +89,8 @@ def test_a_canary_that_cannot_do_its_tiers_work_gets_no_traffic(tier: str) -> No
     assert (promotion_of(schedule), list_active(schedule)) == (Promotion.REJECTED, active)
     actions = [step.action for step in outcome.steps]
     assert "add-backend" not in actions[: actions.index("reject")]
+    if tier in ("lb", "proxy"):
+        assert "switch-off" in actions, "while it runs, it can take the VIP"
     done(schedule, upgrade_wish(tier))
     assert images(schedule) == before
 
@@ -144,6 +146,7 @@ def test_the_traffic_moves_back_if_the_shop_fails_after_the_failover(tier: str, 
     outcome = halted(schedule, upgrade_wish(tier), "failover-failed")
     assert (promotion_of(schedule), list_active(schedule)) == (Promotion.REJECTED, active)
     assert outcome.shop == "Customers can buy."
+    assert [refusal.subject for refusal in outcome.refusals] == [f"tier {tier}"], "the old VM is not at fault"
     assert schedule.run(upgrade_wish(tier))
     schedule.assert_converged(upgrade_wish(tier))
     assert list_active(schedule) == active

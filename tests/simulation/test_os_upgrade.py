@@ -170,7 +170,7 @@ def test_after_the_deadline_the_current_vm_is_finished_and_no_other_begun() -> N
     outcome = schedule.run(in_time)
     assert outcome is not None
     assert outcome.message == (
-        "Done: lb 2, 1 new serving. The next run continues: nothing is replaced after 2027-01-15 08:00 UTC."
+        "Done: lb 1 of 2 replaced. The next run continues: nothing is replaced after 2027-01-15 08:00 UTC."
     )
     assert images(schedule) - old == {("lb", "debian@1799999940")}
     assert len(schedule.in_use("lb")) == 2

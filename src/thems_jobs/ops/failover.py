@@ -30,7 +30,7 @@ def switch_over(platform: Platform, clients: Clients, facts: Facts, machine: Mac
         if outage := find_outage(platform, clients, facts, machine.tier):
             fail_back(platform, clients, facts, machine)
             moving.exception()  # wait for its end
-            raise FailedBack(machine.name, outage)
+            raise FailedBack(machine.tier, machine.name, outage)
         if has_moved:
             return moving.result()
         clients.clock.wait([moving], POLL_S)

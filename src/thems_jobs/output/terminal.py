@@ -12,6 +12,7 @@ from rich.text import Text
 
 from thems_jobs.core import humanize
 from thems_jobs.core.checks import RUN_UP, Check, Result, has_passed
+from thems_jobs.core.facts import Counters
 from thems_jobs.core.outcome import ExitCode, Outcome
 from thems_jobs.core.plan import Action, Condition, Plan, Refusal
 from thems_jobs.core.planners.gate_registry import CONDITIONS, GateState, list_gate_states
@@ -25,6 +26,7 @@ CHECK_SIGNS = {
     Result.OK: ("✓", "green"), Result.FAILED: ("✗", "red"), Result.WARNING: ("!", "yellow"),
     Result.NEXT_STEP: ("→", "cyan"), Result.UNKNOWN: ("?", "yellow"),
 }  # fmt: skip
+OUTAGES = ("failover-failed", "shop-down")  # references of refusals
 CHECK_NAME_WIDTH = 44
 WIDE = 5  # with more subject columns than this, only failures show details
 CHANGE_STYLES = {
@@ -237,9 +239,7 @@ def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType
     if not plan_shown:
         parts += [_render_warning(warning) for warning in outcome.warnings if warning not in outcome.message]
     if outcome.steps and outcome.served:
-        failed = outcome.served.failed
-        served = humanize.format_count(max(0, outcome.served.requests - failed), "request")  # some began earlier
-        parts.append(Text(f"{served} served meanwhile, {failed:,} failed.", "bold red" if failed else ""))
+        parts.append(_render_served(outcome.served, outcome.refusals))
     if outcome.lines:
         parts += [Text("Log entries during the run:"), *(make_text(f"  {line}", "dim") for line in outcome.lines)]
     parts += [render_command(line.strip()) if line.startswith(" ") else make_text(line) for line in outcome.advice]
@@ -248,6 +248,15 @@ def render_outcome(outcome: Outcome, plan_shown: bool = False) -> RenderableType
     took = f" ({humanize.format_seconds(outcome.ended_at - outcome.started_at)})" if outcome.steps else ""
     parts.append(make_text(outcome.message + took, EXIT_STYLES.get(outcome.exit, "bold red")))
     return Group(*parts)
+
+
+def _render_served(counted: Counters, refusals: Sequence[Refusal]) -> Text:
+    """Render the load balancers' count. In an outage it is incomplete: a request may not have reached them."""
+    served = humanize.format_count(max(0, counted.requests - counted.failed), "request")  # some began earlier
+    if any(refusal.reference in OUTAGES for refusal in refusals):
+        failed = f"at least {counted.failed:,}" if counted.failed else "an unknown number"
+        return Text(f"{served} served meanwhile; {failed} failed in the outage.", "bold red")
+    return Text(f"{served} served meanwhile, {counted.failed:,} failed.", "bold red" if counted.failed else "")
 
 
 def _render_warning(warning: str) -> Text:

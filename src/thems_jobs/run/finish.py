@@ -104,11 +104,10 @@ def _describe_tier_sizes(before: Facts | None, after: Facts | None) -> str:
         first, last = (
             {m.name for m in facts.list_machines(tier) if m.phase is Phase.SERVING} for facts in (before, after)
         )
-        if first != last:
-            count = (
-                f"{len(first)} → {len(last)}" if len(first) != len(last) else f"{len(last)}, {len(last - first)} new"
-            )
-            parts.append(f"{tier} {count} serving")
+        if len(first) != len(last):
+            parts.append(f"{tier} {len(first)} → {len(last)} serving")
+        elif first != last:
+            parts.append(f"{tier} {len(last - first)} of {len(last)} replaced")
         elif upgraded := [name for name in last if after.machines[name].build != before.machines[name].build]:
             parts.append(f"{tier} {len(upgraded)} upgraded")
         elif rekeyed := [n for n in last if before.machines[n].host_key_changed and after.machines[n].host_key]:

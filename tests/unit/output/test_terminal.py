@@ -12,6 +12,7 @@ from tests.support import sample_outcomes
 from tests.support.waiting import eventually
 from thems_jobs.core import humanize
 from thems_jobs.core.checks import Check, report_next_step, report_unknown
+from thems_jobs.core.facts import Counters
 from thems_jobs.core.outcome import Outcome
 from thems_jobs.core.plan import Action, Plan
 from thems_jobs.core.planners.gate_registry import list_gate_states
@@ -78,6 +79,20 @@ def test_the_line_that_matters_is_the_last() -> None:
     for outcome in (sample_outcomes.done(), sample_outcomes.refused(), sample_outcomes.halted()):
         last = printed(terminal.render_outcome(outcome), width=200).strip().splitlines()[-1]
         assert last.startswith(humanize.strip_control_chars(outcome.message))
+
+
+@pytest.mark.parametrize(
+    ("reference", "failed", "said"),
+    [
+        ("canary-failed", 0, "100 requests served meanwhile, 0 failed."),
+        ("failover-failed", 0, "100 requests served meanwhile; an unknown number failed in the outage."),
+        ("shop-down", 3, "97 requests served meanwhile; at least 3 failed in the outage."),
+    ],
+)
+def test_an_outage_is_not_reported_as_free_of_failures(reference: str, failed: int, said: str) -> None:
+    refusal = replace(sample_outcomes.REFUSALS[0], reference=reference)
+    outcome = replace(sample_outcomes.halted(), refusals=(refusal,), served=Counters(100, failed))
+    assert said in printed(terminal.render_outcome(outcome))
 
 
 def test_untrusted_text_controls_neither_the_terminal_nor_the_markup() -> None:

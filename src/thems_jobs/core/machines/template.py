@@ -159,7 +159,7 @@ def _plan_original(platform: Platform, tier_name: str, facts: Facts, after: froz
     tier = platform.tiers[tier_name]
     machine = facts.machines[tier.template.name]
     node, refusals = (machine.node, []) if _has_begun(machine) else _place_original(platform, tier_name, facts)
-    kind, why = ("finish", "an earlier run left it unfinished") if machine.exists else ("create", "a new template")
+    kind, why = ("finish", "another run began it") if machine.exists else ("create", "a new template")
     steps = _plan_build_steps(platform, machine, tier, node, facts.configurations.get(tier_name, ""), after)
     return Plan(steps, tuple(refusals), (Change(kind, machine.name, node, why),))
 
@@ -204,7 +204,7 @@ def _plan_copy(platform: Platform, tier_name: str, facts: Facts, homes: Set[str]
         steps = chain(
             [*begin, Step(Action.AWAIT_COPY, machine.name, wait=wait), *_plan_conversion(platform, machine)], after
         )
-    why = f"to be cloned while {min(homes)} is down" if shared else f"storage {tier.template.storage} is not shared"
+    why = f"a spare, in case {min(homes)} fails" if shared else f"storage {tier.template.storage} is not shared"
     return Plan(steps, changes=(Change("create", machine.name, node, why),))
 
 

@@ -394,7 +394,7 @@ def _change_of(facts: Facts, usage: TierUsage, machine: Machine, steps: tuple[St
     if steps[0].action is Action.UNDRAIN:
         return Change("restore", machine.name, machine.node, f"its weight on {usage.front_label} is too low")
     if machine.phase is not Phase.SERVING:
-        return Change("finish", machine.name, machine.node, "an earlier run left it unfinished")
+        return Change("finish", machine.name, machine.node, "another run began it")
     if actions <= {*usage.setup_actions}:
         reason = "it missed an update"
     elif machine.hung:

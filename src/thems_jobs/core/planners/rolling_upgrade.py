@@ -27,7 +27,7 @@ AFTER_DRAIN = (Action.REMOVE_BACKEND, Action.LEAVE, Action.STOP)
 # The first of these gives a canary traffic.
 INTO_SERVICE = (Action.ADD_BACKEND, Action.AWAIT_HEALTHY, Action.SERVE)
 REMOVED = (Action.DESTROY, Action.AWAIT_DESTROY)
-# A failed canary is only drained, so that it can be examined.
+# A failed web canary is only drained, so that it can be examined.
 CANARY_DRAIN_ACTIONS = (Action.DRAIN, Action.AWAIT_DRAIN, Action.REMOVE_BACKEND)
 
 
@@ -321,15 +321,18 @@ def _last(steps: Sequence[Step]) -> frozenset[str]:
 def _plan_canary_rollback(platform: Platform, facts: Facts, canary: Machine) -> Plan:
     """Return the steps that drain a failed canary and reject its template.
 
-    The next run removes it. For a tier with a VIP, that run follows at once.
+    The next run removes it. One that could take a VIP is stopped first, and that run follows at once.
     """
     if is_stateful(platform, canary.tier):
         return _plan_package_revert(platform, facts, canary)
     template, usages = facts.get_template(canary.tier), registry.compute_tier_usages(platform, facts)
-    steps = [step for step in plan_removal(platform, facts, usages, canary) if step.action in CANARY_DRAIN_ACTIONS]
+    is_kept = has_canary_analysis(platform, canary.tier)
+    steps = [
+        step for step in plan_removal(platform, facts, usages, canary, discard=not is_kept)
+        if (step.action in CANARY_DRAIN_ACTIONS if is_kept else step.action not in (*REMOVED, Action.DESTROY_IDLE))
+    ]  # fmt: skip
     if template and template.promotion is Promotion.PENDING:
         steps.append(Step(Action.REJECT, template.name))
-    is_kept = has_canary_analysis(platform, canary.tier)
     advice = (
         "Examine it before the next run removes it." if is_kept else "It is removed, because it could take the VIP."
     )
@@ -348,8 +351,8 @@ def _plan_failback(facts: Facts, old: Machine) -> Plan:
     if template and template.build in builds - {old.build} and builds.isdisjoint(facts.unpromoted_builds):
         steps.append(Step(Action.REJECT, template.name))
     refusal = Refusal(
-        "failover-failed", old.name, f"after the failover, customers {old.run.outage}",
-        "a shop that works with the new packages", "It takes the traffic back.", old.name,
+        "failover-failed", f"tier {old.tier}", f"after the failover to an upgraded VM, customers {old.run.outage}",
+        "a shop that works with the new packages", f"{old.name} takes the traffic back.", old.name,
     )  # fmt: skip
     return Plan(chain(steps), (refusal,), repairs=frozenset(step.key for step in steps))
 
