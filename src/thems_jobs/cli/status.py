@@ -4,13 +4,15 @@ import json
 import os
 import sys
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from thems_jobs.cli import errors, execute
+from thems_jobs.cli import errors, execute, prompts
 from thems_jobs.cli.options import DEFAULT_PLATFORM, add_shared_options
 from thems_jobs.cli.signals import stop_gracefully
 from thems_jobs.run.invocation import Invocation
@@ -54,25 +56,35 @@ def status(invocation: Invocation) -> None:
 
     platform = execute.load_platform(invocation)
     with execute.connect(platform) as (clients, _):
-        plan, facts = runner.preview(job.job(platform, job.Parameters(), clients))
-        health = observe_shop(platform, clients, facts)
+        with _spin("Checking the VMs and the shop"):
+            plan, facts = runner.preview(job.job(platform, job.Parameters(), clients))
+            health = observe_shop(platform, clients, facts)
         if health and not invocation.as_json:  # at once: the rest is slow during an outage
             errors.create_console(sys.stdout).print(output.render_health(health), soft_wrap=True)
-        facts = observe_archive(platform, clients, observe_readers(platform, clients, facts))
-        updates, vulnerabilities = fetch_security_updates(clients, facts), list_vulnerability_warnings(platform)
-        backlog = fetch_backlog(clients, facts) or EMPTY_BACKLOG
-        warnings = list_disk_warnings(platform, clients, facts)
-        warnings += find_shipping_problems(platform, clients, facts)
-        warnings += list_store_warnings(platform, facts) + list_page_cache_warnings(facts)
-        warnings += list_template_stamp_warnings(platform, clients.proxmox.fetch_resources(), clients.proxmox)
-        replica = fetch_sync_marker(platform)
+        queries = (
+            lambda: observe_archive(platform, clients, observe_readers(platform, clients, facts)),
+            lambda: fetch_security_updates(clients, facts),
+            lambda: fetch_backlog(clients, facts) or EMPTY_BACKLOG,
+            lambda: fetch_sync_marker(platform),
+            lambda: list_disk_warnings(platform, clients, facts),
+            lambda: find_shipping_problems(platform, clients, facts),
+            lambda: list_template_stamp_warnings(platform, clients.proxmox.fetch_resources(), clients.proxmox),
+        )
+        with _spin("Checking backups, updates, disks and logs"):
+            facts, updates, backlog, replica, *found = clients.clock.map_parallel(lambda query: query(), queries)
+    warnings = [*chain(*found), *list_store_warnings(platform, facts), *list_page_cache_warnings(facts)]
     warnings += list_token_warnings(os.environ, facts.at) + list_proxysql_warnings(facts)
-    state = (platform, facts, plan, updates, vulnerabilities, backlog, warnings, replica, health)
+    state = (platform, facts, plan, updates, list_vulnerability_warnings(platform), backlog, warnings, replica, health)
     if invocation.as_json:
         print(json.dumps(output.build_status_json(*state), indent=2))
     else:
         errors.create_console(sys.stdout).print(output.render_status(*state))
     raise typer.Exit(ExitCode.DEGRADED if health and health.runbook else ExitCode.OK)
+
+
+def _spin(text: str) -> AbstractContextManager[None]:
+    """Show a spinner on a terminal. A log gets no line, so that its first is the shop's state."""
+    return prompts.show_progress(text) if sys.stderr.isatty() else nullcontext()
 
 
 @app.command()
