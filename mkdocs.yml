@@ -52,6 +52,7 @@ nav:
       - how-to/minio.md
       - how-to/recover-galera.md
       - how-to/disaster-recovery.md
+      - how-to/customize.md
       - how-to/os-upgrades.md
       - how-to/upgrade-debian.md
       - how-to/upgrade-thems-jobs.md

@@ -51,6 +51,20 @@
         tasks_from: converge
       when: zabbix_agent_server is defined
 
+    - name: Apply the operator's own roles
+      when: thems_custom_roles is defined
+      block:
+        - name: Gather the facts that roles expect
+          ansible.builtin.setup:
+
+        - name: Apply each role
+          ansible.builtin.include_role:
+            name: "{{ thems_custom_folder }}/{{ thems_custom_role.name }}"
+          loop: "{{ thems_custom_roles }}"
+          loop_control:
+            loop_var: thems_custom_role
+            label: "{{ thems_custom_role.name }}"
+
     - name: Run the services
       block:
         - name: Start stopped services

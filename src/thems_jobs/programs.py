@@ -21,7 +21,7 @@ PROGRAMS = {
     "thems-minio": "store.minio", "thems-store": "store.seaweedfs.cli",
     "thems-alerts": "monitoring.alerts.cli", "thems-shop-check": "monitoring.shop_check",
     "thems-watch": "monitoring.watchdog", "thems-zabbix": "monitoring.zabbix",
-    "thems-heal": "system.heal", "thems-packages": "system.packages.cli",
+    "thems-heal": "system.heal", "thems-packages": "system.packages.cli", "thems-snippets": "system.snippets",
 }  # fmt: skip
 IMPORT = re.compile(r"^from (thems_vm[\w.]*) import ", re.MULTILINE)
 INSTALLED = re.compile(r"\{\{ thems_programs \}\}/([\w-]+)")  # how an Ansible task names a zipapp

@@ -125,7 +125,7 @@ def run_job(
     with connect(platform, invocation.report_dir, shared) as (clients, clock):
         for make in (*first, make_job):
             window = MaintenanceWindow(platform, clients)
-            job = window.wrap(warn_if_simulated(make(clients)))
+            job = window.wrap(add_notes(make(clients)))
             record = partial(run_log.record_run, window, platform, clients, then)
             outcome = (
                 preview(job, invocation, clock, partial(run_log.log_run, platform, clients))
@@ -140,14 +140,20 @@ def run_job(
     return outcome
 
 
-def warn_if_simulated(job: "Job") -> "Job":
-    """Return the job with a note in every plan if the platform is simulated."""
+def add_notes(job: "Job") -> "Job":
+    """Return the job with notes in every plan: on the operator's customizations, and if the platform is simulated."""
+    from thems_jobs.config.custom_folder import read_custom
+    from thems_jobs.core.custom import list_notes
+
+    custom, simulated = read_custom(job.platform), [SIMULATED_WARNING] if job.platform.reach.simulated else []
 
     def plan(facts: "Facts") -> "Plan":
         found = job.plan(facts)
-        return replace(found, notes=(*found.notes, SIMULATED_WARNING))
+        return replace(
+            found, notes=(*found.notes, *list_notes(job.platform, custom, job.name, found, facts), *simulated)
+        )
 
-    return replace(job, plan=plan) if job.platform.reach.simulated else job
+    return replace(job, plan=plan)
 
 
 def preview(
@@ -230,12 +236,14 @@ def run(
 
     `apply` replaces the runner, for a job that consists of others.
     """
+    from thems_jobs.cli.hooks import Hooks
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.output.screen import Screen
     from thems_jobs.run.resume import run_and_resume
 
     screen = Screen(invocation, clock, create_console(sys.stderr), job.platform.name)
-    options = replace(build_run_options(invocation, screen.approve), scheduled=scheduled)
+    hooks = Hooks(job, invocation, clock)
+    options = replace(build_run_options(invocation, hooks.guard(screen.approve)), scheduled=scheduled)
     with stop_gracefully(clock):
         try:
             outcome = (apply or run_and_resume)(job, clock, options, screen.on_step)
@@ -246,7 +254,7 @@ def run(
             outcome = replace(outcome, next=invocation.format_approved_command(outcome.plan.digest))
             if plan_changed:
                 screen.show(outcome.plan, outcome.measured)
-        outcome = record(outcome)
+        outcome = record(hooks.finish(outcome))
         report_outcome(outcome, invocation)
     return outcome
 

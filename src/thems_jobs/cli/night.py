@@ -33,7 +33,7 @@ def execute_night(platform: Platform, parameters: Parameters, invocation: Invoca
     if invocation.report_dir:
         execute.make_report_dir(invocation.report_dir)
     with execute.connect(platform, invocation.report_dir) as (clients, clock):
-        overview = execute.warn_if_simulated(build_overview(platform, parameters, clients))
+        overview = execute.add_notes(build_overview(platform, parameters, clients))
         record = partial(run_log.log_run, platform, clients)
         if invocation.plan_only:
             return execute.preview(overview, invocation, clock, record)

@@ -49,7 +49,7 @@ def up(invocation: Invocation) -> None:
         release = wordpress_update.prepare(platform, delivered, False, partial(typer.echo, err=True))
     with execute.connect(platform, invocation.report_dir) as (clients, clock):
         jobs = _list_jobs(platform, clients, release)
-        overview = execute.warn_if_simulated(_build_overview(platform, jobs, release))
+        overview = execute.add_notes(_build_overview(platform, jobs, release))
         if invocation.plan_only:
             raise typer.Exit(int(execute.preview(overview, invocation, clock).exit))
         with stop_gracefully(clock):

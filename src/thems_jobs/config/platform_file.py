@@ -12,6 +12,7 @@ import yaml
 from cryptography import x509
 
 from thems_jobs.config.certificate_file import read_certificate
+from thems_jobs.config.custom_folder import read_custom
 from thems_jobs.config.yaml_loader import Document, KeyPath, parse_as, read_document, read_text
 from thems_jobs.core import preset
 from thems_jobs.core.roles.balancer import list_certificate_domains
@@ -38,11 +39,13 @@ class _PresetOnly:
 
 
 def read_platform(path: Path, environment: Mapping[str, str] = os.environ) -> Platform:
-    """Load and validate a platform file, and make its paths absolute. Raise UsageError with all validation errors.
+    """Load a platform file, and make its paths absolute. Raise UsageError with its errors, or `custom_folder`'s.
 
     `THEMS_*_FILE` variables in `environment`, which Jenkins sets for its credentials, override the file's paths.
     """
-    return parse_platform(read_document(path, "platform file"), environment)
+    platform = parse_platform(read_document(path, "platform file"), environment)
+    read_custom(platform)
+    return platform
 
 
 def parse_platform(document: Document, environment: Mapping[str, str] = os.environ) -> Platform:

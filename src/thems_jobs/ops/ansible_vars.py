@@ -11,6 +11,7 @@ from typing import Any
 import yaml
 
 from thems_jobs import programs, resources
+from thems_jobs.config.custom_folder import read_custom
 from thems_jobs.config.platform_file import SECRET_LIMIT
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.config_digest import join_digests
@@ -21,6 +22,7 @@ from thems_jobs.errors import UsageError
 from thems_jobs.ops.roles.registry import get_effects
 
 OWN_ROLE = "{{ thems_role }}"  # how playbooks include the role of the VM's tier
+CUSTOM_ROLE = "{{ thems_custom_folder }}/{{ thems_custom_role.name }}"  # its digest is among the variables
 # The secrets digest keeps the former variable names. Otherwise every VM would appear to have outdated secrets.
 _DIGEST_NAMES = {
     "log_shipper_secrets": "logs_secrets", "telegram_alerts_secrets": "alerts_secrets",
@@ -37,6 +39,11 @@ def collect_variables(platform: Platform, tier: str) -> dict[str, Any]:
     if platform.zabbix:
         found["zabbix_agent_server"] = get_server_address(platform.zabbix, platform.logs.vip if platform.logs else "")
         found["zabbix_agent_health"] = asdict(platform.tiers[tier].health)
+    custom = read_custom(platform).select(platform, tier)
+    if custom.snippets:  # Ansible must not take them for templates
+        found["thems_snippets"] = {name: {"__ansible_unsafe": text} for name, text in custom.snippets.items()}
+    if custom.roles:
+        found["thems_custom_roles"] = [{"name": name, "digest": digest} for name, digest in custom.roles.items()]
     return found | get_effects(platform, tier).variables(platform, tier)
 
 
@@ -100,7 +107,7 @@ def _sources(root: Path, role: str, variables: Collection[str]) -> list[Path]:
     """Return the files below `root` that are used to configure a VM with this role and these variables."""
     files = [file for pattern in ("*.yml", "tasks/*.yml") for file in resources.find_shipped_files(root, pattern)]
     files += _files(root, role)
-    known = {OWN_ROLE, role}
+    known = {OWN_ROLE, CUSTOM_ROLE, role}
     for path in files:  # grows during the iteration
         for name in {*_included(_read_yaml(path), variables)} - known if path.suffix == ".yml" else ():
             known.add(name)

@@ -91,14 +91,14 @@ def download_packages(platform: Platform, clients: Clients, facts: Facts, step: 
     """Download the packages for an upgrade in place. Raise StepFailed if a canary fails its smoke test without them."""
     machine = facts.machines[step.target]
     is_canary = facts.templates[machine.tier][0].promotion is Promotion.PENDING
-    error = _repeat_smoke_test(platform, clients, facts, machine).error if is_canary else None
+    error = repeat_smoke_test(platform, clients, facts, machine).error if is_canary else None
     if error and not packages.has_template_packages(clients, facts, machine):  # as after a run that was killed
         detail = f"its smoke test fails before the upgrade: {error.detail}"
         raise StepFailed(machine.name, detail, "It was not changed. See: thems-jobs status")
     return packages.download_packages(platform, clients, facts, step)
 
 
-def _repeat_smoke_test(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> StepResult:
+def repeat_smoke_test(platform: Platform, clients: Clients, facts: Facts, machine: Machine) -> StepResult:
     """Return the first success of a VM's smoke test, or else its last error."""
     test, until, failures = get_effects(platform, machine.tier).smoke_test, clients.clock.now() + SMOKE_TEST_S, 0
     while True:
@@ -117,12 +117,12 @@ def run_smoke_test(platform: Platform, clients: Clients, facts: Facts, step: Ste
     Raise StepFailed if neither can.
     """
     canary = facts.machines[step.target]
-    done = _repeat_smoke_test(platform, clients, facts, canary)
+    done = repeat_smoke_test(platform, clients, facts, canary)
     if done.error is None:
         return done
     # A faulty member can make its whole cluster fail, so `download_packages` has tested it beforehand.
     peers = [] if is_stateful(platform, canary.tier) else [*filter(is_serving, list_outdated(facts, canary.tier))]
-    if peers and (error := _repeat_smoke_test(platform, clients, facts, peers[0]).error):
+    if peers and (error := repeat_smoke_test(platform, clients, facts, peers[0]).error):
         detail = f"its smoke test fails, but so does that of {peers[0].name}: {error.detail}"
         raise StepFailed(canary.name, detail, "The new packages are not the cause. See: thems-jobs status")
     reason = f"its smoke test failed: {done.error.detail}"

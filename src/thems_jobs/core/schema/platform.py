@@ -366,6 +366,8 @@ class Platform:
     """The Jenkins controller, for `jobs-sync`."""
     audit_folder: Annotated[str, LocalFile()] = ""
     """Directory to which every control node also writes its audit log. Without `logs`, name a mounted share."""
+    custom_folder: Annotated[str, LocalFile()] = "custom"
+    """Directory with your [configuration snippets, Ansible roles and hooks](../how-to/customize.md), if any."""
     timeouts: Timeouts = field(default_factory=Timeouts)
     """Timeouts, each at most a week. When one expires, the run halts and names the VM. It is safe to run it again."""
     time_zone: str = "UTC"

@@ -5,6 +5,11 @@
     haproxy_server_options: "{{ balancer_check }}{{ ' maxconn ' ~ balancer_server_maxconn if balancer_server_maxconn }}"
     haproxy_addresses: "{{ [balancer_vrrp_address] | select | list }}"
 
+- name: Check the operator's snippets
+  ansible.builtin.include_role:
+    name: snippets
+  when: thems_snippets is defined
+
 - name: Install thems-answers (per-backend response statistics)
   ansible.builtin.copy:
     src: "{{ thems_programs }}/thems-answers"

@@ -22,6 +22,13 @@
   ansible.builtin.include_tasks: percona-version.yml
   when: database_settings.flavour == 'percona'
 
+- name: Check the operator's snippets
+  ansible.builtin.include_role:
+    name: snippets
+  vars:
+    snippets_server: "{{ database_parts.program }}"
+  when: thems_snippets is defined
+
 - name: Unmask the service, which only thems-galera starts
   ansible.builtin.systemd_service:
     name: "{{ database_parts.unit }}"
@@ -86,6 +93,13 @@
   loop_control:
     label: "{{ item.dest }}"
   notify: Restart clustercheck
+
+# Also after the last snippet was removed, to reset its variables.
+- name: Set the dynamic variables of the operator's snippets
+  ansible.builtin.command:
+    cmd: thems-snippets apply {{ database_parts.program }} {{ database_parts.client }}
+    stdin: "{{ thems_snippets | default({}) | to_json }}"
+    removes: /usr/local/sbin/thems-snippets
 
 - name: Keep the Galera health endpoint, the binlog archiver and the buffer pool dump running
   ansible.builtin.include_role:

@@ -5,6 +5,21 @@
   vars:
     base_wanted: "{{ web_packages + ['php-'] | product(web_php_extensions) | map('join') | list }}"
 
+- name: Enable the Apache modules that the shop needs, and disable the others
+  ansible.builtin.command: "{{ item }}"
+  loop:
+    - a2enmod headers proxy_fcgi proxy_http remoteip setenvif
+    - a2dismod --force autoindex status
+    - a2disconf other-vhosts-access-log serve-cgi-bin
+  register: web_switched
+  changed_when: "'already' not in web_switched.stdout or 'To activate' in web_switched.stdout"
+  notify: Reload Apache
+
+- name: Check the operator's snippets
+  ansible.builtin.include_role:
+    name: snippets
+  when: thems_snippets is defined
+
 # The version is part of the unit and directory names.
 - name: Read the PHP version
   ansible.builtin.command: php -r 'echo PHP_MAJOR_VERSION, ".", PHP_MINOR_VERSION;'
@@ -264,16 +279,6 @@
   vars:
     base_services:
       - unit: thems-events.timer
-
-- name: Enable the Apache modules that the shop needs, and disable the others
-  ansible.builtin.command: "{{ item }}"
-  loop:
-    - a2enmod headers proxy_fcgi proxy_http remoteip setenvif
-    - a2dismod --force autoindex status
-    - a2disconf other-vhosts-access-log serve-cgi-bin
-  register: web_switched
-  changed_when: "'already' not in web_switched.stdout or 'To activate' in web_switched.stdout"
-  notify: Reload Apache
 
 - name: Configure Apache
   ansible.builtin.template:

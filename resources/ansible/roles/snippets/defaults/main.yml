@@ -1,0 +1,2 @@
+# The database server, to check its snippets.
+snippets_server: ""

@@ -1,0 +1,95 @@
+"""Loading of the operator's customizations from `custom_folder`."""
+
+import hashlib
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from thems_jobs.config.yaml_loader import read_text
+from thems_jobs.core.custom import ALL_TIERS, HOOKED_JOBS, SERVICES, Custom, find_protected
+from thems_jobs.core.schema.platform import Platform
+from thems_jobs.errors import UsageError
+
+SNIPPET_LIMIT = 64 * 1024  # bytes
+NAME = re.compile(r"[\w.-]+", re.ASCII)
+HOOKS = {f"{when}-{job}" for when in ("pre", "post") for job in HOOKED_JOBS}
+
+
+def read_custom(platform: Platform) -> Custom:
+    """Return the customizations; none if the directory is missing. Raise UsageError with a sentence per mistake."""
+    root = Path(platform.custom_folder)
+    try:
+        if problems := list(_find_problems(platform, root)):
+            raise UsageError(
+                "config-invalid", str(root), problems, "See docs/how-to/customize.md. Nothing was changed."
+            )
+        snippets = [path for service in SERVICES for path in _list(root / service)]
+        roles = [role for group in _list(root / "roles") for role in _list(group)]
+        return Custom(
+            {str(path.relative_to(root)): read_text(path, "snippet", SNIPPET_LIMIT) for path in snippets},
+            {str(role.relative_to(root)): _digest_files(role) for role in roles},
+            tuple(str(hook.relative_to(root)) for hook in _list(root / "hooks")),
+        )
+    except OSError as error:
+        raise UsageError("unreadable-file", str(error.filename), [f"it cannot be read ({error.strerror})."]) from error
+
+
+def _list(folder: Path) -> list[Path]:
+    """Return a directory's entries by name, without hidden files and READMEs; none if it is missing."""
+    found = folder.iterdir() if folder.exists() else ()
+    return sorted(path for path in found if not path.name.startswith((".", "README")))
+
+
+def _find_problems(platform: Platform, root: Path) -> Iterator[str]:
+    """Yield a sentence for each mistake. A file that nothing would read is one."""
+    for folder in _list(root):
+        if folder.name not in (*SERVICES, "roles", "hooks") or not folder.is_dir():
+            yield f"{folder}: expected one of the directories {', '.join(SERVICES)}, roles and hooks."
+            continue
+        for path in _list(folder):
+            if not NAME.fullmatch(path.name):
+                yield f"{path}: expected a name of letters, digits, dots, dashes and underscores."
+            elif folder.name == "roles":
+                yield from _check_roles(platform, path)
+            elif folder.name == "hooks":
+                yield from _check_hook(path)
+            else:
+                yield from _check_snippet(platform, path)
+
+
+def _check_snippet(platform: Platform, path: Path) -> Iterator[str]:
+    service = SERVICES[path.parent.name]
+    if path.suffix != service.suffix or not path.is_file():
+        yield f"{path}: expected a file whose name ends in {service.suffix}."
+    elif all(tier.role != service.role for tier in platform.tiers.values()):
+        yield f"{path}: no tier has the role {service.role}, so no VM would get it."
+    else:
+        found = find_protected(path.parent.name, read_text(path, "snippet", SNIPPET_LIMIT))
+        yield from (f"{path}:{number}: {sentence}" for number, sentence in found)
+
+
+def _check_roles(platform: Platform, group: Path) -> Iterator[str]:
+    if group.name not in (ALL_TIERS, *platform.tiers) or not group.is_dir():
+        yield f"{group}: expected a directory named {ALL_TIERS}, or after a tier: {', '.join(platform.tiers)}."
+        return
+    for role in _list(group):
+        if not NAME.fullmatch(role.name) or not any(role.glob("tasks/main.y*ml")):
+            yield f"{role}: expected an Ansible role, with tasks/main.yml."
+
+
+def _check_hook(path: Path) -> Iterator[str]:
+    if path.name not in HOOKS:
+        yield f"{path}: expected pre-JOB or post-JOB, where JOB is one of {', '.join(HOOKED_JOBS)}."
+    elif not (path.is_file() and os.access(path, os.X_OK)):
+        yield f"{path}: expected an executable file. Run chmod +x on it, and commit that."
+
+
+def _digest_files(role: Path) -> str:
+    """Return a digest of a role's files. It is the same in every checkout, so what git and Python add is left out."""
+    total = hashlib.sha256()
+    for path in sorted(role.rglob("*")):
+        name = path.relative_to(role)
+        if path.is_file() and not {".git", "__pycache__"} & {*name.parts}:
+            total.update(os.fsencode(name) + b"\0" + hashlib.sha256(path.read_bytes()).digest())
+    return total.hexdigest()[:12]

@@ -1,0 +1,116 @@
+"""The operator's customizations: configuration snippets, Ansible roles and hooks. See docs/how-to/customize.md."""
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+
+from thems_jobs.core.facts import Facts
+from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.plan import Action, Plan
+from thems_jobs.core.schema.platform import Platform
+
+ALL_TIERS = "all"  # as Ansible's group
+HOOKED_JOBS = (
+    "accept-host-keys", "backup", "certificate", "galera-recover", "import", "load-test", "os-rollback", "os-upgrade",
+    "provision", "restore", "restore-test", "scale", "template-build", "warm-pool", "wordpress-rollback",
+    "wordpress-update",
+)  # fmt: skip
+NOT_DYNAMIC = "A database setting that is not dynamic takes effect at a node's next restart."
+
+
+@dataclass(frozen=True)
+class Service:
+    """A service that takes snippets. They are the files `*SUFFIX` in its directory, for the tiers with `role`.
+
+    `protected` maps a pattern for the start of a line to the reason why a snippet may not have it. It guards against
+    mistakes only: whoever can commit a snippet can commit a role.
+    """
+
+    suffix: str
+    role: str
+    protected: Mapping[str, str]
+
+
+_MYSQL = r"(loose[-_])?((skip|enable|disable)[-_])?"  # prefixes of an option's name
+SERVICES = {
+    "php": Service(".ini", "web", {
+        r"thems\.|user_ini\.|auto_(pre|ap)pend_file|allow_url_include": "it would let PHP run code outside a release",
+        r"realpath_cache_|opcache\.revalidate_path": "deployments rely on it to switch releases at once",
+        r"display_(startup_)?errors": "customers would see paths and queries. Read them with: thems-jobs logs",
+        r"(zend_)?extension\b": "name the extension in the platform file, which also installs it",
+    }),
+    "apache": Service(".conf", "web", {
+        r"(Set|Add)Handler|ForceType|Action\b|Options|AllowOverride": "it could make Apache run uploaded files",
+        r"Require|</?Require|Allow\b|Satisfy|AuthMerging": "it would override the rules that protect paid downloads "
+        "and hidden files. Deny requests in an HAProxy snippet",
+        r"(Script)?Alias|DocumentRoot|Include": "it would reach files outside a release",
+        r"RemoteIP": "rate limits and logs rely on the client's IP",
+        r"Listen|<VirtualHost|User\b|Group\b": "health checks and the firewall rely on it",
+    }),
+    "mysql": Service(".cnf", "database", {
+        r"\[(?!mysqld\])|!include": "a snippet has only the group [mysqld]",
+        _MYSQL + r"(wsrep|pxc|gtid|server[-_]id|binlog[-_](format|do|ignore|row[-_]image)|log[-_](bin\b|slave|replica)"
+        r"|innodb[-_]autoinc|default[-_]storage|read[-_]only)": "replication and point-in-time recovery rely on it",
+        _MYSQL + r"(sync[-_]binlog|innodb[-_](flush[-_]log|doublewrite|force))": "a power cut could lose orders",
+        _MYSQL + r"(ssl|tls|grant[-_]tables|init[-_]file|secure[-_]file|local[-_]infile)": "it protects the data",
+        _MYSQL + r"(datadir|port\b|socket|bind[-_]address|networking|user\b)": "the jobs and proxies rely on it",
+        _MYSQL + r"(max[-_]connections|innodb[-_](buffer[-_]pool[-_]size|io[-_]capacity\b))":
+            "it follows from the platform file, and capacity checks rely on it",
+    }),
+    "haproxy": Service(".cfg", "balancer", {
+        r"(?!#|$|(acl|http-request|http-response|http-after-response|redirect)\s)":
+            "a snippet has only the rules acl, http-request, http-response, http-after-response and redirect",
+        r"acl\s+(?!\s|custom)": "start its name with custom, because HAProxy merges ACLs that have the same name",
+        r"http-\S+\s+(allow|set-src|track-sc)": "it would bypass the rate limits",
+    }),
+}  # fmt: skip
+
+
+@dataclass(frozen=True)
+class Custom:
+    """The contents of `custom_folder`. All names are paths relative to it, such as `php/uploads.ini`."""
+
+    snippets: Mapping[str, str] = field(default_factory=dict)  # the text
+    roles: Mapping[str, str] = field(default_factory=dict)  # a digest of its files
+    hooks: tuple[str, ...] = ()
+
+    def select(self, platform: Platform, tier: str) -> "Custom":
+        """Return the snippets and roles of one tier."""
+        role = platform.tiers[tier].role
+        return Custom(
+            {name: text for name, text in self.snippets.items() if SERVICES[name.split("/")[0]].role == role},
+            {
+                name: self.roles[name]
+                for group in (ALL_TIERS, tier)
+                for name in self.roles
+                if name.split("/")[1] == group
+            },
+        )
+
+    @property
+    def names(self) -> list[str]:
+        """The snippets and roles, in the order in which they are applied."""
+        return [*self.snippets, *self.roles]
+
+
+def find_protected(service: str, text: str) -> Iterator[tuple[int, str]]:
+    """Yield (line number, sentence) for each line of a snippet that changes a setting on which safety depends."""
+    for number, line in enumerate(map(str.strip, text.splitlines()), 1):
+        for pattern, reason in SERVICES[service].protected.items():
+            if re.match(pattern, line, re.IGNORECASE):
+                yield number, f"{line[:60]!r} is not allowed: {reason}."
+                break
+
+
+def list_notes(platform: Platform, custom: Custom, job: str, plan: Plan, facts: Facts) -> list[str]:
+    """Return a plan's lines about the customizations that its steps apply, and the hooks that run around them."""
+    converged = {step.target for step in plan.steps if step.action is Action.CONVERGE}
+    notes = list[str]()
+    for tier in platform.tiers:
+        own = custom.select(platform, tier)
+        if own.names and any(find_tier(platform, name) == tier for name in converged):
+            notes.append(f"Tier {tier} gets {', '.join(own.names)}.")
+            is_running = any(machine.name in converged and machine.running for machine in facts.list_machines(tier))
+            notes += [NOT_DYNAMIC] if is_running and own.names[0].startswith("mysql/") else []
+    hooks = {"First": f"hooks/pre-{job}", "Afterwards": f"hooks/post-{job}"} if plan.steps else {}
+    return notes + [f"{when}, {name} runs." for when, name in hooks.items() if name in custom.hooks]

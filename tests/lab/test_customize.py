@@ -1,0 +1,66 @@
+"""The examples of docs/how-to/customize.md, and mistakes in them, on the platform that `init` writes."""
+
+import shutil
+from collections.abc import Iterator
+
+import pytest
+import requests
+
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.test_nights import TIERS, shop
+from tests.lab.wordpress_shop import Browser, shopping
+from tests.support.custom_examples import EXAMPLES, write_custom
+
+__all__ = ["shop"]
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3600)]
+
+PROVISION = ("provision", "--yes")
+
+
+@pytest.fixture(autouse=True)
+def _remove_customizations(shop: DatabaseShop) -> Iterator[None]:
+    yield
+    shutil.rmtree(shop.layout.directory / "custom")
+    shop.start(*PROVISION).wait(1800)
+
+
+def ask_all(shop: DatabaseShop, command: str, *tiers: str) -> set[str]:
+    return {shop.ssh(vm, command).strip() for tier in tiers for vm in shop.tier(tier) if "phase-serving" in vm.tags}
+
+
+def fetch(shop: DatabaseShop, path: str) -> requests.Response:
+    with Browser(shop) as browser:
+        return browser.get(f"{browser.computer}{path}", timeout=60)
+
+
+def test_the_examples_are_rolled_out_under_traffic(shop: DatabaseShop) -> None:
+    write_custom(shop.layout.directory, EXAMPLES)
+    with shopping(shop):
+        run = shop.start(*PROVISION).wait(1800)
+    assert run.code == 0, run
+    assert "Tier web gets php/uploads.ini, apache/headers.conf, roles/all/company." in run.said
+    assert ask_all(shop, "sudo php-fpm8.4 -i | grep ^post_max_size", "web") == {"post_max_size => 128M => 128M"}
+    assert ask_all(shop, "sudo mariadb -Ne 'SELECT @@long_query_time'", "db") == {"0.500000"}
+    assert ask_all(shop, "cut -d' ' -f2- /etc/motd", *TIERS) == {"is operated by Example Hosting."}
+    assert [fetch(shop, path).status_code for path in ("/wp-login.php", "//WP-%61dmin/")] == [403, 403]
+    assert fetch(shop, "/?s=dress").headers["Referrer-Policy"] == "strict-origin-when-cross-origin"
+    assert "Nothing to do" in shop.run(*PROVISION).said
+
+
+def test_a_bad_snippet_changes_nothing(shop: DatabaseShop) -> None:
+    write_custom(shop.layout.directory, {"php/a.ini": "memory_limit = 512M", "apache/b.conf": "\nHeadr set A {{ b }}"})
+    assert "apache/b.conf:2: Invalid command 'Headr'" in shop.run(*PROVISION, exit_code=6).report["message"]
+    assert ask_all(shop, "grep -c 512M /etc/thems-php/conf.d/90-shop.ini || true", "web") == {"0"}
+
+
+def test_a_snippet_that_closes_the_shop_stops_at_the_standby(shop: DatabaseShop) -> None:
+    rule = "http-request deny if METH_GET"
+    write_custom(shop.layout.directory, {"haproxy/a.cfg": rule})
+    with shopping(shop):
+        assert "its smoke test fails" in shop.run(*PROVISION, exit_code=6).report["message"]
+    count = f"grep -c '{rule}$' /etc/haproxy/haproxy.cfg || true"
+    assert ask_all(shop, count, "balancer") == {"0", "1"}
+    (shop.layout.directory / "custom/haproxy/a.cfg").unlink()
+    shop.run(*PROVISION)
+    assert ask_all(shop, count, "balancer") == {"0"}
