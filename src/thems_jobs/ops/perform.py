@@ -371,8 +371,8 @@ def _converge_and_test(platform: Platform, clients: Clients, facts: Facts, step:
         return _failed(error)
     worked = canary.repeat_smoke_test(platform, clients, facts, machine).error is None
     done = _converge_batch(platform, clients, facts, [step])[step.key]
-    if worked and not done.error and (error := canary.repeat_smoke_test(platform, clients, facts, machine).error):
-        detail = f"with the new configuration, its smoke test fails: {error.detail}"
+    if worked and not done.error and (found := canary.repeat_smoke_test(platform, clients, facts, machine).error):
+        detail = f"with the new configuration, its smoke test fails: {found.detail}"
         remedy = "The tier's next VMs were not changed. Revert the change in custom/, then run: thems-jobs provision"
         return StepResult(StepFailed(machine.name, detail, remedy, "converge-failed"))
     return done
