@@ -89,6 +89,26 @@ def test_only_failures_are_errors(machines: LogMachines) -> None:
     assert lines[0]["_msg"] == JOURNAL[0][2], "a unit's name is no email address"
 
 
+def test_a_peer_keeps_its_ip_and_a_customer_does_not(tmp_path: Path) -> None:
+    entries = (
+        ("thems-store", "E1229 14:06:39.737662 filer.go:181 dial tcp {}:8888: connection refused", True),
+        ("thems-store", '{{"level":"warn","ts":"2026-12-29","msg":"dial tcp {}:2380"}}', True),
+        ("zabbix_agent2", "cannot connect to [{}:10051]", True),
+        ("-wsrep-sst-donor", "Streaming the backup to joiner at {}:4444", True),
+        ("sshd-session", "Accepted publickey for thems from {} port 50340", True),
+        ("thems-store", "RemoteHost: {}", False),
+        ("php", "PHP Warning: too many logins from {}", False),
+    )
+    machines = LogMachines(tmp_path)
+    try:
+        for program, text, _ in entries:
+            machines.journal(program, text.format("192.0.2.7"), LOG_ERR)
+        lines = read_spool(tmp_path / "thems" / "lines.json", len(entries))
+    finally:
+        machines.end_all()
+    assert ["192.0.2.7" in line["_msg"] for line in lines] == [is_kept for *_, is_kept in entries]
+
+
 def test_only_unplanned_failures_of_backends_are_errors(machines: LogMachines) -> None:
     for severity, text, _ in HAPROXY:
         machines.journal("haproxy", text, severity, to="log")
