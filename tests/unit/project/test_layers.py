@@ -154,6 +154,7 @@ def called(path: Path) -> set[str]:
 LOWEST = (
     "errors",
     "event_reports",
+    "hooks",
     "run_log",
     "parameters",
     "notify",
