@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from thems_jobs.run.runner import Options
 
 NO_PLATFORM = "no platform file given, and no platform.yaml here: use --platform FILE or THEMS_PLATFORM."
-SIMULATED_WARNING = "These VMs are simulated. Only the API is real: they serve no traffic."
 FOLDER_TIMEOUT_MESSAGE = "the directory does not respond"  # a hung file system
 # Files that a run writes next to its report. The directory may also hold unrelated files.
 REPORT_FILE_PATTERN = re.compile(r"ansible-(bake|converge|seal)-\d+\.log|page-\d+-(before|after)\.jpeg")
@@ -117,6 +116,7 @@ def run_job(
     preview stops at the first job that has steps, and an approval covers one plan only. `then` may extend the outcome.
     `shared` are clients whose connections are open already.
     """
+    from thems_jobs.cli.notes import add_notes
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.ops.monitoring.maintenance import MaintenanceWindow
 
@@ -138,22 +138,6 @@ def run_job(
             if outcome.plan.steps:
                 invocation = replace(invocation, expect_plan="", yes=invocation.yes and not invocation.expect_plan)
     return outcome
-
-
-def add_notes(job: "Job") -> "Job":
-    """Return the job with notes in every plan: on the operator's customizations, and if the platform is simulated."""
-    from thems_jobs.config.custom_folder import read_custom
-    from thems_jobs.core.custom import list_notes
-
-    custom, simulated = read_custom(job.platform), [SIMULATED_WARNING] if job.platform.reach.simulated else []
-
-    def plan(facts: "Facts") -> "Plan":
-        found = job.plan(facts)
-        return replace(
-            found, notes=(*found.notes, *list_notes(job.platform, custom, job.name, found, facts), *simulated)
-        )
-
-    return replace(job, plan=plan)
 
 
 def preview(

@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 
 from thems_jobs.cli import errors, execute, run_log
+from thems_jobs.cli.notes import add_notes
 from thems_jobs.clock import Clock, Stopped, call_interruptibly
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job, RefreshScope
@@ -33,7 +34,7 @@ def execute_night(platform: Platform, parameters: Parameters, invocation: Invoca
     if invocation.report_dir:
         execute.make_report_dir(invocation.report_dir)
     with execute.connect(platform, invocation.report_dir) as (clients, clock):
-        overview = execute.add_notes(build_overview(platform, parameters, clients))
+        overview = add_notes(build_overview(platform, parameters, clients))
         record = partial(run_log.log_run, platform, clients)
         if invocation.plan_only:
             return execute.preview(overview, invocation, clock, record)

@@ -16,6 +16,7 @@ from thems_jobs.errors import ThemsError
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
+    from thems_jobs.cli.notes import add_notes
     from thems_jobs.clock import SystemClock
     from thems_jobs.core.facts import Facts
     from thems_jobs.core.job import Job, RefreshScope
@@ -49,7 +50,7 @@ def up(invocation: Invocation) -> None:
         release = wordpress_update.prepare(platform, delivered, False, partial(typer.echo, err=True))
     with execute.connect(platform, invocation.report_dir) as (clients, clock):
         jobs = _list_jobs(platform, clients, release)
-        overview = execute.add_notes(_build_overview(platform, jobs, release))
+        overview = add_notes(_build_overview(platform, jobs, release))
         if invocation.plan_only:
             raise typer.Exit(int(execute.preview(overview, invocation, clock).exit))
         with stop_gracefully(clock):

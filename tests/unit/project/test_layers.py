@@ -157,6 +157,7 @@ LOWEST = (
     "hooks",
     "run_log",
     "parameters",
+    "notes",
     "notify",
     "prompts",
     "signals",
