@@ -28,6 +28,7 @@ require_once __DIR__ . '/wp-content/mu-plugins/thems-site/manifest.php';
     }
     [$host, $port] = [...explode(':', $database['address']), 3306];
     $probe = mysqli_init();
+    $probe->options(MYSQLI_OPT_CONNECT_TIMEOUT, 10);  // as in db.php
     // With a CA, mysqlnd requires TLS and verifies the certificate's issuer and name.
     isset($database['ca_file']) && $probe->ssl_set(null, null, $database['ca_file'], null, null);
     try {

@@ -103,9 +103,10 @@ def test_errors_that_only_a_visitor_causes_warn_and_roll_nothing_back(shop: Data
 
 
 def test_web_servers_stay_in_the_backend_list_without_a_database(shop: DatabaseShop) -> None:
+    """Nobody has the VIP, so a connection to it is not refused: it hangs."""
     proxies = shop.tier("proxy")
     for vm in proxies:
-        shop.ssh(vm, "sudo systemctl stop thems.target; sudo systemctl stop haproxy")
+        shop.ssh(vm, "sudo systemctl stop thems.target; sudo systemctl stop keepalived haproxy")
     try:
         eventually(lambda: Browser(shop).visit("GET", "/").status_code == 500, "the shop needs no database", 30)
         assert [told_of(shop, vm)["ready"] for vm in shop.tier("web")] == [True, True]

@@ -68,6 +68,7 @@ final class Splitter extends \wpdb
 {
     private const MAX_BARRIERS = 32;  // each waits for replication, so a request with more stays on the writer
     private const FAILOVER_S = 2;  // until the proxies have chosen another writer
+    private const CONNECT_S = 10;  // outlasts a failover of the VIP; PHP's default would hold a worker for a minute
     private const WRITER_LAG_S = 30;  // a request fails rather than read old data
     private const IDLE_S = 0.1;  // after this, test the writer's connection before a statement that is not repeatable
 
@@ -222,6 +223,7 @@ final class Splitter extends \wpdb
     {
         [$host, $port, $socket] = $this->parse_db_host($address);
         $node = mysqli_init();
+        $node->options(MYSQLI_OPT_CONNECT_TIMEOUT, self::CONNECT_S);
         if ($this->ca_file) {
             $node->ssl_set(null, null, $this->ca_file, null, null);
             $node->options(MYSQLI_OPT_SSL_VERIFY_SERVER_CERT, 1);

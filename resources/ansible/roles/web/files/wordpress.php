@@ -208,6 +208,7 @@ function connection(array $site): mysqli
     ['address' => $host, 'user' => $user, 'password' => $password, 'name' => $name] = $site['database'];
     [$host, $port] = [...explode(':', $host), 3306];
     $connection = mysqli_init();
+    $connection->options(MYSQLI_OPT_CONNECT_TIMEOUT, 10);  // as in db.php
     // With a CA, mysqlnd requires TLS and verifies the certificate's issuer and name.
     isset($site['database']['ca_file']) && $connection->ssl_set(null, null, $site['database']['ca_file'], null, null);
     try {
