@@ -16,7 +16,6 @@ from thems_jobs.errors import ThemsError
 from thems_jobs.run.invocation import Invocation
 
 if TYPE_CHECKING:
-    from thems_jobs.cli.notes import add_notes
     from thems_jobs.clock import SystemClock
     from thems_jobs.core.facts import Facts
     from thems_jobs.core.job import Job, RefreshScope
@@ -40,6 +39,7 @@ def up(invocation: Invocation) -> None:
     Builds templates, provisions VMs, gets the certificate, installs the shop and sets up monitoring, behind one plan.
     It does not update a shop that is installed.
     """
+    from thems_jobs.cli.notes import add_notes
     from thems_jobs.jobs import wordpress_update
 
     platform = execute.load_platform(invocation)
