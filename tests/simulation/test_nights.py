@@ -39,7 +39,7 @@ from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.planners.rolling_upgrade import CanaryComparison
 from thems_jobs.core.planners.temporary_vms import plan_temporary_vms
 from thems_jobs.core.preset import SIZES
-from thems_jobs.core.record import Lease, Record, read, write
+from thems_jobs.core.record import Intent, Lease, Record, read, write
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import StepFailed, UsageError
 from thems_jobs.jobs import init, os_rollback, os_upgrade, provision, scale, template_build, warm_pool
@@ -407,6 +407,18 @@ def test_no_template_is_built_for_a_vm_that_does_not_exist(shop: Shop) -> None:
     night = os_upgrade.Parameters(only=("shop-balancer-3",))
     plan, _ = preview(build_overview(shop.platform, night, connect(shop.world)))
     assert (plan.steps, plan.finding) == ((), "Nothing to do. No VM named shop-balancer-3 is in service.")
+
+
+def test_a_plan_that_only_clears_a_reservation_says_why_it_upgrades_nothing(shop: Shop) -> None:
+    for night, said in (
+        (os_upgrade.Parameters(only=("shop-web-99",)), "No VM named shop-web-99"),
+        (os_upgrade.Parameters(until=1.0), "Skipped: nothing is replaced after 1970"),
+    ):
+        overview = build_overview(shop.platform, night, connect(shop.world))
+        _, facts = preview(overview)
+        record = replace(facts.known_record, intents={"shop-web-9": Intent(9108, 1, facts.at)})
+        plan = overview.plan(replace(facts, record=record))
+        assert (len(plan.steps), said in " ".join(plan.notes)) == (1, True)
 
 
 def test_a_refused_tier_does_not_stop_the_others(shop: Shop) -> None:

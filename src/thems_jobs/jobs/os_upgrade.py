@@ -97,7 +97,8 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts, besides: Coll
         tiers = begun
         if not tiers:
             cleanup = (Step(Action.CLEAR_RESERVATIONS, "record"),) if facts.known_record.intents else ()
-            return Plan(cleanup, finding=f"Skipped: {postponed}.", later=f"The next run continues: {postponed}.")
+            finding, later = f"Skipped: {postponed}.", f"The next run continues: {postponed}."
+            return Plan(cleanup, finding=finding, later=later, notes=(finding,) if cleanup else ())
     skipped = _find_unupgradable(platform, facts, tiers)
     if parameters.only:
         skipped |= {name: "" for name in facts.machines if name not in parameters.only}
@@ -110,9 +111,9 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts, besides: Coll
     if has_edges(parameters) and EDGE not in besides and not postponed:
         remaining = add_edge_steps(platform, facts, remaining, [Action.UPGRADE])
     held = [REJECTED.format(tier=tier) for tier in tiers if _has_rejected_build(facts, tier)]
+    held += [f"No VM named {name} is in service." for name in parameters.only if name not in facts.machines]
     if remaining.steps:
         return replace(remaining, finding="", notes=(*remaining.notes, *held), checks=_measured(facts))
-    held += [f"No VM named {name} is in service." for name in parameters.only if name not in facts.machines]
     finding = " ".join(["Nothing to do.", *held]) if held else "Nothing to do: all VMs are from the newest template."
     return replace(remaining, finding=finding, checks=_measured(facts))
 

@@ -65,7 +65,7 @@ def build_charts(verdict: Verdict) -> tuple[Chart, ...]:
             + _by_machine(verdict),
         ),
         _chart(
-            "Failed, rejected or timed-out requests", periods, _failure_ratio, _percent, 0.05,
+            "Requests that failed, were rejected or took over 10 s", periods, _failure_ratio, _percent, 0.05,
             f"Canary: {lost[0]} of all requests. Others: {lost[1]}.",
         ),
     )  # fmt: skip
