@@ -59,7 +59,7 @@
 
         - name: Apply each role
           ansible.builtin.include_role:
-            name: "{{ thems_custom_folder }}/{{ thems_custom_role.name }}"
+            name: "{{ thems_custom_folder }}/{{ thems_custom_role.name }}" # noqa: role-name[path]
           loop: "{{ thems_custom_roles }}"
           loop_control:
             loop_var: thems_custom_role
