@@ -23,7 +23,7 @@ class Service:
     """A service that takes snippets. They are the files `*SUFFIX` in its directory, for the tiers with `role`.
 
     `protected` maps a pattern for the start of a line to the reason why a snippet may not have it. It guards against
-    mistakes only: whoever can commit a snippet can commit a role.
+    mistakes only: anyone who can commit a snippet can commit a role.
     """
 
     suffix: str
