@@ -8,6 +8,7 @@ from tests.lab.database_shop import DatabaseShop
 from tests.lab.shop import Run, kill_in_turn, later
 from tests.lab.wordpress_shop import Browser, edit, expect_no_visitor_gets, releases, shopping, told_of
 from tests.support.waiting import eventually
+from thems_jobs.clients.http_check import CART_CHECK
 
 pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(2400)]
 
@@ -103,18 +104,18 @@ def test_errors_that_only_a_visitor_causes_warn_and_roll_nothing_back(shop: Data
 
 
 def test_web_servers_stay_in_the_backend_list_without_a_database(shop: DatabaseShop) -> None:
-    """Nobody has the VIP, so a connection to it is not refused: it hangs."""
+    """Nobody has the VIP, so a connection to it is not refused: it hangs. The front page needs only a reader."""
     proxies = shop.tier("proxy")
     for vm in proxies:
         shop.ssh(vm, "sudo systemctl stop thems.target; sudo systemctl stop keepalived haproxy")
     try:
-        eventually(lambda: Browser(shop).visit("GET", "/").status_code == 500, "the shop needs no database", 30)
+        eventually(lambda: Browser(shop).visit("GET", CART_CHECK).status_code == 500, "a cart needs no writer", 30)
         assert [told_of(shop, vm)["ready"] for vm in shop.tier("web")] == [True, True]
         assert all(told_of(shop, vm)["database"] != "answers" for vm in shop.tier("web"))
     finally:
         for vm in proxies:
             shop.ssh(vm, "sudo systemctl start thems.target")
-    eventually(lambda: Browser(shop).visit("GET", "/").status_code == 200, "the shop is not back", 60)
+    eventually(lambda: Browser(shop).visit("GET", CART_CHECK).status_code == 200, "the shop is not back", 60)
 
 
 def test_a_plugin_that_php_cannot_parse_reaches_no_visitor(shop: DatabaseShop) -> None:
