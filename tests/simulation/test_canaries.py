@@ -195,10 +195,10 @@ def test_no_job_says_done_if_customers_can_no_longer_buy() -> None:
 @pytest.mark.parametrize(
     ("before", "after", "ending"),
     [
-        ("", "", "serving. Customers can buy."),
-        (BROKEN, "", "serving. Customers can buy."),
-        (BROKEN, BROKEN, f"serving. As before the run, customers {BROKEN}."),
-        ("", "maintenance since 1800000000", "serving."),
+        ("", "", "replaced. Customers can buy."),
+        (BROKEN, "", "replaced. Customers can buy."),
+        (BROKEN, BROKEN, f"replaced. As before the run, customers {BROKEN}."),
+        ("", "maintenance since 1800000000", "replaced."),
     ],
 )
 def test_a_job_says_whether_customers_can_buy(before: str, after: str, ending: str) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "customize.md"
-EXAMPLES: Mapping[str, str] = dict(re.findall(r'(?s)```\w+ title="custom/([^"]+)"\n(.*?)```', PAGE.read_text()))
+EXAMPLES: Mapping[str, str] = dict(re.findall(r"(?s)In `custom/([^`]+)`:\n\n```\w+\n(.*?)```", PAGE.read_text()))
 
 
 def write_custom(folder: Path, files: Mapping[str, str]) -> None:
