@@ -193,6 +193,7 @@ def test_each_cause_is_reported_without_its_consequences(site: Site) -> None:
 
 
 def test_a_record_on_an_offline_node_is_unknown_and_not_missing(site: Site) -> None:
+    site.lab.fault("latencies", fence_s=3600)  # or else HA relocates the record while `doctor` runs
     site.lab.fault("node", node="pve1", offline=True)
     assert site.results() == {"node pve1": Result.FAILED, "record 8000": Result.UNKNOWN, **STOPPED}
 
