@@ -30,7 +30,6 @@ class Hooks:
     job: Job
     invocation: Invocation
     clock: Clock
-    timeout_s: float = TIMEOUT_S
     approved: Plan | None = None  # once the pre hook has passed
 
     def guard(self, approve: Approve) -> Approve:
@@ -87,7 +86,7 @@ class Hooks:
 
     def _await(self, process: "subprocess.Popen[bytes]") -> str:
         """Return why a hook failed, or "". After a timeout or a stop request, kill all its processes."""
-        until = self.clock.now() + self.timeout_s
+        until = self.clock.now() + TIMEOUT_S
         while process.poll() is None and self.clock.now() < until and not self.clock.is_stopping():
             self.clock.wait([], POLL_S)
         if process.returncode is not None:
@@ -97,4 +96,4 @@ class Hooks:
         process.wait()
         if self.clock.is_stopping():
             raise Stopped
-        return f"it was killed after {self.timeout_s:g} s."
+        return f"it was killed after {TIMEOUT_S:g} s."
