@@ -11,6 +11,7 @@ ThemsError                what failed, where, and what to do
 └── Transient             a retry may succeed: a lock, a lost response, a changed digest
 """
 
+import errno
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ T = TypeVar("T")
 
 # What Python raises when data has another shape than the code expects. SyntaxError is for invalid XML.
 SHAPE_ERRORS = (ArithmeticError, AttributeError, LookupError, SyntaxError, TypeError, ValueError)
+DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 @dataclass

@@ -3,7 +3,6 @@
 `main` is the entry point. `options` declares the shared options, `execute` runs jobs, and `errors` reports failures.
 """
 
-import errno
 import os
 import re
 import signal
@@ -36,7 +35,7 @@ from thems_jobs.cli import (
 )
 from thems_jobs.cli.errors import ABORTED, OK, print_error, report_crash, show_warnings
 from thems_jobs.cli.notify import notify_error
-from thems_jobs.errors import StepFailed, ThemsError
+from thems_jobs.errors import DISK_FULL_ERRNOS, StepFailed, ThemsError
 
 THREADS_END_S = 3.0  # time to wait for abandoned threads; Jenkins kills the process 20 s after SIGTERM
 
@@ -174,7 +173,7 @@ def run() -> int:
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # the reader closed the pipe, like `head`
     except Exception as error:
-        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        if isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS:
             remedy = "Find it with df -h, free some space, and run this again."
             return print_error(StepFailed(str(error.filename or "this host"), "a disk is full.", remedy))
         return report_crash(error)

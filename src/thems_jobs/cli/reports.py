@@ -59,9 +59,8 @@ def daily_report(
         if report is None:
             execute.raise_usage_errors([f"--event: the logs have no event {event!r}. See `thems-jobs status`."])
             return
-        problems += (
-            [f"The logs could not be read, so the report is incomplete: {report.trouble}"] if report.trouble else []
-        )
+        if report.trouble:
+            problems.append(f"The logs could not be read, so the report is incomplete: {report.trouble}")
         try:
             goaccess = job.render_goaccess(platform, clients, report.day.span)
             visits = add_static_tables(goaccess) if goaccess else ""
@@ -70,11 +69,8 @@ def daily_report(
         summary = page.format_summary(report.day, platform.time_zone)
         context = page.build_context(report.day, report.earlier, platform, page.GOACCESS_FILE if visits else "")
         page.write_day(context, folder, visits=visits)
-        if mail and (
-            failure := job.send_report(
-                platform, clients, summary, page.render_email(context, os.environ.get("BUILD_URL", ""))
-            )
-        ):
+        email = page.render_email(context, os.environ.get("BUILD_URL", "")) if mail else ""
+        if email and (failure := job.send_report(platform, clients, summary, email)):
             problems.append(f"The report was not emailed: {failure}")
         code = ExitCode.DEGRADED if problems else ExitCode.OK
         outcome = execute.build_outcome(

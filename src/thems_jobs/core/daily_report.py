@@ -32,6 +32,7 @@ BARS = 8  # rows in the charts of products, best sellers, slow pages and errors
 MAX_PAGE_TITLES = 60  # page titles to fetch from the shop
 MIN_PAGE_VIEWS = 20  # views needed before a page's response time is rated
 LOG_HEARTBEAT_S = 900  # every VM logs at least once in this interval
+BY_AUTOSCALER = f"(by {AUTOSCALER})"  # in the log message of its runs
 SPIKE_LEAD_S = 15.0  # a traffic spike begins up to this long before the autoscaler's run
 RETRY_GAP_S = 120.0  # during an overload, the autoscaler tries again within this time
 COLUMNS = 30  # maximum per chart
@@ -286,7 +287,7 @@ def find_event_range(lines: Sequence[Line], until: float) -> TimeRange | None:
 def build_failed_scale_outs_query(span: TimeRange) -> str:
     """Return the query for the autoscaler's failed runs in the day before a traffic spike's claim."""
     before = TimeRange(span.start - 86400, span.start + 60)
-    return f'{_time_filter(before)} {{app="thems-jobs"}} "(by {AUTOSCALER})" outcome:in(refused,halted) | fields _time'
+    return f'{_time_filter(before)} {{app="thems-jobs"}} "{BY_AUTOSCALER}" outcome:in(refused,halted) | fields _time'
 
 
 def extend_to_first_attempt(span: TimeRange, failed_runs: Sequence[Line]) -> TimeRange:
@@ -428,5 +429,5 @@ def parse_logged_run(line: Line) -> LoggedRun:
     words, outcome = line.get("command", line["_msg"]).split(), line.get("outcome", "ok")
     message = line["_msg"].partition(f", {outcome}: ")[2] or line["_msg"]
     command = words[1] if len(words) > 1 else ""
-    is_automatic = f"(by {AUTOSCALER})" in line["_msg"]
+    is_automatic = BY_AUTOSCALER in line["_msg"]
     return LoggedRun(_entry_time(line), renamed.COMMANDS.get(command, command), message, outcome, is_automatic)

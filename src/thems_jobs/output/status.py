@@ -56,18 +56,13 @@ def build_status_json(
     shop: Health | None = None,
 ) -> dict[str, Any]:
     """Return the status as JSON-serializable values. `plan` leads to the declared state."""
-    record, serving = facts.known_record, {name: count_serving(platform, facts, name) for name in platform.tiers}
+    record = facts.known_record
     return {
         "shop": {"ok": not shop.runbook, "text": shop.text} if shop else None,
         "platform": platform.name,
         "at": humanize.format_iso(facts.at),
         "tiers": {
-            name: {
-                "serving": serving[name],
-                "target": target,
-                "baseline": platform.tiers[name].baseline,
-            }
-            for name, target in compute_targets(platform, facts).items()
+            name: _tier_json(platform, facts, name, target) for name, target in compute_targets(platform, facts).items()
         },
         "machines": [_machine_json(facts, row) for row in build_machine_rows(facts)],
         "kept": [_retained_json(platform, machine) for tier in platform.tiers for machine in facts.list_retained(tier)],
@@ -76,12 +71,7 @@ def build_status_json(
             for name, tier in platform.tiers.items()
             if tier.warm_pool
         },
-        "balancers": {
-            name: {"unknown": view.reason}
-            if isinstance(view, Unknown)
-            else {"holds": list(view.holds), "rate_limited": dict(view.rate_limited)}
-            for name, view in facts.get(BalancerFacts).serving.items()
-        },
+        "balancers": _balancers_json(facts),
         "edges": {name: describe_edge_state(edge)[0] for name, edge in facts.get(EdgeFacts).machines.items()},
         "record": facts.record.reason if isinstance(facts.record, Unknown) else "ok",
         "run": {"holder": record.lease.holder, "until": humanize.format_iso(record.lease.until)}
@@ -96,11 +86,7 @@ def build_status_json(
         "database_reads": _reads_json(facts),
         "backup": _backup_json(facts),
         "recovery": build_recovery_json(platform, facts),
-        "copy": {"unknown": copy}
-        if isinstance(copy, str)
-        else {**asdict(copy), "at": humanize.format_iso(copy.at)}
-        if copy
-        else None,
+        "copy": _replica_json(copy),
         "release": _release_json(facts),
         "vulnerabilities": list(vulnerabilities),
         "mails": _since_json(waiting.mails),
@@ -116,6 +102,26 @@ def build_status_json(
         "pending_steps": len(plan.steps),
         "refusals": [asdict(refusal) for refusal in plan.refusals],
     }
+
+
+def _tier_json(platform: Platform, facts: Facts, name: str, target: int) -> dict[str, int]:
+    serving = count_serving(platform, facts, name)
+    return {"serving": serving, "target": target, "baseline": platform.tiers[name].baseline}
+
+
+def _balancers_json(facts: Facts) -> dict[str, dict[str, Any]]:
+    return {
+        name: {"unknown": view.reason}
+        if isinstance(view, Unknown)
+        else {"holds": list(view.holds), "rate_limited": dict(view.rate_limited)}
+        for name, view in facts.get(BalancerFacts).serving.items()
+    }
+
+
+def _replica_json(marker: SyncMarker | str | None) -> dict[str, Any] | None:
+    if isinstance(marker, str):
+        return {"unknown": marker}
+    return {**asdict(marker), "at": humanize.format_iso(marker.at)} if marker else None
 
 
 def _machine_json(facts: Facts, row: MachineRow) -> dict[str, Any]:

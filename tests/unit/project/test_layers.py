@@ -185,6 +185,17 @@ def test_no_module_is_too_long() -> None:
         assert len(path.read_text().splitlines()) <= limit, f"{name_of(path)}: split it by responsibility"
 
 
+def test_every_function_fits_on_a_screen() -> None:
+    """The limit is 60 lines."""
+    too_long = [
+        f"{name_of(path)}.{node.name}"
+        for path in modules()
+        for node in nodes(path)
+        if isinstance(node, ast.FunctionDef) and (node.end_lineno or 0) - node.lineno >= 60
+    ]
+    assert too_long == []
+
+
 def test_jobs_do_not_use_each_other() -> None:
     """A job has parameters, a plan and a `job` function. Code that jobs share belongs in ops."""
     jobs = {name_of(p) for p in (SOURCE / "jobs").glob("*.py") if "\ndef job(" in p.read_text()}

@@ -5,7 +5,6 @@ A backup is written as NAME.tar.gz.partial and is complete once it has been rena
 
 from __future__ import annotations
 
-import errno
 import fcntl
 import json
 import os
@@ -18,13 +17,12 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
 from thems_jobs.clients.backups.stream import CHUNK, HashingReader
-from thems_jobs.errors import StepFailed
+from thems_jobs.errors import DISK_FULL_ERRNOS, StepFailed
 
 if TYPE_CHECKING:
     from thems_jobs.clients.backups.stream import Stream
 
 BACKUP_SUFFIX, PARTIAL_SUFFIX, METADATA_SUFFIX = ".tar.gz", ".tar.gz.partial", ".json"
-DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 class Folder:

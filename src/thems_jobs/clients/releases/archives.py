@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import gzip
 import hashlib
 import io
@@ -17,7 +16,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
-from thems_jobs.errors import StepFailed, ThemsError
+from thems_jobs.errors import DISK_FULL_ERRNOS, StepFailed, ThemsError
 
 if TYPE_CHECKING:
     from thems_jobs.clients import Readable
@@ -65,7 +64,7 @@ class Archives:
                 name = file.name
                 yield file
         except OSError as error:
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            if error.errno not in DISK_FULL_ERRNOS:
                 raise
             if name:
                 Path(name).unlink()

@@ -199,12 +199,7 @@ def _plan_tier(
     abandoned = {refusal.machine for refusal in refusals}
     uncreated = [m for m in staying if not m.exists and m.clone != "cloning" and m.name not in abandoned]
     for machine in staying:
-        if machine.name in changed:
-            todo = plan_package_change(platform, facts, usages, machine, changed[machine.name])
-        elif machine.exists or machine.clone == "cloning":
-            todo = plan_serving(platform, facts, usages, machine)
-        else:
-            todo = ()
+        todo = _plan_staying(platform, facts, usages, machine, changed)
         if todo and machine.name not in abandoned:
             steps += todo
             changes.append(_change_of(facts, usage, machine, todo))
@@ -240,6 +235,15 @@ def _plan_tier(
         returning = {machine for machine, seen in usage.machines.items() if seen.can_rejoin_concurrently}
         dependencies += ordering.serialize_cluster_changes(steps, [machine.name for machine in leaving], returning)
     return PlanFragment(tuple(steps), tuple(dependencies), tuple(changes), tuple(refusals))
+
+
+def _plan_staying(
+    platform: Platform, facts: Facts, usages: TierUsages, machine: Machine, changed: Mapping[str, Action]
+) -> Sequence[Step]:
+    """Return the steps until a VM that stays is serving, after its package change if it has one."""
+    if machine.name in changed:
+        return plan_package_change(platform, facts, usages, machine, changed[machine.name])
+    return plan_serving(platform, facts, usages, machine) if machine.exists or machine.clone == "cloning" else ()
 
 
 def _has_fixed_members(platform: Platform, tier: str) -> bool:

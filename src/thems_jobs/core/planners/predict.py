@@ -30,6 +30,15 @@ from thems_jobs.core.shop import deploy
 NOT_ASKED = "not checked since it became reachable again"
 # The steps whose only effect on their VM is to set these fields.
 _LEARNED: Mapping[Action, Mapping[str, object]] = {
+    Action.SET_HARDWARE: {"configured": True},
+    Action.START: {"running": True, "power": "", "ssh_open": False, "joining": False, "hung": False},
+    Action.RESET: {"power": "stopping", "hung": False, "reset": True},
+    Action.STOP: {"power": "stopping"},
+    Action.SWITCH_OFF: {"power": "stopping"},
+    Action.AWAIT_STOP: {"running": False, "power": ""},
+    Action.JOIN: {"joining": True},
+    Action.AWAIT_SYNC: {"joining": False},
+    Action.LEAVE: {"joining": False},
     Action.FORBID_BOOTSTRAP: {"barred": True},
     Action.ACTIVATE_RELEASE: {"warm": False},
     Action.CHECK: {"warm": True, "health": "ok"},
@@ -105,16 +114,6 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
             return replace(machine, exists=True, configured=False, locked="", clone="", stamp=stamp)
         case Action.AWAIT_UNLOCK:
             return machine.updated(locked="" if machine.is_locked_by_proxmox else machine.locked, clone_after=0.0)
-        case Action.SET_HARDWARE:
-            return replace(machine, configured=True)
-        case Action.RESET:
-            return machine.updated(power="stopping", hung=False, reset=True)
-        case Action.START:
-            return replace(machine, running=True, power="", ssh_open=False, joining=False, hung=False)
-        case Action.JOIN:
-            return replace(machine, joining=True)
-        case Action.AWAIT_SYNC | Action.LEAVE:
-            return replace(machine, joining=False)
         case Action.AWAIT_BOOT:
             # State observed before the VM went down is no longer valid.
             served = machine.phase in (Phase.SERVING, Phase.DRAINING)
@@ -128,6 +127,16 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
             return machine.updated(renewed=True, warm=False, converged=converged, certified_until=0.0)
         case Action.UPGRADE:
             return machine.updated(packages=_newest(facts, machine), warm=False)
+        case Action.FLUSH_LOGS:
+            return machine.updated(log_markers=("bye",), signed_off_at=facts.at)
+        case Action.DESTROY | Action.DESTROY_IDLE:
+            return machine.updated(locked="destroyed", rebuilding=cannot_start(machine))
+    return _predict_stamp(facts, machine, step.action)
+
+
+def _predict_stamp(facts: Facts, machine: Machine, action: Action) -> Machine:
+    """Return the VM after an action that rewrites its stamp. Any other action leaves it unchanged."""
+    match action:
         case Action.AWAIT_FAILOVER:
             return replace(machine, stamp=replace(machine.stamp, since=0.0) if machine.stamp else None)
         case Action.SERVE | Action.UNDRAIN:
@@ -140,19 +149,11 @@ def _machine_after(facts: Facts, machine: Machine, step: Step) -> Machine:
             stamp = machine.stamp or _stamp(machine, facts)
             since = stamp.since if stamp.phase is Phase.DRAINING else facts.at
             return replace(machine, stamp=replace(stamp, phase=Phase.DRAINING, since=since))
-        case Action.FLUSH_LOGS:
-            return machine.updated(log_markers=("bye",), signed_off_at=facts.at)
         case Action.HOLD_FOR_LOGS:
             held = replace(machine.stamp or _stamp(machine, facts), phase=Phase.SENDING, since=facts.at)
             return replace(machine, stamp=held)
-        case Action.STOP | Action.SWITCH_OFF:
-            return replace(machine, power="stopping")
-        case Action.AWAIT_STOP:
-            return replace(machine, running=False, power="")
-        case Action.DESTROY | Action.DESTROY_IDLE:
-            return machine.updated(locked="destroyed", rebuilding=cannot_start(machine))
         case Action.RETAIN | Action.PARK:
-            phase = Phase.KEPT if step.action is Action.RETAIN else Phase.READY
+            phase = Phase.KEPT if action is Action.RETAIN else Phase.READY
             stamp = replace(machine.stamp or _stamp(machine, facts), phase=phase, since=facts.at, data=machine.run.data)
             return machine.updated(stamp=stamp, renewed=False, data="")
         case Action.WAKE:

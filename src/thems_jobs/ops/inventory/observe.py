@@ -5,6 +5,7 @@ To limit the load on the Proxmox API, tasks are polled for all VMs at once, and 
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig, VmRow
@@ -117,23 +118,15 @@ def _observe_all(
         quorate, known = True, before.record
     rows, unreachable = select_candidate_rows(platform, resources, known)
     same = _unchanged(platform, before, rows) if before else {}
-    rows = [row for row in rows if row.vmid not in same]
-    configs = dict(zip(rows, in_parallel(lambda row: _config(clients, row), rows), strict=True))
+    machines, unmanaged, orphaned = _read_vms(platform, clients, drop_unreachable(known, unreachable), rows, same)
     templates = _templates(platform, clients, resources, before, promoted)
-    machines, unmanaged, orphaned = classify_vms(platform, drop_unreachable(known, unreachable), configs)
-    if orphaned:  # may be clones that are in progress or have just finished
-        cloning = proxmox.is_cloning()
-        orphaned = [orphan for orphan in orphaned if orphan.kept or (not cloning and _stays_locked(clients, orphan))]
-    read = [machine for machine in machines.values() if machine.vmid not in same]  # may replace a mere reservation
-    machines, duplicates, old = split_duplicates(platform, [*same.values(), *read])
-    unmanaged += duplicates
     facts = Facts(
         at=clients.clock.now(),
         record=known,
         machines=machines,
         unmanaged_vms=tuple(unmanaged),
         unreachable_vms=mark_running(platform, unreachable, list_responding(before.taken_addresses) if before else ()),
-        orphaned_vms=(*orphaned, *old),
+        orphaned_vms=tuple(orphaned),
         nodes=compute_other_usage(resources, machines.values()),
         storages=resources.storages,
         **templates,
@@ -144,28 +137,40 @@ def _observe_all(
         record_node=next((row.node for row in resources.vms if row.vmid == platform.proxmox.record_vmid), ""),
         configurations=clients.configurations,
         ca_expiries=clients.authorities,
-        **(
-            {"history": before.history, "task_durations": before.task_durations}
-            if before
-            else read_task_history(clients)
-        ),
+        **_read_history(clients, before),
     )
     if before or (roles is not None and not unreachable):
         return _observe_guests(platform, clients, facts, roles)
+    guests = partial(_observe_guests, platform, clients, facts, roles)
+    addresses = partial(find_taken_addresses, platform, clients, resources, machines.values())
     now: Facts
-    now, taken = in_parallel(
-        lambda call: call(),
-        (
-            lambda: _observe_guests(platform, clients, facts, roles),
-            lambda: find_taken_addresses(platform, clients, resources, machines.values()),
-        ),
-    )
-    now = replace(
-        now, taken_addresses=taken, unreachable_vms=mark_running(platform, unreachable, list_responding(taken))
-    )
+    now, taken = in_parallel(lambda call: call(), (guests, addresses))
+    unreachable_now = mark_running(platform, unreachable, list_responding(taken))
+    now = replace(now, taken_addresses=taken, unreachable_vms=unreachable_now)
     if not partitioned and (found := _find_partitioned_nodes(clients, now)):
         return _observe_all(platform, clients, None, promoted, roles, found)
     return now
+
+
+def _read_vms(
+    platform: Platform, clients: Clients, record: Record | Unknown, rows: Iterable[VmRow], same: Mapping[int, Machine]
+) -> tuple[dict[str, Machine], list[UnmanagedVm], list[UnmanagedVm]]:
+    """Return the managed VMs by name, the unmanaged VMs, and the orphaned VMs. Those in `same` are not read again."""
+    changed = [row for row in rows if row.vmid not in same]
+    configs = dict(zip(changed, clients.clock.map_parallel(lambda row: _config(clients, row), changed), strict=True))
+    machines, unmanaged, orphaned = classify_vms(platform, record, configs)
+    if orphaned:  # may be clones that are in progress or have just finished
+        cloning = clients.proxmox.is_cloning()
+        orphaned = [orphan for orphan in orphaned if orphan.kept or (not cloning and _stays_locked(clients, orphan))]
+    read = [machine for machine in machines.values() if machine.vmid not in same]  # may replace a mere reservation
+    machines, duplicates, old = split_duplicates(platform, [*same.values(), *read])
+    return machines, unmanaged + duplicates, orphaned + old
+
+
+def _read_history(clients: Clients, before: Facts | None) -> Mapping[str, Any]:
+    if before:
+        return {"history": before.history, "task_durations": before.task_durations}
+    return read_task_history(clients)
 
 
 def _read_token_expiry(clients: Clients) -> float:
