@@ -229,7 +229,8 @@ def render_status(
     table = make_table(
         "VM", "VMID", "node", "address", "phase", "weight", "conns", "state", right=["VMID", "weight", "conns"]
     )
-    table.columns[0].no_wrap = table.columns[3].no_wrap = True  # names and addresses get copied
+    for column in (0, 3, 4):  # names and addresses get copied; a phase is one word
+        table.columns[column].no_wrap = True
     for row in build_machine_rows(facts):
         health = _health(facts, row)
         table.add_row(

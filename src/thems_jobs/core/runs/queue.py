@@ -54,4 +54,4 @@ def format_queue_note(lease: Lease, zone: str) -> str:
 def describe_lease(lease: Lease, zone: str) -> str:
     """Describe a lease: its job, its start in time zone `zone`, and whether it yields."""
     since = f" since {format_time(lease.since, zone)}" if lease.since else ""
-    return f"{lease.work or 'a run'}{since}{', would yield to a manual run' if lease.gives_way else ''}"
+    return f"{lease.work or 'a run'}{since}{', yields to manual runs' if lease.gives_way else ''}"

@@ -59,5 +59,5 @@ def test_a_run_that_ends_removes_only_its_own_lease_and_queue_entry() -> None:
 
 
 def test_a_lease_is_described_by_its_work_and_start_time() -> None:
-    assert queue.describe_lease(WORKS, "UTC") == "scale since 2027-01-15 07:50 UTC, would yield to a manual run"
+    assert queue.describe_lease(WORKS, "UTC") == "scale since 2027-01-15 07:50 UTC, yields to manual runs"
     assert queue.describe_lease(Lease("t", "an earlier version", AT), "UTC") == "a run"
