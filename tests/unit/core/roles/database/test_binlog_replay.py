@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.support.sample_binlogs import AT, START, build_transaction
+from tests.support.sample_binlogs import AT, START, build_deletion, build_transaction
 from tests.support.sample_clusters import UUID
 from tests.support.sample_database_tier import PLATFORM
 from tests.support.sampling import count_examples
@@ -163,6 +163,61 @@ def test_members_that_disagree_are_refused() -> None:
     ) as caught:
         recover(segments, Target(AT + 35))
     assert list_gtids(segments, Target(read_last_moment(caught.value))) in ([], [1])
+
+
+def before(gtid: int) -> Target:
+    return Target(cluster=UUID[:8], gtid=gtid)
+
+
+@pytest.mark.parametrize("rest", [{}, dict.fromkeys(cut(1, 3, 4), "damaged")], ids=["missing", "damaged"])
+def test_a_replay_reaches_the_last_transaction_before_a_gap_and_never_stops_short(rest: Archive) -> None:
+    segments = {**cut(1, 0, 3), **rest, **cut(1, 4, 9)}
+    assert list_gtids(segments, before(4)) == [1, 2, 3]
+    assert list_gtids(segments, Target(AT + 35)) == [1, 2, 3]
+    reason = "3_4_shop-db-1 is unusable: damaged" if rest else f"no segment has transaction {UUID[:8]}:4"
+    for target in (before(5), before(9), Target(AT + 41), Target(AT + 95)):
+        with pytest.raises(Refused, match=reason) as caught:
+            recover(segments, target)
+        assert read_last_moment(caught.value) == AT + 35
+
+
+def test_another_members_segment_replaces_a_damaged_one() -> None:
+    segments = {**dict.fromkeys(cut(1, 0, 3), "damaged"), **cut(2, 0, 5)}
+    assert list_gtids(segments, Target(AT + 55)) == [1, 2, 3, 4, 5]
+
+
+def test_a_gap_right_after_a_backup_leaves_only_that_backup() -> None:
+    with pytest.raises(Refused) as caught:
+        recover(cut(1, 1, 9), Target(AT + 50))
+    assert caught.value.remedy.endswith("thems-jobs restore backup-0")
+
+
+def test_the_moment_of_a_backup_needs_no_replay() -> None:
+    assert list_gtids(cut(1, 0, 9), Target(AT + 1)) == []
+
+
+@pytest.mark.parametrize(
+    ("target", "subject", "problem"),
+    [(before(10), "--before", f"no transaction {UUID[:8]}:10 to recover"), (Target(AT + 96), "--to", "is outside")],
+)
+def test_a_target_after_the_archive_is_no_gap(target: Target, subject: str, problem: str) -> None:
+    with pytest.raises(UsageError, match=problem) as caught:
+        recover(cut(1, 0, 3) | cut(1, 4, 9), target)
+    assert caught.value.subject == subject
+
+
+def test_a_backup_whose_binlogs_have_expired_has_no_gap() -> None:
+    with pytest.raises(UsageError, match="outside the recovery window"):
+        recover(cut(1, 4, 9, at=AT + 86400), Target(AT + 50))
+
+
+def test_a_replay_stops_before_a_table_name_with_a_line_break() -> None:
+    unsafe = build_transaction(3, AT + 30, build_deletion("two\nlines", 1))
+    segments = cut(1, 0, 2) | {make_segment(1, 2, 3, AT + 35): [unsafe]}
+    with pytest.raises(Refused, match="without a line break") as caught:
+        recover(segments, Target(AT + 35))
+    assert caught.value.remedy.endswith(f"thems-jobs restore --before {UUID[:8]}:3")
+    assert list_gtids(segments, before(3)) == [1, 2]
 
 
 BOUNDS = st.sets(st.integers(1, 11)).map(lambda inner: [0, *sorted(inner), 12])

@@ -76,7 +76,30 @@ def test_only_the_newest_member_can_be_confirmed(confirmed: str) -> None:
     assert refusal.reference == "recovery-not-confirmed"
     places = [refusal.measured.index(f"{name} {UUID}") for name in ("shop-db-2", "shop-db-3", "shop-db-1")]
     assert places == sorted(places), refusal.measured
+    assert refusal.measured.startswith(f"it names {confirmed or 'no VM'};")
+    assert refusal.remedy.endswith("--bootstrap shop-db-2")
     assert plan.steps, "the steps are still shown"
+
+
+def test_the_plan_says_how_far_each_node_is_behind() -> None:
+    changes = recovery.plan(PLATFORM, crashed(stopped(9), stopped(9), stopped(7)), "shop-db-1").changes
+    assert [change.why for change in changes[1:]] == [
+        f"{UUID}:9, equally new, but has a higher number", f"{UUID}:7, 2 behind",
+    ]  # fmt: skip
+
+
+def test_only_its_own_bootstrap_in_progress_is_resumed() -> None:
+    primary = MemberState(running=True, uuid=UUID, seqno=9, view="member")
+    facts = crashed(primary, stopped(8), stopped(7))
+    assert refusals(facts, "shop-db-1") == set()
+    assert refusals(facts, "shop-db-2") == {("recovery-still-primary", "shop-db-1")}
+    joining = with_member(facts, "shop-db-2", seqno=9)
+    assert ("recovery-still-primary", "shop-db-1, shop-db-2") in refusals(joining, "shop-db-1")
+
+
+def test_every_join_waits_for_its_state_transfer() -> None:
+    steps = recovery.plan(PLATFORM, crashed(stopped(9), stopped(8), stopped(7)), "shop-db-1").steps
+    assert all(step.wait for step in steps if step.action is Action.AWAIT_SYNC)
 
 
 WAITS = MemberState(running=True, uuid=UUID, seqno=-1, view="none")

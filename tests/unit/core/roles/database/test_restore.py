@@ -11,7 +11,7 @@ from thems_jobs.core.facts import Facts, Unknown, UnmanagedVm
 from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
 from thems_jobs.core.planners import predict
 from thems_jobs.core.roles.database import restore
-from thems_jobs.core.roles.database.facts import NO_DATABASE, Backup, DatabaseFacts, MemberState, Recovery
+from thems_jobs.core.roles.database.facts import NO_DATABASE, Backup, DatabaseFacts, MemberState, Position, Recovery
 from thems_jobs.core.roles.database.members import NIL_UUID
 from thems_jobs.core.roles.database.replay import Target
 from thems_jobs.core.runs import approval
@@ -181,3 +181,29 @@ def test_a_backup_of_a_newer_release_series_is_refused(version: str, refused: bo
 def test_a_vm_without_a_stamp_blocks_only_if_it_may_concern_the_database(tier: str, blocks: bool) -> None:
     facts, vm = damaged(90, 90, 88), UnmanagedVm(7000, "some-vm", "shop", "no stamp", tier=tier)
     assert bool(plan(replace(facts, unmanaged_vms=(vm,))).refusals) is blocks
+
+
+@pytest.mark.parametrize(
+    ("changes", "reference"), [({"quorate": False}, "no-quorum"), ({"record": Unknown("gone")}, "record-unreadable")]
+)
+def test_it_needs_a_quorate_cluster_and_its_record(changes: dict[str, object], reference: str) -> None:
+    assert [one.reference for one in plan(seeing(damaged(90, 90, 88), **changes)).refusals] == [reference]
+
+
+@pytest.mark.parametrize(("name", "references"), [("shop-db-4", ["recovery-unreadable"]), ("shop-web-4", [])])
+def test_an_unreachable_standby_node_is_refused_because_it_would_keep_the_old_data(
+    name: str, references: list[str]
+) -> None:
+    vm = UnmanagedVm(7000, name, "shop", "node pve3 is offline", kept=True)
+    assert [one.reference for one in plan(replace(damaged(90, 90, 88), unreachable_vms=(vm,))).refusals] == references
+
+
+def test_the_backup_that_undoes_a_restore_is_the_last_one_before_it() -> None:
+    def take(at: float, name: str) -> Backup:
+        return Backup(at, "shop-db-1", UUID, 90, f"/srv/backups/{name}.tar.gz", positions=(Position(UUID, 90, at),))
+
+    restored = replace(COPY, positions=(Position(UUID, 41, 1000), Position("new cluster", 41, 5000)))
+    replayed = replace(take(4000, "replayed"), recovery=Recovery(Target(3000).key, 3000))
+    backups = [take(6000, "afterwards"), replayed, take(3500, "before"), restored]
+    advice = ("To undo that:", " thems-jobs restore before")
+    assert restore.describe_result(backups, OLD, "UTC") == (f"The database is restored to {OLD}.", advice)

@@ -17,7 +17,7 @@ from thems_jobs.core.planners.warm_pool import is_usable, plan_warm_pool, plan_w
 from thems_jobs.core.roles.database import recovery, restore
 from thems_jobs.core.roles.database.facts import Backup, Member, MemberState
 from thems_jobs.core.roles.database.members import NIL_UUID
-from thems_jobs.core.roles.database.rejoin import compute_ist_window_s
+from thems_jobs.core.roles.database.rejoin import compute_ist_window_s, parse_position
 from thems_jobs.core.schema.platform import Platform
 
 HOUR_S = 3600.0
@@ -185,6 +185,17 @@ def test_a_recovery_from_data_older_than_a_standby_member_s_is_refused() -> None
     down = seeing(facts, cluster=replace(cluster_in(facts), members={}, arriving={}), member_states=silent)
     refused = recovery.plan(with_ready(1), down, "shop-db-1").refusals
     assert [(refusal.reference, refusal.subject) for refusal in refused] == [("recovery-newer-data", "shop-db-4")]
+
+
+@pytest.mark.parametrize(("same_cluster", "behind"), [(True, 0), (False, 1)], ids=["equally new", "other cluster"])
+def test_a_standby_member_without_newer_data_blocks_no_recovery(same_cluster: bool, behind: int) -> None:
+    facts = asleep()
+    stamp = facts.machines["shop-db-4"].stamp
+    uuid, seqno = parse_position(stamp.data if stamp else "")
+    silent = {name: MemberState(False, uuid if same_cluster else "other", 0, "none") for name in members(facts)}
+    silent["shop-db-1"] = replace(silent["shop-db-1"], seqno=seqno - behind)
+    down = seeing(facts, cluster=replace(cluster_in(facts), members={}, arriving={}), member_states=silent)
+    assert recovery.plan(with_ready(1), down, "shop-db-1").refusals == ()
 
 
 def begun(*keys: str) -> Facts:
