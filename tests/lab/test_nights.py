@@ -129,9 +129,11 @@ def test_the_vip_moves_back_from_a_package_that_fails_only_with_it(shop: Databas
 @pytest.mark.parametrize("night", [1, 2, 3])
 def test_a_night_loses_no_request_and_wakes_nobody(shop: DatabaseShop, night: int) -> None:
     before, began = read_versions(shop, *TIERS), time.time()
-    with shopping(shop), uploading(shop, pause_s=20):  # at 30 s, the keep-alive timeout races each upload
+    with shopping(shop), uploading(shop, pause_s=20) as uploads:  # at 30 s, the keep-alive timeout races each upload
         run = run_night(shop, {})
+    print(f"{len(uploads)} uploads, all of them served.")
     assert run.code == 0, f"night {night}: {run}"
+    assert uploads
     assert run.said.count(" in all") == 1, "one plan"
     assert run.said.count(f"it brings {UPDATE_PACKAGE} ") == len(TIERS)
     assert read_versions(shop, *TIERS).isdisjoint(before)

@@ -261,6 +261,7 @@ def test_a_database_that_does_not_stay_up_with_new_packages_gets_the_old_ones_ba
     assert outcome is not None
     assert outcome.exit is ExitCode.HALTED
     assert "does not stay up with the new packages" in outcome.message
+    assert sum("had dropped out of its cluster" in step.message for step in outcome.steps) == 1
     assert not any(vm.packages for vm in schedule.ours())
     assert len(galera.whole()) == 3
     done(schedule, DATABASES)

@@ -158,6 +158,7 @@ def judge_step(platform: Platform, facts: Facts, step: Step, done: StepResult) -
     usage = registry.compute_tier_usages(platform, facts)[machine.tier].get(machine.name)
     if step.action is not Action.JOIN or usage.must_leave_cluster:
         return done
-    if machine.run.returns + 1 < MAX_STARTS:
-        return replace(done, learned={**done.learned, "returns": machine.run.returns + 1})
-    return StepResult(learned={"soak": "its database does not stay up with the new packages"})
+    if (starts := machine.run.returns + 1) >= MAX_STARTS:
+        return StepResult(learned={"soak": "its service does not stay up with the new packages"})
+    again = "it had dropped out of its cluster with the new packages; next time, they are rolled back"
+    return replace(done, learned={**done.learned, "returns": starts}, message=again if starts > 1 else done.message)

@@ -334,7 +334,7 @@ def _majority(settings: DatabaseCluster, cluster: Cluster, operation: PlannedOpe
     first = f"{survivors} without it, " if survivors != now else ""
     return Condition(
         "galera-majority", f"tier {settings.tier}", f"{first}{end} in the end",
-        f"an odd number in the end, at least {MIN_MEMBERS}, and a majority of {now} at all times", ok,
+        f"an odd number in the end, at least {MIN_MEMBERS}, and {compute_majority(now)} of {now} at all times", ok,
         "Bring back the missing member first: thems-jobs provision." if right
         else "Add or remove two members, one at a time.",
     )  # fmt: skip
