@@ -239,7 +239,7 @@ def _plan_tier(
 
 def _plan_staying(
     platform: Platform, facts: Facts, usages: TierUsages, machine: Machine, changed: Mapping[str, Action]
-) -> Sequence[Step]:
+) -> tuple[Step, ...]:
     """Return the steps until a VM that stays is serving, after its package change if it has one."""
     if machine.name in changed:
         return plan_package_change(platform, facts, usages, machine, changed[machine.name])
