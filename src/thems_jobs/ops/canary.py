@@ -124,7 +124,7 @@ def run_smoke_test(platform: Platform, clients: Clients, facts: Facts, step: Ste
     peers = [] if is_stateful(platform, canary.tier) else [*filter(is_serving, list_outdated(facts, canary.tier))]
     if peers and (error := repeat_smoke_test(platform, clients, facts, peers[0]).error):
         detail = f"its smoke test fails, but so does that of {peers[0].name}: {error.detail}"
-        raise StepFailed(canary.name, detail, "The new packages are not the cause. See: thems-jobs status")
+        raise StepFailed(canary.name, detail, "So it is unknown whether the new packages work. See: thems-jobs status")
     reason = f"its smoke test failed: {done.error.detail}"
     return StepResult(StepFailed(canary.name, reason, reference="canary-failed"), {"soak": reason.rstrip(".")})
 

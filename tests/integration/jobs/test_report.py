@@ -93,13 +93,14 @@ def test_nothing_is_cut_off_or_overlaps(opened: Open, make: Callable[[], Outcome
     assert outside == []
 
 
-def test_a_night_lists_its_packages_and_the_smoke_tests_that_passed(opened: Open) -> None:
+def test_a_night_lists_its_packages_and_its_smoke_tests(opened: Open) -> None:
     night = sample_outcomes.upgraded()
     bake = replace(night.steps[0], action=Action.BAKE, target="shop-web", message="it brings libssl3t64 3.5.4-1")
     passed = replace(bake, action=Action.SMOKE_TEST, target="shop-web-3", message="it stored a cart")
-    page = opened(replace(night, steps=(bake, passed, replace(passed, outcome="failed"), *night.steps)))
-    assert page.locator("section", has_text="Packages and smoke tests").locator("li span").all_text_contents() == [
-        "shop-web it brings libssl3t64 3.5.4-1", "shop-web-3 it stored a cart",
+    failed = replace(passed, target="shop-db-2", outcome="failed", message="its smoke test failed")
+    page = opened(replace(night, steps=(bake, passed, failed, *night.steps)))
+    assert page.locator("section", has_text="Packages and smoke tests").locator("li").all_text_contents() == [
+        "✓ shop-web it brings libssl3t64 3.5.4-1", "✓ shop-web-3 it stored a cart", "✗ shop-db-2 its smoke test failed",
     ]  # fmt: skip
 
 
