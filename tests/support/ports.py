@@ -32,7 +32,9 @@ def reserve_port(port: int) -> bool:
     except OSError:
         reservation.close()
         return False
-    _reservations.append(reservation.detach())
+    descriptor = reservation.detach()
+    if "PYTEST_CURRENT_TEST" in os.environ:  # a port chosen on import is kept: its test may run much later
+        _reservations.append(descriptor)
     if len(_reservations) > _MAX_RESERVATIONS:
         os.close(_reservations.popleft())
     return True

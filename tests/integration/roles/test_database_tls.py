@@ -41,14 +41,13 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     options = [
         f"--ssl-cert={folder}/certificate.pem", f"--ssl-key={folder}/key.pem", f"--ssl-ca={folder}/ca.pem",
         f"--port={PORT}", f"--bind-address=127.0.0.1,{VIP},{UNNAMED}", f"--socket={folder}/socket",
-        f"--init-file={folder}/ready.sql", "--skip-name-resolve",
+        f"--init-file={folder}/ready.sql", "--skip-name-resolve", f"--log-error={folder}/error.log",
     ]  # fmt: skip
     with subprocess.Popen(["mariadbd", *where, *options]) as server:
         try:
             ping = ["mariadb", "--no-defaults", "--user=root", f"--socket={folder}/socket", "--execute=DO 1"]
-            eventually(
-                lambda: subprocess.run(ping, capture_output=True, check=False).returncode == 0, "no database", 60
-            )
+            eventually(lambda: server.poll() or subprocess.run(ping, check=False).returncode == 0, "no database", 60)
+            assert server.returncode is None, (folder / "error.log").read_text()
             yield folder
         finally:
             server.terminate()
