@@ -3,10 +3,6 @@
 // Emails an HTML page through the shop's mailer, with its SMTP relay and retry queue. daily-report sends this script
 // after a line that sets $asked: `to`, `subject` and `page`. Prints "sent", or the error.
 
-$_SERVER += ['HTTP_HOST' => 'localhost', 'REQUEST_METHOD' => 'GET', 'REQUEST_URI' => '/', 'SERVER_PROTOCOL' => ''];
-ob_start();
-require '/srv/shop/current/wp-load.php';
-ob_end_clean();
 add_action('wp_mail_failed', static fn(WP_Error $error) => print($error->get_error_message()));
 add_action('phpmailer_init', static function (object $mailer) use ($asked): void {
     $mailer->AltBody = $asked['subject'];

@@ -4,10 +4,6 @@
 // zabbix-sync sends this script after a line that sets $asked: `since` (Unix time).
 // Prints one line of JSON, or nothing without WooCommerce or if a query fails.
 
-$_SERVER += ['HTTP_HOST' => 'localhost', 'REQUEST_METHOD' => 'GET', 'REQUEST_URI' => '/', 'SERVER_PROTOCOL' => ''];
-ob_start();
-require '/srv/shop/current/wp-load.php';
-ob_end_clean();
 if (!class_exists('WooCommerce')) {
     exit;
 }

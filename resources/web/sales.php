@@ -5,10 +5,6 @@
 // Prints one line of JSON, or nothing if there is neither WooCommerce nor the sample shop.
 // It queries the orders directly, because WooCommerce Analytics may lag by twelve hours.
 
-$_SERVER += ['HTTP_HOST' => 'localhost', 'REQUEST_METHOD' => 'GET', 'REQUEST_URI' => '/', 'SERVER_PROTOCOL' => ''];
-ob_start();
-require '/srv/shop/current/wp-load.php';
-ob_end_clean();
 // $orders selects a span's orders. $items selects what they contain, and takes that selection as `o`.
 if (function_exists('get_woocommerce_currency')) {
     $currency = get_woocommerce_currency();

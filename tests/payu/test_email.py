@@ -3,14 +3,11 @@
 import subprocess
 
 from tests.payu.shops import Shop
-from thems_jobs import resources
-from thems_jobs.ops.shop.php_scripts import build_php_script
+from thems_jobs.ops.shop.php_scripts import build_php_script, read_with_wordpress
 
 
 def test_wordpress_sends_a_page_by_email(shop: Shop) -> None:
-    script = (
-        resources.find_resource("web", "mail.php").read_text().replace("/srv/shop/current", str(shop.home / "site"))
-    )
+    script = read_with_wordpress("mail.php").replace("/srv/shop/current", str(shop.home / "site"))
     asked = {"to": ["anna@example.com", "eva@example.com"], "subject": "A good day", "page": "<h1>Płaszcz</h1>"}
     sendmail = ["-d", f"sendmail_path=sh {shop.home / 'mail.sh'}"]
     done = subprocess.run(["php", *sendmail], input=build_php_script(script, asked), capture_output=True, text=True)

@@ -12,8 +12,7 @@ import pytest
 from tests.payu.fake_payu import PayU
 from tests.payu.orders import make_order, number, state
 from tests.payu.shops import Shop, found
-from thems_jobs import resources
-from thems_jobs.ops.shop.php_scripts import build_php_script
+from thems_jobs.ops.shop.php_scripts import build_php_script, read_with_wordpress
 
 pytestmark = pytest.mark.woocommerce
 # All these orders are overdue for payment.
@@ -349,7 +348,7 @@ def test_a_held_payment_is_released_when_the_order_is_cancelled(shop: Shop, payu
 
 def run_web_script(shop: Shop, script: str, asked: dict[str, Any]) -> dict[str, Any]:
     """Run a script from resources/web against the shop and return its JSON output."""
-    text = resources.find_resource("web", script).read_text().replace("/srv/shop/current", str(shop.home / "site"))
+    text = read_with_wordpress(script).replace("/srv/shop/current", str(shop.home / "site"))
     done = subprocess.run(["php"], input=build_php_script(text, asked), capture_output=True, text=True)
     result: dict[str, Any] = json.loads(done.stdout)
     return result

@@ -18,6 +18,7 @@ from typing import Any
 import requests
 
 from tests.support.balancer_lab import ROLES, BalancerLab, render, role_defaults, write_nginx_config
+from tests.support.bundled_files import write_bundled_files
 from tests.support.mariadb_install import INSTALL_OPTIONS
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
@@ -105,7 +106,7 @@ class LoopbackShop:
             shutil.copytree(Path(WOOCOMMERCE, "storefront"), self.release / "wp-content" / "themes" / "storefront")
         else:
             shutil.copytree(resources.find_resource("wordpress", "plugins", "thems-shop"), plugins / "thems-shop")
-        shutil.copytree(resources.find_resource("wordpress", "release"), self.release, dirs_exist_ok=True)
+        write_bundled_files(self.release)
         self.wear(theme or ("storefront" if WOOCOMMERCE else "twentytwentythree"))
 
     def wear(self, theme: str) -> None:

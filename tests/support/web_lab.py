@@ -47,7 +47,7 @@ class WebLab:
         for link in ("current", "next", "trial"):
             (self._shop / link).symlink_to(release)
             (self._shop / f"{link}.sock").symlink_to(self._shop / "run" / "shop.sock")
-        for name in ("healthz.php", "shop-check.php"):
+        for name in ("connect.php", "healthz.php", "shop-check.php"):
             (self._shop / "health" / name).write_text(self._moved((ROLES / "web" / "files" / name).read_text()))
         self.variables: dict[str, Any] = {
             **role_defaults("web"), "web_port": f"127.0.0.1:{self.port}", "inventory_hostname": "shop-web-1", **more

@@ -26,14 +26,8 @@ require_once __DIR__ . '/wp-content/mu-plugins/thems-site/manifest.php';
     if ($before === $database['password'] || is_file($taken)) {
         return $database['password'];
     }
-    [$host, $port] = [...explode(':', $database['address']), 3306];
-    $probe = mysqli_init();
-    $probe->options(MYSQLI_OPT_CONNECT_TIMEOUT, 10);  // as in db.php
-    // With a CA, mysqlnd requires TLS and verifies the certificate's issuer and name.
-    isset($database['ca_file']) && $probe->ssl_set(null, null, $database['ca_file'], null, null);
     try {
-        $probe->real_connect($host, $database['user'], $database['password'], $database['name'], (int) $port);
-        $probe->close();
+        (require __DIR__ . '/wp-content/mu-plugins/thems-site/connect.php')($database)->close();
         touch($taken);
     } catch (mysqli_sql_exception $error) {
         return $error->getCode() === 1045 ? $before : $database['password'];

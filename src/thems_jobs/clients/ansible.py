@@ -80,7 +80,7 @@ class Ansible:
     def log_hint(self) -> str:
         """A sentence for error messages that points to the playbook log."""
         if self._logs:
-            return "Ansible's log is beside the report: ansible-….log."
+            return "Ansible's logs are beside the report: ansible-*.log."
         return "To see Ansible's log, run it again with --report-dir FOLDER."
 
     def cancel(self) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.roles.test_vm_certificate import NEW_KEY, certify
+from tests.support.bundled_files import write_bundled_files
 from tests.support.mariadb_install import INSTALL_OPTIONS
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
@@ -93,5 +94,5 @@ def test_the_password_probe_uses_tls(folder: Path, tmp_path: Path) -> None:
     settings = write_settings(tmp_path / "settings.json", VIP, folder / "authority.pem")
     write_settings(tmp_path / "settings.json.before", VIP, folder / "authority.pem", "previous")
     (tmp_path / "wp-settings.php").write_text("<?php echo DB_PASSWORD;")
-    config = resources.find_resource("wordpress", "release", "wp-config.php")
+    config = write_bundled_files(tmp_path)
     assert run_php(settings, "-r", f"define('ABSPATH', '{tmp_path}/'); require '{config}';") == "secret"

@@ -5,16 +5,14 @@ import os
 import subprocess
 from pathlib import Path
 
+from tests.support.bundled_files import write_bundled_files
 from tests.support.mysql_wire import NONE, Wires
-from thems_jobs import resources
-
-CONFIG = resources.find_resource("wordpress", "release", "wp-config.php")
 
 
 def page(folder: Path) -> str:
     """Load wp-config.php as a request does and return the database password in use."""
     done = subprocess.run(
-        ["php", "-r", f"define('ABSPATH', '{folder}/'); require '{CONFIG}';"],
+        ["php", write_bundled_files(folder)],
         capture_output=True, text=True, check=False,
         env={**os.environ, "THEMS_SITE": str(folder / "settings.json"), "TMPDIR": str(folder)},
     )  # fmt: skip
@@ -41,7 +39,7 @@ def test_the_old_password_is_used_until_the_proxy_accepts_the_new_one(tmp_path: 
 
 
 def test_wordfence_gets_the_credentials_that_it_cannot_find_in_the_text_of_wp_config(tmp_path: Path) -> None:
-    plugin = CONFIG.parent / "wp-content" / "mu-plugins" / "thems-wordfence.php"
+    plugin = tmp_path / "wp-content" / "mu-plugins" / "thems-wordfence.php"
     (tmp_path / "wp-settings.php").write_text(
         f"<?php define('WP_PLUGIN_DIR', __DIR__); define('WFWAF_DB_NAME', 'own'); require '{plugin}';"
         "echo json_encode(get_defined_constants(true)['user']);"

@@ -68,7 +68,6 @@ final class Splitter extends \wpdb
 {
     private const MAX_BARRIERS = 32;  // each waits for replication, so a request with more stays on the writer
     private const FAILOVER_S = 2;  // until the proxies have chosen another writer
-    private const CONNECT_S = 10;  // outlasts a failover of the VIP; PHP's default would hold a worker for a minute
     private const WRITER_LAG_S = 30;  // a request fails rather than read old data
     private const IDLE_S = 0.1;  // after this, test the writer's connection before a statement that is not repeatable
 
@@ -221,15 +220,8 @@ final class Splitter extends \wpdb
     /** Connect to HOST:PORT and set the session up as wpdb does. Return null on failure. */
     private function open(string $address): ?mysqli
     {
-        [$host, $port, $socket] = $this->parse_db_host($address);
-        $node = mysqli_init();
-        $node->options(MYSQLI_OPT_CONNECT_TIMEOUT, self::CONNECT_S);
-        if ($this->ca_file) {
-            $node->ssl_set(null, null, $this->ca_file, null, null);
-            $node->options(MYSQLI_OPT_SSL_VERIFY_SERVER_CERT, 1);
-        }
-        $flags = $this->ca_file ? MYSQLI_CLIENT_SSL : 0;
-        if (!@$node->real_connect($host, $this->dbuser, $this->dbpassword, $this->dbname, $port, $socket, $flags)) {
+        $login = ['user' => $this->dbuser, 'password' => $this->dbpassword, 'name' => $this->dbname, 'ca_file' => $this->ca_file];
+        if (!$node = (require __DIR__ . '/mu-plugins/thems-site/connect.php')(['address' => $address] + $login)) {
             return null;
         }
         [$this->dbh, $this->ready] = [$node, true];

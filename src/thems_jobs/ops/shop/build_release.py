@@ -34,6 +34,13 @@ MAX_CANDIDATES = 10  # versions to try per component, newest first, for one that
 SECRET_LIMIT = 4096  # maximum size of a download key, in bytes
 
 
+def read_bundled_files() -> Content:
+    """Return the platform's own files, which every release has, by path within the release."""
+    connect = resources.find_resource("ansible", "roles", "web", "files", "connect.php").read_bytes()
+    files = read_folder(resources.find_resource("wordpress", "release"))
+    return {**files, "wp-content/mu-plugins/thems-site/connect.php": connect}
+
+
 @dataclass
 class ReleaseBuilder:
     """A builder of releases from a site manifest. `home` is its directory; `on_progress` receives messages."""
@@ -87,7 +94,7 @@ class ReleaseBuilder:
     def _resolve_release(self, force: bool) -> Lock:
         parts = self.additions.describe() | self._parts()
         packs = {key: part for key, part in self.old.parts.items() if key.startswith(LANGUAGES)}
-        self.contents[OUR_SOURCE] = read_folder(resources.find_resource("wordpress", "release"))
+        self.contents[OUR_SOURCE] = read_bundled_files()
         listed = (self.site.theme, [*self.site.plugins], self.site.smoke_test_pages, self.site.language)
         manifest = compute_checksum({MANIFEST: repr((listed, self._list_directories())).encode()})
         checksum = compute_checksum({"all": (compute_checksum(self.contents[OUR_SOURCE]) + manifest).encode()})

@@ -19,11 +19,16 @@ def run_on_web_servers(
     platform: Platform, clients: Clients, script: str, arguments: Mapping[str, Any]
 ) -> Iterator[str]:
     """Run a script from resources/web on one web server at a time and yield each output. Skip unreachable ones."""
-    program = build_php_script(resources.find_resource("web", script).read_text(), arguments)
+    program = build_php_script(read_with_wordpress(script), arguments)
     found = find_reachable(platform, clients, platform.balancing.web_tier) if platform.shop else {}
     for address in found.values():
         with suppress(ThemsError):
             yield clients.ssh.run(address, ["sudo", "-u", "shop", "php"], program, TIMEOUT_S).output
+
+
+def read_with_wordpress(script: str) -> str:
+    """Return a script from resources/web, after the lines that load the live release."""
+    return "?>".join(resources.find_resource("web", name).read_text() for name in ("load.php", script))
 
 
 def build_php_script(script: str, arguments: Mapping[str, Any]) -> str:

@@ -9,15 +9,8 @@ function database(string $file): ?string
     if (!$site = json_decode((string) @file_get_contents($file), true)) {
         return null;  // this platform has no WordPress yet
     }
-    ['address' => $address, 'user' => $user, 'password' => $password, 'name' => $name] = $site['database'];
-    [$host, $port] = [...explode(':', $address), 3306];
-    $connection = mysqli_init();
-    $connection->options(MYSQLI_OPT_CONNECT_TIMEOUT, 1);
-    $connection->options(MYSQLI_OPT_READ_TIMEOUT, 1);
-    // With a CA, mysqlnd requires TLS and verifies the certificate's issuer and name.
-    isset($site['database']['ca_file']) && $connection->ssl_set(null, null, $site['database']['ca_file'], null, null);
     try {
-        @$connection->real_connect($host, $user, $password, $name, (int) $port);
+        $connection = (require __DIR__ . '/connect.php')($site['database'], 1);
         @$connection->query('SELECT 1');  // ProxySQL accepts logins even without a writer
         return 'answers';
     } catch (mysqli_sql_exception $error) {

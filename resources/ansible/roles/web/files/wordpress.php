@@ -205,15 +205,8 @@ function update_woocommerce(): void
 /** Connect to the database without loading WordPress or plugins. */
 function connection(array $site): mysqli
 {
-    ['address' => $host, 'user' => $user, 'password' => $password, 'name' => $name] = $site['database'];
-    [$host, $port] = [...explode(':', $host), 3306];
-    $connection = mysqli_init();
-    $connection->options(MYSQLI_OPT_CONNECT_TIMEOUT, 10);  // as in db.php
-    // With a CA, mysqlnd requires TLS and verifies the certificate's issuer and name.
-    isset($site['database']['ca_file']) && $connection->ssl_set(null, null, $site['database']['ca_file'], null, null);
     try {
-        $connection->real_connect($host, $user, $password, $name, (int) $port);
-        return $connection;
+        return (require __DIR__ . '/connect.php')($site['database']) ?? throw new mysqli_sql_exception(mysqli_connect_error());
     } catch (mysqli_sql_exception $error) {
         finish(['error' => "the database is unreachable: {$error->getMessage()}"], 1);
     }

@@ -99,6 +99,8 @@
       mode: "0755"
     - src: staging-writes.php
       mode: "0644"
+    - src: connect.php
+      mode: "0644"
     - src: wordpress.php
       mode: "0644"
     - src: lifecycle.php
@@ -129,6 +131,8 @@
   loop:
     - src: index.php
       dest: /srv/shop/releases/placeholder/index.php
+    - src: connect.php
+      dest: /srv/shop/health/connect.php
     - src: healthz.php
       dest: /srv/shop/health/healthz.php
     - src: shop-check.php
