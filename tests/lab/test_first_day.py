@@ -63,8 +63,8 @@ class Terminal:
     def run_script(self, script: str) -> str:
         return self.run(f"bash -ec {shlex.quote(script)}")
 
-    def init(self) -> str:
-        return self.run(f"thems-jobs lab enter thems-jobs init --parameters init.json {ANSWERS} --yes")
+    def init(self, program: str = "thems-jobs") -> str:
+        return self.run(f"thems-jobs lab enter {program} init --parameters init.json {ANSWERS} --yes")
 
     def list_nodes(self, tier: str) -> list[str]:
         rows = json.loads(self.run("thems-jobs lab status --json"))["machines"]
@@ -253,14 +253,14 @@ def test_the_runbooks_lead_back_in_after_a_changed_host_key_and_a_lost_ssh_key(
     buy_and_pay(layout.shop, opened.payu)
 
 
-def open_with_all_parts(terminal: Terminal) -> None:
+def open_with_all_parts(terminal: Terminal, program: str = "thems-jobs") -> None:
     """Run `init` and `up` with object storage, monitoring, HTTPS and the page cache."""
     options = json.loads(terminal.layout.init_options.read_text())
     terminal.layout.init_options.write_text(json.dumps({**options, "without": []}))
-    terminal.init()
+    terminal.init(program)
     for part in ("https", "zabbix", "page-cache"):
         terminal.run(f"thems-jobs lab {part}")
-    assert "The shop is open: https://" in terminal.run("thems-jobs up --yes")
+    assert "The shop is open: https://" in terminal.run(f"{program} up --yes")
 
 
 @pytest.mark.nightly

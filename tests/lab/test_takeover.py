@@ -1,0 +1,46 @@
+"""A platform that an earlier commit built is upgraded as the how-to says, while customers buy and editors upload."""
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.lab.database_shop import DatabaseShop
+from tests.lab.real_lab import connect
+from tests.lab.test_first_day import empty_cluster, open_with_all_parts, read_commands
+from tests.lab.wordpress_shop import shopping, uploading
+from tests.support.sandbox import CHECKOUT
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(3600)]
+
+EARLIER = os.environ.get("THEMS_TEST_EARLIER", "c752bf22")  # the last commit with standalone scripts on the VMs
+NEEDS_MORE = ("venv.sh", "jobs-sync")  # than the lab has
+
+
+def check_out(commit: str, folder: Path) -> str:
+    """Check a commit out, and return the command that runs it with this environment's packages."""
+    if subprocess.run(["git", "cat-file", "-e", commit], cwd=CHECKOUT, check=False).returncode:
+        pytest.skip(f"NOT RUN: this clone lacks the commit {commit}")
+    subprocess.run(["git", "clone", "--quiet", "--shared", "--no-checkout", CHECKOUT, folder], check=True)
+    subprocess.run(["git", "checkout", "--quiet", commit], cwd=folder, check=True)
+    return f"env PYTHONPATH={folder}/src thems-jobs"
+
+
+def test_a_running_platform_is_taken_over_without_a_failed_request(tmp_path: Path) -> None:
+    earlier = check_out(EARLIER, tmp_path / "earlier")
+    steps = "".join(read_commands("how-to/upgrade-thems-jobs.md", "Upgrade steps")).splitlines()
+    with empty_cluster(tmp_path, "shared") as terminal:
+        open_with_all_parts(terminal, earlier)
+        terminal.run(f"{earlier} backup --yes")
+        shop = DatabaseShop(terminal.layout, connect(terminal.layout), tmp_path)
+        vms = {vm.vmid for vm in shop.vms() if vm.status == "running"}
+        with shopping(shop), uploading(shop, pause_s=20) as uploads:
+            for step in (one for one in steps if not any(word in one for word in NEEDS_MORE)):
+                changes = step.split()[1:] in (["template", "build"], ["provision"], ["wordpress-update"])
+                print(terminal.run(f"{step} --yes" if changes else step))
+        assert uploads
+        assert {vm.vmid for vm in shop.vms() if vm.status == "running"} == vms, "no VM is replaced"
+        assert " in all" not in terminal.run("thems-jobs provision"), "nothing is left to do"
+        terminal.run("thems-jobs backup --yes")
+        terminal.run("thems-jobs restore-test --yes")
