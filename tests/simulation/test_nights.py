@@ -409,9 +409,15 @@ def test_no_template_is_built_for_a_vm_that_does_not_exist(shop: Shop) -> None:
     assert (plan.steps, plan.finding) == ((), "Nothing to do. No VM named shop-balancer-3 is in service.")
 
 
+def test_a_vm_name_beyond_its_tiers_addresses_is_bad_input(shop: Shop) -> None:
+    night = os_upgrade.Parameters(only=("shop-balancer-3", "shop-web-999"))
+    (error,) = os_upgrade.validate(shop.platform, night)
+    assert "shop-web-999" in str(error)
+
+
 def test_a_plan_that_only_clears_a_reservation_says_why_it_upgrades_nothing(shop: Shop) -> None:
     for night, said in (
-        (os_upgrade.Parameters(only=("shop-web-99",)), "No VM named shop-web-99"),
+        (os_upgrade.Parameters(only=("shop-balancer-3",)), "No VM named shop-balancer-3"),
         (os_upgrade.Parameters(until=1.0), "Skipped: nothing is replaced after 1970"),
     ):
         overview = build_overview(shop.platform, night, connect(shop.world))

@@ -8,7 +8,7 @@ from thems_jobs.core.edges.edges import EdgeFacts, add_edge_steps, validate_tier
 from thems_jobs.core.facts import Facts, Phase, Promotion, parse_build_time
 from thems_jobs.core.job import Job, RefreshScope, StepResult
 from thems_jobs.core.machines.capacity import compute_targets
-from thems_jobs.core.machines.identity import find_tier
+from thems_jobs.core.machines.identity import find_tier, is_declared
 from thems_jobs.core.machines.image import read_image_stamp, write_image_stamp
 from thems_jobs.core.plan import Action, Condition, Plan, Step
 from thems_jobs.core.planners.rolling_upgrade import is_stateful, list_outdated, plan_rolling_upgrade
@@ -56,11 +56,11 @@ class Parameters:
 
 
 def validate(platform: Platform, parameters: Parameters) -> list[ConfigError]:
-    """Return an error for each invalid tier or VM name."""
+    """Return an error for each invalid tier or VM name. A VM need not exist: an earlier run may have replaced it."""
     return validate_tier_names(platform, parameters.tiers) + [
         ConfigError("--only", repr(name), f"a VM of {' or '.join(parameters.tiers or platform.tiers)}")
         for name in parameters.only
-        if find_tier(platform, name) not in (parameters.tiers or platform.tiers)
+        if find_tier(platform, name) not in (parameters.tiers or platform.tiers) or not is_declared(platform, name)
     ]
 
 
