@@ -393,6 +393,17 @@ def age(machine: Root, seconds: int) -> None:
     path.write_text(json.dumps(noted))
 
 
+def test_an_update_does_not_inherit_the_age_of_one_that_was_installed(tier: Tier) -> None:
+    tier.begin(Package("web", "1.0"))
+    tier.archive.publish(Package("web", "1.1"), security=True)
+    tier.serving.ask("refresh")
+    age(tier.serving, 86400)
+    tier.serving.ask("upgrade", tier.bake())
+    tier.archive.publish(Package("web", "1.2"), security=True)
+    known = tier.serving.ask("refresh")
+    assert known.pending["web"].since == known.refreshed_at
+
+
 def test_an_unreachable_repository_keeps_the_last_known_state(tier: Tier) -> None:
     tier.begin(Package("web", "1.0"))
     tier.archive.publish(Package("web", "1.1"), security=True)

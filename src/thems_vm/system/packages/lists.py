@@ -55,6 +55,8 @@ def record_pending() -> Json:
     pending = find_pending()
     for name, entry in pending.items():
         known = before.get(name)
+        if known and known["installed"] != entry["installed"] and known["version"] != entry["version"]:
+            known = None  # that upgrade was installed, and this is the next one
         entry["since"] = known["since"] if known and known["security"] >= entry["security"] else now
         same = known is not None and known["version"] == entry["version"]
         entry["version_since"] = known.get("version_since", now) if same else now
