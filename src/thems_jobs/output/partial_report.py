@@ -52,7 +52,7 @@ class PartialReport:
             message = f"{WAITING_PREFIX} {blocker}. Nothing has been changed yet; if it has stopped, run it again."
             return replace(self._outcome, ended_at=now, message=message, steps=steps)
         done = len({step.key for step in steps if step.outcome == "ok" and step.action != Action.AWAIT_TURN})
-        total = humanize.format_count(len(self._outcome.plan.steps), "step")
+        total = humanize.format_count(max(len(self._outcome.plan.steps), done), "step")  # a rollback adds steps
         message = (
             f"Not finished at {humanize.format_utc(now)}: {done} of {total} done. "
             "If it has stopped, run it again to resume."
