@@ -82,7 +82,7 @@ def uploading(shop: DatabaseShop, pause_s: float = 0.0) -> Iterator[list[dict[st
 
     def upload_more(person: int, browser: Browser) -> None:
         while not done.wait(pause_s):
-            # WordPress finds a free name with one S3 request per namesake: after 500 uploads, each took 15 s.
+            # WordPress tries each earlier number of a name, with an S3 request: after 500 uploads, each took 15 s.
             answer = upload(browser, f"hat-of-{person}-{time.time_ns()}.png", content)
             assert answer.status_code == 201, f"after {len(kept)} images: {answer.status_code} {answer.text[:300]}"
             kept.append(answer.json())
