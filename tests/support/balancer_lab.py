@@ -15,6 +15,7 @@ from typing import Any, Protocol
 from urllib.parse import parse_qs, urlsplit
 
 import jinja2
+import requests
 import yaml
 
 from tests.support.ports import free_port
@@ -234,3 +235,16 @@ def write_nginx_config(path: Path, text: str) -> None:
     folders = "".join(f"    {module}_temp_path {path.parent / module};\n" for module in ("fastcgi", "scgi", "uwsgi"))
     text = text.replace("user www-data;", "user root;" if os.geteuid() == 0 else "")
     path.write_text(text.replace("\nhttp {\n", "\nhttp {\n" + folders))
+
+
+def start_page_cache(folder: Path, variables: Mapping[str, Any]) -> subprocess.Popen[bytes]:
+    """Start a load balancer's nginx, and wait until it responds.
+
+    Start HAProxy afterwards: if its first health check fails, requests bypass the cache for two seconds.
+    """
+    config = folder / "nginx.conf"
+    write_nginx_config(config, render("balancer", "nginx.conf.j2", {**role_defaults("balancer"), **variables}))
+    nginx = subprocess.Popen(["nginx", "-c", config, "-e", "stderr", "-g", "daemon off;"])
+    health_check = f"http://127.0.0.1:{variables['balancer_cache_port']}/alive"
+    eventually(lambda: requests.get(health_check, timeout=5).ok, "nginx did not start", within_s=30)
+    return nginx

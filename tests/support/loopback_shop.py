@@ -17,7 +17,7 @@ from typing import Any
 
 import requests
 
-from tests.support.balancer_lab import ROLES, BalancerLab, render, role_defaults, write_nginx_config
+from tests.support.balancer_lab import ROLES, BalancerLab, start_page_cache
 from tests.support.bundled_files import write_bundled_files
 from tests.support.mariadb_install import INSTALL_OPTIONS
 from tests.support.ports import free_port
@@ -155,9 +155,7 @@ def _front(running: ExitStack, shop: LoopbackShop, web: WebLab, more: dict[str, 
     balancer = shop.balancer = BalancerLab(folder, **given)
     config = balancer.config.read_text()
     balancer.config.write_text(re.sub(rf":{balancer.port}\b", f":{shop.port}", config))
-    nginx = render("balancer", "nginx.conf.j2", {**role_defaults("balancer"), **given})
-    write_nginx_config(folder / "nginx.conf", nginx)
-    process = subprocess.Popen(["nginx", "-c", folder / "nginx.conf", "-e", "stderr", "-g", "daemon off;"])
+    process = start_page_cache(folder, given)
     running.callback(process.wait, 10)
     running.callback(process.terminate)
     running.callback(balancer.stop)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import requests
 
-from tests.support.balancer_lab import BalancerLab, render, role_defaults, write_nginx_config
+from tests.support.balancer_lab import BalancerLab, start_page_cache
 from tests.support.ports import free_port
 
 SHOP = "shop.example.com"
@@ -105,9 +105,6 @@ def start(folder: Path, address: str, for_peers: int, log: Path | None = None, *
     if log:
         noting = f"frontend shop\n    log {log} len 8192 local0\n"
         balancer.config.write_text(balancer.config.read_text().replace("frontend shop\n", noting))
-    config = folder / "nginx.conf"
-    text = render("balancer", "nginx.conf.j2", {**role_defaults("balancer"), **given})
-    write_nginx_config(config, text)
-    nginx = subprocess.Popen(["nginx", "-c", config, "-e", "stderr", "-g", "daemon off;"])
+    nginx = start_page_cache(folder, given)
     balancer.start()
     return Front(balancer, nginx, int(str(more.get("balancer_https_port", 0))))

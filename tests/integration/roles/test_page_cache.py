@@ -36,7 +36,6 @@ def fronts(web: Web, tmp_path: Path) -> Iterator[list[Front]]:
         (folder := tmp_path / str(number)).mkdir()
         fronts.append(start(folder, f"127.0.0.{number}", port))
         fronts[-1].balancer.put_up({"web-1": (web.address, 100)})
-    eventually(lambda: fronts[0].ask("/ready/").headers.get("X-Cache-Status") == "HIT", "nginx does not respond", 20)
     eventually(lambda: peer_is_up(fronts[0]), "the peer is not up", 20)
     yield fronts
     for front in fronts:
@@ -118,7 +117,7 @@ def test_status_warns_when_almost_no_page_can_be_cached(web: Web, tmp_path: Path
     front, web.takes_s = start(tmp_path, "127.0.0.1", free_port()), 0.0
     try:
         front.balancer.put_up({"web-1": (web.address, 100)})
-        eventually(lambda: "X-Cache-Status" in front.ask("/ready/").headers, "nginx does not respond", 20)
+        assert "X-Cache-Status" in front.ask("/ready/").headers
         assert list_warnings_after(["/cart/"] * 5) == [], "an idle shop"
         assert list_warnings_after(["/hats/"] * 40, Cookie="wordpress_logged_in_1=anna") == []
         [warning] = list_warnings_after(["/cart/"] * 40)
@@ -169,15 +168,18 @@ def test_a_purged_page_is_removed_from_every_load_balancer(
     hosts = {f"shop-lb-{number}": front.balancer.address for number, front in enumerate(fronts, 1)}
     phone = {"User-Agent": "Mobile", "Accept-Encoding": "gzip"}
     spelled = ["/sk%c3%b3ra/", "/sk%C3%B3ra/?gclid=1", "/s%6b%C3%B3ra/"]
-    for front in fronts:
-        before = {path: front.ask(path, **phone).text for path in spelled}
+
+    def list_statuses() -> list[int]:
+        return [front.ask(path, **phone).status_code for front in fronts for path in spelled]
+
+    assert list_statuses() == [200] * 6
     other = fronts[0].ask("/other/").text
     web.status = 500  # the caches cannot refresh, so they would serve stale pages for half an hour
     time.sleep(2 * NEW_S)
-    assert {path: fronts[1].ask(path, **phone).text for path in spelled} == before
+    assert list_statuses() == [200] * 6
     statuses = balancers.purge(hosts, SHOP, [], ["/skóra"])
     assert statuses == {host: {"/skóra": [500]} for host in hosts}
-    assert [front.ask(path, **phone).status_code for front in fronts for path in spelled] == [500] * 6
+    assert list_statuses() == [500] * 6
     assert fronts[0].ask("/other/").text == other, "an unrelated page was purged"
     web.status = 200
     assert balancers.purge(hosts, SHOP, [], ["/sk%C3%B3ra/"]) == {host: {"/sk%C3%B3ra/": [200]} for host in hosts}
