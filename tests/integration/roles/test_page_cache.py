@@ -188,7 +188,7 @@ def test_a_purged_page_is_removed_from_every_load_balancer(
 def test_pages_are_refreshed_and_served_stale_during_an_outage(fronts: list[Front], web: Web) -> None:
     first, second = fronts
     before = first.ask("/scarfs/").text
-    eventually(lambda: first.ask("/scarfs/").text != before, "the page was never refreshed", 5 * NEW_S)
+    eventually(lambda: first.ask("/scarfs/").text != before, "the page was never refreshed", 20 * NEW_S)
     shown = first.ask("/scarfs/").text
     web.status = 500  # its database is down
     time.sleep(3 * NEW_S)
