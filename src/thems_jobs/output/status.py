@@ -229,6 +229,7 @@ def render_status(
     table = make_table(
         "VM", "VMID", "node", "address", "phase", "weight", "conns", "state", right=["VMID", "weight", "conns"]
     )
+    table.collapse_padding = True  # leaves room for the state in 80 columns
     for column in (0, 3, 4):  # names and addresses get copied; a phase is one word
         table.columns[column].no_wrap = True
     for row in build_machine_rows(facts):

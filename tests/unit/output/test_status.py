@@ -1,5 +1,7 @@
 """The output of `status`: backups, backlogs, the replica, updates, releases and rate limits."""
 
+from dataclasses import replace
+
 import pytest
 from rich.console import Console
 
@@ -138,3 +140,12 @@ def test_the_summary_names_the_closed_gates() -> None:
     console = Console(width=200, record=True)
     console.print(render_status(PLATFORM, five(), Plan(refusals=refusals), {}))
     assert "3 gates are closed: no-quorum, unreachable." in console.export_text()
+
+
+def test_no_word_of_the_table_is_broken_in_80_columns() -> None:
+    facts, name = five(), "shop-balancer-1"
+    machine = replace(facts.machines["shop-db-1"], name=name, health="")
+    console = Console(width=80, record=True)
+    console.print(render_status(PLATFORM, replace(facts, machines={**facts.machines, name: machine}), Plan(), {}))
+    [row] = [line for line in console.export_text().splitlines() if line.startswith(f"{name}  ")]
+    assert row.split()[-1] == "reachable"
