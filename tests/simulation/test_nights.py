@@ -366,9 +366,9 @@ def shop(open_shop: OpenShop) -> Shop:
     return shop
 
 
-def run_scheduled_night(shop: Shop, expect_plan: str = "") -> Outcome:
+def run_scheduled_night(shop: Shop, expect_plan: str = "", only: tuple[str, ...] = ()) -> Outcome:
     """Run the Jenkins job's command. It must show at most one plan."""
-    clients, night, shown = connect(shop.world), os_upgrade.Parameters(scheduled=True), list[Plan]()
+    clients, night, shown = connect(shop.world), os_upgrade.Parameters(only=only, scheduled=True), list[Plan]()
 
     def approve(plan: Plan, _facts: Facts) -> bool:
         shown.append(plan)
@@ -407,6 +407,13 @@ def test_no_template_is_built_for_a_vm_that_does_not_exist(shop: Shop) -> None:
     night = os_upgrade.Parameters(only=("shop-balancer-3",))
     plan, _ = preview(build_overview(shop.platform, night, connect(shop.world)))
     assert (plan.steps, plan.finding) == ((), "Nothing to do. No VM named shop-balancer-3 is in service.")
+
+
+def test_a_retained_vm_is_not_called_up_to_date(shop: Shop) -> None:
+    first, second = (run_scheduled_night(shop, only=("shop-balancer-1",)) for _ in range(2))
+    assert first.message == "Done: 1 VM upgraded (balancer 1)."
+    assert "No VM named" not in " ".join(first.plan.notes)
+    assert second.message == "Nothing to do. No VM named shop-balancer-1 is in service."
 
 
 def test_a_vm_name_beyond_its_tiers_addresses_is_bad_input(shop: Shop) -> None:
