@@ -67,11 +67,11 @@ def test_an_image_is_cached_at_the_edge_until_it_is_replaced_or_deleted(pictures
     assert (answer.status, content, answer.headers["Cache-Control"]) == (200, "red", "public, max-age=604800")
     assert answer.headers["X-Content-Type-Options"] == "nosniff"
     pictures.put("2026/12/a hat.jpg", b"blue")
-    eventually(lambda: edge.ask(hat)[1] == "blue", "the old image is still served", 20 * NEW_S)
+    eventually(lambda: edge.ask(hat)[1] == "blue", "the old image is still served", 5 * NEW_S)
     same, content = edge.ask(hat, **{"If-None-Match": edge.ask(hat)[0].headers["ETag"]})
     assert (same.status, content) == (304, "")
     pictures.store.remove_object("uploads", "2026/12/a hat.jpg")
-    eventually(lambda: edge.ask(hat)[0].status == 404, "the deleted image is still served", 20 * NEW_S)
+    eventually(lambda: edge.ask(hat)[0].status == 404, "the deleted image is still served", 5 * NEW_S)
     assert edge.ask(hat, "PUT", "x")[0].status == 405
 
 

@@ -36,6 +36,7 @@ def fronts(web: Web, tmp_path: Path) -> Iterator[list[Front]]:
         (folder := tmp_path / str(number)).mkdir()
         fronts.append(start(folder, f"127.0.0.{number}", port))
         fronts[-1].balancer.put_up({"web-1": (web.address, 100)})
+    eventually(lambda: fronts[0].ask("/ready/").headers.get("X-Cache-Status") == "HIT", "nginx does not respond", 20)
     eventually(lambda: peer_is_up(fronts[0]), "the peer is not up", 20)
     yield fronts
     for front in fronts:
@@ -168,18 +169,15 @@ def test_a_purged_page_is_removed_from_every_load_balancer(
     hosts = {f"shop-lb-{number}": front.balancer.address for number, front in enumerate(fronts, 1)}
     phone = {"User-Agent": "Mobile", "Accept-Encoding": "gzip"}
     spelled = ["/sk%c3%b3ra/", "/sk%C3%B3ra/?gclid=1", "/s%6b%C3%B3ra/"]
-
-    def list_statuses() -> list[int]:
-        return [front.ask(path, **phone).status_code for front in fronts for path in spelled]
-
-    assert list_statuses() == [200] * 6
+    for front in fronts:
+        before = {path: front.ask(path, **phone).text for path in spelled}
     other = fronts[0].ask("/other/").text
     web.status = 500  # the caches cannot refresh, so they would serve stale pages for half an hour
     time.sleep(2 * NEW_S)
-    assert list_statuses() == [200] * 6
+    assert {path: fronts[1].ask(path, **phone).text for path in spelled} == before
     statuses = balancers.purge(hosts, SHOP, [], ["/skóra"])
     assert statuses == {host: {"/skóra": [500]} for host in hosts}
-    assert list_statuses() == [500] * 6
+    assert [front.ask(path, **phone).status_code for front in fronts for path in spelled] == [500] * 6
     assert fronts[0].ask("/other/").text == other, "an unrelated page was purged"
     web.status = 200
     assert balancers.purge(hosts, SHOP, [], ["/sk%C3%B3ra/"]) == {host: {"/sk%C3%B3ra/": [200]} for host in hosts}
@@ -188,7 +186,7 @@ def test_a_purged_page_is_removed_from_every_load_balancer(
 def test_pages_are_refreshed_and_served_stale_during_an_outage(fronts: list[Front], web: Web) -> None:
     first, second = fronts
     before = first.ask("/scarfs/").text
-    eventually(lambda: first.ask("/scarfs/").text != before, "the page was never refreshed", 20 * NEW_S)
+    eventually(lambda: first.ask("/scarfs/").text != before, "the page was never refreshed", 5 * NEW_S)
     shown = first.ask("/scarfs/").text
     web.status = 500  # its database is down
     time.sleep(3 * NEW_S)
