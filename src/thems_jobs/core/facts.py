@@ -409,6 +409,10 @@ class Facts:
         mine = (m for m in self.machines.values() if m.tier == tier and not m.idle)
         return sorted(mine, key=lambda m: parse_machine_number(m.name))
 
+    def find_active_names(self) -> set[str]:
+        """Return the names of all VMs that are not idle."""
+        return {name for name, machine in self.machines.items() if not machine.idle}
+
     def list_retained(self, tier: str) -> list[Machine]:
         """Return a tier's VMs that are retained for rollback, lowest number first."""
         return self._in_phase(tier, Phase.KEPT)

@@ -111,7 +111,7 @@ def plan(platform: Platform, parameters: Parameters, facts: Facts, besides: Coll
     if has_edges(parameters) and EDGE not in besides and not postponed:
         remaining = add_edge_steps(platform, facts, remaining, [Action.UPGRADE])
     held = [REJECTED.format(tier=tier) for tier in tiers if _has_rejected_build(facts, tier)]
-    in_service = {name for name, vm in facts.machines.items() if not vm.idle}
+    in_service = facts.find_active_names()
     held += [f"No VM named {name} is in service." for name in parameters.only if name not in in_service]
     if remaining.steps:
         return replace(remaining, finding="", notes=(*remaining.notes, *held), checks=_measured(facts))

@@ -121,8 +121,7 @@ def _is_just_rebuilt(platform: Platform, facts: Facts, name: str) -> bool:
 
 def _describe_missing(platform: Platform, parameters: Parameters, facts: Facts) -> list[str]:
     """Return a note for each VM to replace that does not exist, because it is already replaced or misspelled."""
-    seen = {name for name, machine in facts.machines.items() if not machine.idle}
-    seen |= {vm.name for vm in facts.unreachable_vms}
+    seen = facts.find_active_names() | {vm.name for vm in facts.unreachable_vms}
     remarks = list[str]()
     for name in parameters.replace:
         if name not in seen:

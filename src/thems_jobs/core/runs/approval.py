@@ -75,7 +75,7 @@ def _describe_unapproved(approved: Approval, plan: Plan) -> list[str]:
 def is_fulfilled(approved: Approval, facts: Facts) -> bool:
     """Return whether the approved changes are complete: each VM serves, is in the warm pool, or was removed."""
     up = [facts.machines[name] for name in approved.changes.get("up", ()) if name in facts.machines]
-    there = {name for name, machine in facts.machines.items() if not machine.idle}
+    there = facts.find_active_names()
     done = (Phase.SERVING, Phase.READY)
     return all(machine.phase in done for machine in up) and there.isdisjoint(approved.changes.get("down", ()))
 
