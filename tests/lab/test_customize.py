@@ -54,13 +54,11 @@ def test_a_bad_snippet_changes_nothing(shop: DatabaseShop) -> None:
     assert ask_all(shop, "grep -c 512M /etc/thems-php/conf.d/90-shop.ini || true", "web") == {"0"}
 
 
-def test_a_snippet_that_closes_the_shop_stops_at_the_standby(shop: DatabaseShop) -> None:
-    rule = "http-request deny if METH_GET"
-    write_custom(shop.layout.directory, {"haproxy/a.cfg": rule})
-    with shopping(shop):
-        assert "its smoke test fails" in shop.run(*PROVISION, exit_code=6).report["message"]
-    count = f"grep -c '{rule}$' /etc/haproxy/haproxy.cfg || true"
-    assert ask_all(shop, count, "balancer") == {"0", "1"}
-    (shop.layout.directory / "custom/haproxy/a.cfg").unlink()
+def test_a_snippet_that_closes_the_shop_is_rolled_back_at_the_standby(shop: DatabaseShop) -> None:
+    write_custom(shop.layout.directory, {"haproxy/a.cfg": "http-response set-header X-Custom {{good}}"})
     shop.run(*PROVISION)
-    assert ask_all(shop, count, "balancer") == {"0"}
+    write_custom(shop.layout.directory, {"haproxy/a.cfg": "http-request deny if METH_GET # X-Custom"})
+    with shopping(shop):
+        assert "previous snippets again" in shop.run(*PROVISION, exit_code=6).report["message"]
+    rules = ask_all(shop, "grep X-Custom /etc/haproxy/haproxy.cfg", "balancer")
+    assert rules == {"http-response set-header X-Custom {{good}}"}

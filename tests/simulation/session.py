@@ -15,6 +15,7 @@ from thems_jobs.clients.certificates import EXPIRY_SCRIPT, NO_SHOP_CA, SHOP_CA_S
 from thems_jobs.clients.haproxy.vip import Switchover
 from thems_jobs.clients.keepalived import RESTART, STATE_SCRIPT, STEP_ASIDE
 from thems_jobs.clients.proxmox import Resources, Task, VmConfig
+from thems_jobs.clients.snippets import APPLIED_SCRIPT
 from thems_jobs.clients.ssh import CommandResult
 from thems_jobs.core.facts import BackendList, Storage, TemplateImage, Unknown
 from thems_jobs.core.machines.packages import Packages, TemplatePackages, UpgradeResult
@@ -203,6 +204,8 @@ class SshOfRun:
             if command[-1] == EXPIRY_SCRIPT:
                 end = datetime.fromtimestamp(vm.certified_until, UTC)
                 return CommandResult(0, f"notAfter={end:%b %d %H:%M:%S %Y} GMT\n" if vm.certified_until else "", "")
+            if command[-1] == APPLIED_SCRIPT:
+                return CommandResult(0, f"digest\n{json.dumps(vm.snippets)}", "")
             if command[-1] == SHOP_CA_SCRIPT:
                 return CommandResult(0, NO_SHOP_CA, "")
             if STATE_SCRIPT in command:
@@ -223,7 +226,7 @@ class SshOfRun:
                 return CommandResult(0, "".join(json.dumps({"_msg": word}) + "\n" for word in words), "")
             return CommandResult(0, f"{int(world.now()) - 600} 1000 1000000 0", "")
 
-        reads = "curl" in command or command[-1] == EXPIRY_SCRIPT or STATE_SCRIPT in command
+        reads = "curl" in command or command[-1] in (EXPIRY_SCRIPT, APPLIED_SCRIPT) or STATE_SCRIPT in command
         return self._session.read(answer) if reads else self._session.write(answer)
 
     def trust_host_keys(self, keys: Mapping[str, str]) -> None:
@@ -348,14 +351,14 @@ class AnsibleOfRun:
         self, hosts: Mapping[str, tuple[str, str]], variables: Mapping[str, Any], roles_changed: bool = False
     ) -> dict[str, str]:
         del roles_changed
-        errors, role = {}, variables["thems_role"]
+        errors = {}
         for name, (address, key) in hosts.items():
             if self._session.chance.random() < self._session.faults.playbook_fails:
                 errors[name] = "a task failed"
                 continue
             try:
                 error = self._session.write(
-                    lambda a=address, k=key: self._machines.play(a, k, role)  # type: ignore[misc]
+                    lambda a=address, k=key: self._machines.play(a, k, variables)  # type: ignore[misc]
                 )
             except (Transient, StepFailed) as lost:
                 error = str(lost)

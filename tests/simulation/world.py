@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from tests.simulation.clock import VirtualClock
 from tests.simulation.world_databases import Database, Galera, Proxies
@@ -62,6 +62,7 @@ class Vm:
     changed_at: float = 0.0  # when `running` changed last
     ready_at: float = float("inf")  # when SSH and the guest agent become reachable
     converged: str = ""  # the role it was configured for
+    snippets: dict[str, str] = field(default_factory=dict)  # the operator's, by name
     table: dict[str, tuple[str, int]] = field(default_factory=dict)  # backend list: name -> (address, weight)
     leaves: dict[str, float] = field(default_factory=dict)  # by backend: when its last connection closes
     database: Database = field(default_factory=Database)
@@ -544,15 +545,16 @@ class Machines:
         vm = self.world.at(address)
         return vm is not None and vm.converged == "proxy"
 
-    def play(self, address: str, key: str, role: str) -> str:
+    def play(self, address: str, key: str, variables: Mapping[str, Any]) -> str:
         """Run the playbook on one VM. Return the error, or "" on success."""
-        vm = self.world.at(address)
+        vm, role = self.world.at(address), variables["thems_role"]
         if vm is None:
             return "Failed to connect to the host via ssh: no route to host"
         if vm.key != key:
             return "Host key verification failed."
         self.world.before("converge", vm)
         vm.converged, vm.password = role, self.world.password
+        vm.snippets = {name: one["__ansible_unsafe"] for name, one in variables.get("thems_snippets", {}).items()}
         vm.keepalived = "BACKUP" if vm.keepalived in ("masked", "stopped") else vm.keepalived
         if role == "database" and vm.certified_until < self.world.now() + LEFT_S:
             vm.certified_until = self.world.now() + CERTIFIED_S

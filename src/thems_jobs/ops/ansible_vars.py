@@ -40,11 +40,16 @@ def collect_variables(platform: Platform, tier: str) -> dict[str, Any]:
         found["zabbix_agent_server"] = get_server_address(platform.zabbix, platform.logs.vip if platform.logs else "")
         found["zabbix_agent_health"] = asdict(platform.tiers[tier].health)
     custom = read_custom(platform).select(platform, tier)
-    if custom.snippets:  # Ansible must not take them for templates
-        found["thems_snippets"] = {name: {"__ansible_unsafe": text} for name, text in custom.snippets.items()}
+    if custom.snippets:
+        found["thems_snippets"] = mark_unsafe(custom.snippets)
     if custom.roles:
         found["thems_custom_roles"] = [{"name": name, "digest": digest} for name, digest in custom.roles.items()]
     return found | get_effects(platform, tier).variables(platform, tier)
+
+
+def mark_unsafe(texts: Mapping[str, str]) -> dict[str, Any]:
+    """Return texts, by name, in the form that Ansible does not take for templates."""
+    return {name: {"__ansible_unsafe": text} for name, text in texts.items()}
 
 
 def collect_secrets(platform: Platform, tier: str) -> dict[str, Any]:

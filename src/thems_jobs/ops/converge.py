@@ -1,7 +1,9 @@
 """The step `converge`: the configuration of VMs with Ansible."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
 
+from thems_jobs.clients import snippets
 from thems_jobs.clients.ansible import translate_error
 from thems_jobs.config.custom_folder import read_custom
 from thems_jobs.core.config_digest import get_roles_digest
@@ -11,9 +13,9 @@ from thems_jobs.core.machines.capacity import is_serving
 from thems_jobs.core.plan import Step
 from thems_jobs.core.roles import registry
 from thems_jobs.core.schema.platform import Platform
-from thems_jobs.errors import StepFailed
+from thems_jobs.errors import StepFailed, ThemsError
 from thems_jobs.ops import canary
-from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables
+from thems_jobs.ops.ansible_vars import collect_secrets, collect_variables, mark_unsafe
 from thems_jobs.ops.binaries import converge_with_binaries
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.roles.registry import get_effects
@@ -37,26 +39,50 @@ def converge(
         return _converge_batch(platform, clients, facts, steps)
     usage, others = registry.compute_tier_usages(platform, facts)[tier], [s for s in steps if s not in careful]
     results = _converge_batch(platform, clients, facts, others) if others else {}
+    # If none works, there is nothing to lose, and the new configuration may be the repair.
+    works = any(not _find_problem(platform, clients, facts, step) for step in careful)
     for step in sorted(careful, key=lambda one: usage.get(one.target).holds_vip or usage.get(one.target).goes_last):
         error = next((result.error for result in results.values() if result.error), None)
-        error = error or mark_outdated(step).error
-        results[step.key] = StepResult(error) if error else _converge_and_test(platform, clients, facts, step)
+        if error := error or mark_outdated(step).error:
+            results[step.key] = StepResult(error)
+        elif works:
+            results[step.key] = _converge_and_test(platform, clients, facts, step)
+        else:
+            results |= _converge_batch(platform, clients, facts, [step])
     return results
 
 
+def _find_problem(platform: Platform, clients: Clients, facts: Facts, step: Step) -> str:
+    """Return why a VM fails its smoke test; "" if it passes."""
+    error = canary.repeat_smoke_test(platform, clients, facts, facts.machines[step.target]).error
+    return error.detail if error else ""
+
+
 def _converge_and_test(platform: Platform, clients: Clients, facts: Facts, step: Step) -> StepResult:
-    """Configure a serving VM. That fails if the VM passed its smoke test before, and no longer does."""
+    """Configure a serving VM. If it fails its smoke test afterwards, roll its snippets back."""
     machine = facts.machines[step.target]
-    worked = canary.repeat_smoke_test(platform, clients, facts, machine).error is None
+    try:
+        digest, previous = snippets.fetch_applied(clients.ssh, machine.name, machine.address)
+    except ThemsError as error:
+        return StepResult(error)
     done = _converge_batch(platform, clients, facts, [step])[step.key]
-    if worked and not done.error and (found := canary.repeat_smoke_test(platform, clients, facts, machine).error):
-        detail = f"with the new configuration, its smoke test fails: {found.detail}"
-        remedy = "The tier's next VMs were not changed. Revert the change in custom/, then run: thems-jobs provision"
-        return StepResult(StepFailed(machine.name, detail, remedy, "converge-failed"))
-    return done
+    if done.error or not (problem := _find_problem(platform, clients, facts, step)):
+        return done
+    rollback = {"thems_snippets": mark_unsafe(previous), "thems_roles_digest": digest, "thems_custom_roles": []}
+    failure = _converge_batch(platform, clients, facts, [step], rollback)[step.key].error
+    remedy = "The tier's next VMs were not changed. Correct custom/, then run: thems-jobs provision"
+    if failure or _find_problem(platform, clients, facts, step):
+        state = f"The rollback failed: {failure.detail}" if failure else "It fails with its previous snippets too."
+        remedy += f" --replace {machine.name}"
+    else:
+        state = "It has its previous snippets again, and passes."
+    detail = f"with the new configuration, its smoke test fails: {problem.rstrip('.')}. {state}"
+    return StepResult(StepFailed(machine.name, detail, remedy, "converge-failed"))
 
 
-def _converge_batch(platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step]) -> dict[str, StepResult]:
+def _converge_batch(
+    platform: Platform, clients: Clients, facts: Facts, steps: Sequence[Step], overrides: Mapping[str, Any] = {},
+) -> dict[str, StepResult]:  # fmt: skip
     """Configure VMs of one tier in a single Ansible run."""
     machines = [facts.machines[step.target] for step in steps]
     tier = machines[0].tier
@@ -64,11 +90,11 @@ def _converge_batch(platform: Platform, clients: Clients, facts: Facts, steps: S
         **collect_variables(platform, tier), **collect_secrets(platform, tier),
         **get_effects(platform, tier).observed_variables(facts),
         "thems_roles_digest": get_roles_digest(facts.configurations.get(tier, "")),
-        "thems_ssh_key": clients.ssh.public_key, "thems_custom_folder": platform.custom_folder,
+        "thems_ssh_key": clients.ssh.public_key, "thems_custom_folder": platform.custom_folder, **overrides,
     }  # fmt: skip
     template = facts.get_template(tier)
     baked_from = {get_roles_digest(machine.converged) or (template.roles if template else "") for machine in machines}
-    rebake = bool(baked_from - {variables["thems_roles_digest"]})
+    rebake = bool(overrides or baked_from - {variables["thems_roles_digest"]})
     hosts = {machine.name: (machine.address, machine.host_key) for machine in machines}
     errors = converge_with_binaries(
         platform, tier, clients.binaries, clients.ansible.converge, hosts, variables, rebake

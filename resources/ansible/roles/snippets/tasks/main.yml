@@ -11,3 +11,15 @@
     cmd: thems-snippets check {{ snippets_server }}
     stdin: "{{ thems_snippets | to_json }}"
   changed_when: false
+
+- name: Create the directory for the snippets
+  ansible.builtin.file:
+    path: /var/lib/thems-snippets
+    state: directory
+    mode: "0755"
+
+- name: Store the snippets for a rollback
+  ansible.builtin.copy:
+    dest: /var/lib/thems-snippets/{{ thems_roles_digest | default('by hand') }}.json
+    content: "{{ thems_snippets | to_json }}"
+    mode: "0644"

@@ -1,0 +1,67 @@
+"""Snippets that the service's parser accepts, but that break a tier's work."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.simulation.schedules import Schedule, provision_wish
+from tests.simulation.test_canaries import halted, open_shop
+from tests.simulation.test_os_upgrade import done
+from tests.simulation.world import Vm
+from tests.support.custom_examples import write_custom
+
+GOOD, BAD = {"haproxy/a.cfg": "http-response set-header A b"}, {"haproxy/a.cfg": "http-request deny"}
+
+
+@pytest.fixture
+def schedule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Schedule:
+    """A shop whose load balancers have GOOD."""
+    (tmp_path / "ca.pem").write_text("the database's CA")
+    monkeypatch.chdir(tmp_path)
+    schedule = open_shop()
+    commit(schedule, GOOD)
+    done(schedule, provision_wish(schedule.platform))
+    assert list_snippets(schedule) == [GOOD, GOOD]
+    return schedule
+
+
+def commit(schedule: Schedule, snippets: dict[str, str]) -> None:
+    write_custom(Path(), snippets)
+    for vm in schedule.in_use("lb"):
+        schedule.restamp(vm, converged="an earlier configuration")
+
+
+def list_snippets(schedule: Schedule) -> list[dict[str, str]]:
+    """Return those of the standby, then those of the VIP holder."""
+    return [vm.snippets for vm in sorted(schedule.in_use("lb"), key=lambda vm: vm is schedule.world.current_holder())]
+
+
+def test_a_snippet_that_fails_the_smoke_test_is_rolled_back_in_every_run(schedule: Schedule) -> None:
+    schedule.world.is_faulty = lambda vm: vm.snippets == BAD
+    commit(schedule, BAD)
+    for _ in range(2):
+        assert (
+            "previous snippets again" in halted(schedule, provision_wish(schedule.platform), "converge-failed").message
+        )
+        assert list_snippets(schedule) == [GOOD, GOOD]
+
+
+def test_damage_that_a_rollback_does_not_undo_reaches_no_second_vm(schedule: Schedule) -> None:
+    damaged = set[str]()
+
+    def is_faulty(vm: Vm) -> bool:
+        damaged.update([vm.name] if vm.snippets == BAD else [])
+        return vm.name in damaged
+
+    schedule.world.is_faulty = is_faulty
+    commit(schedule, BAD)
+    for _ in range(2):
+        assert "previous snippets too" in halted(schedule, provision_wish(schedule.platform), "converge-failed").message
+    assert len(damaged) == 1
+
+
+def test_a_tier_that_fails_everywhere_gets_the_new_snippets(schedule: Schedule) -> None:
+    schedule.world.is_faulty = lambda vm: vm.snippets == GOOD
+    commit(schedule, repair := {"haproxy/a.cfg": "http-response del-header A"})
+    done(schedule, provision_wish(schedule.platform))
+    assert list_snippets(schedule) == [repair, repair]
