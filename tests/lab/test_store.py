@@ -11,7 +11,6 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,8 +19,9 @@ import pytest
 import yaml
 
 from tests.lab.archived import NAME, archive_of
+from tests.lab.database_shop import DatabaseShop, ShopWithPlatform
 from tests.lab.real_lab import Lab
-from tests.lab.shop import Run, Shop, Vm, kill_in_turn
+from tests.lab.shop import Vm, kill_in_turn
 from tests.lab.store_shop import KEY, Objects, in_use, new_authority, platform_with_store, store_is_whole, store_told
 from tests.support.balancer_lab import BalancerLab
 from tests.support.ports import free_port
@@ -36,15 +36,8 @@ PROGRAMS = ("etcd", "master", "volume", "filer", "s3")
 BACK_S = 60  # from killing a service until its node reads and writes objects again
 
 
-@dataclass
-class StoreShop:
+class StoreShop(ShopWithPlatform):
     """A platform's object storage, operated through the command line."""
-
-    shop: Shop
-    platform: Path
-
-    def do(self, *arguments: str, exit_code: int = 0) -> Run:
-        return self.shop.run(*arguments, platform=self.platform, exit_code=exit_code)
 
     def machines(self) -> list[Vm]:
         return self.shop.tier("store")
@@ -85,10 +78,10 @@ class StoreShop:
 @pytest.fixture
 def store(fresh_lab: Lab, tmp_path: Path) -> Iterator[StoreShop]:
     """Newly provisioned object storage with three nodes."""
-    shop = Shop(fresh_lab.layout, fresh_lab.client, tmp_path)
+    shop = DatabaseShop(fresh_lab.layout, fresh_lab.client, tmp_path)
     store = StoreShop(shop, platform_with_store(shop))
-    store.do("template", "build", "store", "--yes")
-    store.do("provision", "store", "--yes")
+    store.run("template", "build", "store", "--yes")
+    store.run("provision", "store", "--yes")
     yield store
     shop.end_runs()
 
@@ -144,7 +137,7 @@ def test_provision_admits_a_node_whose_etcd_member_was_removed(store: StoreShop)
     first, _, removed = store.machines()
     store.shop.ssh(first, "sudo", "thems-store", "forget", "--address", removed.address)
     eventually(lambda: not store.show(removed)["joined"], "the removed member keeps running", 60)
-    store.do("provision", "store", "--yes")
+    store.run("provision", "store", "--yes")
     eventually(store.is_whole, "the store is not healthy after a node was admitted again", 180)
 
 
@@ -153,21 +146,21 @@ def test_the_key_and_the_ca_are_rotated_while_objects_are_written_and_read(store
     with in_use(store.shop, [vm.address for vm in store.machines()]) as objects:
         (store.shop.folder / KEY).write_text(secrets.token_hex(20))
         objects.secrets.append((store.shop.folder / KEY).read_text())  # clients know both, as web servers do
-        store.do("provision", "store", "--yes")
+        store.run("provision", "store", "--yes")
         del objects.secrets[0]
         objects.wait_for_more()
         told(objects, "another key")
         authority, _ = new_authority(store.shop)
-        store.do("provision", "store", "--yes")
+        store.run("provision", "store", "--yes")
         objects.wait_for_more()
         told(objects, "another authority")
     objects.expect_all()
     assert store.shop.ssh(first, "sudo", "cat", "/etc/thems-store/ca.pem") == authority.read_text()
     assert store.started() == started, "SeaweedFS was restarted"
     assert store.is_whole()
-    assert "Nothing to do" in store.do("provision", "store", "--yes").said
+    assert "Nothing to do" in store.run("provision", "store", "--yes").said
     # The cluster accepts a node that has only ever had the new CA.
-    store.do("provision", "store", "--replace", first.name, "--yes")
+    store.run("provision", "store", "--replace", first.name, "--yes")
     eventually(store.is_whole, "the store is not healthy after a VM was replaced", 180)
 
 
@@ -240,9 +233,9 @@ def kill_a_machine(store: StoreShop, objects: Objects) -> None:
     dead, other, _ = store.machines()
     store.power(dead, "stop")
     objects.wait_for_more()
-    refused = store.do("provision", "store", "--replace", other.name, "--yes", exit_code=4)
+    refused = store.run("provision", "store", "--replace", other.name, "--yes", exit_code=4)
     assert "store-node-down" in refused.said or "store-under-replicated" in refused.said, refused.said
-    store.do("provision", "store", "--yes")
+    store.run("provision", "store", "--yes")
     eventually(store.is_whole, "the store is not healthy after a VM was off", 180)
     told(objects, "a VM off")
 
@@ -266,7 +259,7 @@ def grow_and_shrink(store: StoreShop, objects: Objects) -> None:
 def replace_a_dead_machine(store: StoreShop, objects: Objects) -> None:
     dead, began = store.machines()[0], time.monotonic()
     store.power(dead, "stop")
-    store.do("provision", "store", "--replace", dead.name, "--yes")
+    store.run("provision", "store", "--replace", dead.name, "--yes")
     assert dead.name not in {vm.name for vm in store.machines()}
     objects.addresses[:] = [vm.address for vm in store.machines()]
     eventually(store.is_whole, "the store is not healthy after a dead VM was replaced", 180)
@@ -312,19 +305,19 @@ def switch_everything_off(store: StoreShop, objects: Objects) -> None:
     eventually(store.is_whole, "the store does not come back by itself", 120)
     print(f"back {time.monotonic() - began:.0f} s after the power")
     objects.expect_all()
-    assert "Nothing to do" in store.do("provision", "store", "--yes").said
+    assert "Nothing to do" in store.run("provision", "store", "--yes").said
 
 
 def lose_all_names(store: StoreShop, objects: Objects) -> None:
     """Follow the metadata recovery in docs/how-to/object-store.md."""
-    store.do("backup", "--yes")
+    store.run("backup", "--yes")
     (saved,) = (store.shop.folder / "names").glob("*.tar.gz")
     first, *_ = vms = store.machines()
     for vm in vms:
         store.shop.ssh(vm, "sudo", "thems-store", "rejoin")
     store.shop.ssh(first, "sudo", "thems-store", "join", "--new")
     eventually(lambda: store.show(first)["ready"], "the first VM does not start", 60)
-    store.do("provision", "store", "--yes")
+    store.run("provision", "store", "--yes")
     store.shop.ssh(first, "sudo", "thems-store", "load-names", given=saved)
     eventually(store.is_whole, "the store is not healthy", 120)
     objects.expect_all()
@@ -344,7 +337,7 @@ def let_old_versions_expire(store: StoreShop, objects: Objects) -> None:
         for content in (b"old", b"new"):
             client.put_object("uploads", "hat.jpg", io.BytesIO(content), len(content))
     assert versions() == [b"new", b"old"]
-    store.do("backup", "--yes")
+    store.run("backup", "--yes")
     *_, saved = sorted((store.shop.folder / "names").glob("*.tar.gz"))
     store.shop.ssh(first, "sudo", "thems-store", "load-names", "--force", given=a_month_older(saved))
     assert versions() == [b"new"]

@@ -2,13 +2,15 @@
 
 import os
 import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
 from tests.lab.database_shop import DatabaseShop
 from tests.lab.real_lab import connect
-from tests.lab.test_first_day import empty_cluster, open_with_all_parts, read_commands
+from tests.lab.test_first_day import Terminal, empty_cluster, open_with_all_parts, read_commands
 from tests.lab.wordpress_shop import shopping, uploading
 from tests.support.sandbox import CHECKOUT
 
@@ -27,20 +29,38 @@ def check_out(commit: str, folder: Path) -> str:
     return f"env PYTHONPATH={folder}/src thems-jobs"
 
 
-def test_a_running_platform_is_taken_over_without_a_failed_request(tmp_path: Path) -> None:
-    earlier = check_out(EARLIER, tmp_path / "earlier")
-    steps = "".join(read_commands("how-to/upgrade-thems-jobs.md", "Upgrade steps")).splitlines()
+@dataclass
+class EarlierPlatform:
+    """A platform with everything on, and the command of the earlier commit that built it."""
+
+    terminal: Terminal
+    program: str
+    shop: DatabaseShop
+
+
+@pytest.fixture
+def earlier(tmp_path: Path) -> Iterator[EarlierPlatform]:
+    program = check_out(EARLIER, tmp_path / "earlier")
     with empty_cluster(tmp_path, "shared") as terminal:
-        open_with_all_parts(terminal, earlier)
-        terminal.run(f"{earlier} backup --yes")
-        shop = DatabaseShop(terminal.layout, connect(terminal.layout), tmp_path)
-        vms = {vm.vmid for vm in shop.vms() if vm.status == "running"}
-        with shopping(shop), uploading(shop, pause_s=20) as uploads:
-            for step in (one for one in steps if not any(word in one for word in NEEDS_MORE)):
-                changes = step.split()[1:] in (["template", "build"], ["provision"], ["wordpress-update"])
-                print(terminal.run(f"{step} --yes" if changes else step))
-        assert uploads
-        assert {vm.vmid for vm in shop.vms() if vm.status == "running"} == vms, "no VM is replaced"
-        assert " in all" not in terminal.run("thems-jobs provision"), "nothing is left to do"
-        terminal.run("thems-jobs backup --yes")
-        terminal.run("thems-jobs restore-test --yes")
+        open_with_all_parts(terminal, program)
+        terminal.run(f"{program} backup --yes")
+        yield EarlierPlatform(terminal, program, DatabaseShop(terminal.layout, connect(terminal.layout), tmp_path))
+
+
+def take_over(terminal: Terminal, shop: DatabaseShop) -> None:
+    """Follow the how-to. No request may fail, and no VM may be replaced."""
+    steps = "".join(read_commands("how-to/upgrade-thems-jobs.md", "Upgrade steps")).splitlines()
+    vms = {vm.vmid for vm in shop.vms() if vm.status == "running"}
+    with shopping(shop), uploading(shop, pause_s=20) as uploads:
+        for step in (one for one in steps if not any(word in one for word in NEEDS_MORE)):
+            changes = step.split()[1:] in (["template", "build"], ["provision"], ["wordpress-update"])
+            print(terminal.run(f"{step} --yes" if changes else step))
+    assert uploads
+    assert {vm.vmid for vm in shop.vms() if vm.status == "running"} == vms, "no VM is replaced"
+    assert " in all" not in terminal.run("thems-jobs provision"), "nothing is left to do"
+    terminal.run("thems-jobs backup --yes")
+    terminal.run("thems-jobs restore-test --yes")
+
+
+def test_a_running_platform_is_taken_over_without_a_failed_request(earlier: EarlierPlatform) -> None:
+    take_over(earlier.terminal, earlier.shop)

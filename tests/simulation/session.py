@@ -18,11 +18,12 @@ from thems_jobs.clients.proxmox import Resources, Task, VmConfig
 from thems_jobs.clients.snippets import APPLIED_SCRIPT
 from thems_jobs.clients.ssh import CommandResult
 from thems_jobs.core.facts import BackendList, Storage, TemplateImage, Unknown
-from thems_jobs.core.machines.packages import Packages, TemplatePackages, UpgradeResult
+from thems_jobs.core.machines.packages import Packages, TemplatePackages
 from thems_jobs.core.record import Record
 from thems_jobs.core.roles.database.facts import Backup, Member, MemberState, PasswordState, Proxy
 from thems_jobs.core.roles.database.retention import RetentionPolicy, expired_backups
 from thems_jobs.errors import StepFailed, Transient, Unreachable
+from thems_vm.system.results import UpgradeReport
 
 T = TypeVar("T")
 RECORD_ATTEMPTS = 5
@@ -392,13 +393,13 @@ class PackagesOfRun:
     def prepare(self, name: str, address: str, _wanted: TemplatePackages) -> None:
         self._session.write(lambda: self._machines.offered(name, address))
 
-    def upgrade(self, name: str, address: str, wanted: TemplatePackages) -> UpgradeResult:
+    def upgrade(self, name: str, address: str, wanted: TemplatePackages) -> UpgradeReport:
         self._session.write(lambda: self._machines.change_packages(name, address, wanted.build))
-        return UpgradeResult({"openssl": ("1", "2")}, (), (), restart=True)
+        return UpgradeReport({"openssl": ("1", "2")}, [], [], restart=True)
 
-    def revert(self, name: str, address: str) -> UpgradeResult:
+    def revert(self, name: str, address: str) -> UpgradeReport:
         self._session.write(lambda: self._machines.change_packages(name, address, ""))
-        return UpgradeResult({"openssl": ("2", "1")}, (), (), restart=True)
+        return UpgradeReport({"openssl": ("2", "1")}, [], [], restart=True)
 
 
 class WebOfRun:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from tenacity import Retrying, retry_if_exception_type, stop_after_attempt
 
-from thems_jobs.core.machines.packages import Packages, TemplatePackages, Update, UpgradeResult
+from thems_jobs.core.machines.packages import Packages, TemplatePackages, Update
 from thems_jobs.errors import Refused, StepFailed, Transient, Unreachable, parsing_response
 from thems_jobs.results import parse_result
 from thems_vm.common.errors import BUSY, PRECONDITION
@@ -76,18 +76,18 @@ class MachinePackages:
         """Download the packages for `upgrade`. Raise Refused if the VM cannot be upgraded to this list."""
         self._run(name, address, "prepare", UPGRADE_S, wanted.text)
 
-    def upgrade(self, name: str, address: str, wanted: TemplatePackages) -> UpgradeResult:
+    def upgrade(self, name: str, address: str, wanted: TemplatePackages) -> UpgradeReport:
         """Upgrade a VM to exactly a template's package versions. Do nothing if it already has them.
 
         Raise Refused if that is impossible (nothing is changed), or StepFailed if a package fails (call `revert`).
         """
         with self._calling(name, address, "upgrade", UPGRADE_S, wanted.text) as result:
-            return _upgraded(result)
+            return parse_result(UpgradeReport, result)
 
-    def revert(self, name: str, address: str) -> UpgradeResult:
+    def revert(self, name: str, address: str) -> UpgradeReport:
         """Roll back a VM's last upgrade. Idempotent; raise the same errors as `upgrade`."""
         with self._calling(name, address, "revert", UPGRADE_S) as result:
-            return _upgraded(result)
+            return parse_result(UpgradeReport, result)
 
     @contextmanager
     def _calling(self, name: str, address: str, command: str, timeout_s: float, stdin: str = "") -> Iterator[Any]:
@@ -123,8 +123,3 @@ def _packages(result: dict[str, Any]) -> Packages:
         for name, one in seen.pending.items()
     }
     return Packages(seen.release, seen.installed, tuple(seen.broken), pending, seen.refreshed_at)
-
-
-def _upgraded(result: dict[str, Any]) -> UpgradeResult:
-    done = parse_result(UpgradeReport, result)
-    return UpgradeResult(done.changed, tuple(done.lost), tuple(done.set_aside), done.restart)

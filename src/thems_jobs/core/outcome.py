@@ -9,10 +9,8 @@ from thems_jobs.core.canary import Verdict
 from thems_jobs.core.facts import Counters, Facts, Machine, Phase
 from thems_jobs.core.load_test import Result
 from thems_jobs.core.machines.capacity import describe_problem, is_serving
-from thems_jobs.core.plan import Action, Plan, Refusal
+from thems_jobs.core.plan import TEMPORARY, Action, Plan, Refusal
 from thems_jobs.core.roles.balancer import BalancerFacts
-
-TEMPORARY = "temporary"  # shown instead of the phase of a temporary VM
 
 
 class ExitCode(IntEnum):

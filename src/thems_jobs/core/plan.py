@@ -6,6 +6,8 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Literal
 
+TEMPORARY = "temporary"  # marks a temporary VM: as the note of its clone step, and instead of its phase in reports
+
 
 @dataclass(frozen=True)
 class ActionInfo:

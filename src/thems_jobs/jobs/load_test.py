@@ -16,8 +16,8 @@ from thems_jobs.core.facts import Facts, Machine
 from thems_jobs.core.humanize import format_count
 from thems_jobs.core.job import Job, StepResult
 from thems_jobs.core.load_test import Limits, Result, Stage
-from thems_jobs.core.outcome import TEMPORARY, ExitCode, Outcome
-from thems_jobs.core.plan import Action, Plan, Step
+from thems_jobs.core.outcome import ExitCode, Outcome
+from thems_jobs.core.plan import TEMPORARY, Action, Plan, Step
 from thems_jobs.core.planners import load_test as planner
 from thems_jobs.core.planners import shoppers
 from thems_jobs.core.planners.temporary_vms import find_temporary_vm

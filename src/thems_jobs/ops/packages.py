@@ -6,7 +6,7 @@ from thems_jobs.clients.proxmox import Resources
 from thems_jobs.core.facts import Facts, Machine, Phase, Unknown
 from thems_jobs.core.job import StepResult
 from thems_jobs.core.machines.identity import find_tier
-from thems_jobs.core.machines.packages import Packages, TemplatePackages, UpgradeResult, find_security_updates
+from thems_jobs.core.machines.packages import Packages, TemplatePackages, find_security_updates
 from thems_jobs.core.plan import Step
 from thems_jobs.core.record import Record
 from thems_jobs.core.roles.registry import RULES
@@ -14,6 +14,7 @@ from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import Refused, StepFailed, ThemsError, Transient, Unreachable
 from thems_jobs.ops.clients import Clients
 from thems_jobs.ops.inventory.ownership import classify_vms, select_candidate_rows
+from thems_vm.system.results import UpgradeReport
 
 NAMED_PACKAGES = 40  # in one message
 
@@ -194,7 +195,7 @@ def _list_of(clients: Clients, facts: Facts, machine: Machine, build: str) -> Te
     raise Transient(machine.name, f"no reachable peer has the package list of {build}.")
 
 
-def _restart(clients: Clients, machine: Machine, done: UpgradeResult) -> None:
+def _restart(clients: Clients, machine: Machine, done: UpgradeReport) -> None:
     if not done.restart:
         return
     errors = clients.ansible.restart({machine.name: (machine.address, machine.host_key)})
@@ -202,7 +203,7 @@ def _restart(clients: Clients, machine: Machine, done: UpgradeResult) -> None:
         raise StepFailed(machine.name, f"it did not come back after the reboot: {error}.")
 
 
-def _describe_upgrade(done: UpgradeResult) -> str:
+def _describe_upgrade(done: UpgradeReport) -> str:
     """Describe how many packages changed, and which previous versions can no longer be restored."""
     changed = f"{len(done.changed)} packages changed" if len(done.changed) != 1 else "1 package changed"
     return f"{changed}; the archive no longer has {', '.join(done.lost)}" if done.lost else changed

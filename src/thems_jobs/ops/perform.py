@@ -18,8 +18,8 @@ from thems_jobs.core.machines.identity import (
     read_stamp,
     write_stamp,
 )
-from thems_jobs.core.machines.lifecycle import TEMPORARY, cannot_start
-from thems_jobs.core.plan import Action, Step
+from thems_jobs.core.machines.lifecycle import cannot_start
+from thems_jobs.core.plan import TEMPORARY, Action, Step
 from thems_jobs.core.record import Intent, Record
 from thems_jobs.core.roles import registry
 from thems_jobs.core.rules import FULL_WEIGHT

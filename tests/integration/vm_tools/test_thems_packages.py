@@ -156,7 +156,7 @@ def test_a_vm_gets_the_template_s_versions_and_nothing_newer(tier: Tier) -> None
     assert template.versions == {"web": "1:1.1", "part": "1", "other": "5"}
     done = tier.serving.ask("upgrade", template)
     assert done.changed == {"web": ("1:1.0", "1:1.1"), "part": ("", "1")}
-    assert (done.lost, done.set_aside) == ((), ())
+    assert (done.lost, done.set_aside) == ([], [])
     assert tier.serving.versions == {"web": "1:1.1", "part": "1", "other": "5", "tool": "1"}
     assert tier.serving.ask("template") == template
     assert tier.serving.ask("upgrade", template) == done, "a repeated upgrade returns the same result"
@@ -183,7 +183,7 @@ def test_modified_conffiles_are_kept_without_a_prompt(tier: Tier) -> None:
     template = tier.bake(Package("web", "1.1", settings=new, postinst=asks))
     (tier.serving.path / "etc/ours.conf").write_text("as the roles want it\n")
     done = tier.serving.ask("upgrade", template)
-    assert done.set_aside == ("/etc/ours.conf",)
+    assert done.set_aside == ["/etc/ours.conf"]
     found = {path.name: path.read_text() for path in (tier.serving.path / "etc").glob("*.conf*")}
     assert found == {
         "ours.conf": "as the roles want it\n", "ours.conf.dpkg-dist": "from 1.1\n", "theirs.conf": "from 1.1\n",
@@ -269,7 +269,7 @@ def test_a_rollback_works_however_long_the_upgrade_was_postponed(tier: Tier) -> 
     template = tier.bake(Package("web", "1.1"))
     tier.serving.ask("refresh")
     tier.archive.remove("web", "1.0")
-    assert tier.serving.ask("upgrade", template).lost == ()
+    assert tier.serving.ask("upgrade", template).lost == []
     tier.serving.ask("revert")
     assert tier.serving.versions == {"web": "1.0"}
 

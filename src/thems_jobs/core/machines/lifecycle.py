@@ -10,7 +10,6 @@ from thems_jobs.core.schema.platform import Platform
 DRAIN_QUIET_S = 2.0  # a VM counts as drained once no connection has been seen for this long
 LOG_FLUSH_TIMEOUT_S = 60.0  # a VM's last log entries usually arrive within five seconds
 RESERVE_KEY = f"{Action.RESERVE_VMID} record"
-TEMPORARY = "temporary"  # the note of a clone step whose VM gets a temporary stamp
 ATTEMPTS = 3  # for a clone, start or stop, before giving up on the VM
 # A Proxmox worker that dies leaves its storage locked for two minutes. Each attempt waits ten seconds for the lock.
 LOCK_ATTEMPTS, LOCK_PAUSE_S = 5, 40.0

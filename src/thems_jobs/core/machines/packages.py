@@ -57,21 +57,6 @@ class TemplatePackages:
     build: str = ""
 
 
-@dataclass(frozen=True)
-class UpgradeResult:
-    """The result of an upgrade or its rollback. `changed`: versions before and after, by package; "" for none.
-
-    `lost` are old versions that the APT repository no longer has, so they cannot be restored. `set_aside` are locally
-    modified configuration files that were kept; the package's new ones are beside them, as NAME.dpkg-dist.
-    `restart`: packages have changed since the VM booted.
-    """
-
-    changed: Mapping[str, tuple[str, str]]
-    lost: tuple[str, ...]
-    set_aside: tuple[str, ...]
-    restart: bool = False
-
-
 def find_security_updates(machines: Iterable[Packages | Unknown], now: float) -> dict[str, float] | Unknown:
     """Return the security updates pending on any of the VMs: by package, since when. Unknown without a fresh index."""
     fresh = [m for m in machines if isinstance(m, Packages) and m.refreshed_at > now - STALE_INDEX_S]

@@ -19,8 +19,8 @@ from thems_jobs.core.facts import (
 )
 from thems_jobs.core.machines.identity import choose_vmids, find_tier, get_address
 from thems_jobs.core.machines.idle import exclude_idle_vms
-from thems_jobs.core.machines.lifecycle import DRAIN_QUIET_S, TEMPORARY, cannot_start
-from thems_jobs.core.plan import Action, Plan, Step, find_ready_steps
+from thems_jobs.core.machines.lifecycle import DRAIN_QUIET_S, cannot_start
+from thems_jobs.core.plan import TEMPORARY, Action, Plan, Step, find_ready_steps
 from thems_jobs.core.planners.external_buckets import predict_bucket
 from thems_jobs.core.record import Intent
 from thems_jobs.core.roles.registry import RULES

@@ -9,8 +9,9 @@ from dataclasses import replace
 from thems_jobs.core.facts import Facts, Machine, Phase
 from thems_jobs.core.machines import gates, idle
 from thems_jobs.core.machines.capacity import relax_placement
-from thems_jobs.core.machines.lifecycle import TEMPORARY, UNTIL_CONFIGURED, can_retry, plan_removal, plan_serving
+from thems_jobs.core.machines.lifecycle import UNTIL_CONFIGURED, can_retry, plan_removal, plan_serving
 from thems_jobs.core.plan import (
+    TEMPORARY,
     Action,
     Change,
     Plan,

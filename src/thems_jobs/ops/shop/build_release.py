@@ -13,7 +13,7 @@ from typing import Any
 from thems_jobs import __version__, resources
 from thems_jobs.clients.git import Repository
 from thems_jobs.clients.releases import Archives, Content, describe_component, read_folder, read_zip
-from thems_jobs.clients.releases.components import SpooledContent, compute_checksum, find_main_file, parse_headers
+from thems_jobs.clients.releases.components import compute_checksum, find_main_file, parse_headers
 from thems_jobs.clients.wordpress_org import WordPressOrg
 from thems_jobs.config.site_file import read_lock, write_lock
 from thems_jobs.config.yaml_loader import read_text
@@ -166,8 +166,8 @@ class ReleaseBuilder:
     def build_release(self, parts: Mapping[str, Locked]) -> str:
         """Build a release from these components and return its ID."""
         listed = {key: part for key, part in parts.items() if not key.startswith(SITE)}
-        files = SpooledContent(self._files(listed))  # of two files with one path, the later wins
-        return self.archives.build(files.items())
+        files = {path: (content, name) for path, content, name in self._files(listed)}  # the later of a path wins
+        return self.archives.build((path, content[name]) for path, (content, name) in files.items())
 
     def _translations(self, parts: Mapping[str, Locked]) -> dict[str, Locked]:
         """Return the language packs of all components. They change over time, so they are downloaded again."""
@@ -312,8 +312,8 @@ class ReleaseBuilder:
         self.taken[url] = describe_component(key, content, url, sha256)
         return self.taken[url]
 
-    def _files(self, parts: Mapping[str, Locked]) -> Iterator[tuple[str, bytes]]:
-        """Yield (path, content) for the release in a fixed order, without the plugins and themes bundled in core."""
+    def _files(self, parts: Mapping[str, Locked]) -> Iterator[tuple[str, Content, str]]:
+        """Yield (path, content that has it, name there) in a fixed order, without core's plugins and themes."""
         for key, part in parts.items():
             may_stay = self.old.parts.get(key) == part and (not self.force or key in self.unavailable)
             if part.source not in self.contents and may_stay and key in self.current_components:
@@ -327,15 +327,15 @@ class ReleaseBuilder:
         self._check_writable(of)
         for name in sorted(of[CORE]):
             if not name.startswith(("wp-content/plugins/", "wp-content/themes/")) and name != "wp-config.php":
-                yield name, of[CORE][name]
+                yield name, of[CORE], name
         for key in sorted(key for key in parts if "/" in key):
             folder = key.rpartition("/")[0] if key.startswith(LANGUAGES) else key
             for name in sorted(of[key]):
-                yield f"wp-content/{folder}/{name}", of[key][name]
-        yield from self.additions.list_files(of)
-        yield from sorted(of[BUNDLED_KEY].items())
+                yield f"wp-content/{folder}/{name}", of[key], name
+        added = dict(self.additions.list_files(of)) | dict(sorted(of[BUNDLED_KEY].items()))
         settings = self._manifest(of) | self._list_directories() | self.additions.build_settings()
-        yield MANIFEST, json.dumps(settings, sort_keys=True).encode()
+        added[MANIFEST] = json.dumps(settings, sort_keys=True).encode()
+        yield from ((path, added, path) for path in added)
 
     def _manifest(self, of: Mapping[str, Content]) -> dict[str, object]:
         """Return the content of .release.json: the active plugins and theme, and the smoke test pages."""
