@@ -1,5 +1,6 @@
 """A platform that an earlier commit built is upgraded as the how-to says, while customers buy and editors upload."""
 
+import json
 import os
 import subprocess
 from collections.abc import Iterator
@@ -42,6 +43,9 @@ class EarlierPlatform:
 def earlier(tmp_path: Path) -> Iterator[EarlierPlatform]:
     program = check_out(EARLIER, tmp_path / "earlier")
     with empty_cluster(tmp_path, "shared") as terminal:
+        options = json.loads(terminal.layout.init_options.read_text())
+        del options["backups"]  # a later option
+        terminal.layout.init_options.write_text(json.dumps(options))
         open_with_all_parts(terminal, program)
         terminal.run(f"{program} backup --yes")
         yield EarlierPlatform(terminal, program, DatabaseShop(terminal.layout, connect(terminal.layout), tmp_path))
