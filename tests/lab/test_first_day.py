@@ -260,6 +260,7 @@ def open_with_all_parts(terminal: Terminal, program: str = "thems-jobs") -> None
     terminal.init(program)
     for part in ("https", "zabbix", "page-cache"):
         terminal.run(f"thems-jobs lab {part}")
+    terminal.run("thems-jobs fetch-binaries")  # an earlier version cannot do that from inside the lab's network
     assert "The shop is open: https://" in terminal.run(f"{program} up --yes")
 
 
