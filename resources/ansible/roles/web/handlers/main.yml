@@ -4,10 +4,6 @@
     daemon_reload: true
   listen: Restart the blue-green PHP-FPM instances
 
-- name: Restart thems-uploads if it is running
-  ansible.builtin.shell: systemctl daemon-reload && systemctl try-restart thems-uploads  # noqa: command-instead-of-module
-  changed_when: true
-
 - name: Restart the blue-green PHP-FPM instances
   ansible.builtin.command: thems-release renew
   changed_when: true

@@ -74,12 +74,12 @@
   args:
     creates: /srv/shop/shared/store
 
+# A restart would fail the uploads in progress. The next OS upgrade replaces the VM, with connection draining.
 - name: Install thems-uploads
   ansible.builtin.copy:
     src: "{{ thems_programs }}/thems-uploads"
     dest: /usr/local/sbin/thems-uploads
     mode: "0755"
-  notify: Restart thems-uploads if it is running
 
 - name: Install sendmail for PHP's mail()
   ansible.builtin.copy:
@@ -198,7 +198,7 @@
     src: thems-uploads.service.j2
     dest: /etc/systemd/system/thems-uploads.service
     mode: "0644"
-  notify: Restart thems-uploads if it is running
+  notify: Reload the systemd units
 
 - name: Allow other users to access the FUSE mount
   ansible.builtin.lineinfile:
