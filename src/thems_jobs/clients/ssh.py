@@ -33,6 +33,7 @@ TRIES = 3  # hosts to try before reporting a rejected key
 DENIED = "Permission denied"
 OTHER_HOST_KEY = "Host key verification failed"
 UNVERIFIED = ("ControlPath=none", "StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null")
+RECENT_S = 10.0  # for this long, a successful call proves the host key
 PERSIST_S = 60  # an idle connection is closed after this time, even if thems-jobs has exited
 
 
@@ -59,6 +60,7 @@ class Ssh:
         self._known_hosts = run_dir.absolute() / "known_hosts"
         self._keys: dict[str, str] = {}
         self._mismatches: set[str] = set()  # hosts that presented another key since they were last asked about
+        self._responded_at: dict[str, float] = {}  # by host, if its last call succeeded (monotonic seconds)
         self._lock = threading.Lock()
         # A socket's path may have at most 107 bytes, and ssh appends a random suffix, so it cannot be in run_dir.
         self._sockets = PrivateTempDir()
@@ -169,7 +171,9 @@ class Ssh:
         Raise Unreachable if the host does not respond, its host key differs, or `timeout_s` expires.
         Raise UsageError if the private key file is missing.
         """
-        return self._execute(address, self._arguments(address, command), command[0], stdin, timeout_s)
+        result = self._execute(address, self._arguments(address, command), command[0], stdin, timeout_s)
+        self._responded_at[address] = time.monotonic()
+        return result
 
     def run_unverified(self, address: str, command: Sequence[str], timeout_s: float = 30.0) -> CommandResult:
         """Run a command on a host whose key cannot be verified yet. Never pass a secret, and distrust the result.
@@ -185,6 +189,7 @@ class Ssh:
         self, address: str, arguments: Sequence[str], program: str, stdin: str | IO[bytes], timeout_s: float
     ) -> CommandResult:
         given: dict[str, Any] = {"input": stdin} if isinstance(stdin, str) else {"stdin": stdin}
+        self._responded_at.pop(address, None)
         try:
             done = subprocess.run(
                 arguments, **given, capture_output=True, text=True, errors="replace", timeout=timeout_s, check=False
@@ -224,9 +229,10 @@ class Ssh:
     def has_other_host_key(self, address: str) -> bool:
         """Return whether the host presents another key than the trusted one. False if no call has got that far.
 
-        A recent failed call counts, so that sshd's PerSourcePenalties is not provoked further.
+        A recent call counts. If it failed, sshd's PerSourcePenalties is thus not provoked further.
         """
-        if address not in self._mismatches:
+        is_recent = time.monotonic() - RECENT_S < self._responded_at.get(address, -math.inf)
+        if address not in self._mismatches and not is_recent:
             with suppress(Unreachable):
                 self.run(address, ["true"], timeout_s=3 * CONNECT_TIMEOUT_S)
         found = address in self._mismatches
@@ -291,6 +297,7 @@ class Ssh:
         return ["ssh", *self.options, f"{self.user}@{address}", "--", shlex.join(command)]
 
     def _drop(self, address: str) -> None:
+        self._responded_at.pop(address, None)
         arguments = ["ssh", *self.options, "-O", "exit", f"{self.user}@{address}"]
         subprocess.run(arguments, capture_output=True, timeout=CONNECT_TIMEOUT_S, check=False)
 

@@ -82,3 +82,12 @@ def test_an_unverified_connection_is_neither_shared_nor_remembered(picky: Ssh, t
     assert (tmp_path / "known_hosts").read_text() == known
     with pytest.raises(Unreachable, match="host key has not been read"):
         picky.run("192.0.2.77", ["true"])
+
+
+def test_a_successful_call_proves_the_host_key_until_another_is_trusted(picky: Ssh, tmp_path: Path) -> None:
+    picky.run("192.0.2.4", ["hostname"])
+    assert not picky.has_other_host_key("192.0.2.4")
+    assert "-- true" not in (tmp_path / "tried").read_text()
+    picky.trust_host_keys({"192.0.2.4": "ssh-ed25519 BBBB"})
+    picky.has_other_host_key("192.0.2.4")
+    assert "-- true" in (tmp_path / "tried").read_text()
