@@ -38,9 +38,10 @@ def validate(
 ) -> None:
     """Check the configuration files offline.
 
-    Checks the platform file, the site manifest, its lock file and the event calendar. Reads no secrets.
+    Checks the platform file, customizations, the site manifest, its lock file and the event calendar. Reads no secrets.
     """
     from thems_jobs.cli.parameters import ScaleOptions, read_scale
+    from thems_jobs.config.custom_folder import read_custom
     from thems_jobs.config.json_schema import build_json_schema
     from thems_jobs.config.platform_file import format_expanded
     from thems_jobs.config.site_file import check_folders, get_lock_path, read_lock
@@ -57,6 +58,10 @@ def validate(
         print(format_expanded(invocation.platform_file), end="")
         return
     print(f"✓ platform file: {invocation.platform_file}")
+    if names := [*(custom := read_custom(platform)).names, *custom.hooks]:
+        print(f"✓ customizations: {', '.join(names)}")
+    else:
+        print(f"- customizations not checked: none were found in {platform.custom_folder}")
     if not manifest and platform.shop and not platform.shop.repository:
         manifest = Path(platform.shop.manifest)
     lock = manifest and get_lock_path(manifest)

@@ -4,7 +4,10 @@ import hashlib
 import os
 import re
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
+
+import yaml
 
 from thems_jobs.config.yaml_loader import read_text
 from thems_jobs.core.custom import ALL_TIERS, HOOKED_JOBS, SERVICES, Custom, find_protected
@@ -13,6 +16,7 @@ from thems_jobs.errors import UsageError
 
 SNIPPET_LIMIT = 64 * 1024  # bytes
 NAME = re.compile(r"[\w.-]+", re.ASCII)
+ROLE_YAML = ("tasks", "handlers", "defaults", "vars", "meta")
 HOOKS = {f"{when}-{job}" for when in ("pre", "post") for job in HOOKED_JOBS}
 
 
@@ -76,6 +80,21 @@ def _check_roles(platform: Platform, group: Path) -> Iterator[str]:
     for role in _list(group):
         if not NAME.fullmatch(role.name) or not any(role.glob("tasks/main.y*ml")):
             yield f"{role}: expected an Ansible role, with tasks/main.yml."
+        for file in sorted(file for folder in ROLE_YAML for file in role.glob(f"{folder}/*.y*ml")):
+            if mistake := _find_yaml_mistake(file.read_bytes()):
+                yield f"{file}:{mistake}"
+
+
+@cache
+def _find_yaml_mistake(content: bytes) -> str:
+    """Return "LINE: sentence", or "". Nothing is constructed, so Ansible's own tags are accepted."""
+    try:
+        yaml.compose(content, yaml.CSafeLoader)
+    except yaml.MarkedYAMLError as error:
+        return f"{error.problem_mark.line + 1 if error.problem_mark else 1}: invalid YAML: {error.problem}."
+    except yaml.YAMLError:
+        return "1: expected text in UTF-8."
+    return ""
 
 
 def _check_hook(path: Path) -> Iterator[str]:
@@ -83,6 +102,8 @@ def _check_hook(path: Path) -> Iterator[str]:
         yield f"{path}: expected pre-JOB or post-JOB, where JOB is one of {', '.join(HOOKED_JOBS)}."
     elif not (path.is_file() and os.access(path, os.X_OK)):
         yield f"{path}: expected an executable file. Run chmod +x on it, and commit that."
+    elif re.match(rb"#!.*\r", path.read_bytes()):
+        yield f"{path}:1: found Windows line endings, so its interpreter would not be found. Convert them."
 
 
 def _digest_files(role: Path) -> str:

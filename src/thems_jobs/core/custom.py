@@ -34,13 +34,16 @@ class Service:
 _MYSQL = r"(loose[-_])?((skip|enable|disable)[-_])?"  # prefixes of an option's name
 SERVICES = {
     "php": Service(".ini", "web", {
-        r"thems\.|user_ini\.|auto_(pre|ap)pend_file|allow_url_include": "it would let PHP run code outside a release",
+        r"thems\.|user_ini\.|auto_(pre|ap)pend_file|allow_url_include|opcache\.preload":
+            "it would let PHP run code outside a release",
+        r"log_errors|error_log\b": "deployments and canaries watch the error log",
         r"realpath_cache_|opcache\.revalidate_path": "deployments rely on it to switch releases at once",
         r"display_(startup_)?errors": "customers would see paths and queries. Read them with: thems-jobs logs",
         r"(zend_)?extension\b": "name the extension in the platform file, which also installs it",
     }),
     "apache": Service(".conf", "web", {
-        r"(Set|Add)Handler|ForceType|Action\b|Options|AllowOverride": "it could make Apache run uploaded files",
+        r"(Set|Add)Handler|ForceType|Action\b|Options|AllowOverride|(?!#).*(fcgi:|[\[,](H|handler)=)":
+            "it could make Apache run uploaded files",
         r"Require|</?Require|Allow\b|Satisfy|AuthMerging": "it would override the rules that protect paid downloads "
         "and hidden files. Deny requests in an HAProxy snippet",
         r"(Script)?Alias|DocumentRoot|Include": "it would reach files outside a release",
@@ -50,9 +53,11 @@ SERVICES = {
     "mysql": Service(".cnf", "database", {
         r"\[(?!mysqld\])|!include": "a snippet has only the group [mysqld]",
         _MYSQL + r"(wsrep|pxc|gtid|server[-_]id|binlog[-_](format|do|ignore|row[-_]image)|log[-_](bin\b|slave|replica)"
-        r"|innodb[-_]autoinc|default[-_]storage|read[-_]only)": "replication and point-in-time recovery rely on it",
+        r"|innodb[-_]autoinc|default[-_]storage|read[-_]only|auto[-_]increment|(binlog[-_])?expire[-_]logs)":
+            "replication and point-in-time recovery rely on it",
         _MYSQL + r"(sync[-_]binlog|innodb[-_](flush[-_]log|doublewrite|force))": "a power cut could lose orders",
-        _MYSQL + r"(ssl|tls|grant[-_]tables|init[-_]file|secure[-_]file|local[-_]infile)": "it protects the data",
+        _MYSQL + r"(ssl|tls|require[-_]secure|grant[-_]tables|init[-_]file|secure[-_]file|local[-_]infile)":
+            "it protects the data",
         _MYSQL + r"(datadir|port\b|socket|bind[-_]address|networking|user\b)": "the jobs and proxies rely on it",
         _MYSQL + r"(max[-_]connections|innodb[-_](buffer[-_]pool[-_]size|io[-_]capacity\b))":
             "it follows from the platform file, and capacity checks rely on it",
@@ -62,6 +67,8 @@ SERVICES = {
             "a snippet has only the rules acl, http-request, http-response, http-after-response and redirect",
         r"acl\s+(?!\s|custom)": "start its name with custom, because HAProxy merges ACLs that have the same name",
         r"http-\S+\s+(allow|set-src|track-sc)": "it would bypass the rate limits",
+        r"http-request\s+\w+-header\s+X-Forwarded-(For|Proto)\b":
+            "the web servers take the client's IP and HTTPS from it",
     }),
 }  # fmt: skip
 
