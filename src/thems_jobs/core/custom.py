@@ -15,6 +15,7 @@ HOOKED_JOBS = (
     "provision", "restore", "restore-test", "scale", "template-build", "warm-pool", "wordpress-rollback",
     "wordpress-update",
 )  # fmt: skip
+ONE_AT_A_TIME = "Serving VMs get changes one at a time, each with a smoke test. The estimate leaves that out."
 NOT_DYNAMIC = "A database setting that is not dynamic takes effect at a node's next restart."
 
 
@@ -112,12 +113,14 @@ def find_protected(service: str, text: str) -> Iterator[tuple[int, str]]:
 def list_notes(platform: Platform, custom: Custom, job: str, plan: Plan, facts: Facts) -> list[str]:
     """Return a plan's lines about the customizations that its steps apply, and the hooks that run around them."""
     converged = {step.target for step in plan.steps if step.action is Action.CONVERGE}
-    notes = list[str]()
+    notes, is_rolling = list[str](), False
     for tier in platform.tiers:
         own = custom.select(platform, tier)
         if own.names and any(find_tier(platform, name) == tier for name in converged):
             notes.append(f"Tier {tier} gets {', '.join(own.names)}.")
             is_running = any(machine.name in converged and machine.running for machine in facts.list_machines(tier))
             notes += [NOT_DYNAMIC] if is_running and own.names[0].startswith("mysql/") else []
+            is_rolling |= is_running
+    notes += [ONE_AT_A_TIME] if is_rolling else []
     hooks = {"First": f"hooks/pre-{job}", "Afterwards": f"hooks/post-{job}"} if plan.steps else {}
     return notes + [f"{when}, {name} runs." for when, name in hooks.items() if name in custom.hooks]

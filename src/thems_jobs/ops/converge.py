@@ -1,6 +1,7 @@
 """The step `converge`: the configuration of VMs with Ansible."""
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from thems_jobs.clients import snippets
@@ -66,8 +67,10 @@ def _converge_and_test(platform: Platform, clients: Clients, facts: Facts, step:
     except ThemsError as error:
         return StepResult(error)
     done = _converge_batch(platform, clients, facts, [step])[step.key]
-    if done.error or not (problem := _find_problem(platform, clients, facts, step)):
+    if done.error:
         return done
+    if not (problem := _find_problem(platform, clients, facts, step)):
+        return replace(done, message="configured alone; its smoke test passed")
     rollback = {"thems_snippets": mark_unsafe(previous), "thems_roles_digest": digest, "thems_custom_roles": []}
     failure = _converge_batch(platform, clients, facts, [step], rollback)[step.key].error
     remedy = "The tier's next VMs were not changed. Correct custom/, then run: thems-jobs provision"
