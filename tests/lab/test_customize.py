@@ -55,6 +55,13 @@ def test_a_bad_snippet_changes_nothing(shop: DatabaseShop) -> None:
     assert ask_all(shop, "grep -c 512M /etc/thems-php/conf.d/90-shop.ini || true", "web") == {"0"}
 
 
+def test_a_snippet_that_drops_cookies_is_rolled_back(shop: DatabaseShop) -> None:
+    write_custom(shop.layout.directory, {"apache/a.conf": "Header always unset Set-Cookie"})
+    message = shop.run("provision", "web", "--yes", exit_code=6).report["message"]
+    assert "lose their cookies" in message
+    assert "previous snippets again" in message
+
+
 def test_a_snippet_that_closes_the_shop_is_rolled_back_at_the_standby(shop: DatabaseShop) -> None:
     write_custom(shop.layout.directory, {"haproxy/a.cfg": "http-response set-header X-Custom {{good}}"})
     shop.run(*PROVISION)

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from thems_jobs.config.custom_folder import read_custom
-from thems_jobs.core.custom import list_notes
+from thems_jobs.core.custom import add_to_plan
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.job import Job
 from thems_jobs.core.plan import Plan
@@ -16,8 +16,7 @@ def add_notes(job: Job) -> Job:
     custom, simulated = read_custom(job.platform), [SIMULATED_WARNING] if job.platform.reach.simulated else []
 
     def plan(facts: Facts) -> Plan:
-        found = job.plan(facts)
-        notes = list_notes(job.platform, custom, job.name, found, facts)
-        return replace(found, notes=(*found.notes, *notes, *simulated))
+        found = add_to_plan(job.platform, custom, job.name, job.plan(facts), facts)
+        return replace(found, notes=(*found.notes, *simulated))
 
     return replace(job, plan=plan)

@@ -15,6 +15,7 @@ from thems_jobs.errors import Transient
 USER_AGENT = "thems-jobs"  # the load balancers count these requests separately from real traffic
 CACHED_AGENT = "thems-shop-check"  # no visitor either, but it does not bypass the page cache
 CART_CHECK = "/thems-shop-check"  # shop-check.php of the role web
+COOKIE = "thems_shop_check"  # which that sets on request, and names in its body; older versions do neither
 TIMEOUT_S, CONNECT_TIMEOUT_S = 5.0, 2.0
 WARM_TIMEOUT_S = 30.0  # the first requests to a cold server fill OPcache
 WARM_REQUESTS = 2  # the first fills OPcache; the second shows that the cached code works
@@ -75,9 +76,11 @@ class WebCheck:
 
     def store_cart(self, name: str, address: str, port: int, site: str) -> None:
         """Make a web server write to the database as a buyer's request does. Raise Transient if that fails."""
-        response = _get(name, address, port, CART_CHECK, WARM_TIMEOUT_S, site)
+        response = _get(name, address, port, f"{CART_CHECK}?cookie", WARM_TIMEOUT_S, site)
         if response.status >= 400 and "X-Maintenance" not in response.headers:
             raise Transient(name, f"storing a cart returns {response.status} {_excerpt(response.body)}".strip())
+        if COOKIE in response.body and COOKIE not in "".join(response.headers.get_all("Set-Cookie", [])):
+            raise Transient(name, "its responses lose their cookies, so carts and logins do not work.")
 
     def fetch_cache_status(self, name: str, address: str, port: int, site: str, encrypted: bool) -> str:
         """Request the front page from a load balancer as an anonymous visitor. Return its X-Cache-Status, or "".

@@ -33,7 +33,7 @@ def read_custom(platform: Platform) -> Custom:
         return Custom(
             {str(path.relative_to(root)): read_text(path, "snippet", SNIPPET_LIMIT) for path in snippets},
             {str(role.relative_to(root)): _digest_files(role) for role in roles},
-            tuple(str(hook.relative_to(root)) for hook in _list(root / "hooks")),
+            {f"hooks/{hook.name}": hashlib.sha256(hook.read_bytes()).hexdigest() for hook in _list(root / "hooks")},
         )
     except OSError as error:
         raise UsageError("unreadable-file", str(error.filename), [f"it cannot be read ({error.strerror})."]) from error

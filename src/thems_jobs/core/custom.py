@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.machines.identity import find_tier
@@ -80,7 +80,7 @@ class Custom:
 
     snippets: Mapping[str, str] = field(default_factory=dict)  # the text
     roles: Mapping[str, str] = field(default_factory=dict)  # a digest of its files
-    hooks: tuple[str, ...] = ()
+    hooks: Mapping[str, str] = field(default_factory=dict)  # a digest of the file
 
     def select(self, platform: Platform, tier: str) -> "Custom":
         """Return the snippets and roles of one tier."""
@@ -110,17 +110,21 @@ def find_protected(service: str, text: str) -> Iterator[tuple[int, str]]:
                 break
 
 
-def list_notes(platform: Platform, custom: Custom, job: str, plan: Plan, facts: Facts) -> list[str]:
-    """Return a plan's lines about the customizations that its steps apply, and the hooks that run around them."""
+def add_to_plan(platform: Platform, custom: Custom, job: str, plan: Plan, facts: Facts) -> Plan:
+    """Return the plan with the customizations that its steps apply and the hooks around them, as notes and digest."""
     converged = {step.target for step in plan.steps if step.action is Action.CONVERGE}
-    notes, is_rolling = list[str](), False
+    notes, applied, is_rolling = list[str](), dict[str, str](), False
     for tier in platform.tiers:
         own = custom.select(platform, tier)
         if own.names and any(find_tier(platform, name) == tier for name in converged):
             notes.append(f"Tier {tier} gets {', '.join(own.names)}.")
+            applied |= {**own.snippets, **own.roles}
             is_running = any(machine.name in converged and machine.running for machine in facts.list_machines(tier))
             notes += [NOT_DYNAMIC] if is_running and own.names[0].startswith("mysql/") else []
             is_rolling |= is_running
     notes += [ONE_AT_A_TIME] if is_rolling else []
-    hooks = {"First": f"hooks/pre-{job}", "Afterwards": f"hooks/post-{job}"} if plan.steps else {}
-    return notes + [f"{when}, {name} runs." for when, name in hooks.items() if name in custom.hooks]
+    for when, name in {"First": f"hooks/pre-{job}", "Afterwards": f"hooks/post-{job}"}.items():
+        if plan.steps and name in custom.hooks:
+            notes.append(f"{when}, {name} runs.")
+            applied[name] = custom.hooks[name]
+    return replace(plan, notes=(*plan.notes, *notes), customizations=tuple(map(repr, applied.items())))

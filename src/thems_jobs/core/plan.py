@@ -297,6 +297,7 @@ class Plan:
     notes: tuple[str, ...] = ()
     for_event: bool = False
     repairs: frozenset[str] = frozenset()
+    customizations: tuple[str, ...] = ()  # the names and contents of those that it applies
 
     def is_ungated(self, step: Step) -> bool:
         """Return whether a step may start while a gate is closed, because it only restores capacity."""
@@ -313,8 +314,8 @@ class Plan:
 
     @property
     def digest(self) -> str:
-        """A short hash of `approval_scope`."""
-        return hashlib.sha256("\n".join(self.approval_scope).encode()).hexdigest()[:12]
+        """A short hash of `approval_scope` and `customizations`."""
+        return hashlib.sha256("\n".join((*self.approval_scope, *self.customizations)).encode()).hexdigest()[:12]
 
 
 def find_ready_steps(plan: Plan, in_flight: frozenset[str]) -> list[Step]:

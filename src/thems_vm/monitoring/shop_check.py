@@ -50,6 +50,7 @@ class Response(NamedTuple):
     status: int
     body: str
     location: str
+    cookies: str  # the Set-Cookie headers
 
 
 def main() -> None:
@@ -93,7 +94,7 @@ def load_page(settings: Settings, name: str, path: str) -> str:
 
 def store_cart(settings: Settings) -> dict[str, str]:
     """Make the shop write to its database. Return the URLs of its `product` and `cart` pages. Raise CheckError."""
-    response = follow(settings, "the cart", CART_CHECK)
+    response = follow(settings, "the cart", f"{CART_CHECK}?cookie")
     if response.status == 404 or response.location:  # provision has not reached all VMs yet
         return {}
     try:
@@ -102,6 +103,8 @@ def store_cart(settings: Settings) -> dict[str, str]:
         result = {"error": f"the cart returns {'an unexpected page' if response.status == 200 else response.status}"}
     if response.status != 200 or "error" in result:
         raise CheckError(result.get("error", f"the cart returns {response.status}")[:200])
+    if result.get("cookie", "") not in response.cookies:
+        raise CheckError("responses lose their cookies")
     return result
 
 
@@ -145,9 +148,8 @@ def request(settings: Settings, path: str, deadline: float) -> Response:
     if response.status == 503 and (since := response.headers.get("X-Maintenance", "")).isdecimal():
         raise InMaintenance(since)
     location = response.headers.get("Location", "") if response.status in REDIRECTS else ""
-    return Response(
-        response.status, body.decode(errors="replace"), location and urljoin(site.geturl() + path, location)
-    )
+    target, cookies = location and urljoin(site.geturl() + path, location), response.getheader("Set-Cookie", "")
+    return Response(response.status, body.decode(errors="replace"), target, cookies)
 
 
 def connect(settings: Settings, deadline: float) -> socket.socket:

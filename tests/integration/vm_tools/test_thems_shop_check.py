@@ -76,6 +76,7 @@ def serve() -> Iterator[Serve]:
         ({"/hat/": (404, PAGE)}, "cannot browse: the product page returns 404"),
         ({"/koszyk/": (500, PAGE)}, "cannot buy: the cart page returns 500"),
         ({CART_CHECK: (503, '{"error": "carts cannot be stored"}')}, "cannot buy: carts cannot be stored"),
+        ({CART_CHECK: (200, '{"cookie": "thems_shop_check"}')}, "cannot buy: responses lose their cookies"),
         ({CART_CHECK: (500, PAGE)}, "cannot buy: the cart returns 500"),
         ({CART_CHECK: (302, "/")}, "cannot buy: the cart returns an unexpected page"),
     ],

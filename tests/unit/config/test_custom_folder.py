@@ -10,7 +10,7 @@ from tests.support.platform_files import whole_example
 from tests.support.sources import SOURCE
 from thems_jobs.config.custom_folder import read_custom
 from thems_jobs.config.platform_file import read_platform
-from thems_jobs.core.custom import HOOKED_JOBS, list_notes
+from thems_jobs.core.custom import HOOKED_JOBS, add_to_plan
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.record import Record
@@ -85,11 +85,22 @@ def test_a_change_concerns_only_its_tiers_in_any_checkout(tmp_path: Path, name: 
 def test_a_plan_names_what_its_steps_apply(tmp_path: Path) -> None:
     platform, facts = load(tmp_path, dict(EXAMPLES)), Facts(0.0, Record())
     custom, plan = read_custom(platform), Plan((Step(Action.CONVERGE, "shop-web-1"),))
-    assert list_notes(platform, custom, "wordpress-update", plan, facts) == [
+    assert [*add_to_plan(platform, custom, "wordpress-update", plan, facts).notes] == [
         "Tier web gets php/uploads.ini, apache/headers.conf, roles/all/company.",
         "Afterwards, hooks/post-wordpress-update runs.",
     ]
-    assert list_notes(platform, custom, "wordpress-update", Plan(), facts) == []
+    assert add_to_plan(platform, custom, "wordpress-update", Plan(), facts) == Plan()
+
+
+@pytest.mark.parametrize(
+    ("name", "is_applied"), [("php/a.ini", True), (ROLE, True), ("hooks/pre-scale", True), ("mysql/a.cnf", False)]
+)
+def test_an_approval_is_for_the_contents_that_the_plan_applies(tmp_path: Path, name: str, is_applied: bool) -> None:
+    def plan(text: str) -> str:
+        platform, steps = load(tmp_path, {name: text}), Plan((Step(Action.CONVERGE, "shop-web-1"),))
+        return add_to_plan(platform, read_custom(platform), "scale", steps, Facts(0.0, Record())).digest
+
+    assert (plan("#!/bin/sh") != plan("#!/bin/bash")) == is_applied
 
 
 def test_every_job_that_changes_something_has_hooks() -> None:

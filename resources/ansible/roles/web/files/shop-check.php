@@ -69,7 +69,13 @@ if (abs(time() - $written_at) >= THEMS_WRITE_INTERVAL_S) {
 }
 $products = get_posts(['post_type' => 'product', 'numberposts' => 1, 'has_password' => false]);
 $cart = class_exists('WooCommerce') ? wc_get_page_id('cart') : get_page_by_path('cart')?->ID;
+// Carts and logins need cookies. A caller can check that one arrives; it expires at once.
+$cookie = isset($_GET['cookie']) ? THEMS_STAMP : '';
+if ($cookie) {
+    header("Set-Cookie: $cookie=1; Max-Age=0", false);
+}
 thems_respond(200, [
+    'cookie' => $cookie,
     'product' => $products ? get_permalink($products[0]) : '',
     'cart' => $cart > 0 && get_post_status($cart) === 'publish' ? get_permalink($cart) : '',
 ]);
