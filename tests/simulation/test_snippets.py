@@ -58,6 +58,7 @@ def test_damage_that_a_rollback_does_not_undo_reaches_no_second_vm(schedule: Sch
     for _ in range(2):
         assert "previous snippets too" in halted(schedule, provision_wish(schedule.platform), "converge-failed").message
     assert len(damaged) == 1
+    assert len(halted(schedule, provision_wish(schedule.platform), "converge-failed").refusals) == 1
 
 
 def test_a_tier_that_fails_everywhere_gets_the_new_snippets(schedule: Schedule) -> None:

@@ -114,7 +114,7 @@ class WebCheck:
 
 def _excerpt(body: str) -> str:
     """Return the first 200 characters of a response body, without markup."""
-    return " ".join(re.sub(r"<[^>]*>", " ", body).split())[:200]
+    return " ".join(re.sub(r"(?s)<style.*?</style>|<[^>]*>", " ", body).split())[:200]
 
 
 def _get(

@@ -76,7 +76,7 @@ def build_finished_result(run: Run, plan: Plan) -> RunResult:
         run.failed = {key: error for key, error in run.failed.items() if not key.startswith(CANCELLED_TO_YIELD)}
     known = {(refusal.reference, refusal.subject) for refusal in plan.refusals}
     errors = [error for error in run.failed.values() if (error.reference, error.subject) not in known]
-    refusals = (*plan.refusals, *map(describe_as_refusal, errors))
+    refusals = (*plan.refusals, *dict.fromkeys(map(describe_as_refusal, errors)))
     if run.failed or plan.refusals or plan.steps:
         first = next(iter(errors), None) or (plan.refusals[0] if plan.refusals else "")
         return RunResult(ExitCode.HALTED, f"Halted: {first}", refusals, is_repeatable(refusals))
