@@ -15,7 +15,9 @@ HOOKED_JOBS = (
     "provision", "restore", "restore-test", "scale", "template-build", "warm-pool", "wordpress-rollback",
     "wordpress-update",
 )  # fmt: skip
-ONE_AT_A_TIME = "Serving VMs get changes one at a time, each with a smoke test. The estimate leaves that out."
+ONE_AT_A_TIME = (
+    "Any other snippets are removed. Serving VMs change one at a time, with a smoke test; the estimate leaves that out."
+)
 NOT_DYNAMIC = "A database setting that is not dynamic takes effect at a node's next restart."
 
 
