@@ -130,7 +130,7 @@ packages-dev: ## ... and those that the tests need (root)
 		maven default-jdk-headless php-bcmath php-cli php-codesniffer php-curl php-fpm php-gd php-mbstring php-mysql php-xml git nginx apache2-bin fuse3 python3-fusepy tcc etcd-server mariadb-server phpunit rsyslog goaccess pebble pdns-server pdns-backend-bind pdns-backend-geoip bind9-dnsutils
 
 packages-bench:
-	@sh resources/bootstrap/debian-packages.sh apache2-bin wrk varnish
+	@sh resources/bootstrap/debian-packages.sh apache2-bin wrk varnish qemu-system-x86 qemu-utils genisoimage fdisk
 
 venv: packages
 	@sh resources/bootstrap/venv.sh --no-dev

@@ -26,6 +26,7 @@ class GuestSpec:
     gateway: str | None
     mac: str
     seed: Mapping[str, str]  # the files of its cloud-init drive (NoCloud) by name; empty without a drive
+    disk_bytes: int = 0  # the size of its boot disk
 
 
 class GuestError(Exception):

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from thems_jobs.lab import apt_repository, cgroups, disks, first_day, guest_agent, template_cache
+from thems_jobs.lab import apt_repository, cgroups, cloud_image, disks, first_day, guest_agent, template_cache
 from thems_jobs.lab.api.settings import DISK_STORAGES
 from thems_jobs.lab.client import RootClient
 from thems_jobs.lab.errors import LabError
@@ -37,6 +37,9 @@ TOOLS = {
     "mmdebstrap": "mmdebstrap", "systemd-nspawn": "systemd-container", "ip": "iproute2", "openssl": "openssl",
     "ssh-keygen": "openssh-client", "nsenter": "util-linux", "unshare": "util-linux", "mount": "mount",
 }  # fmt: skip
+QEMU_TOOLS = {
+    "qemu-system-x86_64": "qemu-system-x86", "qemu-img": "qemu-utils", "genisoimage": "genisoimage", "sfdisk": "fdisk",
+}  # fmt: skip
 SIMULATION_TOOLS = ("openssl", "ssh-keygen")  # all that a simulated lab needs
 SIMULATED_ENDPOINT = "https://127.0.0.1:8006"  # placeholder in the platform file of a simulated lab
 DELETERS = 16  # threads
@@ -58,6 +61,7 @@ class LabOptions:
     node_count: int = len(NODES)
     storage: str = "shared"  # a key of DISK_STORAGES
     empty: bool = False  # leave the platform, its secrets and all of Proxmox's setup to `thems-jobs init`
+    qemu: bool = False  # also offer the cloud image
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -130,8 +134,9 @@ def _check_host(layout: LabLayout, options: LabOptions) -> None:
             )
     if layout.directory.is_relative_to("/run"):
         raise LabError(f"--dir {layout.directory}: the lab mounts its own /run; choose another directory")
-    needed = SIMULATION_TOOLS if options.simulated else TOOLS
-    missing = sorted({TOOLS[tool] for tool in needed if shutil.which(tool) is None})
+    tools = TOOLS | QEMU_TOOLS if options.qemu else TOOLS
+    needed = SIMULATION_TOOLS if options.simulated else tools
+    missing = sorted({tools[tool] for tool in needed if shutil.which(tool) is None})
     if missing:
         raise LabError(
             f"missing on this host: {', '.join(missing)}; install with "
@@ -172,6 +177,10 @@ def _build(layout: LabLayout, options: LabOptions, roots: dict[str, Path], repor
         for image, root in roots.items():
             apt_repository.configure_image(packages, update, layout.images / image, root)
         apt_repository.publish_backports(layout.apt_repository, [guest_agent.PACKAGE.build(layout.state)])
+        if options.qemu:
+            built = cloud_image.provide_image(options.cache, report)
+            (layout.images / cloud_image.NAME).symlink_to(built)
+            (layout.apt_repository / cloud_image.MIRROR).symlink_to(built / cloud_image.MIRROR)
     storage = DISK_STORAGES[options.storage].name
     cached = options.templates and not options.simulated and storage == "shared" and options.node_count >= len(NODES)
     templates = template_cache.restore_templates(layout, roots["debian"]) if cached and not options.empty else []

@@ -4,6 +4,7 @@ import ctypes
 import itertools
 import json
 import os
+import socket
 import subprocess
 from pathlib import Path
 
@@ -52,6 +53,14 @@ def plug(spec: GuestSpec) -> None:
     if spec.gateway is not None:
         inside.append(f"route add default via {spec.gateway}")
     _ip(*inside, namespace=namespace)
+
+
+def plug_tap(vmid: int) -> str:
+    """Return the name of a guest's TAP device on the bridge. It is created at the guest's first start."""
+    name = f"tap{vmid}"
+    if name not in dict(socket.if_nameindex()).values():
+        _ip(f"tuntap add {name} mode tap", f"link set {name} master {BRIDGE} up")
+    return name
 
 
 def unplug(vmid: int) -> None:

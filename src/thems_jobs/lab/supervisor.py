@@ -15,9 +15,9 @@ import threading
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
-from thems_jobs.lab import network
+from thems_jobs.lab import cloud_image, network
 from thems_jobs.lab.apt_repository import serve
 from thems_jobs.lab.cgroups import LabGroups, find_trees, mount_unified
 from thems_jobs.lab.layout import API_PORT, ARCHIVE_PORT, BALANCERS, FUSE, ROUTER_ADDRESS, LabLayout
@@ -94,6 +94,7 @@ def _serve(config: SupervisorConfig, layout: LabLayout, groups: LabGroups) -> No
     # Imported here, because pid 1 only reaps and should stay small.
     from thems_jobs.lab.api import Latencies
     from thems_jobs.lab.machines import NspawnHypervisor
+    from thems_jobs.lab.qemu import MixedHypervisor, QemuHypervisor
 
     inner = socket.create_server((ROUTER_ADDRESS, API_PORT))
     by_http, by_https = (socket.socket(fileno=number) for number in config.shop_sockets)
@@ -102,7 +103,10 @@ def _serve(config: SupervisorConfig, layout: LabLayout, groups: LabGroups) -> No
         threading.Thread(target=relay, args=(listener, (BALANCERS[0], port)), daemon=True).start()
     receive(ROUTER_ADDRESS, layout.mail)
     serve(layout.apt_repository, ROUTER_ADDRESS, ARCHIVE_PORT)
-    _serve_api(config, layout, NspawnHypervisor(layout.log, groups), [inner], Latencies())
+    hypervisor: Hypervisor = NspawnHypervisor(layout.log, groups)
+    if (layout.images / cloud_image.NAME).exists():
+        hypervisor = cast("Hypervisor", MixedHypervisor(hypervisor, QemuHypervisor(layout.log)))
+    _serve_api(config, layout, hypervisor, [inner], Latencies())
 
 
 def _serve_simulated(config: SupervisorConfig, layout: LabLayout) -> None:

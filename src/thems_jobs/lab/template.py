@@ -7,7 +7,8 @@ import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 from thems_jobs.lab.errors import LabError
@@ -121,8 +122,14 @@ def template_root(cache: Path, suite: str, report: Callable[[str], None]) -> Pat
 
     The tree is never written again: VMs use it through overlays. Raise LabError if the build fails.
     """
+    build = partial(bootstrap, suite=suite, report=report, packages=BASE_PACKAGES + SHOP_PACKAGES, script=FINISH_SCRIPT)
+    return build_once(cache / f"{suite}-{compute_recipe_digest()}", build, report)
+
+
+def build_once(root: Path, build: Callable[[Path], None], report: Callable[[str], None]) -> Path:
+    """Return `root`, a directory in the cache. If it is missing, `build` makes it under a temporary name."""
+    cache = root.parent
     cache.mkdir(mode=0o700, parents=True, exist_ok=True)  # keeps other users away from its setuid binaries
-    root = cache / f"{suite}-{compute_recipe_digest()}"
     if root.is_dir():  # skip the lock: its holder may be building another release
         return root
     with (cache / "lock").open("w") as lock:  # labs that share a cache build it once
@@ -134,18 +141,18 @@ def template_root(cache: Path, suite: str, report: Callable[[str], None]) -> Pat
         if not root.is_dir():
             for leftover in cache.glob("*.partial"):
                 shutil.rmtree(leftover)
-            partial = root.with_suffix(".partial")
-            _build(partial, suite, report)
-            partial.rename(root)
+            build(root.with_suffix(".partial"))
+            root.with_suffix(".partial").rename(root)
     return root
 
 
-def _build(target: Path, suite: str, report: Callable[[str], None]) -> None:
+def bootstrap(target: Path, suite: str, report: Callable[[str], None], packages: Sequence[str], script: str) -> None:
+    """Install Debian with these packages in `target`, and run the shell script in it. Raise LabError on failure."""
     sources = list_debian_sources(suite)
     # In the cache, not in /tmp: the next build removes what a killed one left.
     with tempfile.TemporaryDirectory(dir=target.parent, suffix=".partial") as scratch:
         finish = Path(scratch) / "finish"
-        finish.write_text(f"#!/bin/sh\nexec chroot \"$1\" /bin/sh -s <<'FINISH'\n{FINISH_SCRIPT}FINISH\n")
+        finish.write_text(f"#!/bin/sh\nexec chroot \"$1\" /bin/sh -s <<'FINISH'\n{script}FINISH\n")
         finish.chmod(0o755)
         wrappers = Path(scratch) / "quick"
         wrappers.mkdir()
@@ -161,7 +168,7 @@ def _build(target: Path, suite: str, report: Callable[[str], None]) -> None:
         command = [
             "setpriv", "--pdeathsig", "KILL",
             "unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private",
-            "mmdebstrap", "--mode=root", "--variant=apt", f"--include={','.join(BASE_PACKAGES + SHOP_PACKAGES)}",
+            "mmdebstrap", "--mode=root", "--variant=apt", f"--include={','.join(packages)}",
             f"--aptopt={options}", f'--essential-hook=cp {wrappers}/* "$1/usr/local/bin"',
             f'--customize-hook=cd "$1/usr/local/bin" && rm {" ".join(WRAPPERS)}', f"--customize-hook={finish}",
             "--skip=check/empty",

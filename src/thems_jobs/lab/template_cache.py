@@ -28,7 +28,7 @@ def restore_templates(layout: LabLayout, root: Path) -> list[int]:
 
 def cache_templates(layout: LabLayout, report: Callable[[str], None] = lambda _: None) -> None:
     """Replace the cached templates with those of a stopped lab. This leaves the lab's state unusable."""
-    images, packages = [*layout.images.glob("*/lower")], [*layout.apt_repository.glob("pool/*.deb")]
+    images, packages = [*layout.images.glob("*")], [*layout.apt_repository.glob("pool/*.deb")]
     if not layout.endpoint.exists() or (len(images), len(packages)) != (1, 1):  # no endpoint: it never started
         return
     ids = {int(file.stem) for file in _configs(layout.state) if _is_template(file)}
@@ -40,7 +40,7 @@ def cache_templates(layout: LabLayout, report: Callable[[str], None] = lambda _:
         return  # a lab with the default nodes and storage could not use them
     report(f"saving the templates in the cache: {len(ids)}")
     layout.endpoint.unlink()  # so that an interrupted run does not cache incomplete state
-    root = Path(images[0].read_text().splitlines()[-1])
+    root = Path((images[0] / "lower").read_text().splitlines()[-1])
     new = layout.state / "kept"
     new.mkdir()
     (new / "volumes.json").write_text(json.dumps(volumes))

@@ -132,13 +132,13 @@ def switch_on(cluster: Cluster, vm: Vm, task: Task) -> None:
         task.log("generating cloud-init ISO")
     disk = cluster.volumes.get_path(volume) if boots and volume else None
     try:
-        cluster.guests.power_on(vm, _build_guest_spec(cluster, vm), disk)
+        cluster.guests.power_on(vm, _build_guest_spec(cluster, vm, volume.size if volume else 0), disk)
     except GuestError as error:
         task.log(str(error))
         raise make_server_error("start failed: QEMU exited with code 1") from error
 
 
-def _build_guest_spec(cluster: Cluster, vm: Vm) -> GuestSpec:
+def _build_guest_spec(cluster: Cluster, vm: Vm, disk_bytes: int) -> GuestSpec:
     """Return the guest settings of a config. Without a cloud-init drive, there is no IP address, user or key."""
     values = vm.values
     nic = next(iter(parse_nics(values).values()), {})
@@ -153,6 +153,7 @@ def _build_guest_spec(cluster: Cluster, vm: Vm) -> GuestSpec:
         gateway=gateway,
         mac=nic.get("macaddr", ""),
         seed=build_seed(cluster, vm, values) if initialised else {},
+        disk_bytes=disk_bytes,
     )
 
 

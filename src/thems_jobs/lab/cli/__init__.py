@@ -91,6 +91,9 @@ def up(
         bool, typer.Option("--empty", help="Start as a freshly installed cluster, for `thems-jobs init`.")
     ] = False,
     templates: Annotated[bool, typer.Option(help="Reuse the templates cached by an earlier lab.")] = True,
+    qemu: Annotated[
+        bool, typer.Option("--qemu", help="Also offer local:import/debian-qemu.qcow2, which boots its own kernel.")
+    ] = False,
 ) -> None:
     """Start the lab.
 
@@ -103,9 +106,8 @@ def up(
     began = time.monotonic()
     images = ("debian", "debian-previous") if previous else ("debian",)
     platform = find_resource("platforms", "simulated.yaml" if simulated else "lab.yaml")
-    options = LabOptions(
-        (cache or layout.cache).absolute(), node_memory, images, platform, simulated, templates, nodes, storage, empty
-    )
+    cache = (cache or layout.cache).absolute()
+    options = LabOptions(cache, node_memory, images, platform, simulated, templates, nodes, storage, empty, qemu)
     with exit_on_error(REFUSED):
         fresh = start_lab(layout, options, partial(_print_progress, began))
     state = f"is up after {time.monotonic() - began:.1f} s" if fresh else "is already running; nothing was changed"
