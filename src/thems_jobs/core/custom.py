@@ -1,5 +1,6 @@
 """The operator's customizations: configuration snippets, Ansible roles and hooks. See docs/how-to/customize.md."""
 
+import hashlib
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -129,4 +130,5 @@ def add_to_plan(platform: Platform, custom: Custom, job: str, plan: Plan, facts:
         if plan.steps and name in custom.hooks:
             notes.append(f"{when}, {name} runs.")
             applied[name] = custom.hooks[name]
-    return replace(plan, notes=(*plan.notes, *notes), customizations=tuple(map(repr, applied.items())))
+    versions = tuple(f"{name} {hashlib.sha256(text.encode()).hexdigest()[:12]}" for name, text in applied.items())
+    return replace(plan, notes=(*plan.notes, *notes), customizations=versions)

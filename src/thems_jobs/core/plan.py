@@ -297,7 +297,7 @@ class Plan:
     notes: tuple[str, ...] = ()
     for_event: bool = False
     repairs: frozenset[str] = frozenset()
-    customizations: tuple[str, ...] = ()  # the names and contents of those that it applies
+    customizations: tuple[str, ...] = ()  # "NAME DIGEST" of those that it applies
 
     def is_ungated(self, step: Step) -> bool:
         """Return whether a step may start while a gate is closed, because it only restores capacity."""

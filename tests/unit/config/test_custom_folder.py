@@ -14,6 +14,7 @@ from thems_jobs.core.custom import HOOKED_JOBS, add_to_plan
 from thems_jobs.core.facts import Facts
 from thems_jobs.core.plan import Action, Plan, Step
 from thems_jobs.core.record import Record
+from thems_jobs.core.runs.approval import approve, check_approval
 from thems_jobs.core.schema.platform import Platform
 from thems_jobs.errors import UsageError
 from thems_jobs.ops.ansible_vars import compute_tier_digest
@@ -101,6 +102,18 @@ def test_an_approval_is_for_the_contents_that_the_plan_applies(tmp_path: Path, n
         return add_to_plan(platform, read_custom(platform), "scale", steps, Facts(0.0, Record())).digest
 
     assert (plan("#!/bin/sh") != plan("#!/bin/bash")) == is_applied
+
+
+def test_a_halted_run_is_not_resumed_with_a_snippet_that_nobody_approved(tmp_path: Path) -> None:
+    def plan(text: str, *vms: str) -> Plan:
+        platform, steps = load(tmp_path, {"php/a.ini": text}), tuple(Step(Action.CONVERGE, vm) for vm in vms)
+        return add_to_plan(platform, read_custom(platform), "provision", Plan(steps), Facts(0.0, Record()))
+
+    whole = plan("memory_limit = 256M", "shop-web-1", "shop-web-2")
+    approved = approve(whole, "ada", 0.0, whole.digest)
+    assert check_approval(plan("memory_limit = 256M", "shop-web-2"), whole.digest, approved) == []
+    (refusal,) = check_approval(plan("memory_limit = 1M", "shop-web-2"), whole.digest, approved)
+    assert "custom/php/a.ini has changed" in str(refusal)
 
 
 def test_every_job_that_changes_something_has_hooks() -> None:

@@ -17,7 +17,7 @@ def approve(plan: Plan, by: str, at: float, digest: str) -> Approval:
     up = ({step.target for step in plan.steps if not step.action.about.needs_no_approval} - down - discarded) | made
     claims = {f"{step.target}: {step.note}" for step in plan.steps if step.action is Action.CLAIM}
     changes = {"up": tuple(sorted(up)), "down": tuple(sorted(down)), "claims": tuple(sorted(claims))}
-    return Approval(digest, by, at, changes)
+    return Approval(digest, by, at, changes | ({"custom": plan.customizations} if plan.customizations else {}))
 
 
 def list_temporary_vms(approved: Approval | None) -> frozenset[str]:
@@ -66,10 +66,13 @@ def _describe_unapproved(approved: Approval, plan: Plan) -> list[str]:
     """Describe each change in the plan that the approval does not cover."""
     now = approve(plan, "", 0, "").changes
     words = {"up": "{} is added or changed", "down": "{} is removed", "claims": "claim {}"}
-    return [
-        words[way].format(name) for way, names in now.items() for name in names
-        if name not in approved.changes.get(way, ())
-    ]  # fmt: skip
+    return [words[way].format(name) for way in words for name in now[way] if name not in approved.changes.get(way, ())]
+
+
+def _describe_edits(approved: Approval, plan: Plan) -> list[str]:
+    """Describe each customization in the plan that was added or edited after the approval."""
+    edited = [one for one in plan.customizations if one not in approved.changes.get("custom", ())]
+    return [f"custom/{one.rpartition(' ')[0]} has changed" for one in edited]
 
 
 def is_fulfilled(approved: Approval, facts: Facts) -> bool:
@@ -88,13 +91,10 @@ def check_approval(plan: Plan, expected: str, approved: Approval | None) -> list
     if not expected or plan.digest == expected:
         return []
     known = approved if approved and approved.digest == expected else None
-    if known and covers(known, plan):
+    unapproved = [*_describe_unapproved(known, plan), *_describe_edits(known, plan)] if known else []
+    if known and not unapproved:
         return []
-    new = (
-        f"new in this plan: {', '.join(_describe_unapproved(known, plan))}; "
-        if known and any(known.changes.values())
-        else ""
-    )
+    new = f"new in this plan: {', '.join(unapproved)}; " if known and any(known.changes.values()) else ""
     return [
         Refusal(
             "plan-changed", "plan", f"{new}its digest is {plan.digest}", f"{expected}, or what remains of that plan",
