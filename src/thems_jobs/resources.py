@@ -1,8 +1,9 @@
 """Locations of the playbooks, platform files and report templates that ship with this package."""
 
 import os
+import re
 import subprocess
-from fnmatch import fnmatchcase
+from fnmatch import translate
 from functools import cache
 from pathlib import Path
 
@@ -13,11 +14,12 @@ STRAY = (
     "*.orig", "*.rej", "*.retry", ".ansible",  # git, patch, Ansible
     ".DS_Store", "._*", "Thumbs.db", ".nfs*",  # macOS, Windows, NFS
 )  # fmt: skip
+_STRAY = re.compile("|".join(map(translate, STRAY)))
 
 
 def is_stray(relative: Path) -> bool:
     """Return whether a relative path is, or is inside, something that a tool left behind."""
-    return any(fnmatchcase(part, pattern) for part in relative.parts for pattern in STRAY)
+    return any(map(_STRAY.match, relative.parts))
 
 
 def find_files(directory: Path, pattern: str) -> list[Path]:

@@ -5,8 +5,13 @@ import random
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from functools import cache
 from io import BytesIO
 from typing import IO, Any, TypeVar
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from tests.simulation.clock import Gone, Killed
 from tests.simulation.world import Cluster, Machines, World
@@ -29,6 +34,18 @@ T = TypeVar("T")
 RECORD_ATTEMPTS = 5
 LINES_TAKE_S = 5.0  # log shipping delay from a VM to the log server
 CALLS_LIMIT = 60000  # a run with more calls is looping (four slow SSTs in a row take 20,000 calls)
+
+
+@cache
+def issue_certificate(until: float) -> str:
+    """Return a certificate (PEM) that expires at this Unix time."""
+    key, name, end = Ed25519PrivateKey.generate(), x509.Name([]), datetime.fromtimestamp(until, UTC)
+    return (
+        x509.CertificateBuilder(name, name, key.public_key(), 1, end, end)
+        .sign(key, None)
+        .public_bytes(Encoding.PEM)
+        .decode()
+    )
 
 
 @dataclass
@@ -195,7 +212,7 @@ class SshOfRun:
     is_reachable_after_arp = is_reachable
 
     def run(self, address: str, command: Sequence[str], _stdin: str = "", _timeout_s: float = 30.0) -> CommandResult:
-        """Simulate openssl's expiry check, keepalived's state, and the log commands: mark, find, show the backlog."""
+        """Simulate the certificate query, keepalived's state, and the log commands: mark, find, show the backlog."""
         world = self._session.world
 
         def answer() -> CommandResult:
@@ -203,8 +220,7 @@ class SshOfRun:
             if vm is None:
                 raise Unreachable(address, "it does not answer.")
             if command[-1] == EXPIRY_SCRIPT:
-                end = datetime.fromtimestamp(vm.certified_until, UTC)
-                return CommandResult(0, f"notAfter={end:%b %d %H:%M:%S %Y} GMT\n" if vm.certified_until else "", "")
+                return CommandResult(0, issue_certificate(vm.certified_until) if vm.certified_until else "", "")
             if command[-1] == APPLIED_SCRIPT:
                 return CommandResult(0, f"digest\n{json.dumps(vm.snippets)}", "")
             if command[-1] == SHOP_CA_SCRIPT:

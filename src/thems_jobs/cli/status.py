@@ -34,6 +34,7 @@ def status(invocation: Invocation) -> None:
 
     The first line says whether customers can browse and buy. If they cannot, the exit code is 5.
     """
+    from thems_jobs.clock import run_detached
     from thems_jobs.core.outcome import ExitCode
     from thems_jobs.core.roles.balancer import list_page_cache_warnings
     from thems_jobs.core.roles.database.proxysql_version import list_proxysql_warnings
@@ -56,11 +57,8 @@ def status(invocation: Invocation) -> None:
 
     platform = execute.load_platform(invocation)
     with execute.connect(platform) as (clients, _):
-        with _spin("Checking the VMs and the shop"):
+        with _spin("Checking the VMs"):
             plan, facts = runner.preview(job.job(platform, job.Parameters(), clients))
-            health = observe_shop(platform, clients, facts)
-        if health and not invocation.as_json:  # at once: the rest is slow during an outage
-            errors.create_console(sys.stdout).print(output.render_health(health), soft_wrap=True)
         queries = (
             lambda: observe_archive(platform, clients, observe_readers(platform, clients, facts)),
             lambda: fetch_security_updates(clients, facts),
@@ -70,8 +68,13 @@ def status(invocation: Invocation) -> None:
             lambda: find_shipping_problems(platform, clients, facts),
             lambda: list_template_stamp_warnings(platform, clients.proxmox.fetch_resources(), clients.proxmox),
         )
+        details = run_detached(lambda: clients.clock.map_parallel(lambda query: query(), queries))
+        with _spin("Checking the shop"):
+            health = observe_shop(platform, clients, facts)
+        if health and not invocation.as_json:  # at once: the rest is slow during an outage
+            errors.create_console(sys.stdout).print(output.render_health(health), soft_wrap=True)
         with _spin("Checking backups, updates, disks and logs"):
-            facts, updates, backlog, replica, *found = clients.clock.map_parallel(lambda query: query(), queries)
+            facts, updates, backlog, replica, *found = details.result()
     warnings = [*chain(*found), *list_store_warnings(platform, facts), *list_page_cache_warnings(facts)]
     warnings += list_token_warnings(os.environ, facts.at) + list_proxysql_warnings(facts)
     state = (platform, facts, plan, updates, list_vulnerability_warnings(platform), backlog, warnings, replica, health)

@@ -6,8 +6,9 @@ control node's disk. The mTLS certificates are issued by the Ansible role `base`
 
 from __future__ import annotations
 
-import ssl
 from typing import TYPE_CHECKING
+
+from cryptography import x509
 
 from thems_jobs.config.certificate_file import parse_certificate
 from thems_jobs.core.certificate import Certificate
@@ -33,10 +34,9 @@ systemctl reload haproxy
 # The role `base` links every certificate issued by one of the platform's CAs into this directory.
 EXPIRY_SCRIPT = """
 for one in /var/lib/thems/certificates/*; do
-    [ ! -e "$one" ] || openssl x509 -noout -enddate -in "$one"
+    [ ! -e "$one" ] || sed -n '/BEGIN CERT/,/END CERT/p; /END CERT/q' "$one"
 done
 """
-NOT_AFTER = "notAfter="
 # The roles `database` and `proxy` write this file once the server presents a certificate that is valid for the VIP.
 SHOP_CA_FILE = "/var/lib/thems/shop-ca.pem"
 NO_SHOP_CA = "none"
@@ -48,10 +48,10 @@ def fetch_earliest_expiry(ssh: Ssh, address: str) -> float:
 
     Raise Unreachable if the VM does not respond.
     """
-    lines = ssh.run(address, ["sudo", "sh", "-c", EXPIRY_SCRIPT]).output.splitlines()
-    dates = [line.removeprefix(NOT_AFTER) for line in lines if line.startswith(NOT_AFTER)]
-    with parsing_response(address, "openssl x509 -enddate"):
-        return float(min(map(ssl.cert_time_to_seconds, dates), default=0))
+    pem = ssh.run(address, ["sudo", "sh", "-c", EXPIRY_SCRIPT]).output
+    with parsing_response(address, "the query for its certificates"):
+        found = x509.load_pem_x509_certificates(pem.encode()) if pem else []
+    return min((one.not_valid_after_utc.timestamp() for one in found), default=0.0)
 
 
 def fetch_shop_ca(ssh: Ssh, address: str) -> str | None:

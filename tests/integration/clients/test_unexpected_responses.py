@@ -232,9 +232,9 @@ def test_a_load_balancer_with_an_unexpected_response_is_unknown(ssh: Ssh, tmp_pa
 
 
 def test_text_from_a_vm(ssh: Ssh, tmp_path: Path) -> None:
-    text = "notAfter=soon\nhome slow\nrelease \n"
+    text = "no certificate\nhome slow\nrelease \n"
     (tmp_path / "output").write_text(text)
-    with pytest.raises(ThemsError, match="unexpected response to openssl x509"):
+    with pytest.raises(ThemsError, match="unexpected response to the query for its certificates"):
         certificates.fetch_earliest_expiry(ssh, VM[1])
     with pytest.raises(ThemsError, match="unexpected response to the status query"):
         edge_machines.fetch_state(ssh, *VM)
